@@ -271,6 +271,9 @@ pub struct FlowDeadLetter<J> {
     #[serde(flatten)]
     pub letter: DeadLetter,
     pub event: J,
+    /// The same event with JSON in place of its data, if a schema has decoded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<J>,
 }
 
 /// An event that a step or a target could not process.

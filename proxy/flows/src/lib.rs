@@ -44,7 +44,7 @@ pub use options::{OnError, OnGap, Options};
 pub use outline::Outline;
 pub use output::{Cause, Dead, Input, Output, Outputs};
 pub use plan::{Call, Plan, STEPS_MAX};
-pub use services::{RESPONSE_BYTES_MAX, Request, Response, Services};
+pub use services::{Encoding, RESPONSE_BYTES_MAX, Request, Response, Services};
 pub use source::{OutsideSource, Source, SourceKind};
 pub use stage::Stage;
 pub use target::{TARGETS_MAX, Target, is_copy};

@@ -108,6 +108,11 @@ impl Found<'_> {
 
 /// The failure of a step that needs a field of data that is not JSON.
 pub(crate) fn not_json(path: &str, event: &Event) -> Failure {
+    if let Some(reason) = event.decode_error() {
+        return Failure::new(format!(
+            "`{path}` needs JSON, but the data cannot be decoded: {reason}"
+        ));
+    }
     let problem = match json::parse(event.data.as_deref().unwrap_or_default()) {
         Err(error) => error.to_string(),
         Ok(_) => format!("of type `{}`", event.datacontenttype.as_deref().unwrap_or_default()),
@@ -164,7 +169,10 @@ impl Path {
             Some("data") => &steps[1..],
             Some(name) => return Ok(view.attribute(name)),
             None if steps.is_empty() => return Ok(Some(Found::Json(view.event.to_json().into()))),
-            None => return self.select(Some(&view.event.to_json()), steps),
+            None if view.event.readable_data().is_err() => {
+                return Err(not_json(self.text(), view.event));
+            }
+            None => return self.select(Some(&view.event.decoded().to_json()), steps),
         };
         match view.data() {
             DataForm::Json(json) if self.is_singular => {

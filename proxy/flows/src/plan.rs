@@ -12,6 +12,7 @@ use crate::operator::{Facts, Retention};
 use crate::options::Options;
 use crate::outline::Outline;
 use crate::path::View;
+use crate::services::Encoding;
 use crate::source::Source;
 use crate::steps::{Action, Step};
 use crate::target::{self, Target};
@@ -160,6 +161,22 @@ impl Plan {
             _ => None,
         });
         topics.collect()
+    }
+
+    pub fn encodings(&self) -> impl Iterator<Item = &Encoding> {
+        self.steps().iter().filter_map(|step| match &step.action {
+            Action::Encode(encoding) => Some(encoding),
+            _ => None,
+        })
+    }
+
+    /// Whether any step or target can read the fields of the data.
+    pub fn reads_data(&self) -> bool {
+        !self.steps().is_empty()
+            || self
+                .targets()
+                .iter()
+                .any(|it| it.conditional || it.edits.is_some() || it.reads_data())
     }
 
     pub fn calls(&self) -> Vec<Call<'_>> {

@@ -21,6 +21,21 @@ pub trait Services {
 
     /// Sends a request. The statuses 401, 403, 407, 408, 425, 429 and 5xx count as an outage.
     fn call(&self, request: &Request) -> impl Future<Output = Result<Response, String>>;
+
+    /// Encodes JSON with a schema of the registry. Without a registry, as in `flow test`, it stays JSON.
+    fn encode(&self, _: &Encoding, json: &str) -> impl Future<Output = Result<Vec<u8>, String>> {
+        std::future::ready(Ok(json.into()))
+    }
+}
+
+/// The schema that an `encode` step uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Encoding {
+    pub subject: String,
+    /// The default is the newest version.
+    pub version: Option<u32>,
+    /// The Protobuf message. The default is the first one.
+    pub message: Option<String>,
 }
 
 /// The HTTP request of a `call` step.

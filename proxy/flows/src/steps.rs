@@ -5,6 +5,7 @@ mod cache;
 mod call;
 mod conversion;
 mod edits;
+mod encode;
 pub(crate) mod enrichment;
 mod lookup;
 mod parse;
@@ -23,7 +24,7 @@ use crate::expression::Expression;
 use crate::field::{Checked, Field, listed};
 use crate::operator::StatefulStep;
 use crate::path::View;
-use crate::services::Services;
+use crate::services::{Encoding, Services};
 use crate::{data, stateful};
 use attributes::Attributes;
 use cache::Cache;
@@ -32,9 +33,9 @@ use lookup::Lookup;
 use parse::Parse;
 use split::Split;
 
-const KINDS: [&str; 13] = [
+const KINDS: [&str; 14] = [
     "filter", "edits", "map", "set", "parse", "split", "lookup", "call", "js", "dedupe", "window",
-    "join", "state",
+    "join", "state", "encode",
 ];
 
 #[derive(Debug)]
@@ -50,6 +51,7 @@ pub(crate) enum Action {
     Map(Expression),
     Set(Attributes),
     Parse(Parse),
+    Encode(Encoding),
     Split(Split),
     Lookup(Lookup),
     Call(Box<Call>),
@@ -98,6 +100,7 @@ impl Step {
             "map" => Action::Map(Expression::compile(value)?),
             "set" => Action::Set(Attributes::compile(value)?),
             "parse" => Action::Parse(Parse::compile(value)?),
+            "encode" => Action::Encode(encode::compile(value)?),
             "split" => Action::Split(Split::compile(value)?),
             "lookup" => Action::Lookup(Lookup::compile(value)?),
             "call" => Action::Call(Box::new(Call::compile(value)?)),
@@ -151,6 +154,9 @@ impl Step {
                 Outcome::Replace(data::replaced(event, expression.require(&View::new(event))?))
             }
             Action::Parse(parse) => Outcome::Split(parse.apply(event, budget)?),
+            Action::Encode(encoding) => {
+                Outcome::Replace(Box::pin(encode::apply(encoding, event, services)).await?)
+            }
             Action::Split(split) => Outcome::Split(split.apply(event, budget)?),
             Action::Lookup(lookup) => {
                 // The futures are boxed, so that their size does not slow down flows without these steps.

@@ -114,6 +114,17 @@ pub(crate) fn compile_all(field: &Field<'_>, source: &Source) -> Checked<Vec<Tar
 }
 
 impl Target {
+    /// Whether the connector can read the fields of the data. Otherwise it needs only the bytes.
+    pub fn reads_data(&self) -> bool {
+        let forwards = matches!(
+            &*self.target.kind,
+            "rocketmq" | "http" | "file" | "stdout" | "kafka" | "amqp" | "mqtt" | "nats"
+        );
+        !forwards
+            || !self.data_parameters.is_empty()
+            || self.target.config.contains_key("valueSubject")
+    }
+
     fn compile(field: &Field<'_>) -> Checked<Self> {
         field.only(&[&["name", "type", "config", "when", "edits"][..], &SETTINGS].concat())?;
         let (mut target, mut data_parameters) = (settings(field)?, Vec::new());

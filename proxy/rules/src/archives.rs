@@ -9,14 +9,17 @@ pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use api::{Action, Caller, Kind, LIST, READ};
+use events::event::Event;
 use protocol::archives::Part;
 use remoting::clock;
 
 use self::definition::{Archive, CompiledArchive};
 use crate::bridge::Bridge;
+use crate::bus::decoder::Decoder;
 
 /// The events that an archive has at one time.
 #[derive(Debug, Clone)]
@@ -28,9 +31,18 @@ pub struct ArchiveContents {
     pub bus_topic: String,
     /// Events with an earlier original store time do not belong to the archive.
     pub oldest_ms: i64,
+    decoder: Decoder,
 }
 
 impl ArchiveContents {
+    /// Like [`CompiledArchive::includes`], for an event whose data has not been decoded.
+    pub fn includes<'e>(&self, event: impl FnOnce() -> Option<Cow<'e, Event>>) -> bool {
+        match self.compiled.archive.pattern {
+            Some(_) => self.compiled.includes(|| Some(self.decoder.attach(event()?.into_owned()))),
+            None => self.compiled.includes(event),
+        }
+    }
+
     /// The events that retirements have moved to other topics.
     pub fn moved(&self) -> &[Part] {
         &self.compiled.archive.moved
@@ -52,6 +64,7 @@ impl Bridge {
             topic,
             bus_topic: bus.topic().to_owned(),
             oldest_ms: compiled.archive.oldest_ms(clock::now_ms()),
+            decoder: Decoder::new(&self.configuration, &bus.name),
             compiled,
         })
     }

@@ -1,5 +1,6 @@
 //! Publishes events to buses, and counts the events of each bus.
 
+pub(crate) mod decoder;
 pub(crate) mod missing;
 pub(crate) mod past;
 pub(crate) mod search;
@@ -53,6 +54,8 @@ pub(crate) struct BusCounts {
     pub(crate) compared: u64,
     /// Messages skipped because they are not valid events or violate a schema.
     pub(crate) invalid: u64,
+    /// Events whose data cannot be decoded with a schema.
+    pub(crate) undecodable: u64,
 }
 
 /// The reason why a published event was not stored.
@@ -184,6 +187,14 @@ impl Buses {
         self.count(bus, |counts| {
             counts.invalid += 1;
             counts.invalid
+        })
+    }
+
+    /// Like [`Self::count_invalid`], for an event whose data cannot be decoded.
+    pub(crate) fn count_undecodable(&self, bus: &str) -> u64 {
+        self.count(bus, |counts| {
+            counts.undecodable += 1;
+            counts.undecodable
         })
     }
 

@@ -28,7 +28,7 @@ pub use adoption::Adopter;
 pub use archives::ArchiveContents;
 pub use bridge::{Bridge, Extension, Settings};
 pub use bus::shown::{CloudEvent, sample_event};
-pub use control::subjects::{may_read_subject, refused, require_subject};
+pub use control::subjects::{may_read_subject, refused, require_subject, subject_permission};
 pub use metrics::METRICS;
 pub use plan::configuration::Snapshot;
 pub use plan::standby::Sources;

@@ -20,6 +20,10 @@ const INVALID: Metric = Metric::counter(
     "ferromq_events_unfit_total",
     "Messages on a bus that were skipped because they are not valid events or violate a schema",
 );
+const UNDECODABLE: Metric = Metric::counter(
+    "ferromq_events_undecodable_total",
+    "Events that rules have read and whose data cannot be decoded with a schema",
+);
 const MATCHED: Metric =
     Metric::counter("ferromq_events_matched_total", "Events that matched the rule of a target");
 const ATTEMPTS: Metric =
@@ -43,16 +47,28 @@ const WEBHOOKS: Metric = Metric::counter(
 
 /// All metrics of the event bridge.
 pub const METRICS: &[Metric] = &[
-    RECEIVED, COMPARED, INVALID, MATCHED, ATTEMPTS, DELIVERED, FAILED, PARKED, DEAD, OPEN, WEBHOOKS,
+    RECEIVED,
+    COMPARED,
+    INVALID,
+    UNDECODABLE,
+    MATCHED,
+    ATTEMPTS,
+    DELIVERED,
+    FAILED,
+    PARKED,
+    DEAD,
+    OPEN,
+    WEBHOOKS,
 ];
 
 impl Bridge {
     /// Adds the current values of all event metrics to `page`.
     pub fn write_metrics(&self, page: &mut Page) {
-        for (bus, BusCounts { received, compared, invalid }) in &self.buses.counts() {
+        for (bus, BusCounts { received, compared, invalid, undecodable }) in &self.buses.counts() {
             page.metric(&RECEIVED).add(&[("bus", bus)], received.cast_signed());
             page.metric(&COMPARED).add(&[("bus", bus)], compared.cast_signed());
             page.metric(&INVALID).add(&[("bus", bus)], invalid.cast_signed());
+            page.metric(&UNDECODABLE).add(&[("bus", bus)], undecodable.cast_signed());
         }
         let mut reported = HashSet::new();
         for queue in self.deliveries.queues.all() {

@@ -9,7 +9,7 @@ use worker::{Queue, offsets};
 
 pub use self::dead_letters::{DeadLetterIndex, RuleDeadLetter, TargetDeadLetters};
 use crate::bridge::Bridge;
-use crate::bus::stored::read_event;
+use crate::bus::decoder::Decoder;
 use crate::delivery::history::{self, HistoryEntry, Outcome};
 use crate::names::Reader;
 use crate::plan::compiled::CompiledRule;
@@ -133,7 +133,7 @@ impl Bridge {
 
     /// The event in a message, or the reason why all rules skip it.
     fn valid_event(&self, bus: &str, record: &Record<'_>, body: &Bytes) -> Result<Event, String> {
-        let event = read_event(record.topic, record, body)?;
+        let event = Decoder::new(&self.configuration, bus).read(record, body)?;
         let is_checked = protocol::properties::contains(record.properties, CHECKED);
         if let Some(validator) = self.configuration.validator(bus).filter(|_| !is_checked) {
             validator.validate(&mut event.clone()).map_err(|error| error.to_string())?;

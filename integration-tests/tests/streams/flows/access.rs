@@ -45,4 +45,13 @@ fn a_user_can_save_only_flows_whose_sources_targets_and_functions_are_permitted(
     ada.fails("apply -f -", &file.replace("topic: a-out", "topic: $.data.topic"), &["Super"]);
     let lookup = flow_file("a", "[{lookup: {topic: salaries, key: $.id, into: $.data.pay}}]");
     ada.fails("apply -f -", &lookup, &["Topic:salaries"]);
+    ada.fails(
+        "apply -f -",
+        &flow_file("a", "[{encode: {subject: salaries-value}}]"),
+        &["Topic:salaries"],
+    );
+    for end in ["rocketmq, config: {topic: a-in", "rocketmq, config: {topic: a-out"] {
+        let kafka = "kafka, config: {topic: a, registryConnection: theirs";
+        ada.fails("apply -f -", &file.replace(end, kafka), &["Connection:theirs"]);
+    }
 }

@@ -8,6 +8,7 @@ mod failures;
 mod files;
 mod nexmark;
 mod proxies;
+mod schemas;
 mod shell;
 mod stock;
 mod totals;

@@ -49,7 +49,7 @@ struct History {
 
 impl Description {
     pub(crate) fn read(event: &Event) -> Option<Self> {
-        let data = event.data.as_ref()?.bytes();
+        let data = event.readable_data().ok()?;
         let (shape, message) = (read_schema(data)?, serde_json::from_slice::<Value>(data).ok()?);
         // The time of writing follows the order of the events. The time of a commit can precede an earlier snapshot.
         let times = [&message["ts_ms"], &message["ts"], &message["source"]["ts_ms"]];

@@ -36,7 +36,7 @@ impl TargetOptions {
                 Work::Schema(table(&*target.outgoing(delivery)?)?, description.into())
             } else {
                 let event = target.outgoing(delivery)?;
-                let (table, data) = (table(&event)?, target.payload(&event)?);
+                let (table, data) = (table(&event)?, target.document(&event)?);
                 if self.mode != Mode::Cdc || !is_truncation(&data) {
                     rows.push((table, data));
                     continue;
@@ -50,7 +50,7 @@ impl TargetOptions {
 
     /// Whether the event is a tombstone or a schema event. Applications can use the same words in their types.
     pub fn has_no_row(&self, event: &Event) -> bool {
-        let data = event.data.as_ref().map_or(&[][..], |it| &it.bytes()[..]);
+        let Ok(data) = event.readable_data().map(|it| &it[..]) else { return false };
         // An event that has passed through another system can have lost its type.
         let is_change = self.mode == Mode::Cdc && !self.has_body;
         if data.is_empty() || data == b"null" {

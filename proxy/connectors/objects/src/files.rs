@@ -78,7 +78,12 @@ impl Encoder {
 
     /// The record of an event, before the format is applied.
     pub(crate) fn content(&self, event: &Event) -> Result<Bytes, SinkError> {
-        if self.has_whole_events { Ok(event.to_json().into()) } else { self.target.payload(event) }
+        match self.format {
+            _ if self.has_whole_events => Ok(event.to_json().into()),
+            // The default columns have room for both the stored bytes and their JSON.
+            Format::Parquet(None) => self.target.payload(event),
+            _ => self.target.document(event),
+        }
     }
 
     pub(crate) fn encode(&self, batch: &OwnedBatch) -> Result<Encoded, SinkError> {

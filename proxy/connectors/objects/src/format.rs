@@ -154,6 +154,8 @@ fn push_event(
     let properties = object(event.others.iter().map(|(name, value)| (&**name, &**value)));
     let data = std::str::from_utf8(content).ok().filter(|_| json::parse(content).is_ok());
     let has_bytes = data.is_none() && (event.data.is_some() || !content.is_empty());
+    let data =
+        data.or_else(|| event.decoded_json().filter(|_| event.data.as_deref() == Some(content)));
     writer.push(&[
         Value::Text(&event.id),
         Value::Text(&event.source),

@@ -178,7 +178,7 @@ impl ClickHouse {
                 // The runtime halves the batch, and never needs to refuse a single event for this reason.
                 return Err(SinkError::refused("the events of a batch name different tables"));
             }
-            rows += &text::object_line(&target.payload(&event)?)?;
+            rows += &text::object_line(&target.document(&event)?)?;
             rows.push('\n');
         }
         let table = self.qualified(&first.unwrap_or_default());

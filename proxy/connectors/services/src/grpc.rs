@@ -117,7 +117,7 @@ impl Sink for Grpc {
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
         let event = self.target.outgoing(delivery)?;
-        let message = self.method.encode(&self.target.payload(&event)?)?;
+        let message = self.method.request(&self.target, &event)?;
         let message = DynamicMessage::decode(self.method.input.clone(), message);
         let body = serde_json::to_vec(&message.map_err(SinkError::refused)?);
         let metadata = self.metadata(delivery, &event)?;
@@ -139,7 +139,7 @@ impl Sink for Grpc {
 impl Grpc {
     async fn call(&self, delivery: &Delivery<'_>) -> Result<(), SinkError> {
         let event = self.target.outgoing(delivery)?;
-        let message = self.method.encode(&self.target.payload(&event)?)?;
+        let message = self.method.request(&self.target, &event)?;
         let mut metadata = self.metadata(delivery, &event)?;
         let dialer = self.context.dialer(self.target.target.connection.as_deref())?;
         authorize(&dialer, &mut metadata)?;

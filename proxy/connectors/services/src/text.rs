@@ -48,7 +48,7 @@ pub(crate) fn escaped(
 ) -> Result<String, SinkError> {
     match target.target.config.get(key) {
         None => {
-            let data = event.data.as_ref().map_or(&[][..], |data| &data.bytes()[..]);
+            let data = event.readable_data().map_err(SinkError::refused)?;
             let binary = |_| SinkError::refused(format!("the data is not UTF-8; set `{key}`"));
             std::str::from_utf8(data).map(escape).map_err(binary)
         }

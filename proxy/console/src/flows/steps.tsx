@@ -24,6 +24,13 @@ const FORMS: Record<Exclude<StepKind, "edits">, (props: Props) => ComponentChild
     <Code language="javascript" label={t.function} unseenLabel hint={t.jsHint} failedLine={failedLine} />
   ),
   parse: ParseForm,
+  encode: () => (
+    <div class="fields">
+      <Text name="subject" label={t.encodeSubject} placeholder="orders-value" />
+      <Text name="version" label={t.encodeVersion} notation={number} hint={t.encodeVersionHint} />
+      <Text name="message" label={t.encodeMessage} />
+    </div>
+  ),
   split: SplitForm,
   set: () => (
     <Pairs label={t.attributes} hint={t.setHint} keys={["type", "subject", "partitionkey", "source", "time"]} />

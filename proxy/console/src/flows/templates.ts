@@ -1,6 +1,7 @@
 // The steps that the editor offers. Each begins with the fields of the real messages, so that it has a result at once.
 
 import {
+  Binary,
   Braces,
   Code,
   CopyMinus,
@@ -66,6 +67,7 @@ export const TEMPLATES = {
   edits: { icon: PencilLine, make: edits },
   js: { icon: Code, make: () => "export default ({ data }) => {\n  return { data };\n};\n" },
   parse: { icon: Braces, make: () => ({ format: "json" }) },
+  encode: { icon: Binary, make: () => ({}) },
   split: { icon: Scissors, make: split },
   set: { icon: Tag, make: () => ({}) },
   lookup: { icon: Database, make: (fields) => ({ key: idOf(fields), into: "$.data.found" }) },

@@ -6,7 +6,7 @@
 use api::{Need, Result};
 use auth::Action::{Create, Pub, Sub, Update};
 use auth::{Action, Kind};
-use connector::Connector;
+use connector::{Connector, REGISTRY_CONNECTION};
 use flow::{Definition, Node, Plan, SourceKind};
 use serde_json::{Value, json};
 
@@ -34,7 +34,9 @@ pub(crate) fn of_definition(table: &[Connector], definition: &Definition) -> Opt
         needs.extend(named(Kind::Group, &source["config"]["group"], READ));
     }
     needs.extend(named(Kind::Connection, &source["connection"], USE));
+    needs.extend(named(Kind::Connection, &source["config"][REGISTRY_CONNECTION], USE));
     for step in flow["steps"].as_array().into_iter().flatten() {
+        needs.extend(step["encode"]["subject"].as_str().and_then(rules::subject_permission));
         needs.extend(named(Kind::Topic, &step["lookup"]["topic"], READ));
         needs.extend(named(Kind::Connection, &step["call"]["connection"], USE));
     }
@@ -89,6 +91,10 @@ fn of_plan(table: &[Connector], plan: &Plan) -> Option<Vec<Need>> {
     let mut needs: Vec<Need> = source.names.iter().map(|it| (kind, it.clone(), READ)).collect();
     needs.extend(source.group.clone().map(|group| (Kind::Group, group, READ)));
     needs.extend(plan.lookup_topics().into_iter().map(|it| (Kind::Topic, it.to_owned(), READ)));
+    needs.extend(plan.encodings().filter_map(|it| rules::subject_permission(&it.subject)));
+    if let Some(name) = source.outside.as_ref().and_then(|it| it.config.get(REGISTRY_CONNECTION)) {
+        needs.push((Kind::Connection, name.constant()?.into(), USE));
+    }
     let calls = plan.calls();
     let used = calls.iter().filter_map(|call| call.connection).chain(source.connection.as_deref());
     needs.extend(used.map(|name| (Kind::Connection, name.to_owned(), USE)));

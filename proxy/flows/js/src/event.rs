@@ -141,13 +141,16 @@ impl<'a, 'e> Input<'a, 'e> {
         if !fits && event.datacontenttype == self.event.datacontenttype {
             event.datacontenttype = Some(content_type.into());
         }
-        event.data = Some(bytes.into());
+        // Later steps can still read the fields of data that the function has not changed.
+        let unchanged =
+            self.event.data.as_ref().filter(|it| it.decoded().is_some() && it[..] == bytes);
+        event.data = Some(unchanged.cloned().unwrap_or_else(|| bytes.into()));
         Ok(())
     }
 }
 
 fn read_data<'a>(engine: &'a Engine, event: &Event) -> Result<(Form, Value<'a>), Thrown> {
-    // `data_form` would scan the JSON once more, so it is asked only about other data.
+    // `stored_form` would scan the JSON once more, so it is asked only about other data.
     if let Some(data) = event.data.as_ref().filter(|_| event.says_json())
         && let Ok(text) = std::str::from_utf8(data)
         && let Some(value) = reader::read(engine, text)?
@@ -157,7 +160,7 @@ fn read_data<'a>(engine: &'a Engine, event: &Event) -> Result<(Form, Value<'a>),
             value,
         ));
     }
-    Ok(match event.data_form() {
+    Ok(match event.stored_form() {
         DataForm::None => (Form::None, engine.undefined()),
         DataForm::Json(text) | DataForm::Text(text) => (Form::Text, engine.string(text)?),
         DataForm::Bytes(bytes) => (Form::Bytes, engine.bytes(bytes)?),

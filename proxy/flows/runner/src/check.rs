@@ -14,6 +14,7 @@ use worker::{Queue, offsets, topics};
 
 use crate::host::{Identity, is_inside};
 use crate::outside::{INSPECTION_TIMEOUT, Outside, limited};
+use crate::schemas;
 use crate::shared::Shared;
 use crate::source::Source;
 use crate::topology::refusal_of_stock;
@@ -45,11 +46,27 @@ pub(crate) async fn check(
         let connection = context.services.connection(name);
         add(format!("connection `{name}`"), connection.map(|_| "exists".into()).map_err(Invalid));
     }
+    let formats = context.services.formats();
+    for encoding in plan.encodings() {
+        let found = schemas::check(formats.registry(), encoding).map_err(Invalid);
+        add(
+            format!("subject `{}`", encoding.subject),
+            found.map(|id| format!("the schema has the id {id}")),
+        );
+    }
     let warning = |subject: &str, detail| Check {
         warning: true,
         ..of_outcome(subject.to_owned(), Ok(detail))
     };
     checks.extend(plan.warnings().iter().map(|detail| warning("steps", detail.clone())));
+    let first =
+        plan.step_kinds().into_iter().find(|it| !matches!(*it, "filter" | "set" | "dedupe"));
+    if matches!(first, Some("js" | "state"))
+        && source.schema_topic(None).is_some_and(|it| formats.is_binary(&it))
+    {
+        let detail = "a function gets Avro and Protobuf as bytes; to give it the fields, put `parse: json` before it";
+        checks.push(warning("steps", detail.to_owned()));
+    }
     if let Some((bytes, detail)) = estimate_state(&source, plan).await {
         let limit = plan.options().state_bytes_max.min(shared.settings.state_bytes_max);
         let detail = format!("{detail}; the limit in each proxy is {} MiB", limit >> 20);

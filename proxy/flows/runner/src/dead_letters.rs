@@ -54,6 +54,12 @@ pub(crate) async fn list(
     }
     letters.sort_by_key(|letter| letter.stored_ms);
     letters.truncate(count);
+    let formats = instance.shared.context.services.formats();
+    for DeadLetter { failure, event, .. } in &mut letters {
+        if let Some(topic) = instance.source.schema_topic(failure.position.as_deref()) {
+            formats.attach(&topic, event);
+        }
+    }
     Ok((letters, total))
 }
 

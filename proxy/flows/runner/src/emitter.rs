@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use backend::Entry;
 use connector::{CompiledTarget, Delivery, EVENT_BYTES_MAX, SinkError, TopicMessage};
 use events::event::Event;
 use events::event::message::{PARTITION_KEY, PLAIN};
 use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
 use protocol::properties::{self, name};
+use registry::Formats;
 use remoting::clock;
 use tokio::runtime::Handle;
 
@@ -28,6 +30,8 @@ pub(crate) struct Emitter {
     /// Events without a key keep their order among those with the same number.
     spread: u32,
     compacted: CompactedTopics,
+    /// The schemas at the time when the input was read.
+    pub(crate) formats: Arc<Formats>,
     drafts: Vec<Draft>,
     pub(crate) shuffle: shuffle::Writer,
     pub(crate) counts: Counts,
@@ -72,6 +76,7 @@ impl Emitter {
         let shuffle = shuffle::Writer::new(plan.options().partitions);
         Ok(Self {
             compacted: CompactedTopics::new(instance.shared.brokers.clone(), runtime),
+            formats: instance.shared.context.services.formats(),
             instance,
             targets,
             spread,
@@ -197,14 +202,19 @@ impl Emitter {
     }
 
     /// Sends an event to a topic as it is.
-    pub(crate) fn topic(&mut self, topic: String, event: &Event) {
+    pub(crate) fn topic(&mut self, topic: String, event: &Event) -> worker::Result<()> {
         let (mut stored, body) = event.to_message();
         let id = self.instance.shared.context.services.message_id();
         properties::append(&mut stored, name::UNIQ_KEY, id.as_bytes());
+        let entry = draft::entry(stored, body);
+        if let Err(error) = self.check_schema(&topic, &entry) {
+            return self.dead_letter(event, Failure::of_topic(&topic, error.message), None);
+        }
         let queue = self.choice(event.attribute("partitionkey").map(str::to_owned));
         let to = Destination::Topic { name: topic, queue, is_bus: false };
         self.counts.written += 1;
-        self.push(Draft { to, entry: draft::entry(stored, body), origin: None }, Subject::Other);
+        self.push(Draft { to, entry, origin: None }, Subject::Other);
+        Ok(())
     }
 
     pub(crate) fn dead_letter(
@@ -286,7 +296,16 @@ impl Emitter {
             // Releases without connectors may read the outbox for their own types of targets.
             let may_pack =
                 plan.source().outside.is_some() || !is_built_in(&plan.targets()[index].target);
-            let entry = parcel::encode(event, may_pack, self.bytes_max(index));
+            let limit = self.bytes_max(index);
+            let entry = match event.data.as_ref().filter(|it| it.decoded().is_some()) {
+                None => parcel::encode(event, may_pack, limit),
+                // Only the packed form carries the decoded JSON.
+                Some(_) if plan.targets()[index].reads_data() => parcel::encode(event, true, limit),
+                Some(data) => {
+                    let data = Some(data.bytes().clone().into());
+                    parcel::encode(&Event { data, ..event.clone() }, may_pack, limit)
+                }
+            };
             let to = Destination::Outside {
                 index,
                 id: self.delivery_id(index, event, origin),
@@ -302,6 +321,7 @@ impl Emitter {
             (message.topic, message.key, message.entry)
         } else {
             let message = self.topic_message(index, target, &delivery).await?;
+            self.check_schema(&message.topic, &message.entry)?;
             (message.topic, message.group, message.entry)
         };
         if [
@@ -360,6 +380,12 @@ impl Emitter {
             }
         }
         Ok(message)
+    }
+
+    /// A step may have read newer schemas, so a refusal is confirmed with those.
+    fn check_schema(&self, topic: &str, entry: &Entry) -> Result<(), SinkError> {
+        let check = |formats: &Formats| connector::check_schema(formats, topic, entry);
+        check(&self.formats).or_else(|_| check(&self.instance.shared.context.services.formats()))
     }
 
     /// Whether a target may store an event in a compacted topic.

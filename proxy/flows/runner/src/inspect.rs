@@ -74,12 +74,26 @@ pub(crate) async fn sample(
             (offset, bytes) = (next_offset, bytes + records.len());
             for record in topics::decode(&records) {
                 let event = source.event(&record, &records).ok().flatten();
-                events.extend(event.map(|event| (event, record.store_timestamp)));
+                events.extend(event.map(|event| (event, record.store_timestamp, &queue.topic)));
             }
         }
     }
-    events.sort_by_key(|(_, stored_ms)| *stored_ms);
-    Ok(events.split_off(events.len().saturating_sub(count)))
+    events.sort_by_key(|(_, stored_ms, _)| *stored_ms);
+    let formats = context.services.formats();
+    let newest = events.split_off(events.len().saturating_sub(count)).into_iter();
+    let decoded = newest.map(|(mut event, stored_ms, topic)| {
+        if !source.cluster.is_remote() {
+            formats.attach(topic, &mut event);
+        }
+        (event, stored_ms)
+    });
+    Ok(decoded.collect())
+}
+
+pub(crate) fn decode_sample(shared: &Shared, plan: &Plan, event: &mut Event) {
+    if let Some(topic) = Source::new(plan, &shared.context, &shared.host).schema_topic(None) {
+        shared.context.services.formats().attach(&topic, event);
+    }
 }
 
 /// Runs the steps of a plan on a step thread, with the real lookup topics and servers.

@@ -41,6 +41,7 @@ mod processor;
 mod report;
 mod router;
 mod runner;
+mod schemas;
 mod send;
 mod senders;
 mod services;

@@ -44,7 +44,8 @@ pub(crate) enum State {
 
 #[derive(Debug, Default)]
 pub(crate) struct Values {
-    pub(crate) by_key: HashMap<String, Bytes>,
+    /// Each value has the event type or tag of its message, which can select its schema.
+    pub(crate) by_key: HashMap<String, (Bytes, Box<str>)>,
     bytes: usize,
     /// The offset of the next message of each queue.
     next: HashMap<Queue, i64>,
@@ -151,14 +152,15 @@ impl Values {
         let first = self.next.get(queue).copied().unwrap_or(0);
         for record in topics::decode(records).filter(|record| record.queue_offset >= first) {
             let Some(key) = properties::get_str(record.properties, name::KEYS) else { continue };
-            if let Some(old) = self.by_key.remove(key) {
-                self.bytes -= key.len() + old.len() + ENTRY_OVERHEAD;
+            if let Some((old, kind)) = self.by_key.remove(key) {
+                self.bytes -= key.len() + old.len() + kind.len() + ENTRY_OVERHEAD;
             }
             let body = source::body(&record, records)?;
             if !body.is_empty() {
-                self.bytes += key.len() + body.len() + ENTRY_OVERHEAD;
+                let kind = registry::type_of_message(record.properties);
+                self.bytes += key.len() + body.len() + kind.len() + ENTRY_OVERHEAD;
                 // A slice would keep the whole response in memory.
-                self.by_key.insert(key.to_owned(), Bytes::copy_from_slice(&body));
+                self.by_key.insert(key.to_owned(), (Bytes::copy_from_slice(&body), kind.into()));
             }
         }
         self.next.insert(queue.clone(), first.max(next_offset));

@@ -29,7 +29,7 @@ impl Parcel {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.event.data.as_ref().map_or(0, |data| data.bytes().len())
+        self.event.data.as_ref().map_or(0, |data| data.memory())
     }
 
     /// The number of this event in its stream. A failover can truncate the outbox together with its reader's checkpoint,
@@ -54,7 +54,8 @@ impl Parcel {
 
 /// Encodes an event for the outbox. The binary form is faster, but releases without connectors cannot read it.
 pub(crate) fn encode(event: &Event, may_pack: bool, body_bytes_max: usize) -> Entry {
-    let packed = may_pack.then(|| payload::encode_event(event, &Stamp::UNKNOWN));
+    let packed =
+        may_pack.then(|| payload::encode_event_within(event, &Stamp::UNKNOWN, body_bytes_max));
     match packed.filter(|body| body.len() <= body_bytes_max) {
         Some(body) => draft::entry(properties::encode([(PACKED, "1")]), body.into()),
         None => draft::message_of(event),

@@ -351,6 +351,11 @@ impl Runner {
         ))
     }
 
+    /// Decodes an event that a user has given for a preview, as if the source had it.
+    pub fn decode_sample(&self, plan: &Plan, event: &mut Event) {
+        inspect::decode_sample(&self.shared, plan, event);
+    }
+
     /// Returns the oldest dead letters that have not been redriven, and the number of all of these.
     pub async fn dead_letters(
         &self,

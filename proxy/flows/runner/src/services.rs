@@ -1,4 +1,4 @@
-//! The services that steps use: `lookup` and `call`. Their requests run on the proxy's runtime, not on the step thread.
+//! The services that steps use: `lookup`, `call` and `encode`. Their requests run on the proxy's runtime, not on the step thread.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use connector::{Call, SinkError};
-use flow::{Request, Response};
+use events::event::Event;
+use flow::{Encoding, Request, Response};
 use remoting::clock;
 use tokio::runtime::Handle;
 
 use crate::lookup::{self, State, Table};
 use crate::meter::{PAUSE_MAX, TaskMeter};
+use crate::schemas::Schemas;
 use crate::shared::Shared;
 
 #[derive(Debug)]
@@ -20,6 +22,7 @@ pub(crate) struct Services {
     shared: Arc<Shared>,
     pub(crate) runtime: Handle,
     meter: Arc<TaskMeter>,
+    pub(crate) schemas: Schemas,
     tables: RefCell<HashMap<String, Arc<Table>>>,
     /// A lookup must see the values that were stored before this moment.
     required_at: Instant,
@@ -29,7 +32,8 @@ impl Services {
     /// Call this on the proxy's runtime.
     pub(crate) fn new(shared: Arc<Shared>, meter: Arc<TaskMeter>) -> Self {
         let (runtime, required_at) = (Handle::current(), clock::instant());
-        Self { shared, runtime, meter, tables: RefCell::default(), required_at }
+        let schemas = Schemas::new(shared.context.clone(), meter.clone());
+        Self { shared, runtime, meter, schemas, tables: RefCell::default(), required_at }
     }
 
     /// Makes the following lookups see all values that are stored now.
@@ -76,7 +80,15 @@ impl flow::Services for Services {
             let current = state.borrow_and_update().clone();
             match current {
                 State::Ready(values) if values.read().current_at >= Some(self.required_at) => {
-                    return Ok(values.read().by_key.get(key).cloned());
+                    let mut event = match values.read().by_key.get(key) {
+                        Some((body, kind)) if self.schemas.applies(topic, body) => {
+                            Event { data: Some(body.clone().into()), ..Event::new("", "", &**kind) }
+                        }
+                        found => return Ok(found.map(|it| it.0.clone())),
+                    };
+                    self.schemas.attach(topic, &mut event).await;
+                    let value = event.readable_data().cloned().map(Some);
+                    return value.map_err(|it| format!("for the key {key:?} of `{topic}`, {it}"));
                 }
                 State::Ready(values) => {
                     let (name, cluster) = (topic.to_owned(), self.shared.local.clone());
@@ -101,6 +113,10 @@ impl flow::Services for Services {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    async fn encode(&self, encoding: &Encoding, json: &str) -> Result<Vec<u8>, String> {
+        self.schemas.encode(encoding, json).await
     }
 
     async fn content_type(&self, connection: &str) -> Option<String> {

@@ -180,6 +180,14 @@ impl Source {
         }
     }
 
+    /// The topic whose schemas apply to an event with this position, or else the first one. The ids in the events of
+    /// other clusters and systems belong to another registry, so they have none.
+    pub(crate) fn schema_topic(&self, position: Option<&str>) -> Option<String> {
+        let first = self.plan.source().names.first().filter(|_| !self.cluster.is_remote());
+        let first = self.topic(first?)?;
+        Some(position.and_then(|it| it.split_once('/')).map_or(first, |it| it.0.to_owned()))
+    }
+
     pub(crate) fn is_bus(&self) -> bool {
         matches!(self.plan.source().kind, SourceKind::Bus)
     }

@@ -15,6 +15,7 @@ use flow::{Input, Output, Stage};
 use flow_state::Progress;
 use mirror::mark::{self, Mark};
 use parking_lot::Mutex;
+use registry::name::Owner;
 use remoting::clock;
 use worker::Queue;
 
@@ -92,6 +93,8 @@ pub(crate) struct Steps {
     batch_bytes: usize,
     /// Whether other flows write the source, so that the order within a queue does not show which events are late.
     is_mixed: bool,
+    /// Whether the data of source messages is decoded. A flow that only copies them saves that work.
+    decodes: bool,
     /// While the source queue has a backlog, the time until which shuffle records are collected for one commit.
     collects_until_ms: Option<i64>,
 }
@@ -153,6 +156,7 @@ impl Steps {
             chunks_done: 0,
             batch_bytes: BATCH_BYTES.min(spec.lead(instance.state_bytes_max()).bytes_max as usize),
             is_mixed: false,
+            decodes: false,
             collects_until_ms: None,
             emitter: Emitter::new(
                 instance.clone(),
@@ -218,10 +222,16 @@ impl Steps {
     /// Prepares for new input, which may depend on anything that has happened before it was read.
     fn received(&mut self) {
         self.services.require_current_tables();
+        self.emitter.formats = self.services.schemas.renew();
         if let Role::Source(_) = self.role {
             let (flow, links) = (&self.instance.flow, self.instance.shared.links.lock().clone());
             self.is_mixed = flow.has_event_time() && !links.writers(flow).is_empty();
             self.emitter.readers = links.readers(flow).to_vec();
+            // Decoding also finds a new schema before the output is checked against it.
+            self.decodes = flow.reads_own_cluster()
+                && (flow.plan.reads_data()
+                    || !self.emitter.readers.is_empty()
+                    || self.emitter.formats.registry().enforces(Owner::Cluster));
         }
     }
 
@@ -294,7 +304,10 @@ impl Steps {
             || mark.is_some() && self.instance.flow.plan.options().copies == Copies::Ignore;
         match if is_skipped { Ok(None) } else { self.instance.source.event(&record, bytes) } {
             Ok(None) => {}
-            Ok(Some(event)) => {
+            Ok(Some(mut event)) => {
+                if self.decodes {
+                    self.services.schemas.attach(record.topic, &mut event).await;
+                }
                 self.enter(event, stored_ms, (queue, offset), place, &mut progress).await?;
             }
             Err(reason) => {
@@ -378,10 +391,16 @@ impl Steps {
     /// Gives a dead letter to the step or the target that has failed.
     async fn redrive(&mut self, bytes: &Bytes) -> worker::Result<()> {
         let (record, instance) = (input::record(bytes), self.instance.clone());
-        let event = draft::event_or_raw(record.topic, &draft::entry_of(&record, bytes));
+        let mut event = draft::event_or_raw(record.topic, &draft::entry_of(&record, bytes));
         let (plan, failure) =
             (&instance.flow.plan, draft::failure_of(record.properties).unwrap_or_default());
         let origin = instance.origin(failure.position.as_deref());
+        // The result of an `encode` step has an id of this registry, whatever the source is.
+        let is_encoded = failure.target.is_some() && plan.encodings().next().is_some();
+        let topic = instance.source.schema_topic(failure.position.as_deref());
+        if topic.is_some() || is_encoded {
+            self.services.schemas.attach(&topic.unwrap_or_default(), &mut event).await;
+        }
         let is_named = |target: &flow::Target| Some(&target.target.name) == failure.target.as_ref();
         if let Some(index) = plan.targets().iter().position(is_named).filter(|_| !failure.truncated)
         {
@@ -397,8 +416,25 @@ impl Steps {
             return self.emitter.dead_letter(&event, failure, origin);
         }
         if let Some(topic) = failure.topic {
-            self.emitter.topic(topic, &event);
-            return Ok(());
+            return self.emitter.topic(topic, &event);
+        }
+        if let Some(Ok(outside)) = instance.outside.clone().filter(|_| failure.kind == "source") {
+            let rejected = event.clone();
+            let decoding = self
+                .services
+                .runtime
+                .spawn(async move { outside.source.decode_again(rejected).await });
+            match decoding.await.map_err(|stopped| stopped.to_string())? {
+                Ok(decoded) => event = decoded,
+                Err(error) if error.is_retryable => return Err(error.message.into()),
+                Err(error) => {
+                    return self.emitter.dead_letter(
+                        &event,
+                        Failure { reason: error.message, ..failure },
+                        origin,
+                    );
+                }
+            }
         }
         let outline = failure.outline.as_deref().unwrap_or_default();
         let Some(first_step) = plan.outline().resume(outline, failure.resume) else {

@@ -165,6 +165,7 @@ impl StatefulStep for Join {
             ));
         };
         if selection.is_right {
+            view.event.readable_data().map_err(Failure::new)?;
             self.shuffle_right(view, &mut add)?;
         }
         if selection.is_left {

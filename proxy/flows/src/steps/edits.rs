@@ -78,6 +78,9 @@ impl Edits {
                 location.change_data(&mut result, change)?;
             } else if let Some(json) = location.change_fields(&view, change)? {
                 edited = Some(json);
+            } else if edited.is_none() {
+                // The format of the output must not depend on whether an event has the field.
+                edited = result.decoded_json().map(str::to_owned);
             }
         }
         if let Some(json) = edited {

@@ -88,6 +88,9 @@ impl Parse {
         let found = self.path.as_ref().map(|path| path.require(&view)).transpose()?;
         let text = match &found {
             Some(found) => found.text(),
+            None if matches!(self.format, Format::Json) && self.charset == UTF_8 => {
+                self.decode(event.readable_data().map_err(Failure::new)?)?
+            }
             None => self.decode(event.data.as_deref().unwrap_or_default())?,
         };
         let store = |value: Found<'_>| match &self.into {

@@ -218,7 +218,7 @@ fn pair(
         let (mut event, partner) =
             (payload::decode_event(left.1)?, payload::decode_event(right.1)?);
         event.id = format!("{}-{}", event.id, partner.id);
-        context.join(event, Some(data_of(&partner)), result_stamp(stamp, stamp.time_ms));
+        context.join(event, Some(data_of(&partner)?), result_stamp(stamp, stamp.time_ms));
     }
     if let Some(name) = next {
         context.set_timer(i64::MIN, Due::EarlyResult, &name);
@@ -270,7 +270,7 @@ fn change_row(
     }
     let mut row = [&order[..], &[has_store_time.into()]].concat();
     if matches!(side, Side::Right | Side::RowWithOtherKey) {
-        row.extend(data_of(&payload::decode_event(payload)?));
+        row.extend(data_of(&payload::decode_event(payload)?)?);
     } else {
         context.set_timer(context.due_ms + DELETION_MS, Due::Expiry, order);
     }
@@ -289,8 +289,9 @@ fn arrival(order: &[u8]) -> Option<&[u8; 8]> {
     order.last_chunk()
 }
 
-fn data_of(event: &Event) -> Vec<u8> {
-    event.data.as_deref().filter(|data| !data.is_empty()).unwrap_or(b"null").to_vec()
+fn data_of(event: &Event) -> Result<Vec<u8>, Error> {
+    let data = event.readable_data().map_err(Error::Invalid)?;
+    Ok(if data.is_empty() { b"null".to_vec() } else { data.to_vec() })
 }
 
 /// A result keeps the position of its source message, and has a time that the next stage still accepts.

@@ -12,6 +12,8 @@ const CLOSES: u8 = 1;
 const HAS_ORIGINAL: u8 = 2;
 const SUBTRACTS: u8 = 4;
 const IS_QUIET: u8 = 8;
+/// The size up to which a payload includes the decoded JSON. It then fits a message of the default size.
+const DECODED_BYTES_MAX: usize = 4_000_000;
 
 /// The part of an event that a window uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,6 +63,12 @@ impl<'a> Sample<'a> {
 
 /// Encodes a whole event, for `dedupe`, `state` and `join`.
 pub fn encode_event(event: &Event, stamp: &Stamp) -> Vec<u8> {
+    encode_event_within(event, stamp, DECODED_BYTES_MAX)
+}
+
+/// Decoded JSON follows the event, where earlier releases ignore it. If it would make the payload larger than
+/// `bytes_max`, an error takes its place, so that the event can still be forwarded.
+pub fn encode_event_within(event: &Event, stamp: &Stamp, bytes_max: usize) -> Vec<u8> {
     let mut payload = header(stamp, 256 + event.data.as_ref().map_or(0, |data| data.len()));
     for text in [&event.id, &event.source, &event.kind] {
         payload.bytes(text.as_bytes());
@@ -76,6 +84,19 @@ pub fn encode_event(event: &Event, stamp: &Stamp) -> Vec<u8> {
         }
     }
     payload.optional(event.data.as_deref());
+    let (is_json, text) = match (event.decoded_json(), event.decode_error()) {
+        (Some(json), _) if payload.len() + json.len() + 8 <= bytes_max => (true, json),
+        (Some(_), _) => (
+            false,
+            &*format!(
+                "it needs more than {bytes_max} bytes with its JSON; select its fields in a first `map` step"
+            ),
+        ),
+        (None, Some(reason)) => (false, reason),
+        (None, None) => return payload,
+    };
+    payload.push(is_json.into());
+    payload.bytes(text.as_bytes());
     payload
 }
 
@@ -93,6 +114,11 @@ pub fn decode_event(payload: &[u8]) -> Result<Event, Error> {
         }
     }
     event.data = reader.optional()?.map(|data| data.to_vec().into());
+    // A join appends one byte of its own.
+    if let Some(data) = event.data.as_mut().filter(|_| reader.0.len() > 1) {
+        let (is_json, text) = (reader.byte()? != 0, reader.text()?.to_owned());
+        data.set_decoded(Some(if is_json { Ok(text) } else { Err(text) }));
+    }
     Ok(event)
 }
 

@@ -26,6 +26,7 @@ use super::handler::{
 };
 use super::{needs, put};
 use crate::bridge::Bridge;
+use crate::bus::decoder::Decoder;
 use crate::bus::past::{RuleDryRun, Selection, TimeRange};
 use crate::bus::shown::{CloudEvent, sample_event};
 use crate::bus::stored::read_event;
@@ -122,6 +123,7 @@ async fn explain(bridge: Arc<Bridge>, request: Request) -> Answer<RuleExplanatio
     let event = put::received(&request)?.into_iter().next();
     let event = event.ok_or_else(|| Error::invalid("the request contains no event"))?;
     let event = event.map_err(|error| Error::invalid(error.to_string()))?;
+    let event = Decoder::new(&bridge.configuration, request.param("bus")).attach(event);
     let rules = bridge.configuration.plan().rules(request.param("bus"));
     let explain = |compiled: &Arc<CompiledRule>| RuleExplanation {
         rule: compiled.rule.name.clone(),
@@ -208,8 +210,11 @@ fn evaluate(
     rule: &CompiledRule,
     events: Vec<(Event, Option<i64>)>,
 ) -> Vec<EventPreview> {
+    let decoder = Decoder::new(&bridge.configuration, &rule.rule.bus);
+    let events: Vec<_> =
+        events.into_iter().map(|(event, ms)| (decoder.attach(event), ms)).collect();
     let explained = |(event, stored_ms): &(Event, Option<i64>)| EventPreview {
-        event: event.into(),
+        event: (&*event.decoded()).into(),
         stored_ms: *stored_ms,
         explanation: rule.explain(event),
         requests: Vec::new(),

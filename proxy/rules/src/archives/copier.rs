@@ -24,6 +24,7 @@ use super::brokers;
 use super::checkpoint::{self, Checkpoint};
 use super::definition::CompiledArchive;
 use crate::bus::Buses;
+use crate::bus::decoder::Decoder;
 use crate::bus::stored::{pack, read_event};
 use crate::names::{GROUP, Reader};
 
@@ -146,11 +147,15 @@ impl Copier<'_> {
         match pulled {
             PullResult::Found { records, next_offset } => {
                 let records = unpack(records, next).map_err(Failed::Unreadable)?;
-                copies = self.select(
-                    &*definition(self.buses, self.reader).await?,
+                let compiled = definition(self.buses, self.reader).await?;
+                let decoder = Decoder::for_records(
+                    &self.buses.configuration,
+                    &compiled.archive.bus,
                     &records,
-                    next_offset,
                 );
+                let decoder =
+                    if compiled.archive.pattern.is_some() { Some(decoder.await) } else { None };
+                copies = self.select(&compiled, decoder.as_ref(), &records, next_offset);
             }
             PullResult::Nothing { next_offset } => self.position.next = next.max(next_offset),
             PullResult::Moved { next_offset } if next_offset > next => {
@@ -189,6 +194,7 @@ impl Copier<'_> {
     fn select(
         &mut self,
         compiled: &CompiledArchive,
+        decoder: Option<&Decoder>,
         records: &Bytes,
         next_offset: i64,
     ) -> Vec<Copy> {
@@ -196,7 +202,10 @@ impl Copier<'_> {
         let oldest_ms = compiled.archive.oldest_ms(clock::now_ms());
         self.position.next = next_offset;
         for record in topics::decode(records) {
-            let event = read_event(&self.queue.topic, &record, records).ok();
+            let event = match decoder {
+                Some(decoder) => decoder.read(&record, records).ok(),
+                None => read_event(&self.queue.topic, &record, records).ok(),
+            };
             if let Some(event) =
                 event.filter(|it| record.store_timestamp >= oldest_ms && compiled.selects(it))
             {

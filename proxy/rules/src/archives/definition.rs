@@ -151,9 +151,10 @@ impl CompiledArchive {
     }
 
     /// Whether an event of the bus belongs in the archive. An event that a replay has published again does not.
+    /// An event whose data cannot be decoded is kept, because its schema may be imported later.
     pub fn selects(&self, event: &Event) -> bool {
         event.attribute(REPLAY).is_none()
-            && self.pattern.as_ref().is_none_or(|it| it.matches(event))
+            && self.pattern.as_ref().is_none_or(|it| it.matches(event) || it.is_undecided(event))
     }
 
     /// Whether a message of the archive's topic belongs to the archive, apart from its time. `event` returns `None` if

@@ -20,6 +20,7 @@ use serde_json::Value;
 use worker::offsets;
 use worker::topics::{self, Queue};
 
+use crate::bus::decoder::Decoder;
 use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
 use crate::bus::{Buses, search};
@@ -43,6 +44,9 @@ pub(crate) struct TimeRange {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct StoredEvent {
     pub(crate) event: CloudEvent,
+    /// The same event with JSON in place of its data, if a schema has decoded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<CloudEvent>,
     /// The queue that stores the event, as `BROKER/QUEUE`.
     pub(crate) queue: String,
     pub(crate) offset: i64,
@@ -106,6 +110,7 @@ impl StoredEvent {
     pub(crate) fn new(record: &Record<'_>, broker: &str, event: &Event) -> Self {
         Self {
             event: event.into(),
+            decoded: CloudEvent::decoded(event),
             queue: format!("{broker}/{}", record.queue_id),
             offset: record.queue_offset,
             stored_ms: record.store_timestamp,
@@ -230,11 +235,12 @@ impl Buses {
         kind: Option<&str>,
         source: Option<&str>,
     ) -> Result<Vec<StoredEvent>> {
+        let decoder = Decoder::new(&self.configuration, bus);
         let pick = |queue: &Queue, record: &Record<'_>, records: &Bytes| {
             let event = read_event(&queue.topic, record, records).ok()?;
             let is_wanted = kind.is_none_or(|kind| event.kind == kind)
                 && source.is_none_or(|source| event.source == source);
-            is_wanted.then(|| StoredEvent::new(record, &queue.broker, &event))
+            is_wanted.then(|| StoredEvent::new(record, &queue.broker, &decoder.attach(event)))
         };
         self.select(&self.queues(bus).await?, selection, pick).await
     }
@@ -269,11 +275,12 @@ impl Buses {
         range: TimeRange,
         samples: usize,
     ) -> Result<RuleDryRun> {
+        let decoder = Decoder::new(&self.configuration, &compiled.rule.bus);
         let (mut events, mut matched, mut some) = (0u64, 0u64, Vec::new());
         let queues = self.queues(&compiled.rule.bus).await?;
         let whole = self
             .scan(&queues, range, |queue, record, records| {
-                if let Ok(event) = read_event(&queue.topic, record, records) {
+                if let Ok(event) = decoder.read(record, records) {
                     events += 1;
                     if compiled.matches(&event) {
                         matched += 1;
@@ -296,6 +303,7 @@ impl Buses {
         range: TimeRange,
         events: usize,
     ) -> Result<InferredSchema> {
+        let decoder = Decoder::new(&self.configuration, bus);
         let (mut sample, mut skipped, mut left) = (Sample::default(), 0u64, events);
         let queues = self.queues(bus).await?;
         for (at, queue) in queues.iter().enumerate() {
@@ -306,7 +314,7 @@ impl Buses {
                 }
                 let event = read_event(&queue.topic, record, records);
                 if let Some(event) = event.ok().filter(|event| event.kind == kind) {
-                    match event.json() {
+                    match decoder.attach(event).json() {
                         Some(data) => sample.add(&data),
                         None => skipped += 1,
                     }

@@ -19,6 +19,13 @@ impl From<&Event> for CloudEvent {
     }
 }
 
+impl CloudEvent {
+    /// The event with JSON in place of its data, if a schema has decoded it.
+    pub fn decoded(event: &Event) -> Option<Self> {
+        event.decoded_json().map(|_| Self::from(&*event.decoded()))
+    }
+}
+
 impl JsonSchema for CloudEvent {
     fn schema_name() -> Cow<'static, str> {
         "Event".into()

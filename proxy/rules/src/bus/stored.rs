@@ -87,7 +87,7 @@ fn unpack(stored: &[u8], body: &[u8]) -> Option<(Vec<u8>, Bytes)> {
 
 /// The approximate memory that an event uses.
 pub(crate) fn bytes(record: &Record<'_>, event: &Event) -> usize {
-    record.properties.len() + event.data.as_ref().map_or(0, |data| data.len())
+    record.properties.len() + event.data.as_ref().map_or(0, |data| data.memory())
 }
 
 /// The key that orders events. Events with the same key are stored in the same queue.

@@ -15,6 +15,7 @@ use worker::offsets;
 use worker::topics::{self, Queue};
 
 use crate::bus::Buses;
+use crate::bus::decoder::Decoder;
 use crate::bus::past::{Selection, queues_of};
 use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
@@ -42,6 +43,9 @@ pub(crate) struct EventDeadLetter {
     status: Option<u16>,
     died_ms: i64,
     event: CloudEvent,
+    /// The same event with JSON in place of its data, if a schema has decoded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<CloudEvent>,
 }
 
 /// The dead letters of a bus, each with the reason why its delivery failed.
@@ -51,9 +55,11 @@ pub(crate) async fn list(
     selection: Selection,
 ) -> Result<Vec<EventDeadLetter>> {
     buses.configuration.bus(bus)?;
-    let pick = |queue: &Queue, record: &Record<'_>, records: &Bytes| {
+    let decoder = Decoder::new(&buses.configuration, bus);
+    let pick = |_: &Queue, record: &Record<'_>, records: &Bytes| {
         let delivery = StoredDelivery::read(record.properties)?;
         let text = |name| properties::get_str(record.properties, name);
+        let event = decoder.read(record, records).ok()?;
         Some(EventDeadLetter {
             rule: delivery.rule,
             target: delivery.target,
@@ -63,7 +69,8 @@ pub(crate) async fn list(
             why: text(WHY).map(str::to_owned),
             status: text(STATUS).and_then(|status| status.parse().ok()),
             died_ms: record.store_timestamp,
-            event: (&read_event(&queue.topic, record, records).ok()?).into(),
+            event: (&event).into(),
+            decoded: CloudEvent::decoded(&event),
         })
     };
     buses.select(&queues_of(&buses.backend, &dead_letter_topic(bus)).await?, selection, pick).await

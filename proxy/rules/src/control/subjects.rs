@@ -79,11 +79,16 @@ pub fn may_read_subject(registry: &Registry, caller: &Caller, name: &str) -> boo
     false
 }
 
+/// The permission that is enough to read a subject, whatever the registry contains.
+pub fn subject_permission(name: &str) -> Option<api::Need> {
+    let owner = name::topic_in(name).map_or_else(|| name::Place::of(name).owner(), Owner::Topic);
+    resource(owner).map(|(kind, name)| (kind, name.to_owned(), LOOK_UP))
+}
+
 /// Fails with an error that names the missing permission, unless [`may_read_subject`] returns true.
 pub fn require_subject(registry: &Registry, caller: &Caller, name: &str) -> api::Result<()> {
-    let owner = name::topic_in(name).map_or_else(|| name::Place::of(name).owner(), Owner::Topic);
-    let missing = resource(owner).filter(|_| !may_read_subject(registry, caller, name));
-    missing.map_or(Ok(()), |(kind, name)| caller.require(kind, name, LOOK_UP))
+    let missing = subject_permission(name).filter(|_| !may_read_subject(registry, caller, name));
+    missing.map_or(Ok(()), |(kind, name, any)| caller.require(kind, &name, any))
 }
 
 fn authorize(registry: &Registry, caller: &Caller, operation: &Operation) -> api::Result<()> {

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::bus::Buses;
+use crate::bus::decoder::Decoder;
 use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
 use crate::delivery::history::{self, HistoryEntry, Outcome};
@@ -24,6 +25,9 @@ pub(crate) struct EventTrace {
     bus: String,
     /// The newest stored event with this id.
     event: CloudEvent,
+    /// The same event with JSON in place of its data, if a schema has decoded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<CloudEvent>,
     stored_ms: i64,
     /// The number of stored events with this id.
     copies: usize,
@@ -78,6 +82,7 @@ pub(crate) async fn event(buses: &Buses, bus: &str, id: &str) -> Result<EventTra
     let event = event.ok_or_else(|| {
         Error::not_found(format!("the bus `{bus}` has no event `{id}`; it may have expired"))
     })?;
+    let event = Decoder::new(&buses.configuration, bus).attach(event);
     let validator = buses.configuration.validator(bus).filter(|_| !is_checked);
     let refused = validator.and_then(|validator| validator.validate(&mut event.clone()).err());
     let mut attempts = history::of(backend, id).await?;
@@ -97,6 +102,7 @@ pub(crate) async fn event(buses: &Buses, bus: &str, id: &str) -> Result<EventTra
     Ok(EventTrace {
         bus: bus.to_owned(),
         event: (&event).into(),
+        decoded: CloudEvent::decoded(&event),
         stored_ms,
         copies,
         rules,

@@ -18,8 +18,8 @@ use worker::offsets;
 use worker::topics::Queue;
 
 use crate::bus::Buses;
+use crate::bus::decoder::Decoder;
 use crate::bus::past::TimeRange;
-use crate::bus::stored::read_event;
 use crate::delivery::stored::StoredDelivery;
 use crate::names::{RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
@@ -103,6 +103,7 @@ async fn count_unread(
     ends: &BTreeMap<Queue, i64>,
 ) -> Result<(u64, bool)> {
     let (mut count, mut is_complete) = (0, true);
+    let decoder = Decoder::new(&buses.configuration, &compiled.rule.bus);
     for (queue, end) in ends {
         let from = offsets::committed(&buses.backend, &reader.group(), queue).await?;
         let from = from.unwrap_or(0);
@@ -111,11 +112,11 @@ async fn count_unread(
         }
         let (queues, offsets) = (std::slice::from_ref(queue), [(queue.clone(), from)].into());
         let range = TimeRange { from_ms: 0, until_ms: i64::MAX };
-        let scan = buses.scan_from(queues, &offsets, range, |queue, record, records| {
+        let scan = buses.scan_from(queues, &offsets, range, |_, record, records| {
             if record.queue_offset >= *end || count >= COUNTED_MAX {
                 return Break(());
             }
-            let event = read_event(&queue.topic, record, records);
+            let event = decoder.read(record, records);
             count += u64::from(event.is_ok_and(|event| compiled.matches(&event)));
             Continue(())
         });

@@ -15,7 +15,8 @@ use tracing::{debug, warn};
 use worker::topics;
 
 use crate::bus::Buses;
-use crate::bus::stored::{bytes, read_event};
+use crate::bus::decoder::Decoder;
+use crate::bus::stored::bytes;
 use crate::delivery::job::{InFlight, Job, Origin};
 use crate::plan::validator::CHECKED;
 
@@ -110,7 +111,8 @@ async fn read(buses: &Buses, in_flight: &InFlight, offset: i64) -> Option<(Event
         tokio::time::sleep(REREAD_DELAY).await;
     };
     let (record, _) = Record::decode(&records).ok().filter(|(it, _)| it.queue_offset == offset)?;
-    let mut event = read_event(&queue.topic, &record, &records).ok()?;
+    let decoder = Decoder::new(&buses.configuration, in_flight.reader.bus().unwrap_or_default());
+    let mut event = decoder.read(&record, &records).ok()?;
     if properties::get(record.properties, CHECKED).is_none() {
         let validator = buses.configuration.validator(in_flight.reader.bus()?);
         // Validation adds the schema's attributes to the event. A violation is ignored, because the event was already

@@ -15,6 +15,7 @@ use worker::{Queue, QueueReader, ReaderOptions};
 use super::replays;
 use super::takeovers::{Share, Takeovers};
 use crate::bus::Buses;
+use crate::bus::decoder::Decoder;
 use crate::bus::stored::{bytes, read_event};
 use crate::delivery::Deliveries;
 use crate::delivery::job::{InFlight, Job};
@@ -74,6 +75,7 @@ pub(super) async fn run(
         let Some(batch) = batch else { break };
         // The events must be matched against every rule that was saved before they were published.
         configuration.catch_up().await;
+        let Some(decoder) = router.decoder(batch.records(), &stop).await else { break };
         let is_wanted = {
             let plan = configuration.plan();
             plan.is_wanted(&in_flight.reader) && !plan.standby.stops(&in_flight.reader)
@@ -85,7 +87,7 @@ pub(super) async fn run(
         if takeovers.next().is_some() {
             continue;
         }
-        let count = batch.for_each(|record, records| router.route(record, records));
+        let count = batch.for_each(|record, records| router.route(&decoder, record, records));
         if let Reader::Bus(bus) = &in_flight.reader {
             buses.count_compared(bus, count);
         }
@@ -150,16 +152,24 @@ impl Router<'_> {
         let mut router = Router { in_flight, only_queue: None, share: Some(&share), ..*self };
         source.end_at(end);
         while let Some(batch) = source.next_after(caught_up(router.only_queue.take())).await {
-            batch.for_each(|record, records| router.route(record, records));
+            let Some(decoder) = self.decoder(batch.records(), stop).await else { return };
+            batch.for_each(|record, records| router.route(&decoder, record, records));
         }
         takeovers.finish(share, source);
     }
 
-    fn route(&mut self, record: &Record<'_>, records: &Bytes) {
+    /// The schemas for some records, unless `stop` is cancelled first.
+    async fn decoder(&self, records: &Bytes, stop: &Shutdown) -> Option<Decoder> {
+        let bus = self.in_flight.reader.bus().unwrap_or_default();
+        stop.run_until_cancelled(Decoder::for_records(&self.buses.configuration, bus, records))
+            .await
+    }
+
+    fn route(&mut self, decoder: &Decoder, record: &Record<'_>, records: &Bytes) {
         match self.in_flight.reader {
             _ if self.share.is_some_and(|it| !it.includes(record)) => {}
             Reader::Retries => self.route_retry(record, records),
-            _ => self.route_event(record, records),
+            _ => self.route_event(decoder, record, records),
         }
     }
 
@@ -175,9 +185,15 @@ impl Router<'_> {
     }
 
     /// Creates a delivery for each target that the event in `record` matches.
-    fn route_event(&mut self, record: &Record<'_>, records: &Bytes) {
+    fn route_event(&mut self, decoder: &Decoder, record: &Record<'_>, records: &Bytes) {
         let (in_flight, offset) = (self.in_flight, record.queue_offset);
         let Some(event) = self.valid_event(record, records) else { return };
+        let event = decoder.attach(event);
+        if let (Some(error), Some(bus)) = (event.decode_error(), in_flight.reader.bus())
+            && self.buses.count_undecodable(bus).is_power_of_two()
+        {
+            warn!(bus, id = event.id, error, "patterns cannot read the data of an event");
+        }
         // Keep the plan locked until this function returns, or a new delivery queue could start with an outdated target.
         let plan = self.buses.configuration.plan();
         let mut targets = plan.matching(&in_flight.reader, &event);
@@ -252,6 +268,7 @@ impl Router<'_> {
             );
             return;
         };
+        let event = Decoder::new(&self.buses.configuration, &retry.bus).attach(event);
         let names = (retry.bus.as_str(), retry.rule.as_str(), retry.target.as_str());
         let plan = self.buses.configuration.plan();
         // The retry is dropped if its target was deleted, or if the rule no longer matches the event.

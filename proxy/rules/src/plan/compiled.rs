@@ -78,7 +78,9 @@ impl CompiledRule {
 
     /// Whether a pending retry of this event should still be delivered for this rule.
     pub(crate) fn wants(&self, event: &Event) -> bool {
-        self.matches(event) || self.has_fired(event)
+        self.matches(event)
+            || self.has_fired(event)
+            || matches!(&self.filter, Filter::Pattern(it) if it.is_undecided(event))
     }
 
     /// Whether this rule's schedule generated the event.

@@ -90,7 +90,7 @@ impl Rows for ArchiveRows {
     fn next(&mut self) -> Result<Option<Row>, Error> {
         while let Some(row) = self.rows.next()? {
             if row.stored_ms >= self.contents.oldest_ms
-                && self.contents.compiled.includes(|| row.event())
+                && self.contents.includes(|| row.event().map(std::borrow::Cow::Borrowed))
             {
                 return Ok(Some(row));
             }

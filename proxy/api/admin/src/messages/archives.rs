@@ -34,7 +34,7 @@ fn contains(contents: &ArchiveContents, record: &Record<'_>) -> bool {
     };
     (record.topic == contents.topic || contents.moved().iter().any(|it| it.topic == record.topic))
         && archives::stored_ms(record) >= contents.oldest_ms
-        && contents.compiled.includes(event)
+        && contents.includes(|| event().map(std::borrow::Cow::Owned))
 }
 
 pub(crate) async fn search(

@@ -292,7 +292,7 @@ impl Sink for Database {
             return Ok(Outgoing { head: "write no row".to_owned(), ..Outgoing::default() });
         }
         let event = self.target.outgoing(delivery)?;
-        let (table, body) = (self.table_of(&event)?, self.target.payload(&event)?);
+        let (table, body) = (self.table_of(&event)?, self.target.document(&event)?);
         let settings = self.target.settings().map_err(|it| SinkError::permanent(it.reason))?;
         let mode = settings.text(MODE.name).unwrap_or_default();
         let head =

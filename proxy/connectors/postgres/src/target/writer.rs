@@ -348,7 +348,7 @@ impl Sink for Writer {
             return Ok(Outgoing { head: "write no row".to_owned(), ..Outgoing::default() });
         }
         let event = self.target.outgoing(delivery)?;
-        let (table, body) = (self.table_of(&event)?, self.target.payload(&event)?);
+        let (table, body) = (self.table_of(&event)?, self.target.document(&event)?);
         let (action, checked) = match self.options.mode {
             Mode::Insert => ("insert into", cdc::parse_row(&body).map(drop)),
             Mode::Upsert => ("upsert into", cdc::parse_row(&body).map(drop)),

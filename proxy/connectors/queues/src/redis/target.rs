@@ -154,7 +154,10 @@ impl Publisher for Writer {
         }
         let empty = || SinkError::refused("the parameter `key` is empty for this event");
         let key = target.identifier("key", event)?.filter(|it| !it.is_empty()).ok_or_else(empty)?;
-        let body = target.payload(event)?;
+        let body = match &*self.mode {
+            "stream" | "string" => target.payload(event)?,
+            _ => target.document(event)?,
+        };
         let mut commands = Vec::new();
         match &*self.mode {
             "stream" => {

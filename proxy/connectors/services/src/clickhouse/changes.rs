@@ -44,7 +44,7 @@ pub(super) async fn write(sink: &ClickHouse, batch: &[Delivery<'_>]) -> Result<(
             continue;
         }
         let event = target.outgoing(delivery)?;
-        let payload = target.payload(&event)?;
+        let payload = target.document(&event)?;
         let number = delivery.version.unwrap_or_else(|| Delivery::version_of(now_ms, at as i64));
         for change in Change::parse(&payload).map_err(SinkError::refused)? {
             let name = sink.table_of(&event)?;
@@ -79,7 +79,7 @@ pub(super) fn preview(
         return Ok(("nothing, because the event changes no row".to_owned(), String::new()));
     }
     let event = sink.server.target.outgoing(delivery)?;
-    let payload = sink.server.target.payload(&event)?;
+    let payload = sink.server.target.document(&event)?;
     let changes = Change::parse(&payload).map_err(SinkError::refused)?;
     let lines = changes.iter().map(|it| format!("{:?} {}\n", it.op, cdc::row_to_json(it.row())));
     Ok((format!("changes of {}", sink.qualified(&sink.table_of(&event)?)), lines.collect()))

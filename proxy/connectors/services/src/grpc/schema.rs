@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use connector::{Settings, SinkError};
+use connector::{CompiledTarget, Settings, SinkError};
+use events::event::Event;
 use events::rule::Invalid;
 use json::{Json, Value};
 use prost::Message as _;
@@ -54,6 +55,14 @@ impl Method {
             is_json: settings.text("encoding") != Some("protobuf"),
             refuses_unknown: settings.text("unknownFields") != Some("ignore"),
         })
+    }
+
+    pub(super) fn request(
+        &self,
+        target: &CompiledTarget,
+        event: &Event,
+    ) -> Result<Bytes, SinkError> {
+        self.encode(&if self.is_json { target.document(event)? } else { target.payload(event)? })
     }
 
     pub(super) fn encode(&self, data: &Bytes) -> Result<Bytes, SinkError> {

@@ -55,7 +55,7 @@ impl Operation {
             return Ok(Vec::new());
         }
         let event = target.outgoing(delivery)?;
-        let payload = target.payload(&event)?;
+        let payload = target.document(&event)?;
         let changes = if mode == "cdc" { Change::parse(&payload) } else { Ok(Vec::new()) };
         let mut changes = changes.map_err(SinkError::refused)?;
         changes.retain(|change| change.op != Op::Truncate || settings.flag("truncate"));

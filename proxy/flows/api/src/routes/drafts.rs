@@ -92,7 +92,10 @@ pub(super) async fn preview(flows: Arc<Flows>, call: Call<PreviewQuery>) -> Answ
 
 async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> Answer<Preview> {
     let inputs = match given_sample(&call.request.body)? {
-        Some(inputs) => inputs,
+        Some(mut inputs) => {
+            inputs.iter_mut().for_each(|(event, _)| flows.runner.decode_sample(&plan, event));
+            inputs
+        }
         None => {
             let drafts = request::connections(&call.request)?;
             stored_sample(&flows, &plan, &drafts, &call.query).await?
@@ -100,10 +103,11 @@ async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> An
     };
     let until_ms = inputs.last().map_or_else(clock::now_ms, |(_, at_ms)| at_ms + 1);
     let (source, stored_ms) =
-        inputs.iter().map(|(event, at_ms)| (CloudEvent::from(event), *at_ms)).unzip();
+        inputs.iter().map(|(event, at_ms)| (CloudEvent::from(&*event.decoded()), *at_ms)).unzip();
     let Evaluation { steps, targets: outputs, dead, truncated } =
         flows.runner.evaluate(&plan, inputs).await.map_err(refusal)?;
-    let shown = |events: &[Event]| events.iter().map(CloudEvent::from).collect();
+    let shown =
+        |events: &[Event]| events.iter().map(|it| CloudEvent::from(&*it.decoded())).collect();
     let steps = steps.iter().zip(1..);
     let steps = steps.map(|(it, step)| StepPreview {
         step,

@@ -119,7 +119,11 @@ pub(super) async fn dead_letters(
     let limit = call.query.limit.unwrap_or(LIMIT_DEFAULT);
     let (letters, total) =
         flows.runner.dead_letters(entry.flow()?, limit).await.map_err(refusal)?;
-    let one = |letter: DeadLetter| FlowDeadLetter { event: (&letter.event).into(), letter };
+    let one = |letter: DeadLetter| FlowDeadLetter {
+        event: (&letter.event).into(),
+        decoded: CloudEvent::decoded(&letter.event),
+        letter,
+    };
     Ok(Json(FlowDeadLetterList { total, dead_letters: letters.into_iter().map(one).collect() }))
 }
 

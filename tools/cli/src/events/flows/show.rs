@@ -135,7 +135,8 @@ pub(super) fn dead_letters(server: &Server, name: &str, limit: usize) -> Result<
     let path = format!("{}/dead-letters?limit={limit}", flow_path(name));
     let response = exact::send(server, "GET", &path, "")?;
     let FlowDeadLetterList { total, dead_letters } = response.read()?;
-    let row = |FlowDeadLetter { letter: DeadLetter { stored_ms, failure, .. }, event }| {
+    let row = |FlowDeadLetter { letter: DeadLetter { stored_ms, failure, .. }, event, decoded }| {
+        let event = decoded.unwrap_or(event);
         let Failure { step, kind, target, line, position, reason, .. } = failure;
         let data = data(&event);
         let data = match data.char_indices().nth(60) {
