@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use events::rule::Bus;
-use events::schema::Schema;
 use formats::Format;
 use protocol::body::catalog::{Observed, Sent, Subscribed};
 
@@ -12,10 +11,13 @@ use crate::channel::Channel;
 use crate::consumer::{Consumer, ConsumerKind, Flow};
 use crate::declaration::{Declarations, Service, Unreadable};
 use crate::mirrors::Mirror;
+use crate::search;
 use crate::shape::Shape;
 use crate::traffic::{Place, Producer, ProducerKind, Traffic};
-use crate::view::{ArchiveEntry, Catalog, ChannelEntry, TypeEntry};
-use crate::{fields, search};
+use crate::view::{ArchiveEntry, Catalog, ChannelEntry, TypeEntry, TypeSchema};
+
+/// Finds the schema of a type by its channel, its topic and its name.
+type SchemaLookup<'a> = &'a mut dyn FnMut(&Channel, &str, &str) -> Option<TypeSchema>;
 
 /// Everything that a catalogue is made from.
 #[derive(Debug, Default)]
@@ -29,7 +31,8 @@ pub struct Inputs {
     pub flows: Vec<Flow>,
     pub mirrors: Vec<Mirror>,
     pub archives: Vec<ArchiveEntry>,
-    pub schemas: Vec<(Channel, Schema)>,
+    /// The types that have a schema of their own.
+    pub with_schema: Vec<(Channel, String)>,
     /// The observations of each broker, with its name.
     pub observed: Vec<(String, Vec<Observed>)>,
 }
@@ -65,7 +68,12 @@ impl Claims {
 }
 
 impl Catalog {
+    /// A catalogue without schemas.
     pub fn assemble(inputs: Inputs) -> Self {
+        Self::assemble_with(inputs, &mut |_, _, _| None)
+    }
+
+    pub fn assemble_with(inputs: Inputs, schema_of: SchemaLookup<'_>) -> Self {
         let Inputs {
             now_ms,
             declarations,
@@ -75,7 +83,7 @@ impl Catalog {
             flows,
             mirrors,
             archives,
-            schemas,
+            with_schema,
             observed,
         } = inputs;
         let mut catalog = Self { now_ms, unreadable, archives, ..Self::default() };
@@ -86,7 +94,7 @@ impl Catalog {
             catalog.bus_of_topic.entry(bus.topic().to_owned()).or_insert_with(|| bus.name.clone());
             buses_of.entry(bus.topic()).or_default().push(channel);
         }
-        catalog.declare(declarations, schemas);
+        catalog.declare(declarations, with_schema);
         let of_flows: HashSet<&String> = flows.iter().filter_map(|it| it.group.as_ref()).collect();
         let mut groups = BTreeMap::<(Channel, &str), &Subscribed>::new();
         for (broker, topic) in
@@ -118,7 +126,7 @@ impl Catalog {
             catalog.flows.push(flow);
         }
         catalog.add_mirrors(mirrors);
-        catalog.complete();
+        catalog.complete(schema_of);
         catalog.mark_forwarded();
         catalog
     }
@@ -140,7 +148,7 @@ impl Catalog {
         self.mirrors = mirrors;
     }
 
-    fn declare(&mut self, mut declarations: Declarations, schemas: Vec<(Channel, Schema)>) {
+    fn declare(&mut self, mut declarations: Declarations, with_schema: Vec<(Channel, String)>) {
         // A topic may have been declared before it got a bus. The declarations of the bus come later, and win.
         declarations.channels.sort_by_key(|it| matches!(it.channel, Channel::Bus(_)));
         declarations.types.sort_by_key(|it| matches!(it.channel, Channel::Bus(_)));
@@ -160,16 +168,13 @@ impl Catalog {
             let entry = self.entry(&declaration.channel).type_named(&declaration.name);
             entry.declaration = Some(declaration);
         }
-        for (channel, schema) in schemas {
-            let entry = self.entry(&channel).type_named(&schema.kind);
-            entry.fields =
-                schema.newest().map(|it| fields::of_schema(&it.schema)).unwrap_or_default();
-            entry.schema = Some(schema);
+        for (channel, name) in with_schema {
+            self.entry(&channel).type_named(&name);
         }
     }
 
     /// Assigns producers and consumers to services, and builds the indexes.
-    fn complete(&mut self) {
+    fn complete(&mut self, schema_of: SchemaLookup<'_>) {
         let lists: [fn(&Service) -> &Vec<String>; 4] =
             [|it| &it.users, |it| &it.groups, |it| &it.sources, |it| &it.addresses];
         let [users, groups, sources, addresses] =
@@ -215,6 +220,11 @@ impl Catalog {
                 it.owner = owner.or_else(|| entry.declaration.as_ref()?.owner.clone());
                 let format = it.declaration.as_ref().and_then(|it| it.format.as_ref());
                 it.format_digest = format.map(Format::digest).or(usual_format);
+                if let Some(TypeSchema { schema, fields, subject }) =
+                    schema_of(channel, &entry.topic, &it.name)
+                {
+                    (it.schema, it.fields, it.subject) = (Some(schema), fields, subject);
+                }
                 it.text = search::text_of(channel, it);
             }
         }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
-const FIELDS_MAX: usize = 2000;
+pub(crate) const FIELDS_MAX: usize = 2000;
 const DEPTH_MAX: usize = 24;
 /// The subschemas that are examined for one place in the data.
 const BRANCHES_MAX: usize = 256;

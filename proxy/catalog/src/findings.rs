@@ -180,7 +180,7 @@ impl Checks<'_> {
     fn run(&mut self) {
         let entry = self.entry;
         let is_id = |it: &&TypeEntry| {
-            !it.is_declared() && it.name.bytes().filter(u8::is_ascii_digit).count() >= 4
+            !it.is_declared_by_name() && it.name.bytes().filter(u8::is_ascii_digit).count() >= 4
         };
         let has_ids = entry.other.is_some() && entry.types.len() >= TYPES_MAX
             || entry.types.values().filter(is_id).count() >= IDS_MIN;
@@ -191,7 +191,7 @@ impl Checks<'_> {
             );
             self.add(Kind::TagsAreIds, None, message);
         }
-        for it in entry.types.values().filter(|it| !has_ids || it.is_declared()) {
+        for it in entry.types.values().filter(|it| !has_ids || it.is_declared_by_name()) {
             for (kind, message) in self.of_type(it) {
                 message.into_iter().for_each(|message| self.add(kind, Some(&it.name), message));
             }

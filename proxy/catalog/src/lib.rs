@@ -7,6 +7,7 @@ pub mod declaration;
 pub mod fields;
 pub mod findings;
 pub mod graph;
+pub mod impact;
 pub mod loops;
 pub mod mirrors;
 pub mod search;

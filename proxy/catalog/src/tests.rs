@@ -1,7 +1,6 @@
 use std::collections::BTreeSet;
 
 use events::rule::{Bus, Rule};
-use events::schema::Saving;
 use protocol::body::catalog::{Observed, ProducerKind, Sampled, Sent, Subscribed};
 use serde_json::{Value, json};
 
@@ -11,6 +10,7 @@ use crate::findings::{self, Kind};
 use crate::loops::{self, Certainty};
 use crate::mirrors::Mirror;
 use crate::shape::Shape;
+use crate::view::TypeSchema;
 use crate::viewer::Unrestricted;
 use crate::{Catalog, Channel, Inputs, graph};
 
@@ -96,13 +96,20 @@ fn declare(inputs: &mut Inputs, name: &str, state: &str) {
     inputs.declarations.types.push(serde_json::from_str(&text).unwrap());
 }
 
+fn assemble(inputs: Inputs) -> Catalog {
+    let schema = json!({"properties": {"id": {"type": "number"}, "note": {}}});
+    let stored = json!({"bus": "shop", "type": "paid", "versions": [{"version": 1, "id": "", "schema": schema}]});
+    let (schema, typed) = (
+        TypeSchema::new(serde_json::from_str(&stored.to_string()).unwrap()),
+        inputs.with_schema.clone(),
+    );
+    Catalog::assemble_with(inputs, &mut |channel, _, name| {
+        typed.contains(&(channel.clone(), name.to_owned())).then(|| schema.clone())
+    })
+}
+
 fn sample(inputs: &mut Inputs, data: Value, hops: u32) {
-    let schema = Some(json!({"properties": {"id": {"type": "number"}, "note": {}}}).into());
-    let schema =
-        Saving { bus: "shop".to_owned(), kind: "paid".to_owned(), schema, ..Saving::default() }
-            .apply(None, 0)
-            .unwrap();
-    inputs.schemas.push((Channel::Bus("shop".to_owned()), schema));
+    inputs.with_schema.push((Channel::Bus("shop".to_owned()), "paid".to_owned()));
     let shape = serde_json::to_string(&Shape { hops, ..Shape::of(&[data], 0, NOW_MS) }).unwrap();
     shop(inputs).sampled.push(Sampled {
         type_name: "paid".to_owned(),
@@ -167,12 +174,12 @@ const CASES: [(Kind, Change); 18] = [
 
 #[test]
 fn each_finding_is_provoked_by_its_cause_and_not_by_a_near_miss() {
-    assert_eq!(findings::find(&Catalog::assemble(tidy()), None, &Unrestricted), []);
+    assert_eq!(findings::find(&assemble(tidy()), None, &Unrestricted), []);
     for (at, (kind, change)) in CASES.into_iter().enumerate() {
         for hit in [true, false] {
             let mut inputs = tidy();
             change(&mut inputs, hit);
-            let found = findings::find(&Catalog::assemble(inputs), None, &Unrestricted);
+            let found = findings::find(&assemble(inputs), None, &Unrestricted);
             assert_eq!(
                 found.iter().filter(|it| it.kind == kind).count(),
                 usize::from(hit),
@@ -188,8 +195,7 @@ fn a_prefix_finds_its_loop_before_any_event_exists() {
         forward("a", "there", json!({"type": [{"prefix": "order."}]}), "b", None),
         forward("b", "back", Value::Null, "a", None),
     ];
-    let catalog =
-        Catalog::assemble(Inputs { buses: vec![bus("a"), bus("b")], rules, ..Inputs::default() });
+    let catalog = assemble(Inputs { buses: vec![bus("a"), bus("b")], rules, ..Inputs::default() });
     let found = loops::closed_by(&catalog, |_, rule| rule == "back");
     let texts: Vec<_> = found.iter().map(ToString::to_string).collect();
     assert_eq!(
@@ -252,12 +258,8 @@ fn loops_of_random_rules_equal_those_of_a_brute_force_search() {
             ..Observed::default()
         };
         let observed = vec![("a".to_owned(), BUSES.map(observe).into())];
-        let catalog = Catalog::assemble(Inputs {
-            buses: BUSES.map(bus).into(),
-            rules,
-            observed,
-            ..Inputs::default()
-        });
+        let catalog =
+            assemble(Inputs { buses: BUSES.map(bus).into(), rules, observed, ..Inputs::default() });
         let found = loops::find(&catalog, &Unrestricted).items;
         for least in [Certainty::Possible, Certainty::Certain] {
             let members =
@@ -290,8 +292,7 @@ fn a_crowded_graph_folds_its_rules_and_keeps_the_other_kinds() {
     inputs.rules.extend(
         (0..500).map(|n| forward("shop", &format!("r{n}"), Value::Null, &format!("b{n}"), None)),
     );
-    let graph =
-        graph::around(&Catalog::assemble(inputs), "bus:shop", None, 2, &Unrestricted).unwrap();
+    let graph = graph::around(&assemble(inputs), "bus:shop", None, 2, &Unrestricted).unwrap();
     let ids: Vec<&str> = graph.nodes.iter().map(|it| it.id.as_str()).collect();
     assert!(
         ["service:till", "group:billing", "bus:b0"].iter().all(|it| ids.contains(it))
@@ -315,7 +316,7 @@ fn a_loop_concerns_the_owners_of_all_its_types() {
     inputs.declarations.channels.push(serde_json::from_value(other).unwrap());
     inputs.rules.push(forward("shop", "there", json!({"type": ["paid"]}), "other", None));
     inputs.rules.push(forward("other", "back", Value::Null, "shop", None));
-    let found = findings::find(&Catalog::assemble(inputs), None, &Unrestricted);
+    let found = findings::find(&assemble(inputs), None, &Unrestricted);
     let [it] = &found[..] else { panic!("{found:?}") };
     assert!(it.message.starts_with("messages will circle: bus:shop/paid"), "{}", it.message);
     assert_eq!((it.kind, it.owner.as_deref()), (Kind::Loop, Some("sales")));
@@ -329,7 +330,7 @@ fn the_search_for_loops_is_complete_for_thousands_of_rules_on_one_bus() {
         forward("a", &format!("r{n}"), json!({"type": [format!("t{n}")]}), "a", Some(&next))
     };
     let rules = (0..2000).map(rule).collect();
-    let catalog = Catalog::assemble(Inputs { buses: vec![bus("a")], rules, ..Inputs::default() });
+    let catalog = assemble(Inputs { buses: vec![bus("a")], rules, ..Inputs::default() });
     let found = loops::find(&catalog, &Unrestricted);
     let lengths: Vec<_> = found.items.iter().map(|it| it.steps.len()).collect();
     assert_eq!((found.is_truncated, lengths), (false, vec![2000]));
@@ -350,7 +351,7 @@ fn edges(catalog: &Catalog, focus: &str, only: Option<&str>) -> Vec<String> {
 fn many_producers_leave_room_for_the_consumers() {
     let mut inputs = tidy();
     shop(&mut inputs).sent.extend((0..58).map(|n| sent("paid", &format!("/{n}"))));
-    let edges = edges(&Catalog::assemble(inputs), "bus:shop", None);
+    let edges = edges(&assemble(inputs), "bus:shop", None);
     assert!(edges.iter().any(|it| it == "bus:shop -> group:billing paid"), "{edges:?}");
 }
 
@@ -358,7 +359,7 @@ fn many_producers_leave_room_for_the_consumers() {
 fn the_graph_of_a_type_has_the_rule_that_writes_it() {
     let mut inputs = tidy();
     inputs.rules.push(forward("shop", "r", json!({"type": ["paid"]}), "other", Some("booked")));
-    let catalog = Catalog::assemble(inputs);
+    let catalog = assemble(inputs);
     assert_eq!(edges(&catalog, "bus:other", Some("booked")), ["rule:shop/r -> bus:other paid"]);
     assert_eq!(edges(&catalog, "bus:other", Some("lost")), [""; 0]);
 }
@@ -370,7 +371,7 @@ fn a_declared_type_that_no_group_of_the_service_selects_has_its_own_edge() {
         let service = json!({"name": "books", "groups": ["billing"], "receives": [{"channel": "bus:shop", "type": name}]});
         inputs.declarations.services.push(serde_json::from_value(service).unwrap());
         shop(&mut inputs).subscribed[0].filter = Some("paid".to_owned());
-        let edges = edges(&Catalog::assemble(inputs), "service:books", None);
+        let edges = edges(&assemble(inputs), "service:books", None);
         assert_eq!(
             edges.contains(&format!("bus:shop .. service:books {name}")),
             is_shown,
@@ -396,9 +397,6 @@ fn a_mirror_connects_the_topics_of_its_patterns_with_other_sites() {
     for (from, to, topic, phase, expected) in cases {
         let definition = json!({"name": "m", "from": from, "to": to, "topics": [topic]});
         let mirrors = vec![Mirror::of(&json!({"definition": definition, "phase": phase})).unwrap()];
-        assert_eq!(
-            edges(&Catalog::assemble(Inputs { mirrors, ..tidy() }), "mirror:m", None),
-            expected
-        );
+        assert_eq!(edges(&assemble(Inputs { mirrors, ..tidy() }), "mirror:m", None), expected);
     }
 }

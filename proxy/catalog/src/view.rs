@@ -1,8 +1,10 @@
 //! The assembled catalogue: channels with their types and consumers, services and teams.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use events::schema::Schema;
+pub use formats::FormatKind;
 
 use crate::channel::Channel;
 use crate::consumer::{Consumer, Flow, Selector};
@@ -65,10 +67,11 @@ pub struct TypeEntry {
     pub declaration: Option<TypeDeclaration>,
     /// The declared owner, or else that of the channel.
     pub owner: Option<String>,
-    /// All versions. For a plain topic, `bus` is the name of the topic.
-    pub schema: Option<Schema>,
-    /// The fields of the newest version.
-    pub fields: Vec<SchemaField>,
+    /// The newest version of its subject, as a JSON Schema.
+    pub schema: Option<Arc<Schema>>,
+    /// The fields of that version.
+    pub fields: Arc<[SchemaField]>,
+    pub subject: Option<TypeSubject>,
     pub traffic: Option<Traffic>,
     pub producers: Vec<Producer>,
     /// The newest message of each producer on each broker, newest first.
@@ -78,6 +81,32 @@ pub struct TypeEntry {
     pub format_digest: Option<u32>,
     /// Its searchable texts in lower case.
     pub(crate) text: String,
+}
+
+/// The subject of the registry that describes a type.
+#[derive(Debug, Clone)]
+pub struct TypeSubject {
+    pub name: String,
+    /// False for the subject of the whole topic or of a format.
+    pub is_own: bool,
+    /// The format of the bodies. A JSON Schema can also describe decoded bodies.
+    pub encoding: FormatKind,
+}
+
+/// The parts of a [`TypeEntry`] that come from the registry. The types of a topic can share them.
+#[derive(Debug, Clone)]
+pub struct TypeSchema {
+    pub schema: Arc<Schema>,
+    pub fields: Arc<[SchemaField]>,
+    pub subject: Option<TypeSubject>,
+}
+
+impl TypeSchema {
+    pub fn new(schema: Schema) -> Self {
+        let fields =
+            schema.newest().map(|it| crate::fields::of_schema(&it.schema)).unwrap_or_default();
+        Self { schema: schema.into(), fields: fields.into(), subject: None }
+    }
 }
 
 impl Catalog {
@@ -143,6 +172,11 @@ impl TypeEntry {
     /// Whether it has a declaration or a schema.
     pub fn is_declared(&self) -> bool {
         self.declaration.is_some() || self.schema.is_some()
+    }
+
+    /// Whether it has a declaration, or a schema that it does not share with its whole topic.
+    pub fn is_declared_by_name(&self) -> bool {
+        self.declaration.is_some() || self.subject.as_ref().is_some_and(|it| it.is_own)
     }
 
     /// The services that were observed to send it.

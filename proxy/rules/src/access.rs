@@ -124,20 +124,6 @@ impl Bridge {
         Ok(Box::pin(self.control.change_subject(operation, caller, dry_run)).await?)
     }
 
-    /// The schemas of the event types of all buses.
-    pub fn all_schemas(&self) -> Vec<Schema> {
-        let registry = self.registry();
-        registry
-            .subjects()
-            .filter(|it| it.event_type().is_some())
-            .map(|it| registry.view(it))
-            .collect()
-    }
-
-    pub fn schema(&self, bus: &str, kind: &str) -> Option<Schema> {
-        self.control.schema(bus, kind).ok()
-    }
-
     pub async fn save_schema(&self, saving: &Saving) -> Result<Schema> {
         Ok(self.control.save_schema(saving).await?.0)
     }

@@ -14,7 +14,7 @@ use crate::access::Access;
 use crate::decoding::{DeclaredFormat, declared, record_of};
 use crate::state::Catalogs;
 use crate::store::Store;
-use crate::{save, store};
+use crate::{registration, save, store};
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct DeclaredFormats {
@@ -68,7 +68,9 @@ async fn delete_if_empty<D: Declaration>(
     let Some(record) = store.record(D::KIND, &key).filter(|it| is_unchanged(&it.value)) else {
         return Ok(false);
     };
-    Box::pin(store.replace(D::KIND, &key, None, Some(record.revision))).await
+    let is_deleted = Box::pin(store.replace(D::KIND, &key, None, Some(record.revision))).await?;
+    registration::update(store).await;
+    Ok(is_deleted)
 }
 
 /// Changes only the format of a declaration, which is created if necessary and deleted if it becomes empty. Returns the previous format.

@@ -7,10 +7,12 @@ use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration as _, TypeDeclaration};
 use events::event::Event;
 use formats::{Format, FormatKind};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use registry::{Decoded, Formats, TopicFormats};
+use rules::{Bridge, Snapshot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::store::{self, Store};
 
@@ -27,8 +29,10 @@ pub(crate) struct DeclaredFormat {
 
 pub(crate) fn declared(store: &Store) -> Vec<DeclaredFormat> {
     // Most declarations have no format, and need not be parsed.
-    let records = |kind| {
-        store.records(kind).filter(|it| {
+    let records = |kind: &str| {
+        let (all, keys) = (store.watch(), format!("{kind}/")..format!("{kind}0"));
+        let all = Vec::from_iter(all.borrow().range(keys).map(|it| it.1.clone()));
+        all.into_iter().filter(|it| {
             it["definition"].as_str().is_some_and(|text| text.contains(r#""format":{"#))
         })
     };
@@ -53,39 +57,64 @@ pub(crate) fn record_of(channel: &Channel, name: Option<&str>) -> (&'static str,
     }
 }
 
-/// The formats by topic, with the count of configuration changes at which they were read.
+/// The first bus of each topic that has one.
+fn buses_by_topic(bridge: &Bridge) -> HashMap<String, String> {
+    bridge.all_buses().into_iter().rev().map(|it| (it.topic().to_owned(), it.name)).collect()
+}
+
+/// The declared formats, except those of a topic whose bus has a declaration in their place.
+pub(crate) fn in_effect(store: &Store) -> Vec<DeclaredFormat> {
+    let (buses, mut all) = (buses_by_topic(&store.bridge), declared(store));
+    all.retain(|it| {
+        let Channel::Topic(topic) = &it.channel else { return true };
+        let of_bus =
+            buses.get(topic).map(|bus| record_of(&Channel::Bus(bus.clone()), it.name.as_deref()));
+        of_bus.is_none_or(|(kind, key)| store.record(kind, &key).is_none())
+    });
+    all
+}
+
+/// The registry with the declared formats. Declarations are read again only after a change of the catalogue or the buses.
 #[derive(Debug, Default)]
-pub(crate) struct Index(Mutex<(Option<u64>, Arc<Formats>)>);
+pub(crate) struct Index {
+    /// With the count of configuration changes at which they were read.
+    formats: RwLock<(Option<u64>, Arc<Formats>)>,
+    /// The catalogue's records and the number of buses, as last read. The lock lets one thread do the work after a change.
+    records: Mutex<Option<(watch::Receiver<Snapshot>, usize)>>,
+}
 
 impl Index {
-    pub(crate) fn current(&self, store: &Store) -> Arc<Formats> {
-        let (changes, known) = (Some(store.bridge.configuration_changes()), self.0.lock().clone());
-        if known.0 == changes {
+    pub(crate) fn current(&self, bridge: &Arc<Bridge>) -> Arc<Formats> {
+        let (changes, known) = (Some(bridge.configuration_changes()), self.formats.read().clone());
+        if known.0 >= changes {
             return known.1;
         }
-        let buses = store.bridge.all_buses();
-        let bus_of: HashMap<_, _> = buses.iter().rev().map(|it| (it.topic(), &it.name)).collect();
-        let owned = bus_of.iter().map(|(topic, bus)| ((*topic).to_owned(), (*bus).clone()));
-        let mut formats = Formats::new(store.bridge.registry(), owned.collect());
-        for DeclaredFormat { channel, name, format } in declared(store) {
-            // The declarations of a topic apply to its bus until the bus has its own.
-            let is_replaced = |bus: &&String| {
-                let (kind, key) = record_of(&Channel::Bus((*bus).clone()), name.as_deref());
-                store.record(kind, &key).is_some()
-            };
-            let topic = match channel {
-                Channel::Bus(bus) => store.bridge.bus_topic(&bus),
-                Channel::Topic(topic) if bus_of.get(topic.as_str()).is_some_and(is_replaced) => {
-                    None
-                }
-                Channel::Topic(topic) => Some(topic),
-            };
-            if let Some(topic) = topic {
-                formats.insert(&topic, name.as_deref(), format, &known.1);
-            }
+        let (mut seen, known) = (self.records.lock(), self.formats.read().clone());
+        if known.0 >= changes {
+            return known.1;
         }
-        let formats = Arc::new(formats);
-        *self.0.lock() = (changes, formats.clone());
+        // Reading the buses waits until the counted changes are applied.
+        let (buses, count, store) =
+            (buses_by_topic(bridge), bridge.all_buses().len(), Store::new(bridge));
+        let is_same = seen
+            .replace((store.watch(), count))
+            .is_some_and(|it| it.1 == count && it.0.has_changed().is_ok_and(|it| !it));
+        let formats = Arc::new(
+            known.1.renewed(bridge.registry(), &buses).filter(|_| is_same).unwrap_or_else(|| {
+                let mut formats = Formats::new(bridge.registry(), buses);
+                for DeclaredFormat { channel, name, format } in in_effect(&store) {
+                    let topic = match channel {
+                        Channel::Bus(bus) => bridge.bus_topic(&bus),
+                        Channel::Topic(topic) => Some(topic),
+                    };
+                    if let Some(topic) = topic {
+                        formats.insert(&topic, name.as_deref(), format, &known.1);
+                    }
+                }
+                formats
+            }),
+        );
+        *self.formats.write() = (changes, formats.clone());
         formats
     }
 }

@@ -62,7 +62,7 @@ pub struct CatalogExtension(Index);
 
 impl Extension for CatalogExtension {
     fn formats(&self, bridge: &Arc<Bridge>) -> Option<Arc<Formats>> {
-        Some(self.0.current(&Store::new(bridge)))
+        Some(self.0.current(bridge))
     }
 
     fn rule_warnings(

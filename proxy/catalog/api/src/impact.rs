@@ -1,34 +1,57 @@
 //! The route that tells which consumers and stored messages a new schema affects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{Call, Error, Json, Missing, Result};
-use catalog::consumer::ConsumerKind;
+use catalog::consumer::{Consumer, ConsumerKind};
+use catalog::declaration::TypeRef;
+use catalog::impact::SchemaChange;
 use catalog::view::{ChannelEntry, TypeEntry};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel};
-use events::schema::{Checker, Fault};
+use events::schema::{Checker, Compatibility, Fault};
+use formats::{FILES_MAX, FormatKind};
+use json::Exact;
+use registry::name::{self, Owner, Place};
+use registry::{Document, Formats, Operation, Reference, Registry, Subject, check_next};
+use rules::{Bridge, refused, require_subject};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::access::Access;
 use crate::reader::{self, Stored};
+use crate::schemas;
 use crate::state::{Catalogs, blocking};
 use crate::types::CONSUMERS_MAX;
 
 const MESSAGES: usize = 10_000;
+/// The types of a whole topic whose messages are validated.
+const TYPES_MAX: usize = 8;
 const PATHS_MAX: usize = 20;
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ImpactRequest {
-    channel: Channel,
+    /// Give either `channel` or `subject`.
+    channel: Option<Channel>,
+    /// The event type or the tag. Without it, the schema is for the whole topic.
     #[serde(rename = "type")]
-    name: String,
-    /// The new JSON Schema.
-    schema: Value,
+    name: Option<String>,
+    /// A subject of the registry. It need not exist.
+    subject: Option<String>,
+    /// The default is `json` for a channel, and the format of the newest version for a subject.
+    format: Option<FormatKind>,
+    /// The new schema: its text, or the JSON of a JSON Schema or an Avro schema.
+    schema: Exact,
+    #[serde(default)]
+    references: Vec<Reference>,
+    /// New versions of the subjects that the schema refers to. They are treated as if they were saved, in this order.
+    #[serde(default)]
+    imports: Vec<Document>,
+    /// The default is the level of the subject.
+    compatibility: Option<Compatibility>,
 }
 
 /// The effect of a new schema.
@@ -37,13 +60,17 @@ pub(crate) struct ImpactRequest {
 pub(crate) struct SchemaImpact {
     /// The incompatibilities with the stored versions, under the stored compatibility mode.
     faults: Vec<Fault>,
-    /// The first 1,000 groups, rules and flows that can receive the type, and that the caller may see.
+    /// The subject that has these versions.
+    subject: String,
+    /// The fields that the new schema removes, or whose types it changes.
+    changed_fields: Vec<Fault>,
+    /// The first 1,000 groups, rules and flows that can receive the type, and that the caller may see. Broken ones come first.
     consumers: Vec<AffectedConsumer>,
     /// It includes the consumers that are not listed.
     consumer_count: usize,
     /// The services that are observed or declared to send or receive the type.
     services: Vec<AffectedService>,
-    /// The newest messages that were validated; at most 10,000.
+    /// The newest messages that were validated against a JSON Schema; at most 10,000.
     examined: usize,
     /// The number of them that violate the new schema.
     misfits: usize,
@@ -57,6 +84,8 @@ struct AffectedConsumer {
     kind: ConsumerKind,
     name: String,
     services: BTreeSet<String>,
+    /// The removed or changed fields that a rule or a flow uses. The fields that a group uses are unknown.
+    breaks: Vec<Fault>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -69,27 +98,35 @@ struct AffectedService {
     contact: Option<String>,
 }
 
+/// The consumers and services of one type or, without one, of the whole channel.
 fn users(
     catalog: &Catalog,
     channel: &Channel,
     entry: &ChannelEntry,
-    it: &TypeEntry,
+    only: Option<&TypeEntry>,
     access: Access<'_>,
 ) -> SchemaImpact {
-    let visible =
-        entry.consumers_of(it).filter(|it| access.may_see(channel, it)).take(CONSUMERS_MAX);
-    let consumers = visible.map(|it| AffectedConsumer {
-        kind: it.kind,
-        name: it.name.clone(),
-        services: it.services().cloned().collect(),
-    });
-    let (senders, receivers): (BTreeSet<_>, BTreeSet<_>) =
-        (it.senders().collect(), entry.consumers_of(it).flat_map(|it| it.services()).collect());
+    let (all, senders): (Vec<&Consumer>, BTreeSet<_>) = match only {
+        Some(it) => (entry.consumers_of(it).collect(), it.senders().collect()),
+        None => (
+            entry.consumers.iter().collect(),
+            entry.types.values().flat_map(TypeEntry::senders).collect(),
+        ),
+    };
+    let consumers =
+        all.iter().filter(|it| access.may_see(channel, it)).map(|it| AffectedConsumer {
+            kind: it.kind,
+            name: it.name.clone(),
+            services: it.services().cloned().collect(),
+            breaks: Vec::new(),
+        });
+    let receivers = BTreeSet::from_iter(all.iter().flat_map(|it| it.services()));
+    let covers = |named: &TypeRef| {
+        only.map_or(named.channel == *channel, |it| named.covers(channel, &it.name))
+    };
     let services = catalog.services.values().filter_map(|service| {
-        let sends = senders.contains(&service.name)
-            || service.sends.iter().any(|named| named.covers(channel, &it.name));
-        let receives = receivers.contains(&service.name)
-            || service.receives.iter().any(|named| named.covers(channel, &it.name));
+        let sends = senders.contains(&service.name) || service.sends.iter().any(covers);
+        let receives = receivers.contains(&service.name) || service.receives.iter().any(covers);
         let team = service.owner.as_ref().and_then(|it| catalog.teams.get(it));
         (sends || receives).then(|| AffectedService {
             name: service.name.clone(),
@@ -99,10 +136,9 @@ fn users(
             contact: team.map(|it| it.contact.clone()).filter(|it| !it.is_empty()),
         })
     });
-    let consumer_count = entry.consumers_of(it).count();
     SchemaImpact {
         consumers: consumers.collect(),
-        consumer_count,
+        consumer_count: all.len(),
         services: services.collect(),
         ..SchemaImpact::default()
     }
@@ -122,35 +158,192 @@ fn validate(checker: &Checker, messages: &[Stored], impact: &mut SchemaImpact) {
         (messages.len(), counts.into_iter().take(PATHS_MAX).collect());
 }
 
+/// Names the changed fields that each rule and flow uses.
+fn mark_broken(
+    bridge: &Bridge,
+    channel: &Channel,
+    change: &SchemaChange<'_>,
+    consumers: &mut [AffectedConsumer],
+) {
+    let (flows, mut rules) = (bridge.records("flow"), HashMap::new());
+    for it in consumers {
+        if it.kind == ConsumerKind::Rule {
+            rules.insert(it.name.as_str(), &mut it.breaks);
+        } else if let Some(flow) = flows.get(&it.name).filter(|_| it.kind == ConsumerKind::Flow) {
+            let text = flow.value["definition"].as_str().unwrap_or_default();
+            it.breaks = change.breaks(&serde_json::from_str::<Value>(text).unwrap_or_default());
+        }
+    }
+    bridge.visit_rules(channel.name(), |rule| {
+        if let Some(breaks) = rules.remove(rule.name.as_str()) {
+            *breaks = change.breaks(&json!(rule));
+        }
+    });
+}
+
+/// The channel and the type whose bodies a subject describes.
+fn described_by(registry: &Registry, subject: &str) -> Option<(Channel, Option<String>)> {
+    let is_of_topic =
+        name::topic_in(subject).is_some() && registry.subject(subject).is_none_or(|it| it.of_topic);
+    let (owner, kind) = match Place::of(subject) {
+        _ if is_of_topic => (Owner::Topic(subject.strip_suffix("-value")?), None),
+        place @ (Place::Type { kind, .. } | Place::Tag { tag: kind, .. }) => {
+            (place.owner(), Some(kind))
+        }
+        _ if subject.contains(":import:") => return None,
+        place => (place.owner(), subject.split_once(":type:").map(|it| it.1)),
+    };
+    match owner {
+        Owner::Bus(bus) => Some((Channel::Bus(bus.to_owned()), kind.map(str::to_owned))),
+        Owner::Topic(topic) => Some((Channel::Topic(topic.to_owned()), kind.map(str::to_owned))),
+        Owner::Cluster => None,
+    }
+}
+
+impl ImpactRequest {
+    /// Returns the subject, and sets the channel and the type. The channel is `None` if the caller may not read it.
+    fn resolve(
+        &mut self,
+        catalog: &Catalog,
+        formats: &Formats,
+        access: Access<'_>,
+    ) -> Result<String> {
+        let registry = formats.registry();
+        if self.imports.len() > FILES_MAX || self.imports.iter().any(|it| !it.versions.is_empty()) {
+            return Err(Error::invalid(format!(
+                "`imports` can have at most {FILES_MAX} subjects, without `versions`"
+            )));
+        }
+        let references = self.imports.iter().flat_map(|it| &it.references).chain(&self.references);
+        let mut used = references
+            .map(|it| &it.subject)
+            .chain(self.imports.iter().map(|it| &it.name))
+            .chain(&self.subject);
+        used.try_for_each(|it| require_subject(registry, access.0, &name::canonical(it)))?;
+        match (&self.subject, &self.channel, self.name.as_deref()) {
+            (Some(subject), None, None) => {
+                let subject = name::canonical(subject);
+                if let Some((channel, name)) = described_by(registry, &subject) {
+                    (self.channel, self.name) = (access.readable(catalog, &channel).ok(), name);
+                }
+                Ok(subject)
+            }
+            (None, Some(channel), kind) => {
+                let (channel, format) = (
+                    access.readable(catalog, channel)?,
+                    *self.format.get_or_insert(FormatKind::Json),
+                );
+                let entry = catalog.channels.get(&channel);
+                let topic = entry.map_or(channel.name(), |it| &it.topic);
+                let of_bodies = formats.subject_of(topic, kind);
+                if entry.is_none() && (of_bodies.is_none() || matches!(channel, Channel::Bus(_))) {
+                    return Err(Error::no_such("channel", &channel.to_string()));
+                }
+                // A type can have a JSON Schema of its decoded bodies beside a binary format.
+                let is_compared = |it: &&Subject| {
+                    kind.is_none()
+                        || format != FormatKind::Json
+                        || registry.format_of(it) == Some(format)
+                };
+                let own = kind.map_or_else(
+                    || name::of_topic(topic),
+                    |it| schemas::subject_name(&channel, it),
+                );
+                let subject = of_bodies.filter(is_compared).map_or(own, |it| it.name.clone());
+                // The name can also be that of a subject with another owner.
+                if registry
+                    .subject(&subject)
+                    .is_some_and(|it| it.of_topic && it.owner() != Owner::Topic(topic))
+                {
+                    require_subject(registry, access.0, &subject)?;
+                }
+                self.channel = Some(channel);
+                Ok(subject)
+            }
+            _ => Err(Error::invalid("give either `subject`, or `channel` with an optional `type`")),
+        }
+    }
+
+    /// Compiles the schema, and returns it with its incompatibilities.
+    fn compile(
+        self,
+        mut registry: Arc<Registry>,
+        subject: &Subject,
+    ) -> Result<(Arc<formats::Codec>, Vec<Fault>)> {
+        let Self { format, schema, references, imports, compatibility, .. } = self;
+        for import in imports.into_iter().map(Operation::save) {
+            let update = import
+                .plan(&registry, 0)
+                .map_err(|it| refused(it).of("subject", &import.document.name))?;
+            update.apply_to(Arc::make_mut(&mut registry));
+        }
+        let document =
+            Document { format, schema: Some(schema), references, ..Document::named(&subject.name) };
+        let definition =
+            document.definition(&registry).map_err(refused)?.expect("the document has a schema");
+        let new = registry.compile(definition).map_err(refused)?;
+        let level = compatibility.unwrap_or_else(|| registry.compatibility(&subject.name));
+        let found = check_next(&registry, subject, level, &new).map_err(refused)?;
+        Ok((
+            registry.codec(&new).map_err(refused)?.clone(),
+            found.map(|it| it.faults).unwrap_or_default(),
+        ))
+    }
+}
+
 pub(crate) async fn impact(
     catalogs: Arc<Catalogs>,
-    call: Call<(), ImpactRequest>,
+    mut call: Call<(), ImpactRequest>,
 ) -> Result<Json<SchemaImpact>> {
-    let (view, access) = (catalogs.view().await?, Access(&call.caller));
-    let channel = access.readable(&view.catalog, &call.body.channel)?;
-    let checker =
-        Checker::new(&call.body.schema).map_err(|invalid| Error::invalid(invalid.to_string()))?;
-    let entry = view
-        .catalog
-        .channels
-        .get(&channel)
-        .ok_or_else(|| Error::no_such("channel", &channel.to_string()))?;
-    // Rules and groups can select a type that has never been sent.
-    let new = TypeEntry::new(&call.body.name, matches!(channel, Channel::Bus(_)));
-    let it = entry.types.get(&call.body.name).unwrap_or(&new);
-    let mut impact = SchemaImpact {
-        missing: view.missing.clone(),
-        ..users(&view.catalog, &channel, entry, it, access)
-    };
-    let messages = reader::newest(&catalogs, &entry.topic, it, MESSAGES).await?;
-    let (stored, schema) = (it.schema.clone(), call.body.schema);
+    let (view, access, formats) =
+        (catalogs.view().await?, Access(&call.caller), catalogs.formats());
+    let (name, registry) =
+        (call.body.resolve(&view.catalog, &formats, access)?, formats.registry().clone());
+    let subject =
+        registry.subject(&name).cloned().unwrap_or_else(|| Subject { name, ..Subject::default() });
+    let (channel, kind, compared) =
+        (call.body.channel.take(), call.body.name.take(), subject.clone());
+    let (codec, faults) = blocking(move || call.body.compile(registry, &compared)).await?;
+    let (mut impact, mut messages, mut message) = (SchemaImpact::default(), Vec::new(), None);
+    if let Some((channel, entry)) =
+        channel.as_ref().and_then(|it| view.catalog.channels.get_key_value(it))
+    {
+        // Rules and groups can select a type that has never been sent.
+        let new = kind.as_ref().map(|it| TypeEntry::new(it, matches!(channel, Channel::Bus(_))));
+        let only = new.as_ref().map(|new| entry.types.get(&new.name).unwrap_or(new));
+        impact = users(&view.catalog, channel, entry, only, access);
+        message = formats.message_of(&entry.topic, kind.as_deref()).map(str::to_owned);
+        // For Avro and Protobuf, the compatibility check says whether stored messages can be read.
+        let mut types = only.map_or_else(|| entry.types.values().collect(), |it| vec![it]);
+        types.sort_by_key(|it| std::cmp::Reverse(it.traffic.map(|it| it.last_ms)));
+        types.truncate(if codec.checker().is_some() { TYPES_MAX } else { 0 });
+        for it in &types {
+            messages
+                .extend(reader::newest(&catalogs, &entry.topic, it, MESSAGES / types.len()).await?);
+        }
+    }
     blocking(move || {
-        impact.faults = stored
-            .and_then(|it| it.broken_by(it.compatibility, &schema))
-            .map(|it| it.1)
-            .unwrap_or_default();
-        validate(&checker, &messages, &mut impact);
-        Ok(Json(impact))
+        let old = schemas::newest(formats.registry(), &subject, message.as_deref());
+        if let Some(old) = old.newest() {
+            let new =
+                codec.json_schema(message.as_deref()).map(|it| it.rounded).unwrap_or_default();
+            let change = SchemaChange::new(&old.schema, &new);
+            if let Some((store, channel)) = catalogs.store.as_ref().zip(channel) {
+                mark_broken(&store.bridge, &channel, &change, &mut impact.consumers);
+            }
+            impact.changed_fields = change.fields.into_values().collect();
+        }
+        impact.consumers.sort_by_key(|it| it.breaks.is_empty());
+        impact.consumers.truncate(CONSUMERS_MAX);
+        if let Some(checker) = codec.checker() {
+            validate(checker, &messages, &mut impact);
+        }
+        Ok(Json(SchemaImpact {
+            faults,
+            subject: subject.name,
+            missing: view.missing.clone(),
+            ..impact
+        }))
     })
     .await
 }

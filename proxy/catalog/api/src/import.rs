@@ -7,7 +7,7 @@ use admin::Admin;
 use admin::topics::TopicSpec;
 use api::{Call, Error, Json, Result};
 use asyncapi::{NewChannel, Note, Options, Plan};
-use catalog::{Catalog, Channel};
+use catalog::Channel;
 use events::rule::Bus;
 use protocol::attributes::{self, MESSAGE_TYPE};
 use schemars::JsonSchema;
@@ -129,7 +129,7 @@ fn plan(catalogs: &Catalogs, topics: &BTreeSet<String>, body: CatalogImport) -> 
         Channel::Topic(name) => topics.contains(name),
     };
     let options = Options { service, channel, create, overwrite };
-    let stored = Catalog::assemble(inputs);
+    let stored = crate::schemas::assemble(&catalogs.formats(), inputs);
     asyncapi::import((&file_name, &document), &files, &options, &stored, &exists)
         .map_err(|error| Error::invalid(error.to_string()).with("place", error.place))
 }

@@ -69,7 +69,7 @@ async fn of_master(
     Ok(Err("it has more observations than a proxy reads"))
 }
 
-/// The declarations, buses and schemas.
+/// The declarations and buses.
 pub(crate) fn declared(store: &Store) -> Inputs {
     let mut declarations = store::declarations(store);
     let sources = store.bridge.event_sources().into_iter().map(|(name, description)| Service {
@@ -83,7 +83,6 @@ pub(crate) fn declared(store: &Store) -> Inputs {
     Inputs {
         declarations,
         buses: store.bridge.all_buses(),
-        schemas: store::schemas(store),
         unreadable: store::unreadable(store),
         ..Inputs::default()
     }

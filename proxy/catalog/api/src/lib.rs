@@ -11,8 +11,10 @@ mod inputs;
 mod lineage;
 mod lists;
 mod reader;
+mod registration;
 mod samples;
 mod save;
+mod schemas;
 mod shapes;
 mod state;
 mod store;
@@ -25,6 +27,7 @@ use api::{Routes, Table};
 use catalog::declaration::{Service, Team};
 
 pub use crate::hooks::{CatalogExtension, resource};
+pub use crate::registration::register_formats;
 pub use crate::shapes::sample_periodically;
 pub use crate::state::Catalogs;
 

@@ -11,7 +11,7 @@ use catalog::declaration::{
 use catalog::viewer::Viewer as _;
 use events::schema::{Saving, Schema};
 use json::Exact;
-use remoting::clock;
+use registry::{Deletion, Operation, Update};
 use rules::ATTEMPTS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,7 @@ use crate::access::Access;
 use crate::state::Catalogs;
 use crate::store::{self, SCHEMA, Store};
 use crate::types::TypeQuery;
+use crate::{registration, schemas};
 
 /// The declarations of one kind.
 const DECLARATIONS_MAX: usize = 20_000;
@@ -151,22 +152,40 @@ async fn save_schema(
         }
         return Ok(Some((before, after)));
     }
-    for _ in 0..ATTEMPTS_MAX {
-        let record = store.record(SCHEMA, &key);
-        let before = record.as_ref().map(|it| it.value.read::<Schema>());
-        let before = before.transpose().map_err(|error| kept(SCHEMA, &key, &error))?;
-        let revision = record.map(|it| it.revision);
-        let after = saving.apply(before.clone(), clock::now_ms());
-        let after = after.map_err(|error| Error::from(error).of("type", &key))?;
-        let value = Exact::of(&after).map_err(|error| Error::internal(error.to_string()))?;
-        if dry_run
-            || is_same(&before, &after)
-            || store.replace(SCHEMA, &key, Some(value), revision).await?
-        {
-            return Ok(Some((before, after)));
-        }
+    if let Some(error) = schema_error(store, &key) {
+        return Err(kept(SCHEMA, &key, &error));
     }
-    Err(contended())
+    let operation = Operation::save_json(schemas::subject_name(&channel, &saving.kind), &saving);
+    let views = |update: Result<Update>| -> Result<Change<Schema>> {
+        let (update, registry) =
+            (update.map_err(|it| it.of("type", &key))?, store.bridge.registry());
+        let before = update.before.as_ref().filter(|it| it.newest().is_some());
+        Ok((
+            before.map(|it| schemas::newest(&registry, it, None)),
+            schemas::newest(&registry, &update.preview(), None),
+        ))
+    };
+    let (before, after) = views(store.bridge.change_subject(operation.clone(), None, true).await)?;
+    if after.versions.is_empty() {
+        return Err(Error::invalid(format!("type `{key}`: `compatibility` needs a `schema`")));
+    }
+    if dry_run || is_same(&before, &after) {
+        return Ok(Some((before, after)));
+    }
+    views(store.bridge.change_subject(operation, None, false).await).map(Some)
+}
+
+/// The reason why the stored subject of a tag cannot be read.
+fn schema_error(store: &Store, key: &str) -> Option<serde_json::Error> {
+    store.record(SCHEMA, key)?.value.read::<Schema>().err()
+}
+
+/// Ends a request that may have changed formats.
+async fn registering<T>(store: &Store, dry_run: bool, answer: T) -> Result<T> {
+    if !dry_run {
+        Box::pin(registration::update(store)).await;
+    }
+    Ok(answer)
 }
 
 /// Saves a type and its schema. The result includes the schema only if `given` does.
@@ -221,7 +240,7 @@ pub(crate) async fn put_channel(
     Access(&call.caller).require(&call.body.channel, UPDATE)?;
     let store = catalogs.current_store().await?;
     check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
-    put(catalogs, call).await
+    registering(store, call.dry_run, put(catalogs.clone(), call).await?).await
 }
 
 pub(crate) async fn put_type(
@@ -233,18 +252,19 @@ pub(crate) async fn put_type(
     check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
     check(store, std::slice::from_ref(&call.body))?;
     check_bus(store, &call.body, &[])?;
-    Ok(Json(Box::pin(save_type(store, &call.body, call.dry_run)).await?.1))
+    let saved = Box::pin(save_type(store, &call.body, call.dry_run)).await?.1;
+    registering(store, call.dry_run, Json(saved)).await
 }
 
 /// `named` has only the fields that identify the declaration. A dry run returns it in place of an unreadable record.
 async fn delete<D: Declaration>(
     catalogs: &Catalogs,
     named: D,
+    has_schema: bool,
     dry_run: bool,
 ) -> Result<Deleted<D>> {
     let (store, key) = (catalogs.current_store().await?, named.key());
     let record = store.record(D::KIND, &key);
-    let has_schema = D::KIND == TypeDeclaration::KIND && store.record(SCHEMA, &key).is_some();
     if record.is_none() && !has_schema {
         return Err(Error::no_such(&format!("declared {}", D::KIND), &key));
     }
@@ -252,11 +272,8 @@ async fn delete<D: Declaration>(
         let stored = record.and_then(|it| store::decode(&it.value).ok());
         return Ok(Deleted::DryRun(stored.unwrap_or(named)));
     }
-    if has_schema {
-        Box::pin(store.delete(SCHEMA, &key)).await?;
-    }
     Box::pin(store.delete(D::KIND, &key)).await?;
-    Ok(Deleted::Done)
+    registering(store, false, Deleted::Done).await
 }
 
 /// A declaration that has only one field.
@@ -270,7 +287,7 @@ pub(crate) async fn delete_named<D: Declaration>(
     catalogs: Arc<Catalogs>,
     call: Call<NameQuery>,
 ) -> Result<Deleted<D>> {
-    delete(&catalogs, bare("name", &call.query.name)?, call.dry_run).await
+    delete(&catalogs, bare("name", &call.query.name)?, false, call.dry_run).await
 }
 
 pub(crate) async fn delete_channel(
@@ -278,7 +295,7 @@ pub(crate) async fn delete_channel(
     call: Call<ChannelQuery>,
 ) -> Result<Deleted<ChannelDeclaration>> {
     Access(&call.caller).require(&call.query.channel, UPDATE)?;
-    delete(&catalogs, bare("channel", &call.query.channel.to_string())?, call.dry_run).await
+    delete(&catalogs, bare("channel", &call.query.channel.to_string())?, false, call.dry_run).await
 }
 
 pub(crate) async fn delete_type(
@@ -286,7 +303,23 @@ pub(crate) async fn delete_type(
     call: Call<TypeQuery>,
 ) -> Result<Deleted<TypeDeclaration>> {
     Access(&call.caller).require(&call.query.channel, UPDATE)?;
-    delete(&catalogs, TypeDeclaration::new(call.query.channel, call.query.name), call.dry_run).await
+    let (store, named) = (
+        catalogs.current_store().await?,
+        TypeDeclaration::new(call.query.channel, call.query.name),
+    );
+    let has_schema =
+        matches!(named.channel, Channel::Topic(_)) && store::schema(store, &named).is_some();
+    let is_unreadable = schema_error(store, &named.key()).is_some();
+    if has_schema {
+        let deletion = Operation::delete(
+            &schemas::subject_name(&named.channel, &named.name),
+            Deletion::Restart,
+        );
+        store.bridge.change_subject(deletion, None, call.dry_run).await?;
+    } else if is_unreadable && !call.dry_run {
+        Box::pin(store.delete(SCHEMA, &named.key())).await?;
+    }
+    delete(&catalogs, named, has_schema || is_unreadable, call.dry_run).await
 }
 
 /// The declarations in the form of a manifest.
@@ -415,5 +448,5 @@ pub(crate) async fn apply(store: &Store, manifest: &[u8], dry_run: bool) -> Resu
         let change = Box::pin(save_type(store, it, dry_run)).await?;
         saved.push(described(or_inherited(store, &buses, (&it.channel, Some(&it.name)), change)));
     }
-    Ok(saved)
+    registering(store, dry_run, saved).await
 }

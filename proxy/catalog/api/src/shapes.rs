@@ -229,8 +229,12 @@ async fn watches_types(catalogs: &Catalogs) -> Result<bool> {
     }
     let (observed, _) = inputs::observations(catalogs.context.admin()?).await?;
     let buses = store.map(|it| it.bridge.all_buses()).unwrap_or_default();
-    let is_watched =
-        |it: Observed| !it.sampled.is_empty() || buses.iter().any(|bus| bus.topic() == it.topic);
+    let formats = catalogs.formats();
+    let is_watched = |it: Observed| {
+        !it.sampled.is_empty()
+            || formats.subject_of(&it.topic, None).is_some()
+            || buses.iter().any(|bus| bus.topic() == it.topic)
+    };
     Ok(observed.into_iter().flat_map(|it| it.1).any(is_watched))
 }
 

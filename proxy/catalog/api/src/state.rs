@@ -182,7 +182,7 @@ impl Catalogs {
             let inputs =
                 Inputs { now_ms: clock::now_ms(), observed: observed.to_vec(), ..configured };
             let view = Arc::new(View {
-                catalog: Catalog::assemble(inputs),
+                catalog: crate::schemas::assemble(&self.formats(), inputs),
                 missing,
                 observed,
                 observed_at: old.map_or_else(clock::instant, |it| it.observed_at),

@@ -1,4 +1,4 @@
-//! The stored form of declarations, and of the schemas of plain topics.
+//! The stored form of declarations.
 
 use std::sync::Arc;
 
@@ -8,13 +8,17 @@ use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
 use events::schema::Schema;
+use formats::FormatKind;
 use json::Exact;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use rules::{Bridge, Records, Versioned};
+use rules::{Bridge, Records, Snapshot, Versioned};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
+use tokio::sync::{Mutex, watch};
 
-/// The kind of the records that hold the schemas of plain topics.
+use crate::schemas;
+
+/// The kind of the records in which the registry keeps the subjects of tags.
 pub(crate) const SCHEMA: &str = "schema";
 
 /// The records of the catalogue, and the buses, rules and schemas that they describe.
@@ -22,16 +26,30 @@ pub(crate) const SCHEMA: &str = "schema";
 pub(crate) struct Store {
     records: Records,
     pub(crate) bridge: Arc<Bridge>,
+    /// One task at a time registers formats.
+    pub(crate) registering: Mutex<()>,
 }
 
 impl Store {
     pub(crate) fn new(bridge: &Arc<Bridge>) -> Self {
-        Self { records: bridge.records("catalog"), bridge: bridge.clone() }
+        Self {
+            records: bridge.records("catalog"),
+            bridge: bridge.clone(),
+            registering: Mutex::default(),
+        }
     }
 
-    /// The records of one kind, such as `team`.
-    pub(crate) fn records(&self, kind: &str) -> impl Iterator<Item = Exact> + use<> {
-        self.records.under(&key(kind, "")).into_iter().map(|(_, record)| record)
+    /// The records of one kind, such as `team`, with their names.
+    pub(crate) fn named(&self, kind: &str) -> impl Iterator<Item = (String, Exact)> + use<> {
+        let all = self.records.under(&key(kind, "")).into_iter();
+        all.map(|(name, record)| {
+            (percent_decode_str(&name).decode_utf8_lossy().into_owned(), record)
+        })
+    }
+
+    /// All records, by keys that begin with their kinds.
+    pub(crate) fn watch(&self) -> watch::Receiver<Snapshot> {
+        self.records.watch()
     }
 
     pub(crate) fn count(&self, kind: &str) -> usize {
@@ -86,7 +104,7 @@ pub(crate) fn report(kind: &'static str, name: &str, error: &serde_json::Error) 
     Unreadable { kind, name: name.to_owned(), message }
 }
 
-/// The records that [`declarations`] and [`schemas`] leave out.
+/// The records that [`declarations`] and the registry leave out.
 pub(crate) fn unreadable(store: &Store) -> Vec<Unreadable> {
     type Fault = fn(&Value) -> Option<serde_json::Error>;
     let kinds: [(&str, Fault); 5] = [
@@ -98,8 +116,7 @@ pub(crate) fn unreadable(store: &Store) -> Vec<Unreadable> {
     ];
     let mut found = Vec::new();
     for (kind, fault) in kinds {
-        for (name, record) in store.records.under(&key(kind, "")) {
-            let name = percent_decode_str(&name).decode_utf8_lossy();
+        for (name, record) in store.named(kind) {
             found.extend(fault(&record).map(|error| report(kind, &name, &error)));
         }
     }
@@ -120,7 +137,7 @@ pub(crate) fn declaration<D: Declaration>(
 }
 
 fn all<D: Declaration>(store: &Store) -> Vec<D> {
-    store.records(D::KIND).filter_map(|it| decode(&it).ok()).collect()
+    store.named(D::KIND).filter_map(|it| decode(&it.1).ok()).collect()
 }
 
 /// The readable declarations.
@@ -133,18 +150,11 @@ pub(crate) fn declarations(store: &Store) -> Declarations {
     }
 }
 
+/// The JSON Schema that is part of a declaration. A subject with another format or with references is not.
 pub(crate) fn schema(store: &Store, of: &TypeDeclaration) -> Option<Schema> {
-    match &of.channel {
-        Channel::Bus(bus) => store.bridge.schema(bus, &of.name),
-        Channel::Topic(_) => store.record(SCHEMA, &of.key())?.value.read().ok(),
-    }
-}
-
-/// The schemas of topics come first, so that the schema of a bus on the same topic replaces them.
-pub(crate) fn schemas(store: &Store) -> Vec<(Channel, Schema)> {
-    let of_topics = store.records(SCHEMA).filter_map(|it| it.read().ok());
-    let of_topics = of_topics.map(|it: Schema| (Channel::Topic(it.bus.clone()), it));
-    of_topics
-        .chain(store.bridge.all_schemas().into_iter().map(|it| (Channel::Bus(it.bus.clone()), it)))
-        .collect()
+    let registry = store.bridge.registry();
+    let subject = schemas::own(&registry, &of.channel, &of.name)?;
+    let definition = &registry.schema_of(subject.newest()?).ok()?.definition;
+    (definition.format == FormatKind::Json && definition.references.is_empty())
+        .then(|| schemas::newest(&registry, subject, None))
 }

@@ -80,7 +80,9 @@ pub(crate) struct CatalogTypeDetail {
     consumers: Vec<CatalogReceiver>,
     /// The place of the newest message.
     newest: Option<Place>,
-    /// The versions of the schema, oldest first.
+    /// The subject of the registry that describes the type: its own, or that of its format or its topic.
+    subject: Option<String>,
+    /// The versions of that subject as JSON Schemas, oldest first.
     versions: Vec<Version>,
     compatibility: Option<Compatibility>,
     /// The fields of the newest version.
@@ -166,6 +168,13 @@ pub(crate) async fn show(
         consumer: access.consumer(it),
         is_exact: it.selector.is_exact,
     };
+    let (formats, subject) = (catalogs.formats(), it.subject.as_ref().map(|it| it.name.clone()));
+    let stored =
+        subject.as_ref().and_then(|it| formats.registry().subject(it)).cloned().unwrap_or_default();
+    let message = formats.message_of(&entry.topic, Some(&it.name)).map(str::to_owned);
+    let schema =
+        blocking(move || Ok(formats.registry().view_of_message(&stored, message.as_deref())))
+            .await?;
     Ok(Json(CatalogTypeDetail {
         row: row(channel, entry, it),
         topic: entry.topic.clone(),
@@ -174,9 +183,10 @@ pub(crate) async fn show(
         producers: it.producers.clone(),
         consumers: consumers.into_iter().map(receiver).collect(),
         newest: it.places.first().cloned(),
-        versions: it.schema.as_ref().map(|it| it.versions.clone()).unwrap_or_default(),
+        subject,
+        versions: schema.versions,
         compatibility: it.schema.as_ref().map(|it| it.compatibility),
-        fields: it.fields.clone(),
+        fields: it.fields.to_vec(),
         differences: shape.as_ref().map(|shape| shape.differences(&it.fields)).unwrap_or_default(),
         shape,
         sample_error,

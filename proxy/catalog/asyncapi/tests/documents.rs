@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use asyncapi::{Format, Options, Plan, Scope, Syntax};
 use catalog::declaration::Declarations;
+use catalog::view::TypeSchema;
 use catalog::viewer::Unrestricted;
 use catalog::{Catalog, Channel, Inputs};
 use events::rule::Bus;
-use events::schema::{Checker, Saving};
+use events::schema::Checker;
 use serde_json::{Value, json};
 
 const CORPUS: [&str; 2] = [
@@ -19,14 +20,23 @@ const HEAD: &str = "asyncapi: 3.0.0\ninfo: {title: app}\n";
 
 /// A catalogue with the bus `shop`.
 fn assemble(mut declarations: Declarations) -> Catalog {
-    let mut schemas = Vec::new();
+    let mut schemas = BTreeMap::new();
     for it in &mut declarations.types {
         let (schema, compatibility) = (it.schema.take(), it.compatibility.take());
-        let saving = Saving { kind: it.name.clone(), schema, compatibility, ..Saving::default() };
-        schemas.extend(saving.apply(None, 0).ok().map(|schema| (it.channel.clone(), schema)));
+        let Some(schema) = schema.filter(|it| Checker::new(it).is_ok()) else { continue };
+        let level = compatibility.unwrap_or_default().name();
+        let text = format!(
+            r#"{{"bus": "", "type": "", "compatibility": "{level}", "versions": [{{"version": 1, "id": "", "schema": {schema}}}]}}"#
+        );
+        schemas.insert(
+            (it.channel.clone(), it.name.clone()),
+            TypeSchema::new(serde_json::from_str(&text).unwrap()),
+        );
     }
-    let buses = vec![Bus::named("shop")];
-    Catalog::assemble(Inputs { declarations, schemas, buses, ..Inputs::default() })
+    let inputs = Inputs { declarations, buses: vec![Bus::named("shop")], ..Inputs::default() };
+    Catalog::assemble_with(inputs, &mut |channel, _, name| {
+        schemas.get(&(channel.clone(), name.to_owned())).cloned()
+    })
 }
 
 fn declared(manifest: &Value) -> Catalog {

@@ -32,12 +32,12 @@ pub struct Formats {
     registry: Arc<Registry>,
     /// The bus of each topic that has one.
     buses: HashMap<String, String>,
-    declared: HashMap<String, Types>,
+    declared: Arc<HashMap<String, Types>>,
     /// The topics that have an Avro or Protobuf subject.
     binary_topics: OnceLock<HashSet<String>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Types {
     named: HashMap<String, Arc<Entry>>,
     /// The format of the types that have none of their own.
@@ -91,6 +91,18 @@ impl Formats {
         Self { registry, buses, ..Self::default() }
     }
 
+    /// The same declared formats with a newer registry. Returns `None` if the buses have changed.
+    pub fn renewed(
+        &self,
+        registry: Arc<Registry>,
+        buses: &HashMap<String, String>,
+    ) -> Option<Self> {
+        (self.buses == *buses).then(|| Self {
+            declared: self.declared.clone(),
+            ..Self::new(registry, buses.clone())
+        })
+    }
+
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }
@@ -99,11 +111,50 @@ impl Formats {
     pub fn insert(&mut self, topic: &str, name: Option<&str>, format: Format, earlier: &Self) {
         let entry = earlier.declared(topic, name).filter(|it| it.format == format).cloned();
         let entry = entry.unwrap_or_else(|| Arc::new(Entry { format, decoder: OnceLock::new() }));
-        let types = self.declared.entry(topic.to_owned()).or_default();
+        let types = Arc::make_mut(&mut self.declared).entry(topic.to_owned()).or_default();
         match name {
             Some(name) => drop(types.named.insert(name.to_owned(), entry)),
             None => types.others = Some(entry),
         }
+    }
+
+    /// The declared format of a type or, without one, of a whole topic.
+    pub fn format_of(&self, topic: &str, kind: Option<&str>) -> Option<&Format> {
+        self.declared(topic, kind).map(|it| &it.format)
+    }
+
+    /// The Protobuf message that this format selects.
+    pub fn message_of(&self, topic: &str, kind: Option<&str>) -> Option<&str> {
+        self.format_of(topic, kind)?.message.as_deref()
+    }
+
+    /// The subject that says how the bodies of a type or a whole topic are encoded. A JSON Schema comes last, because it
+    /// can also describe decoded bodies.
+    pub fn subject_of(&self, topic: &str, kind: Option<&str>) -> Option<&Subject> {
+        let (bus, declared) =
+            (self.buses.get(topic), self.format_of(topic, kind).map(Format::kind));
+        let typed = kind
+            .filter(|kind| self.declared.get(topic).is_some_and(|it| it.named.contains_key(*kind)));
+        let names = match declared {
+            Some(_) => [bus.map(|it| format!("bus:{it}")), Some(format!("topic:{topic}"))]
+                .map(|it| Some(name::of_format(&it?, typed))),
+            None => [
+                bus.zip(kind).map(|(bus, kind)| name::of_type(bus, kind)),
+                kind.map(|it| name::of_tag(topic, it)),
+            ],
+        };
+        let own = names
+            .iter()
+            .flatten()
+            .filter_map(|it| self.registry.subject(it))
+            .filter(|it| !it.of_topic);
+        let whole = self
+            .registry
+            .subject(&name::of_topic(topic))
+            .filter(|it| it.of_topic && typed.is_none());
+        let found = own.chain(whole).filter_map(|it| Some((it, self.registry.format_of(it)?)));
+        let fitting = found.filter(|it| declared.is_none_or(|format| format == it.1));
+        fitting.min_by_key(|it| it.1 == FormatKind::Json).map(|it| it.0)
     }
 
     /// `may_read` is asked for the original topics of retries and dead letters, because decoding reveals a schema.

@@ -84,6 +84,11 @@ pub fn of_topic(topic: &str) -> String {
     format!("{topic}-value")
 }
 
+/// The subject of the format that the catalogue declares for `topic:NAME` or `bus:NAME`, or for one of its types.
+pub fn of_format(channel: &str, kind: Option<&str>) -> String {
+    kind.map_or_else(|| format!("format:{channel}"), |kind| format!("format:{channel}:type:{kind}"))
+}
+
 /// The topic in `TOPIC-value` or `TOPIC-key`.
 pub fn topic_in(name: &str) -> Option<&str> {
     let topic = name.strip_suffix("-value").or_else(|| name.strip_suffix("-key"));

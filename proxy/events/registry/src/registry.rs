@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use events::rule::Invalid;
 use events::schema::{Compatibility, Enforce};
-use formats::Codec;
+use formats::{Codec, FormatKind};
 use json::Exact;
 
 use crate::error::Error;
@@ -154,6 +154,11 @@ impl Registry {
             .ok_or(Error::NoSchema(version.id))
     }
 
+    /// The format of the newest live version.
+    pub fn format_of(&self, subject: &Subject) -> Option<FormatKind> {
+        Some(self.schema_of(subject.newest()?).ok()?.definition.format)
+    }
+
     pub fn codec<'a>(&self, schema: &'a Schema) -> Result<&'a Arc<Codec>, Error> {
         schema.codec(&|id| self.schema(id).cloned())
     }
@@ -240,10 +245,23 @@ impl Registry {
 
     /// The live versions of a subject as JSON Schemas, for the routes of buses, the catalogue and code bindings.
     pub fn view(&self, subject: &Subject) -> events::schema::Schema {
+        self.view_of_message(subject, None)
+    }
+
+    /// Like [`Self::view`]. `message` selects a Protobuf message other than the first.
+    pub fn view_of_message(
+        &self,
+        subject: &Subject,
+        message: Option<&str>,
+    ) -> events::schema::Schema {
         let version = |it: &Version| {
             let found = self.schema_of(it).ok()?;
+            let schema = match message.filter(|_| found.definition.format == FormatKind::Protobuf) {
+                Some(_) => self.codec(found).ok().and_then(|it| it.json_schema(message).ok()),
+                None => self.json_schema(found).ok(),
+            };
             // A Protobuf file with only enumerations describes no body.
-            let schema = self.json_schema(found).unwrap_or_else(|_| serde_json::json!({}).into());
+            let schema = schema.unwrap_or_else(|| serde_json::json!({}).into());
             Some(events::schema::Version {
                 version: it.version,
                 id: found.hash.clone(),

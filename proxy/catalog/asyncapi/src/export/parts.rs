@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::Channel;
 use catalog::declaration::State;
-use catalog::view::ChannelEntry;
+use catalog::view::{ChannelEntry, FormatKind};
 use events::schema::Compatibility;
 use serde_json::{Map, Value, json};
 
@@ -71,6 +71,10 @@ impl Schemas {
             out.binary = Some(content_type);
         }
         let Some(entry) = entry else { return Ok(out) };
+        let encoding =
+            entry.subject.as_ref().map(|it| it.encoding).filter(|it| *it != FormatKind::Json);
+        out.binary =
+            out.binary.or(encoding.map(|it| if it == FormatKind::Avro { AVRO } else { PROTOBUF }));
         if let Some(it) = &entry.declaration {
             (out.summary, out.description) = (&it.summary, &it.description);
             out.deprecated = (it.state == State::Deprecated).then_some(true).into();
