@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 pub struct Code {
     pub types: Vec<Binding>,
     pub files: Vec<File>,
+    /// For a topic, how the messages of the producer are stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// An event type in the generated code.

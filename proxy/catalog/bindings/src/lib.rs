@@ -32,5 +32,5 @@ pub fn generate(request: &Request) -> Result<Code, Error> {
         constant: print::constant(*language, event),
     };
     let types = model.events.iter().map(binding).collect();
-    Ok(Code { types, files: print::files(&model, first) })
+    Ok(Code { types, files: print::files(&model, first), notes: Vec::new() })
 }

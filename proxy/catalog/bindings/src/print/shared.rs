@@ -34,7 +34,8 @@ pub(super) fn note(language: Language, value: &Type) -> &'static str {
 pub(super) fn event_arguments(model: &Model<'_>, event: &EventType<'_>) -> [String; 5] {
     let (request, source) = (model.request, event.source);
     // The proxy selects the version by the id at the end of the URI.
-    let schema = format!("urn:ferromq:schema:{}", source.id);
+    let schema =
+        source.query.clone().unwrap_or_else(|| format!("urn:ferromq:schema:{}", source.id));
     [&request.bus, &request.topic, &source.kind, &source.tag, &schema]
         .map(|text| literal(request.language, text))
 }

@@ -11,17 +11,28 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::events::flags::OnBus;
-use crate::events::print::text;
-use crate::events::server::DryRun;
+use crate::events::print::{list, text};
+use crate::events::server::{DryRun, encoded};
+use crate::terminal::notice;
 
 /// This file in the folder has the checksums of the generated files, which tell whether a user has changed them.
 const CHECKSUMS: &str = ".ferromq-code.json";
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct CodeArgs {
-    /// The event types, such as `order.created`. The examples use the first one.
-    #[arg(required = true, value_name = "TYPE")]
+    /// The event types, such as `order.created`. The examples use the first one. With --topic, tags [default: the whole topic]
+    #[arg(required_unless_present = "topic", value_name = "TYPE")]
     types: Vec<String>,
+    /// Generate code for this topic, instead of a bus.
+    #[arg(long, conflicts_with = "bus")]
+    topic: Option<String>,
+    /// Whether the producer's messages get Confluent's prefix [default: that of a declared format; otherwise `none` for
+    /// JSON, and `confluent` for Avro and Protobuf]
+    #[arg(long, requires = "topic", value_parser = ["none", "confluent"])]
+    framing: Option<String>,
+    /// The Protobuf message of the bodies [default: that of a declared format, or the first]
+    #[arg(long, requires = "topic", value_name = "NAME")]
+    message: Option<String>,
     /// The programming language.
     #[arg(long, value_parser = ["java", "go", "python", "typescript", "rust"])]
     language: String,
@@ -78,11 +89,17 @@ struct Plan<'a> {
 }
 
 pub(super) fn run(on: &OnBus, args: &CodeArgs) -> Result<()> {
-    let CodeArgs { types, language, out, package, version, library_only } = args;
-    let (server, path) = (&on.server, format!("/v1/buses/{}/code", on.bus));
-    let body =
+    let CodeArgs { types, topic, framing, message, language, out, package, version, library_only } =
+        args;
+    let (server, mut path) = (&on.server, format!("/v1/buses/{}/code", on.bus));
+    let mut body =
         json!({"types": types, "language": language, "package": package, "version": version});
+    if let Some(topic) = topic {
+        path = format!("/v1/topics/{}/code", encoded(topic));
+        (body["framing"], body["message"]) = (json!(framing), json!(message));
+    }
     let mut answer = server.query(&path, &body.to_string())?;
+    list(&answer["notes"]).for_each(|it| notice(&text(it)));
     let files = answer.get_mut("files").map(Value::take).unwrap_or_default();
     let mut files: Vec<File> =
         serde_json::from_value(files).context("the proxy's answer has no list of files")?;
