@@ -7,7 +7,10 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Servers", &["standalone", "nameserver", "controller", "broker", "proxy", "demo"]),
     ("Messages", &["pub", "sub", "topic", "group", "message", "timer", "transaction", "sql"]),
-    ("Events", &["event", "bus", "rule", "target", "webhook", "schema", "archive", "catalog"]),
+    (
+        "Events",
+        &["event", "bus", "rule", "target", "webhook", "schema", "subject", "archive", "catalog"],
+    ),
     ("Flows and mirrors", &["flow", "mirror", "connector", "connection"]),
     ("Configuration", &["apply", "export", "import", "user", "context", "config"]),
     ("Diagnosis", &["status", "doctor", "cluster", "debug", "explain", "bench"]),

@@ -2,7 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod archive;
-mod catalog;
+pub(crate) mod catalog;
 pub(crate) mod change;
 mod connection;
 mod connector;
@@ -21,6 +21,7 @@ mod rule;
 mod schema;
 pub(crate) mod server;
 mod sql;
+mod subject;
 pub(crate) mod waiting;
 mod webhook;
 
@@ -62,6 +63,8 @@ pub enum Command {
     Connector(connector::ConnectorArgs),
     /// Manage the JSON Schemas that validate event data
     Schema(schema::SchemaArgs),
+    /// Manage the schema registry, which has the versions of JSON Schemas, Avro schemas and Protobuf files
+    Subject(Box<subject::SubjectArgs>),
     /// Manage webhook sources, the URLs that verify requests from services such as GitHub and Stripe
     Webhook(Box<webhook::WebhookArgs>),
     /// Create or update the topics, groups, users, buses, rules, flows and other resources defined in files
@@ -82,6 +85,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Connection(args) => args.server.watching(|| connection::run(args.clone())),
         Command::Connector(args) => args.server.watching(|| connector::run(&args)),
         Command::Schema(args) => args.on.server.watching(|| schema::run(args.clone())),
+        Command::Subject(args) => args.server.watching(|| subject::run(&args)),
         Command::Webhook(args) => args.on.server.watching(|| webhook::run(&args)),
         Command::Apply(args) => args.server.watching(|| apply::run(&args)),
     }

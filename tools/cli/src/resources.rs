@@ -6,3 +6,4 @@ pub(crate) mod kind;
 pub(crate) mod prune;
 pub(crate) mod snapshot;
 pub(crate) mod stored;
+pub(crate) mod subjects;

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use admin::import::{Action, ImportOptions};
 use admin::setup::{Kind, Setup};
 use admin::{Admin, Partial};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::events::apply::{self, ApplyArgs};
-use crate::events::print::counted;
+use crate::events::print::{counted, list, text};
 use crate::events::server::Server;
 use crate::failure::Failure;
 use crate::manage::common::Common;
@@ -21,6 +21,7 @@ use crate::resources::kind::{Form, KINDS};
 use crate::resources::prune::{Pruning, keeps_own_user};
 use crate::resources::snapshot::{Snapshot, exported};
 use crate::resources::stored::{self, Purpose};
+use crate::resources::subjects::Requests;
 use crate::terminal::notice;
 
 mod events;
@@ -28,7 +29,7 @@ mod events;
 /// The deletions that are named before the confirmation.
 const LISTED_MAX: usize = 50;
 
-/// Write the topics, groups, users, event rules, flows, mirrors and declarations of a cluster to one file.
+/// Write the topics, groups, users, schemas, event rules, flows, mirrors and declarations of a cluster to one file.
 #[derive(Debug, clap::Args)]
 pub struct Export {
     /// File to write [default: standard output]
@@ -215,8 +216,10 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     let own = common.target.user()?;
     let keeps = |kind: Kind, name: &str| keeps_own_user(own.as_deref(), kind, name);
     let plan = admin.plan_import(setup, ImportOptions { prune, every_broker }, &keeps).await?;
-    let (mut changes, mut losses) = (Vec::new(), Vec::new());
+    let (mut changes, mut losses, mut rows) = (Vec::new(), Vec::new(), Vec::new());
+    let subjects = Requests::new(&desired, &stored)?;
     if let Some(proxy) = &proxy {
+        rows = subject_rows(&subjects.send(proxy, false)?);
         changes = events::changes(&desired, &stored, reset_state);
         losses = events::validate(proxy, &changes, (&desired, &stored), common.dry_run)?;
         if prune && is_proxy_named(&args)? {
@@ -225,7 +228,6 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
             losses.extend(pruning.losses);
         }
     }
-    let mut rows = Vec::new();
     for admin::import::Change { kind, name, action, .. } in &plan.changes {
         let is_new_user = (*kind, *action) == (Kind::User, Action::Create) && !common.dry_run;
         let advice =
@@ -244,7 +246,9 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     apply::confirm(common, "import", &actions, &plan.hazards)?;
     if !common.dry_run {
         apply::brokers::apply(&plan).await?;
-        proxy.iter().try_for_each(|proxy| events::send(proxy, &changes))?;
+        proxy.iter().try_for_each(|proxy| {
+            subjects.send(proxy, true).and_then(|_| events::send(proxy, &changes))
+        })?;
     }
     let mut table = Table::new("kind name change");
     for Row { kind, name, action, advice } in rows {
@@ -262,6 +266,15 @@ struct Row {
     action: Action,
     /// The step that the user must take before the change can be made.
     advice: Option<String>,
+}
+
+fn subject_rows(planned: &Value) -> Vec<Row> {
+    crate::events::change::warn(planned);
+    let row = |it: &Value| {
+        let action = if it["change"] == "create" { Action::Create } else { Action::Change };
+        Row { kind: text(&it["kind"]), name: text(&it["name"]), action, advice: None }
+    };
+    list(&planned["changes"]).filter(|it| it["change"] != "none").map(row).collect()
 }
 
 fn import_manifest(args: Import) -> anyhow::Result<()> {
@@ -299,8 +312,8 @@ fn load_for_import(proxy: &Server, args: &Import, desired: &mut Lists) -> anyhow
             "--prune keeps the event buses, rules and flows that are not in the file; add --proxy HOST:PORT to delete them too",
         );
     }
-    // A missing section is an empty one, except that earlier releases exported no schemas.
-    for kind in exported().filter(|kind| kind.name != "schema") {
+    // A missing section is an empty one, except that earlier releases exported no schemas or subjects.
+    for kind in exported().filter(|kind| !["schema", "subject"].contains(&kind.name)) {
         desired.0.entry(kind.list).or_default();
     }
     let stored = stored::load(proxy, Purpose::Transfer, &|kind| {

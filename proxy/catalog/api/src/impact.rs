@@ -234,7 +234,7 @@ impl ImpactRequest {
                     *self.format.get_or_insert(FormatKind::Json),
                 );
                 let entry = catalog.channels.get(&channel);
-                let topic = entry.map_or(channel.name(), |it| &it.topic);
+                let topic = entry.map_or_else(|| channel.name(), |it| &it.topic);
                 let of_bodies = formats.subject_of(topic, kind);
                 if entry.is_none() && (of_bodies.is_none() || matches!(channel, Channel::Bus(_))) {
                     return Err(Error::no_such("channel", &channel.to_string()));

@@ -176,7 +176,11 @@ fn newest(schema: &Schema) -> Value {
 
 async fn save_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
     for schema in entries(&manifest, SCHEMAS)? {
-        bridge.control.save_schema(&schema).await?;
+        // An export names the level that a subject inherits. Applying it must not make that level the subject's own.
+        let Trial { before, after } = bridge.control.try_schema(&schema, false)?;
+        if before.as_ref().map(newest) != Some(newest(&after)) {
+            bridge.control.save_schema(&schema).await?;
+        }
     }
     Ok(())
 }

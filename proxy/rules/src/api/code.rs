@@ -66,7 +66,7 @@ async fn generate(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> An
     if bus.is_some() && (wanted.framing.is_some() || wanted.message.is_some()) {
         return Err(Error::invalid("`framing` and `message` apply only to the code for a topic"));
     }
-    let topic = bus.as_ref().map_or(request.param("topic"), |it| it.topic()).to_owned();
+    let topic = bus.as_ref().map_or_else(|| request.param("topic"), |it| it.topic()).to_owned();
     let permit = GENERATING.acquire().await.expect("the semaphore is never closed");
     let generated = spawn_blocking(move || {
         let _permit = permit;

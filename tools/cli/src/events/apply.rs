@@ -28,6 +28,7 @@ use crate::resources::kind::{Form, KINDS, Kind, Place};
 use crate::resources::prune::{self, Pruning};
 use crate::resources::snapshot::CREATE_PAUSED;
 use crate::resources::stored::{self, Purpose};
+use crate::resources::subjects::{self, Requests};
 use crate::terminal::notice;
 use brokers::BrokerChanges;
 use files::Files;
@@ -41,7 +42,7 @@ pub struct ApplyArgs {
     /// Nameserver addresses (host:port), separated by semicolons, for topics, groups and users [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
     #[arg(short, long, value_name = "ADDRESSES", help_heading = "Cluster")]
     pub(crate) namesrv: Option<String>,
-    /// A JSON or YAML file with `topics`, `groups`, `users`, `buses`, `connections`, `destinations`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
+    /// A JSON or YAML file with `topics`, `groups`, `users`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
@@ -74,14 +75,16 @@ pub(super) fn run(args: &ApplyArgs) -> Result<()> {
 
 async fn apply(args: &ApplyArgs) -> Result<()> {
     let (mut files, common) = (Files::read(&args.files)?, args.server.common(args.namesrv.clone()));
-    let (wanted, setup) = (files.lists(), brokers::setup(&files)?);
+    let (wanted, setup) = (files.lists()?, brokers::setup(&files)?);
     let progress = Progress::start("validating the files");
     let (admin, proxy) = connect(args, &common, &files, &wanted).await?;
     let server = &proxy.as_ref().unwrap_or(&args.server).exact();
     let pending = Pending::check(server, args, &mut files, &wanted)?;
     let mut stored = Lists::default();
     if args.prune {
-        let unlisted = Vec::from_iter(KINDS.iter().map(|it| it.list).filter(|it| !wanted.has(it)));
+        let unlisted = Vec::from_iter(
+            KINDS.iter().map(|it| it.list).filter(|it| !wanted.has(it) && *it != subjects::LIST),
+        );
         if !unlisted.is_empty() {
             let unlisted = unlisted.join(", ");
             notice(&format!("--prune keeps all {unlisted}, because the files have no such list"));
@@ -117,10 +120,13 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
         brokers.delete().await?;
     }
     let mut applied = answer["applied"].take();
-    for kind in KINDS.iter().filter(|it| it.is_of_brokers() && wanted.has(it.list)) {
+    for kind in KINDS
+        .iter()
+        .filter(|it| (it.is_of_brokers() || it.list == subjects::LIST) && wanted.has(it.list))
+    {
         applied[kind.list] = files.entries(kind.list).count().into();
     }
-    let is_summarized = pending.body.is_some() || admin.is_some();
+    let is_summarized = pending.body.is_some() || admin.is_some() || wanted.has(subjects::LIST);
     if is_summarized && server.out.format() != Format::Csv || args.prune {
         let saved = list(&described["changes"]).chain(list(&answer["changes"])).cloned();
         let deleted = deleted
@@ -148,7 +154,7 @@ async fn connect(
         return Err(Failure::Wrong(message.to_owned()).into());
     }
     let admin = Admin::from(target.cluster()?);
-    let reason = if files.need_route() || wanted.has("flows") {
+    let reason = if files.need_route() || wanted.has("flows") || wanted.has(subjects::LIST) {
         "the files have resources that need a proxy"
     } else if args.prune
         && wanted.has("topics")
@@ -168,6 +174,7 @@ struct Pending {
     /// The body for `/v1/apply`, and the response to its dry run.
     body: Option<String>,
     planned: Value,
+    subjects: Requests,
     flows: PendingFlows,
     /// The new flows and mirrors that must not start.
     paused: Vec<(&'static Kind, Entry)>,
@@ -202,15 +209,22 @@ impl Pending {
             Some(body) if server.is_dry_run() => change::dry_run(server, "POST", PATH, JSON, body),
             Some(body) => server.validate("POST", PATH, JSON, body).map(Option::unwrap_or_default),
         };
-        let planned = planned.map_err(|error| files.locate(error))?;
+        let mut planned = planned.map_err(|error| files.locate(error))?;
+        let subjects = Requests::new(wanted, &Lists::default())?;
+        let of_subjects = subjects.send(server, false).map_err(|error| files.locate(error))?;
+        change::warn(&of_subjects);
+        planned["changes"] =
+            list(&of_subjects["changes"]).chain(list(&planned["changes"])).cloned().collect();
         let losses =
             [flows.losses(), losses_of_rules(server, files)?, super::archive::losses(&planned)];
         let paused = new_and_paused(server, files, wanted)?;
-        Ok(Self { body, planned, flows, paused, losses: losses.concat() })
+        Ok(Self { body, planned, subjects, flows, paused, losses: losses.concat() })
     }
 
     /// Returns the response of `/v1/apply`, with the number of flows.
     fn save(&self, server: &Server, files: &Files) -> Result<Value> {
+        let of_subjects = self.subjects.send(server, true)?;
+        describe(&of_subjects, "").iter().for_each(|line| notice(line));
         // The requests below keep the state of an existing flow or mirror.
         for (kind, entry) in &self.paused {
             Change::new(kind, Action::Create, entry).send(server)?;
@@ -221,6 +235,8 @@ impl Pending {
             describe(&answer, "").iter().for_each(|line| notice(line));
             change::warn(&answer);
         }
+        answer["changes"] =
+            list(&of_subjects["changes"]).chain(list(&answer["changes"])).cloned().collect();
         if let Some(count) = self.flows.save(server)? {
             answer["applied"]["flows"] = count.into();
         }
@@ -271,7 +287,7 @@ fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
 
 /// Released scripts can match this line, so its order stays, and so do its nouns in the plural.
 fn summary(applied: &Value) -> String {
-    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users";
+    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects";
     let part = |key: &str| match (key, applied[key].as_u64()?) {
         ("webhooks", 0) => None,
         ("webhooks", count) => Some(format!("{count} webhook sources")),

@@ -4,7 +4,7 @@ mod documents;
 mod format;
 mod graph;
 pub(super) mod impact;
-mod requests;
+pub(crate) mod requests;
 mod show;
 
 use std::path::{Path, PathBuf};
@@ -287,16 +287,11 @@ fn search(server: &Server, words: &[String], limit: usize) -> Result<()> {
 }
 
 fn print_impact(server: &Server, name: &TypeName, file: &Path) -> Result<()> {
+    let schema = exact_json_of(&read_text(file)?, "schema")?;
     let answer = impact::ask(
         server,
-        &channel(&name.channel),
-        &name.r#type,
-        &exact_json_of(&read_text(file)?, "schema")?,
+        &json!({"channel": channel(&name.channel), "type": name.r#type, "schema": schema}),
     )?;
     server.out.tell(&answer, || impact::lines(&answer).iter().try_for_each(|line| say(line)))?;
-    let faults: Vec<_> = list(&answer["faults"])
-        .map(|it| format!("`{}` {}", text(&it["path"]), text(&it["error"])))
-        .collect();
-    ensure!(faults.is_empty(), "not compatible: {}", faults.join("; "));
-    Ok(())
+    impact::require_compatible(&answer)
 }

@@ -1,4 +1,4 @@
-//! Lists the fields in which two versions of a resource differ.
+//! Lists the fields or lines in which two versions of a resource differ.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +22,33 @@ pub(super) fn lines(before: &Value, after: &Value) -> Vec<String> {
     for (path, [old, new]) in fields {
         lines.extend(old.map(|value| format!("  - {path}: {}", to_json(value))));
         lines.extend(new.map(|value| format!("  + {path}: {}", to_json(value))));
+    }
+    lines
+}
+
+/// All lines of two texts, with `-` before those that only the first has, and `+` before those of only the second.
+pub(super) fn of_texts(before: &str, after: &str) -> Vec<String> {
+    /// After a difference, the texts are aligned at the nearest equal lines within this distance.
+    const DISTANCE_MAX: usize = 200;
+    let [before, after] = [before, after].map(|it| Vec::from_iter(it.lines()));
+    let (mut old, mut new, mut lines) = (&before[..], &after[..], Vec::new());
+    while !old.is_empty() || !new.is_empty() {
+        let mut skips = (0..DISTANCE_MAX).flat_map(|sum| (0..=sum).map(move |it| (it, sum - it)));
+        // A single equal line, such as a closing bracket, can be a coincidence.
+        let is_aligned = |&(a, b): &(usize, usize)| {
+            a < old.len()
+                && old.get(a) == new.get(b)
+                && (a + b == 0 || old.get(a + 1) == new.get(b + 1))
+        };
+        let found = skips.find(is_aligned);
+        let ((removed, added), same) =
+            (found.unwrap_or((old.len(), new.len())), usize::from(found.is_some()));
+        for (sign, part) in
+            [('-', &old[..removed]), ('+', &new[..added]), (' ', &new[added..added + same])]
+        {
+            lines.extend(part.iter().map(|it| format!("{sign} {it}")));
+        }
+        (old, new) = (&old[removed + same..], &new[added + same..]);
     }
     lines
 }

@@ -39,7 +39,7 @@ impl FormatFiles {
         if let Some(file) = &self.protobuf {
             let (text, mut folders) = (read_schema(file)?, self.import_paths);
             folders.extend(file.parent().into_iter().chain([folder]).map(Path::to_owned));
-            imports = read_imports(&file.display().to_string(), &text, &folders)?;
+            imports = read_imports(&file.display().to_string(), &text, &folders, &|_| false)?;
             fields.push(("protobuf", text.into()));
         }
         if let Some(file) = &self.avro {
@@ -76,13 +76,18 @@ fn read_schema(file: &Path) -> Result<String> {
     read_text(file)
 }
 
-/// The texts of all files that a `.proto` file imports, directly or not.
-fn read_imports(name: &str, text: &str, folders: &[PathBuf]) -> Result<BTreeMap<String, String>> {
+/// The texts of all files that a `.proto` file imports, directly or not, except those that the caller already has.
+pub(super) fn read_imports(
+    name: &str,
+    text: &str,
+    folders: &[PathBuf],
+    is_known: &dyn Fn(&str) -> bool,
+) -> Result<BTreeMap<String, String>> {
     let imports_of =
         |name: &str, text: &str| formats::proto_imports(name, text).map_err(|it| anyhow!(it));
     let (mut open, mut texts) = (imports_of(name, text)?, BTreeMap::new());
     while let Some(path) = open.pop() {
-        if texts.contains_key(&path) {
+        if texts.contains_key(&path) || is_known(&path) {
             continue;
         }
         ensure!(texts.len() < FILES_MAX, "{name} has more than the limit of {FILES_MAX} imports");

@@ -1,6 +1,7 @@
 //! The commands for event schemas.
 
 mod code;
+pub(super) mod file;
 
 use std::path::{Path, PathBuf};
 
@@ -8,12 +9,13 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::catalog::impact::add_to_check;
+use self::file::FileFlags;
+use super::catalog::impact::{self, add_to_check, fault};
 use super::change::Resource;
 use super::flags::{OnBus, Since, exact_json_of, read_text};
 use super::numbers;
 use super::print::{list, say, text, time};
-use super::server::encoded;
+use super::server::{Server, encoded, has_status};
 
 const COMPATIBILITIES: [&str; 7] = [
     "none",
@@ -35,7 +37,7 @@ pub struct SchemaArgs {
 
 /// The settings of a schema. An omitted flag keeps its stored value.
 #[derive(Debug, Clone, Args)]
-struct Settings {
+pub(super) struct Settings {
     /// How to treat events whose data violates the schema: `reject` refuses them, `tag` stores them with an attribute
     /// that describes the error, and `off` does not validate.
     #[arg(long, value_parser = ["off", "tag", "reject"])]
@@ -44,7 +46,7 @@ struct Settings {
     /// `forward`: the previous version accepts events of the new one. `full`: both. The `_transitive` forms check
     /// against all earlier versions.
     #[arg(long, value_parser = COMPATIBILITIES)]
-    compatibility: Option<String>,
+    pub(super) compatibility: Option<String>,
     /// A description of the schema.
     #[arg(long)]
     description: Option<String>,
@@ -59,6 +61,19 @@ struct SaveArgs {
     file: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
+}
+
+/// The schema to check.
+#[derive(Debug, Clone, Args)]
+pub(super) struct CheckFlags {
+    /// A file with a JSON Schema, an Avro schema or Protobuf messages; `-` reads standard input.
+    #[arg(short, long)]
+    file: PathBuf,
+    #[command(flatten)]
+    reading: FileFlags,
+    /// The compatibility to check [default: the schema's saved setting]
+    #[arg(long, value_parser = COMPATIBILITIES)]
+    compatibility: Option<String>,
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -81,14 +96,14 @@ enum SchemaCommand {
     Update(SaveArgs),
     /// Check whether a new version would break compatibility or any rule, and name its consumers, without saving it.
     Check {
-        /// The event type, such as `order.created`.
-        r#type: String,
-        /// A file with the JSON Schema to check; `-` reads standard input.
-        #[arg(short, long)]
-        file: PathBuf,
-        /// The compatibility to check [default: the schema's saved setting]
-        #[arg(long, value_parser = COMPATIBILITIES)]
-        compatibility: Option<String>,
+        /// The event type, such as `order.created`. With --topic, a tag [default: the whole topic]
+        #[arg(required_unless_present = "topic")]
+        r#type: Option<String>,
+        /// Check the schema of this topic, instead of one of a bus.
+        #[arg(long, conflicts_with = "bus")]
+        topic: Option<String>,
+        #[command(flatten)]
+        flags: CheckFlags,
     },
     /// Infer a schema from stored events, by default those of the last 24 hours, and print or save it.
     Infer {
@@ -116,9 +131,17 @@ enum SchemaCommand {
     },
 }
 
+impl CheckFlags {
+    /// The body for the catalogue's route `impact`, without the subject or the channel.
+    pub(super) fn request(&self) -> Result<Value> {
+        let mut request = self.reading.read(&self.file)?;
+        request["compatibility"] = json!(self.compatibility);
+        Ok(request)
+    }
+}
+
 impl Settings {
-    fn saving(self, schema: Option<Value>) -> Value {
-        let mut saving = json!({});
+    pub(super) fn added_to(self, mut saving: Value) -> Value {
         let settings = [
             ("enforce", self.enforce),
             ("compatibility", self.compatibility),
@@ -129,19 +152,18 @@ impl Settings {
                 saving[name] = value.into();
             }
         }
-        if let Some(schema) = schema {
-            saving["schema"] = schema;
-        }
         saving
     }
 }
 
 fn read(file: &Path) -> Result<Value> {
-    exact_json_of(&read_text(file)?, "schema")
-}
-
-fn fault(fault: &Value) -> String {
-    format!("`{}` {}", text(&fault["path"]), text(&fault["error"]))
+    let text = read_text(file)?;
+    let is_json = file::format_of(file, &text).is_none_or(|it| it == "json");
+    ensure!(
+        is_json,
+        "this command saves JSON Schemas; use `ferromq subject create` for Avro and Protobuf"
+    );
+    exact_json_of(&text, "schema")
 }
 
 /// Prints the rules that a schema version breaks.
@@ -195,23 +217,16 @@ pub(super) fn run(args: SchemaArgs) -> Result<()> {
         SchemaCommand::Create(SaveArgs { r#type, file, settings })
         | SchemaCommand::Update(SaveArgs { r#type, file, settings }) => {
             let schema = file.as_deref().map(read).transpose()?;
-            save(&r#type, settings.saving(schema))
+            save(
+                &r#type,
+                settings.added_to(schema.map_or_else(|| json!({}), |it| json!({"schema": it}))),
+            )
         }
-        SchemaCommand::Check { r#type, file, compatibility } => {
-            let mut saving = json!({"schema": read(&file)?});
-            if let Some(compatibility) = compatibility {
-                saving["compatibility"] = compatibility.into();
-            }
-            let path = format!("{}/check", one(&r#type));
-            let mut answer = server.query(&path, &numbers::to_json(&saving))?;
-            add_to_check(server, &args.on.bus, &r#type, &saving["schema"], &mut answer);
-            let faults: Vec<String> = list(&answer["faults"]).map(fault).collect();
-            server.out.tell(&answer, || {
-                rules(&answer)?;
-                if faults.is_empty() { say("compatible") } else { Ok(()) }
-            })?;
-            ensure!(faults.is_empty(), "not compatible: {}", faults.join("; "));
-            Ok(())
+        SchemaCommand::Check { r#type, topic: Some(topic), flags } => {
+            check_on_topic(server, &topic, r#type.as_deref(), &flags)
+        }
+        SchemaCommand::Check { r#type, flags, .. } => {
+            check_on_bus(server, &args.on.bus, &r#type.unwrap_or_default(), &flags)
         }
         SchemaCommand::Infer { r#type, since, limit, save: saves } => {
             let path =
@@ -232,4 +247,49 @@ pub(super) fn run(args: SchemaArgs) -> Result<()> {
                 .delete()
         }
     }
+}
+
+fn check_on_topic(
+    server: &Server,
+    topic: &str,
+    tag: Option<&str>,
+    flags: &CheckFlags,
+) -> Result<()> {
+    let mut request = flags.request()?;
+    let mut first = request.clone();
+    (request["channel"], request["type"]) = (json!(format!("topic:{topic}")), json!(tag));
+    let answer = match impact::ask(server, &request) {
+        // The catalogue does not know a topic without traffic and schemas.
+        Err(error) if has_status(&error, &[404]) => {
+            server.get(&format!("/v1/topics/{}", encoded(topic)))?;
+            first["subject"] = tag
+                .map_or_else(|| format!("{topic}-value"), |it| format!("topic:{topic}:{it}"))
+                .into();
+            impact::ask(server, &first)?
+        }
+        answer => answer?,
+    };
+    impact::report_check(server, &answer)
+}
+
+fn check_on_bus(server: &Server, bus: &str, kind: &str, flags: &CheckFlags) -> Result<()> {
+    let mut request = flags.request()?;
+    if request["format"].as_str().is_some_and(|it| it != "json")
+        || request["references"] != json!([])
+    {
+        (request["channel"], request["type"]) = (json!(format!("bus:{bus}")), json!(kind));
+        return impact::report_check(server, &impact::ask(server, &request)?);
+    }
+    let saving = json!({"schema": exact_json_of(&text(&request["schema"]), "schema")?, "compatibility": flags.compatibility});
+    let mut answer = server.query(
+        &format!("/v1/buses/{bus}/schemas/{}/check", encoded(kind)),
+        &numbers::to_json(&saving),
+    )?;
+    add_to_check(server, bus, kind, &saving["schema"], &mut answer);
+    let verdict = impact::require_compatible(&answer);
+    server.out.tell(&answer, || {
+        rules(&answer)?;
+        if verdict.is_ok() { say("compatible") } else { Ok(()) }
+    })?;
+    verdict
 }

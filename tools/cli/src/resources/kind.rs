@@ -36,13 +36,14 @@ const CATALOG: Kind = Kind {
 
 /// The kinds in the order of saving. A resource refers only to those of earlier kinds, so deletions go backwards.
 #[rustfmt::skip]
-pub(crate) static KINDS: [Kind; 16] = [
+pub(crate) static KINDS: [Kind; 17] = [
     Kind { name: "topic", list: "topics", place: Place::Brokers(setup::Kind::Topic), is_referred: true, ..BROKERS },
     Kind { name: "group", list: "groups", place: Place::Brokers(setup::Kind::Group), is_referred: true, ..BROKERS },
     Kind { name: "user", list: "users", place: Place::Brokers(setup::Kind::User), ..BROKERS },
     Kind { name: "bus", list: "buses", is_referred: true, ..PROXY },
     Kind { name: "connection", list: "connections", form: Form::Absent, is_referred: true, ..PROXY },
     Kind { name: "destination", list: "destinations", is_referred: true, ..PROXY },
+    Kind { name: "subject", list: "subjects", has_details: true, ..PROXY },
     Kind { name: "schema", list: "schemas", identity: &["bus", "type"], keeps_order: true, has_details: true,
         maintained: &["createdMs", "id", "modifiedMs", "version", "versions"], permission: Some("to read their bus"), ..OF_BUS },
     Kind { name: "rule", list: "rules", ..OF_BUS },

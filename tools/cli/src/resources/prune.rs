@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::change::Change;
 use super::entry::Lists;
 use super::kind::{KINDS, Kind, Place};
+use super::subjects;
 use crate::events::change::warn;
 use crate::events::print::{list, text};
 use crate::events::server::{Server, has_status};
@@ -47,9 +48,16 @@ impl<'a> Pruning<'a> {
     /// Plans and validates the deletions. A kind without a list in `wanted` is kept, and so is every resource in use.
     pub(crate) fn plan(server: &Server, wanted: &Lists, stored: &'a Lists) -> Result<Self> {
         let mut plan = Self::default();
-        let declared: HashSet<_> =
+        let mut declared: HashSet<_> =
             wanted.of("types").filter_map(|it| it.1.declared_schema()).collect();
-        for kind in KINDS.iter().rev() {
+        let listed = wanted.of(subjects::LIST).map(|it| subjects::key_of(it.0));
+        declared.extend(listed.filter(|it| it.0 == "bus").map(|it| it.1));
+        if wanted.has(subjects::LIST) {
+            notice(
+                "--prune keeps all subjects, because producers register them too; use `ferromq subject delete`",
+            );
+        }
+        for kind in KINDS.iter().rev().filter(|it| it.list != subjects::LIST) {
             wanted.of(kind.list).for_each(|(_, entry)| plan.keep(kind, &entry.fields));
             for (name, entry) in stored.of(kind.list) {
                 if wanted.get(kind.list, name).is_some() {

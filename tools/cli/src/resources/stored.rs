@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::change::concurrently;
 use super::entry::{Entry, Lists, elements, member};
 use super::kind::{Form, KINDS, Kind, Place};
+use super::subjects;
 use crate::events::flows::exact::{self, Response};
 use crate::events::print::{list, text};
 use crate::events::server::{Server, encoded, has_status};
@@ -28,11 +29,14 @@ pub(crate) fn load(
     is_selected: &dyn Fn(&Kind) -> bool,
 ) -> Result<Lists> {
     let needs_buses = KINDS.iter().any(|kind| kind.place == Place::Bus && is_selected(kind));
+    let needs_subjects = KINDS.iter().any(|kind| kind.name == "schema" && is_selected(kind));
     // All declarations come in one response.
     let (mut lists, mut responses) = (Lists::default(), HashMap::new());
-    for kind in KINDS.iter().filter(|it| is_selected(it) || needs_buses && it.name == "bus") {
+    for kind in KINDS.iter().filter(|it| {
+        is_selected(it) || needs_buses && it.name == "bus" || needs_subjects && it.name == "subject"
+    }) {
         let of_bus = |bus| format!("/v1/buses/{}/{}", encoded(bus), kind.list);
-        let paths = match kind.place {
+        let mut paths = match kind.place {
             Place::Brokers(_) => continue,
             Place::Bus => lists.of("buses").map(|(bus, _)| of_bus(bus.as_str())).collect(),
             Place::Catalog => vec!["/v1/catalog/declarations".to_owned()],
@@ -41,16 +45,23 @@ pub(crate) fn load(
             }
             Place::Proxy => vec![format!("/v1/{}", kind.list)],
         };
-        for path in paths {
+        paths.reverse();
+        while let Some(path) = paths.pop() {
             if !responses.contains_key(&path) {
                 responses.insert(path.clone(), get(server, kind, &path, purpose)?);
             }
             let Some(response) = &responses[&path] else { continue };
+            paths.extend(
+                response.value["next"]
+                    .as_str()
+                    .map(|it| format!("/v1/{}?limit=1000&after={}", kind.list, encoded(it))),
+            );
             for entry in entries(server, kind, response, purpose)? {
                 lists.insert(kind, entry);
             }
         }
     }
+    subjects::remove_repetitions(&mut lists)?;
     Ok(lists)
 }
 
@@ -83,10 +94,10 @@ fn entries(
     purpose: Purpose,
 ) -> Result<Vec<Entry>> {
     let Response { text: json, value } = response;
-    let is_listed =
-        value[kind.list].is_array() || kind.place == Place::Catalog && value.is_object();
+    let key = if kind.list == subjects::LIST { "items" } else { kind.list };
+    let is_listed = value[key].is_array() || kind.place == Place::Catalog && value.is_object();
     ensure!(is_listed, "the proxy's response has no list of {}", kind.list);
-    let listed = Vec::from_iter(elements(json, kind.list).zip(list(&value[kind.list])));
+    let listed = Vec::from_iter(elements(json, key).zip(list(&value[key])));
     let entry = |&(json, item): &(&str, &Value)| {
         if kind.form == Form::Definition {
             let definition = member(json, "definition").filter(|it| it.starts_with('{'));

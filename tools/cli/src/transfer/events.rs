@@ -14,14 +14,14 @@ use crate::resources::kind::{Form, Kind, Place};
 use crate::resources::snapshot::exported;
 use crate::terminal::notice;
 
-/// The resources that are new or differ, in the order of saving.
+/// The resources other than subjects that are new or differ, in the order of saving.
 pub(super) fn changes<'a>(
     desired: &'a Lists,
     stored: &Lists,
     reset_state: bool,
 ) -> Vec<Change<'a>> {
     let mut changes = Vec::new();
-    for kind in exported() {
+    for kind in exported().filter(|it| it.name != "subject") {
         for (name, entry) in desired.of(kind.list) {
             let action = match stored.get(kind.list, name) {
                 None => Action::Create,

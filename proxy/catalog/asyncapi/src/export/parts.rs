@@ -73,8 +73,9 @@ impl Schemas {
         let Some(entry) = entry else { return Ok(out) };
         let encoding =
             entry.subject.as_ref().map(|it| it.encoding).filter(|it| *it != FormatKind::Json);
-        out.binary =
-            out.binary.or(encoding.map(|it| if it == FormatKind::Avro { AVRO } else { PROTOBUF }));
+        out.binary = out
+            .binary
+            .or_else(|| encoding.map(|it| if it == FormatKind::Avro { AVRO } else { PROTOBUF }));
         if let Some(it) = &entry.declaration {
             (out.summary, out.description) = (&it.summary, &it.description);
             out.deprecated = (it.state == State::Deprecated).then_some(true).into();

@@ -10,10 +10,12 @@ use crate::events::flags::read_text;
 use crate::events::flows::apply::without_flows;
 use crate::events::manifest::File;
 use crate::events::print::list;
+use crate::events::schema::file::format_of;
 use crate::failure::Failure;
 use crate::resources::entry::{Entry, Lists, elements};
 use crate::resources::kind::{KINDS, Kind};
 use crate::resources::snapshot::{CREATE_PAUSED, Snapshot};
+use crate::resources::subjects;
 use crate::terminal::notice;
 
 /// The limit of nested folders, which also ends a cycle of symbolic links.
@@ -102,16 +104,23 @@ impl Files {
     }
 
     /// The lists that the files have, with the entries of the kinds that proxies hold.
-    pub(super) fn lists(&self) -> Lists {
+    pub(super) fn lists(&self) -> Result<Lists> {
         let mut lists = Lists::default();
         for kind in KINDS.iter().filter(|kind| self.has_list(kind.list)) {
             lists.0.insert(kind.list, BTreeMap::new());
+            if kind.list == subjects::LIST {
+                self.0.iter().try_for_each(|file| {
+                    add_subjects(file, kind, &mut lists)
+                        .with_context(|| format!("cannot read {}", file.path.display()))
+                })?;
+                continue;
+            }
             let files = self.0.iter().filter(|_| !kind.is_of_brokers());
             let texts = files.flat_map(|file| elements(&file.json, kind.list));
             // A proxy reports the entries that are not objects.
             texts.filter_map(|it| Entry::new(it).ok()).for_each(|entry| lists.insert(kind, entry));
         }
-        lists
+        Ok(lists)
     }
 
     /// Removes a resource from the files.
@@ -210,9 +219,41 @@ impl Files {
     }
 }
 
-/// Whether `/v1/apply` gets this list. It also gets unknown lists, which a newer proxy may know.
+/// Adds the subjects of a file, with the contents of the files that their field `schemaFile` names.
+fn add_subjects(file: &File, kind: &Kind, lists: &mut Lists) -> Result<()> {
+    for text in elements(&file.json, kind.list) {
+        let mut entry = Entry::new(text)?;
+        let name =
+            entry.fields["name"].as_str().context("each subject needs a `name` that is text")?;
+        ensure!(lists.get(kind.list, name).is_none(), "the subject `{name}` is listed twice");
+        if let Some(path) = entry.fields["schemaFile"].as_str() {
+            ensure!(
+                entry.fields["schema"].is_null(),
+                "the subject `{name}` has both `schema` and `schemaFile`; remove one"
+            );
+            let path = file.path.parent().unwrap_or(&file.path).join(path);
+            let schema = read_text(&path)?.replace("\r\n", "\n");
+            let format = entry
+                .fields
+                .get("format")
+                .cloned()
+                .unwrap_or_else(|| format_of(&path, &schema).into());
+            let rest = entry.without(&["format", "schema", "schemaFile"]);
+            entry = Entry::new(&format!(
+                r#"{{"format":{format},"schema":{},{}"#,
+                json::quoted(&schema),
+                &rest[1..]
+            ))?;
+        }
+        lists.insert(kind, entry);
+    }
+    Ok(())
+}
+
+/// Whether the main request to `/v1/apply` has this list. It also has unknown lists, which a newer proxy may know.
 fn is_for_route(key: &str) -> bool {
-    !["flows", CREATE_PAUSED].contains(&key) && !Kind::of_list(key).is_some_and(Kind::is_of_brokers)
+    !["flows", subjects::LIST, CREATE_PAUSED].contains(&key)
+        && !Kind::of_list(key).is_some_and(Kind::is_of_brokers)
 }
 
 /// Adds the YAML and JSON files below a folder in the order of their names, except hidden ones.

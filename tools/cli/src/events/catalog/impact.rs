@@ -1,19 +1,38 @@
 //! Asks for the consumers, owners and messages that a new schema affects, and describes them.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use crate::events::numbers;
-use crate::events::print::{list, text};
+use crate::events::print::{list, say, text};
 use crate::events::server::{Server, has_status};
 use crate::output::Format;
 use crate::terminal::notice;
 
-pub(super) fn ask(server: &Server, channel: &str, name: &str, schema: &Value) -> Result<Value> {
-    server.query(
-        "/v1/catalog/impact",
-        &numbers::to_json(&json!({"channel": channel, "type": name, "schema": schema})),
-    )
+pub(in crate::events) fn ask(server: &Server, request: &Value) -> Result<Value> {
+    server.query("/v1/catalog/impact", &numbers::to_json(request))
+}
+
+pub(in crate::events) fn fault(fault: &Value) -> String {
+    format!("`{}` {}", text(&fault["path"]), text(&fault["error"]))
+}
+
+pub(in crate::events) fn require_compatible(answer: &Value) -> Result<()> {
+    let faults = Vec::from_iter(list(&answer["faults"]).map(fault));
+    ensure!(faults.is_empty(), "not compatible: {}", faults.join("; "));
+    Ok(())
+}
+
+/// Prints the result of a check, in JSON with the same fields as for the JSON Schema of a bus.
+pub(in crate::events) fn report_check(server: &Server, impact: &Value) -> Result<()> {
+    let verdict = require_compatible(impact);
+    let answer =
+        json!({"compatible": verdict.is_ok(), "faults": impact["faults"], "impact": impact});
+    let last = verdict.is_ok().then(|| "compatible".to_owned());
+    server
+        .out
+        .tell(&answer, || lines(impact).iter().chain(&last).try_for_each(|line| say(line)))?;
+    verdict
 }
 
 pub(super) fn lines(impact: &Value) -> Vec<String> {
@@ -42,6 +61,12 @@ pub(super) fn lines(impact: &Value) -> Vec<String> {
             verbs.join(" and ")
         ));
     }
+    lines.extend(list(&impact["changedFields"]).map(fault));
+    for it in list(&impact["consumers"]) {
+        let line =
+            |one| format!("breaks the {} {}: {}", text(&it["kind"]), text(&it["name"]), fault(one));
+        lines.extend(list(&it["breaks"]).map(line));
+    }
     if impact["examined"] != 0 {
         lines.push(format!(
             "{} of the last {} messages would not fit",
@@ -69,11 +94,18 @@ pub(in crate::events) fn add_to_check(
     schema: &Value,
     answer: &mut Value,
 ) {
-    match ask(server, &format!("bus:{bus}"), name, schema) {
+    match ask(server, &json!({"channel": format!("bus:{bus}"), "type": name, "schema": schema})) {
         Ok(impact) if matches!(server.out.format(), Format::Json | Format::Yaml) => {
             answer["impact"] = impact
         }
-        Ok(impact) => lines(&impact).iter().for_each(|line| notice(line)),
+        Ok(impact) => {
+            // The standard output names the broken rules.
+            let is_repeated = |line: &str| {
+                list(&answer["rules"])
+                    .any(|it| line.starts_with(&format!("breaks the rule {}:", text(&it["rule"]))))
+            };
+            lines(&impact).iter().filter(|it| !is_repeated(it)).for_each(|line| notice(line));
+        }
         // A proxy of an earlier release has no catalogue.
         Err(error) if has_status(&error, &[404]) => {}
         Err(error) => notice(&format!("warning: cannot find the consumers of this type: {error}")),

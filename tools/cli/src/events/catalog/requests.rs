@@ -33,7 +33,7 @@ pub(super) fn get(server: &Server, path: &str) -> Result<Value> {
 }
 
 /// The items of all pages of a list, and whether all brokers have contributed.
-pub(super) fn all(server: &Server, path: &str, query: &str) -> Result<(Value, bool)> {
+pub(crate) fn all(server: &Server, path: &str, query: &str) -> Result<(Value, bool)> {
     let path = format!("{path}?limit=1000{query}");
     let (mut page, mut items, mut is_complete) = (get(server, &path)?, Vec::new(), true);
     loop {

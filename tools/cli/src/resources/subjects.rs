@@ -1,0 +1,205 @@
+//! The subjects of the schema registry in exports and manifests. They go to `/v1/apply` in requests of their own.
+
+use std::collections::{BTreeMap, HashSet};
+
+use anyhow::{Result, ensure};
+use events::schema::exact_id;
+use json::Exact;
+use serde_json::{Value, json};
+
+use super::entry::{Entry, Lists, elements};
+use crate::events::numbers;
+use crate::events::print::{list, text};
+use crate::events::server::{JSON, Server, has_status};
+use crate::terminal::notice;
+
+pub(crate) const LIST: &str = "subjects";
+/// The subjects of one request, apart from those that they refer to. The proxy must save them within the timeout.
+const BATCH_SUBJECTS: usize = 200;
+/// A proxy accepts manifests of 4 MiB.
+const BATCH_BYTES: usize = 3 << 20;
+
+/// The entries of `schemas` and `types` that set the schema of a subject, each with the fields that it can set.
+fn counterparts<'a>(
+    lists: &'a Lists,
+    subject: &str,
+) -> impl Iterator<Item = (&'a Entry, &'static [&'static str])> + use<'a> {
+    let (channel, key) = key_of(subject);
+    let listed = lists.get("schemas", &key).filter(|_| channel == "bus");
+    let declared =
+        lists.get("types", &format!("{channel}:{key}")).filter(|it| !it.fields["schema"].is_null());
+    let fields: &[&str] = &["schema", "compatibility", "description", "enforce"];
+    listed.map(|it| (it, fields)).into_iter().chain(declared.map(|it| (it, &fields[..2])))
+}
+
+/// `bus` or `topic`, and the name that the subject has in `schemas`.
+pub(super) fn key_of(subject: &str) -> (&str, String) {
+    match Vec::from_iter(subject.splitn(3, ':'))[..] {
+        [channel @ ("bus" | "topic"), name, kind] => (channel, format!("{name}/{kind}")),
+        _ => ("bus", format!("{}/{subject}", events::rule::DEFAULT_BUS)),
+    }
+}
+
+fn referenced(entry: &Entry) -> impl Iterator<Item = &str> {
+    let schemas = list(&entry.fields["versions"]).chain([&entry.fields]);
+    schemas.flat_map(|it| list(&it["references"])).filter_map(|it| it["subject"].as_str())
+}
+
+/// Whether saving the JSON Schema of this version in an empty registry gives the same version.
+fn is_implied(version: &Value) -> bool {
+    let hash = Exact::parse(text(&version["schema"]).as_bytes())
+        .map(|it| exact_id(&it))
+        .unwrap_or_default();
+    let id =
+        hash.get(..8).and_then(|it| u32::from_str_radix(it, 16).ok()).map(|it| it & 0x7fff_ffff);
+    *version == json!({"version": 1, "id": id, "format": "json", "schema": version["schema"]})
+}
+
+/// Leaves each stored fact in one list, so that an edit of one entry is not undone by another.
+pub(super) fn remove_repetitions(lists: &mut Lists) -> Result<()> {
+    let Some(subjects) = lists.0.remove(LIST) else { return Ok(()) };
+    let used = HashSet::<&str>::from_iter(subjects.values().flat_map(referenced));
+    // A read-only registry accepts only imported versions.
+    let has_mode = subjects.get("__GLOBAL").is_some_and(|it| !it.fields["mode"].is_null());
+    let mut kept = BTreeMap::new();
+    for (name, Entry { fields, .. }) in &subjects {
+        // `schemas` would have only the JSON Schema of the decoded data.
+        let newest =
+            list(&fields["versions"]).filter(|it| it["deleted"] != true).last().unwrap_or(fields);
+        if let (("bus", key), Some(schemas)) = (key_of(name), lists.0.get_mut("schemas"))
+            && (newest["format"] != "json" || !newest["references"].is_null())
+        {
+            schemas.remove(&key);
+        }
+        let repeated = counterparts(lists, name).next().map(|it| it.1).unwrap_or_default();
+        let mut fields = fields.as_object().cloned().unwrap_or_default();
+        fields.retain(|key, _| !repeated.contains(&key.as_str()));
+        let versions =
+            fields.get_mut("versions").and_then(Value::as_array_mut).into_iter().flatten();
+        versions.filter_map(Value::as_object_mut).for_each(|it| drop(it.remove("createdMs")));
+        let adds_nothing = |(key, value): (&String, &Value)| match key.as_str() {
+            "versions" => list(value).all(is_implied),
+            "enforce" => value == "off",
+            key => key == "name" || key == "ofTopic",
+        };
+        if repeated.is_empty()
+            || has_mode
+            || used.contains(name.as_str())
+            || !fields.iter().all(adds_nothing)
+        {
+            kept.insert(
+                name.clone(),
+                Entry::named(&["name"], name, &numbers::to_json(&fields.into()))?,
+            );
+        }
+    }
+    lists.0.insert(LIST, kept);
+    Ok(())
+}
+
+/// The bodies that save subjects. Each has whether it includes the subjects that it refers to.
+#[derive(Debug, Default)]
+pub(crate) struct Requests(Vec<(String, bool)>);
+
+impl Requests {
+    /// The requests for the subjects of `wanted` that differ from those of `stored`.
+    pub(crate) fn new(wanted: &Lists, stored: &Lists) -> Result<Self> {
+        for (name, entry) in wanted.of(LIST) {
+            for (other, fields) in counterparts(wanted, name) {
+                for &field in fields {
+                    let (own, other) = (&entry.fields[field], &other.fields[field]);
+                    ensure!(
+                        own.is_null() || other.is_null() || own == other,
+                        "`{field}` of the subject `{name}` is also set under `schemas` or `types`; remove one of the two"
+                    );
+                }
+            }
+        }
+        let changed = wanted
+            .of(LIST)
+            .filter(|(name, new)| stored.get(LIST, name).is_none_or(|it| it.fields != new.fields));
+        let mut names = Vec::from_iter(changed.map(|it| it.0.as_str()));
+        // The defaults apply to the other subjects.
+        names.sort_by_key(|it| *it != "__GLOBAL");
+        let mut requests = Vec::new();
+        for batch in names.chunks(BATCH_SUBJECTS) {
+            let entries =
+                Vec::from_iter(with_referenced(wanted, batch).into_iter().flat_map(parts));
+            let bodies = packed(entries.iter().map(String::as_str)).into_iter().enumerate();
+            requests.extend(bodies.map(|(at, it)| (format!(r#"{{"{LIST}":[{it}]}}"#), at == 0)));
+        }
+        Ok(Self(requests))
+    }
+
+    /// Validates or saves the subjects. The result has the `changes` and `warnings` of `/v1/apply`.
+    pub(crate) fn send(&self, server: &Server, is_saved: bool) -> Result<Value> {
+        let (mut changes, mut warnings) = (BTreeMap::new(), Vec::new());
+        for (body, is_complete) in &self.0 {
+            let answer = match is_saved {
+                true => server.ask("POST", "/v1/apply", JSON, body),
+                false => {
+                    server.validate("POST", "/v1/apply", JSON, body).map(Option::unwrap_or_default)
+                }
+            };
+            if !is_saved && !is_complete && answer.as_ref().is_err_and(|it| has_status(it, &[404]))
+            {
+                notice(
+                    "warning: some large subjects can be validated only after those that they refer to are saved",
+                );
+                continue;
+            }
+            let answer = answer?;
+            for change in list(&answer["changes"]) {
+                let known = changes.entry(text(&change["name"])).or_insert_with(|| change.clone());
+                if known["change"] == "none" {
+                    known.clone_from(change);
+                }
+            }
+            warnings.extend(list(&answer["warnings"]).cloned());
+        }
+        Ok(json!({"changes": Vec::from_iter(changes.into_values()), "warnings": warnings}))
+    }
+}
+
+/// The named subjects, each after those that it refers to.
+fn with_referenced<'a>(lists: &'a Lists, names: &[&'a str]) -> Vec<&'a Entry> {
+    let mut open = Vec::from_iter(names.iter().rev().map(|it| (*it, false)));
+    let (mut seen, mut ordered) = (HashSet::new(), Vec::new());
+    while let Some((name, is_ready)) = open.pop() {
+        let Some(entry) = lists.get(LIST, name) else { continue };
+        if is_ready {
+            ordered.push(entry);
+        } else if seen.insert(name) {
+            open.push((name, true));
+            open.extend(referenced(entry).map(|it| (it, false)));
+        }
+    }
+    ordered
+}
+
+/// Divides the versions of a subject that is too large for one request. The last part has the other fields.
+fn parts(entry: &Entry) -> Vec<String> {
+    let all = packed(elements(&entry.json, "versions"));
+    if all.len() < 2 {
+        return vec![entry.json.clone()];
+    }
+    let bare =
+        json!({"name": entry.fields["name"], "ofTopic": entry.fields["ofTopic"]}).to_string();
+    let rests = std::iter::repeat_n(bare, all.len() - 1).chain([entry.without(&["versions"])]);
+    all.iter()
+        .zip(rests)
+        .map(|(versions, rest)| format!(r#"{{"versions":[{versions}],{}"#, &rest[1..]))
+        .collect()
+}
+
+/// Joins texts with commas, into pieces that fit a request.
+fn packed<'a>(texts: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut pieces = Vec::<String>::new();
+    for text in texts {
+        match pieces.last_mut().filter(|it| it.len() + text.len() < BATCH_BYTES) {
+            Some(last) => last.extend([",", text]),
+            None => pieces.push(text.to_owned()),
+        }
+    }
+    pieces
+}
