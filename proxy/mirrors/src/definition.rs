@@ -73,6 +73,9 @@ pub struct Definition {
     /// Whether delayed messages that still wait are held at the target.
     #[serde(default = "yes")]
     pub delayed: bool,
+    /// Whether the schemas of the copied topics and messages are copied with their ids. The default is true.
+    #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+    pub schemas: bool,
     /// Whether the topics at the target refuse the sends of applications until a switch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,

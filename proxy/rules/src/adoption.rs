@@ -3,14 +3,12 @@
 use std::fmt;
 
 use api::{Error, Result};
-use events::schema::{Saving, Schema};
 use futures_util::future::BoxFuture;
 use json::Exact;
 use serde::de::DeserializeOwned;
 
 use crate::bridge::Bridge;
 use crate::control::IfExists;
-use crate::plan::keys::decode_part;
 
 /// A kind of resource that a mirror can copy.
 pub trait Adopter: fmt::Debug + Send + Sync {
@@ -34,33 +32,11 @@ impl Adopter for Bridge {
                 (["destination", _], Some(it)) => {
                     control.save_destination(read(&it)?, replace).await.map(drop)
                 }
-                (["schema", ..], Some(it)) => {
-                    control.save_schema(&newest(read(&it)?)).await.map(drop)
-                }
-                (["schema", bus, kind], None) => {
-                    control.delete_schema(bus, &decode_part(kind), None, false).await.map(drop)
-                }
                 (["rule", ..], Some(it)) => control.save_rule(read(&it)?).await.map(drop),
                 (["rule", bus, name], None) => control.delete_rule(bus, name).await,
                 _ => Err(Error::invalid("records of this kind are not copied")),
             }
         })
-    }
-}
-
-fn newest(schema: Schema) -> Saving {
-    Saving {
-        schema: schema.newest().map(|it| it.schema.clone()),
-        bus: schema.bus,
-        kind: schema.kind,
-        description: Some(schema.description),
-        enforce: Some(schema.enforce),
-        compatibility: Some(schema.compatibility),
-        version: None,
-        id: None,
-        versions: None,
-        created_ms: None,
-        modified_ms: None,
     }
 }
 

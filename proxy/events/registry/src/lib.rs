@@ -10,6 +10,7 @@ mod operation;
 mod registry;
 mod schema;
 mod subject;
+mod transfer;
 
 pub use compatibility::{Incompatibility, check_next, compare};
 pub use decoding::{Decoded, Formats, TopicFormats, type_of_message};
@@ -20,3 +21,4 @@ pub use operation::{Deletion, Merge, Operation, Registration, Update};
 pub use registry::Registry;
 pub use schema::{Definition, Reference, Schema};
 pub use subject::{Mode, Subject, Version};
+pub use transfer::{Sites, Transfer, ids_in, misreading};

@@ -95,6 +95,13 @@ pub fn topic_in(name: &str) -> Option<&str> {
     topic.filter(|it| !it.is_empty() && !it.contains(':'))
 }
 
+/// The name that a subject of the topic `old` has for the topic `new`.
+pub fn with_topic(name: &str, old: &str, new: &str) -> String {
+    let prefix = ["topic:", "format:topic:"].into_iter().find(|it| name.starts_with(it));
+    let (prefix, rest) = name.split_at(prefix.map_or(0, str::len));
+    prefix.to_owned() + &rest.replacen(old, new, 1)
+}
+
 /// The name without a needless `bus:default:`.
 pub fn canonical(name: &str) -> String {
     match Place::of(name) {

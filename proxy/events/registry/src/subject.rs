@@ -44,6 +44,9 @@ pub struct Subject {
     pub versions: Vec<Version>,
     pub created_ms: i64,
     pub modified_ms: i64,
+    /// The site of the last change, if a mirror has copied that change to this cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -16,6 +16,7 @@ use crate::bandwidth::Share;
 use crate::followers::cache::Configurations;
 use crate::meter::{Counters, Problems};
 use crate::record::{HomeCluster, Mirror};
+use crate::schemas::cache::Schemas;
 use crate::site::Site;
 use crate::table::Table;
 
@@ -33,6 +34,7 @@ pub(crate) struct Context {
     pub(crate) gaps: watch::Sender<BTreeSet<String>>,
     /// The rules and flows of both sites.
     pub(crate) configurations: Configurations,
+    pub(crate) schemas: Schemas,
     pub(crate) problems: Problems,
     pub(crate) counters: Arc<Counters>,
     pub(crate) bandwidth: Share,
@@ -103,6 +105,7 @@ impl Context {
             topics: watch::Sender::default(),
             gaps: watch::Sender::default(),
             configurations: Configurations::default(),
+            schemas: Schemas::default(),
             bandwidth: Share::new(definition.bandwidth),
             target_tables: Mutex::default(),
             mirror,

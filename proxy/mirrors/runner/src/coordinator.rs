@@ -13,12 +13,12 @@ use crate::flows::{self, Flows, Standby};
 use crate::gauge::Gauge;
 use crate::record::Host;
 use crate::{
-    check, discovery, followers, groups, held, observer, read_only, registrar, relocation,
+    check, discovery, followers, groups, held, observer, read_only, registrar, relocation, schemas,
     stale_keys, switch, users,
 };
 
 /// The names of the coordinator's parts in the keys of problems.
-pub(crate) const PARTS: [&str; 9] = [
+pub(crate) const PARTS: [&str; 10] = [
     "discovery",
     "groups",
     "held",
@@ -27,6 +27,7 @@ pub(crate) const PARTS: [&str; 9] = [
     observer::TASK,
     read_only::TASK,
     registrar::TASK,
+    schemas::TASK,
     users::TASK,
 ];
 
@@ -77,6 +78,7 @@ async fn follow_source(context: &Arc<Context>, host: &dyn Host, flows: &dyn Flow
         Box::pin(discovery::run(context.clone(), stop.clone())),
         Box::pin(groups::run(context.clone(), stop.clone())),
         Box::pin(held::run(context.clone(), stop.clone())),
+        Box::pin(schemas::run(context)),
         Box::pin(users::run(context)),
         Box::pin(stale_keys::run(context)),
         Box::pin(followers::run(context, host)),

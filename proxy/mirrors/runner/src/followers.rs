@@ -20,6 +20,7 @@ use remoting::clock;
 use crate::context::Context;
 use crate::record::Host;
 pub(crate) use configuration::announce;
+pub(crate) use definitions::created_keys;
 pub(crate) use handover::Stopper;
 
 pub(crate) const TASK: &str = "followers";

@@ -32,6 +32,7 @@ mod relocation;
 mod removal;
 mod roster;
 mod runner;
+mod schemas;
 mod site;
 mod stale_keys;
 mod status;

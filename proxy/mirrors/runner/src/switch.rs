@@ -160,6 +160,8 @@ async fn schedule(
 ) -> worker::Result<SwitchStep> {
     // The last pass of the groups may have mapped a retry topic.
     fence(context).await?;
+    let copies_schemas = context.definition().schemas && !report.is_failover;
+    let of_schemas = if copies_schemas { crate::schemas::copy(context).await } else { Vec::new() };
     let (scheduled, warnings) = held::schedule(context).await?;
     // The rules and flows that take over write to these topics.
     let released = Box::pin(crate::read_only::release(context)).await?;
@@ -172,6 +174,7 @@ async fn schedule(
     report.warnings.extend(released);
     report.scheduled_messages = scheduled;
     report.warnings.extend(of_flows);
+    report.warnings.extend(of_schemas);
     report.warnings.extend(warnings);
     report.warnings.extend(groups::unread_warning(&report.groups));
     report.warnings.extend(Box::pin(removal::warnings(context, gauge)).await);

@@ -296,7 +296,9 @@ impl Draft<'_> {
             update.schemas.insert(version.id, schema.with_id(version.id));
         }
         if update.is_change() {
-            update.after.modified_ms = now_ms;
+            // Mirrors order the states of a subject by this time, also if the clocks of their sites differ.
+            update.after.modified_ms = now_ms.max(update.after.modified_ms.saturating_add(1));
+            update.after.origin = None;
             check_limits(registry, &update)?;
         }
         Ok(update)

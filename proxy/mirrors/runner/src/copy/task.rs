@@ -28,7 +28,7 @@ use super::source::{History, Source, Survey};
 use super::status::{Fault, Status};
 use crate::checkpoints::{self, Slot};
 use crate::context::{Context, Link};
-use crate::{gaps, registration};
+use crate::{gaps, registration, schemas};
 
 /// The pause between two sessions if nothing has failed.
 const SESSION_PAUSE: Duration = Duration::from_millis(50);
@@ -336,14 +336,32 @@ impl<'t> Session<'_, 't> {
             target_queue: target.id,
             originals: if is_of_group { Some(&rename) } else { None },
         };
-        let mut batch = Batch::new(route, &self.position);
-        batch.skip_moved(task.context.id());
         let backlog = task.status.end() - self.position.next;
-        if !self.slot.is_atomic && !is_of_group && self.writer.sender.needs_batches(backlog) {
-            batch.share_born_time();
+        let shares_born_time =
+            !self.slot.is_atomic && !is_of_group && self.writer.sender.needs_batches(backlog);
+        let bytes_max = self.writer.bytes_max(&self.slot);
+        let batch_of = |messages_max| {
+            let mut batch = Batch::new(route, &self.position);
+            batch.skip_moved(task.context.id());
+            if shares_born_time {
+                batch.share_born_time();
+            }
+            let known = self.pieces.iter().take_while(|piece| piece.epoch <= self.epoch);
+            fill(&mut batch, known, messages_max, bytes_max);
+            batch
+        };
+        let mut batch = batch_of(self.writer.messages_max);
+        if batch.sources().any(|it| schemas::may_have_id(task.context, it)) {
+            let records = Vec::from_iter(batch.sources());
+            match schemas::admit(task.context, &records).await.map_err(Fault::state)? {
+                None => {}
+                Some((0, reason)) => {
+                    self.position = batch.checkpoint(0);
+                    return Err(self.block(Block::Refused { reason }).await);
+                }
+                Some((readable, _)) => batch = batch_of(readable),
+            }
         }
-        let known = self.pieces.iter().take_while(|piece| piece.epoch <= self.epoch);
-        fill(&mut batch, known, self.writer.messages_max, self.writer.bytes_max(&self.slot));
         if !batch.is_empty() {
             match self.writer.commit(&mut self.slot, &batch).await? {
                 Outcome::Stored => self.stored(),

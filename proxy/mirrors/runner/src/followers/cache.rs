@@ -15,7 +15,7 @@ use worker::{ConfigNames, ConfigStore};
 
 use crate::site::Site;
 
-pub(super) const NAMES: ConfigNames = ConfigNames {
+pub(crate) const NAMES: ConfigNames = ConfigNames {
     topic: EVENT_RULES_TOPIC,
     marker_topic: RULES_MARKER_TOPIC,
     probe_prefix: EVENT_PROBE_PREFIX,
@@ -46,7 +46,7 @@ pub(crate) struct Configurations {
 
 /// A store, with the connections that it reads through.
 #[derive(Debug, Default)]
-pub(super) struct Cached(pub(super) Mutex<Option<(Arc<Backend>, Arc<ConfigStore>)>>);
+pub(crate) struct Cached(pub(super) Mutex<Option<(Arc<Backend>, Arc<ConfigStore>)>>);
 
 impl Configurations {
     /// The records of the source as of the last listing; `None` if it has none, or does not show them.
@@ -73,7 +73,7 @@ impl Configurations {
 
 impl Cached {
     /// Reads a site's records to their end. Returns `None` if the site has none.
-    pub(super) async fn read(&self, site: &Site) -> Result<Option<Arc<ConfigStore>>, Failed> {
+    pub(crate) async fn read(&self, site: &Site) -> Result<Option<Arc<ConfigStore>>, Failed> {
         let backend = site.backend().map_err(crate::site::unusable)?;
         let known = self.0.lock().clone().filter(|it| Arc::ptr_eq(&it.0, &backend));
         let store =

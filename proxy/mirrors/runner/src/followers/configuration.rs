@@ -267,7 +267,7 @@ pub(super) fn lists_of_target(context: &Context, records: &ConfigStore) -> Vec<S
     all.filter(|it| it.site == context.definition().to.site && it.is_following).collect()
 }
 
-pub(super) fn bus_topic(records: &ConfigStore, bus: &str) -> String {
+pub(crate) fn bus_topic(records: &ConfigStore, bus: &str) -> String {
     let stored = get::<Bus>(records, &format!("bus/{bus}"));
     stored.map_or_else(|| bus.to_owned(), |it| it.topic().to_owned())
 }

@@ -1,4 +1,4 @@
-//! Copies the definitions of the source's rules and flows, with the buses, schemas, connections and API destinations that
+//! Copies the definitions of the source's rules and flows, with the buses, connections and API destinations that
 //! they use. The mirror changes and deletes only the records that it has created.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ const KEY: &str = "definitions";
 const PROBLEMS: &str = "followers/definitions";
 const PROBLEMS_MAX: usize = 20;
 /// The kinds of records. A kind comes after those that it refers to.
-const KINDS: [&str; 6] = ["bus", "connection", "destination", "schema", "rule", "flow"];
+const KINDS: [&str; 5] = ["bus", "connection", "destination", "rule", "flow"];
 /// The kinds that other records name in a field. They are never deleted, because the target's own rules may use them.
 const USED_KINDS: [&str; 3] = ["bus", "connection", "destination"];
 
@@ -50,7 +50,7 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
         }
     }
     let gone =
-        copied.keys().filter(|it| !USED_KINDS.contains(&kind(it)) && source.get(it).is_none());
+        copied.keys().filter(|it| matches!(kind(it), "rule" | "flow") && source.get(it).is_none());
     changes.extend(gone.map(|key| (key.clone(), None, 0)));
     store(context, &mut stored, &copied).await?;
     let (mut failures, has_deletions) = (Vec::new(), changes.iter().any(|it| it.1.is_none()));
@@ -94,8 +94,13 @@ pub(super) async fn doomed(
     let Some(source) = source.filter(|_| context.definition().copies_definitions()) else {
         return Ok(BTreeSet::new());
     };
-    let keys = read(context).await?.into_keys();
+    let keys = created_keys(context).await?.into_iter();
     Ok(keys.filter(|it| source.get(it).is_none() && target.get(it).is_some()).collect())
+}
+
+/// The keys of the target's records that the mirror has created.
+pub(crate) async fn created_keys(context: &Context) -> worker::Result<BTreeSet<String>> {
+    Ok(read(context).await?.into_keys().collect())
 }
 
 fn lists(list: &Source, key: &str) -> bool {
@@ -132,10 +137,6 @@ fn wanted(context: &Context, source: &ConfigStore, listed: &Source) -> Vec<(Stri
     while let Some(key) = open.pop() {
         if !seen.insert(key.clone()) {
             continue;
-        }
-        if let Some(bus) = key.strip_prefix("bus/") {
-            let prefix = format!("schema/{bus}/");
-            open.extend(source.entries_under(&prefix).iter().map(|it| format!("{prefix}{}", it.0)));
         }
         let Some(record) = source.get(&key) else { continue };
         match kind(&key) {

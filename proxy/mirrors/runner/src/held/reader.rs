@@ -6,7 +6,7 @@ use std::time::Duration;
 use backend::Failed;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use mirror::held::Position;
+use mirror::held::{Position, TimerRecord};
 use mirror::names;
 use protocol::header::pull::{PullMessage, PullMessageReply};
 use protocol::name::SCHEDULE_TOPIC;
@@ -17,7 +17,9 @@ use tokio::sync::mpsc::Sender;
 use worker::{offsets, topics};
 
 use super::feeds::{self, Feed};
+use super::selection;
 use crate::context::Context;
+use crate::schemas;
 use crate::site::{Site, TIMEOUT};
 
 /// The length of a long poll. The notes of arrivals are kept for about twice this time.
@@ -104,6 +106,9 @@ impl Reader {
                     continue;
                 }
             }
+            if !self.feed.has_arrivals {
+                self.admit(&pages, level_ms).await?;
+            }
             let mut batch = Batch { level_ms, ..Batch::default() };
             let full = pages.iter().zip(&starts).filter(|(page, _)| !page.records.is_empty());
             step = full.map(|(page, start)| page.next - start).min().unwrap_or(1).max(1);
@@ -129,6 +134,26 @@ impl Reader {
                 return Ok(());
             }
         }
+    }
+
+    /// Copies the schemas of waiting messages, which a failover schedules without the source.
+    async fn admit(&self, pages: &[Page], level_ms: Option<i64>) -> Result<(), Failed> {
+        let mut waiting = Vec::new();
+        for record in pages.iter().flat_map(|it| topics::decode(&it.records)) {
+            if schemas::may_have_id(&self.context, &record)
+                && let Some(TimerRecord::Waiting(it)) = TimerRecord::of(&record, level_ms)
+                && it.out_ms >= self.horizon_ms
+                && selection::has_message(&self.context, &it.record)
+            {
+                waiting.push(record);
+            }
+        }
+        let reason = match schemas::admit(&self.context, &Vec::from_iter(&waiting)).await {
+            Ok(None) => return Ok(()),
+            Ok(Some((_, reason))) => reason,
+            Err(error) => error.into(),
+        };
+        Err(topics::unavailable(&format!("a delayed message cannot be held: {reason}")))
     }
 
     async fn take(&mut self, page: Page, batch: &mut Batch) {
