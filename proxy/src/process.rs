@@ -214,7 +214,8 @@ fn bridge_of(proxy: &Proxy, remote: Option<admin::Admin>) -> anyhow::Result<Arc<
     let vault = Vault::open(proxy.config.event_key_file.as_deref())?;
     let (backend, ending) = (proxy.backend.clone(), proxy.ending.clone());
     let settings = proxy.config.event_settings(remote.map(|it| it.cluster().clone()));
-    Ok(Bridge::new(backend, &proxy.own_id, ending, settings, vault, extensions()))
+    let bridge = Bridge::new(backend, &proxy.own_id, ending, settings, vault, extensions());
+    Ok(proxy.bridge.get_or_init(|| bridge).clone())
 }
 
 fn extensions() -> Vec<Box<dyn rules::Extension>> {

@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use backend::faults::FaultTracker;
@@ -21,6 +21,7 @@ use remoting::audit::PendingChanges;
 use remoting::clock;
 use remoting::process::Shutdown;
 use remoting::unsigned::Unsigned;
+use rules::{Bridge, SendCheck};
 use tokio::sync::Notify;
 use tracing::debug;
 
@@ -40,6 +41,8 @@ use crate::receives::Receives;
 pub struct Proxy {
     pub config: Config,
     pub backend: Arc<Backend>,
+    /// It is set before the first client connects, unless the event bridge is off.
+    pub bridge: OnceLock<Arc<Bridge>>,
     pub clients: Clients,
     pub faults: FaultTracker,
     pub broker_clocks: BrokerClocks,
@@ -133,6 +136,7 @@ impl Proxy {
             ending,
             config,
             backend: Arc::new(backend),
+            bridge: OnceLock::new(),
             clients: Clients::default(),
             faults: FaultTracker::default(),
             broker_clocks: BrokerClocks::default(),
@@ -146,6 +150,11 @@ impl Proxy {
             changes: Arc::default(),
             started_ms: clock::now_ms(),
         })
+    }
+
+    /// The check for the messages of one request; `None` if no topic has an enforced schema.
+    pub(crate) fn send_check(&self) -> Option<SendCheck<'_>> {
+        self.bridge.get()?.send_check(false)
     }
 
     /// The milliseconds since the start of this proxy, which is the time of [`Receipts`].

@@ -8,6 +8,7 @@ mod client;
 mod polls;
 mod queues;
 mod route;
+mod schemas;
 mod service;
 mod target;
 

@@ -17,6 +17,7 @@ use crate::bridge::Bridge;
 use crate::bus::stored::partition_key;
 use crate::control::IfExists;
 use crate::control::references::References;
+use crate::enforcement::SendCheck;
 use crate::plan::standby::Sources;
 use crate::records::Records;
 
@@ -112,6 +113,12 @@ impl Bridge {
     /// The schema registry, as far as this proxy has read it.
     pub fn registry(&self) -> Arc<Registry> {
         self.configuration.registry()
+    }
+
+    /// The check for the messages of one request; `None` if no topic has an enforced subject.
+    #[inline]
+    pub fn send_check(&self, dry_run: bool) -> Option<SendCheck<'_>> {
+        SendCheck::new(&self.configuration, dry_run)
     }
 
     /// Changes a subject of the registry. Without a caller, no permission is checked.

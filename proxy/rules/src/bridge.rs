@@ -19,6 +19,7 @@ use crate::delivery::Deliveries;
 use crate::delivery::queue::DeliveryQueues;
 use crate::delivery::services::SinkServices;
 use crate::dispatch::Dispatcher;
+use crate::enforcement::maintain_marker;
 use crate::names;
 use crate::plan::Configuration;
 use crate::plan::configuration::FormatSource;
@@ -178,6 +179,7 @@ impl Bridge {
         tokio::join!(
             shutdown.run_until_cancelled(configuration.follow()),
             shutdown.run_until_cancelled(configuration.records.renew_periodically()),
+            shutdown.run_until_cancelled(Box::pin(maintain_marker(configuration))),
             assignment.run(),
             deliveries.write_history(shutdown.clone()),
         );

@@ -23,6 +23,7 @@ use remoting::clock;
 use tokio::sync::Semaphore;
 use worker::topics::{self, Placement};
 
+use crate::enforcement::{Rejection, SendCheck};
 use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::validator::{CHECKED, SchemaViolation};
@@ -78,6 +79,18 @@ impl From<Failed> for PublishError {
                 Self::Invalid(remark)
             }
             failed => Self::Broker(failed),
+        }
+    }
+}
+
+impl From<Rejection> for PublishError {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Violation(it) => {
+                Self::Schema(SchemaViolation { message: it.to_string(), faults: it.faults })
+            }
+            Rejection::Unreadable(_) => Self::Invalid(rejection.to_string()),
+            Rejection::Unavailable(failed) => Self::Broker(failed),
         }
     }
 }
@@ -139,9 +152,17 @@ impl Buses {
         };
         let mut outcomes: Vec<Result<Placement, PublishError>> = Vec::with_capacity(events.len());
         let (mut indexes, mut messages) = (Vec::new(), Vec::with_capacity(events.len()));
+        let mut check = SendCheck::new(configuration, false);
         for event in &events {
             let valid = validated.next().unwrap_or(Ok(())).map_err(PublishError::Schema);
-            match valid.and_then(|()| self.entry(event)) {
+            let mut entry = valid.and_then(|()| self.entry(event));
+            if let (Some(check), Ok(it)) = (&mut check, &entry)
+                && let Err(rejection) =
+                    check.message(bus.topic(), 0, &it.properties, &it.body).await
+            {
+                entry = Err(rejection.into());
+            }
+            match entry {
                 Ok(entry) => {
                     indexes.push(outcomes.len());
                     messages.push((stored::partition_key(event).map(str::to_owned), entry));

@@ -44,6 +44,10 @@ const WEBHOOKS: Metric = Metric::counter(
     "ferromq_webhook_requests_total",
     "Requests to a webhook source, by result: stored, handshake, rejected or failed",
 );
+const REJECTED: Metric = Metric::counter(
+    "ferromq_schema_rejections_total",
+    "Messages that this proxy refused because they violate the enforced schema of a topic",
+);
 
 /// All metrics of the event bridge.
 pub const METRICS: &[Metric] = &[
@@ -59,6 +63,7 @@ pub const METRICS: &[Metric] = &[
     DEAD,
     OPEN,
     WEBHOOKS,
+    REJECTED,
 ];
 
 impl Bridge {
@@ -69,6 +74,9 @@ impl Bridge {
             page.metric(&COMPARED).add(&[("bus", bus)], compared.cast_signed());
             page.metric(&INVALID).add(&[("bus", bus)], invalid.cast_signed());
             page.metric(&UNDECODABLE).add(&[("bus", bus)], undecodable.cast_signed());
+        }
+        for (topic, count) in self.configuration.rejections.lock().iter() {
+            page.metric(&REJECTED).add(&[("topic", topic)], count.cast_signed());
         }
         let mut reported = HashSet::new();
         for queue in self.deliveries.queues.all() {

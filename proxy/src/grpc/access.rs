@@ -189,10 +189,12 @@ pub(crate) async fn may_administer(
 }
 
 /// Refuses what a remoting client asks of nameservers, unless it is signed by a user who may ask it.
+/// The user must also be allowed to publish to `topics`.
 pub(crate) async fn admit_remoting(
     proxy: &Proxy,
     request: &Command<'_>,
     source: IpAddr,
+    topics: &[&str],
 ) -> Result<(), Refusal> {
     let asks = proxy.backend.asks();
     if asks == Asks::Nothing {
@@ -221,7 +223,12 @@ pub(crate) async fn admit_remoting(
         }
         let cluster = &proxy.config.cluster;
         let allowed = nameserver::authorize(access, &principal, request, cluster, source);
-        allowed.map_err(|denied| refused(denied.to_string()))
+        let may_publish = |name: &&str| {
+            access.authorize(&principal, Named { kind: Kind::Topic, name }, PUB, source)
+        };
+        allowed
+            .and_then(|()| topics.iter().try_for_each(may_publish))
+            .map_err(|denied| refused(denied.to_string()))
     };
     match proxy.backend.user(claim.user, may).await {
         Err(_) if is_permissive => {

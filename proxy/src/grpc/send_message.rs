@@ -86,7 +86,17 @@ pub(crate) async fn send_message(
     let turn = proxy.turn.fetch_add(1, Ordering::Relaxed);
     // Later messages of a key must not overtake those that the client sends again.
     let mut stopped: HashMap<String, Code> = HashMap::new();
-    for part in parts(request.messages, &topic, &remote, &delays) {
+    let parts = parts(request.messages, &topic, &remote, &delays);
+    if let Some(mut check) = proxy.send_check()
+        && check.applies_to(&topic).await?
+    {
+        for part in &parts {
+            for entry in &part.entries {
+                check.message(&topic, part.flags, &entry.properties, &entry.body).await?;
+            }
+        }
+    }
+    for part in parts {
         let outcome = match part.key.as_ref().and_then(|key| stopped.get(key)) {
             Some(code) => {
                 let message = "an earlier message of the same message group or lite topic failed";

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use protocol::grpc::{Code, Status};
 use protocol::reply::ReplyCode;
 use remoting::pool::Failed;
+use rules::Rejection;
 
 /// Why a request was not served: what the client is told.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -82,6 +83,15 @@ impl From<Failed> for Failure {
             Failed::Call(_) | Failed::Unreadable(_) => {
                 Self::new(Code::InternalServerError, message)
             }
+        }
+    }
+}
+
+impl From<Rejection> for Failure {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Unavailable(failed) => failed.into(),
+            other => Self::new(Code::BadRequest, other.to_string()),
         }
     }
 }

@@ -31,7 +31,7 @@ use tracing::{debug, warn};
 
 use super::service::{Outcome, RemotingService};
 use super::target::{self, Target};
-use super::{queues, route};
+use super::{queues, route, schemas};
 use crate::grpc::access;
 use crate::members;
 use crate::proxy::Proxy;
@@ -109,6 +109,14 @@ impl Client {
         {
             credentials.sign(&mut request);
         }
+        let proxy = &self.remoting_service.proxy;
+        if schemas::has_messages(code)
+            && let Some(check) = proxy.send_check()
+            && let Some(refusal) =
+                schemas::check(proxy, check, &request, self.peer.remote.ip()).await?
+        {
+            return Ok(refusal);
+        }
         match code {
             Code::GetRouteInfo => route::answer(self, request).await,
             Code::Heartbeat => self.heartbeat(request).await,
@@ -158,7 +166,7 @@ impl Client {
         // user.
         let is_audited = asks && auth::nameserver::is_change(&request);
         let entry = is_audited.then(|| audit::Entry::of(&request, source));
-        let answer = match access::admit_remoting(proxy, &request, source).await {
+        let answer = match access::admit_remoting(proxy, &request, source, &[]).await {
             Ok(()) => proxy.backend.nameserver(request, asks).await.map_err(failed),
             Err(refusal) => Err(refusal),
         };

@@ -170,7 +170,7 @@ async fn try_events(
     let events: Result<Vec<Event>, _> = events.into_iter().collect();
     let mut events = events.map_err(|error| Error::invalid(error.to_string()))?;
     bridge.configuration.catch_up_for(bus).await;
-    bridge.configuration.bus(bus)?;
+    let (stored, mut check) = (bridge.configuration.bus(bus)?, bridge.send_check(true));
     let validator = bridge.configuration.validator(bus);
     if let Some(validator) = validator {
         let validated: Result<(), _> =
@@ -179,7 +179,11 @@ async fn try_events(
     }
     let mut accepted = Vec::new();
     for event in events {
-        bridge.buses.entry(&event).map_err(|error| Error::invalid(error.to_string()))?;
+        let entry =
+            bridge.buses.entry(&event).map_err(|error| Error::invalid(error.to_string()))?;
+        if let Some(check) = &mut check {
+            check.message(stored.topic(), 0, &entry.properties, &entry.body).await?;
+        }
         accepted.push(PutEvent { id: event.id, ..PutEvent::default() });
     }
     Ok(Reply::json(StatusCode::ACCEPTED, &PutResult { failed: 0, events: accepted, error: None }))

@@ -65,6 +65,7 @@ async fn serve(bridge: Arc<Bridge>, call: Call) -> Result<Reply> {
 
 async fn answer(session: Session<'_>) -> Result<Value, Refusal> {
     let request = &session.call.request;
+    session.bridge.configuration.require_registry()?;
     if let Some(bus) = session.bus() {
         session.bridge.configuration.bus(bus)?;
     }

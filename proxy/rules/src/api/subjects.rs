@@ -78,6 +78,7 @@ fn row(registry: &Registry, subject: &Subject) -> SubjectRow {
 
 async fn list(bridge: Arc<Bridge>, call: Call<ListQuery>) -> Answer<Page<SubjectRow>> {
     bridge.catch_up().await;
+    bridge.configuration.require_registry()?;
     let registry = bridge.registry();
     let is_shown = |it: &&Subject| {
         call.query.matches(&it.name) && may_read_subject(&registry, &call.caller, &it.name)
@@ -88,6 +89,7 @@ async fn list(bridge: Arc<Bridge>, call: Call<ListQuery>) -> Answer<Page<Subject
 }
 
 async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Document> {
+    bridge.configuration.require_registry()?;
     let (registry, name) = (bridge.registry(), name::canonical(call.param("subject")));
     require_subject(&registry, &call.caller, &name)?;
     let subject = registry.subject(&name).ok_or_else(|| Error::no_such("subject", &name))?;

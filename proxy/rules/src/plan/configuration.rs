@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -44,6 +44,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of attempts to write a record that other requests change concurrently. The limit is high because a
 /// client may save all targets of one rule in parallel.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 128;
+/// The value of `Configuration::enforces_topics` that is neither false nor true.
+const UNKNOWN: u8 = 2;
 
 /// The stored records of one kind, by name.
 pub type Snapshot = BTreeMap<String, Arc<serde_json::Value>>;
@@ -74,6 +76,10 @@ pub(crate) struct Configuration {
     /// The target types that rules may use.
     pub(crate) connectors: &'static [Connector],
     pub(crate) records: ConfigStore,
+    pub(crate) backend: Arc<Backend>,
+    enforces_topics: AtomicU8,
+    /// The number of refused messages for each topic with an enforced subject.
+    pub(crate) rejections: Mutex<BTreeMap<String, u64>>,
     plan: RwLock<Plan>,
     observer: Arc<dyn TargetObserver>,
     pub(crate) format_source: OnceLock<Weak<dyn FormatSource>>,
@@ -87,7 +93,7 @@ pub(crate) struct Configuration {
     pub(crate) changes: AtomicU64,
     /// All changes written before this time have been read. The lock lets concurrent callers share one read.
     read_until: tokio::sync::Mutex<Option<Instant>>,
-    /// Whether the configuration topic has been read to its end at least once.
+    /// Whether the configuration topic has been read to its end, or is known not to exist.
     is_loaded: AtomicBool,
     /// Whether the last configuration read failed. Until a read succeeds, `catch_up` returns without waiting for the
     /// broker.
@@ -103,7 +109,10 @@ impl Configuration {
     ) -> Self {
         Self {
             connectors,
-            records: ConfigStore::new(backend, CONFIG),
+            records: ConfigStore::new(backend.clone(), CONFIG),
+            backend,
+            enforces_topics: AtomicU8::new(UNKNOWN),
+            rejections: Mutex::default(),
             plan: RwLock::new(Plan::new(connectors, vault)),
             observer,
             format_source: OnceLock::new(),
@@ -297,9 +306,7 @@ impl Configuration {
     }
 
     async fn poll(&self) -> Result<(), Failed> {
-        let topic_exists = self.records.exists().await?;
-        self.read_all().await?;
-        if topic_exists {
+        if self.read_all().await? {
             self.records.read(POLL_TIMEOUT).await?;
         } else {
             tokio::time::sleep(TOPIC_CHECK_INTERVAL).await;
@@ -307,12 +314,47 @@ impl Configuration {
         Ok(())
     }
 
-    async fn read_all(&self) -> Result<(), Failed> {
-        self.records.read_all().await?;
+    /// Returns whether the topic has a route.
+    async fn read_all(&self) -> Result<bool, Failed> {
+        let exists = self.records.exists().await?;
+        if exists {
+            self.records.read_all().await?;
+        }
         self.apply_changes();
-        self.is_loaded.store(true, Ordering::Relaxed);
+        // The topic also has no route while its broker is down.
+        let is_loaded = exists
+            || (self.has_brokers().await
+                && self.backend.route(CONFIG.marker_topic).await?.is_none());
+        self.is_loaded.store(is_loaded, Ordering::Relaxed);
         self.is_failing.store(false, Ordering::Relaxed);
-        Ok(())
+        Ok(exists)
+    }
+
+    pub(crate) async fn has_brokers(&self) -> bool {
+        self.backend.brokers().await.is_ok_and(|it| !it.is_empty())
+    }
+
+    /// Whether any topic has an enforced subject; `None` until this proxy has found out.
+    #[inline]
+    pub(crate) fn enforces_topics(&self) -> Option<bool> {
+        let state = self.enforces_topics.load(Ordering::Relaxed);
+        (state != UNKNOWN).then_some(state == 1)
+    }
+
+    /// Lets all sends pass until records have been read.
+    pub(crate) fn assume_no_enforcement(&self) {
+        let _ =
+            self.enforces_topics.compare_exchange(UNKNOWN, 0, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// Fails if the registry is empty only because this proxy could never read it.
+    pub(crate) fn require_registry(&self) -> Result<()> {
+        if self.is_loaded.load(Ordering::Relaxed) || self.changes.load(Ordering::Relaxed) > 0 {
+            return Ok(());
+        }
+        Err(Error::unavailable(
+            "the proxy cannot read the registry from the brokers; try again later",
+        ))
     }
 
     /// Reads every change that any proxy has acknowledged so far. Otherwise a rule that was just saved through another
@@ -325,7 +367,7 @@ impl Configuration {
         }
         let started = clock::instant();
         match tokio::time::timeout(CATCH_UP_TIMEOUT, Box::pin(self.read_all())).await {
-            Ok(Ok(())) => *read_until = Some(started),
+            Ok(Ok(_)) => *read_until = Some(started),
             Ok(Err(_)) | Err(_) => self.is_failing.store(true, Ordering::Relaxed),
         }
     }
@@ -397,6 +439,8 @@ impl Configuration {
                 self.observer.target_removed(old);
             }
         }
+        self.enforces_topics
+            .store(plan.registry.enforces(Owner::Cluster).into(), Ordering::Relaxed);
         let has_changed = plan.generation != generation;
         if has_new_sources || (has_changed && plan.standby.has_takeovers()) {
             self.sources.send_replace(plan.standby.sources.clone());

@@ -109,7 +109,7 @@ impl SchemaValidator {
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct SchemaViolation {
-    message: String,
+    pub(crate) message: String,
     pub(crate) faults: Vec<Fault>,
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use admin::send::Draft;
 use api::{Call, Error, Json, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use protocol::properties::name;
+use protocol::properties::{self, name};
 use remoting::blocking::spawn_blocking;
 use remoting::http::StatusCode;
 
@@ -24,6 +24,19 @@ pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result
     let drafts = spawn_blocking(move || drafts(&text, keeps_ids)).await;
     let drafts = drafts.map_err(|error| Error::unavailable(error.to_string()))??;
     let (count, bytes) = (drafts.len(), drafts.iter().map(|draft| draft.body.len()).sum());
+    if let Some(mut check) = state.bridge.as_ref().and_then(|it| it.0.send_check(call.dry_run)) {
+        for (index, draft) in drafts.iter().enumerate() {
+            let stored =
+                properties::encode(draft.properties.iter().map(|(name, it)| (&**name, &**it)));
+            if let Err(rejection) =
+                check.message(call.param("topic"), 0, &stored, &draft.body).await
+            {
+                let message = format!("message {}: {rejection}", index + 1);
+                return Err(Error { message, ..rejection.into() }.with("number", index + 1));
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
     let plan = state.context.admin()?.plan_message_import(call.param("topic"), drafts).await?;
     let ignored_properties = plan.ignored.iter().cloned().collect();
     let mut answer = Imported { count, bytes, ids: Vec::new(), unconfirmed: 0, ignored_properties };

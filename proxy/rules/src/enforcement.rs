@@ -1,0 +1,181 @@
+//! Checks the messages that clients send against the enforced subjects of their topics.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Error;
+use backend::{Backend, Failed};
+use protocol::compression::{PLAIN_BYTES_MAX, decompress};
+use protocol::header::topic::{CreateTopic, DeleteTopic};
+use protocol::internal;
+use protocol::record::sys_flag::COMPRESSED;
+use registry::name::Owner;
+use registry::{Formats, Violation, check_message};
+use worker::topics::unavailable;
+
+use crate::names::ENFORCEMENT_MARKER;
+use crate::plan::Configuration;
+
+/// How long a send waits for the first reading of the configuration. Clients time out after three seconds.
+const LOAD_WAIT: Duration = Duration::from_secs(1);
+const MARKER_PERIOD: Duration = Duration::from_secs(2);
+
+/// The reason why a message is not stored.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum Rejection {
+    #[error(transparent)]
+    Violation(Violation),
+    #[error("the message cannot be checked against the schema of its topic: {0}")]
+    Unreadable(String),
+    /// The client should send the message again.
+    #[error(transparent)]
+    Unavailable(#[from] Failed),
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Unavailable(it) => Self::unavailable(it.to_string()),
+            other => Self::invalid(other.to_string()),
+        }
+    }
+}
+
+/// The check of the messages of one request.
+#[derive(Debug)]
+pub struct SendCheck<'a> {
+    configuration: &'a Configuration,
+    /// A dry run is not counted in the metric.
+    dry_run: bool,
+    formats: Option<Arc<Formats>>,
+    has_caught_up: bool,
+    decompressed_bytes: u64,
+}
+
+impl<'a> SendCheck<'a> {
+    /// Returns `None` if no topic of the cluster has an enforced subject.
+    #[inline]
+    pub(crate) fn new(configuration: &'a Configuration, dry_run: bool) -> Option<Self> {
+        (configuration.enforces_topics() != Some(false)).then_some(Self {
+            configuration,
+            dry_run,
+            formats: None,
+            has_caught_up: false,
+            decompressed_bytes: 0,
+        })
+    }
+
+    /// Whether the topic has an enforced subject. Retries and dead letters have none.
+    pub async fn applies_to(&self, topic: &str) -> Result<bool, Rejection> {
+        let is_of_users = || internal::contents(topic).is_none();
+        if self.configuration.enforces_topics().is_none() && is_of_users() {
+            Box::pin(load(self.configuration)).await?;
+        }
+        Ok(self.configuration.plan().registry.enforces(Owner::Topic(topic)) && is_of_users())
+    }
+
+    /// Checks a message in its stored form.
+    pub async fn message(
+        &mut self,
+        topic: &str,
+        sys_flag: i32,
+        properties: &[u8],
+        body: &[u8],
+    ) -> Result<(), Rejection> {
+        if !self.applies_to(topic).await? {
+            return Ok(());
+        }
+        let outcome = Box::pin(self.enforce(topic, sys_flag, properties, body)).await;
+        if !self.dry_run && !matches!(outcome, Ok(()) | Err(Rejection::Unavailable(_))) {
+            *self.configuration.rejections.lock().entry(topic.to_owned()).or_default() += 1;
+        }
+        outcome
+    }
+
+    async fn enforce(
+        &mut self,
+        topic: &str,
+        sys_flag: i32,
+        properties: &[u8],
+        body: &[u8],
+    ) -> Result<(), Rejection> {
+        let (configuration, mut body) = (self.configuration, Cow::Borrowed(body));
+        if body.is_empty()
+            && configuration.backend.topic(topic).await?.is_some_and(|it| it.is_compacted())
+        {
+            return Ok(());
+        }
+        if sys_flag & COMPRESSED != 0 {
+            body = decompress(&body).map_err(|it| Rejection::Unreadable(it.to_string()))?.into();
+            self.decompressed_bytes += body.len() as u64;
+            if self.decompressed_bytes > PLAIN_BYTES_MAX {
+                return Err(Rejection::Unreadable(format!(
+                    "the decompressed bodies of the request exceed {PLAIN_BYTES_MAX} bytes; send smaller batches"
+                )));
+            }
+        }
+        loop {
+            let formats = self.formats.get_or_insert_with(|| configuration.formats());
+            let outcome = check_message(formats, topic, properties, &body);
+            if outcome.is_ok() || self.has_caught_up {
+                return outcome.map_err(Rejection::Violation);
+            }
+            // The producer may just have registered its schema through another proxy.
+            (self.formats, self.has_caught_up) = (None, true);
+            Box::pin(configuration.catch_up()).await;
+        }
+    }
+}
+
+/// Reads the configuration for the first time. Without it, this fails only if the cluster has the marker topic.
+async fn load(configuration: &Configuration) -> Result<(), Failed> {
+    // A missing topic proves nothing before a broker has registered.
+    let has_brokers = configuration.has_brokers().await;
+    let _ = tokio::time::timeout(LOAD_WAIT, configuration.catch_up()).await;
+    let is_unknown = || configuration.enforces_topics().is_none();
+    if is_unknown()
+        && configuration.backend.route(ENFORCEMENT_MARKER).await?.is_some()
+        && is_unknown()
+    {
+        return Err(unavailable(&format!(
+            "the cluster enforces schemas, and this proxy cannot read them yet; try again, or delete the topic \
+             `{ENFORCEMENT_MARKER}` if the broker with the configuration is lost"
+        )));
+    }
+    if has_brokers {
+        configuration.assume_no_enforcement();
+    }
+    Ok(())
+}
+
+/// Keeps the marker topic on all brokers while any topic has an enforced subject. Never returns.
+pub(crate) async fn maintain_marker(configuration: &Configuration) {
+    let (backend, mut marked) = (&configuration.backend, BTreeSet::new());
+    let create = CreateTopic::plain(ENFORCEMENT_MARKER, 1);
+    let delete = DeleteTopic { topic: ENFORCEMENT_MARKER.to_owned() };
+    loop {
+        tokio::time::sleep(MARKER_PERIOD).await;
+        match configuration.enforces_topics() {
+            None => drop(load(configuration).await),
+            Some(true) if matches!(**backend, Backend::Local(_)) => {}
+            Some(true) => {
+                for broker in backend.brokers().await.unwrap_or_default() {
+                    if !marked.contains(&broker)
+                        && backend.ask(&broker, &create, Vec::new()).await.is_ok()
+                    {
+                        marked.insert(broker);
+                    }
+                }
+            }
+            Some(false) => {
+                for broker in marked.clone() {
+                    if backend.ask(&broker, &delete, Vec::new()).await.is_ok() {
+                        marked.remove(&broker);
+                    }
+                }
+            }
+        }
+    }
+}
