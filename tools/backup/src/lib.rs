@@ -11,6 +11,7 @@ mod manifest;
 mod objects;
 mod observer;
 mod piece;
+mod registry_records;
 mod repository;
 mod restore;
 mod review;

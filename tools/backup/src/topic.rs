@@ -1,6 +1,7 @@
 //! Restores one topic into a running cluster.
 
 mod import;
+mod schemas;
 mod source;
 mod target;
 
@@ -14,6 +15,7 @@ use remoting::clock::rfc3339;
 use crate::error::Error;
 use crate::image::{Image, candidates};
 use crate::observer::{Meter, Observer};
+use crate::registry_records::RegistryRecords;
 use crate::repository::Repository;
 use crate::review::Counts;
 use crate::select::{Point, groups_at};
@@ -33,6 +35,8 @@ pub struct TopicOptions {
     pub append: bool,
     /// Also schedule the delayed messages that were pending.
     pub with_delayed: bool,
+    /// Leave the schema registry of the cluster as it is.
+    pub without_schemas: bool,
     /// Check and count, but change nothing.
     pub dry_run: bool,
 }
@@ -51,6 +55,8 @@ pub struct TopicReport {
     pub other_messages: u64,
     /// The consumer groups that had offsets, each with the number of restored messages after the last known ones.
     pub consumers: Counts,
+    /// The subjects of the schema registry that get versions from the backup.
+    pub subjects: Vec<String>,
     /// The differences between the topic in the backup and in the cluster.
     pub differences: BTreeSet<String>,
 }
@@ -85,7 +91,7 @@ pub fn restore_topic(
     check_names(options)?;
     let connection = Connection::new(cluster)?;
     let masters = target::masters(&connection, &options.target)?;
-    let sources = sources(repository, point, options, observer)?;
+    let (sources, registry) = sources(repository, point, options, observer)?;
     let target = Target::plan(&connection, masters, &sources, options)?;
     let newest = sources.iter().map(|source| &source.image).max_by_key(|it| &it.backup.id);
     let newest = &newest.expect("a topic that was found has a source").backup;
@@ -97,6 +103,18 @@ pub fn restore_topic(
         differences: target.differences.clone(),
         ..TopicReport::default()
     };
+    match registry {
+        _ if options.without_schemas => {}
+        Some(records) => {
+            let first = &target.importers[0].master;
+            schemas::restore(&connection, (&sources, &records), first, options, &mut report)?;
+        }
+        None if options.without.is_empty() => {}
+        None => {
+            let warning = "if a group in --without stored the schema registry, the schemas of the messages are not restored";
+            report.differences.insert(warning.to_owned());
+        }
+    }
     if options.dry_run {
         return copy(&sources, target.importers, options, &mut report, observer).map(|()| report);
     }
@@ -127,13 +145,13 @@ fn check_names(TopicOptions { topic, target, .. }: &TopicOptions) -> Result<(), 
     Err(Error::Invalid(refusal))
 }
 
-/// The broker groups that had the topic.
+/// The broker groups that had the topic, and the schema registry.
 fn sources<'a>(
     repository: &'a Repository,
     point: &Point,
     options: &TopicOptions,
     observer: &dyn Observer,
-) -> Result<Vec<Source<'a>>, Error> {
+) -> Result<(Vec<Source<'a>>, Option<RegistryRecords>), Error> {
     let (backups, mut images) = (candidates(repository, point)?, Vec::new());
     let mut groups = groups_at(&backups, point);
     if groups.is_empty() {
@@ -169,8 +187,15 @@ fn sources<'a>(
     let meter = Meter::start(observer, "searching the log, in MiB");
     meter.expect(images.iter().map(Image::log_bytes).sum());
     let (mut sources, mut deleted_ms) = (Vec::<Source<'_>>::new(), Vec::new());
+    let mut registry = None;
     for image in images {
-        sources.extend(Source::find(image, &options.topic, &meter, &mut deleted_ms)?);
+        sources.extend(Source::find(
+            image,
+            &options.topic,
+            &meter,
+            &mut deleted_ms,
+            &mut registry,
+        )?);
     }
     // A retirement copies a compacted topic, and only one of the two is readable at any time.
     if sources.iter().any(|it| it.is_compacted() && protocol::perm::may_read(it.config.perm)) {
@@ -186,7 +211,7 @@ fn sources<'a>(
         let (topic, advice) = (&options.topic, advice.unwrap_or_default());
         return Err(Error::NotFound(format!("the backup has no topic `{topic}`{advice}")));
     }
-    Ok(sources)
+    Ok((sources, registry))
 }
 
 fn copy(

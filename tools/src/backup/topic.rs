@@ -27,6 +27,9 @@ pub(super) struct Flags {
     /// Also schedule the delayed messages that were pending
     #[arg(long, requires = "topic", help_heading = "One topic")]
     with_delayed: bool,
+    /// Do not add the schemas of the topic and its messages to the schema registry of the cluster
+    #[arg(long, requires = "topic", help_heading = "One topic")]
+    without_schemas: bool,
     /// Leave out the messages of this broker group; repeat the flag for several groups
     #[arg(long, value_name = "GROUP", requires = "topic", help_heading = "One topic")]
     without: Vec<String>,
@@ -42,9 +45,17 @@ impl Flags {
     pub(super) fn options(&self, dry_run: bool) -> Option<TopicOptions> {
         let topic = self.topic.clone()?;
         let target = self.name.clone().unwrap_or_else(|| topic.clone());
-        let (without, append, with_delayed) =
-            (self.without.clone(), self.append, self.with_delayed);
-        Some(TopicOptions { topic, target, without, append, with_delayed, dry_run })
+        let (without, &Self { append, with_delayed, without_schemas, .. }) =
+            (self.without.clone(), self);
+        Some(TopicOptions {
+            topic,
+            target,
+            without,
+            append,
+            with_delayed,
+            without_schemas,
+            dry_run,
+        })
     }
 
     pub(super) fn cluster(&self, namesrv: Option<String>) -> Result<Cluster> {
@@ -100,7 +111,9 @@ pub(super) fn run(
             out,
         )?;
     } else {
-        let changed = messages + delayed > before || !report.created.is_empty();
+        let changed = messages + delayed > before
+            || !report.created.is_empty()
+            || !report.subjects.is_empty();
         output.print_change(changed, &format!("restored {action}"), out)?;
     }
     out.flush()?;
@@ -129,6 +142,10 @@ fn remarks(report: &TopicReport, options: &TopicOptions) -> Vec<String> {
         if *damaged > 0 {
             all.push(format!("warning: {}", damage(source, *damaged)));
         }
+    }
+    if !report.subjects.is_empty() {
+        let subjects = report.subjects.join(", ");
+        all.push(format!("note: the restore includes the versions of these subjects, but not their setting `enforce`: {subjects}"));
     }
     if report.other_messages > 0 {
         let others = count(report.other_messages as usize, "other message");

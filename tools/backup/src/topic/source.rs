@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::image::Image;
 use crate::manifest::Piece;
 use crate::observer::Meter;
+use crate::registry_records::RegistryRecords;
 use crate::state::{self, State, position, preserved};
 
 type Visitor<'v> = &'v mut dyn FnMut(&Record<'_>) -> Result<(), Error>;
@@ -59,13 +60,16 @@ struct Newest {
 
 impl<'a> Source<'a> {
     /// Reads the whole log once. If the group does not have the topic, the time of its deletion goes to `deleted_ms`.
+    /// The group that stores the configuration sets `registry`.
     pub(super) fn find(
         image: Image<'a>,
         topic: &str,
         meter: &Meter<'_>,
         deleted_ms: &mut Vec<i64>,
+        registry: &mut Option<RegistryRecords>,
     ) -> Result<Option<Self>, Error> {
         let (mut state, mut found) = (State::default(), Found::default());
+        let mut records = RegistryRecords::default();
         let mut damaged = image.each_run(&mut |_, run| {
             if *run.topic == *topic {
                 found.see_offsets(run.queue_id, run.offsets.start, run.offsets.end, run.position);
@@ -76,12 +80,18 @@ impl<'a> Source<'a> {
             image.each_piece(file, |_| true, &mut |loaded| {
                 for record in loaded.records() {
                     state.apply(&record);
+                    records.see(&record);
                     found.see(topic, &record, loaded.piece.position);
                 }
                 damaged += u64::from(loaded.piece.damaged);
                 meter.add(loaded.bytes.len() as u64);
                 Ok(())
             })?;
+        }
+        let rules =
+            state.tables.topics.get(name::EVENT_RULES_TOPIC).and_then(|it| it.config.as_ref());
+        if rules.is_some_and(|it| registry.is_none() || protocol::perm::may_read(it.perm)) {
+            *registry = Some(records);
         }
         let mut own = state.tables.topics.remove(topic).unwrap_or_default();
         let Some(config) = own.config.take() else {
