@@ -12,5 +12,6 @@ mod catalog;
 mod events;
 mod flows;
 mod mirrors;
+mod schemas_in_transit;
 mod sql;
 mod static_topics;

@@ -153,7 +153,7 @@ fn a_mirror_copies_definitions_and_leaves_those_of_the_target_alone() {
     b.wait("the definitions", || {
         (has("flow show bill") && has("rule show gone --bus shop")).then_some(())
     });
-    assert!(b.ok("schema list --bus shop", "").contains("paid"));
+    b.wait("the schema", || b.ok("schema list --bus shop", "").contains("paid").then_some(()));
 
     a.apply(json!({"rules": [rule("ship", "second"), rule("own", "changed")]}));
     a.ok("rule delete gone --bus shop --yes", "");

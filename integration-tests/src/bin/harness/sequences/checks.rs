@@ -27,6 +27,7 @@ pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
         })?;
     }
     settle(world, standby)?;
+    settle(world, |world| super::registry::check(world))?;
     replays(world)?;
     world.topics.iter_mut().for_each(Topic::finish_check);
     Ok(())

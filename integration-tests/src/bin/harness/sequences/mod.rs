@@ -8,6 +8,7 @@ mod client;
 mod kinds;
 mod model;
 mod operations;
+mod registry;
 mod sequence;
 mod setup;
 mod site;

@@ -74,6 +74,7 @@ pub(crate) fn run(
         features: features.iter().map(|it| it.1).collect(),
         topics: kinds.into_iter().map(Topic::new).collect(),
         target: Target::start()?,
+        schema_ids: Vec::new(),
         replays: Default::default(),
         resume_ms: None,
         random,
@@ -139,6 +140,7 @@ fn operate(
         world.produce(4);
         world.consume().with_context(|| format!("before {name}"))?;
     }
+    super::registry::evolve(world).with_context(|| format!("before {name}"))?;
     world.produce(2);
     if let Err(error) = (operation.run)(world) {
         let Refusal(reason) =

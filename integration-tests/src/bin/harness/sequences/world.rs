@@ -45,6 +45,8 @@ pub(crate) struct World {
     pub(crate) features: Vec<Feature>,
     pub(crate) topics: Vec<Topic>,
     pub(crate) target: Target,
+    /// The id of each version that the schema registry has acknowledged.
+    pub(crate) schema_ids: Vec<u64>,
     /// The numbers that each replay has delivered.
     pub(crate) replays: BTreeMap<String, Vec<u64>>,
     /// The time at which the clients resume the mirror, if it is paused to make it lag.
