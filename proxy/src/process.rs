@@ -188,6 +188,7 @@ fn serve(
         serving.spawn(events.flows.clone().run().boxed());
         serving.spawn(events.mirrors.clone().run().boxed());
     }
+    serving.spawn(catalog_api::register_formats(catalogs.clone()).boxed());
     serving.spawn(catalog_api::sample_periodically(catalogs).boxed());
     serving.spawn(
         reports::run(proxy.clone(), events, addresses.clone(), urls, shutdown.clone()).boxed(),

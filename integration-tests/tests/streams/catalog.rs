@@ -9,4 +9,5 @@ mod formats;
 mod lineage;
 mod permissions;
 mod records;
+mod subjects;
 mod support;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::support::{becomes, lines, start};
 
 /// Adds records to the configuration of the event bridge.
-fn store(broker: SocketAddr, records: &[(String, Value)]) {
+pub(super) fn store(broker: SocketAddr, records: &[(String, Value)]) {
     let mut wire = Wire::connect(broker).unwrap();
     for some in records.chunks(250) {
         for (key, value) in some {

@@ -1,0 +1,231 @@
+//! The schema registry in the catalogue, in `ferromq subject`, and in exports.
+
+use std::fs;
+
+use integration_tests::shell::printed;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::records::store;
+use super::support::{Api, becomes, items, lines, start};
+
+/// An Avro record whose fields are integers.
+fn record(fields: &[&str]) -> String {
+    let fields = Value::from_iter(fields.iter().map(|it| json!({"name": it, "type": "int"})));
+    json!({"type": "record", "name": "Order", "fields": fields}).to_string()
+}
+
+fn write(folder: &TempDir, name: &str, content: impl AsRef<[u8]>) -> String {
+    fs::write(folder.path().join(name), content).unwrap();
+    folder.path().join(name).display().to_string()
+}
+
+/// A `subject` or `schema` command with its proxy.
+fn at(api: &Api, command: &str) -> String {
+    format!("{command} --proxy {}", api.shell.proxy)
+}
+
+#[track_caller]
+fn ok(api: &Api, command: &str, input: &str) -> String {
+    api.shell.ok(&at(api, command), input)
+}
+
+/// The numbers of the versions, each with `true` if it is deleted.
+fn versions(api: &Api, subject: &str) -> Vec<String> {
+    lines(&api.get(&format!("/v1/subjects/{subject}"))["versions"], &["version", "deleted"])
+}
+
+#[test]
+fn protobuf_files_are_saved_with_their_imports_compared_and_deleted() {
+    let ((_server, api), folder) = (start(), tempfile::tempdir().unwrap());
+    write(&folder, "money.proto", "syntax = 'proto3'; message Money { int64 units = 1; }");
+    let file = |fields: &str| {
+        let text = format!(
+            "\u{feff}syntax = 'proto3';\r\nimport 'money.proto';\r\nmessage Order {{\r\n{fields}\r\n}}"
+        );
+        let path = write(
+            &folder,
+            "order.PROTO",
+            Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)),
+        );
+        format!("orders-value -f {path}")
+    };
+    let first = file("Money total = 1;");
+    ok(&api, &format!("subject check {first}"), "");
+    ok(&api, &format!("subject create {first} --dry-run"), "");
+    assert_eq!(api.get("/v1/subjects")["items"], json!([]));
+    ok(&api, &format!("subject create {first} --enforce reject"), "");
+    api.shell.fails(
+        &at(&api, &format!("subject update {}", file("int32 total = 1;"))),
+        "",
+        &["not compatible"],
+    );
+    let second = file("Money total = 1;\r\nstring note = 2;");
+    ok(&api, &format!("subject update {second} --reference money.proto=money.proto:1"), "");
+    let listed = api.shell.json(&at(&api, "subject list"));
+    assert_eq!(lines(&listed, &["name", "version"]), ["money.proto 1", "orders-value 2"]);
+    assert!(ok(&api, "subject diff orders-value", "").contains("\n+ string note = 2;\n  }"));
+
+    let (id, delete) = (listed[1]["id"].to_string(), "subject delete orders-value");
+    api.shell.fails(&at(&api, delete), "", &["end its enforcement", "--yes"]);
+    ok(&api, &format!("{delete} --yes"), "");
+    assert!(ok(&api, &format!("subject show --id {id}"), "").contains("string note"));
+    api.shell.fails(&at(&api, &format!("{delete} --permanent")), "", &[&id, "unreadable"]);
+    ok(&api, &format!("{delete} --permanent --yes"), "");
+    api.shell.fails(&at(&api, &format!("subject show --id {id}")), "", &["no schema with the id"]);
+}
+
+#[test]
+fn the_subject_of_a_topic_describes_its_types_and_names_the_consumers_that_break() {
+    let (_server, api) = start();
+    let check = "schema check --topic orders -f -";
+    assert_eq!(ok(&api, check, &record(&["id"])), "compatible\n");
+    for subject in ["orders-value", "bus:shop:paid"] {
+        ok(&api, &format!("subject create {subject} -f -"), &record(&["id", "total"]));
+    }
+    api.shell.apply(
+        "x-to: &to [{name: out, type: rocketmq, config: {topic: out, keys: $.data.total}}]
+x-from: &from {type: rocketmq, config: {topic: orders}}
+flows:
+- {name: sums, source: *from, steps: [{map: {n: '${{ $.data.total-1 }}'}}], targets: *to}
+- {name: ids, source: *from, steps: [{map: {total: $.data.id}}], targets: *to}
+rules:
+- {bus: shop, name: large, pattern: {data: {total: [5]}}, targets: [{name: out, type: rocketmq, config: {topic: out}}]}
+services: [{name: billing, owner: finance, receives: [{channel: 'topic:orders'}]}]
+types: [{channel: 'topic:orders', type: paid}, {channel: 'topic:orders', type: own, schema: {}}]",
+    );
+    let paid = api.show("topic:orders", "paid");
+    assert_eq!(paid["subject"], "orders-value");
+    assert_eq!(lines(&paid["fields"], &["path"]), ["$", "$.id", "$.total"]);
+    assert_eq!(api.show("topic:orders", "own")["subject"], "topic:orders:own");
+    let document = api.shell.json("catalog export --topic orders");
+    let message = &document["components"]["messages"]["orders.paid"];
+    assert!(
+        message["payload"].is_object() && message["contentType"].to_string().contains("avro"),
+        "{document}"
+    );
+
+    for command in
+        [check, "schema check --topic orders paid -f -", "subject check orders-value -f -"]
+    {
+        let said = ok(&api, command, &record(&["id"]));
+        assert!(
+            said.contains("breaks the flow sums: `data.total`") && said.contains("finance"),
+            "{said}"
+        );
+        assert!(!said.contains("breaks the flow ids"), "{said}");
+        api.shell.fails(&at(&api, command), &record(&["new"]), &["not compatible", "new"]);
+    }
+    assert!(
+        ok(&api, "schema check --bus shop paid -f -", &record(&["id"]))
+            .contains("breaks the rule large")
+    );
+}
+
+#[test]
+fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
+    let (server, api) = start();
+    let [a, b, c] = ["a", "b", "c"].map(|it| record(&[it]));
+    let set = |format: Value| {
+        let body = json!({"channel": "topic:orders", "format": format});
+        assert_eq!(api.call("PUT", "/v1/catalog/formats", &body).0, 200);
+        versions(&api, "orders-value")
+    };
+    ok(&api, "subject create orders-value -f -", &a);
+    assert_eq!(set(json!({"avro": c, "earlier": [a]})), ["1", "2"]);
+    assert_eq!(set(json!({"avro": c, "earlier": [b, a]})), ["1", "2 true", "3", "4"]);
+    assert_eq!(
+        set(json!({"protobuf": "syntax = 'proto3'; message A {}"})),
+        ["1", "2 true", "3 true", "4 true"]
+    );
+    assert_eq!(versions(&api, "format:topic:orders"), ["1"]);
+    api.shell.ok("catalog format delete orders --yes", "");
+    assert_eq!(versions(&api, "format:topic:orders"), ["1 true"]);
+
+    // An older release stores only the declaration. Its first import uses the second.
+    let outer =
+        json!({"type": "record", "name": "Outer", "fields": [{"name": "o", "type": "Order"}]});
+    let format = json!({"avro": r#"["null", "Outer"]"#, "imports": {"a.avsc": outer.to_string(), "b.avsc": a}});
+    let declared = json!({"channel": "topic:old", "format": format});
+    store(
+        server.0.broker,
+        &[(
+            "catalog/channel/topic%3Aold".into(),
+            json!({"revision": 1, "definition": declared.to_string()}),
+        )],
+    );
+    becomes(["1"], || versions(&api, "old-value"));
+    ok(&api, "subject delete old-value --yes", "");
+    api.shell.apply(&json!({"channels": [declared]}).to_string());
+    assert_eq!(versions(&api, "old-value"), ["1 true"]);
+}
+
+fn registry(api: &Api) -> Vec<String> {
+    let all = api.get("/v1/schema-registry/schemas?deleted=true");
+    let settings = lines(
+        &api.get("/v1/subjects?limit=1000")["items"],
+        &["name", "version", "compatibility", "enforce"],
+    );
+    [lines(&all, &["subject", "version", "id", "references"]), settings].concat()
+}
+
+#[test]
+fn an_export_carries_ids_deleted_versions_and_references() {
+    let ((_server, api), folder) = (start(), tempfile::tempdir().unwrap());
+    write(&folder, "order.avsc", record(&["id"]));
+    let manifest = r#"
+subjects:
+- {name: a-value, format: avro, schema: ["null", Order], references: [{name: Order, subject: z/order, version: -1}]}
+- {name: z/order, schemaFile: order.avsc}
+- {name: b-value, versions: [{version: 3, id: 7, deleted: true, format: avro, schema: '"int"'}]}
+schemas: [{bus: shop, type: once, schema: {}}, {bus: shop, type: twice, enforce: tag, schema: {title: one}}]
+types: [{channel: 'topic:orders', type: paid, schema: {}}]
+channels: [{channel: 'topic:orders', format: {avroFile: order.avsc}}, {channel: 'topic:gone', format: {avroFile: order.avsc}}]"#;
+    api.shell.ok(&format!("apply -f {}", write(&folder, "first.yaml", manifest)), "");
+    api.shell.apply("schemas: [{bus: shop, type: twice, schema: {title: two}}]");
+    ok(&api, "subject delete gone-value --yes", "");
+    let expected = registry(&api);
+    for name in ["all.toml", "all.yaml"] {
+        let (file, (_other_server, other)) = (write(&folder, name, ""), start());
+        api.shell.ok(&format!("export {file}"), "");
+        other.shell.ok(&format!("import {file}"), "");
+        assert_eq!(registry(&other), expected);
+        for site in [&api, &other] {
+            let said = site.shell.ok(&format!("apply -f {file} --dry-run"), "");
+            assert!(said.contains("create 0, update 0"), "{said}");
+        }
+    }
+    let exported = api.shell.ok("export --manifest", "");
+    assert!(
+        !exported.contains("bus:shop:once") && !exported.contains("topic:orders:paid"),
+        "{exported}"
+    );
+    let edited =
+        exported.replace("title: two", "title: three").replace("enforce: tag", "enforce: reject");
+    let file = write(&folder, "edited.yaml", edited);
+    let apply = || printed(&api.shell.run(&format!("apply -f {file}"), "")).contains("updated");
+    assert_eq!([apply(), apply()], [true, false]);
+    assert_eq!(versions(&api, "bus:shop:twice"), ["1", "2", "3"]);
+    api.shell.ok("apply -f - --prune --yes", "subjects: []\nschemas: []");
+    assert_eq!(
+        ["a-value", "z%2Forder", "bus:shop:once"].map(|it| versions(&api, it)),
+        [["1"], ["1"], ["0 true"]]
+    );
+}
+
+#[test]
+fn a_registry_can_be_larger_than_one_manifest_and_one_page() {
+    let (_server, api) = start();
+    let version = |n: usize, bytes: usize| {
+        let schema = json!({"type": "fixed", "name": "F", "size": n, "doc": "x".repeat(bytes)});
+        json!({"version": n, "id": n, "format": "avro", "schema": schema.to_string()})
+    };
+    let large = json!({"name": "large-value", "versions": Value::from_iter((1..=25).map(|n| version(n, 200_000)))});
+    let small =
+        (100..350).map(|n| json!({"name": format!("t{n}-value"), "versions": [version(n, 1)]}));
+    api.shell.apply(&json!({"subjects": Value::from_iter(small.chain([large]))}).to_string());
+    assert_eq!(items(&api.get("/v1/schema-registry/schemas")).count(), 275);
+    let exported = api.shell.ok("export --manifest", "");
+    assert_eq!(exported.matches("format: avro").count(), 275);
+    assert!(api.shell.ok("apply -f - --dry-run", &exported).contains("create 0, update 0"));
+}
