@@ -28,12 +28,16 @@ type Programs = [String; 3];
 /// Compiles a project, and fails on any warning.
 type Compile = fn(&Project) -> Programs;
 
+/// The tests share the folder of the Rust programs.
+static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
 const LANGUAGES: [(&str, Compile); 5] =
     [("java", java), ("go", go), ("python", python), ("typescript", typescript), ("rust", rust)];
 
 #[test]
 #[ignore = "needs the compilers of five languages; run integration-tests/bindings/install"]
 fn the_code_of_awkward_schemas_compiles_keeps_values_and_exchanges_events() {
+    let _turn = TURN.lock();
     let text = fs::read_to_string(sources().join("schemas.jsonl")).unwrap();
     let cases: Vec<Case> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(cases.len() >= 50);
@@ -46,11 +50,7 @@ fn the_code_of_awkward_schemas_compiles_keeps_values_and_exchanges_events() {
         boss.ok(&format!("user allow ada {permission}"), "");
     }
     let root = tempfile::tempdir().unwrap();
-    let chosen = std::env::var("FERROMQ_LANGUAGES").ok();
-    let is_chosen =
-        |name: &str| chosen.as_ref().is_none_or(|all| all.split(',').any(|it| it == name));
-    let languages = LANGUAGES.into_iter().filter(|it| is_chosen(it.0));
-    let projects = Vec::from_iter(languages.map(|(language, compile)| {
+    let projects = Vec::from_iter(languages().map(|(language, compile)| {
         let project = Project::generate(language, root.path(), &cases, boss, ada);
         let programs = compile(&project);
         project.round_trip(&programs[0], &cases);
@@ -86,6 +86,49 @@ fn the_code_of_awkward_schemas_compiles_keeps_values_and_exchanges_events() {
         assert!(received.iter().map(|it| it.0).eq(sent.iter().map(|it| &it.0)), "{lines}");
         project.compare(sent.iter().zip(received).map(|(sent, received)| (&**sent.1, received.1)));
     }
+}
+
+#[test]
+#[ignore = "needs the compilers of five languages; run integration-tests/bindings/install"]
+fn the_code_for_an_avro_topic_exchanges_messages() {
+    let _turn = TURN.lock();
+    let ((_server, boss, _), root) = (super::start(), tempfile::tempdir().unwrap());
+    for (language, compile) in languages() {
+        let schema =
+            json!({"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]});
+        let subject = json!({"name": format!("{language}-value"), "format": "avro", "schema": schema, "enforce": "reject"});
+        boss.apply(&json!({"topics": [{"name": language}], "subjects": [subject]}).to_string());
+        let folder = root.path().join(language);
+        boss.ok(
+            &format!(
+                "schema code --topic {language} --language {language} --out {} --proxy {}",
+                folder.display(),
+                boss.proxy
+            ),
+            "",
+        );
+        std::os::unix::fs::symlink(sources().join("target"), folder.join("_tools")).unwrap();
+        let constant = if language == "go" {
+            "GoEvent".to_owned()
+        } else {
+            format!("{}_EVENT", language.to_uppercase())
+        };
+        let project = Project { language, folder, constants: vec![constant], shell: boss };
+        let [_, producer, consumer] = compile(&project);
+        let id = project.run(&producer, "{\"id\":7}\n");
+        assert_eq!(
+            project.run(&format!("{consumer} {language} 1"), ""),
+            format!("{} {{\"id\":7}}\n", id.trim())
+        );
+    }
+}
+
+/// The languages that `FERROMQ_LANGUAGES` selects.
+fn languages() -> impl Iterator<Item = (&'static str, Compile)> {
+    let chosen = std::env::var("FERROMQ_LANGUAGES").ok();
+    LANGUAGES.into_iter().filter(move |(name, _)| {
+        chosen.as_ref().is_none_or(|all| all.split(',').any(|it| it == *name))
+    })
 }
 
 fn sources() -> PathBuf {

@@ -229,3 +229,34 @@ fn a_registry_can_be_larger_than_one_manifest_and_one_page() {
     assert_eq!(exported.matches("format: avro").count(), 275);
     assert!(api.shell.ok("apply -f - --dry-run", &exported).contains("create 0, update 0"));
 }
+
+#[test]
+fn the_code_for_a_topic_publishes_in_the_format_of_the_topic() {
+    let (_server, api) = start();
+    let format = json!({"protobuf": "syntax = 'proto3'; message A {} message B { int32 id = 1; }", "message": "B"});
+    api.shell
+        .apply(&json!({"channels": [{"channel": "topic:orders", "format": format}]}).to_string());
+    let generate = |framing: Value| {
+        api.call("POST", "/v1/topics/orders/code", &json!({"language": "go", "framing": framing})).1
+    };
+    assert!(generate(Value::Null)["error"].to_string().contains("--framing"));
+    for framing in ["none", "confluent"] {
+        let code = generate(framing.into());
+        let query = code["files"][0]["content"]
+            .as_str()
+            .unwrap()
+            .split('"')
+            .find(|it| it.starts_with("schemaId"));
+        let publish = |data| {
+            api.call("POST", &format!("/v1/topics/orders/publish?{}", query.unwrap()), &data).0
+        };
+        assert_eq!([json!({"id": 7}), json!({"other": 7})].map(publish), [200, 400]);
+        let receive = |query: &str| {
+            api.call("POST", &format!("/v1/groups/{query}&topic=orders"), &Value::Null).1["messages"][0]["body"].clone()
+        };
+        becomes(r#"{"id":7}"#, || receive("json/receive?decode=true"));
+        if framing == "none" {
+            becomes("\u{8}\u{7}", || receive("bytes/receive?decode=false"));
+        }
+    }
+}

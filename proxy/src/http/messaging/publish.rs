@@ -13,7 +13,7 @@ use remoting::http::{Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::request::{checked, context, error, resource};
+use super::request::{bridge, checked, context, error, resource};
 use crate::grpc::send_message::send_message;
 use crate::grpc::{access, time};
 use crate::proxy::Proxy;
@@ -45,6 +45,12 @@ pub(super) struct PublishQuery {
     priority: Option<i32>,
     /// The lite topic of the message. The topic must have the type LITE.
     lite_topic: Option<String>,
+    /// The body is JSON, and is stored in the format of the registry's schema that has this id.
+    schema_id: Option<u32>,
+    /// With `schemaId`, whether the stored body gets Confluent's prefix; the default is true.
+    prefix: Option<bool>,
+    /// With `schemaId`, a Protobuf message other than the first.
+    message: Option<String>,
 }
 
 /// A message that a broker has stored.
@@ -79,11 +85,22 @@ pub(super) async fn publish(
         trace_context: header(&call.request, "traceparent").map(str::to_owned),
         ..SystemProperties::default()
     };
+    let mut body = call.request.body.clone();
+    if let Some(schema) = query.schema_id.map(|id| (id, query.message.clone())) {
+        body = Box::pin(rules::encode_body(
+            bridge(&proxy)?,
+            &call.caller,
+            schema,
+            query.prefix != Some(false),
+            body,
+        ))
+        .await?;
+    }
     let message = Message {
         topic: resource(topic),
         user_properties: query.properties()?,
         system_properties: Some(system),
-        body: call.request.body.clone(),
+        body,
     };
     if let Some(user) = call.caller.name() {
         access::count_sent(&proxy, user, 1, message.body.len() as u64)?;
@@ -100,6 +117,12 @@ pub(super) async fn publish(
 impl PublishQuery {
     /// Refuses parameters that would silently lose their effect.
     fn check(&self) -> Result<()> {
+        if self.schema_id.is_none() && (self.prefix.is_some() || self.message.is_some()) {
+            return Err(Error::invalid_parameter(
+                "schemaId",
+                "the parameters `prefix` and `message` need `schemaId`",
+            ));
+        }
         let kinds = [
             ("delay", self.delay.is_some()),
             ("deliverAtMs", self.deliver_at_ms.is_some()),

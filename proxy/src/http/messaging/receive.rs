@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::receipt::Receipt;
-use super::request::{checked, context, error, resource};
+use super::request::{bridge, checked, context, error, resource};
 use crate::grpc::receive_message::receive_message;
 use crate::grpc::status::Failure;
 use crate::grpc::{check, time};
@@ -53,6 +53,8 @@ pub(super) struct ReceiveQuery {
     /// The time after which an unacknowledged message is delivered again. The default is 60,000, and the range is 10,000
     /// to 43,200,000, unless the proxy sets others.
     invisible_ms: Option<u32>,
+    /// A body that has a schema is replaced by its JSON.
+    decode: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -95,7 +97,13 @@ struct ReceivedMessage {
     body_base64: Option<String>,
     /// The body is still compressed, because it is damaged, or because it or the earlier bodies of the answer exceed 64 MiB.
     compressed: bool,
+    /// With `decode`, the reason why the body is still the stored one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decode_error: Option<String>,
 }
+
+/// Turns a body into JSON, given its encoded properties. Returns `None` if it has no schema.
+type Decoder<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Result<String, String>>;
 
 pub(super) async fn receive(
     proxy: Arc<Proxy>,
@@ -107,15 +115,29 @@ pub(super) async fn receive(
         return Err(Error::invalid("this route takes no body; put its parameters in the query"));
     }
     let (request, wait) = call.query.to_grpc(&proxy, group)?;
+    let bridge = (call.query.decode == Some(true)).then(|| bridge(&proxy)).transpose()?;
     let messages =
         poll(&proxy, &call, request, wait).await.map_err(|it| error(it, topic, group))?;
     let is_compressed = |it: &Message| {
         it.system_properties.as_ref().is_some_and(|it| it.body_encoding() == Encoding::Gzip)
     };
-    let is_slow = messages.iter().any(is_compressed);
+    let formats = match bridge.filter(|_| !messages.is_empty()) {
+        Some(bridge) => Some(
+            bridge
+                .formats()
+                .await
+                .of_topic(topic, &|it| call.caller.may(api::Kind::Topic, it, api::READ)),
+        ),
+        None => None,
+    };
+    let is_slow = formats.is_some() || messages.iter().any(is_compressed);
     let convert = move || {
         let mut room = PLAIN_BYTES_MAX as usize;
-        messages.into_iter().map(|it| ReceivedMessage::new(it, &mut room)).collect()
+        let decode = |properties: &[u8], body: &[u8]| {
+            Some(formats.as_ref()?.decode_message(properties, body)?.json)
+        };
+        let decoder = formats.as_ref().map(|_| &decode as Decoder<'_>);
+        messages.into_iter().map(|it| ReceivedMessage::new(it, &mut room, decoder)).collect()
     };
     let messages = if is_slow {
         let converted = spawn_blocking(convert).await;
@@ -240,13 +262,29 @@ async fn pop(
 }
 
 impl ReceivedMessage {
-    /// `room` is the number of bytes that the answer still has for decompressed bodies.
-    fn new(message: Message, room: &mut usize) -> Self {
+    /// `room` is the number of bytes that the answer still has for decompressed and decoded bodies.
+    fn new(message: Message, room: &mut usize, decoder: Option<Decoder<'_>>) -> Self {
         let system = message.system_properties.unwrap_or_default();
         let was_compressed = system.body_encoding() == Encoding::Gzip;
         let plain = (was_compressed && *room > 0).then(|| decompress(&message.body).ok()).flatten();
         *room = room.saturating_sub(plain.as_ref().map_or(0, Vec::len));
         let compressed = was_compressed && plain.is_none();
+        let decoded = decoder.and_then(|decode| {
+            if compressed || *room == 0 {
+                return Some(Err(
+                    "the body cannot be decompressed, or the answer exceeds 64 MiB".to_owned()
+                ));
+            }
+            let own = message.user_properties.iter().map(|(name, value)| (name.as_str(), value));
+            let all = own.chain(system.tag.iter().map(|it| (protocol::properties::name::TAGS, it)));
+            let properties: String =
+                all.flat_map(|(name, value)| [name, "\u{1}", value.as_str(), "\u{2}"]).collect();
+            decode(properties.as_bytes(), plain.as_deref().unwrap_or(&message.body))
+        });
+        let (json, decode_error) =
+            decoded.transpose().map_or_else(|it| (None, Some(it)), |it| (it, None));
+        *room = room.saturating_sub(json.as_ref().map_or(0, String::len));
+        let plain = json.map(String::into_bytes).or(plain);
         let (body, body_base64) =
             match String::from_utf8(plain.unwrap_or_else(|| message.body.to_vec())) {
                 Ok(text) => (Some(text), None),
@@ -269,6 +307,7 @@ impl ReceivedMessage {
             body,
             body_base64,
             compressed,
+            decode_error,
         }
     }
 }

@@ -94,3 +94,9 @@ fn missing(kind: &str, name: &str) -> Error {
         format!("{error}; create it with PUT /v1/{kind}s/NAME or `ferromq {kind} create`");
     Error { message, ..error }
 }
+
+/// The event bridge, which has the schema registry.
+pub(super) fn bridge(proxy: &crate::proxy::Proxy) -> Result<&rules::Bridge, Error> {
+    let off = || Error::unsupported("schemas need the event bridge, which is off in this proxy");
+    proxy.bridge.get().map(|it| &**it).ok_or_else(off)
+}

@@ -1,0 +1,62 @@
+//! Encodes the JSON that a client publishes over HTTP with a schema of the registry.
+
+use api::{Caller, Error, Result};
+use bytes::Bytes;
+use events::rule::Invalid;
+use formats::FormatKind;
+
+use crate::bridge::Bridge;
+use crate::control::subjects::{compiling, may_read_subject};
+
+/// The zero and the id.
+const PREFIX_BYTES: usize = 5;
+
+/// Encodes JSON with the schema that has this id. `message` selects a Protobuf message other than the first.
+pub async fn encode_body(
+    bridge: &Bridge,
+    caller: &Caller,
+    (id, message): (u32, Option<String>),
+    has_prefix: bool,
+    json: Bytes,
+) -> Result<Bytes> {
+    let find = || {
+        let registry = bridge.registry();
+        let is_readable =
+            registry.subjects_with(id).any(|it| may_read_subject(&registry, caller, &it.name));
+        Some((registry.schema(id).filter(|_| is_readable)?.clone(), registry))
+    };
+    let missing = || {
+        Error::invalid_parameter(
+            "schemaId",
+            format!("no subject that you may read has a schema with the id {id}"),
+        )
+    };
+    let (schema, registry) = bridge.configuration.find_current(find).await?.ok_or_else(missing)?;
+    let encoded = compiling(move || {
+        let (codec, text) =
+            (registry.codec(&schema)?, std::str::from_utf8(&json).map_err(|it| it.to_string()));
+        let body = text.and_then(|it| codec.encode(id, it, message.as_deref()));
+        let body =
+            Bytes::from(body.map_err(|it| {
+                Invalid::new("body", format!("does not fit the schema {id}: {it}"))
+            })?);
+        let start = match codec.kind() {
+            _ if has_prefix => 0,
+            // A count and that many indexes follow the id, as zigzag varints. They select the message.
+            FormatKind::Protobuf => {
+                let varints = body[PREFIX_BYTES..].split_inclusive(|byte| *byte < 0x80);
+                let count = varints
+                    .clone()
+                    .next()
+                    .into_iter()
+                    .flatten()
+                    .rfold(0, |sum, byte| sum << 7 | usize::from(byte & 0x7f))
+                    / 2;
+                PREFIX_BYTES + varints.take(1 + count).map(<[u8]>::len).sum::<usize>()
+            }
+            _ => PREFIX_BYTES,
+        };
+        Ok(body.slice(start..))
+    });
+    Ok(encoded.await?)
+}
