@@ -1,15 +1,16 @@
-//! The targets for Avro and Protobuf: bodies with fixed schemas, and the schemas themselves.
+//! The targets for Avro, Protobuf and JSON Schema: bodies with fixed schemas, and the schemas themselves.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use formats::{Decoder, Format, Framing};
+use formats::{Codec, Decoder, Format, FormatKind, Framing};
 
 use super::{Target, check_json, parts};
 
 pub(super) const TARGETS: &[(&str, Target)] = &[
     ("avro", avro),
     ("avro_schema", avro_schema),
+    ("subject", subject),
     ("protobuf", protobuf),
     ("protobuf_schema", protobuf_schema),
     ("protobuf_descriptors", protobuf_descriptors),
@@ -59,6 +60,24 @@ fn protobuf_schema(input: &[u8]) -> bool {
 
 fn protobuf_descriptors(input: &[u8]) -> bool {
     formats::read_descriptor_set(input).is_ok()
+}
+
+/// The input is a digit for the format, a schema of the registry, and JSON to encode.
+fn subject(input: &[u8]) -> bool {
+    let ([digit, text @ ..], json) = parts(input) else { return false };
+    let text = String::from_utf8_lossy(text);
+    let (kind, imports) = match digit {
+        b'0' => (FormatKind::Avro, avro_format("").imports),
+        b'1' => (FormatKind::Protobuf, protobuf_format("").imports),
+        _ => (FormatKind::Json, BTreeMap::from([("a.json".to_owned(), text.to_string())])),
+    };
+    let Ok(codec) = Codec::new(kind, &text, &imports) else { return false };
+    let stored = Codec::new(kind, codec.text(), &imports).expect("the stored text compiles");
+    assert_eq!(stored.canonical(), codec.canonical());
+    drop((codec.validate(), codec.json_schema(None), codec.serialized()));
+    codec.incompatibilities(Default::default(), &stored);
+    let Ok(body) = codec.encode(1, &String::from_utf8_lossy(json), None) else { return false };
+    codec.decode(&body[5..]).map(|json| check_json(&json)).is_ok()
 }
 
 fn avro_format(text: &str) -> Format {

@@ -75,6 +75,7 @@ fn plan(name: &str) -> Plan {
         "avro_schema" => (schemas::avro(), 12, 2 * KIB, 2 * MIB),
         // The compiler loads the well-known types.
         "protobuf_schema" => (schemas::protobuf(), 40, 4 * KIB, 16 * MIB),
+        "subject" => (schemas::subjects(), 40, 16 * KIB, 64 * MIB),
         "protobuf_descriptors" => (schemas::descriptor_sets(), 12, 4 * KIB, 16 * MIB),
         // The reader of JSON may ask for 16 bytes a byte; ours are written in three dialects, where one byte may
         // become six.

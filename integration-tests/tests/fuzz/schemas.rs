@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use formats::{Codec, FormatKind};
 use integration_tests::cluster::workspace;
 use serde_json::{Value, json};
 
@@ -49,6 +50,33 @@ pub(crate) fn protobuf() -> Vec<Vec<u8>> {
         with_body(&golden("legacy.proto"), &join(&[PREFIX, b"\x08\x07\x1b\x20\x01\x1c"])),
         with_body(SERVICE, &join(&[PREFIX, more])),
     ]
+}
+
+pub(crate) fn subjects() -> Vec<Vec<u8>> {
+    let mut seeds = Vec::new();
+    for (digit, kind, name, import) in [
+        (0, FormatKind::Avro, "payment.avsc", "address.avsc"),
+        (1, FormatKind::Protobuf, "order.proto", "shop/money.proto"),
+    ] {
+        let codec =
+            Codec::new(kind, &golden(name), &[(import.to_owned(), golden(import))].into()).unwrap();
+        let json = bodies(name).iter().find_map(|it| codec.decode_plain(it).ok()).unwrap();
+        for text in codec.serialized().into_iter().chain([golden(name)]) {
+            seeds.push(with_body(&format!("{digit}{text}"), json.as_bytes()));
+        }
+    }
+    let union = json!({"type": "record", "name": "A", "aliases": ["B"], "fields": [
+        {"name": "a", "type": ["null", "A", {"type": "map", "values": "float"}], "default": null},
+        {"name": "b", "type": {"type": "bytes", "logicalType": "big-decimal"}},
+    ]});
+    let referring = json!({"$id": "https://example.com/s/b", "$defs": {"n": {"type": "integer"}},
+        "properties": {"n": {"$ref": "../s/a.json#/$defs/n", "minimum": 1}}});
+    seeds.extend([
+        with_body(&format!("0{union}"), br#"{"a":{"b":"1.5e3"},"b":-0.10}"#),
+        with_body(&format!("1{SERVICE}"), br#"{"list":[1],"more":{"k":{"e":"X"}},"d":0.5}"#),
+        with_body(&format!("2{referring}"), br#"{"n":1}"#),
+    ]);
+    seeds
 }
 
 pub(crate) fn descriptor_sets() -> Vec<Vec<u8>> {
