@@ -92,3 +92,61 @@ fn a_row_of_a_change_has_dates_json_and_times_in_seconds() {
         assert_eq!(row, format!("2026-01-31|DATE|1969-12-31|{{\"a\": 1.10}}|{ms}"));
     }
 }
+
+#[test]
+#[ignore = "needs DuckDB"]
+fn columns_come_from_a_subject_and_follow_its_versions() {
+    let cluster = Cluster::start();
+    let lake = cluster.file_directory().join("lake");
+    let reader = Reader::start(&installed("objects/bin/python"), &["file", lake.to_str().unwrap()]);
+    for name in ["avro", "protobuf", "json"] {
+        cluster.ok(&format!("topic create {name}"), "");
+        let (url, subject) = (format!("file://lake/{name}"), format!("{name}-value"));
+        save_flow(
+            &cluster,
+            name,
+            None,
+            &json!({"url": url, "format": "parquet", "subject": subject}),
+        );
+    }
+    let send = |name: &str, schema: &str, value: &[u8]| {
+        let path = format!("/v1/schema-registry/subjects/{name}-value/versions");
+        let request = json!({"schemaType": name.to_uppercase(), "schema": schema}).to_string();
+        let reply = cluster.http("POST", &path, "application/json", &request).1;
+        let id = reply.parse::<serde_json::Value>().unwrap()["id"].as_u64().expect(&reply);
+        cluster.publish_bytes(name, &[[&id.to_be_bytes()[3..], value].concat()]);
+    };
+    let expect = |name: &str, values: &str, expected: &[&str]| {
+        let sql = format!(
+            "SELECT concat_ws('|', {values}) FROM read_parquet(FILES, union_by_name = true) ORDER BY 1"
+        );
+        cluster.wait(name, "all rows", || reader.query(name, &sql).len() >= expected.len());
+        assert_eq!(reader.query(name, &sql), expected);
+    };
+
+    cluster.publish("json", [r#"{"d":12345678901234567890.12}"#]);
+    cluster.wait_for_reason("json", "register a schema");
+    send("json", r#"{"properties":{"d":{"type":"number","multipleOf":0.01}}}"#, br#"{"d":2}"#);
+    expect(
+        "json",
+        "d, typeof(d)",
+        &["12345678901234567890.12|DECIMAL(38,2)", "2.00|DECIMAL(38,2)"],
+    );
+
+    let proto = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; \
+                 message A { fixed64 n = 1; google.protobuf.Timestamp t = 2; bytes b = 3; repeated int32 l = 4; }";
+    send(
+        "protobuf",
+        proto,
+        b"\0\x09\xff\xff\xff\xff\xff\xff\xff\xff\x12\x02\x08\x01\x1a\x01\xfe\x20\x07",
+    );
+    expect("protobuf", "n, epoch_ms(t), hex(b), l::VARCHAR", &["18446744073709551615|1000|FE|[7]"]);
+
+    let amount = json!({"name": "d", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}});
+    let day = json!({"name": "e", "type": ["null", {"type": "int", "logicalType": "date"}], "default": null});
+    let record = |fields| json!({"type": "record", "name": "A", "fields": fields}).to_string();
+    send("avro", &record(json!([amount])), b"\x04\x04\xd2");
+    expect("avro", "*COLUMNS('^.$'), typeof(d)", &["12.34|DECIMAL(9,2)"]);
+    send("avro", &record(json!([amount, day])), b"\x02\xff\x02\x02");
+    expect("avro", "*COLUMNS('^.$')", &["-0.01|1970-01-02", "12.34"]);
+}

@@ -8,6 +8,7 @@ use connector::Settings;
 use events::rule::Invalid;
 use jiff::civil::Date;
 use json::Json;
+use json::decimal::Decimal;
 use parquet_writer::{Column, Kind, Value, parse_decimal};
 
 use crate::layout::{TIME_FORMS, TimeReader};
@@ -30,6 +31,8 @@ const NAME_CHARS_SHOWN: usize = 64;
 pub(crate) struct Columns {
     pub(crate) list: Vec<Column>,
     indexes: HashMap<String, usize>,
+    /// The number of columns that the user has declared. The others follow them, and come from a subject.
+    declared: usize,
     ignores_unknown: bool,
     times: TimeReader,
 }
@@ -55,21 +58,36 @@ impl Cell<'_> {
 }
 
 impl Columns {
-    /// Returns `None` if the target declares no columns.
+    /// Returns `None` if the target has neither `columns` nor `subject`.
     pub(crate) fn new(settings: &Settings) -> Result<Option<Self>, Invalid> {
-        if settings.text("columns").is_none() {
+        let has_subject = settings.text("subject").is_some();
+        if settings.text("columns").is_none() && !has_subject {
             return Ok(None);
         }
         let invalid = |why| Invalid::new("config.columns", why);
         let list: Result<Vec<_>, _> = settings.list("columns").iter().map(|it| parse(it)).collect();
         let list = list.map_err(invalid)?;
-        parquet_writer::check_columns(&list).map_err(invalid)?;
+        if !(has_subject && list.is_empty()) {
+            parquet_writer::check_columns(&list).map_err(invalid)?;
+        }
         Ok(Some(Self {
             indexes: list.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect(),
+            declared: list.len(),
             list,
             ignores_unknown: settings.text("unknownFields") == Some("ignore"),
             times: TimeReader::new(settings)?,
         }))
+    }
+
+    /// Adds the columns of a subject, unless they are declared.
+    pub(crate) fn extend(&mut self, derived: Vec<Column>) -> Result<(), String> {
+        for column in derived {
+            self.indexes.entry(column.name.clone()).or_insert_with(|| {
+                self.list.push(column);
+                self.list.len() - 1
+            });
+        }
+        parquet_writer::check_columns(&self.list)
     }
 
     /// Converts a record to one cell for each column. The error says why the record is refused. In the row of
@@ -102,6 +120,9 @@ impl Columns {
                     if is_change && kind == Kind::Json && json::parse(text.as_bytes()).is_ok() =>
                 {
                     Ok(Cell::Json(text.clone()))
+                }
+                value if index >= self.declared && is_rounded(kind, value) => {
+                    Err("would be rounded; choose a type for the field in `columns`".to_owned())
                 }
                 _ => self.convert(kind, member.value, record),
             };
@@ -165,6 +186,22 @@ impl Columns {
             }),
             Kind::Boolean | Kind::Text | Kind::Json | Kind::Bytes => Err(format!("is {found}")),
         }
+    }
+}
+
+fn is_rounded(kind: Kind, value: &json::Value<'_>) -> bool {
+    match (kind, value) {
+        (Kind::Timestamp, json::Value::Text(text)) => {
+            text.split_once('.').is_some_and(|(_, fraction)| {
+                fraction.bytes().take_while(u8::is_ascii_digit).skip(6).any(|it| it != b'0')
+            })
+        }
+        // Programs print a double with its shortest digits, or with 17.
+        (Kind::Double, json::Value::Number(text)) => text.parse().is_ok_and(|double: f64| {
+            let differs = |printed: String| Decimal::parse(&printed) != Decimal::parse(text);
+            differs(format!("{double:e}")) && differs(format!("{double:.16e}"))
+        }),
+        _ => false,
     }
 }
 

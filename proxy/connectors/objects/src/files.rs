@@ -1,7 +1,7 @@
 //! Divides a batch into files, and names them.
 //!
-//! The names and the contents depend only on the batch and the target. A repeated batch therefore replaces its files
-//! with equal ones.
+//! The names and the contents depend only on the batch, the target and its subject. A repeated batch therefore replaces
+//! its files with equal ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -50,6 +50,9 @@ impl Format {
     pub(crate) fn new(settings: &Settings) -> Result<Self, Invalid> {
         match (settings.text("format"), Columns::new(settings)?) {
             (Some("parquet"), columns) => Ok(Self::Parquet(columns)),
+            _ if settings.text("subject").is_some() => {
+                Err(Invalid::new("config.subject", "needs `format: parquet`"))
+            }
             (_, Some(_)) => Err(Invalid::new("config.columns", "needs `format: parquet`")),
             (Some("jsonl.gz"), None) => Ok(Self::GzipLines),
             (_, None) => Ok(Self::Lines),

@@ -9,6 +9,7 @@ mod layout;
 mod location;
 mod role;
 mod sink;
+mod subject;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -97,6 +98,13 @@ const PARAMETERS: &[Parameter] = &[
     .checked(|text| columns::parse(text).map(drop))
     .with_example("amount decimal(12,2)"),
     Parameter::setting(
+        "subject",
+        ValueKind::Text,
+        "A subject of the schema registry whose fields become the columns of Parquet files. `columns` then \
+         adds columns or changes their types.",
+    )
+    .with_example("orders-value"),
+    Parameter::setting(
         "unknownFields",
         ValueKind::Choice(&["refuse", "ignore"]),
         "What happens to a record with a field that is not in `columns`.",
@@ -153,6 +161,9 @@ fn permissions(target: &Target) -> Option<Vec<Need>> {
     if credentials.is_some_and(|it| it.as_deref() != Some("connection")) {
         return None;
     }
+    let subject =
+        target.config.get("subject").map(|it| it.constant().ok_or(())).transpose().ok()?;
+    let needs = Vec::from_iter(subject.and_then(|it| connector::subject_permission(&it)));
     let url = target.config.get("url").map(|url| url.constant());
-    url.is_none_or(|url| url.is_some_and(|url| !url.starts_with("file:"))).then(Vec::new)
+    url.is_none_or(|url| url.is_some_and(|url| !url.starts_with("file:"))).then_some(needs)
 }

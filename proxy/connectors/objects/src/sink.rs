@@ -7,19 +7,25 @@ use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use registry::{Registry, name};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 
 use crate::bucket::Bucket;
 use crate::directory::Directory;
 use crate::files::{Encoded, Encoder, File};
+use crate::format::Format;
 use crate::location::{Location, Service};
+use crate::subject;
 
 /// The number of files of one batch that are uploaded at the same time.
 const UPLOADS_MAX: usize = 8;
 
 pub(crate) struct ObjectSink {
     encoder: Arc<Encoder>,
+    subject: Option<String>,
+    /// The encoder with the subject's columns, and the hashes of the versions from which they come.
+    derived: Mutex<Option<(Vec<String>, Arc<Encoder>)>>,
     location: Location,
     context: Arc<Context>,
     /// The client for the latest version of the connection.
@@ -29,7 +35,7 @@ pub(crate) struct ObjectSink {
 impl Sink for ObjectSink {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
-            let (encoder, batch) = (self.encoder.clone(), self.encoder.own(batch));
+            let (encoder, batch) = (self.current_encoder().await?, self.encoder.own(batch));
             let Encoded { files, failures } = blocking(move || encoder.encode(&batch)).await??;
             if !files.is_empty() {
                 self.store(files).await?;
@@ -39,8 +45,9 @@ impl Sink for ObjectSink {
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let Encoder { target, format, .. } = &*self.encoder;
-        let mut encoded = self.encoder.encode(&self.encoder.own(&[*delivery]))?;
+        let encoder = self.encoder_for(self.context.services.formats().registry())?;
+        let Encoder { target, format, .. } = &*encoder;
+        let mut encoded = encoder.encode(&encoder.own(&[*delivery]))?;
         if let Some((_, refusal)) = encoded.failures.pop() {
             return Err(refusal);
         }
@@ -61,7 +68,8 @@ impl Sink for ObjectSink {
                 Finding::warning("with `order`, every event becomes a file of its own")
                     .fixed_by("remove `order` from the target")
             });
-            Some(finding.into_iter().chain(unbatched).collect())
+            let subject = self.current_encoder().await.err().map(Finding::error);
+            Some(finding.into_iter().chain(subject).chain(unbatched).collect())
         })
     }
 }
@@ -72,9 +80,45 @@ impl ObjectSink {
         Ok(Self {
             location: Location::new(&settings)?,
             encoder: Arc::new(Encoder::new(target, &settings)?),
+            subject: settings.text("subject").map(name::canonical),
+            derived: Mutex::default(),
             context,
             bucket: Mutex::default(),
         })
+    }
+
+    /// An event can have the fields of a version that another proxy has just registered.
+    async fn current_encoder(&self) -> Result<Arc<Encoder>, SinkError> {
+        match self.subject {
+            Some(_) => self.encoder_for(self.context.services.current_formats().await?.registry()),
+            None => Ok(self.encoder.clone()),
+        }
+    }
+
+    fn encoder_for(&self, registry: &Registry) -> Result<Arc<Encoder>, SinkError> {
+        let Some(name) = &self.subject else { return Ok(self.encoder.clone()) };
+        let waiting = |why: String| {
+            SinkError::retryable(format!("cannot take columns from the subject `{name}`: {why}"))
+        };
+        let versions = registry.subject(name).into_iter().flat_map(|it| it.live());
+        let schemas: Result<Vec<_>, _> = versions.map(|it| registry.schema_of(it)).collect();
+        let schemas = schemas.map_err(|why| waiting(why.to_string()))?;
+        if schemas.is_empty() {
+            return Err(waiting("it does not exist; register a schema for it".to_owned()));
+        }
+        let hashes = Vec::from_iter(schemas.iter().map(|it| it.hash.clone()));
+        if let Some((_, encoder)) = self.derived.lock().as_ref().filter(|it| it.0 == hashes) {
+            return Ok(encoder.clone());
+        }
+        let target = &self.encoder.target;
+        let encoder = target.settings().and_then(|it| Encoder::new(target.clone(), &it));
+        let mut encoder = encoder.map_err(SinkError::retryable)?;
+        if let Format::Parquet(Some(columns)) = &mut encoder.format {
+            let schemas =
+                schemas.iter().map(|it| registry.json_schema(it).map_err(|why| why.to_string()));
+            subject::columns(schemas).and_then(|it| columns.extend(it)).map_err(waiting)?;
+        }
+        Ok(self.derived.lock().insert((hashes, Arc::new(encoder))).1.clone())
     }
 
     async fn store(&self, files: Vec<File>) -> Result<(), SinkError> {

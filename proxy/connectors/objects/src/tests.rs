@@ -148,6 +148,40 @@ fn fields_are_converted_exactly_or_refused() {
 }
 
 #[test]
+fn the_columns_of_a_subject_fit_all_its_versions_and_never_round() {
+    let decimal = |scale: u8| json!({"type": "number", "format": "decimal", "x-precision": 9, "x-scale": scale});
+    let time = json!({"type": "string", "format": "date-time"});
+    let old = json!({"required": ["n"], "properties": {"d": decimal(2), "gone": {"enum": ["a"]}, "n": {"type": "integer"}}});
+    let new = json!({"$ref": "#/$defs/a", "$defs": {"t": time, "a": {"type": "object", "properties": {
+        "at": {"anyOf": [{"type": "null"}, {"$ref": "#/$defs/t"}]}, "cut": time, "d": decimal(4),
+        "n": {"type": ["number", "null"]}, "next": {"$ref": "#"}, "wide": decimal(200),
+    }}}});
+    let config = json!({"subject": "s", "columns": ["cut timestamp"]});
+    let mut columns = Columns::new(&settings(config)).unwrap().unwrap();
+    columns
+        .extend(subject::columns([old, new].into_iter().map(|it| Ok(it.into()))).unwrap())
+        .unwrap();
+    assert_eq!(
+        Vec::from_iter(columns.list.iter().map(|it| format!("{} {}", it.name, it.kind))).join(", "),
+        "cut timestamp, n double, d decimal(11,4), gone text, at timestamp, next json, wide text"
+    );
+    for (record, fits) in [
+        (r#"{"n":0.10000000000000001,"at":"2026-01-01T00:00:00.000001000Z"}"#, true),
+        (r#"{"n":9007199254740993}"#, false),
+        (r#"{"at":"2026-01-01T00:00:00.0000001Z"}"#, false),
+        (r#"{"cut":"2026-01-01T00:00:00.0000001Z"}"#, true),
+    ] {
+        assert_eq!(columns.row(record.as_bytes(), false).is_ok(), fits, "{record}");
+    }
+}
+
+#[test]
+fn a_target_with_a_subject_needs_permission_for_its_topic() {
+    let needs = permissions(&target(&json!({"url": "s3://b", "subject": "orders-value"}))).unwrap();
+    assert!(matches!(&needs[..], [(_, name, _)] if name == "orders"), "{needs:?}");
+}
+
+#[test]
 fn a_mistake_in_a_target_names_its_field() {
     for (url, key, value) in [
         ("https://b", "url", json!("https://b")),
@@ -161,6 +195,7 @@ fn a_mistake_in_a_target_names_its_field() {
         ("file://b", "endpoint", json!("https://host")),
         ("s3://b", "prefix", json!("/a")),
         ("s3://b", "timeZone", json!("Mars/Olympus")),
+        ("s3://b", "subject", json!("orders-value")),
         ("s3://b", "columns", json!(["a text"])),
         ("s3://b", "columns", json!("a text, b text")),
         ("s3://b", "columns", json!(["a decimal(39,0)"])),

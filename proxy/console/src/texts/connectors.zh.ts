@@ -210,6 +210,7 @@ const targets: Record<string, Text> = {
       content: "一条记录是事件的数据，还是 CloudEvents JSON 格式的整个事件。",
       body: "记录的内容，代替事件的数据。",
       columns: "Parquet 文件的列，每列写成 `NAME TYPE`。未设置时，文件使用默认的列。",
+      subject: "Schema 注册中心中的 Subject，其字段成为 Parquet 文件的列。此时 `columns` 用于添加列或更改列的类型。",
       unknownFields: "记录含有不在 `columns` 中的字段时如何处理。",
       prefix: "位于 `url` 的文件夹与 `partition` 的文件夹之间的文件夹。",
       partition: "一个文件夹容纳的事件时间范围。",
