@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use auth::{Action, Kind};
 use events::rule::{self, AuthKind, Batch, Connection, Invalid, Target};
+use registry::name::{self, Owner};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -196,6 +197,22 @@ pub fn permissions(table: &[Connector], target: &Value) -> Option<Vec<Need>> {
 pub const REGISTRY_CONNECTION: &str = "registryConnection";
 
 const PUBLISH: &[Action] = &[Action::Pub];
+
+/// The permission that is enough to read a subject, whatever the registry contains.
+pub fn subject_permission(subject: &str) -> Option<Need> {
+    let owner = name::topic_in(subject).map(Owner::Topic);
+    look_up_permission(owner.unwrap_or_else(|| name::Place::of(subject).owner()))
+}
+
+/// Producers and consumers both look up the schemas of a topic or bus.
+pub fn look_up_permission(owner: Owner<'_>) -> Option<Need> {
+    let (kind, name) = match owner {
+        Owner::Bus(bus) => (Kind::Bus, bus),
+        Owner::Topic(topic) => (Kind::Topic, topic),
+        Owner::Cluster => return None,
+    };
+    Some((kind, name.to_owned(), &[Action::Pub, Action::Sub, Action::Get]))
+}
 
 /// The permission to publish to the resource that the parameter `key` names. If the name depends on the event, it
 /// cannot be checked in advance, and the result is `None`: only super users may save the target.

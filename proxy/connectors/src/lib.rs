@@ -31,7 +31,8 @@ mod tls;
 pub use address::Address;
 pub use client::percent_encode;
 pub use connector::{
-    Connector, Need, REGISTRY_CONNECTION, check_changes, check_credentials, permissions,
+    Connector, Need, REGISTRY_CONNECTION, check_changes, check_credentials, look_up_permission,
+    permissions, subject_permission,
 };
 pub use context::{Context, Services};
 pub use credentials::check_connection;

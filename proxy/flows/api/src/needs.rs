@@ -36,7 +36,7 @@ pub(crate) fn of_definition(table: &[Connector], definition: &Definition) -> Opt
     needs.extend(named(Kind::Connection, &source["connection"], USE));
     needs.extend(named(Kind::Connection, &source["config"][REGISTRY_CONNECTION], USE));
     for step in flow["steps"].as_array().into_iter().flatten() {
-        needs.extend(step["encode"]["subject"].as_str().and_then(rules::subject_permission));
+        needs.extend(step["encode"]["subject"].as_str().and_then(connector::subject_permission));
         needs.extend(named(Kind::Topic, &step["lookup"]["topic"], READ));
         needs.extend(named(Kind::Connection, &step["call"]["connection"], USE));
     }
@@ -91,7 +91,7 @@ fn of_plan(table: &[Connector], plan: &Plan) -> Option<Vec<Need>> {
     let mut needs: Vec<Need> = source.names.iter().map(|it| (kind, it.clone(), READ)).collect();
     needs.extend(source.group.clone().map(|group| (Kind::Group, group, READ)));
     needs.extend(plan.lookup_topics().into_iter().map(|it| (Kind::Topic, it.to_owned(), READ)));
-    needs.extend(plan.encodings().filter_map(|it| rules::subject_permission(&it.subject)));
+    needs.extend(plan.encodings().filter_map(|it| connector::subject_permission(&it.subject)));
     if let Some(name) = source.outside.as_ref().and_then(|it| it.config.get(REGISTRY_CONNECTION)) {
         needs.push((Kind::Connection, name.constant()?.into(), USE));
     }

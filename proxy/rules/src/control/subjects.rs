@@ -3,16 +3,14 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use api::{Action, Caller, Error, Kind, UPDATE};
+use api::{Caller, Error, Kind, UPDATE};
+use connector::{look_up_permission, subject_permission};
 use registry::name::{self, Owner};
 use registry::{Operation, Registry, Schema, Subject, Update};
 use remoting::clock;
 
 use crate::control::Control;
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
-
-/// Producers and consumers both look up schemas.
-const LOOK_UP: &[Action] = &[Action::Pub, Action::Sub, Action::Get];
 
 /// The error of a request to the registry. Confluent's API has a code for each kind of refusal.
 #[derive(Debug, thiserror::Error)]
@@ -68,8 +66,9 @@ pub fn may_read_subject(registry: &Registry, caller: &Caller, name: &str) -> boo
         let subject = registry.subject(name);
         let owner = subject.map_or_else(|| name::Place::of(name).owner(), Subject::owner);
         let mut owners = name::topic_in(name).map(Owner::Topic).into_iter().chain([owner]);
-        if owners.any(|it| resource(it).is_none_or(|(kind, name)| caller.may(kind, name, LOOK_UP)))
-        {
+        if owners.any(|it| {
+            look_up_permission(it).is_none_or(|(kind, name, any)| caller.may(kind, &name, any))
+        }) {
             return true;
         }
         let referrers =
@@ -77,12 +76,6 @@ pub fn may_read_subject(registry: &Registry, caller: &Caller, name: &str) -> boo
         open.extend(referrers.map(|(by, _)| by.name.as_str()).filter(|it| seen.insert(*it)));
     }
     false
-}
-
-/// The permission that is enough to read a subject, whatever the registry contains.
-pub fn subject_permission(name: &str) -> Option<api::Need> {
-    let owner = name::topic_in(name).map_or_else(|| name::Place::of(name).owner(), Owner::Topic);
-    resource(owner).map(|(kind, name)| (kind, name.to_owned(), LOOK_UP))
 }
 
 /// Fails with an error that names the missing permission, unless [`may_read_subject`] returns true.
