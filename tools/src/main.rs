@@ -70,6 +70,17 @@ enum Command {
     Timer(timer::Args),
 }
 
+/// A query that begins with a comment gets a leading space, so that it is not taken for a flag.
+fn arguments() -> impl Iterator<Item = std::ffi::OsString> {
+    let is_sql = std::env::args_os().nth(1).is_some_and(|it| it == "sql");
+    std::env::args_os().map(move |word| match word.to_str() {
+        Some(text) if is_sql && text.starts_with("--") && text.contains(['\n', '\r']) => {
+            format!(" {text}").into()
+        }
+        _ => word,
+    })
+}
+
 fn main() -> ExitCode {
     allocator::configure();
     if let Some(status) = stock::run() {
@@ -77,7 +88,8 @@ fn main() -> ExitCode {
     }
     // A shell that completes a command line asks the program itself.
     CompleteEnv::with_factory(Cli::command).complete();
-    let cli = Cli::from_arg_matches_mut(&mut help::with_headings(Cli::command()).get_matches());
+    let mut matches = help::with_headings(Cli::command()).get_matches_from(arguments());
+    let cli = Cli::from_arg_matches_mut(&mut matches);
     let cli = cli.unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
     let outcome = match cli.command.unwrap_or_else(|| Command::Standalone(Standalone::default())) {
         Command::Standalone(args) => roles::run(roles::standalone(args)),

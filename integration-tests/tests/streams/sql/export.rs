@@ -89,3 +89,25 @@ fn duckdb_reads_the_exports_with_the_same_counts_and_sums() {
         assert_eq!(printed(&read).trim_end(), expected, "{format} with {columns}");
     }
 }
+
+#[test]
+fn a_saved_query_is_read_and_only_a_csv_file_gets_a_byte_order_mark() {
+    let ((_server, sql), folder) = (with_orders(1), tempfile::tempdir().unwrap());
+    let (saved, result) = (folder.path().join("a.sql"), folder.path().join("a.csv"));
+    let query = "--Today's cities\nSELECT '上海' AS city;\n-- end\n";
+    for text in [
+        query.to_owned(),
+        format!("\u{feff}{}", query.replace('\n', "\r\n")),
+        query.replace('\n', "\r"),
+    ] {
+        assert_eq!(output(&sql, &text, &["-ocsv"]), "city\n上海\n");
+        let wide = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [wide, text.into_bytes()] {
+            std::fs::write(&saved, bytes).unwrap();
+            let input = std::fs::File::open(&saved).unwrap();
+            let done = sql.command("-").arg("--file").arg(&result).stdin(input).output().unwrap();
+            assert!(done.status.success(), "{}", printed(&done));
+            assert_eq!(std::fs::read_to_string(&result).unwrap(), "\u{feff}city\n上海\n");
+        }
+    }
+}

@@ -128,3 +128,15 @@ fn the_queries_of_the_manual_run() {
         assert_ne!(sql.query(query).ok(), json!([]), "{query}");
     }
 }
+
+#[test]
+fn queries_that_time_out_in_a_function_free_their_places() {
+    let (_server, sql) = with_orders(1);
+    let interruptible = "SELECT hex(zeroblob(8000000)) LIKE '%' || hex(zeroblob(490)) || 'b%'";
+    let uninterruptible =
+        "SELECT unhex(printf('%.*c', 1000000, '-'), printf('%.*c-', 1000000, '+'))";
+    for slow in [interruptible; 7].into_iter().chain([uninterruptible; 2]) {
+        sql.send(&json!({ "sql": slow, "timeoutMs": 200 })).fails("queryLimit", "limit of 0.2 s");
+    }
+    assert_eq!(sql.query(COUNT).ok(), json!([[1]]));
+}
