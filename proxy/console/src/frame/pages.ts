@@ -2,6 +2,7 @@
 import {
   ArrowRightLeft,
   BookOpen,
+  Braces,
   Clock,
   Database,
   Inbox,
@@ -75,6 +76,12 @@ export const pages: PageEntry[] = [
     section: "events",
     icon: BookOpen,
     load: () => import("../catalog"),
+  },
+  {
+    id: "schemas",
+    section: "events",
+    icon: Braces,
+    load: () => import("../subjects"),
   },
   {
     id: "rules",

@@ -65,6 +65,8 @@ export interface DryRun<Preview> {
   load: (signal: AbortSignal) => Promise<Preview>;
   /** Says what the change would do: "Skips 41,286 messages in 12 queues." */
   show: (preview: Preview) => ComponentChildren;
+  /** Whether the preview shows that the change would fail. */
+  refuses?: (preview: Preview) => boolean;
 }
 
 interface ActionDialogProps<Result, Preview> extends DialogProps {
@@ -102,7 +104,8 @@ export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<R
   const [outdated, setOutdated] = useState<unknown>(undefined);
   const failure = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => void failure.current?.scrollIntoView({ block: "nearest" }), [change.error]);
-  const blocked = (dryRun && !preview.data) || (confirmName !== undefined && typed.trim() !== confirmName);
+  const unchecked = dryRun && (!preview.data || dryRun.refuses?.(preview.data.value));
+  const blocked = unchecked || (confirmName !== undefined && typed.trim() !== confirmName);
   const footer = (
     <>
       <Button onClick={props.onClose}>{t.cancel}</Button>

@@ -1,4 +1,4 @@
-// The body of a message. A Protobuf or Avro body is shown as JSON, and on request as it is stored.
+// The body of a message. A body with a schema id or a format is shown as JSON, and on request as it is stored.
 import type { ComponentProps } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { BodyViewer } from "../body/BodyViewer";
@@ -6,7 +6,7 @@ import { Notice, Segments } from "../kit";
 import { bodyBytes, type Message } from "./message";
 import { t } from "./texts";
 
-const FORMATS = { protobuf: "Protobuf", avro: "Avro" };
+const FORMATS = { protobuf: "Protobuf", avro: "Avro", json: "JSON" };
 
 type Props = { message: Message } & Pick<ComponentProps<typeof BodyViewer>, "marked" | "fieldActions">;
 

@@ -1,5 +1,16 @@
 // Finds pages, names and messages for the search box.
-import { ArrowRightLeft, Layers, type LucideIcon, Mail, Server, Shield, Split, Users, Workflow } from "lucide-preact";
+import {
+  ArrowRightLeft,
+  Braces,
+  Layers,
+  type LucideIcon,
+  Mail,
+  Server,
+  Shield,
+  Split,
+  Users,
+  Workflow,
+} from "lucide-preact";
 import { pages } from "../frame/pages";
 import { can, common, format, get, href, session, texts, useGet, useQuery } from "../kit";
 import frameEn from "../texts/frame.en";
@@ -82,7 +93,7 @@ function findPages(q: string): Result[] {
     .map(({ id, icon }) => ({ kind: "page", icon, name: common.pages[id], href: href([id]) }));
 }
 
-/** Rules, flows, mirrors and users have their own lists. A list that the user may not read contributes nothing. */
+/** Rules, flows, mirrors, subjects and users have their own lists. A list that the user may not read contributes nothing. */
 async function findOthers(q: string, signal: AbortSignal): Promise<Result[]> {
   const { features, accessControl } = session.value ?? {};
   const query = { q, limit: LIMIT };
@@ -109,10 +120,15 @@ async function findOthers(q: string, signal: AbortSignal): Promise<Result[]> {
     (await get("/v1/users", { query, signal })).items.map(
       ({ name }): Result => ({ kind: "user", icon: Shield, name, href: href(["users", name]) }),
     );
+  const subjects = async () =>
+    (await get("/v1/subjects", { query, signal })).items.map(
+      ({ name }): Result => ({ kind: "subject", icon: Braces, name, href: href(["schemas", name]) }),
+    );
   const lists = await Promise.allSettled([
     features?.events ? rules() : [],
     features?.flows ? flows() : [],
     features?.mirrors ? mirrors() : [],
+    features?.events ? subjects() : [],
     accessControl && can(["Get", "Cluster"]) ? users() : [],
   ]);
   return lists.flatMap((list) => (list.status === "fulfilled" ? list.value : []));

@@ -246,6 +246,11 @@ export default {
   compatibilityIs: (mode: string) => `Compatibility: ${mode}`,
   compatibilityHint:
     "With backward, readers of the new version understand old events. With forward, it is the reverse.",
+  deletedVersion: "deleted",
+  compatible: "The schema passes the compatibility check.",
+  breaks: (name: string) => `The change breaks ${name}:`,
+  fromSubject: (format: string, name: string) => `These fields come from the ${format} subject ${name}.`,
+  writeDecoded: "Describe the decoded JSON",
   saveVersion: "Save the version",
   schemaSaved: "The schema was saved.",
   incompatible: (mode: string) => `The compatibility ${mode} refuses this schema:`,
@@ -267,7 +272,7 @@ export default {
   generatedFile: "Generating the code again replaces this file.",
   addSchema: "Add a schema",
   codeNeedsSchema: "Code is generated from a schema, and this type has none yet.",
-  codeNeedsBus: "Code is generated only for the event types of a bus.",
+  codeNeedsBus: "This page generates code for the event types of a bus. For a topic, use the command line.",
 
   testEvent: "Test event",
   testMessage: "Test message",

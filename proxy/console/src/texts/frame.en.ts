@@ -6,6 +6,7 @@ export default {
     "dead-letters": "Dead letters",
     delayed: "Delayed",
     sql: "SQL",
+    schemas: "Schemas",
     catalog: "Catalogue",
     rules: "Rules",
     flows: "Flows",
@@ -45,6 +46,7 @@ export default {
   noAccessControlText: "The console needs no sign-in. Set auth.enabled=true to require one.",
 
   queryWithSql: "Query with SQL",
+  showInRegistry: "Show in the schema registry",
   showInCatalog: "Show in the catalogue",
   cancel: "Cancel",
   close: "Close",

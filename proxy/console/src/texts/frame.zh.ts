@@ -8,6 +8,7 @@ export default {
     "dead-letters": "死信",
     delayed: "定时消息",
     sql: "SQL",
+    schemas: "Schema 注册表",
     catalog: "事件目录",
     rules: "规则",
     flows: "数据流",
@@ -47,6 +48,7 @@ export default {
   noAccessControlText: "使用控制台无需登录。设置 auth.enabled=true 后需要登录。",
 
   queryWithSql: "用 SQL 查询",
+  showInRegistry: "在 Schema 注册表中查看",
   showInCatalog: "在事件目录中查看",
   cancel: "取消",
   close: "关闭",

@@ -9,6 +9,7 @@ export default {
     group: "Group",
     rule: "Rule",
     flow: "Flow",
+    subject: "Subject",
     mirror: "Mirror",
     broker: "Broker",
     user: "User",

@@ -10,6 +10,7 @@ export default {
     group: "消费者组",
     rule: "规则",
     flow: "数据流",
+    subject: "Subject",
     mirror: "镜像",
     broker: "Broker",
     user: "用户",

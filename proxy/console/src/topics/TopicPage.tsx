@@ -1,5 +1,5 @@
 // One topic: its heading, actions and tabs.
-import { BookOpen, Database, Inbox, Layers, Pencil, Send, Trash2, Upload, Workflow } from "lucide-preact";
+import { BookOpen, Braces, Database, Inbox, Layers, Pencil, Send, Trash2, Upload, Workflow } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { channelHref } from "../catalog/links";
 import { Limited, LoadedTab } from "../groups/cells";
@@ -91,6 +91,11 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
       <Menu
         items={[
           { label: common.showInCatalog, icon: BookOpen, href: channelHref(`topic:${name}`) },
+          features?.events && {
+            label: common.showInRegistry,
+            icon: Braces,
+            href: href(["schemas"], { q: name, topic: name }),
+          },
           features?.flows && { label: t.createFlow, icon: Workflow, href: href(["flows", "new"], { topic: name }) },
           {
             label: t.edit,

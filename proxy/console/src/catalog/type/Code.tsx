@@ -37,7 +37,15 @@ export function Code({ detail }: { detail: TypeDetail }) {
   const action = needsSchema && <Button href={typeHref(channel, type, "schema")}>{t.addSchema}</Button>;
   return (
     <Card>
-      <Empty icon={CodeIcon} action={action}>
+      <Empty
+        icon={CodeIcon}
+        action={action}
+        command={
+          isBus(channel)
+            ? undefined
+            : ferromq("schema code", type ? [type] : [], { topic: nameOf(channel), language: "java", out: "events" })
+        }
+      >
         {needsSchema ? t.codeNeedsSchema : t.codeNeedsBus}
       </Empty>
     </Card>

@@ -23,7 +23,15 @@ import { Contact } from "../teams";
 import { t } from "../texts";
 import { annotated, sensitiveMarks } from "./annotations";
 
-const MODES = ["backward", "backward_transitive", "forward", "forward_transitive", "full", "full_transitive", "none"];
+export const MODES = [
+  "backward",
+  "backward_transitive",
+  "forward",
+  "forward_transitive",
+  "full",
+  "full_transitive",
+  "none",
+];
 const EMPTY = '{"type": "object", "required": [], "properties": {}}';
 /** The impact reads up to 10,000 messages, so it waits for a pause in typing. */
 const TYPING_MS = 500;
@@ -57,11 +65,7 @@ function Form({ detail, onClose, ...props }: Props & { title: string; initial: s
   const { channel, type } = detail;
   const storedMode: string = detail.compatibility ?? "backward";
   const [form, bind] = useValues(() => ({ text: indentJson(props.initial), compatibility: storedMode }));
-  const [settled, setSettled] = useState(form.text);
-  useEffect(() => {
-    const timer = setTimeout(() => setSettled(form.text), TYPING_MS);
-    return () => clearTimeout(timer);
-  }, [form.text]);
+  const settled = useSettled(form.text);
   const schema = tryParse(form.text);
   const declaration = { ...detail.written, schema, compatibility: form.compatibility };
   return (
@@ -72,7 +76,7 @@ function Form({ detail, onClose, ...props }: Props & { title: string; initial: s
       needs={onChannel("Update", channel)}
       command={declareCommand("types", declaration)}
       dryRun={{
-        key: schema !== undefined && settled === form.text ? settled : null,
+        key: schema === undefined ? null : settled,
         load: (signal) => exact("POST", "/v1/catalog/impact", { json: { channel, type, schema }, signal }),
         show: (impact) => <Impact impact={impact} mode={storedMode} />,
       }}
@@ -93,6 +97,16 @@ function Form({ detail, onClose, ...props }: Props & { title: string; initial: s
   );
 }
 
+/** The text, or null while the user is typing. */
+export function useSettled(text: string) {
+  const [settled, setSettled] = useState(text);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(text), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [text]);
+  return settled === text ? text : null;
+}
+
 export function Faults({ faults }: { faults: Schema<"Fault">[] }) {
   return (
     <ul translate={false}>
@@ -105,7 +119,15 @@ export function Faults({ faults }: { faults: Schema<"Fault">[] }) {
   );
 }
 
-function Impact({ impact, mode }: { impact: Schema<"SchemaImpact">; mode: string }) {
+export function Impact({
+  impact,
+  mode,
+  isBinary,
+}: {
+  impact: Schema<"SchemaImpact">;
+  mode: string;
+  isBinary?: boolean;
+}) {
   const { faults, examined, misfits, paths, consumers, consumerCount, services } = impact;
   const names = consumers.slice(0, LISTED_MAX).map(({ name }) => name);
   return (
@@ -116,9 +138,21 @@ function Impact({ impact, mode }: { impact: Schema<"SchemaImpact">; mode: string
           <Faults faults={faults} />
         </Notice>
       )}
-      <p>
-        <b>{t.misfits(misfits, examined)}</b> <code>{Object.keys(paths).join(", ")}</code>
-      </p>
+      {consumers.slice(0, LISTED_MAX).map(
+        ({ kind, name, breaks }) =>
+          breaks.length > 0 && (
+            <Notice key={`${kind} ${name}`} tone="warn">
+              <b>{t.breaks(name)}</b>
+              <Faults faults={breaks} />
+            </Notice>
+          ),
+      )}
+      {faults.length === 0 && <p>{t.compatible}</p>}
+      {!isBinary && (
+        <p>
+          <b>{t.misfits(misfits, examined)}</b> <code>{Object.keys(paths).join(", ")}</code>
+        </p>
+      )}
       <p>
         {t.receivedBy(consumerCount)} <Name>{format.list(names)}</Name>
         {names.length > 0 && consumerCount > names.length && " …"}

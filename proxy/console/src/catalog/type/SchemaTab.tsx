@@ -1,11 +1,13 @@
 // The fields of a type's schema beside those of its traffic, and the versions of the schema.
 import { Braces, Pencil, RefreshCw, WandSparkles } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { stringify } from "../../editor/json";
 import {
   Badge,
   Button,
   Card,
   type Column,
+  common,
   Empty,
   ErrorNote,
   format,
@@ -14,7 +16,9 @@ import {
   type Schema,
   Table,
   useAction,
+  useGet,
 } from "../../kit";
+import { FORMATS, isOfFormat, ROUTE, subjectHref } from "../../subjects/model";
 import { declaring, sampleNow, type TypeDetail } from "../model";
 import { Name, Unknown } from "../parts";
 import { t } from "../texts";
@@ -74,17 +78,33 @@ function columnsOf({ shape, versions }: TypeDetail): (Column<Row> | false)[] {
 }
 
 export function SchemaTab({ detail }: { detail: TypeDetail }) {
-  const { channel, shape, schemaVersion, sampleError } = detail;
+  const { channel, shape, schemaVersion, sampleError, subject } = detail;
+  const registered = useGet(ROUTE, subject ? { path: { subject } } : null);
+  const live = registered.data?.versions?.filter((it) => !it.deleted) ?? [];
+  const newest = live.at(-1);
+  // The dialog saves one JSON Schema for one type. It would replace or hide such a subject.
+  const isDerived = newest && (newest.format !== "json" || newest.references || registered.data?.ofTopic);
+  const isEditable = !registered.loading && (!isDerived || isOfFormat(subject ?? ""));
+  const versions = isDerived
+    ? live
+    : detail.versions.map((it, at) => ({ ...it, format: "json" as const, schema: stringify(detail.schemas[at]) }));
   const [dialog, setDialog] = useState<"adopt" | "edit">();
   const sample = useAction(() => sampleNow(channel));
   const rows = rowsOf(detail);
   const jsonMessages = (shape?.messages ?? 0) - (shape?.notJson ?? 0);
   const actions = (
     <>
-      <Button compact icon={Pencil} {...declaring(channel)} onClick={() => setDialog("edit")}>
-        {schemaVersion ? t.editSchema : t.writeSchema}
-      </Button>
-      {jsonMessages > 0 && (
+      {subject && (
+        <Button compact icon={Braces} href={subjectHref(subject)}>
+          {common.showInRegistry}
+        </Button>
+      )}
+      {isEditable && (
+        <Button compact icon={Pencil} {...declaring(channel)} onClick={() => setDialog("edit")}>
+          {isDerived ? t.writeDecoded : schemaVersion ? t.editSchema : t.writeSchema}
+        </Button>
+      )}
+      {isEditable && jsonMessages > 0 && (
         <Button compact icon={WandSparkles} {...declaring(channel)} onClick={() => setDialog("adopt")}>
           {t.adopt}
         </Button>
@@ -105,6 +125,7 @@ export function SchemaTab({ detail }: { detail: TypeDetail }) {
   return (
     <>
       {sampleError && <Notice tone="warn">{t.notSampled(1, sampleError)}</Notice>}
+      {isDerived && subject && <Notice>{t.fromSubject(FORMATS[newest.format], subject)}</Notice>}
       <ErrorNote error={sample.error} />
       <Card
         title={t.fields}
@@ -119,8 +140,8 @@ export function SchemaTab({ detail }: { detail: TypeDetail }) {
           <Empty icon={Braces}>{t.noFields}</Empty>
         )}
       </Card>
-      {detail.versions.length > 0 && <Versions detail={detail} />}
-      <FormatCard detail={detail} />
+      <Versions versions={versions} compatibility={detail.compatibility} />
+      {(!isDerived || detail.declaration?.format || detail.channelFormat) && <FormatCard detail={detail} />}
       {dialog && <SchemaDialog detail={detail} adopts={dialog === "adopt"} onClose={() => setDialog(undefined)} />}
     </>
   );

@@ -1,0 +1,86 @@
+// The schema registry: the list at #/schemas, and a subject at #/schemas/SUBJECT.
+import { Braces, Plus } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { Name } from "../catalog/parts";
+import { BridgeOff } from "../editor/BridgeOff";
+import {
+  apiUrl,
+  Badge,
+  Button,
+  type Column,
+  CopyButton,
+  common,
+  Empty,
+  format,
+  get,
+  ListCard,
+  Page,
+  type PageProps,
+  param,
+  session,
+  usePagedList,
+} from "../kit";
+import { VersionDialog } from "./dialogs";
+import { FORMATS, type Row, subjectHref, t } from "./model";
+import { SubjectPage } from "./SubjectPage";
+
+export default function Schemas({ path: [name] }: PageProps) {
+  if (!session.value?.features.events) return <BridgeOff title={common.pages.schemas} />;
+  return name ? <SubjectPage key={name} name={name} /> : <List />;
+}
+
+function List() {
+  const list = usePagedList("subjects", (query, signal) => get("/v1/subjects", { query, signal }));
+  const [creates, setCreates] = useState(false);
+  const url = apiUrl("/v1/schema-registry");
+  const columns: Column<Row>[] = [
+    { title: t.subject, class: "fill", cell: (it) => <Name>{it.name}</Name> },
+    {
+      title: t.format,
+      cell: (it) =>
+        it.format ? (
+          <Name>{FORMATS[it.format]}</Name>
+        ) : (
+          <Badge>{it.deletedVersions ? t.deleted : t.onlySettings}</Badge>
+        ),
+    },
+    { title: t.version, number: true, cell: (it) => it.version ?? format.UNKNOWN },
+    { title: t.id, number: true, optional: true, class: "mono", cell: (it) => it.id ?? format.UNKNOWN },
+    { title: t.compatibility, optional: true, class: "mono", cell: (it) => it.compatibility },
+    { title: t.enforcement, optional: true, cell: (it) => t.enforce[it.enforce] },
+  ];
+  const create = (
+    <Button kind="primary" icon={Plus} onClick={() => setCreates(true)}>
+      {t.create}
+    </Button>
+  );
+  const address = (
+    <div class="row wrap end">
+      <span class="muted">{t.url}</span>
+      <span class="row">
+        <code>{url}</code>
+        <CopyButton text={url} />
+      </span>
+    </div>
+  );
+  return (
+    <Page title={common.pages.schemas} actions={create}>
+      <ListCard
+        list={list}
+        label={common.pages.schemas}
+        columns={columns}
+        tools={address}
+        rowKey={(it) => it.name}
+        rowHref={(it) => subjectHref(it.name)}
+        empty={
+          <Empty icon={Braces} command="ferromq subject create orders-value --file order.avsc">
+            {t.none}
+          </Empty>
+        }
+      />
+      {creates && (
+        <VersionDialog name={param("topic") && `${param("topic")}-value`} onClose={() => setCreates(false)} />
+      )}
+    </Page>
+  );
+}

@@ -1,0 +1,42 @@
+import { plural } from "../kit/format";
+
+export default {
+  subject: "Subject",
+  schema: "Schema",
+  name: "Name",
+  format: "Format",
+  version: "Version",
+  versions: "Versions",
+  newest: "Newest",
+  id: "Id",
+  created: "Created",
+  actions: "Actions",
+  deleted: "Deleted",
+  onlySettings: "Settings only",
+  url: "URL for serializers",
+  none: "There are no subjects yet. Create one, or let a serializer register its schema.",
+  create: "Create a subject",
+  subjectHint: "TOPIC-value describes a topic, topic:TOPIC:TAG one of its tags, and bus:BUS:TYPE an event type.",
+  newVersion: "New version",
+  noVersions: "This subject has no versions.",
+  global: "This entry has the default compatibility of all subjects.",
+  ofFormat: "This subject belongs to a binary format. Change the format in the catalogue.",
+  references: "References",
+  referencesHint: "The name is the path in import, the URL in $ref, or the full name of an Avro type.",
+  settings: "Settings",
+  save: "Save",
+  compatibility: "Compatibility",
+  enforcement: "Enforcement",
+  enforcementHint: "A proxy checks the messages that are sent through it. Brokers do not check messages.",
+  enforce: { off: "Off", tag: "Mark invalid events", reject: "Reject invalid messages" },
+  summary: (level: string, enforcement: string) => `Compatibility: ${level} · Enforcement: ${enforcement}`,
+  delete: (permanent: boolean, version?: number) =>
+    `Delete ${version ? `version ${version}` : "the subject"}${permanent ? " permanently" : ""}`,
+  confirmDelete: "Delete",
+  deletes: (count: number, left: number) =>
+    `Deletes ${plural(count, "version")} and leaves ${plural(left, "live version")}.`,
+  softNote: "A deleted version keeps its id, so stored messages stay readable.",
+  lastVersion: "Without a live version, the subject loses its settings and is no longer enforced.",
+  permanentWarning:
+    "This cannot be undone. Stored messages with a removed id can no longer be decoded, unless another version has the same id.",
+};
