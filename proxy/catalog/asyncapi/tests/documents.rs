@@ -344,7 +344,7 @@ fn a_nullable_schema_of_an_openapi_file_accepts_null() {
         "$ref: part.yaml",
     ] {
         let api = format!("openapi: 3.0.3\nText: {{type: string}}\nNote: {{{fields}}}");
-        let files = [("api.yaml", &*api), ("part.yaml", "{type: string, nullable: true}")];
+        let files = [("api.yaml", &*api), ("part.yaml", "type: string\nnullable: true")];
         let files = files.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
         let (text, stored) =
             (with_message("payload: {$ref: 'api.yaml#/Note'}"), declared(&json!({})));
