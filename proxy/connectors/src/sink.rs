@@ -47,6 +47,11 @@ pub trait Sink: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
+    /// Whether the table to which this event goes has changes from streams whose names begin with none of `own`.
+    fn is_shared<'a>(&'a self, _probe: &'a Event, _own: &'a [&str]) -> Asked<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
     /// Deletes what the sink has stored at the receiver about the streams whose names begin with `prefix`. The runtime
     /// calls this when their flow is deleted. It never deletes delivered events.
     fn forget<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {

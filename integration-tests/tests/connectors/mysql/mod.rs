@@ -28,6 +28,8 @@ const CONCURRENT: &[Scenario] = &[
     ("later_tables", binlog::later_tables_partitions_and_foreign_keys_are_copied),
     ("replaced", snapshots::a_replaced_table_leaves_no_old_rows),
     ("rewritten", snapshots::statements_without_row_events_reach_the_copy),
+    ("unreported", snapshots::a_copy_follows_replaced_nulls_and_unreported_truncations),
+    ("shards", snapshots::a_snapshot_keeps_the_rows_of_another_flow),
     ("migration", snapshots::an_online_migration_causes_no_truncation),
     ("options", definitions::events_have_the_chosen_columns_keys_and_schemas),
     ("hidden", definitions::hidden_columns_are_left_out),

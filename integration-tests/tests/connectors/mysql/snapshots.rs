@@ -84,6 +84,39 @@ pub(super) fn statements_without_row_events_reach_the_copy(case: &Case<'_>) {
     assert!(!has_truncation(case));
 }
 
+pub(super) fn a_copy_follows_replaced_nulls_and_unreported_truncations(case: &Case<'_>) {
+    case.create("t", COLUMNS);
+    let mut flow = case.flow();
+    flow["source"]["config"]["truncate"] = false.into();
+    case.save(&flow);
+    for statements in [
+        "INSERT INTO t VALUES (1, NULL)",
+        "SET sql_mode = ''; ALTER TABLE t MODIFY a bigint NOT NULL",
+        "TRUNCATE t; INSERT INTO t VALUES (2, 2)",
+    ] {
+        case.sql(statements);
+        case.expect_copy(ROWS);
+    }
+    assert!(!has_truncation(case));
+}
+
+pub(super) fn a_snapshot_keeps_the_rows_of_another_flow(case: &Case<'_>) {
+    let (name, mut other) = (case.name, case.flow());
+    case.create("t", COLUMNS);
+    case.sql("CREATE TABLE u LIKE t; INSERT INTO t VALUES (1, 1); INSERT INTO u VALUES (2, 2)");
+    start(case, &["t"]);
+    other["name"] = "other-shard".into();
+    other["source"]["config"]["tables"] = "u".into();
+    other["targets"][0]["config"]["table"] = "t".into();
+    case.save(&other);
+    let sum = || case.sql(&format!("SELECT sum(id) FROM {name}_copy.t"));
+    case.cluster.wait(name, "the rows of both flows", || sum() == "3\n");
+    case.cluster.ok(&format!("flow snapshot {name} t --wait --yes"), "");
+    case.sql("INSERT INTO t VALUES (4, 4)");
+    case.cluster.wait(name, "all rows", || sum() == "7\n");
+    case.cluster.ok("flow delete other-shard --yes", "");
+}
+
 pub(super) fn an_online_migration_causes_no_truncation(case: &Case<'_>) {
     case.create("t", COLUMNS);
     case.sql("INSERT INTO t VALUES (1, 1)");

@@ -50,6 +50,12 @@ impl TargetOptions {
             Some(finding.fixed_by(statement(alteration) + ";"))
         };
         let mut findings: Vec<Finding> = alterations.iter().filter_map(finding).collect();
+        if key.is_empty() && !copy.shape.key.is_empty() {
+            findings.push(Finding::warning(format!(
+                "{origin} has no key, or a deferrable one, so rows that have the same key of {name} even for a moment \
+                 overwrite each other; give {origin} a primary key that is not deferrable"
+            )));
+        }
         for column in &source.columns {
             let own = comparison.counterpart(copy.shape, &column.name);
             let own = own.filter(|it| {

@@ -30,6 +30,11 @@ impl Origin {
         format!("%.{:016x}.%", self.0)
     }
 
+    /// The same for the table with this name.
+    pub fn pattern_of(table: &str) -> String {
+        Self(hash([table]), 0).pattern()
+    }
+
     /// The error of a truncation if the table has rows and other origins.
     pub fn refusal(table: &str) -> SinkError {
         SinkError::refused(format!(

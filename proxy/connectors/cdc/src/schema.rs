@@ -91,6 +91,12 @@ pub(crate) fn changes_rows(old: &Shape, new: &Shape) -> bool {
     old.key != new.key
         || !is_in_order
         || new.columns.iter().any(|column| match old.column(&column.name) {
+            // Outside its strict mode, MySQL replaces the nulls.
+            Some(before)
+                if before.is_nullable && !column.is_nullable && new.engine != "postgresql" =>
+            {
+                true
+            }
             Some(before) => !keeps_values(&before.type_name, &column.type_name),
             None => column.fills_rows || has_lost_column,
         })

@@ -243,14 +243,17 @@ async fn children(
     Ok(merged)
 }
 
-/// With `is_source`, it leaves out the generated columns that replication does not send.
+/// With `is_source`, it leaves out the generated columns that replication does not send. Only the partitions of a
+/// table remember the value that an added column has given to their rows.
 fn columns_query(name: &TableName, is_source: bool) -> String {
     format!(
         "SET LOCAL search_path = pg_catalog;
          SELECT c.oid, relreplident = 'f', relkind = 'r' AND relhassubclass, attname,
            array_position(indkey[0:indnkeyatts - 1], attnum), base.oid, base.arrays, base.schema,
            format_type(atttypid, atttypmod), format_type(atttypid, -1), attnotnull,
-           atthasdef OR atthasmissing OR attidentity <> '' OR y.typdefault IS NOT NULL,
+           atthasdef OR atthasmissing OR attidentity <> '' OR y.typdefault IS NOT NULL
+             OR {is_source} AND relkind = 'p'
+                AND attname IN (SELECT m.attname FROM pg_attribute m WHERE m.atthasmissing AND m.attinhcount > 0),
            (SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
            (SELECT typname FROM pg_type WHERE oid = base.oid),
            CASE WHEN base.arrays = 0 AND base.oid IN (17, 25, 1042, 1043) THEN 'octet_length'

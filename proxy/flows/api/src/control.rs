@@ -1,5 +1,6 @@
 //! Changes stored flows. This file pauses, resets and deletes them.
 
+mod copies;
 mod loops;
 pub(crate) mod save;
 mod sources;

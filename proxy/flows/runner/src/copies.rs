@@ -23,8 +23,8 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 pub(crate) struct Copy {
     pub(crate) target: String,
     pub(crate) table: TableName,
-    /// Another table of the source whose rows go to the same table.
-    pub(crate) shared_with: Option<TableName>,
+    /// Another table of the source, or another flow, whose rows go to the same table.
+    pub(crate) shared_with: Option<String>,
     pub(crate) session: Box<dyn Tables>,
 }
 
@@ -104,7 +104,8 @@ impl Copies for TargetCopies {
                 }
             };
             let names = copies.iter().map(|(copy, _)| copy.target.clone()).collect();
-            *opened = Some((table.clone(), copies));
+            // Reading the last keys closes the copies. Without any, the next snapshot must look for them again.
+            *opened = Some((table.clone(), copies)).filter(|(_, copies)| !copies.is_empty());
             Ok(names)
         })
     }
@@ -190,8 +191,16 @@ pub(crate) async fn at_target(
     let opened = sink.tables(&probes).await.map_err(|it| format!("the target `{target}`: {it}"))?;
     let Some((tables, session)) = opened else { return Ok(None) };
     let Some(copy) = tables.get(own).cloned().flatten() else { return Ok(None) };
-    let mut sharing = names.iter().zip(&tables).filter(|(_, it)| it.as_ref() == Some(&copy));
-    let shared_with = sharing.find(|(name, _)| **name != table).map(|(name, _)| (*name).clone());
+    let other =
+        names.iter().zip(&tables).find(|(name, it)| **name != table && it.as_ref() == Some(&copy));
+    let mut shared_with = other.map(|(name, _)| name.to_string());
+    if shared_with.is_none() {
+        // The flow can have taken over from its namesake at another site.
+        let ids = [instance.flow.identity.id.as_str(), instance.flow.identity.lineage().0];
+        let is_shared = sink.is_shared(&probes[own], &ids).await;
+        let is_shared = is_shared.map_err(|it| format!("the target `{target}`: {it}"))?;
+        shared_with = is_shared.then(|| "another flow".to_owned());
+    }
     Ok(Some(Copy { target, table: copy, shared_with, session }))
 }
 

@@ -116,3 +116,64 @@ fn children_are_read_under_the_name_and_with_the_columns_of_their_parent() {
         case.wait_until_equal(&["t"]);
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_follows_types_partitions_and_keys_that_change_rows_without_events() {
+    let tables = ["labels", "pairs", "reattached", "filled", "computed", "shifted"];
+    let copies = tables.map(|it| format!("CREATE TABLE {it} (id int PRIMARY KEY, n text);"));
+    let rows = format!(
+        "DROP TABLE {}; CREATE TYPE mood AS ENUM ('a'); CREATE TYPE pair AS (a int, b int);
+         CREATE TABLE labels (id int PRIMARY KEY, n mood); INSERT INTO labels VALUES (1, 'a');
+         CREATE TABLE pairs (id int PRIMARY KEY, n pair); INSERT INTO pairs VALUES (1, '(1,2)');
+         CREATE TABLE reattached (id int PRIMARY KEY, n int) PARTITION BY LIST (id);
+         CREATE TABLE part PARTITION OF reattached DEFAULT;
+         CREATE TABLE filled (id int PRIMARY KEY) PARTITION BY LIST (id);
+         CREATE TABLE rest PARTITION OF filled DEFAULT; INSERT INTO filled VALUES (1);
+         CREATE TABLE computed (id int PRIMARY KEY, n int GENERATED ALWAYS AS (id) STORED);
+         INSERT INTO computed VALUES (1);
+         CREATE TABLE shifted (id int PRIMARY KEY DEFERRABLE, n int); ALTER TABLE shifted REPLICA IDENTITY FULL; {}",
+        tables.join(", "),
+        fill(&["reattached", "shifted"])
+    );
+    let case = Case::start(&copies.concat(), &rows, json!({"tables": tables}));
+    case.sql(
+        "BEGIN; ALTER TYPE mood RENAME VALUE 'a' TO 'b'; ALTER TYPE pair DROP ATTRIBUTE a;
+         ALTER TABLE reattached DETACH PARTITION part; DELETE FROM part WHERE id = 1;
+         ALTER TABLE reattached ATTACH PARTITION part DEFAULT;
+         ALTER TABLE filled ADD n int DEFAULT 7; ALTER TABLE filled ALTER n DROP DEFAULT;
+         ALTER TABLE computed ALTER n DROP EXPRESSION; UPDATE shifted SET id = id + 1; COMMIT",
+    );
+    case.wait_until_equal(&tables);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_gets_the_changes_that_the_publication_has_omitted() {
+    let case = Case::start(&create(&["t"]), &fill(&["t"]), json!({"tables": "t"}));
+    let alter = format!("ALTER PUBLICATION {}", case.sql("SELECT pubname FROM pg_publication"));
+    case.behind(&format!("{alter} DROP TABLE t; DELETE FROM t WHERE id = 1; {alter} ADD TABLE t"));
+    case.wait_until_equal(&["t"]);
+    case.behind(&format!("{alter} SET (publish = 'insert'); DELETE FROM t WHERE id = 2"));
+    case.cluster.wait_for_reason("copy", "omits some kinds of change");
+    case.sql(&format!("{alter} SET (publish = 'insert, update, delete, truncate')"));
+    case.wait_until_equal(&["t"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_later_target_is_filled_and_a_snapshot_keeps_the_rows_of_another_flow() {
+    let rows = fill(&["t"]) + "INSERT INTO shard VALUES (4, 4)";
+    let case = Case::start(&create(&["t", "shard"]), &rows, json!({"tables": "t"}));
+    let Case { cluster, server } = &case;
+    let source = server.end("shop", json!({"tables": "shard"}));
+    let targets = ["shard", "t"].map(|it| server.copying_target(it));
+    super::save_flow(cluster, "other", &source, &targets[..1]);
+    super::wait_until_streaming(cluster, "other");
+    super::save_flow(cluster, "other", &source, &targets);
+    let sum = || server.sql("copy", "SELECT sum(id) FROM t");
+    cluster.wait("other", "the rows of both flows", || sum() == "10");
+    cluster.ok("flow snapshot copy t --wait --yes", "");
+    case.sql("INSERT INTO t VALUES (100, 0)");
+    cluster.wait("copy", "all rows", || sum() == "110");
+}

@@ -286,7 +286,8 @@ impl<'a> Log<'a> {
             Statement::Savepoint(name) => self.step(Step::Savepoint(name)),
             Statement::RollbackTo(name) => self.step(Step::RollbackTo(name)),
             Statement::Truncate(name) => {
-                if let Some(name) = captured(name).filter(|_| capture.reports_truncation) {
+                let is_needed = capture.reports_truncation || capture.has_copies;
+                if let Some(name) = captured(name).filter(|_| is_needed) {
                     self.change(event, Content::Truncate(name));
                 }
             }

@@ -346,7 +346,8 @@ impl<'a, 'o> Stream<'a, 'o> {
             log: &log,
         };
         match effect {
-            None => self.output.truncate(name, header),
+            None if self.capture.reports_truncation => self.output.truncate(name, header),
+            None => self.output.snapshots.add(&name.into(), true),
             Some(effect) => {
                 let mut table = None;
                 let exists = !matches!(effect, Effect::Drop | Effect::RenameTo(_));

@@ -97,6 +97,20 @@ impl Positions {
         Ok(true)
     }
 
+    /// Whether a table has origins in other flows than those with the ids `own`.
+    pub(super) async fn is_shared(
+        &self,
+        session: &mut Session,
+        table: &TableName,
+        own: &[&str],
+    ) -> Result<bool, Failure> {
+        let sql = format!("SELECT stream FROM {} WHERE stream LIKE ?", self.name.quoted());
+        match session.select::<1>(&sql, &[&Origin::pattern_of(&table.to_string())]).await {
+            Err(failure) if failure.is_missing_table() => Ok(false),
+            marks => Ok(marks?.iter().any(|[mark]| !own.iter().any(|id| mark.starts_with(id)))),
+        }
+    }
+
     pub(super) async fn forget(&self, session: &mut Session, prefix: &str) -> Result<(), Failure> {
         let sql = format!("DELETE FROM {} WHERE stream LIKE ? ESCAPE '!'", self.name.quoted());
         let pattern = prefix.replace('!', "!!").replace('_', "!_").replace('%', "!%") + "%";

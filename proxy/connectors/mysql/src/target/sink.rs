@@ -330,6 +330,13 @@ impl Sink for Database {
         })
     }
 
+    fn is_shared<'a>(&'a self, probe: &'a Event, own: &'a [&str]) -> Asked<'a, bool> {
+        Box::pin(async move {
+            let Some(name) = self.table_of_probe(probe) else { return Ok(false) };
+            Ok(self.positions.is_shared(&mut self.connect().await?, &name, own).await?)
+        })
+    }
+
     fn forget<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(
             async move { Ok(self.positions.forget(&mut self.connect().await?, prefix).await?) },

@@ -25,6 +25,8 @@ pub(super) struct Candidate {
     pub(super) mark: Mark,
     /// The sorted names of the key's columns.
     pub(super) key: Vec<String>,
+    /// The columns of a deferrable primary key, which several rows can share during a transaction.
+    pub(super) deferrable: Vec<String>,
     pub(super) has_full_identity: bool,
     /// The name with its schema, quoted for SQL.
     pub(super) qualified: String,
@@ -204,7 +206,9 @@ fn details(oids: &str, config: &Config, version: u32) -> String {
            (SELECT part.oid::regclass FROM pg_class part WHERE c.relkind = 'p' AND c.relreplident = 'f'
               AND part.oid IN (SELECT inhrelid FROM descendants WHERE root = c.oid)
               AND part.relkind = 'r' AND part.relreplident <> 'f' AND {part_key} <> '{{}}' LIMIT 1),
-           to_json({key}), relreplident = 'f', relfilenode, a.names, a.versions, a.dropped % 256, relnatts % 256
+           to_json({key}), relreplident = 'f', relfilenode, a.names, a.versions, a.dropped % 256, relnatts % 256,
+           (SELECT json_agg(attname) FROM pg_index JOIN pg_attribute ON attrelid = indrelid
+            WHERE indrelid = c.oid AND indisprimary AND NOT indimmediate AND attnum = ANY (indkey[0:indnkeyatts - 1]))
          FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, LATERAL (
            SELECT json_agg(attname ORDER BY attnum) AS names, string_agg(xmin::text, ',' ORDER BY attnum) AS versions,
              count(*) FILTER (WHERE attisdropped) AS dropped
@@ -241,6 +245,7 @@ fn candidate(
         parts,
         mark: Mark([a, b, c, d, e, f, g, h, record.parsed(22)?, record.parsed(23)?]),
         key,
+        deferrable: names(24),
         has_full_identity: record.flag(18),
         qualified: record.text(3),
         is_published: record.flag(6),

@@ -101,6 +101,11 @@ impl Decoder {
         convert(&mut self.converter, table, new_cells(table, &change, new), &mut self.after);
         let is_moved =
             change.old.is_some() && table.writer.is_key_changed(&self.before, &self.after);
+        let is_changed = |at: &usize| self.before.get(*at) != self.after.get(*at);
+        if self.has_copies && change.is_old_complete && table.deferrable.iter().any(is_changed) {
+            // The row can overwrite another one in a copy, which gives up this key later in the transaction.
+            output.renew(table.root, Due::Stale);
+        }
         // A consumer has no earlier row with a new key, or before the table's snapshot has ended.
         let is_partial = (0..table.types.len()).any(|at| self.after.get(at).is_none());
         let is_pending = is_partial && is_pending(table, output);

@@ -16,6 +16,7 @@ mod selection;
 mod slot;
 mod snapshot;
 mod stream;
+mod surroundings;
 mod table;
 mod visibility;
 

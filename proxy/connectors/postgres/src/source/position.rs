@@ -52,6 +52,12 @@ pub(super) struct Position {
     /// For each table with partitions or children, the highest OID among them and a hash of their files.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) parts: BTreeMap<u32, (u32, u32)>,
+    /// For each type or table with entries on which rows depend, the highest number among them and their hash.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) entries: BTreeMap<u32, (u32, u32)>,
+    /// The highest OID among the publication's entries for tables, or 0 while it omits some kinds of change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) published: Option<u32>,
     /// The hash of the name, and the OID, of tables that are no longer read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<(u32, u32)>,
@@ -112,9 +118,12 @@ impl Position {
         if text.len() <= POSITION_BYTES_MAX {
             return text;
         }
-        // With more than a thousand tables, the marks may not fit while many of them wait for snapshots.
-        self.packed_marks.clear();
-        write(self)
+        // With more than a thousand tables, the hashes may not fit. They stay in memory.
+        let mut short = Self { entries: BTreeMap::new(), ..self.clone() };
+        if write(&short).len() > POSITION_BYTES_MAX {
+            short.packed_marks.clear();
+        }
+        write(&short)
     }
 
     /// Notes that rows have been read under a name that its table no longer has.
@@ -198,7 +207,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_with_snapshots_beside_the_stream_does_not_change() {
-        let stored = r#"{"system":"1","lsn":16,"row":0,"tables":{"7":0},"timeline":2,"snapshots":{"finished":3},"due":{"7":"replaced"},"parts":{"7":[9,5]},"former":[[4,6]],"marks":"AAAAAQIDBAUGBw=="}"#;
+        let stored = r#"{"system":"1","lsn":16,"row":0,"tables":{"7":0},"timeline":2,"snapshots":{"finished":3},"due":{"7":"replaced"},"parts":{"7":[9,5]},"entries":{"8":[9,5]},"published":10,"former":[[4,6]],"marks":"AAAAAQIDBAUGBw=="}"#;
         let mut position = Position::parse(stored).unwrap();
         assert_eq!((position.marks[&7].name(), position.encode().as_str()), (1, stored));
     }

@@ -8,7 +8,7 @@ use super::catalog::{self, Candidate};
 use super::config::{Config, Session};
 use super::output::Output;
 use super::position::{Due, FORMER_MAX, Position};
-use super::slot;
+use super::{slot, surroundings};
 use crate::client::Result;
 use crate::sql::list;
 
@@ -74,6 +74,11 @@ pub(super) async fn select(
         if config.setup.has_copies && (is_rewritten || has_other_parts) {
             output.renew(table.root, Due::Stale);
         }
+    }
+    if config.setup.has_copies {
+        let known: Vec<_> = tables.iter().filter(|it| marks.contains_key(&it.oid)).collect();
+        surroundings::follow_publication(session, config, &known, output).await?;
+        surroundings::follow_entries(session, &tables, output).await?;
     }
     output.snapshots.retain(tables.iter().map(|it| &it.name));
     Ok(tables)

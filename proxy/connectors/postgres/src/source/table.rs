@@ -22,6 +22,8 @@ pub(super) struct Table {
     pub(super) child: Option<TableName>,
     pub(super) shape: Shape,
     pub(super) types: Vec<Type>,
+    /// The indexes of the columns of [`Candidate::deferrable`].
+    pub(super) deferrable: Vec<usize>,
     pub(super) writer: Writer,
     pub(super) layout: Layout,
     /// What the catalog has now, unless the table is no longer read.
@@ -82,6 +84,7 @@ impl Table {
             child: None,
             shape,
             types,
+            deferrable: Vec::new(),
             writer: Writer::new(table, config.format),
             layout: Layout::default(),
             definition: None,
@@ -139,6 +142,8 @@ impl Table {
         if let Some((definition, own)) = definition.as_mut().zip(own) {
             definition.restrict(&own.name);
         }
+        let place = |name: &String| table.shape.columns.iter().position(|it| it.name == *name);
+        table.deferrable = own.iter().flat_map(|it| &it.deferrable).filter_map(place).collect();
         table.root = child.map_or(table.oid, |it| it.root);
         table.child = child.map(|it| it.name.clone());
         table.is_selected = own.is_some_and(|it| it.root_name == table.name);

@@ -68,6 +68,16 @@ pub(super) async fn claim(
     Ok(client.query_one(&query).await?.flag(0))
 }
 
+/// Whether a table has origins in other flows than those with the ids `own`.
+pub(super) async fn is_shared(client: &mut Client, table: &str, own: &[&str]) -> Result<bool> {
+    let query = format!(
+        "SELECT stream FROM {TABLE} WHERE stream LIKE {}",
+        literal(&Origin::pattern_of(table))
+    );
+    let marks = if exists(client).await? { client.query(&query).await? } else { Vec::new() };
+    Ok(marks.iter().any(|mark| !own.iter().any(|id| mark.text(0).starts_with(id))))
+}
+
 pub(super) async fn forget(client: &mut Client, prefix: &str) -> Result<()> {
     if exists(client).await? {
         client

@@ -387,6 +387,15 @@ impl Sink for Writer {
         })
     }
 
+    fn is_shared<'a>(&'a self, probe: &'a Event, own: &'a [&str]) -> Asked<'a, bool> {
+        Box::pin(async move {
+            let Some(name) = self.table_of_probe(probe) else { return Ok(false) };
+            let mut client = self.connection().await?.client;
+            let Some(table) = Table::find(&mut client, &name, &[]).await? else { return Ok(false) };
+            Ok(positions::is_shared(&mut client, &table.destination.name, own).await?)
+        })
+    }
+
     fn forget<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             Ok(positions::forget(&mut self.connection().await?.client, prefix).await?)

@@ -145,6 +145,15 @@ impl Column {
         let number = |text: &str| text.split(',').next()?.trim().parse::<u32>().ok();
         let fits = if field.value == Value::Null {
             self.accepts_null()
+        } else if let Some(element) = kind.strip_prefix("Array(") {
+            let column = Self { name: String::new(), kind: element.to_owned() };
+            match json::parse(text.as_bytes()).map(|it| it.value) {
+                Ok(json::Value::Array(items)) => items.into_iter().all(|item| {
+                    let value = Value::of(item, text);
+                    column.check(&Field { name: "".into(), value, envelope: None }).is_ok()
+                }),
+                _ => true,
+            }
         } else if let Some(bits) = kind.trim_start_matches('U').strip_prefix("Int").and_then(number)
         {
             let limit = 1_i128 << (bits.min(120) - 1);
@@ -282,6 +291,8 @@ mod tests {
         for (kind, accepted, refused) in [
             ("Int8", "-128", "128"),
             ("Nullable(UInt64)", "18446744073709551615", "-1"),
+            ("Array(Int32)", "[1]", "[1,null]"),
+            ("Array(Array(Nullable(Int8)))", "[[1,null]]", "[[1],[300]]"),
             ("String", "\"\"", "null"),
             ("Decimal(9, 2)", "\"1.250\"", "\"1.255\""),
             ("Date", "\"1970-01-01\"", "\"1969-12-31\""),

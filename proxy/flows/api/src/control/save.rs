@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use api::{Error, Result};
+use connector::SnapshotRequest;
 use flow::{AddedField, Definition, Plan, SourceKind};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use remoting::clock;
@@ -44,6 +45,9 @@ pub(crate) struct Outcome {
     /// The undelivered events and the positions that the change drops.
     losses: Vec<String>,
     warnings: Vec<String>,
+    /// The requests for snapshots that fill new copies.
+    #[serde(skip)]
+    snapshots: Vec<SnapshotRequest>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
@@ -146,6 +150,7 @@ impl Control {
             discards_state: false,
             discards_positions: false,
             losses: Vec::new(),
+            snapshots: Vec::new(),
             warnings: self.missing_buses(&draft.plan),
         };
         let targets: Vec<_> = draft.plan.targets().iter().map(|it| &it.target).collect();
@@ -176,16 +181,8 @@ impl Control {
                     .to_owned(),
             );
         }
-        let mut targets = draft.plan.targets().iter().map(|it| &it.target);
-        if let Some(added) =
-            targets.find(|it| flow::is_copy(it) && !delivers_to(&old.plan, &it.name))
-            && !restarts
-            && draft.plan.source().outside.is_some()
-        {
-            outcome.warnings.push(format!(
-                "the target `{}` gets only later changes; `ferromq flow snapshot {name} '*'` gives it the existing rows",
-                added.name
-            ));
+        if !restarts {
+            outcome.snapshots = self.fill_copies(&old, &draft.plan, &mut outcome.warnings).await;
         }
         let is_removed =
             |name: &str| delivers_to(&old.plan, name) && !delivers_to(&draft.plan, name);
@@ -250,13 +247,15 @@ impl Control {
         }
         for _ in 0..ATTEMPTS_MAX {
             let slot = self.store.read(name)?;
-            let after = match &slot.record {
+            let mut after = match &slot.record {
                 None => self.created(draft, options).await?,
                 Some(before) => match self.updated(before, draft, options).await? {
                     Some(after) => after,
                     None => return Ok(()),
                 },
             };
+            let last = after.snapshots.last().map_or(0, |it| it.number);
+            after.snapshots.extend(outcome.snapshots.iter().filter(|it| it.number > last).cloned());
             if self.store.records.write(name, &slot, Some(&after)).await? {
                 if let Some(old) = old.filter(|old| old.identity != after.identity) {
                     self.catalog.refresh().await;

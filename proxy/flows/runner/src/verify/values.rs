@@ -36,10 +36,11 @@ fn value(json: &Json<'_>, (kinds, replaces): Kinds, side: usize) -> Option<Strin
             json::parse(text.as_bytes()).map_or_else(|_| text.to_owned(), |it| document(&it))
         }
         () if has(Kind::Time) => time(text),
-        () if has(Kind::Float32) => {
+        // A copy that has less precision than its source must not hide the rounding.
+        () if kinds[0] == Kind::Float32 => {
             text.parse::<f32>().map_or_else(|_| text.to_owned(), |it| (it + 0.0).to_string())
         }
-        () if has(Kind::Float64) => {
+        () if kinds[0] == Kind::Float64 => {
             text.parse::<f64>().map_or_else(|_| text.to_owned(), |it| (it + 0.0).to_string())
         }
         // PostgreSQL writes bits as a string, and MySQL as a number.
@@ -123,6 +124,9 @@ mod tests {
             ([Boolean, Number], "true", "2", false),
             ([Bits, Bits], r#""0101""#, "5", true),
             ([Float32, Float64], "0.1", "0.10000000149011612", true),
+            ([Float64, Float32], "0.123456789", "0.12345679", false),
+            ([Number, Float64], "9007199254740993", "9.007199254740992e+15", false),
+            ([Number, Float64], r#""9.90""#, "9.9", true),
             ([Float64, Float64], "1e+100", "1e100", true),
             ([Time, Time], r#""2026-01-31T08:15:00.5Z""#, r#""2026-01-31T08:15:00.500000""#, true),
             ([Time, Time], r#""2026-01-31T08:15:10""#, r#""2026-01-31T08:15:10.000""#, true),
