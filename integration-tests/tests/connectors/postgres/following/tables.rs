@@ -176,4 +176,20 @@ fn a_later_target_is_filled_and_a_snapshot_keeps_the_rows_of_another_flow() {
     cluster.ok("flow snapshot copy t --wait --yes", "");
     case.sql("INSERT INTO t VALUES (100, 0)");
     cluster.wait("copy", "all rows", || sum() == "110");
+
+    // The first event for the new target is a change, and not a row of its snapshot.
+    let config = json!({"table": "created", "mode": "cdc", "evolveSchema": true});
+    cluster.ok("flow pause other", "");
+    super::save_flow(
+        cluster,
+        "other",
+        &source,
+        &[&targets[..], &[server.end("copy", config)]].concat(),
+    );
+    case.sql("INSERT INTO shard VALUES (5, 5)");
+    cluster.ok("flow resume other", "");
+    cluster.wait("other", "the new table", || {
+        server.sql("copy", "SELECT to_regclass('created')") == "created"
+            && server.sql("copy", "SELECT sum(id) FROM created") == "9"
+    });
 }

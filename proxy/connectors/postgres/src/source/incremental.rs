@@ -189,7 +189,7 @@ impl<'a> Incremental<'a> {
                 tables.iter().for_each(|table| output.describe(table, clock::now_ms()));
             }
             Awaited::Step { table, is_last_page } => {
-                output.describe(&table, clock::now_ms());
+                output.introduce(&table, clock::now_ms());
                 output.release(is_last_page);
             }
             Awaited::Whole(mut whole) => {

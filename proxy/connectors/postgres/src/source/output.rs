@@ -1,10 +1,10 @@
 //! Collects events into chunks, and tracks which place in the log the flow has committed.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use cdc::{Header, Op, SchemaChange, Snapshots};
-use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Outlet};
+use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Outlet, TableName};
 use events::event::Event;
 use remoting::clock;
 
@@ -28,6 +28,8 @@ pub(super) struct Output {
     pub(super) problems: Vec<String>,
     reports_truncations: bool,
     reports_schemas: bool,
+    /// The tables whose definitions were reported since the start.
+    announced: HashSet<TableName>,
     /// The number of ids that [`Self::unique_id`] has returned.
     ids: u64,
     pub(super) chunk: Chunk,
@@ -59,6 +61,7 @@ impl Output {
             problems: Vec::new(),
             reports_truncations: config.reports_truncations,
             reports_schemas: config.reports_schemas,
+            announced: HashSet::new(),
             ids: 0,
             chunk: Chunk::default(),
             bytes: 0,
@@ -110,8 +113,17 @@ impl Output {
         }
     }
 
+    /// The same before rows. A target that was added since the last start has not seen the earlier reports.
+    pub(super) fn introduce(&mut self, table: &Table, changed_ms: i64) {
+        self.describe(table, changed_ms);
+        if !self.announced.contains(&table.name) {
+            self.announce(table, SchemaChange::Create, changed_ms);
+        }
+    }
+
     pub(super) fn announce(&mut self, table: &Table, change: SchemaChange, changed_ms: i64) {
         if self.reports_schemas {
+            self.announced.insert(table.name.clone());
             let log = format!(",\"txId\":null,\"lsn\":{}", self.position.lsn.0);
             let (id, now_ms) = (self.unique_id(), clock::now_ms());
             let header = Header { op: Op::Read, id, changed_ms, now_ms, log: &log };

@@ -319,7 +319,7 @@ impl Stream<'_> {
             if let Some(current) = &table.definition {
                 self.output.snapshots.recall(&table.name, &current.shape);
             }
-            self.output.describe(table, place.transaction.committed_ms);
+            self.output.introduce(table, place.transaction.committed_ms);
             self.incremental.describe_again(table.root);
         }
         Ok(true)
