@@ -10,4 +10,4 @@ mod lineage;
 mod permissions;
 mod records;
 mod subjects;
-mod support;
+pub(crate) mod support;

@@ -13,5 +13,6 @@ mod events;
 mod flows;
 mod mirrors;
 mod schemas_in_transit;
+mod serializers;
 mod sql;
 mod static_topics;

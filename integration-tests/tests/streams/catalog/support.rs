@@ -15,8 +15,8 @@ use tempfile::TempDir;
 
 /// The HTTP API of a proxy, as the user of a shell.
 #[derive(Debug, Clone)]
-pub(super) struct Api {
-    pub(super) shell: Shell,
+pub(crate) struct Api {
+    pub(crate) shell: Shell,
     http: Client,
 }
 
@@ -64,7 +64,7 @@ pub(super) fn becomes<T: PartialEq<E> + PartialEq + Debug, E: Debug>(
 }
 
 impl Api {
-    pub(super) fn new(shell: Shell) -> Self {
+    pub(crate) fn new(shell: Shell) -> Self {
         // This fails only if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         Self { shell, http: Client::builder().no_proxy().timeout(2 * PATIENCE).build().unwrap() }
@@ -87,14 +87,14 @@ impl Api {
         (response.status().as_u16(), response.text().unwrap())
     }
 
-    pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> (u16, Value) {
+    pub(crate) fn call(&self, method: &str, path: &str, body: &Value) -> (u16, Value) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let (status, text) = self.text(method, path, "application/json", &body);
         (status, serde_json::from_str(&text).unwrap_or_default())
     }
 
     /// The body of the answer, which may be an error.
-    pub(super) fn get(&self, path: &str) -> Value {
+    pub(crate) fn get(&self, path: &str) -> Value {
         self.call("GET", path, &Value::Null).1
     }
 

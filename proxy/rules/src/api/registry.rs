@@ -94,6 +94,7 @@ async fn answer(session: Session<'_>) -> Result<Value, Refusal> {
         ("GET", ["subjects", it, "versions", number, "referencedby"]) => {
             lookups::referrers(session, &name(it), number)
         }
+        ("GET", ["subjects", it, "metadata"]) => lookups::by_metadata(session, &name(it)),
         ("POST", ["subjects", it]) => lookups::by_schema(session, &name(it)).await,
         ("POST", ["subjects", it, "versions"]) => changes::register(session, &name(it)).await,
         ("DELETE", ["subjects", it]) => changes::delete(session, &name(it), None).await,

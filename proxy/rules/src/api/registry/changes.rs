@@ -1,7 +1,8 @@
 //! The requests of Confluent's API that register and delete schemas, and those about settings.
 
+use formats::FormatKind;
 use registry::name::GLOBAL;
-use registry::{Deletion, Mode, Operation, Subject, Update};
+use registry::{Definition, Deletion, Mode, Operation, Subject, Update};
 use serde_json::{Map, Value, json};
 
 use super::session::{Refusal, Result, Session, is_set, refuse, version_number};
@@ -34,10 +35,12 @@ async fn change(session: Session<'_>, operation: Operation) -> Result<Update> {
 }
 
 pub(super) async fn register(session: Session<'_>, name: &str) -> Result {
-    let operation = Operation {
-        registration: Some(session.submitted()?),
-        ..Operation::save(session.document(name))
-    };
+    let registration = session.submitted()?;
+    let Definition { format, text, .. } = &registration.definition;
+    let descriptor =
+        (*format == FormatKind::Protobuf && !text.contains([';', '{'])).then(|| text.clone());
+    let operation =
+        Operation { registration: Some(registration), ..Operation::save(session.document(name)) };
     let update = match change(session, operation.clone()).await {
         // Serializers register at every start. That needs no permission to change a subject which has the schema.
         Err(denied @ Refusal { code: 40301, .. })
@@ -54,7 +57,12 @@ pub(super) async fn register(session: Session<'_>, name: &str) -> Result {
     };
     let version =
         update.registered.ok_or_else(|| refuse(50001, "the schema was not registered"))?;
-    session.shown(&session.bridge.registry(), name, &version)
+    let mut shown = session.shown(&session.bridge.registry(), name, &version)?;
+    // Python's client keeps the answer for its deserializers, which cannot read `.proto` text.
+    if let Some(descriptor) = descriptor {
+        shown["schema"] = descriptor.into();
+    }
+    Ok(shown)
 }
 
 pub(super) async fn delete(session: Session<'_>, name: &str, version: Option<&str>) -> Result {

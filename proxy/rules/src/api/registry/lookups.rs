@@ -7,7 +7,7 @@ use formats::FormatKind;
 use registry::{Registry, Subject, Version};
 use serde_json::{Value, json};
 
-use super::session::{NO_SCHEMA, Result, Session, refuse, version_number};
+use super::session::{INVALID, NO_SCHEMA, Result, Session, refuse, version_number};
 use crate::control::subjects::{compiling, require_subject};
 
 /// The subjects that the caller may read and that begin with `subjectPrefix`, with their names at this URL.
@@ -109,6 +109,24 @@ pub(super) fn referrers(session: Session<'_>, name: &str, number: &str) -> Resul
         all.filter(|it| !it.1.deleted || session.flag("deleted")).map(|it| it.1.id),
     );
     Ok(session.page(ids.into_iter())?.collect())
+}
+
+/// The newest version whose metadata has the properties in the parameters `key` and `value`.
+pub(super) fn by_metadata(session: Session<'_>, name: &str) -> Result {
+    let (registry, query) = (session.bridge.registry(), &session.call.request.query);
+    let all = |name: &'static str| query.iter().filter(move |it| it.0 == name).map(|it| &it.1);
+    if all("key").count() != all("value").count() {
+        return Err(refuse(INVALID, "each parameter `key` needs one parameter `value`"));
+    }
+    let wanted = BTreeSet::from_iter(all("key").zip(all("value")));
+    for version in session.subject(&registry, name)?.into_iter().rev() {
+        if let Some(metadata) = &registry.schema_of(version)?.definition.metadata
+            && wanted.iter().all(|(key, value)| metadata["properties"][key] == **value)
+        {
+            return session.shown(&registry, name, version);
+        }
+    }
+    Err(refuse(NO_SCHEMA, format!("the subject `{name}` has no version with this metadata")))
 }
 
 /// The version of a subject that has the schema in the body.
