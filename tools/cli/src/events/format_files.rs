@@ -96,6 +96,10 @@ pub(super) fn read_imports(
             "the import `{path}` must be a relative path without `..`"
         );
         let Some(file) = folders.iter().map(|it| it.join(&path)).find(|it| it.is_file()) else {
+            // The proxy has its own definitions of these files.
+            if path.starts_with("google/type/") || path.starts_with("confluent/") {
+                continue;
+            }
             bail!(
                 "cannot find the import `{path}` of {name}; name its root folder with --import-path \
                  (`importPaths` in a file for apply)"
