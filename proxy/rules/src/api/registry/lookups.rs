@@ -99,7 +99,18 @@ pub(super) fn versions(session: Session<'_>, name: &str) -> Result {
 
 pub(super) fn version(session: Session<'_>, name: &str, number: &str) -> Result {
     let registry = session.bridge.registry();
-    session.shown(&registry, name, session.version(&registry, name, number)?)
+    let (version, request) = (session.version(&registry, name, number)?, &session.call.request);
+    let mut shown = session.shown(&registry, name, version)?;
+    // The deserializer for JavaScript reads only descriptors, but omits `format` when it asks for an indirect import.
+    if request.header("confluent-client-version").is_some_and(|it| it.starts_with("javascript/"))
+        && shown["schemaType"] == "PROTOBUF"
+        && session.flag("deleted")
+        && request.query("format").is_none()
+        && !registry.referrers(name, version).is_empty()
+    {
+        shown["schema"] = registry.codec_of(version)?.serialized().into();
+    }
+    Ok(shown)
 }
 
 pub(super) fn referrers(session: Session<'_>, name: &str, number: &str) -> Result {
