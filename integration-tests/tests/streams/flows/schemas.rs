@@ -37,6 +37,10 @@ fn order(id: u8, n: u8) -> String {
     String::from_utf8(vec![0, 0, 0, 0, id, 2 * n]).unwrap()
 }
 
+fn request_body(target: &Target, index: usize) -> String {
+    wait_until("a request", || target.got().into_iter().nth(index)).body
+}
+
 fn dead_letter(shell: Shell, flow: &str, reason: &str) -> Value {
     let dead =
         wait_until("a dead letter", || shell.json(&format!("flow dead {flow}")).get(0).cloned());
@@ -56,13 +60,13 @@ fn a_flow_reads_fields_behind_shuffle_and_outbox_and_forwards_the_stored_bytes()
     shell.apply(&flow_file("a", steps).replace("targets: [", &hook));
     shell.publish("a-in", [order(1, 1), order(1, 2), order(7, 3)]);
     assert_eq!(shell.wait_for("a-out", 1), [order(1, 2)]);
-    assert_eq!(target.wait_for(1)[0].body, r#"{"n":2}"#);
+    assert_eq!(request_body(&target, 0), r#"{"n":2}"#);
     assert_eq!(dead_letter(shell, "a", "no schema with the id 7")["event"]["data"], order(7, 3));
 
     import(shell, "other-value", 7, "AVRO", &AVRO.replace("Order", "Other"));
     shell.ok("flow redrive a", "");
     assert!(shell.wait_for("a-out", 2).contains(&order(7, 3)));
-    assert_eq!(target.wait_for(2)[1].body, r#"{"n":3}"#);
+    assert_eq!(request_body(&target, 1), r#"{"n":3}"#);
     assert_eq!(shell.json("flow preview a")["source"][0]["data"], json!({"n": 1}));
     assert!(shell.ok("flow check a", "").contains("parse: json"));
 }
@@ -143,7 +147,7 @@ fn a_rule_matches_and_retries_decoded_data_and_reports_an_unknown_id() {
     let metric = |parts: &[&str]| scrape::value(&scrape::get(port, "/metrics").unwrap(), parts);
     wait_until("a stored retry", || metric(&["ferromq_events_parked_total", "hook"]) >= Some(1.0));
     target.set(TAKES);
-    assert_eq!(target.wait_for(1)[0].body, r#"{"n":2}"#);
+    assert_eq!(request_body(&target, 0), r#"{"n":2}"#);
     assert_eq!(metric(&["ferromq_events_undecodable_total"]), Some(1.0));
     assert!(shell.ok("event show unknown", "").contains("no schema with the id 7"));
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet};
+use events::event::Event;
 use kafka_protocol::error::ResponseError;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -24,6 +25,8 @@ use crate::wire::malformed;
 
 /// A partition without records for this long moves to the idle lane.
 const ACTIVE_TIME: Duration = Duration::from_secs(3);
+/// The pause after a failed request to the schema registry.
+const REGISTRY_PAUSE: Duration = Duration::from_secs(1);
 /// The number of offsets that one step of the search for a flow's first record examines.
 const SEARCH_OFFSETS: i64 = 4096;
 /// How far a producer's clock can be ahead of the proxy's while its records still count as just written.
@@ -252,11 +255,8 @@ impl PartitionReader<'_> {
                 chunk.stored_ms = (record.time_ms >= 0).then_some(record.time_ms);
                 let (mut event, mut problem) = origin.event(record);
                 if let Some(deserializer) = self.deserializer.filter(|_| problem.is_none()) {
-                    match deserializer.decode(&mut event).await {
-                        Ok(()) => bytes += event.data.as_ref().map_or(0, |it| it.len()),
-                        Err(error) if error.is_retryable => return Err(error.into()),
-                        Err(error) => problem = Some(error.message),
-                    }
+                    problem = decode(deserializer, &mut event, &self.outlet).await;
+                    bytes += event.data.as_ref().map_or(0, |it| it.len());
                 }
                 match problem {
                     None => chunk.events.push(event),
@@ -305,6 +305,20 @@ impl PartitionReader<'_> {
         self.position = Some(position);
         self.progress.send_replace((number, position.offset));
     }
+}
+
+/// Waits while the registry is unavailable. Returns the reason if the event cannot be decoded.
+async fn decode(deserializer: &Deserializer, event: &mut Event, outlet: &Outlet) -> Option<String> {
+    let mut failure = deserializer.decode(event).await.err();
+    while let Some(outage) = failure.take_if(|it| it.is_retryable) {
+        outlet.set_waiting(Some(outage.message));
+        tokio::time::sleep(REGISTRY_PAUSE).await;
+        failure = deserializer.decode(event).await.err();
+        if failure.as_ref().is_none_or(|it| !it.is_retryable) {
+            outlet.set_waiting(None);
+        }
+    }
+    failure.map(|it| it.message)
 }
 
 /// Returns the batches that hold committed data, and moves the position behind all complete batches.
