@@ -179,7 +179,10 @@ impl Bridge {
         tokio::join!(
             shutdown.run_until_cancelled(configuration.follow()),
             shutdown.run_until_cancelled(configuration.records.renew_periodically()),
-            shutdown.run_until_cancelled(Box::pin(maintain_marker(configuration))),
+            shutdown.run_until_cancelled(Box::pin(maintain_marker(
+                configuration,
+                buses.cluster.as_ref()
+            ))),
             assignment.run(),
             deliveries.write_history(shutdown.clone()),
         );

@@ -37,7 +37,7 @@ pub(crate) struct Buses {
     pub(crate) backend: Arc<Backend>,
     pub(crate) configuration: Arc<Configuration>,
     /// It is `None` if the backend is a broker in this process.
-    cluster: Option<Cluster>,
+    pub(crate) cluster: Option<Cluster>,
     body_bytes_max: usize,
     ids: Mutex<UniqueIds>,
     /// The event counters by bus name. Only existing buses are counted, so this map stays small.

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::cluster::Cluster;
 use api::Error;
-use backend::{Backend, Failed};
+use backend::Failed;
 use protocol::compression::{PLAIN_BYTES_MAX, decompress};
+use protocol::header::route::DeleteTopicFromNamesrv;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::internal;
 use protocol::record::sys_flag::COMPRESSED;
@@ -150,16 +152,18 @@ async fn load(configuration: &Configuration) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Keeps the marker topic on all brokers while any topic has an enforced subject. Never returns.
-pub(crate) async fn maintain_marker(configuration: &Configuration) {
+/// Keeps the marker topic on all brokers while any topic has an enforced subject. A proxy without a `cluster` needs
+/// none, because its only broker is in the same process.
+pub(crate) async fn maintain_marker(configuration: &Configuration, cluster: Option<&Cluster>) {
+    let Some(cluster) = cluster else { return };
     let (backend, mut marked) = (&configuration.backend, BTreeSet::new());
     let create = CreateTopic::plain(ENFORCEMENT_MARKER, 1);
     let delete = DeleteTopic { topic: ENFORCEMENT_MARKER.to_owned() };
+    let unlist = DeleteTopicFromNamesrv { topic: delete.topic.clone(), cluster_name: None };
     loop {
         tokio::time::sleep(MARKER_PERIOD).await;
         match configuration.enforces_topics() {
             None => drop(load(configuration).await),
-            Some(true) if matches!(**backend, Backend::Local(_)) => {}
             Some(true) => {
                 for broker in backend.brokers().await.unwrap_or_default() {
                     if !marked.contains(&broker)
@@ -171,7 +175,9 @@ pub(crate) async fn maintain_marker(configuration: &Configuration) {
             }
             Some(false) => {
                 for broker in marked.clone() {
-                    if backend.ask(&broker, &delete, Vec::new()).await.is_ok() {
+                    if backend.ask(&broker, &delete, Vec::new()).await.is_ok()
+                        && cluster.broadcast(&unlist).await.1.is_some()
+                    {
                         marked.remove(&broker);
                     }
                 }

@@ -72,7 +72,7 @@ fn remoting_requests(body: &[u8]) -> Vec<Command<'static>> {
 #[test]
 fn every_way_through_a_proxy_refuses_a_body_that_does_not_fit() {
     let site = Site::ours("a");
-    site.create_topic_with("orders", 1, "+message.type=MIXED");
+    site.create_topic("orders", 1);
     site.apply(json!({"buses": [{"name": "shop", "topic": "orders"}]}));
     save(&site, "orders-value", &enforced());
     let mut wire = Wire::connect(site.proxy()).unwrap();
