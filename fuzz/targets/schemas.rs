@@ -74,9 +74,10 @@ fn subject(input: &[u8]) -> bool {
     let Ok(codec) = Codec::new(kind, &text, &imports) else { return false };
     let stored = Codec::new(kind, codec.text(), &imports).expect("the stored text compiles");
     assert_eq!(stored.canonical(), codec.canonical());
-    drop((codec.validate(), codec.json_schema(None), codec.serialized()));
+    let message = Some("Order").filter(|it| codec.text().contains(it));
+    drop((codec.validate(), codec.json_schema(message), codec.serialized()));
     codec.incompatibilities(Default::default(), &stored);
-    let Ok(body) = codec.encode(1, &String::from_utf8_lossy(json), None) else { return false };
+    let Ok(body) = codec.encode(1, &String::from_utf8_lossy(json), message) else { return false };
     codec.decode(&body[5..]).map(|json| check_json(&json)).is_ok()
 }
 

@@ -60,7 +60,10 @@ pub(crate) fn subjects() -> Vec<Vec<u8>> {
     ] {
         let codec =
             Codec::new(kind, &golden(name), &[(import.to_owned(), golden(import))].into()).unwrap();
-        let json = bodies(name).iter().find_map(|it| codec.decode_plain(it).ok()).unwrap();
+        let decoded = bodies(name)
+            .into_iter()
+            .filter_map(|it| codec.decode(formats::split_prefix(&it)?.1).ok());
+        let json = decoded.max_by_key(String::len).unwrap();
         for text in codec.serialized().into_iter().chain([golden(name)]) {
             seeds.push(with_body(&format!("{digit}{text}"), json.as_bytes()));
         }
