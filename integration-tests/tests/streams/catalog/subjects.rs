@@ -38,7 +38,11 @@ fn versions(api: &Api, subject: &str) -> Vec<String> {
 #[test]
 fn protobuf_files_are_saved_with_their_imports_compared_and_deleted() {
     let ((_server, api), folder) = (start(), tempfile::tempdir().unwrap());
-    write(&folder, "money.proto", "syntax = 'proto3'; message Money { int64 units = 1; }");
+    write(
+        &folder,
+        "money.proto",
+        "syntax = 'proto3'; import 'google/type/date.proto'; message Money { int64 units = 1; }",
+    );
     let file = |fields: &str| {
         let text = format!(
             "\u{feff}syntax = 'proto3';\r\nimport 'money.proto';\r\nmessage Order {{\r\n{fields}\r\n}}"

@@ -85,11 +85,10 @@ impl FileFlags {
                 import["name"] = path.as_str().into();
                 imports.push(import);
             }
-            references.push(
-                self.given(&path)
-                    .cloned()
-                    .unwrap_or_else(|| json!({"name": path, "subject": path, "version": -1})),
-            );
+            // An import that has neither a reference nor a file is built into the proxy.
+            let is_local = imports.iter().any(|it| it["name"] == path);
+            let local = is_local.then(|| json!({"name": path, "subject": path, "version": -1}));
+            references.extend(self.given(&path).cloned().or(local));
         }
         Ok(json!({"format": "protobuf", "schema": text, "references": references}))
     }
