@@ -35,14 +35,17 @@ pub(crate) fn register(connection: &Connection) -> Result<()> {
         let time = context.get_raw(0).as_str().ok().and_then(time);
         time.map_or_else(|| context.get(0), |it| Ok(Value::Integer(it.as_millisecond())))
     })?;
+    // The first argument says whether every text is a time, as the digits from `strftime` are.
     connection.create_scalar_function("ferromq_comparable", -1, flags, |context| {
-        let values = || (0..context.len()).map(|index| context.get_raw(index));
+        let is_formatted: bool = context.get(0)?;
+        let values = || (1..context.len()).map(|index| context.get_raw(index));
         if values().any(|it| matches!(it, ValueRef::Integer(_) | ValueRef::Real(_)))
-            && let Some(text) = values().filter_map(|it| it.as_str().ok()).find(|it| time(it).is_some())
+            && let Some(text) = values().filter_map(|it| it.as_str().ok())
+                .find(|it| is_formatted || time(it).is_some())
         {
             return Err(error(format!(
                 "the time '{text:.40}' is text and cannot be compared with a number; convert it to milliseconds \
-                 with ms(), as in ms(data ->> '$.at') > ago('1h')"
+                 with ms(), as in ms(data ->> '$.at') > ago('1h'), or convert digits with CAST(… AS INTEGER)"
             )));
         }
         Ok(true)
@@ -72,7 +75,16 @@ pub(crate) fn rewrite(sql: &str) -> String {
         {
             let texts: Vec<_> =
                 operands.iter().take(OPERANDS_MAX).map(|it| &sql[bytes(it)]).collect();
-            wrap(bytes(&whole), format!(" (ferromq_comparable({}) AND ", texts.join(", ")));
+            // SQLite converts digits that are compared with a cast or with a column of integers.
+            let converts = |it: &Range<usize>| {
+                is(&tokens, it.start, &["cast"]) || is_column(&tokens[it.clone()], &MILLISECONDS)
+            };
+            let is_formatted = operands.iter().any(|it| is(&tokens, it.start, &["strftime"]))
+                && !operands.iter().any(converts);
+            wrap(
+                bytes(&whole),
+                format!(" (ferromq_comparable({is_formatted}, {}) AND ", texts.join(", ")),
+            );
         }
     }
     comparisons::apply(sql, edits)

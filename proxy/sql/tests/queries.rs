@@ -312,6 +312,8 @@ fn a_time_in_text_is_compared_as_a_time_or_refused() {
         ("time >= '2027-01' AND time LIKE '2027-01-15T14%'", Some("[1]")),
         ("time = (SELECT max(time) FROM bus('b'))", Some("[2]")),
         ("(time, offset) > ('2021', 0) AND time != x'00' AND time < ago('1h')", Some("[1]")),
+        ("strftime('%Y', time) = '2027' AND strftime('%s', time) * 1000 > ago('1h')", Some("[2]")),
+        ("strftime('%s', time) > ago('1h') / 1000", None),
         ("time > 1790000000", None),
         ("time > ago('1h') / 1000", None),
         ("time BETWEEN '2020-01-01' AND now_ms()", None),
