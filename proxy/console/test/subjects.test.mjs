@@ -33,7 +33,7 @@ test("a topic gets a subject with a reference, whose versions are checked, compa
   await tab.fill("Schema", order("long"));
   await tab.click("Save the version");
   await tab.control("Delete version 2").waitFor();
-  assert.deepEqual(await marks(tab), ['"type": "int"', '"type": "long"']);
+  assert.deepEqual(await marks(tab), ['{ "name": "count", "type": "int" },', '{ "name": "count", "type": "long" },']);
   await tab.see(String((await subject("orders-value")).versions[1].id));
 
   await tab.click("Settings");

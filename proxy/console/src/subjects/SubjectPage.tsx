@@ -61,7 +61,7 @@ export function SubjectPage({ name }: { name: string }) {
     { title: t.id, class: "mono", cell: (it) => it.id },
     { title: t.format, optional: true, cell: (it) => <Name>{FORMATS[it.format]}</Name> },
     { title: t.created, optional: true, cell: (it) => format.dateTime(it.createdMs || null) },
-    { title: t.references, class: "fill", cell: (it) => <References version={it} /> },
+    { title: t.references, cell: (it) => <References version={it} /> },
     {
       title: t.actions,
       number: true,

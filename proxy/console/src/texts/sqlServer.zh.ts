@@ -54,7 +54,10 @@ const FAILURES: [RegExp, string][] = [
     /^this proxy is at its limit of (\d+) stopped SQL .*$/s,
     "此 Proxy 上已停止但尚未结束的查询超过了 $1 个。请稍后重试。",
   ],
-  [/^the query failed: the time '(.*?)' is text .*$/s, "时间“$1”是文本，不能与数字比较。请先用 ms() 将它转换为毫秒，或用 CAST(… AS INTEGER) 转换数字文本。"],
+  [
+    /^the query failed: the time '(.*?)' is text .*$/s,
+    "时间“$1”是文本，不能与数字比较。请先用 ms() 将它转换为毫秒，或用 CAST(… AS INTEGER) 转换数字文本。",
+  ],
   [/^User:(.*) has no permission to access (\S+) from .*$/s, "用户 $1 没有读取 $2 的权限。"],
   [/^the query failed: (.*)$/s, "查询失败：$1"],
 ];
