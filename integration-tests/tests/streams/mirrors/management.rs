@@ -181,7 +181,7 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
     // These are the permissions that the manual gives for a source.
     a.ok("user create reader", "read-only-secret");
     a.ok("user allow reader Cluster:DefaultCluster -a List,Get", "");
-    let own = "Topic:order* Group:shop* Topic:%DLQ%shop* Group:MIRROR_WORKERS";
+    let own = "Topic:order* Group:shop* Topic:%DLQ%shop* Group:MIRROR_WORKERS Topic:EVENTBRIDGE*";
     a.ok(
         &format!(
             "user allow reader {own} Topic:SCHEDULE_TOPIC_XXXX Topic:rmq_sys_wheel_timer -a Sub,Get"
