@@ -28,6 +28,11 @@ pub enum Error {
          position that includes the snapshot of the table"
     )]
     UnknownRow,
+    #[error(
+        "the total has a negative count, or a sum without rows, because a row was subtracted that had not been added; \
+         reset the flow to a position that includes the snapshot of the table"
+    )]
+    ImpossibleTotal,
     #[error("{0}")]
     Invalid(String),
     /// An error of the user's JavaScript or SQL.

@@ -40,6 +40,23 @@ fn a_total_over_changes_follows_the_table() {
 }
 
 #[test]
+fn a_total_that_no_rows_can_have_is_a_dead_letter() {
+    let total = "window: {changes: true, fields: {n: count, sum: {sum: $.data.v}}}, map: [$.data.n, $.data.sum]";
+    // The first two changes of a row arrive in the wrong order, and the total is right again afterwards.
+    check_timed(
+        total,
+        "in: [{data: {t: 1, op: c, after: {v: 5}}}, {data: {t: 2, op: d, before: {v: 3}}}, \
+              {data: {t: 3, op: d, before: {v: 5}}}, {data: {t: 4, op: c, after: {v: 3}}}], \
+         out: [{data: [1, 5]}, {data: [0, 0]}], dead: [{reason: sum without rows}, {reason: negative count}]",
+    );
+    check_timed(
+        total,
+        "in: [{data: {t: 1, op: c, after: {v: 5}}}, {data: {t: 2, op: u, before: {v: 3}, after: {v: 4}}}], \
+         out: [{data: [1, 5]}, {data: [1, 6]}], dead: [{reason: sum without rows}]",
+    );
+}
+
+#[test]
 fn a_deleted_row_without_the_columns_of_an_expression_is_a_dead_letter() {
     check_timed(
         "window: {changes: true, fields: {sum: {sum: '${{ $.data.v * coalesce($.data.more.n, 2) }}'}}}, map: [$.data.sum]",

@@ -129,6 +129,15 @@ impl<'a> Partial<'a> {
         }
     }
 
+    /// Whether no set of rows has this result.
+    pub(super) fn is_impossible(&self) -> bool {
+        match self {
+            Self::Count(..0) | Self::Sum(_, ..0) => true,
+            Self::Sum(sum, 0) => *sum != Number::default(),
+            _ => false,
+        }
+    }
+
     pub(super) fn merge(&mut self, other: Self, function: Function) {
         match (&mut *self, other) {
             (_, Self::Empty) => {}

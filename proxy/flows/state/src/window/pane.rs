@@ -90,6 +90,12 @@ impl<'a> Head<'a> {
         self.events > 0 && index >= self.partials.len() || self.incomplete >> index & 1 != 0
     }
 
+    /// Whether the aggregates prove that a row was subtracted which had not been added.
+    pub(super) fn is_impossible(&self) -> bool {
+        let mut partials = self.partials.iter().enumerate();
+        partials.any(|(index, partial)| partial.is_impossible() && !self.is_incomplete(index))
+    }
+
     fn to_bytes(&self) -> Vec<u8> {
         let mut record = Vec::with_capacity(64);
         record.unsigned(self.events);
@@ -109,6 +115,7 @@ impl<'a> Head<'a> {
 #[derive(Debug)]
 pub(super) struct Addition {
     head: Vec<u8>,
+    pub(super) is_impossible: bool,
     /// An item without a value is removed.
     items: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
@@ -188,7 +195,11 @@ impl Content {
             head.item_bytes += row.len() + 1;
             items.push((item(0, order), Some(row.into_bytes())));
         }
-        Ok(Addition { head: head.to_bytes(), items })
+        Ok(Addition {
+            head: head.to_bytes(),
+            is_impossible: is_total && head.is_impossible(),
+            items,
+        })
     }
 
     pub(super) fn remove(&self, context: &mut Context<'_>, pane: i64) {

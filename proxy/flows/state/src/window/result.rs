@@ -46,13 +46,19 @@ impl Extent<'_> {
         context: &mut Context<'_>,
     ) -> Result<(), Error> {
         let Self { start_ms, end_ms, first_id, .. } = *self;
+        let mut is_impossible = false;
         for pane in self.panes {
             let head = context.store.get(&layout::head(context.key, *pane));
-            context.work += PANE_WORK + Head::read(head.ok_or(Error::Damaged)?)?.item_bytes;
+            let head = Head::read(head.ok_or(Error::Damaged)?)?;
+            context.work += PANE_WORK + head.item_bytes;
+            is_impossible |= head.is_impossible();
         }
         let panes = Panes { store: context.store, key: context.key, numbers: self.panes };
         let results = match select {
             Some(select) => query(&panes, &mut **select),
+            None if is_impossible => {
+                Err((Error::ImpossibleTotal, panes.fields(content.aggregates(), false)?))
+            }
             None => aggregate(&panes, content),
         };
         // The last millisecond of a window belongs to it, so a later window of the same size contains the result.

@@ -31,12 +31,16 @@ impl Total<'_> {
         let mut head = stored.unwrap_or_else(|| Head::new(time_ms, ""));
         let (old_ms, last_ms) = (head.last_ms, head.last_ms.max(time_ms));
         (head.first_ms, head.last_ms) = (head.first_ms.min(time_ms), last_ms);
-        self.content.add(context, None, head, sample, order)?.store(context.store, &entry);
+        let addition = self.content.add(context, None, head, sample, order)?;
+        // The next row may hide the fault, so its dead letter cannot wait for the next result.
+        let is_faulty = sample.subtracts && addition.is_impossible;
+        addition.store(context.store, &entry);
         if let Some(ttl_ms) = self.ttl_ms {
             context.clear_timer(old_ms + ttl_ms, Due::Timer, &[]);
             context.set_timer(context.due_ms.max(last_ms + ttl_ms), Due::Timer, &[]);
         }
         match early_ms {
+            _ if is_faulty => self.fire(context, Due::EarlyResult)?,
             Some(early_ms) => context.set_timer(early_ms, Due::EarlyResult, &[]),
             None if sample.is_quiet => {}
             None => self.fire(context, Due::EarlyResult)?,
