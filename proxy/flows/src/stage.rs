@@ -99,7 +99,7 @@ impl Stage {
                 let first_step = first_step.clamp(self.steps.start, self.steps.end);
                 if self.steps.end < self.plan.steps().len() {
                     self.pause.observe(stored_ms, late_before_ms, self.plan.options().idle_ms);
-                    self.read_input_time(&event, stored_ms, first_step, &mut run);
+                    self.read_input_time(&event, stored_ms, &mut run);
                 }
                 self.run(event, first_step, &mut run, services, outputs).await;
                 if run.stored_ms.is_none() {
@@ -153,19 +153,15 @@ impl Stage {
         self.entered.iter_mut().map(std::mem::take)
     }
 
-    fn read_input_time(&self, event: &Event, stored_ms: i64, first_step: usize, run: &mut Run) {
+    fn read_input_time(&self, event: &Event, stored_ms: i64, run: &mut Run) {
         match self.plan.time() {
             // This is a redriven result of a stateful step, whose data need not have the source's time field.
             _ if self.operator.is_some() => {
                 run.stamp.time_ms =
                     event.time.as_deref().and_then(time::parse).unwrap_or(stored_ms);
             }
-            Some(time) => {
-                run.stored_ms = Some(stored_ms);
-                if first_step < self.steps.end {
-                    run.input_time_ms = time.read(&View::new(event)).ok().flatten();
-                }
-            }
+            // The time is read together with the first step, so that the data is scanned once for both.
+            Some(_) => run.stored_ms = Some(stored_ms),
             None => run.input_time_ms = Some(run.stamp.time_ms),
         }
     }
@@ -227,8 +223,14 @@ impl Stage {
                 Ok(Outcome::Keep)
             } else {
                 let scratch = &mut self.scratch[index - self.steps.start];
+                let view = View::new(&event);
+                if let Some(time) =
+                    self.plan.time().filter(|_| index == first_step && run.stored_ms.is_some())
+                {
+                    run.input_time_ms = time.read(&view).ok().flatten();
+                }
                 let applied =
-                    self.plan.steps()[index].apply(&event, scratch, &mut run.budget, services);
+                    self.plan.steps()[index].apply(&view, scratch, &mut run.budget, services);
                 applied.await.map_err(error)
             };
             run.is_unmatched |= matches!(outcome, Ok(Outcome::Unmatched(_)));

@@ -122,14 +122,15 @@ impl Step {
 
     pub(crate) async fn apply(
         &self,
-        event: &Event,
+        view: &View<'_>,
         scratch: &mut Scratch,
         budget: &mut Budget,
         services: &impl Services,
     ) -> Result<Outcome, Failure> {
+        let event = view.event;
         Ok(match &self.action {
-            Action::Filter(condition) if condition.matches(&View::new(event))? => Outcome::Keep,
-            Action::Filter(condition) if condition.may_have_matched(&View::new(event))? => {
+            Action::Filter(condition) if condition.matches(view)? => Outcome::Keep,
+            Action::Filter(condition) if condition.may_have_matched(view)? => {
                 Outcome::Unmatched(vec![event.clone()])
             }
             Action::Filter(_) => Outcome::Drop,
@@ -151,7 +152,7 @@ impl Step {
             // The other steps work on the data, and would give a deletion a value or lose it.
             _ if data::is_deletion(event) => Outcome::Keep,
             Action::Map(expression) => {
-                Outcome::Replace(data::replaced(event, expression.require(&View::new(event))?))
+                Outcome::Replace(data::replaced(event, expression.require(view)?))
             }
             Action::Parse(parse) => Outcome::Split(parse.apply(event, budget)?),
             Action::Encode(encoding) => {

@@ -59,7 +59,7 @@ impl Enrichment {
                     Failure::new("the fetched value is neither JSON nor UTF-8 text")
                 })?;
                 let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-                match json::parse(text.as_bytes()) {
+                match json::check(text) {
                     Ok(_) => store(text.trim_ascii()),
                     Err(_) => store(&quoted(text)),
                 }
