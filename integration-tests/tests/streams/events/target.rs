@@ -238,7 +238,7 @@ pub(crate) fn ask_with(
 ) -> std::io::Result<(u16, Value)> {
     let mut stream = TcpStream::connect(proxy)?;
     stream.set_read_timeout(Some(PATIENCE))?;
-    let kind = match path.ends_with("/events") {
+    let kind = match path.trim_end_matches("?dryRun=true").ends_with("/events") {
         true if body.is_array() => "application/cloudevents-batch+json",
         true => "application/cloudevents+json",
         false => "application/json",
