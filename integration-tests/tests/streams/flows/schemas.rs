@@ -67,7 +67,7 @@ fn a_flow_reads_fields_behind_shuffle_and_outbox_and_forwards_the_stored_bytes()
     shell.ok("flow redrive a", "");
     assert!(shell.wait_for("a-out", 2).contains(&order(7, 3)));
     assert_eq!(request_body(&target, 1), r#"{"n":3}"#);
-    assert_eq!(shell.json("flow preview a")["source"][0]["data"], json!({"n": 1}));
+    assert_eq!(shell.json("flow preview a")[0]["source"][0]["data"], json!({"n": 1}));
     assert!(shell.ok("flow check a", "").contains("parse: json"));
 }
 
