@@ -213,7 +213,7 @@ fn clients_administer_subjects_and_understand_refusals() {
     let ada = Shell { user: Some(("ada", "their-own-secret")), ..api.shell };
     wait_until("the user", || Api::new(ada).get("/v1/schema-registry/subjects").is_array());
     for language in LANGUAGES {
-        let subject = format!("{language}/counts");
+        let subject = format!("{language}.counts");
         let jobs = [json!({"subject": subject})];
         let expected =
             json!([[subject], [1, 2], 1, 2, 1, "BACKWARD", "FULL", false, 2, [1], [1, 2]]);
