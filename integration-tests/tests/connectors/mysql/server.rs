@@ -151,6 +151,8 @@ impl Database {
             "--socket",
         ]);
         command.arg(self.daemon.folder.join("socket"));
+        // MariaDB's client would use TLS even on this socket, and that handshake can fail on a busy machine.
+        command.args(self.is_mariadb().then_some("--skip-ssl"));
         command
     }
 
