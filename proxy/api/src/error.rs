@@ -4,7 +4,6 @@ use std::fmt;
 
 use admin::ErrorKind;
 use events::rule::Invalid;
-use events::schema::NotSaved;
 use remoting::http::{Reply, StatusCode, error_code};
 use remoting::pool::Failed;
 use schemars::JsonSchema;
@@ -111,15 +110,6 @@ impl std::error::Error for Error {}
 impl From<Invalid> for Error {
     fn from(invalid: Invalid) -> Self {
         Self::invalid(invalid.to_string())
-    }
-}
-
-impl From<NotSaved> for Error {
-    fn from(error: NotSaved) -> Self {
-        match error {
-            NotSaved::Invalid(invalid) => invalid.into(),
-            _ => Self::conflict(error.to_string()),
-        }
     }
 }
 

@@ -22,8 +22,6 @@ use crate::rule::{DEFAULT_BUS, Invalid, check_bus_name};
 
 /// Bytes of an event type that has a schema.
 pub const TYPE_BYTES_MAX: usize = 256;
-/// Bytes of all versions of a schema together, which are one record.
-pub const VERSIONS_BYTES_MAX: usize = 1024 * 1024;
 /// Schemas of one bus.
 pub const SCHEMAS_MAX: usize = 2000;
 /// The attribute by which an event says that its data does not fit.
@@ -149,8 +147,6 @@ fn default_bus() -> String {
 /// Why a schema is not saved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotSaved {
-    #[error(transparent)]
-    Invalid(#[from] Invalid),
     #[error(
         "this change is based on version {seen}, but the schema is now at version {newest}; review that version, \
          then save again"
@@ -184,83 +180,12 @@ impl Saving {
         }
         self.schema.as_ref().map_or(Ok(()), |schema| Checker::new(schema).map(|_| ()))
     }
-
-    /// The record after this was saved. A schema that is the newest version already makes no other.
-    pub fn apply(&self, before: Option<Schema>, now_ms: i64) -> Result<Schema, NotSaved> {
-        let mut after = match before {
-            Some(before) => before,
-            None if self.schema.is_none() => {
-                return Err(invalid(
-                    "schema",
-                    "required, because this event type has no schema yet",
-                )
-                .into());
-            }
-            None => Schema {
-                bus: self.bus.clone(),
-                kind: self.kind.clone(),
-                description: String::new(),
-                enforce: Enforce::default(),
-                compatibility: Compatibility::default(),
-                versions: Vec::new(),
-                created_ms: now_ms,
-                modified_ms: now_ms,
-            },
-        };
-        let newest = after.versions.last().map_or(0, |newest| newest.version);
-        if let Some(seen) = self.version.filter(|seen| *seen != newest && newest > 0) {
-            return Err(NotSaved::Newer { seen, newest });
-        }
-        after.modified_ms = now_ms;
-        after.enforce = self.enforce.unwrap_or(after.enforce);
-        after.compatibility = self.compatibility.unwrap_or(after.compatibility);
-        if let Some(description) = &self.description {
-            after.description.clone_from(description);
-        }
-        if let Some(schema) = &self.schema {
-            let id = exact_id(schema);
-            // An older proxy that rewrites the record rounds the schema, but keeps its id.
-            if after
-                .versions
-                .last()
-                .is_none_or(|newest| newest.id != id || newest.schema != *schema)
-            {
-                let (version, schema) = (newest + 1, schema.clone());
-                let compatibility = after.compatibility;
-                if let Some((old, faults)) = after.broken_by(compatibility, &schema) {
-                    return Err(NotSaved::Incompatible { compatibility, version, old, faults });
-                }
-                after.versions.push(Version { version, id, schema, created_ms: now_ms });
-            }
-        }
-        let bytes = serde_json::to_vec(&after).map_or(0, |text| text.len());
-        if bytes > VERSIONS_BYTES_MAX {
-            let reason = format!(
-                "all versions together have {bytes} bytes, and the limit is {VERSIONS_BYTES_MAX}; delete old versions"
-            );
-            return Err(invalid("schema", reason).into());
-        }
-        Ok(after)
-    }
 }
 
 impl Schema {
     /// The version that counts.
     pub fn newest(&self) -> Option<&Version> {
         self.versions.last()
-    }
-
-    /// The newest version with which another schema would not be compatible as the next one, and where.
-    pub fn broken_by(
-        &self,
-        compatibility: Compatibility,
-        next: &Value,
-    ) -> Option<(u32, Vec<Fault>)> {
-        let compared = if compatibility.is_transitive() { self.versions.len() } else { 1 };
-        self.versions.iter().rev().take(compared).find_map(|old| {
-            let faults = incompatibilities(compatibility, &old.schema, next);
-            (!faults.is_empty()).then_some((old.version, faults))
-        })
     }
 
     /// A version by its number, or `latest`.

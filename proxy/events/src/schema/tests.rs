@@ -3,53 +3,6 @@ use serde_json::json;
 use super::*;
 use crate::event::Event;
 
-fn saving(more: Value) -> Saving {
-    let mut saving = json!({"type": "order"});
-    saving.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    serde_json::from_value(saving).unwrap()
-}
-
-#[test]
-fn each_new_schema_is_a_version_and_the_same_one_is_none() {
-    let first = json!({"type": "object", "required": ["a", "b"]});
-    let second = json!({"type": "object"});
-    let one = saving(json!({"schema": first, "compatibility": "none"})).apply(None, 1).unwrap();
-    assert_eq!((one.enforce, one.versions.len()), (Enforce::Off, 1));
-    let same = saving(json!({"schema": first, "enforce": "reject"})).apply(Some(one), 2).unwrap();
-    assert_eq!((same.enforce, same.versions.len()), (Enforce::Reject, 1));
-    let two = saving(json!({"schema": second})).apply(Some(same), 3).unwrap();
-    // Going back is a version, too.
-    let three = saving(json!({"schema": first})).apply(Some(two), 4).unwrap();
-    let versions: Vec<_> = three.versions.iter().map(|one| (one.version, &*one.id)).collect();
-    assert_eq!(versions, [(1, &*id(&first)), (2, &*id(&second)), (3, &*id(&first))]);
-    assert_eq!((three.enforce, three.created_ms, three.modified_ms), (Enforce::Reject, 1, 4));
-    assert_eq!(three.version("latest"), three.version("3"));
-    assert!(three.version("4").is_none());
-    let late = saving(json!({"schema": second, "version": 2})).apply(Some(three), 5);
-    assert_eq!(late, Err(NotSaved::Newer { seen: 2, newest: 3 }));
-}
-
-#[test]
-fn a_field_that_comes_back_as_something_else_breaks_only_the_versions_before_the_last() {
-    let of = |properties: Value| json!({"type": "object", "properties": properties});
-    let schemas = [json!({"a": {"type": "integer"}}), json!({}), json!({"a": {"type": "string"}})];
-    for compatibility in ["backward", "forward", "full"] {
-        for (suffix, expected) in [("", None), ("_transitive", Some(1))] {
-            let compatibility = format!("{compatibility}{suffix}");
-            let (mut schema, mut broken) = (None, None);
-            for properties in schemas.clone() {
-                let next = json!({"schema": of(properties), "compatibility": compatibility});
-                match saving(next).apply(schema.clone(), 1) {
-                    Ok(saved) => schema = Some(saved),
-                    Err(NotSaved::Incompatible { old, .. }) => broken = Some(old),
-                    Err(other) => panic!("{compatibility}: {other}"),
-                }
-            }
-            assert_eq!(broken, expected, "{compatibility}");
-        }
-    }
-}
-
 #[test]
 fn an_id_depends_on_what_a_schema_says_and_not_on_how_it_is_written() {
     let read = |text: &str| id(&serde_json::from_str(text).unwrap());
@@ -65,7 +18,7 @@ fn what_was_read_can_be_saved_again() {
         "versions": [{"version": 1}], "createdMs": 1, "modifiedMs": 2, "enforce": "tag"});
     let saving: Saving = serde_json::from_value(shown).unwrap();
     assert_eq!(saving.check(), Ok(()));
-    assert_eq!(saving.apply(None, 1).unwrap().enforce, Enforce::Tag);
+    assert_eq!(saving.enforce, Some(Enforce::Tag));
 }
 
 #[test]

@@ -34,7 +34,6 @@ impl From<SubjectError> for Error {
 pub fn refused(error: registry::Error) -> Error {
     match error {
         registry::Error::Invalid(it) => it.into(),
-        registry::Error::NotSaved(it) => it.into(),
         registry::Error::NoSubject(name) => Error::no_such("subject", &name),
         registry::Error::NoVersion(..) | registry::Error::NoSchema(_) => {
             Error::not_found(error.to_string())
