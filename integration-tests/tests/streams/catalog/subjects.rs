@@ -92,7 +92,7 @@ fn the_subject_of_a_topic_describes_its_types_and_names_the_consumers_that_break
 x-from: &from {type: rocketmq, config: {topic: orders}}
 flows:
 - {name: sums, source: *from, steps: [{map: {n: '${{ $.data.total-1 }}'}}], targets: *to}
-- {name: ids, source: *from, steps: [{map: {total: $.data.id}}], targets: *to}
+- {name: ids, source: *from, steps: [{map: {total: $.data.id}}, {encode: {subject: orders-value}}], targets: *to}
 rules:
 - {bus: shop, name: large, pattern: {data: {total: [5]}}, targets: [{name: out, type: rocketmq, config: {topic: out}}]}
 services: [{name: billing, owner: finance, receives: [{channel: 'topic:orders'}]}]
@@ -117,7 +117,10 @@ types: [{channel: 'topic:orders', type: paid}, {channel: 'topic:orders', type: o
             said.contains("breaks the flow sums: `data.total`") && said.contains("finance"),
             "{said}"
         );
-        assert!(!said.contains("breaks the flow ids"), "{said}");
+        assert!(
+            !said.contains("breaks the flow ids") && said.contains("flow ids encodes"),
+            "{said}"
+        );
         api.shell.fails(&at(&api, command), &record(&["new"]), &["not compatible", "new"]);
     }
     assert!(
@@ -136,15 +139,21 @@ fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
         versions(&api, "orders-value")
     };
     ok(&api, "subject create orders-value -f -", &a);
+    assert_eq!(
+        set(json!({"avro": b})),
+        ["1"],
+        "the producers' subject refuses an incompatible format"
+    );
+    ok(&api, "subject update orders-value --compatibility none", "");
     assert_eq!(set(json!({"avro": c, "earlier": [a]})), ["1", "2"]);
     assert_eq!(set(json!({"avro": c, "earlier": [b, a]})), ["1", "2 true", "3", "4"]);
     assert_eq!(
         set(json!({"protobuf": "syntax = 'proto3'; message A {}"})),
         ["1", "2 true", "3 true", "4 true"]
     );
-    assert_eq!(versions(&api, "format:topic:orders"), ["1"]);
+    assert_eq!(versions(&api, "format:topic:orders"), ["1 true", "2"]);
     api.shell.ok("catalog format delete orders --yes", "");
-    assert_eq!(versions(&api, "format:topic:orders"), ["1 true"]);
+    assert_eq!(versions(&api, "format:topic:orders"), ["1 true", "2 true"]);
 
     // An older release stores only the declaration. Its first import uses the second.
     let outer =
@@ -162,6 +171,19 @@ fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
     ok(&api, "subject delete old-value --yes", "");
     api.shell.apply(&json!({"channels": [declared]}).to_string());
     assert_eq!(versions(&api, "old-value"), ["1 true"]);
+}
+
+#[test]
+fn a_topic_takes_over_an_enforced_event_type_only_after_a_confirmation() {
+    let (_server, api) = start();
+    ok(&api, "schema create orders-value --enforce reject -f -", "{}");
+    let enforce = "subject update orders-value --enforce reject";
+    api.shell.fails(&at(&api, enforce), "", &["stop enforcing it on the default bus"]);
+    ok(&api, &format!("{enforce} --yes"), "");
+    assert_eq!(
+        lines(&api.get("/v1/subjects")["items"], &["channel", "enforce"]),
+        ["topic:orders reject"]
+    );
 }
 
 fn registry(api: &Api) -> Vec<String> {

@@ -68,6 +68,8 @@ pub(crate) struct SchemaImpact {
     consumers: Vec<AffectedConsumer>,
     /// It includes the consumers that are not listed.
     consumer_count: usize,
+    /// The flows that encode events with the newest version of the subject.
+    encoding_flows: Vec<String>,
     /// The services that are observed or declared to send or receive the type.
     services: Vec<AffectedService>,
     /// The newest messages that were validated against a JSON Schema; at most 10,000.
@@ -179,6 +181,18 @@ fn mark_broken(
             *breaks = change.breaks(&json!(rule));
         }
     });
+}
+
+fn encoding_flows(bridge: &Bridge, subject: &str, access: Access<'_>) -> Vec<String> {
+    let encodes = |step: &Value| {
+        step["encode"]["version"].is_null()
+            && step["encode"]["subject"].as_str().is_some_and(|it| name::canonical(it) == subject)
+    };
+    let flows = bridge.records("flow").under("").into_iter().filter_map(|(name, record)| {
+        let definition: Value = serde_json::from_str(record["definition"].as_str()?).ok()?;
+        definition["steps"].as_array()?.iter().any(encodes).then_some(name)
+    });
+    flows.filter(|it| access.0.may(api::Kind::Flow, it, api::GET)).collect()
 }
 
 /// The channel and the type whose bodies a subject describes.
@@ -321,6 +335,9 @@ pub(crate) async fn impact(
             messages
                 .extend(reader::newest(&catalogs, &entry.topic, it, MESSAGES / types.len()).await?);
         }
+    }
+    if let Some(store) = &catalogs.store {
+        impact.encoding_flows = encoding_flows(&store.bridge, &subject.name, access);
     }
     blocking(move || {
         let old = schemas::newest(formats.registry(), &subject, message.as_deref());

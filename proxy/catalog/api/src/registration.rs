@@ -154,23 +154,39 @@ impl Registrar<'_> {
                 break;
             }
         }
+        let texts = format.earlier.iter().rev().chain(&format.avro).chain(&format.protobuf);
         if let (Channel::Topic(topic), None) = (channel, tag) {
-            let (registry, usual) = (self.store.bridge.registry(), name::of_topic(topic));
-            if registry
-                .subject(&usual)
-                .and_then(|it| registry.format_of(it))
-                .is_none_or(|it| it == kind)
-            {
+            let (usual, all) = (
+                name::of_topic(topic),
+                Vec::from_iter(texts.clone().map(|it| definition(kind, it, &references))),
+            );
+            if self.may_join(&usual, kind, all).await {
                 subject = usual;
             }
         }
-        let texts = format.earlier.iter().rev().chain(&format.avro).chain(&format.protobuf);
         for (at, text) in texts.enumerate() {
             self.add(&subject, definition(kind, text, &references), at == format.earlier.len())
                 .await?;
         }
         // A removed Avro schema would still take part in the decoding of bodies without an id.
         if kind == FormatKind::Avro { self.delete_unused().await } else { Ok(()) }
+    }
+
+    /// Formats have no compatibility level, so they must pass that of a subject on which producers rely.
+    async fn may_join(&self, name: &str, kind: FormatKind, definitions: Vec<Definition>) -> bool {
+        let registry = self.store.bridge.registry();
+        let Some(subject) = registry.subject(name) else { return true };
+        let is_shared = subject.enforce != Enforce::Off
+            || subject.live().any(|it| !self.own.contains(&(name.to_owned(), it.version, it.id)));
+        for definition in if is_shared { definitions } else { Vec::new() } {
+            let registration =
+                Some(Registration { definition, id: None, version: None, is_checked: true });
+            let operation = Operation { registration, ..Operation::save(Document::named(name)) };
+            if self.store.bridge.change_subject(operation, None, true).await.is_err() {
+                return false;
+            }
+        }
+        registry.format_of(subject).is_none_or(|it| it == kind)
     }
 
     /// Returns the number of the version that has the schema, unless it stays deleted.

@@ -82,7 +82,7 @@ fn unknown_id(id: u32) -> String {
     )
 }
 
-fn is_json(body: &[u8]) -> bool {
+pub(crate) fn is_json(body: &[u8]) -> bool {
     matches!(body, [b'{' | b'[', ..]) && serde_json::from_slice::<IgnoredAny>(body).is_ok()
 }
 
@@ -97,10 +97,8 @@ impl Formats {
         registry: Arc<Registry>,
         buses: &HashMap<String, String>,
     ) -> Option<Self> {
-        (self.buses == *buses).then(|| Self {
-            declared: self.declared.clone(),
-            ..Self::new(registry, buses.clone())
-        })
+        (self.buses == *buses)
+            .then(|| Self { declared: self.declared.clone(), ..Self::new(registry, buses.clone()) })
     }
 
     pub fn registry(&self) -> &Arc<Registry> {

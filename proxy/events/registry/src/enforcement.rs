@@ -3,7 +3,7 @@
 use events::schema::{Enforce, Fault, list};
 use formats::{FormatKind, split_prefix};
 
-use crate::decoding::{Formats, type_of_message};
+use crate::decoding::{Formats, is_json, type_of_message};
 use crate::name::{self, Owner};
 use crate::registry::Registry;
 use crate::subject::{Subject, Version};
@@ -51,7 +51,7 @@ pub fn check_message(
 }
 
 /// Checks a body against the version that its prefix names, or else against `named` or the newest version.
-/// `decode` is called if a JSON Schema meets a body that is not JSON.
+/// `decode` reads the body as the readers of its topic do.
 pub fn check_body(
     registry: &Registry,
     subject: &Subject,
@@ -84,7 +84,13 @@ pub fn check_body(
             {
                 Err(foreign(id))
             }
-            _ => codec.decode_plain(body).map(|_| Vec::new()),
+            _ if is_json(body) => Err("it is JSON, and the subject has a binary format".to_owned()),
+            _ => match (codec.kind(), decode()) {
+                // Readers must be able to decode it, and a declared format can select the Protobuf message.
+                (_, Some(read @ Err(_))) | (FormatKind::Protobuf, Some(read)) => read,
+                _ => codec.decode_plain(body),
+            }
+            .map(|_| Vec::new()),
         }
     };
     let unreadable = |reason| {

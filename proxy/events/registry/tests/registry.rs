@@ -228,6 +228,37 @@ fn an_enforced_topic_accepts_only_its_live_versions() {
 }
 
 #[test]
+fn an_enforced_topic_accepts_a_plain_body_only_if_readers_can_decode_it() {
+    let (mut site, proto) =
+        (Site::default(), "syntax = \"proto3\"; message X {} message O { int32 n = 1; }");
+    for (name, format, schema) in [
+        ("P-value", "protobuf", json!(proto)),
+        ("E-value", "avro", state(&["A", "B"])),
+        ("E-value", "avro", state(&["A", "C", "B"])),
+        ("F-value", "avro", json!({"type": "fixed", "name": "F", "size": 2})),
+    ] {
+        site.save(json!({"name": name, "format": format, "schema": schema, "enforce": "reject"}))
+            .unwrap();
+    }
+    let mut formats = site.formats();
+    formats.insert(
+        "P",
+        None,
+        format(json!({"protobuf": proto, "message": "O"})),
+        &Formats::default(),
+    );
+    for (topic, accepted, refused) in
+        [("P", &[8, 1][..], &[8][..]), ("E", &[4], &[2]), ("F", b"ab", b"{}")]
+    {
+        assert_eq!(
+            [accepted, refused].map(|it| check_message(&formats, topic, &[], it).is_ok()),
+            [true, false],
+            "{topic}"
+        );
+    }
+}
+
+#[test]
 fn a_version_stays_while_another_refers_to_it() {
     let (mut site, mut copy) = (Site::default(), Site::default());
     site.register("state", Avro, &state(&["A"]), None).unwrap();

@@ -108,11 +108,11 @@ pub(super) fn run(SubjectArgs { server, command }: &SubjectArgs) -> Result<()> {
             let shown = list(&all)
                 .filter(|it| *deleted || it["liveVersions"] != 0 || it["deletedVersions"] == 0);
             let row = |it: &Value| {
-                ["name", "format", "version", "id", "enforce", "compatibility"]
+                ["name", "format", "version", "id", "enforce", "compatibility", "channel"]
                     .map(|field| text(&it[field]))
             };
             server.out.table(
-                ["SUBJECT", "FORMAT", "VERSION", "ID", "ENFORCE", "COMPATIBILITY"],
+                ["SUBJECT", "FORMAT", "VERSION", "ID", "ENFORCE", "COMPATIBILITY", "CHANNEL"],
                 &shown.cloned().collect(),
                 row,
             )
@@ -258,7 +258,24 @@ fn save(server: &Server, args: &SaveArgs, is_update: bool) -> Result<()> {
         )?));
     }
     body["mode"] = mode.into();
-    let saved = resource.put(before.as_ref(), &settings.added_to(body).to_string())?;
+    let body = settings.added_to(body);
+    let stored = server.existing(&path(&subject)).ok().flatten().unwrap_or_default();
+    if stored["ofTopic"] == false
+        && stored["enforce"] != "off"
+        && server
+            .validate("PUT", &path(&subject), JSON, &body.to_string())?
+            .is_some_and(|it| it["ofTopic"] == true)
+    {
+        server.confirm(&format!(
+            "give {subject} to its topic, and stop enforcing it on the default bus"
+        ))?;
+    }
+    let saved = resource.put(before.as_ref(), &body.to_string())?;
+    if body["enforce"] == "reject" && (saved["ofTopic"] == true || subject.starts_with("topic:")) {
+        notice(
+            "note: only proxies check messages; `ferromq pub` and remoting clients need a proxy as their nameserver",
+        );
+    }
     server.out.tell(&saved, || say(&summary(&saved)))
 }
 

@@ -52,7 +52,7 @@ impl<'a> Pruning<'a> {
             wanted.of("types").filter_map(|it| it.1.declared_schema()).collect();
         let listed = wanted.of(subjects::LIST).map(|it| subjects::key_of(it.0));
         declared.extend(listed.filter(|it| it.0 == "bus").map(|it| it.1));
-        if wanted.has(subjects::LIST) {
+        if wanted.has(subjects::LIST) && !stored.0.is_empty() {
             notice(
                 "--prune keeps all subjects, because producers register them too; use `ferromq subject delete`",
             );

@@ -110,5 +110,8 @@ fn with_doc(mut schema: Value, properties: &Properties) -> Value {
     if let Some(doc) = properties.0.get("doc").filter(|it| it.is_string()) {
         schema["description"] = doc.clone();
     }
+    if let Some(mark) = properties.0.get("x-sensitive") {
+        schema["x-sensitive"] = mark.clone();
+    }
     schema
 }

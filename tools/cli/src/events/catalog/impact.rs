@@ -67,6 +67,12 @@ pub(super) fn lines(impact: &Value) -> Vec<String> {
             |one| format!("breaks the {} {}: {}", text(&it["kind"]), text(&it["name"]), fault(one));
         lines.extend(list(&it["breaks"]).map(line));
     }
+    lines.extend(list(&impact["encodingFlows"]).map(|it| {
+        format!(
+            "the flow {} encodes with the newest version, so events that do not fit it will fail",
+            text(it)
+        )
+    }));
     if impact["examined"] != 0 {
         lines.push(format!(
             "{} of the last {} messages would not fit",
