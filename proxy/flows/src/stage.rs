@@ -224,9 +224,8 @@ impl Stage {
             } else {
                 let scratch = &mut self.scratch[index - self.steps.start];
                 let view = View::new(&event);
-                if let Some(time) =
-                    self.plan.time().filter(|_| index == first_step && run.stored_ms.is_some())
-                {
+                let is_input = index == first_step && run.stored_ms.is_some();
+                if is_input && let Some(time) = self.plan.time() {
                     run.input_time_ms = time.read(&view).ok().flatten();
                 }
                 let applied =
