@@ -224,6 +224,7 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
 fn a_broker_group_with_the_checkpoints_of_another_cluster_cannot_be_retired() {
     let (a, b) = (Site::ours("a"), Site::separate("b", 2, 0, &[]));
     a.create_topic("orders", 2);
+    b.create_topic("orders", 1);
     (0..2).for_each(|queue| a.send("orders", queue, "hello"));
     a.mirror("m", a.local(), b.remote(), json!({"topics": ["orders"]}));
     b.wait_for("orders", 2);
