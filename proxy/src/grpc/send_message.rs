@@ -87,14 +87,8 @@ pub(crate) async fn send_message(
     // Later messages of a key must not overtake those that the client sends again.
     let mut stopped: HashMap<String, Code> = HashMap::new();
     let parts = parts(request.messages, &topic, &remote, &delays);
-    if let Some(mut check) = proxy.send_check()
-        && check.applies_to(&topic).await?
-    {
-        for part in &parts {
-            for entry in &part.entries {
-                check.message(&topic, part.flags, &entry.properties, &entry.body).await?;
-            }
-        }
+    if let Some(check) = proxy.send_check() {
+        check_schemas(check, &topic, &parts).await?;
     }
     for part in parts {
         let outcome = match part.key.as_ref().and_then(|key| stopped.get(key)) {
@@ -120,6 +114,21 @@ pub(crate) async fn send_message(
     }
     let status = Some(overall(entries.iter().map(|entry| &entry.status)));
     Ok(SendMessageResponse { status, entries })
+}
+
+async fn check_schemas(
+    mut check: rules::SendCheck<'_>,
+    topic: &str,
+    parts: &[Part],
+) -> Result<(), Failure> {
+    if check.applies_to(topic).await? {
+        for part in parts {
+            for entry in &part.entries {
+                check.message(topic, part.flags, &entry.properties, &entry.body).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn born_ms(message: &Message, now_ms: i64) -> i64 {
