@@ -6,7 +6,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod configuration;
-mod definitions;
+pub(crate) mod definitions;
 mod handover;
 mod positions;
 mod takeover;
@@ -20,7 +20,6 @@ use remoting::clock;
 use crate::context::Context;
 use crate::record::Host;
 pub(crate) use configuration::announce;
-pub(crate) use definitions::created_keys;
 pub(crate) use handover::Stopper;
 
 pub(crate) const TASK: &str = "followers";

@@ -13,8 +13,8 @@ use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag};
 use tokio::runtime::Runtime;
 
+use super::options::{TopicGroup, TopicOptions};
 use super::source::{Source, messages};
-use super::{TopicGroup, TopicOptions};
 use crate::error::Error;
 
 /// A master waits for its disk and its replicas before it answers.

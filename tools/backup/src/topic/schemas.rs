@@ -18,8 +18,8 @@ use remoting::{clock, pool};
 use serde::Serialize;
 
 use super::import::Connection;
+use super::options::{TopicOptions, TopicReport};
 use super::source::Source;
-use super::{TopicOptions, TopicReport};
 use crate::error::Error;
 use crate::registry_records::RegistryRecords;
 

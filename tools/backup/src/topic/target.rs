@@ -13,8 +13,8 @@ use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
-use super::TopicOptions;
 use super::import::{Connection, Importer};
+use super::options::TopicOptions;
 use super::source::Source;
 use crate::error::Error;
 

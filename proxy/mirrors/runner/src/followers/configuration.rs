@@ -26,6 +26,11 @@ const WRITE_ATTEMPTS_MAX: usize = 32;
 /// A group and a topic that need the same permissions as the state of flows.
 const FLOW_PROBE: (&str, &str) = ("FLOW_WORKERS", "FLOW_PULSE");
 
+/// The consumer group that reads the due retries of all rules.
+pub(super) fn retry_group() -> String {
+    events::rule::reader_group(&["", "RETRY"])
+}
+
 /// Reads the records of the source; `None` if it has none.
 pub(crate) async fn of_source(context: &Context) -> worker::Result<Option<Arc<ConfigStore>>> {
     let outcome = context.configurations.source.read(&context.source).await;
@@ -132,7 +137,7 @@ async fn remove_denied(
     listed: &mut Arc<Source>,
 ) -> worker::Result<()> {
     let [of_rules, at_source, at_target] = &context.configurations.permitted;
-    let (mut outcome, retries) = (Ok(()), super::positions::retry_group());
+    let (mut outcome, retries) = (Ok(()), retry_group());
     for (site, known) in [(&context.source, at_source), (&context.target, at_target)] {
         if !listed.flows.is_empty() && !may_read(site, FLOW_PROBE, known).await {
             Arc::make_mut(listed).flows.clear();

@@ -15,7 +15,7 @@ use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
 use worker::Queue;
 
-use super::configuration::get;
+use super::configuration::{get, retry_group};
 use crate::context::{Context, Link};
 use crate::{checkpoints, discovery, gauge, held};
 
@@ -174,11 +174,6 @@ async fn end(context: &Context, link: Link) -> worker::Result<(Link, i64)> {
         Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok((link, 0)),
         Err(failed) => Err(context.source.describe(&failed)),
     }
-}
-
-/// The consumer group that reads the due retries of all rules.
-pub(super) fn retry_group() -> String {
-    events::rule::reader_group(&["", "RETRY"])
 }
 
 async fn committed(

@@ -10,8 +10,8 @@ use mirror::report::{FollowerKind, FollowerStatus};
 use protocol::internal::EVENT_RETRY_TOPIC;
 use worker::{ConfigStore, Queue};
 
-use super::configuration::{bus_topic, change, get};
-use super::positions::{Positions, retry_group};
+use super::configuration::{bus_topic, change, get, retry_group};
+use super::positions::Positions;
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link, Topics};
 use crate::wording::{list, skipped_copies};
