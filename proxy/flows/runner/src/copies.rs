@@ -13,7 +13,7 @@ use crate::outside::{self, INSPECTION_TIMEOUT};
 use crate::shared::Instance;
 
 /// A snapshot reads on while at most this many events wait for a copy, because every change must wait behind them.
-const BACKLOG_EVENTS_MAX: i64 = 4096;
+const BACKLOG_EVENTS_MAX: i64 = 2048;
 /// The source's changes wait meanwhile, so it gives up after this time and asks again later.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_PERIOD: Duration = Duration::from_millis(10);
