@@ -14,7 +14,7 @@ use crate::events::format_files::read_imports;
 #[derive(Debug, Clone, Default, Args)]
 pub(in crate::events) struct FileFlags {
     /// The format of the file [default: by its ending: .json, .avsc or .proto]
-    #[arg(long, requires = "file", value_parser = ["json", "avro", "protobuf"])]
+    #[arg(long = "schema-format", requires = "file", value_parser = ["json", "avro", "protobuf"])]
     format: Option<String>,
     /// A subject that the schema uses, by default in its newest version. NAME is the path in `import`, the URL in
     /// `$ref`, or the full name of an Avro type. Can be repeated.
