@@ -60,7 +60,7 @@ impl Fake {
         Self { address, _ended: shutdown.drop_guard() }
     }
 
-    /// A nameserver of these brokers, each with two queues of every topic.
+    /// A nameserver of these brokers, each with two queues of every topic except those of the event bridge.
     pub fn map(brokers: &[(&str, SocketAddr)]) -> Self {
         Self::restarted_map(brokers, Arc::default())
     }
@@ -81,7 +81,11 @@ impl Fake {
         let nobody = BTreeMap::new();
         Self::serving(move |_, request, out| {
             let brokers = if restarted.load(Ordering::Relaxed) { &nobody } else { &brokers };
-            if brokers.is_empty() && request.code == RequestCode::GetRouteInfo.to_wire() {
+            let is_of_bridge =
+                request.fields.get("topic").is_some_and(|it| it.starts_with("EVENTBRIDGE"));
+            if (brokers.is_empty() || is_of_bridge)
+                && request.code == RequestCode::GetRouteInfo.to_wire()
+            {
                 let refusal = Refusal::new(ReplyCode::TopicNotExist, "no route for this topic");
                 return out.now.refuse(ReplyTo::new(&request), &refusal);
             }
