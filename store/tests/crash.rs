@@ -53,6 +53,8 @@ fn appends_until_killed() {
         }
     });
     let mut out = std::io::stdout().lock();
+    // The test harness has printed the name of this test without ending the line.
+    writeln!(out).unwrap();
     let mut batch = Batch::new();
     let mut number = 0;
     loop {
