@@ -29,6 +29,7 @@ const CONCURRENT: &[Scenario] = &[
     ("replaced", snapshots::a_replaced_table_leaves_no_old_rows),
     ("rewritten", snapshots::statements_without_row_events_reach_the_copy),
     ("unreported", snapshots::a_copy_follows_replaced_nulls_and_unreported_truncations),
+    ("reused", snapshots::a_copy_follows_a_reused_column_name_and_a_renumbered_row),
     ("shards", snapshots::a_snapshot_keeps_the_rows_of_another_flow),
     ("migration", snapshots::an_online_migration_causes_no_truncation),
     ("options", definitions::events_have_the_chosen_columns_keys_and_schemas),

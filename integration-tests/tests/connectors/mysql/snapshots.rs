@@ -84,6 +84,21 @@ pub(super) fn statements_without_row_events_reach_the_copy(case: &Case<'_>) {
     assert!(!has_truncation(case));
 }
 
+pub(super) fn a_copy_follows_a_reused_column_name_and_a_renumbered_row(case: &Case<'_>) {
+    let (name, rows) = (case.name, "SELECT id, a, b FROM t ORDER BY id");
+    case.create("t", COLUMNS);
+    case.sql(&format!("ALTER TABLE {name}_copy.t ADD b int; INSERT INTO t VALUES (0, 7)"));
+    start(case, &["t"]);
+    case.expect_copy("SELECT id, a FROM t");
+    case.sql("ALTER TABLE t CHANGE a b int");
+    case.expect_copy("SELECT id, b FROM t");
+    for statement in ["ALTER TABLE t ADD a int", "ALTER TABLE t MODIFY id bigint AUTO_INCREMENT"] {
+        case.cluster.wait(name, "no snapshot", || case.cluster.status(name)["snapshots"].is_null());
+        case.sql(statement);
+        case.expect_copy(rows);
+    }
+}
+
 pub(super) fn a_copy_follows_replaced_nulls_and_unreported_truncations(case: &Case<'_>) {
     case.create("t", COLUMNS);
     let mut flow = case.flow();

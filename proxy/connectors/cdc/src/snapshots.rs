@@ -6,7 +6,7 @@
 //! held event of its row, so it must have all columns. The events that [`Snapshots::release`] returns are then the rows
 //! as they are at that place of the stream. The source needs no write access for this.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -21,6 +21,8 @@ use crate::schema::{self, SchemaChange};
 
 /// The number of keys of a copy that are looked up in one step.
 const KEYS_MAX: usize = 2000;
+/// The number of entries in [`Progress::lost`]. A position has a size limit.
+const LOST_MAX: usize = 200;
 
 /// The part of a source's position that belongs to these snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +40,10 @@ pub struct Progress {
         deserialize_with = "unpack"
     )]
     shapes: BTreeMap<u32, u32>,
+    /// The hashes of the columns that PostgreSQL tables have lost, and whose values a copy can still have. The hash of a
+    /// table stands for any of its columns, and 0 for any table.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    lost: BTreeSet<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +101,23 @@ impl Progress {
     pub fn status(&self) -> SnapshotStatus {
         let tables = self.jobs.iter().map(|job| (job.table.clone(), job.rows)).collect();
         SnapshotStatus { finished: self.finished, tables }
+    }
+
+    /// Notes the columns that a table has lost, and returns whether a new column can have the name of an earlier one.
+    fn regains_column(&mut self, table: &TableName, old: Option<&Shape>, new: &Shape) -> bool {
+        let (whole, lost) = (hash([&table.0, &table.1]), &mut self.lost);
+        let only_in = |one: &Shape, other: &Shape| -> Vec<u32> {
+            let own = one.columns.iter().filter(|it| other.column(&it.name).is_none());
+            own.map(|it| hash([&table.0, &table.1, &it.name.to_ascii_lowercase()])).collect()
+        };
+        let added = old.map(|old| only_in(new, old)).unwrap_or_default();
+        let is_regained = added.iter().any(|it| [*it, whole, 0].iter().any(|it| lost.contains(it)));
+        lost.retain(|it| !added.contains(it));
+        lost.extend(old.map_or_else(|| vec![whole], |old| only_in(old, new)));
+        if lost.len() > LOST_MAX {
+            *lost = BTreeSet::from([0]);
+        }
+        is_regained
     }
 }
 
@@ -171,7 +194,11 @@ impl Snapshots {
                     // The held rows can have the old columns.
                     self.held = None;
                 }
-                if old.is_none_or(|old| schema::changes_rows(&old, shape)) {
+                // MySQL's source learns the names from the logged statements.
+                let is_regained = self.has_copies
+                    && shape.engine == "postgresql"
+                    && self.progress.regains_column(table, old.as_ref(), shape);
+                if is_regained || old.is_none_or(|old| schema::changes_rows(&old, shape)) {
                     // The last key that was read can have other columns, or another place in the order.
                     for job in self.progress.jobs.iter_mut().filter(|job| job.table == *table) {
                         *job = Job::new(table.clone(), job.request, job.sweeps);

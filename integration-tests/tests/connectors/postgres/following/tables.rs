@@ -65,6 +65,43 @@ fn a_copy_gets_the_values_that_alter_table_writes_to_an_idle_table() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_column_that_returns_later_does_not_keep_its_old_values() {
+    let tables = ["running", "paused"];
+    let case = Case::start(&create(&tables), &fill(&tables), json!({"tables": tables}));
+    case.wait_until_equal(&tables);
+    let remove =
+        |table: &str| format!("ALTER TABLE {table} DROP n; INSERT INTO {table} VALUES (4)");
+    let await_row = |table: &str| {
+        let count = format!("SELECT count(*) FROM {table}");
+        case.cluster.wait("copy", "the new row", || case.server.sql("copy", &count) == "4");
+    };
+    case.sql(&remove("running"));
+    await_row("running");
+    case.behind(&remove("paused"));
+    await_row("paused");
+    case.cluster.ok("flow snapshot copy paused --wait --yes", "");
+    case.sql("ALTER TABLE running ADD n int; ALTER TABLE paused ADD n int");
+    case.wait_until_equal(&tables);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_gets_the_changes_of_a_table_that_was_unlogged_for_a_time() {
+    let (server, cluster) = super::capture::start(&create(&["t"]));
+    server.admin("shop", "CREATE PUBLICATION everything FOR ALL TABLES");
+    let case = Case { cluster, server };
+    case.sql(&fill(&["t"]));
+    case.save(json!({"tables": "t", "publication": "everything"}));
+    super::wait_until_streaming(&case.cluster, "copy");
+    case.wait_until_equal(&["t"]);
+    case.behind(
+        "ALTER TABLE t SET UNLOGGED; UPDATE t SET id = 9 WHERE id = 1; ALTER TABLE t SET LOGGED",
+    );
+    case.wait_until_equal(&["t"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn a_copy_follows_partitions_and_a_new_empty_one_causes_no_snapshot() {
     let tables = ["attached", "detached", "truncated", "brief", "grown"];
     let divide = |it: &str| {

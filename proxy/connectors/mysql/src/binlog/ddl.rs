@@ -24,7 +24,7 @@ pub(crate) enum Effect {
 pub(crate) struct Alteration {
     pub columns: Columns,
     pub rows: Rows,
-    /// The names of the dropped columns, in lowercase.
+    /// The names of the dropped columns and the old names of the renamed ones, in lowercase.
     pub dropped: Vec<String>,
     /// Everything that could be the name of an added column, in lowercase.
     pub added: Vec<String>,
@@ -145,9 +145,18 @@ impl Alteration {
                 self.dropped.extend(names.next().filter(|_| !is(NO_COLUMN)));
                 (Columns::Changed, Rows::Kept)
             }
-            "RENAME" if is(&["COLUMN"]) => (Columns::Changed, Rows::Changed),
-            "CHANGE" if names.next() != names.next() => (Columns::Changed, Rows::Changed),
-            "CHANGE" | "MODIFY" if has(&["AS"]) => (Columns::Changed, Rows::Changed),
+            "RENAME" if is(&["COLUMN"]) => {
+                self.dropped.extend(names.next());
+                (Columns::Changed, Rows::Changed)
+            }
+            "CHANGE" if names.clone().next() != names.clone().nth(1) => {
+                self.dropped.extend(names.next());
+                (Columns::Changed, Rows::Changed)
+            }
+            // `AUTO_INCREMENT` gives new numbers to the rows that have a zero.
+            "CHANGE" | "MODIFY" if has(&["AS", "AUTO_INCREMENT", "SERIAL"]) => {
+                (Columns::Changed, Rows::Changed)
+            }
             "CHANGE" | "MODIFY" | "CONVERT" => (Columns::Changed, Rows::Converted),
             _ => Default::default(),
         }
@@ -236,7 +245,7 @@ mod tests {
             ("ALTER TABLE a ADD b text DEFAULT 'x'", "d.a Appended Changed"),
             ("ALTER TABLE a DROP COLUMN B, DROP KEY i", "d.a Changed Keptb"),
             ("ALTER TABLE a CHANGE b B bigint", "d.a Changed Converted"),
-            ("ALTER TABLE a CHANGE b c int", "d.a Changed Changed"),
+            ("ALTER TABLE a CHANGE b c int", "d.a Changed Changedb"),
             ("ALTER TABLE a TRUNCATE PARTITION p, q", "d.a Kept Changed"),
             (
                 "ALTER TABLE a EXCHANGE PARTITION p WITH TABLE b",

@@ -31,6 +31,8 @@ pub(super) struct Candidate {
     /// The name with its schema, quoted for SQL.
     pub(super) qualified: String,
     pub(super) is_published: bool,
+    /// Whether `SET UNLOGGED` is possible. Only a publication that lists the table by name prevents it.
+    pub(super) can_be_unlogged: bool,
     /// The reasons why its changes cannot be read, or why publishing it would make the application's statements fail.
     pub(super) defects: Vec<Finding>,
     /// The rights and settings that are needed to begin reading it, but not to continue.
@@ -208,7 +210,8 @@ fn details(oids: &str, config: &Config, version: u32) -> String {
               AND part.relkind = 'r' AND part.relreplident <> 'f' AND {part_key} <> '{{}}' LIMIT 1),
            to_json({key}), relreplident = 'f', relfilenode, a.names, a.versions, a.dropped % 256, relnatts % 256,
            (SELECT json_agg(attname) FROM pg_index JOIN pg_attribute ON attrelid = indrelid
-            WHERE indrelid = c.oid AND indisprimary AND NOT indimmediate AND attnum = ANY (indkey[0:indnkeyatts - 1]))
+            WHERE indrelid = c.oid AND indisprimary AND NOT indimmediate AND attnum = ANY (indkey[0:indnkeyatts - 1])),
+           NOT EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid)
          FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, LATERAL (
            SELECT json_agg(attname ORDER BY attnum) AS names, string_agg(xmin::text, ',' ORDER BY attnum) AS versions,
              count(*) FILTER (WHERE attisdropped) AS dropped
@@ -249,6 +252,7 @@ fn candidate(
         has_full_identity: record.flag(18),
         qualified: record.text(3),
         is_published: record.flag(6),
+        can_be_unlogged: record.flag(25),
         defects,
         prerequisites: prerequisites(record, config),
     })

@@ -94,7 +94,11 @@ impl Mark {
     /// Whether `ALTER TABLE` has rewritten the table or exchanged a column. `VACUUM FULL` changes only the file.
     pub(super) fn is_rewritten_since(self, old: Self) -> bool {
         let differs = |part: std::ops::Range<usize>| self.0[part.clone()] != old.0[part];
-        differs(4..6) && differs(6..8) || differs(8..9) && differs(9..10)
+        self.has_other_file(old) && differs(6..8) || differs(8..9) && differs(9..10)
+    }
+
+    pub(super) fn has_other_file(self, old: Self) -> bool {
+        self.0[4..6] != old.0[4..6]
     }
 }
 

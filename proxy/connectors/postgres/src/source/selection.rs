@@ -66,8 +66,11 @@ pub(super) async fn select(
         output.renew(oid, due);
     }
     for table in &tables {
-        let is_rewritten =
-            marks.get(&table.oid).is_some_and(|old| table.mark.is_rewritten_since(*old));
+        // A table that was unlogged for a time has only a new file to show for it.
+        let is_rewritten = marks.get(&table.oid).is_some_and(|old| {
+            table.mark.is_rewritten_since(*old)
+                || table.can_be_unlogged && table.mark.has_other_file(*old)
+        });
         let is_known = marks.contains_key(&table.oid);
         let has_other_parts =
             note_parts(session, table, is_known, &tables, &mut output.position).await?;
