@@ -100,6 +100,32 @@ fn the_check_compares_computed_tables_with_their_sources() {
     }
 }
 
+#[test]
+#[ignore = "needs MariaDB"]
+fn a_flow_waits_while_the_case_of_a_name_keeps_a_column_from_being_excluded() {
+    let database = Database::start_with(Flavor::MariaDb, "--lower-case-table-names=1");
+    let (server, cluster) = (&Server::MySql(database), &cluster());
+    server.create("shop");
+    server.create("shop_copy");
+    server.sql(
+        "shop",
+        "CREATE TABLE Users (id int PRIMARY KEY, secret text); INSERT INTO Users VALUES (1, 'x')",
+    );
+    let mut flow = flow("shop", server, server, true);
+    flow["flows"][0]["source"]["config"]["exclude"] = "Drafts".into();
+    flow["flows"][0]["source"]["config"]["excludeColumns"] = "Users.secret".into();
+    cluster.apply(&flow.to_string());
+    cluster.wait_for_reason("shop", "write `shop.users`");
+    let findings = printed(&cluster.run("flow check shop", ""));
+    assert!(findings.contains("`shop.Drafts` in `exclude`"), "{findings}");
+    flow["flows"][0]["source"]["config"]["excludeColumns"] = "users.secret".into();
+    cluster.apply(&flow.to_string());
+    cluster.wait("shop", "the row without its secret", || {
+        server.sql("shop_copy", "SHOW TABLES LIKE 'users'") == "users"
+            && server.sql("shop_copy", "SELECT * FROM users") == "1"
+    });
+}
+
 /// A flow from the database `name` to the database `NAME_copy`.
 fn flow(name: &str, from: &Server, to: &Server, evolves: bool) -> Value {
     let config = json!({"table": "$.data.source.table", "mode": "cdc", "evolveSchema": evolves});

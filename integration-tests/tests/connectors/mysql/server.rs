@@ -45,9 +45,15 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn start(flavor: Flavor) -> Self {
+        Self::start_with(flavor, "--lower-case-table-names=0")
+    }
+
+    /// `option` also applies while the data directory is created.
+    pub(super) fn start_with(flavor: Flavor, option: &str) -> Self {
         let (folder, port) = (Folder::new(), free_port());
         let (tls, path) = (certificates().write(&folder), folder.path().display().to_string());
-        let common = format!("--no-defaults --user=root --datadir={path}/data --tmpdir={path}");
+        let common =
+            format!("--no-defaults --user=root --datadir={path}/data --tmpdir={path} {option}");
         let (installer, install, server, options): (PathBuf, _, PathBuf, _) = match flavor {
             Flavor::MariaDb => (
                 "mariadb-install-db".into(),

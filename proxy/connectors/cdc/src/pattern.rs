@@ -72,6 +72,18 @@ impl TablePatterns {
             && !self.excluded.iter().any(is_match)
     }
 
+    /// The patterns whose namespace or table has an uppercase letter, each with the name of its parameter.
+    pub fn with_uppercase(&self) -> Vec<(&'static str, String)> {
+        let included = self.included.iter().map(|it| (TABLES.name, it));
+        let excluded = self.excluded.iter().map(|it| (TABLES_EXCLUDED.name, it));
+        let columns = self.columns.iter().map(|it| (COLUMNS_EXCLUDED.name, &it.0));
+        let all = included
+            .chain(excluded)
+            .chain(columns)
+            .map(|(key, it)| (key, format!("{}.{}", it.0, it.1)));
+        all.filter(|(_, it)| *it != it.to_lowercase()).collect()
+    }
+
     /// The patterns of `tables` that match none of these pairs of namespace and table.
     pub fn unmatched(&self, tables: &[(&str, &str)]) -> Vec<String> {
         let is_unused = |pattern: &&(String, String)| {

@@ -27,6 +27,7 @@ pub(super) async fn check(capture: &Capture) -> Result<Vec<Finding>, Failure> {
     let [account] = session.one("SELECT CURRENT_USER()", &[]).await?;
     let (account, findings) = (quote_account(&account), facts.wrong_settings());
     let mut check = Check { capture, facts: &facts, session, account, findings };
+    check.findings.extend(misspelled(capture, &facts));
     let (tables, unmatched) = capture.list_tables(&mut check.session).await?;
     if facts.variable("log_bin") == "ON" {
         check.binlog(&tables).await?;
@@ -46,6 +47,22 @@ pub(super) async fn check(capture: &Capture) -> Result<Vec<Finding>, Failure> {
             .push(Finding::warning(format!("a new flow cannot begin: {}", failure.message)));
     }
     Ok(check.findings)
+}
+
+/// The patterns that cannot match, because the server converts names to lowercase. A flow must not run while it would
+/// pass on a column that the user has excluded.
+pub(super) fn misspelled(capture: &Capture, facts: &Facts) -> Vec<Finding> {
+    if facts.variable("lower_case_table_names") != "1" {
+        return Vec::new();
+    }
+    let finding = |(key, table): (&str, String)| {
+        let problem = format!(
+            "`{table}` in `{key}` matches no table, because the server stores names in lowercase"
+        );
+        let finding = Finding::error(problem).fixed_by(format!("write `{}`", table.to_lowercase()));
+        Finding { is_warning: key != cdc::COLUMNS_EXCLUDED.name, ..finding }
+    };
+    capture.patterns.with_uppercase().into_iter().map(finding).collect()
 }
 
 impl Check<'_> {

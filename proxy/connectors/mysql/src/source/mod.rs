@@ -91,7 +91,9 @@ impl Source for Capture {
 async fn start(capture: &Capture, stored: Option<&str>) -> Result<(Facts, Position), SourceError> {
     let mut session = capture.session().await?;
     let facts = Facts::read(&mut session).await?;
-    let wrong: Vec<String> = facts.wrong_settings().iter().map(Finding::to_string).collect();
+    let findings = [facts.wrong_settings(), check::misspelled(capture, &facts)].concat();
+    let wrong: Vec<String> =
+        findings.iter().filter(|it| !it.is_warning).map(Finding::to_string).collect();
     if !wrong.is_empty() {
         return Err(SourceError(wrong.join(" ")));
     }
