@@ -116,6 +116,9 @@ pub struct Delivery<'a> {
     pub traceparent: Option<&'a str>,
     /// Set if a flow delivers exactly once. All events of a batch then belong to the same stream.
     pub place: Option<Place<'a>>,
+    /// The offset of an earlier event of the stream that the sink has accepted. If its stored place is lower, the
+    /// receiver has lost events.
+    pub accepted: Option<i64>,
     /// A number from [`Delivery::version_of`] that is higher for later events of a queue, and the same in every attempt.
     /// A receiver can use it to ignore a repeated or delayed write.
     pub version: Option<i64>,
@@ -124,7 +127,16 @@ pub struct Delivery<'a> {
 impl<'a> Delivery<'a> {
     /// A first attempt that belongs to no replay, trace or stream.
     pub fn new(event: &'a Event, id: &'a str) -> Self {
-        Self { event, id, attempt: 1, replay: None, traceparent: None, place: None, version: None }
+        Self {
+            event,
+            id,
+            attempt: 1,
+            replay: None,
+            traceparent: None,
+            place: None,
+            accepted: None,
+            version: None,
+        }
     }
 
     /// The version of a message with this store time and queue offset. The time dominates, so versions keep increasing

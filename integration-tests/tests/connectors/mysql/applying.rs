@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::server::{Database, Flavor};
 use crate::contract::{PASSWORD, USER};
 use crate::postgres::server::Postgres;
-use crate::support::Cluster;
+use crate::support::{Cluster, printed};
 
 type Scenario = (&'static str, fn(&Target<'_>));
 
@@ -22,6 +22,8 @@ const SCENARIOS: &[Scenario] = &[
     ("rowless", schema_events_and_tombstones_are_skipped),
     ("evolution", tables_grow_by_themselves_and_shrink_by_hand),
     ("zeros", values_that_postgres_cannot_store_are_replaced_unless_refused),
+    ("restored", a_copy_waits_if_its_database_has_lost_commits),
+    ("triggers", the_check_warns_of_a_trigger_on_a_copy),
     ("large", a_large_row_arrives_whole),
 ];
 
@@ -353,6 +355,51 @@ fn values_that_postgres_cannot_store_are_replaced_unless_refused(target: &Target
     }
     target.save(json!({}));
     target.expect("SELECT * FROM t", "1||-infinity|a\u{fffd}|\"\u{fffd}\"");
+}
+
+fn a_copy_waits_if_its_database_has_lost_commits(target: &Target<'_>) {
+    let Target { name, cluster, .. } = target;
+    let insert = |id: u32| target.publish(&[change("c", "t", json!({"id": id}))]);
+    let ids = "SELECT id FROM t ORDER BY id";
+    target.sql("CREATE TABLE t (id int PRIMARY KEY)");
+    target.save(json!({}));
+    insert(1);
+    target.expect(ids, "1");
+    let earlier = target.sql("SELECT max(position) FROM ferromq_positions");
+    insert(2);
+    target.expect(ids, "1 2");
+    target.sql(&format!(
+        "DELETE FROM t WHERE id = 2; UPDATE ferromq_positions SET position = {earlier} WHERE position > 0"
+    ));
+    insert(3);
+    target.expect_wait("lacks changes that the flow has already written");
+    // A changed definition starts the task again.
+    target.save(json!({"unknownFields": "ignore"}));
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    target.expect_wait("lacks changes that the flow has already written");
+    assert_eq!(target.sql(ids), "1");
+    cluster.ok(&format!("flow skip {name} copy --yes"), "");
+    insert(4);
+    target.expect(ids, "1 3 4");
+
+    target.sql("DELETE FROM t; DELETE FROM ferromq_positions");
+    cluster.ok(&format!("flow reset {name} --yes"), "");
+    target.expect(ids, "1 2 3 4");
+}
+
+fn the_check_warns_of_a_trigger_on_a_copy(target: &Target<'_>) {
+    target.sql("CREATE TABLE t (id int PRIMARY KEY, version int)");
+    target.sql(target.server.either(
+        "CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.version = 1; RETURN NEW; END';
+         CREATE TRIGGER bump BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION bump()",
+        "CREATE TRIGGER bump BEFORE UPDATE ON t FOR EACH ROW SET NEW.version = 1",
+    ));
+    target.save(json!({"table": "t"}));
+    let check = || printed(&target.cluster.run(&format!("flow check {}", target.name), ""));
+    let findings = check();
+    assert!(findings.contains("the trigger bump fires"), "{findings}");
+    target.sql(target.server.either("ALTER TABLE t DISABLE TRIGGER bump", "DROP TRIGGER bump"));
+    assert!(!check().contains("bump"));
 }
 
 fn a_large_row_arrives_whole(target: &Target<'_>) {

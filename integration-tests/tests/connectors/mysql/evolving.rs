@@ -101,6 +101,35 @@ fn the_check_compares_computed_tables_with_their_sources() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
+fn a_timestamp_in_canals_envelope_keeps_its_instant_in_another_time_zone() {
+    let (from, cluster) = (&Server::MySql(Database::start(Flavor::MariaDb)), &cluster());
+    let to = &Server::Postgres(Postgres::start(&[], &[]));
+    from.create("shop");
+    to.create("shop_copy");
+    from.sql(
+        "shop",
+        "CREATE TABLE t (at timestamp DEFAULT '2000-01-01' PRIMARY KEY, local datetime);
+         INSERT INTO t VALUES (from_unixtime(100), '2026-01-01 08:00'), (from_unixtime(200), NULL)",
+    );
+    to.sql(
+        "shop_copy",
+        "CREATE TABLE t (at timestamptz PRIMARY KEY, local timestamp);
+         ALTER DATABASE shop_copy SET TimeZone = 'Asia/Shanghai'",
+    );
+    let mut flow = flow("shop", from, to, false);
+    flow["flows"][0]["source"]["config"]["envelope"] = "canal".into();
+    flow["flows"][0]["targets"][0]["config"]["table"] = "t".into();
+    cluster.apply(&flow.to_string());
+    let query =
+        "SELECT extract(epoch FROM at)::int, extract(hour FROM local)::int FROM t ORDER BY 1";
+    let expect = |rows: &str| cluster.wait("shop", rows, || to.sql("shop_copy", query) == rows);
+    expect("100|8\n200|");
+    from.sql("shop", "DELETE FROM t WHERE local IS NULL; UPDATE t SET at = from_unixtime(300)");
+    expect("300|8");
+}
+
+#[test]
 #[ignore = "needs MariaDB"]
 fn a_flow_waits_while_the_case_of_a_name_keeps_a_column_from_being_excluded() {
     let database = Database::start_with(Flavor::MariaDb, "--lower-case-table-names=1");

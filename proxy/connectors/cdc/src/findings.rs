@@ -21,6 +21,14 @@ pub fn by_copy<T: Ord>(
     groups
 }
 
+/// The warning for a trigger that fires when a target writes to a copy.
+pub fn trigger_warning(table: &str, trigger: &str) -> Finding {
+    Finding::warning(format!(
+        "the trigger {trigger} fires for the changes that are copied to {table}; if it alters rows, the copy differs \
+         from its source, whose own triggers have already run"
+    ))
+}
+
 impl TargetOptions {
     /// Compares an existing copy with its source. `statement` writes the statement for an alteration.
     pub fn check_copy(

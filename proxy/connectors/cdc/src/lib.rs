@@ -17,10 +17,11 @@ mod steps;
 mod types;
 mod value;
 mod writer;
+mod zones;
 
 pub use alterations::{Alteration, CopyShape, NewColumn};
 pub use evolution::{Description, Evolution, SCHEMAS_TABLE};
-pub use findings::by_copy;
+pub use findings::{by_copy, trigger_warning};
 pub use key::{changes_no_row, key_of_row, key_values};
 pub use origin::Origin;
 pub use parameters::{
@@ -38,6 +39,7 @@ pub use steps::Work;
 pub use types::{Engine, SqlType};
 pub use value::{Envelope, Field, Op, Value, field, parse_row, row_to_json};
 pub use writer::{Column, Format, Header, Table, Writer, sql_type};
+pub use zones::with_zones;
 
 #[cfg(test)]
 mod tests;

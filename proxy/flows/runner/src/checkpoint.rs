@@ -69,6 +69,9 @@ pub(crate) struct Work {
     /// The progress in a partition of an outside source, after its first chunk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) partition: Option<Bookmark>,
+    /// The last event that a target with stored positions has accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) accepted: Option<Accepted>,
     pub(crate) counts: Counts,
     /// Unlike the counts of a batch, these are always totals.
     pub(crate) tally: Tally,
@@ -110,6 +113,15 @@ pub(crate) struct Newest {
     pub(crate) time_ms: i64,
     /// The time at which the last event was written.
     pub(crate) at_ms: i64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Accepted {
+    /// The number of the event in its stream.
+    pub(crate) number: i64,
+    /// The flow's number of resets at that time. After a reset, the target may begin again without its data.
+    pub(crate) position_resets: u32,
 }
 
 /// A promotion has given the task's work to another site. The task does not run until the flow's state is replaced.

@@ -36,6 +36,8 @@ pub(crate) struct Deliverer {
     pub(crate) guarantee: Guarantee,
     /// The name of the stream, if the target recognizes repeated deliveries.
     pub(crate) stream: Option<String>,
+    /// See [`Delivery::accepted`].
+    pub(crate) accepted: Option<i64>,
     /// The task that reads the outbox, if there is one.
     pub(crate) spec: Option<Spec>,
     opened: Mutex<Option<Arc<Opened>>>,
@@ -71,6 +73,7 @@ impl Deliverer {
             index,
             guarantee: Guarantee::AtLeastOnce,
             stream: None,
+            accepted: None,
             spec: None,
             opened: Mutex::default(),
             next_attempt: Mutex::new(clock::instant()),
@@ -268,8 +271,9 @@ impl Deliverer {
     ) -> Result<Attempt<'p>, (SinkError, bool)> {
         let (target, timeout_ms) = (&opened.target, opened.target.target.timeout_ms);
         self.wait_for_rate(target.target.rate_per_second, 1).await;
+        let (stream, accepted) = (self.stream.as_deref(), self.accepted);
         let deliveries: Vec<Delivery<'_>> =
-            batch.iter().map(|it| it.delivery(attempt, self.stream.as_deref())).collect();
+            batch.iter().map(|it| Delivery { accepted, ..it.delivery(attempt, stream) }).collect();
         let writing = outside::caught(opened.sink.write(&deliveries));
         let written = match tokio::time::timeout(Duration::from_millis(timeout_ms), writing).await {
             Ok(written) => written.unwrap_or_else(|panic| Err(SinkError::retryable(panic))),

@@ -120,3 +120,26 @@ fn both_forms_of_keys_are_read_and_other_events_are_skipped() {
     let ids = || server.sql("SELECT id FROM users FINAL ORDER BY id FORMAT TSV");
     cluster.wait("changes", "the rows", || ids() == "1\n3\n");
 }
+
+#[test]
+#[ignore = "needs chdb"]
+fn a_timestamp_in_canals_envelope_keeps_its_instant() {
+    let (server, cluster) = (ClickHouse::start(), Cluster::start());
+    server.sql(
+        "CREATE TABLE t (id Int32, at DateTime('Asia/Shanghai'), v UInt64, d UInt8) \
+         ENGINE ReplacingMergeTree(v, d) ORDER BY id",
+    );
+    script::save_connection(&cluster);
+    let change = r#"{"data":[{"id":"1","at":"1970-01-02 00:00:00"}],"mysqlType":{"at":"timestamp"},"type":"INSERT"}"#;
+    cluster.publish("rows", &[change]);
+    let config = json!({"url": server.0.url(), "mode": "cdc", "table": "t"});
+    let flow = json!({
+        "name": "rows",
+        "source": {"type": "rocketmq", "config": {"topic": "rows", "start": "earliest"}},
+        "steps": [{"set": {"type": "mysql.insert"}}],
+        "targets": [{"name": "out", "type": "clickhouse", "connection": "server", "config": config}],
+    });
+    cluster.apply(&json!({"flows": [flow]}).to_string());
+    let seconds = || server.sql("SELECT toUnixTimestamp(at) FROM t FORMAT TSV");
+    cluster.wait("rows", "the instant", || seconds() == "86400\n");
+}

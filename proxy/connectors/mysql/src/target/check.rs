@@ -4,7 +4,7 @@ use cdc::{Mode, TargetOptions};
 use connector::Finding;
 
 use super::positions::Positions;
-use super::table::{Table, check_engine};
+use super::table::{TRIGGERS, Table, check_engine};
 use crate::column::TableName;
 use crate::session::{Failure, Session, quote, quote_account};
 
@@ -64,6 +64,12 @@ pub(super) async fn table(
         let fix =
             grant(session, &["CREATE", "ALTER"], &format!("{}.*", quote(&name.database))).await?;
         findings.push(Finding::error(format!("the account cannot create {name}")).fixed_by(fix));
+    }
+    if options.mode == Mode::Cdc {
+        for [trigger] in session.select(TRIGGERS, &[&name.database, &name.table]).await? {
+            let fix = format!("DROP TRIGGER {}.{};", quote(&name.database), quote(&trigger));
+            findings.push(cdc::trigger_warning(&name.to_string(), &trigger).fixed_by(fix));
+        }
     }
     Ok((table, findings))
 }

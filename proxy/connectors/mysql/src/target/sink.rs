@@ -196,10 +196,14 @@ impl Database {
     }
 
     /// Locks the position of a batch, and returns the number of its events that earlier attempts have written.
-    async fn lock(&self, session: &mut Session, batch: &[Delivery<'_>]) -> Result<usize, Failure> {
+    async fn lock(
+        &self,
+        session: &mut Session,
+        batch: &[Delivery<'_>],
+    ) -> Result<usize, SinkError> {
         let Some(last) = batch.last().and_then(|it| it.place) else { return Ok(0) };
         let stored = self.positions.lock(session, last.stream).await?;
-        Ok(batch.partition_point(|it| it.place.is_some_and(|place| place.offset <= stored)))
+        self.options.written(batch, stored)
     }
 
     async fn rows(

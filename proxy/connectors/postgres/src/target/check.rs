@@ -26,6 +26,7 @@ pub(super) async fn table(
             let mut findings = rights_and_key(client, &table, options.mode).await?;
             if options.mode == Mode::Cdc {
                 findings.extend(copy(client, &table, options.evolves).await?);
+                findings.extend(triggers(client, &table.destination.name).await?);
             }
             return Ok((Some(table), findings));
         }
@@ -95,6 +96,20 @@ async fn copy(client: &mut Client, table: &Table, evolves: bool) -> Result<Vec<F
         findings.push(finding.fixed_by(format!("ALTER TABLE {name} OWNER TO {user};")));
     }
     Ok(findings)
+}
+
+/// Triggers with `ENABLE ALWAYS` or `ENABLE REPLICA` are meant for copied changes.
+async fn triggers(client: &mut Client, table: &str) -> Result<Vec<Finding>> {
+    let query = format!(
+        "SELECT quote_ident(tgname) FROM pg_trigger WHERE tgrelid = {}::regclass AND NOT tgisinternal
+           AND tgenabled = 'O' AND current_setting('session_replication_role') <> 'replica' ORDER BY 1",
+        literal(table)
+    );
+    let warning = |name: String| {
+        cdc::trigger_warning(table, &name)
+            .fixed_by(format!("ALTER TABLE {table} DISABLE TRIGGER {name};"))
+    };
+    Ok(client.query(&query).await?.iter().map(|it| warning(it.text(0))).collect())
 }
 
 /// The finding for a table whose columns cannot be read. It has a fix if the user may not use the table's schema.

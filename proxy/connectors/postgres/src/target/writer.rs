@@ -190,9 +190,13 @@ impl Writer {
     }
 
     /// Begins a transaction, and returns the number of events that earlier attempts have written.
-    async fn begin(&self, connection: &mut Connection, batch: &[Delivery<'_>]) -> Result<usize> {
+    async fn begin(
+        &self,
+        connection: &mut Connection,
+        batch: &[Delivery<'_>],
+    ) -> Result<usize, SinkError> {
         let Some(last) = batch.last().and_then(|delivery| delivery.place) else {
-            return connection.client.query(&self.begin).await.map(|_| 0);
+            return Ok(connection.client.query(&self.begin).await.map(|_| 0)?);
         };
         if !connection.has_positions {
             positions::ensure(&mut connection.client).await?;
@@ -200,7 +204,7 @@ impl Writer {
         }
         let begin = format!("{}; {}", self.begin, positions::lock(last.stream));
         let stored: i64 = connection.client.query_one(&begin).await?.parsed(0)?;
-        Ok(batch.partition_point(|it| it.place.is_some_and(|place| place.offset <= stored)))
+        self.options.written(batch, stored)
     }
 
     /// Sends inserts in parts, so that the server stores one part while the next is encoded. The last part stays in the

@@ -44,7 +44,7 @@ pub(super) async fn write(sink: &ClickHouse, batch: &[Delivery<'_>]) -> Result<(
             continue;
         }
         let event = target.outgoing(delivery)?;
-        let payload = target.document(&event)?;
+        let payload = cdc::with_zones(&event, target.document(&event)?);
         let number = delivery.version.unwrap_or_else(|| Delivery::version_of(now_ms, at as i64));
         for change in Change::parse(&payload).map_err(SinkError::refused)? {
             let name = sink.table_of(&event)?;
