@@ -69,6 +69,7 @@ pub struct Route {
     pub(crate) handler: Handler,
     pub(crate) effect: Effect,
     effect_of: Option<fn(&Request) -> Effect>,
+    pub(crate) amend_refusal: fn(&mut Error),
     pub(crate) body_bytes_max: usize,
     pub(crate) query: Option<SchemaOf>,
     parameters: OnceLock<Vec<Parameter>>,
@@ -104,6 +105,7 @@ impl Route {
             handler,
             effect: if is_get { Effect::Read } else { Effect::Change },
             effect_of: None,
+            amend_refusal: |_| {},
             body_bytes_max: BODY_BYTES_MAX,
             query: None,
             parameters: OnceLock::new(),
@@ -143,6 +145,12 @@ impl Route {
     /// Computes the effect for each request, on a route that serves several operations.
     pub fn effect_by(&mut self, effect_of: fn(&Request) -> Effect) -> &mut Self {
         self.effect_of = Some(effect_of);
+        self
+    }
+
+    /// Changes the error of a request that is refused before the handler runs, for the clients of another product.
+    pub fn amend_refusals(&mut self, amend: fn(&mut Error)) -> &mut Self {
+        self.amend_refusal = amend;
         self
     }
 

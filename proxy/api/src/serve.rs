@@ -147,7 +147,10 @@ impl Endpoint {
         let is_amazon = amazon_operation(&request).is_some();
         let mut reply = match self.admit(request).await {
             Ok(input) => self.answer(input).await,
-            Err(error) => refusal(error, is_amazon, is_browser),
+            Err(mut error) => {
+                (self.route.amend_refusal)(&mut error);
+                refusal(error, is_amazon, is_browser)
+            }
         };
         if self.route.effect != Effect::Messages || is_browser {
             for (name, value) in [

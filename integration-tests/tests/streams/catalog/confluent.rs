@@ -41,7 +41,7 @@ fn subjects_are_registered_configured_imported_and_deleted() {
         ask(&api, &format!("POST /subjects/{subject}/versions"), body)
     };
     ask(&api, "PUT /config/state", &json!({"compatibility": "BACKWARD_TRANSITIVE"}));
-    expect(&api, "GET /subjects => []");
+    expect(&api, "GET /subjects => []\nGET / => {}");
     let [first, second] =
         [&["A"][..], &["A", "B"]].map(|it| register("state", &state(it))["id"].clone());
     assert_eq!(register("state", &state(&["A"]))["id"], first);
@@ -100,6 +100,128 @@ fn subjects_are_registered_configured_imported_and_deleted() {
 }
 
 #[test]
+fn references_to_two_versions_of_an_avro_type_are_refused_and_never_guessed() {
+    let (_server, api) = start();
+    let register = |subject: &str, body: &Value| {
+        ask(&api, &format!("POST /subjects/{subject}/versions"), body)
+    };
+    register("state", &state(&["NEW", "PAID"]));
+    register("state", &state(&["NEW", "CANCELLED", "PAID"]));
+    let line =
+        json!({"type": "record", "name": "Line", "fields": [{"name": "state", "type": "State"}]});
+    register(
+        "line",
+        &json!({"schema": line.to_string(), "references": list_of_states()["references"]}),
+    );
+    let order = |version: u32| {
+        json!({"schema": r#"["State","Line"]"#, "references": [
+            {"name": "State", "subject": "state", "version": version},
+            {"name": "Line", "subject": "line", "version": 1}]})
+    };
+    assert_eq!(register("same-value", &order(1))["version"], 1);
+    assert_eq!(register("orders-value", &order(2)), 42201);
+
+    let mut imported = order(2);
+    imported["id"] = 7.into();
+    ask(&api, "PUT /mode/orders-value", &json!({"mode": "IMPORT"}));
+    assert_eq!(register("orders-value", &imported)["id"], 7);
+    // The second symbol is PAID for Python's serializer, and CANCELLED for Java's.
+    for symbol in ['\0', '\x02', '\x04'] {
+        let body = format!("\0\0\0\0\x07\0{symbol}");
+        let message = json!([{"body": body, "orderBy": "a"}]);
+        assert!(api.call("POST", "/v1/topics/orders/messages", &message).0 < 300);
+    }
+    let sql = format!("sql - -o jsonl --proxy {}", api.shell.proxy);
+    let rows = api.shell.ok(&sql, "SELECT body ->> '$' AS s FROM topic('orders')");
+    assert_eq!(
+        Vec::from_iter(rows.lines()),
+        [r#"{"s":"NEW"}"#, r#"{"s":null}"#, r#"{"s":"PAID"}"#]
+    );
+    let (status, refusal) =
+        api.call("POST", "/v1/topics/orders/publish?schemaId=7", &json!("PAID"));
+    assert!(
+        status == 400 && refusal.to_string().contains("several versions of `State`"),
+        "{refusal}"
+    );
+
+    ask(&api, "PUT /mode/orders-value", &json!({"mode": "READWRITE"}));
+    ask(&api, "PUT /config/orders-value", &json!({"compatibility": "FORWARD"}));
+    assert_eq!(register("orders-value", &order(1))["version"], 2);
+}
+
+#[test]
+fn one_url_cannot_stand_for_the_json_schemas_of_two_subjects() {
+    let (_server, api) = start();
+    let register = |subject: &str, schema: Value, references: &[(&str, &str)]| {
+        let reference = |it: &(&str, &str)| json!({"name": it.0, "subject": it.1, "version": 1});
+        let references = Value::from_iter(references.iter().map(reference));
+        let body =
+            json!({"schemaType": "JSON", "schema": schema.to_string(), "references": references});
+        ask(&api, &format!("POST /subjects/{subject}/versions"), &body)
+    };
+    for (subject, kind) in [("number", "integer"), ("text", "string"), ("same-text", "string")] {
+        register(subject, json!({"type": kind}), &[]);
+    }
+    register("customer", json!({"items": {"$ref": "id.json"}}), &[("id.json", "text")]);
+    let order = |id| {
+        let schema = json!({"anyOf": [{"$ref": "id.json"}, {"$ref": "crm/customer.json"}]});
+        register("orders-value", schema, &[("id.json", id), ("crm/customer.json", "customer")])
+    };
+    assert_eq!(order("number"), 42201);
+    assert_eq!(order("same-text")["version"], 1);
+}
+
+#[test]
+fn a_deleted_version_is_found_by_its_schema_after_its_reference_is_deleted() {
+    let (_server, api) = start();
+    ask(&api, "POST /subjects/state/versions", &state(&["A"]));
+    let registered = ask(&api, "POST /subjects/orders-value/versions", &list_of_states());
+    expect(&api, "DELETE /subjects/orders-value => [1]\nDELETE /subjects/state => [1]");
+    assert_eq!(
+        ask(&api, "POST /subjects/orders-value?deleted=true", &list_of_states()),
+        registered
+    );
+    assert_eq!(ask(&api, "POST /subjects/other-value/versions", &list_of_states()), 42201);
+}
+
+#[test]
+fn a_new_avro_schema_needs_names_that_clients_accept() {
+    let (_server, api) = start();
+    for (name, field, symbol, is_valid) in [
+        ("my-shop.Order_2", "_größe", "A1", true),
+        ("shop.my-order", "state", "A", false),
+        ("Order", "order-state", "A", false),
+        ("Order", "state", "1A", false),
+    ] {
+        let kind = json!({"type": "enum", "name": "State", "symbols": [symbol]});
+        let schema =
+            json!({"type": "record", "name": name, "fields": [{"name": field, "type": kind}]});
+        let answer = ask(&api, "POST /subjects/s/versions", &json!({"schema": schema.to_string()}));
+        assert!(if is_valid { answer.is_object() } else { answer == 42201 }, "{schema}: {answer}");
+    }
+}
+
+#[test]
+fn a_check_fails_for_a_schema_that_a_registration_refuses_as_invalid() {
+    let (_server, api) = start();
+    let field = json!({"name": "note", "type": "string", "default": null});
+    let schema = json!({"type": "record", "name": "Order", "fields": [field]}).to_string();
+    let checks = || {
+        let impact = json!({"subject": "orders-value", "format": "avro", "schema": schema});
+        let check = "POST /compatibility/subjects/orders-value/versions/latest";
+        [
+            ask(&api, check, &json!({"schema": schema})),
+            ask(&api, "POST /v1/catalog/impact", &impact),
+        ]
+    };
+    assert_eq!(checks(), [42201, 400]);
+    // An imported version is exempt.
+    ask(&api, "PUT /mode/orders-value", &json!({"mode": "IMPORT"}));
+    ask(&api, "POST /subjects/orders-value/versions", &json!({"schema": schema, "id": 7}));
+    assert!(checks().iter().all(Value::is_object));
+}
+
+#[test]
 fn a_subject_has_the_permissions_of_its_topic() {
     let first = r#"{"username":"boss","password":"open-sesame"}"#;
     let (_server, anonymous) =
@@ -145,7 +267,10 @@ fn a_subject_has_the_permissions_of_its_topic() {
         ask(&bob, "PUT /v1/buses/default/schemas/orders-value", &json!({"enforce": "reject"})),
         409
     );
-    expect(&Api::new(anonymous), "GET /subjects => 401");
+    for shell in [anonymous, Shell { user: Some(("ada", "a-wrong-secret")), ..anonymous }] {
+        let refusal = Api::new(shell).get("/v1/schema-registry/subjects");
+        assert_eq!((&refusal["error_code"], &refusal["message"]), (&json!(401), &refusal["error"]));
+    }
 }
 
 #[test]

@@ -295,7 +295,7 @@ impl ImpactRequest {
             Document { format, schema: Some(schema), references, ..Document::named(&subject.name) };
         let definition =
             document.definition(&registry).map_err(refused)?.expect("the document has a schema");
-        let new = registry.compile(definition).map_err(refused)?;
+        let new = registry.compile_for(&subject.name, definition).map_err(refused)?;
         let level = compatibility.unwrap_or_else(|| registry.compatibility(&subject.name));
         let found = check_next(&registry, subject, level, &new).map_err(refused)?;
         Ok((

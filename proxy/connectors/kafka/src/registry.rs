@@ -1,7 +1,6 @@
 //! A client of an outside schema registry with Confluent's API.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -122,17 +121,19 @@ impl Registry {
         };
         let references = |it: &Value| it["references"].as_array().cloned().unwrap_or_default();
         let (fetched, root) = (clock::instant(), self.get(path).await?);
-        let (text, mut open, mut imports) =
-            (text_of(&root, "schema")?, references(&root), BTreeMap::new());
-        while let Some(reference) = open.pop().filter(|_| imports.len() <= FILES_MAX) {
-            let Entry::Vacant(entry) = imports.entry(text_of(&reference, "name")?) else {
-                continue;
-            };
+        let (text, mut open) = (text_of(&root, "schema")?, VecDeque::from(references(&root)));
+        let (mut imports, mut seen) = (Vec::new(), HashSet::new());
+        let is_avro = root["schemaType"].as_str().is_none_or(|it| it == "AVRO");
+        while let Some(reference) = open.pop_front().filter(|_| imports.len() <= FILES_MAX) {
+            let name = text_of(&reference, "name")?;
             let path =
                 version_path(&text_of(&reference, "subject")?, reference["version"].as_i64());
-            let found = self.get(&format!("{path}?deleted=true")).await?;
-            entry.insert(text_of(&found, "schema")?);
-            open.extend(references(&found));
+            // Only Avro needs all versions that have one name.
+            if seen.insert((name.clone(), is_avro.then(|| path.clone()))) {
+                let found = self.get(&format!("{path}?deleted=true")).await?;
+                imports.push((name, text_of(&found, "schema")?));
+                open.extend(references(&found));
+            }
         }
         let kind = match root["schemaType"].as_str() {
             _ if imports.len() > FILES_MAX => {
@@ -143,8 +144,9 @@ impl Registry {
             Some("JSON") => Ok(FormatKind::Json),
             Some(_) => Err("its type is not AVRO, PROTOBUF or JSON".to_owned()),
         };
-        let bytes = text.len() + imports.values().map(String::len).sum::<usize>();
-        let compile = move || Codec::new(kind?, &text, &imports).map_err(|it| it.to_string());
+        let bytes = text.len() + imports.iter().map(|it| it.1.len()).sum::<usize>();
+        let compile =
+            move || Codec::with_references(kind?, &text, imports).map_err(|it| it.to_string());
         let codec = spawn_blocking(compile).await.map_err(SinkError::retryable)?;
         let codec = codec.map_err(|it| format!("the schema at `{path}` cannot be used: {it}"));
         let id = root["id"].as_u64().and_then(|it| it.try_into().ok());

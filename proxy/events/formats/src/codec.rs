@@ -51,6 +51,26 @@ impl Codec {
         }))
     }
 
+    /// Like [`Self::new`], for references among which a name can occur with several texts. The first text counts, but
+    /// an Avro body must give the same JSON with each text that can read it.
+    pub fn with_references(
+        kind: FormatKind,
+        text: &str,
+        references: Vec<(String, String)>,
+    ) -> Result<Self, Invalid> {
+        let (mut imports, mut others) = (BTreeMap::new(), Vec::new());
+        for it in references {
+            if *imports.entry(it.0.clone()).or_insert_with(|| it.1.clone()) != it.1 {
+                others.push(it);
+            }
+        }
+        let mut codec = Self::new(kind, text, &imports)?;
+        if let Compiled::Avro(it) = &mut codec.0 {
+            it.add_other_versions(&imports, &others);
+        }
+        Ok(codec)
+    }
+
     /// The further checks for a new schema. An imported one only has to be readable, because messages depend on it.
     pub fn validate(&self) -> Result<(), Invalid> {
         if let Compiled::Avro(it) = &self.0 { it.validate() } else { Ok(()) }

@@ -8,8 +8,8 @@ mod json_schema;
 mod output;
 mod protobuf;
 
-pub use format::{Decoder, FILES_MAX, Format, FormatKind, SCHEMA_BYTES_MAX};
 pub use avro::one_reading;
 pub use codec::Codec;
+pub use format::{Decoder, FILES_MAX, Format, FormatKind, SCHEMA_BYTES_MAX};
 pub use input::{Framing, split_prefix};
 pub use protobuf::compile::{compile_proto, proto_imports, read_descriptor_set};

@@ -207,13 +207,24 @@ impl Registry {
     }
 
     /// Validates a new definition. The result has the id of an equal schema, or else a free one.
-    pub fn compile(&self, mut definition: Definition) -> Result<Arc<Schema>, Error> {
+    pub fn compile(&self, definition: Definition) -> Result<Arc<Schema>, Error> {
+        self.compile_with(definition, false)
+    }
+
+    /// Like [`Self::compile`]. A lookup of a deleted version sets `with_deleted`, because its references can be deleted too.
+    pub fn compile_with(
+        &self,
+        mut definition: Definition,
+        with_deleted: bool,
+    ) -> Result<Arc<Schema>, Error> {
         for reference in &mut definition.references {
             reference.subject = name::canonical(&reference.subject);
             let (subject, number) = (&reference.subject, reference.version);
-            let found = self
-                .subject(subject)
-                .and_then(|it| it.live().rfind(|it| [-1, it.version.into()].contains(&number)));
+            let is_named = |it: &&Version| match it.deleted {
+                true => with_deleted && it.version > 0 && number == i64::from(it.version),
+                false => [-1, it.version.into()].contains(&number),
+            };
+            let found = self.subject(subject).and_then(|it| it.versions.iter().rfind(is_named));
             let reason =
                 || format!("the subject `{subject}` has no version {number}; register it first");
             let found = found.ok_or_else(|| Invalid::new("references", reason()))?;
@@ -221,6 +232,23 @@ impl Registry {
         }
         let schema = Schema::compile(definition, &|id| self.schema(id).cloned())?;
         Ok(schema.with_id(self.id_for(&schema)))
+    }
+
+    /// Like [`Self::compile`], for the check of a new version. It also fails if a registration would refuse the schema
+    /// as invalid.
+    pub fn compile_for(&self, name: &str, definition: Definition) -> Result<Arc<Schema>, Error> {
+        let schema = self.compile(definition)?;
+        let mut live = self.subject(name).into_iter().flat_map(Subject::live);
+        if !live.any(|it| self.schema_of(it).is_ok_and(|it| it.hash == schema.hash)) {
+            self.validate(&schema)?;
+        }
+        Ok(schema)
+    }
+
+    /// The checks from which imported versions are exempt.
+    pub(crate) fn validate(&self, schema: &Schema) -> Result<(), Error> {
+        schema.definition.check_urls(&|id| self.schema(id).cloned())?;
+        Ok(self.codec(schema)?.validate()?)
     }
 
     pub(crate) fn id_for(&self, schema: &Schema) -> u32 {

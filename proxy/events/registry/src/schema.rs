@@ -1,6 +1,6 @@
 //! A schema with its id. It never changes, and any number of versions can have it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use events::rule::Invalid;
@@ -73,12 +73,36 @@ impl Definition {
         is_plain.then(|| Exact::parse(self.text.as_bytes()).ok())?
     }
 
-    /// The texts of the direct and indirect references, by name. Of two with one name, the nearer one counts.
-    fn imports(&self, lookup: Lookup<'_>) -> Result<BTreeMap<String, String>, Error> {
-        let (mut imports, mut open) =
-            (BTreeMap::new(), std::collections::VecDeque::from(self.references.clone()));
+    /// Fails if a URL in a JSON Schema's references stands for the schemas of two subjects, because only one would apply.
+    pub(crate) fn check_urls(&self, lookup: Lookup<'_>) -> Result<(), Invalid> {
+        if self.format != FormatKind::Json {
+            return Ok(());
+        }
+        let (mut open, mut known) = (VecDeque::from(self.references.clone()), BTreeMap::new());
+        while let Some(Reference { name, subject, id, .. }) = open.pop_front() {
+            match known.get(&name) {
+                Some((other, other_id)) if *other != subject && *other_id != id => {
+                    let reason = format!(
+                        "use the name `{name:.200}` for both `{other}` and `{subject}`; give each schema its own URL"
+                    );
+                    return Err(Invalid::new("references", reason));
+                }
+                Some(_) => {}
+                None => {
+                    open.extend(lookup(id).iter().flat_map(|it| it.definition.references.clone()));
+                    known.insert(name, (subject, id));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The names and texts of the direct and indirect references, nearest first. Only for Avro, a name can occur twice.
+    fn imports(&self, lookup: Lookup<'_>) -> Result<Vec<(String, String)>, Error> {
+        let (mut imports, mut seen) = (Vec::new(), HashSet::new());
+        let mut open = VecDeque::from(self.references.clone());
         while let Some(Reference { name, id, subject, .. }) = open.pop_front() {
-            if imports.contains_key(&name) {
+            if !seen.insert((name.clone(), (self.format == FormatKind::Avro).then_some(id))) {
                 continue;
             }
             let found = lookup(id).ok_or(Error::NoSchema(id))?;
@@ -90,7 +114,7 @@ impl Definition {
                 .into());
             }
             open.extend(found.definition.references.iter().cloned());
-            imports.insert(name, found.definition.text.clone());
+            imports.push((name, found.definition.text.clone()));
             if imports.len().max(self.references.len()) > FILES_MAX {
                 let reason = format!("can lead to at most {FILES_MAX} schemas; merge some of them");
                 return Err(Invalid::new("references", reason).into());
@@ -116,7 +140,8 @@ impl Schema {
             )
             .into());
         }
-        let codec = Codec::new(definition.format, &definition.text, &definition.imports(lookup)?)?;
+        let imports = definition.imports(lookup)?;
+        let codec = Codec::with_references(definition.format, &definition.text, imports)?;
         definition.text = codec.text().to_owned();
         let identity = definition.plain_json().unwrap_or_else(|| {
             let Definition { format, references, metadata, .. } = &definition;
@@ -141,7 +166,8 @@ impl Schema {
             None => {
                 let (Definition { format, text, .. }, imports) =
                     (&self.definition, self.definition.imports(lookup)?);
-                self.codec.get_or_init(|| Codec::new(*format, text, &imports).map(Arc::new))
+                self.codec
+                    .get_or_init(|| Codec::with_references(*format, text, imports).map(Arc::new))
             }
         };
         compiled.as_ref().map_err(|it| it.clone().into())

@@ -6,7 +6,7 @@ mod session;
 
 use std::sync::Arc;
 
-use api::{Call, Effect, Permission, Result};
+use api::{Call, Effect, Error, Permission, Result};
 use registry::name::GLOBAL;
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Value, json};
@@ -23,19 +23,31 @@ pub(super) fn routes(rows: &mut Rows) {
     let summary = "Confluent's schema registry";
     // The handler checks the permission, because the owner of a subject is stored with it.
     let permission = || Permission::computed("depends on the subject", |_| Some(Vec::new()));
-    rows.add_with_caller(Method::GET, "/v1/schema-registry", summary, permission(), serve)
-        .undocumented();
+    for path in ["/v1/schema-registry", "/v1/schema-registry/"] {
+        rows.add_with_caller(Method::GET, path, summary, permission(), serve)
+            .undocumented()
+            .amend_refusals(add_error_code);
+    }
     for path in ["/v1/schema-registry/{*path}", "/v1/registry/{bus}/{*path}"] {
         for method in [Method::GET, Method::PUT, Method::DELETE] {
-            rows.add_with_caller(method, path, summary, permission(), serve).undocumented();
+            rows.add_with_caller(method, path, summary, permission(), serve)
+                .undocumented()
+                .amend_refusals(add_error_code);
         }
         rows.add_with_caller(Method::POST, path, summary, permission(), serve)
             .undocumented()
+            .amend_refusals(add_error_code)
             .effect_by(|request| match &segments(request)[..] {
                 [first, _, _] if first == "subjects" => Effect::Change,
                 _ => Effect::Read,
             });
     }
+}
+
+/// Confluent's clients show only these two fields of an error, such as that for a wrong password.
+fn add_error_code(error: &mut Error) {
+    error.fields.insert("error_code".to_owned(), error.status.as_u16().into());
+    error.fields.insert("message".to_owned(), error.message.as_str().into());
 }
 
 /// The path is split before it is decoded, because a subject may contain encoded slashes.

@@ -120,7 +120,7 @@ impl Draft<'_> {
                 .refuse(&format!("cannot get the version {version}; its next version is {next}"));
         }
         if is_checked {
-            self.registry.codec(&schema)?.validate()?;
+            self.registry.validate(&schema)?;
         }
         let compatibility =
             subject.compatibility.unwrap_or_else(|| self.registry.compatibility(GLOBAL));

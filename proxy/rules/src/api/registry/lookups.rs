@@ -149,8 +149,9 @@ pub(super) async fn by_schema(session: Session<'_>, name: &str) -> Result {
     let rounded = serde_json::from_str::<Value>(&definition.text)
         .ok()
         .filter(|_| definition.format == FormatKind::Json);
-    let compiler = registry.clone();
-    let hash = compiling(move || compiler.compile(definition)).await?.hash.clone();
+    let (compiler, with_deleted) = (registry.clone(), session.flag("deleted"));
+    let hash =
+        compiling(move || compiler.compile_with(definition, with_deleted)).await?.hash.clone();
     let with_hash = |hash: String| {
         versions.iter().rfind(|it| registry.schema_of(it).is_ok_and(|it| it.hash == hash))
     };
@@ -177,7 +178,8 @@ pub(super) async fn compatibility(
     };
     let definition = session.submitted()?.definition;
     let faults = compiling(move || {
-        let (new, level) = (registry.compile(definition)?, registry.compatibility(&name));
+        let (new, level) =
+            (registry.compile_for(&name, definition)?, registry.compatibility(&name));
         match (old, registry.subject(&name)) {
             (Some(old), _) => registry::compare(&registry, level, &old, &new),
             (None, Some(subject)) => Ok(registry::check_next(&registry, subject, level, &new)?
