@@ -1,6 +1,7 @@
 //! The proxy's HTTP routes, and the conditions under which each port serves them.
 
 mod access;
+mod lineage;
 mod messaging;
 
 use std::net::{IpAddr, SocketAddr};
@@ -102,6 +103,7 @@ impl Routes {
                 flows: events.is_some(),
                 mirrors: events.is_some(),
             },
+            lineage: events.map(|it| it.clone() as Arc<dyn api::Lineage>),
             changes: proxy.changes.clone(),
             shutdown: context.shutdown.clone(),
         };

@@ -3,8 +3,11 @@
 //! A dead letter is pending until it is redriven or purged. Stock brokers cannot record that, so all of their dead letters
 //! are pending, and they refuse a change.
 
+mod filter;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use protocol::body::{
@@ -17,13 +20,14 @@ use protocol::name;
 use protocol::reply::ReplyCode;
 use serde::Serialize;
 
+pub use self::filter::LetterFilter;
 use crate::cluster::{BrokerQueue, Cluster, Master, Outcome, body};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
 use crate::hazard::Hazard;
 use crate::locate::{Located, PATIENCE, Position, brokers_of};
 use crate::message::Message;
-use crate::scan::{Direction, Missing, Reader};
+use crate::scan::{Direction, Missing, Reader, Source};
 
 /// The most ids that one selection may contain.
 pub const IDS_MAX: usize = 1000;
@@ -31,6 +35,8 @@ pub const IDS_MAX: usize = 1000;
 const PAGE_BYTES_MAX: usize = 16 << 20;
 /// The most ranges in one request. A broker settles about this many messages at a time.
 const RANGES_PER_REQUEST: usize = 1024;
+/// The separate ranges of redriven or purged dead letters that a broker records for a group.
+const SETTLED_RANGES_MAX: usize = 10_000;
 /// A stock broker needs one request for each group, so only this many groups are counted there.
 const STOCK_GROUPS_MAX: usize = 500;
 
@@ -46,13 +52,15 @@ pub struct Count {
 }
 
 /// Selects pending dead letters. The default selects all.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Selection {
     /// Positions, unique ids or offset ids.
     pub ids: Option<Vec<String>>,
     /// The earliest and the latest time at which a message became a dead letter.
     pub from_ms: Option<i64>,
     pub to_ms: Option<i64>,
+    /// With a filter, all dead letters that the other fields select are read.
+    pub filter: Option<LetterFilter>,
 }
 
 /// One page of dead letters, oldest first.
@@ -210,6 +218,12 @@ impl Admin {
                     .to_owned()
             },
         ));
+        warnings.extend(brokers.iter().any(|it| it.selected.len() > SETTLED_RANGES_MAX).then(|| {
+            format!(
+                "the selected dead letters alternate with others, and a broker may stop after {SETTLED_RANGES_MAX} \
+                 separate runs; handle all dead letters of one period before the next period"
+            )
+        }));
         let group = group.to_owned();
         let discarded = || Hazard::DiscardedDeadLetters { group: group.clone(), count: selected };
         let mut hazards = Vec::from_iter((!redrive && selected > 0).then(discarded));
@@ -243,6 +257,12 @@ impl Admin {
         for (broker, answer) in brokers.into_iter().zip(answers) {
             let found = answer.map_err(|error| missing.push((broker.name, error)));
             shares.extend(found.unwrap_or_default());
+        }
+        if let Some(filter) = &selection.filter {
+            for Share { broker, queue, selected, .. } in &mut shares {
+                let source = source(&self.cluster, group, broker, *queue);
+                *selected = Box::pin(filter.apply(&source, broker, selected)).await?;
+            }
         }
         match missing.first().filter(|_| missing.len() == asked) {
             Some((_, error)) => Err(error.clone()),
@@ -403,6 +423,11 @@ async fn positions_of(
     Ok(cluster.copies(address, topic, unique).await?.iter().map(position).collect())
 }
 
+fn source(cluster: &Cluster, group: &str, broker: &Master, queue: i32) -> Arc<dyn Source> {
+    let queue = MessageQueue::new(name::dead_letter_topic(group), broker.name.as_str(), queue);
+    cluster.source(&BrokerQueue { queue, address: broker.address.clone() })
+}
+
 /// Reads the first `limit` messages of the ranges.
 async fn read(
     cluster: &Cluster,
@@ -412,8 +437,7 @@ async fn read(
     ranges: &[Range<i64>],
     limit: usize,
 ) -> Result<Vec<Located>, Error> {
-    let queue = MessageQueue::new(name::dead_letter_topic(group), broker.name.as_str(), queue);
-    let source = cluster.source(&BrokerQueue { queue, address: broker.address.clone() });
+    let source = source(cluster, group, broker, queue);
     let (mut letters, mut bytes) = (Vec::new(), 0);
     for range in ranges {
         let mut messages =

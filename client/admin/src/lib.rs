@@ -31,6 +31,7 @@ pub mod policies;
 pub mod pull;
 pub mod query;
 pub mod replicas;
+pub mod resend;
 pub mod reset;
 pub mod scaling;
 pub mod scan;

@@ -1,4 +1,4 @@
-//! Searches a topic from its newest message backwards, merging all queues. A search commits no offset.
+//! Searches a topic from its newest or its oldest message, merging all queues. A search commits no offset.
 //!
 //! Other crates build their own searches on its [`Reader`] and on [`offset_at`].
 
@@ -15,6 +15,7 @@ mod tests;
 mod time;
 
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ pub use self::cursor::Cursor;
 pub use self::export::Export;
 pub use self::index::KeyPage;
 pub use self::lane::Select;
-use self::lane::{Age, Lane, Shared};
+use self::lane::{Lane, Rank, Shared, signed};
 pub use self::moved::first_unmoved;
 use self::range::ranges;
 pub use self::range::{Missing, QueueRange, Scope};
@@ -44,8 +45,10 @@ const LANES_IN_FLIGHT: usize = 4;
 #[derive(Debug, Clone)]
 pub struct Scan {
     pub scope: Scope,
-    /// Only offsets up to this one are read.
-    pub last_offset: Option<i64>,
+    /// A search that goes forwards does not use the index, which can be read only backwards.
+    pub direction: Direction,
+    /// The offset at which each queue is entered. It is included.
+    pub offset: Option<i64>,
     /// A key or a unique id that all wanted messages have. The search then reads the brokers' indexes if it can.
     pub key: Option<String>,
     /// The [`Found::next`] of the previous page.
@@ -72,7 +75,7 @@ pub enum Stop {
 /// One page of a search.
 #[derive(Debug)]
 pub struct Found<T> {
-    /// The results, newest first.
+    /// The results, in the direction of the search.
     pub items: Vec<T>,
     pub stop: Stop,
     /// The cursor for the next page, unless the search is at its end.
@@ -82,13 +85,13 @@ pub struct Found<T> {
     /// The number of messages in the searched range, and how many of them are left for later pages.
     pub total: i64,
     pub remaining: i64,
-    /// The store time back to which all queues have been searched, unless the search is at its end.
+    /// The store time up to which all queues have been searched, unless the search is at its end.
     pub reached_ms: Option<i64>,
     pub missing: Missing,
 }
 
 impl Admin {
-    /// Returns the newest messages for which `select` has a result, within the limits of `scan`.
+    /// Returns the first messages for which `select` has a result, within the limits of `scan`.
     pub async fn scan<T: Send + 'static>(
         &self,
         scan: &Scan,
@@ -106,6 +109,7 @@ impl Admin {
             let shared = Shared {
                 cluster: self.cluster.as_ref().clone(),
                 scope: scan.scope.clone(),
+                direction: scan.direction,
                 key: key.clone(),
                 limit: scan.limit.max(1),
                 select: select.clone(),
@@ -121,7 +125,7 @@ impl Admin {
         }
     }
 
-    /// Applies `last_offset` and `since` to the ranges, and returns the cursor of their ends.
+    /// Applies `offset` and `since` to the ranges, and returns the cursor of their ends.
     async fn narrow(&self, scan: &Scan, queues: &mut [QueueRange]) -> Result<Cursor, Error> {
         let mut newest = scan.since.as_ref().map(|(it, _)| it.clone()).unwrap_or_default();
         for QueueRange { place, broker, offsets, .. } in queues {
@@ -135,20 +139,24 @@ impl Admin {
                 },
                 None => 0,
             };
-            let mut end = scan.last_offset.map_or(i64::MAX, |last| last.saturating_add(1).max(0));
-            if end < i64::MAX && archives::is_moved(&place.queue.topic) {
-                end =
-                    moved::at_position(&*self.cluster.source(place), offsets.clone(), end).await?;
+            if let Some(offset) = scan.offset {
+                let mut bound =
+                    offset.saturating_add((scan.direction == Direction::Backward).into());
+                if archives::is_moved(&place.queue.topic) {
+                    bound =
+                        moved::at_position(&*self.cluster.source(place), offsets.clone(), bound)
+                            .await?;
+                }
+                continue_at(offsets, scan.direction, bound);
             }
-            offsets.end = offsets.end.min(end);
             offsets.start = offsets.start.max(start).min(offsets.end);
         }
         Ok(newest)
     }
 
     async fn indexed_key(&self, scan: &Scan, queues: &[QueueRange]) -> Option<String> {
-        let key =
-            scan.key.clone().filter(|_| scan.since.is_none() && scan.last_offset.is_none())?;
+        let is_from_end = scan.direction == Direction::Backward && scan.offset.is_none();
+        let key = scan.key.clone().filter(|_| scan.since.is_none() && is_from_end)?;
         if let Some(cursor) = &scan.after {
             return cursor.is_of_index.then_some(key);
         }
@@ -157,6 +165,14 @@ impl Admin {
         let config = self.cluster.topic_config(&first.address, &first.queue.topic);
         let config = config.await.ok().flatten()?;
         (!is_compacted(&config.attributes)).then_some(key)
+    }
+}
+
+/// Removes the offsets that a search has passed when it is at `place`.
+fn continue_at(offsets: &mut Range<i64>, direction: Direction, place: i64) {
+    match direction {
+        Direction::Backward => offsets.end = offsets.end.min(place).max(offsets.start),
+        Direction::Forward => offsets.start = offsets.start.max(place).min(offsets.end),
     }
 }
 
@@ -175,9 +191,10 @@ fn lanes<T: Send + 'static>(
     let after = after.filter(|cursor| cursor.is_of_index == shared.key.is_some());
     let lane = |mut queue: QueueRange| {
         let place = after.and_then(|it| it.get(&queue.broker, queue.place.queue.queue_id));
-        let offsets = &mut queue.offsets;
-        offsets.end = offsets.end.min(place.unwrap_or(i64::MAX)).max(offsets.start);
-        Lane::new(&shared.cluster, queue)
+        if let Some(place) = place {
+            continue_at(&mut queue.offsets, shared.direction, place);
+        }
+        Lane::new(&shared.cluster, queue, shared.direction)
     };
     queues.into_iter().map(lane).collect()
 }
@@ -211,23 +228,23 @@ impl<T: Send + 'static> Search<T> {
         }
     }
 
-    /// The age of the newest message that may still be unread.
-    fn frontier(&self) -> Option<Age> {
+    /// The highest rank that an unread message may have.
+    fn frontier(&self) -> Option<Rank> {
         self.lanes.iter().filter(|it| is_open(it, &self.missing)).map(|it| it.frontier).max()
     }
 
-    /// Moves matches to the results, newest first, unless an unread message may be newer.
-    fn take_matches(&mut self, frontier: Option<Age>) {
+    /// Moves matches to the results in their order, unless an unread message may come first.
+    fn take_matches(&mut self, frontier: Option<Rank>) {
         while self.items.len() < self.shared.limit {
-            let front = |lane: &Lane<T>| lane.matches.front().map(|it| it.age);
-            let newest = self.lanes.iter_mut().max_by_key(|lane| front(lane));
-            let ready = newest.filter(|lane| front(lane) >= frontier);
+            let front = |lane: &Lane<T>| lane.matches.front().map(|it| it.rank);
+            let first = self.lanes.iter_mut().max_by_key(|lane| front(lane));
+            let ready = first.filter(|lane| front(lane) >= frontier);
             let Some(found) = ready.and_then(|lane| lane.matches.pop_front()) else { return };
             self.items.push(found.value);
         }
     }
 
-    /// Reads one chunk in each of the lanes with the newest unread messages.
+    /// Reads one chunk in each of the lanes whose unread messages come first.
     async fn read(&mut self) {
         let Self { shared, lanes, missing, .. } = self;
         let mut open: Vec<_> = lanes.iter_mut().filter(|it| is_open(it, missing)).collect();
@@ -250,7 +267,7 @@ impl<T: Send + 'static> Search<T> {
     }
 
     fn finish(mut self, stop: Stop, scan: &Scan, newest: Cursor, total: i64) -> Found<T> {
-        // A search that ran out of time returns what it has, although an unread message may be newer.
+        // A search that ran out of time returns what it has, although an unread message may come first.
         self.take_matches(None);
         let is_of_index = self.shared.key.is_some();
         let mut next =
@@ -259,9 +276,9 @@ impl<T: Send + 'static> Search<T> {
         let mut remaining = 0;
         for lane in &self.lanes {
             next.set(&lane.queue.queue.broker_name, lane.queue.queue.queue_id, lane.place());
-            remaining += if is_of_index { 0 } else { lane.place() - lane.reader.unread.start };
+            remaining += if is_of_index { 0 } else { lane.remaining() };
         }
-        let held = self.lanes.iter().filter_map(|lane| lane.matches.front()).map(|it| it.age);
+        let held = self.lanes.iter().filter_map(|lane| lane.matches.front()).map(|it| it.rank);
         let reached = held.chain(self.frontier()).max();
         Found {
             items: self.items,
@@ -270,7 +287,10 @@ impl<T: Send + 'static> Search<T> {
             newest,
             total,
             remaining,
-            reached_ms: reached.map(|(ms, _)| ms).filter(|ms| *ms < i64::MAX),
+            reached_ms: reached
+                .map(|(ms, _)| ms)
+                .filter(|ms| *ms < i64::MAX)
+                .map(|ms| signed(scan.direction, ms)),
             missing: self.missing,
         }
     }

@@ -49,25 +49,19 @@ impl Cluster {
         batch: bool,
         now_ms: i64,
     ) -> Result<Sent, Error> {
-        let header = Send {
-            producer_group: GROUP,
-            topic: &to.queue.topic,
-            default_topic: name::DEFAULT_TOPIC,
-            default_topic_queue_nums: NEW_TOPIC_QUEUES,
-            queue_id: to.queue.queue_id,
-            sys_flag: 0,
-            born_timestamp: now_ms,
-            flag: 0,
-            properties: Some(properties),
-            reconsume_times: Some(0),
-            unit_mode: false,
-            max_reconsume_times: None,
-            batch,
-            broker_name: None,
-        };
+        self.send_with(to, header(to, properties, batch, now_ms), body).await
+    }
+
+    pub(crate) async fn send_with(
+        &self,
+        to: &BrokerQueue,
+        header: Send<'_>,
+        body: Vec<u8>,
+    ) -> Result<Sent, Error> {
         let mut fields = Fields::default();
         header.write_letters(&mut fields);
-        let code = if batch { RequestCode::SendBatchMessage } else { RequestCode::SendMessageV2 };
+        let code =
+            if header.batch { RequestCode::SendBatchMessage } else { RequestCode::SendMessageV2 };
         let mut request = Command::request(code.to_wire(), &Empty {}).with_body(body);
         request.fields = fields;
         let mut reply = self.call(&to.address, request).await?;
@@ -84,6 +78,30 @@ impl Cluster {
         let reply = reply.map_err(|failed| Error::of(&to.address, code.to_wire(), failed))?;
         let reply = reply.fields.read().map_err(|error| Error::unreadable(&to.address, error))?;
         Ok(Sent { status, reply })
+    }
+}
+
+pub(crate) fn header<'a>(
+    to: &'a BrokerQueue,
+    properties: &'a str,
+    batch: bool,
+    now_ms: i64,
+) -> Send<'a> {
+    Send {
+        producer_group: GROUP,
+        topic: &to.queue.topic,
+        default_topic: name::DEFAULT_TOPIC,
+        default_topic_queue_nums: NEW_TOPIC_QUEUES,
+        queue_id: to.queue.queue_id,
+        sys_flag: 0,
+        born_timestamp: now_ms,
+        flag: 0,
+        properties: Some(properties),
+        reconsume_times: Some(0),
+        unit_mode: false,
+        max_reconsume_times: None,
+        batch,
+        broker_name: None,
     }
 }
 

@@ -119,6 +119,16 @@ fn an_outside_validator_accepts_the_document() {
 }
 
 #[test]
+#[ignore = "needs Python and openapi-python-client; see docs/internals/testing.md"]
+fn a_generated_client_has_every_operation_and_works() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[("mappedFileSizeCommitLog", "1048576")]).unwrap();
+    let mut run = Command::new(workspace().join("integration-tests/clients/run"));
+    let output = run.args(["events", "generate", &server.proxy.to_string()]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
 fn every_operation_has_its_own_id_and_describes_its_answer() {
     let mut ids = BTreeSet::new();
     for (method, path, operation) in operations() {

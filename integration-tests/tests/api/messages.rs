@@ -1,10 +1,13 @@
 //! The routes that search, follow, import and trace messages, and those for dead letters.
 
 mod browse;
+mod copies;
 mod dead_letters;
 mod fifo;
 mod official;
+mod resend;
 mod scale;
+mod search;
 mod trace;
 
 use std::io::Write as _;

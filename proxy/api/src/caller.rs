@@ -6,10 +6,11 @@ use std::sync::Arc;
 use auth::{Access, Acl, Action, Kind, Named, Principal};
 use remoting::http::StatusCode;
 
+use crate::copies::{self, Denials, Lineage};
 use crate::error::{Error, Result};
-use crate::permission::Need;
+use crate::permission::{Need, READ};
 
-/// The caller of a route. It holds a copy of the user's policies, so its questions neither wait nor lock.
+/// The caller of a route. It holds a copy of the user's policies, so its questions never wait for a broker.
 #[derive(Debug, Clone)]
 pub struct Caller {
     source: IpAddr,
@@ -19,6 +20,16 @@ pub struct Caller {
     is_unsigned: bool,
     /// The request comes from a console that may not make changes.
     pub(crate) is_read_only: bool,
+    pub(crate) lineage: Option<Arc<dyn Lineage>>,
+}
+
+/// Decides which messages of a retry, dead-letter, delay or transaction topic a caller may read.
+#[derive(Debug, Clone)]
+pub struct Readable {
+    caller: Caller,
+    topic: String,
+    /// The caller has access only through the group, which does not include the contents of other topics.
+    is_of_group: bool,
 }
 
 #[derive(Debug)]
@@ -32,7 +43,7 @@ struct User {
 impl Caller {
     /// A caller who may do everything, as all callers may without access control.
     pub fn unrestricted(source: IpAddr) -> Self {
-        Self { source, user: None, is_unsigned: false, is_read_only: false }
+        Self { source, user: None, is_unsigned: false, is_read_only: false, lineage: None }
     }
 
     pub(crate) fn unsigned(source: IpAddr) -> Self {
@@ -78,7 +89,7 @@ impl Caller {
             Some(_) => {
                 let named = resource(kind, name);
                 let decision = self.acl().and_then(|acl| acl.decide(named, any, self.source));
-                decision == Some(auth::Decision::Allow)
+                decision == Some(auth::Decision::Allow) && self.denied_source(named, any).is_none()
             }
         }
     }
@@ -97,7 +108,38 @@ impl Caller {
                 .with("user", user.principal.name())
                 .with("resource", named.to_string())
                 .with("actions", actions)
-        })
+        })?;
+        self.denied_source(named, any).map_or(Ok(()), |topic| Err(self.copy_refusal(&topic, any)))
+    }
+
+    /// The check for each message of a topic, or `None` if the permission for the topic covers all of its messages.
+    pub fn readable(&self, topic: &str) -> Option<Readable> {
+        self.restricted().filter(|user| user.authorizes && copies::is_mixed(topic))?;
+        let is_of_group =
+            protocol::name::retry_group(topic).is_some() || !self.may(Kind::Topic, topic, READ);
+        Some(Readable { caller: self.clone(), topic: topic.to_owned(), is_of_group })
+    }
+
+    /// A denied topic whose messages a resource contains.
+    fn denied_source(&self, holder: Named<'_>, any: &[Action]) -> Option<String> {
+        copies::reads_copies(holder, any).then(|| self.denials(holder, any)?.of_holder()).flatten()
+    }
+
+    fn denials<'a>(&'a self, holder: Named<'a>, any: &'a [Action]) -> Option<Denials<'a>> {
+        let (source, lineage) = (self.source, self.lineage.as_deref());
+        Some(Denials { acl: self.acl()?, source, lineage, holder, any })
+    }
+
+    fn copy_refusal(&self, topic: &str, any: &[Action]) -> Error {
+        let (user, resource) = (self.name().unwrap_or_default(), format!("Topic:{topic}"));
+        let message = format!(
+            "user {user} may not read {resource}, and this request could show copies of its messages"
+        );
+        Error::new(StatusCode::FORBIDDEN, message)
+            .code("forbidden")
+            .with("user", user)
+            .with("resource", resource)
+            .with("actions", Vec::from_iter(any.iter().map(|action| action.name())))
     }
 
     pub fn require_super(&self) -> Result<()> {
@@ -136,6 +178,28 @@ impl Caller {
 
     fn restricted(&self) -> Option<&User> {
         self.user.as_deref().filter(|user| !user.principal.is_super())
+    }
+}
+
+impl Readable {
+    /// Whether the caller may read the message with these encoded properties. `stored_in` is the topic in its record.
+    pub fn allows(&self, stored_in: &str, properties: &[u8]) -> bool {
+        self.missing_topic(stored_in, properties).is_none()
+    }
+
+    pub fn require(&self, stored_in: &str, properties: &[u8]) -> Result<()> {
+        self.missing_topic(stored_in, properties)
+            .map_or(Ok(()), |it| Err(self.caller.copy_refusal(&it, READ)))
+    }
+
+    /// The topic for which the caller lacks the permission that this message requires.
+    fn missing_topic(&self, stored_in: &str, properties: &[u8]) -> Option<String> {
+        let Self { caller, topic, is_of_group } = self;
+        let required = copies::consumed_topic(stored_in, properties).unwrap_or(topic);
+        if *is_of_group && !caller.may(Kind::Topic, required, READ) {
+            return Some(required.to_owned());
+        }
+        caller.denials(resource(Kind::Topic, topic), READ)?.of_message(stored_in, properties)
     }
 }
 

@@ -21,6 +21,7 @@ use serde::Serialize;
 use crate::attempts::Attempts;
 use crate::caller::Caller;
 use crate::cookie::Cookie;
+use crate::copies::Lineage;
 use crate::error::{Error, Result};
 
 /// The users of the cluster, as a proxy knows them.
@@ -81,6 +82,8 @@ pub struct Settings {
     /// Whether changes from the console are refused.
     pub is_console_read_only: bool,
     pub features: Features,
+    /// Without it, a user with a denied topic can read no topic of an archive, a bus or a flow.
+    pub lineage: Option<Arc<dyn Lineage>>,
     /// Receives a copy of each audit entry, for the history of the cluster.
     pub changes: Arc<PendingChanges>,
     /// Streams end when it is cancelled.

@@ -173,3 +173,74 @@ fn rename(schema: &mut Value, reference: &str) {
         _ => {}
     }
 }
+
+/// Rewrites valid schemas that generators of clients refuse or misread. The meaning of the document stays the same.
+pub(crate) fn simplify(document: &mut Value) {
+    replace_true(document);
+    let Some(schemas) = document["components"]["schemas"].as_object_mut() else { return };
+    for (name, mut schema) in schemas.clone() {
+        let Some(Value::Array(variants)) = schema.get_mut("oneOf") else { continue };
+        for variant in variants {
+            inline_reference(variant, schemas);
+            name_objects(variant, &name, schemas);
+        }
+        schemas.insert(name, schema);
+    }
+}
+
+/// Generators ignore the properties beside a reference, and would leave out the tag of a variant.
+fn inline_reference(variant: &mut Value, schemas: &Map<String, Value>) {
+    let name = variant["$ref"].as_str().and_then(|it| it.strip_prefix(SCHEMAS));
+    let Some(mut whole) = name.and_then(|name| schemas.get(name)).cloned() else { return };
+    let (Some(own), Some(all)) = (
+        variant["properties"].as_object(),
+        whole.get_mut("properties").and_then(Value::as_object_mut),
+    ) else {
+        return;
+    };
+    all.extend(own.clone());
+    let required =
+        [&*variant, &whole].map(|it| it["required"].as_array().cloned().unwrap_or_default());
+    whole["required"] = required.concat().into();
+    *variant = whole;
+}
+
+/// Gives names to the objects inside a variant. openapi-python-client drops a variant that has an anonymous one.
+fn name_objects(variant: &mut Value, parent: &str, schemas: &mut Map<String, Value>) {
+    let Some(Value::Object(properties)) = variant.get_mut("properties") else { return };
+    for (field, schema) in properties.iter_mut().filter(|(_, it)| it["type"] == "object") {
+        let name = format!("{parent}{}{}", field[..1].to_uppercase(), &field[1..]);
+        if schemas.get(&name).is_none_or(|known| known == schema) {
+            let reference = json!({"$ref": format!("{SCHEMAS}{name}")});
+            schemas.insert(name, std::mem::replace(schema, reference));
+        }
+    }
+}
+
+/// Replaces each schema `true` with `{}`.
+fn replace_true(value: &mut Value) {
+    let replace = |schema: &mut Value| {
+        if *schema == true {
+            *schema = json!({});
+        }
+    };
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(replace_true),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                match (name.as_str(), &mut *field) {
+                    ("schema" | "items", schema) => replace(schema),
+                    ("properties" | "schemas", Value::Object(all)) => {
+                        all.values_mut().for_each(replace);
+                    }
+                    ("anyOf" | "oneOf" | "allOf" | "prefixItems", Value::Array(all)) => {
+                        all.iter_mut().for_each(replace);
+                    }
+                    _ => {}
+                }
+                replace_true(field);
+            }
+        }
+        _ => {}
+    }
+}

@@ -100,6 +100,7 @@ async fn document(document: Arc<Document>, _: Call) -> Result<Reply> {
         let text = || {
             let mut generated = openapi::document(&document.routes);
             document.amendments.iter().for_each(|amend| amend(&mut generated));
+            openapi::simplify(&mut generated);
             format!("{generated:#}\n").into()
         };
         document.text.get_or_init(text).clone()
@@ -200,7 +201,8 @@ impl Endpoint {
         if matches!(self.route.permission, Permission::Public) {
             return Ok(Caller::unrestricted(request.peer.ip()));
         }
-        let caller = self.gate.caller(request, self.takes_cookie(request)).await?;
+        let mut caller = self.gate.caller(request, self.takes_cookie(request)).await?;
+        caller.lineage.clone_from(&self.gate.settings.lineage);
         if self.route.is_always_signed {
             caller.require_signed()?;
         }

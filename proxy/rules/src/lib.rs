@@ -42,4 +42,4 @@ pub use settings::KEYS;
 pub use tracking::{
     Attempt, AttemptOutcome, DeadLetterIndex, RuleDeadLetter, RuleTrace, TargetDeadLetters,
 };
-pub use worker::Versioned;
+pub use worker::{Queue, Versioned};

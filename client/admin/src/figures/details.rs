@@ -240,4 +240,7 @@ pub struct MessageMatch {
     pub tag: Option<String>,
     pub keys: Option<String>,
     pub stored_ms: i64,
+    /// The topic from which a dead letter was consumed.
+    #[serde(skip)]
+    pub original_topic: Option<String>,
 }

@@ -144,5 +144,8 @@ fn describe(master: &Master, message: &Message) -> MessageMatch {
         tag: message.tags().map(str::to_owned),
         keys: message.keys().map(str::to_owned),
         stored_ms: message.store_timestamp,
+        original_topic: message
+            .property(protocol::properties::name::RETRY_TOPIC)
+            .map(str::to_owned),
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the matches of a search in one queue, or in one broker's key index, from the newest backwards.
+//! Finds the matches of a search in one queue, or in one broker's key index.
 
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Range};
@@ -26,12 +26,18 @@ const STOCK_FOUND_MAX: usize = 32;
 /// Converts a message of the named broker to a result, or rejects it. The body is decompressed.
 pub type Select<T> = dyn Fn(&str, &Record<'_>) -> Option<T> + Send + Sync;
 
-/// The store time and the log position of a message, by which the results of all lanes are ordered.
-pub(super) type Age = (i64, i64);
+/// The store time and the log position of a message, by which the results of all lanes are ordered. Both are
+/// [`signed`], so that the highest rank always comes first.
+pub(super) type Rank = (i64, i64);
+
+/// Negates a number for a search that goes forwards.
+pub(super) fn signed(direction: Direction, number: i64) -> i64 {
+    if direction == Direction::Forward { number.saturating_neg() } else { number }
+}
 
 #[derive(Debug)]
 pub(super) struct Match<T> {
-    pub(super) age: Age,
+    pub(super) rank: Rank,
     /// The queue offset, or the log position in a lane that reads an index.
     pub(super) place: i64,
     pub(super) value: T,
@@ -41,6 +47,7 @@ pub(super) struct Match<T> {
 pub(super) struct Shared<T> {
     pub(super) cluster: Cluster,
     pub(super) scope: Scope,
+    pub(super) direction: Direction,
     /// Lanes read the index of this key instead of their queues.
     pub(super) key: Option<String>,
     pub(super) limit: usize,
@@ -53,9 +60,10 @@ pub(super) struct Lane<T> {
     pub(super) queue: BrokerQueue,
     /// A lane that reads an index uses only its unread range, for log positions.
     pub(super) reader: Reader,
-    /// No unread message is newer than this.
-    pub(super) frontier: Age,
-    /// The matches that have not been returned, newest first.
+    direction: Direction,
+    /// No unread message has a higher rank.
+    pub(super) frontier: Rank,
+    /// The matches that have not been returned, in their order.
     pub(super) matches: VecDeque<Match<T>>,
     /// The broker cannot continue a query by key, and it may have more messages.
     pub(super) is_incomplete: bool,
@@ -64,25 +72,37 @@ pub(super) struct Lane<T> {
 
 /// The result of examining the records of a chunk.
 struct Sifted<T> {
-    /// The matches, newest first.
     matches: Vec<Match<T>>,
-    oldest: Option<Age>,
+    lowest: Option<Rank>,
     bytes: usize,
-    /// The place of the last examined record, if older ones were left.
+    /// The place at which the lane continues, if some records were left.
     stop: Option<i64>,
 }
 
 impl<T: Send + 'static> Lane<T> {
-    pub(super) fn new(cluster: &Cluster, range: QueueRange) -> Self {
+    pub(super) fn new(cluster: &Cluster, range: QueueRange, direction: Direction) -> Self {
         let QueueRange { place: queue, offsets, last_ms, .. } = range;
-        let reader = Reader::new(cluster.source(&queue), offsets, Direction::Backward.into());
+        let reader = Reader::new(cluster.source(&queue), offsets, direction.into());
+        let last_ms = last_ms.filter(|_| direction == Direction::Backward);
         let (frontier, matches) = ((last_ms.unwrap_or(i64::MAX), i64::MAX), VecDeque::new());
-        Self { queue, reader, frontier, matches, is_incomplete: false, bytes: 0 }
+        Self { queue, reader, direction, frontier, matches, is_incomplete: false, bytes: 0 }
     }
 
-    /// The place below which no message has been returned.
+    /// The boundary between the places that have been returned and the others.
     pub(super) fn place(&self) -> i64 {
-        self.matches.front().map_or(self.reader.unread.end, |it| it.place + 1)
+        let (first, unread) = (self.matches.front(), &self.reader.unread);
+        match self.direction {
+            Direction::Backward => first.map_or(unread.end, |it| it.place + 1),
+            Direction::Forward => first.map_or(unread.start, |it| it.place),
+        }
+    }
+
+    /// The number of offsets that are left for later pages.
+    pub(super) fn remaining(&self) -> i64 {
+        match self.direction {
+            Direction::Backward => self.place() - self.reader.unread.start,
+            Direction::Forward => self.reader.unread.end - self.place(),
+        }
     }
 
     /// Reads the next chunk. If the future is dropped, the chunk stays unread.
@@ -102,30 +122,36 @@ impl<T: Send + 'static> Lane<T> {
         let work = spawn_blocking(move || sift(&shared, &queue, &records, &places));
         let sifted = work.await.map_err(anyhow::Error::from).and_then(|sifted| sifted);
         let sifted = sifted.map_err(|error| Error::unreadable(&self.queue.address, error))?;
-        reader.unread.end = sifted.stop.unwrap_or(reader.unread.end);
+        match (sifted.stop, self.direction) {
+            (Some(stop), Direction::Backward) => reader.unread.end = stop,
+            (Some(stop), Direction::Forward) => reader.unread.start = stop,
+            (None, _) => {}
+        }
         self.reader = reader;
-        self.frontier = sifted.oldest.unwrap_or(self.frontier);
+        self.frontier = sifted.lowest.unwrap_or(self.frontier);
         self.bytes += sifted.bytes.max(pulled_bytes);
         self.matches.extend(sifted.matches);
         Ok(())
     }
 }
 
-/// Decompresses and matches records, newest first, until it has a full page of matches or has reached its size limit.
+/// Decompresses and matches records in their order, until it has a full page of matches or has reached its size limit.
 fn sift<T>(
     shared: &Shared<T>,
     MessageQueue { topic, broker_name: broker, .. }: &MessageQueue,
     records: &[StoredRecord],
     places: &Range<i64>,
 ) -> anyhow::Result<Sifted<T>> {
-    let mut sifted = Sifted { matches: Vec::new(), oldest: None, bytes: 0, stop: None };
-    let (scope, is_index, mut lowest) = (&shared.scope, shared.key.is_some(), places.end);
+    let mut sifted = Sifted { matches: Vec::new(), lowest: None, bytes: 0, stop: None };
+    let (scope, is_index) = (&shared.scope, shared.key.is_some());
+    let is_forward = shared.direction == Direction::Forward;
+    let mut stop = if is_forward { places.start } else { places.end };
     // An index also has the messages that a part replaces.
     let is_origin = |it: &&Part| Part::label_of_unmoved(&scope.moved, &it.origin) == *broker;
     let part = scope.moved.iter().rfind(is_origin);
     for stored in records {
         if sifted.matches.len() >= shared.limit || sifted.bytes > STEP_BYTES_MAX {
-            return Ok(Sifted { stop: Some(lowest), ..sifted });
+            return Ok(Sifted { stop: Some(stop), ..sifted });
         }
         let earlier_matches = sifted.matches.len();
         each_message(stored.bytes(), &mut |record, _| {
@@ -138,9 +164,12 @@ fn sift<T>(
             let queue_offset =
                 if scope.is_archive { archives::position(record) } else { record.queue_offset };
             let record = &Record { store_timestamp, queue_offset, ..record.clone() };
-            let age = (store_timestamp, record.physical_offset);
-            lowest = lowest.min(place);
-            sifted.oldest = Some(sifted.oldest.map_or(age, |oldest| oldest.min(age)));
+            let rank = (
+                signed(shared.direction, store_timestamp),
+                signed(shared.direction, record.physical_offset),
+            );
+            stop = if is_forward { stop.max(place + 1) } else { stop.min(place) };
+            sifted.lowest = Some(sifted.lowest.map_or(rank, |lowest| lowest.min(rank)));
             sifted.bytes += HEADER_BYTES + record.properties.len() + record.body.len();
             if record.topic == topic.as_str()
                 && !part.is_some_and(|it| it.replaces(record))
@@ -148,12 +177,14 @@ fn sift<T>(
                 && scope.queue.is_none_or(|queue| !is_index || queue == record.queue_id)
                 && let Some(value) = (shared.select)(broker, record)
             {
-                sifted.matches.push(Match { age, place, value });
+                sifted.matches.push(Match { rank, place, value });
             }
             ControlFlow::Continue(())
         })?;
         // The messages of a batch are decoded from the oldest to the newest.
-        sifted.matches[earlier_matches..].reverse();
+        if !is_forward {
+            sifted.matches[earlier_matches..].reverse();
+        }
     }
     Ok(sifted)
 }

@@ -146,3 +146,80 @@ fn the_content_of_a_dead_letter_needs_the_permission_for_its_topic() {
     assert_eq!((sources(&ann), sources(&root)), ("billing".into(), "billing hidden".into()));
     ann.send("POST", "/v1/groups/billing/redrive", &json!({})).error(403, "forbidden");
 }
+
+#[test]
+fn dead_letters_are_listed_exported_and_changed_by_topic_and_text() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, api) = start(data.path(), &[]);
+    let mut consumers = ["payments", "refunds"].map(|topic| {
+        run(server.nameserver, &format!("topic create {topic}"), "");
+        Consumer::new(server.broker, "billing", topic)
+    });
+    for round in 0..6 {
+        let consumer = &mut consumers[round % 2];
+        let message = |n| json!({"body": format!(r#"{{"n":{n}}}"#), "tag": format!("Round{round}"), "orderBy": "k"});
+        send(&api, &consumer.request.topic, (round * 50..round * 50 + 50).map(message));
+        assert_eq!(consumer.drain(false).len(), 50);
+    }
+    wait_until("the route", || api.get(LETTERS).ok()["total"] == 300);
+    let total = |query: &str| api.get(&format!("{LETTERS}?{query}")).ok()["total"].clone();
+    assert_eq!(
+        [total("topic=refunds"), total("topic=none"), total("q=round2&toMs=1")],
+        [150, 0, 0]
+    );
+    let query = "topic=payments&q=$.n>=48 $.n<102";
+    let listed = all_pages(&api, &format!("{LETTERS}?limit=3&{query}"));
+    assert_eq!(column(&listed, "body"), r#"{"n":48} {"n":49} {"n":100} {"n":101}"#);
+    let export = |query: &str| Value::from_iter(api.lines(&format!("{LETTERS}/export?{query}")));
+    assert_eq!(column(&export(query), "position"), column(&listed, "position"));
+    assert_eq!(export("topic=refunds").as_array().unwrap().len(), 150);
+    let one = export(&format!("id={}", listed[1]["position"].as_str().unwrap()));
+    assert_eq!(api.send("POST", "/v1/topics/refunds/messages?dryRun=true", &one).ok()["count"], 1);
+    api.get(&format!("{LETTERS}?q=a OR b")).error(400, "invalidParameter");
+    api.send("POST", "/v1/groups/billing/purge-dead-letters", &json!({"q": " "}))
+        .error(400, "invalidBody");
+
+    assert_eq!(
+        change(&api, "redrive", &json!({"topic": "payments", "q": "-tag:Round2"})),
+        (100, 200)
+    );
+    assert_eq!(consumers.each_mut().map(|it| it.drain(true).len()), [100, 0]);
+    // The filter reads across the redriven dead letters, and must not select them again.
+    assert_eq!(change(&api, "purge-dead-letters", &json!({"q": "$.n<60"})), (10, 190));
+    let command = "group redrive billing --topic refunds --text ROUND3";
+    assert!(run(server.nameserver, command, "").contains("redrove 50"));
+    assert_eq!([total("topic=payments"), total("topic=refunds")], [50, 90]);
+}
+
+#[test]
+fn the_dead_letters_of_rules_and_flows_are_filtered_and_exported() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, api) = start(data.path(), &[]);
+    run(server.nameserver, "topic create out", "");
+    run(
+        server.nameserver,
+        &format!("rule create crm --http http://{0}/v1/none --proxy {0}", server.proxy),
+        "",
+    );
+    let flow = json!({"source": {"type": "bus", "config": {"bus": "default", "start": "earliest"}},
+        "steps": [{"js": "export default e => { throw new Error('broken') }"}],
+        "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "out"}}]});
+    api.send("PUT", "/v1/flows/names", &flow).ok();
+    for id in ["one", "two"] {
+        let data = format!(r#"{{"pad":"{}","name":"{id}"}}"#, "x".repeat(600));
+        run(
+            server.nameserver,
+            &format!("event put --type paid --id {id} {data} --proxy {}", server.proxy),
+            "",
+        );
+    }
+    for (path, reason) in [("rules/default/crm", "404"), ("flows/names", "broken")] {
+        let path = format!("/v1/dead-letters/{path}");
+        wait_until("the dead letters", || api.get(&path).json()["total"] == 2);
+        let total = |query: &str| api.get(&format!("{path}?{query}")).ok()["total"].clone();
+        let by_reason = total(&format!("q={reason} tag:paid&topic=default"));
+        assert_eq!([by_reason, total("q=-id:one"), total("topic=other")], [2, 1, 0], "{path}");
+        let exported = Value::from_iter(api.lines(&format!("{path}/export?q=$.name=two")));
+        assert_eq!([column(&exported, "id"), column(&exported, "truncated")], ["two", "false"]);
+    }
+}

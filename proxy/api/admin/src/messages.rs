@@ -7,8 +7,11 @@ mod filter;
 mod import;
 mod path;
 mod pending;
+mod resend;
 mod state;
+mod syntax;
 mod tail;
+mod text;
 mod trace;
 mod types;
 mod view;
@@ -32,7 +35,7 @@ pub fn routes(context: &Context, bridge: Option<Arc<Bridge>>, flows: Option<Arc<
 #[rustfmt::skip]
 fn message_routes(state: Arc<State>) -> Table {
     let (mut routes, read) = (Routes::new(state), || On(Kind::Topic, READ));
-    routes.get("/v1/topics/{topic}/messages", "Search the messages of a topic, newest first", read(), browse::search);
+    routes.get("/v1/topics/{topic}/messages", "Search the messages of a topic", read(), browse::search);
     routes.post("/v1/topics/{topic}/messages", "Send or import messages", On(Kind::Topic, PUBLISH), import::import)
         .accepts::<Vec<NewMessage>>()
         .raw_body("application/x-ndjson", import::BYTES_MAX)
@@ -40,11 +43,13 @@ fn message_routes(state: Arc<State>) -> Table {
     routes.get("/v1/topics/{topic}/messages/{id}", "Show a message", message_permission(), browse::show);
     routes.get("/v1/topics/{topic}/messages/{id}/body", "Download the body of a message", message_permission(), browse::body);
     routes.get("/v1/topics/{topic}/messages/{id}/trace", "Trace a message through groups, rules and flows", message_permission(), trace::trace);
+    routes.post("/v1/groups/{group}/resend", "Deliver a stored message again to this group only", resend::permission(), resend::resend)
+        .dry_run();
     routes.get("/v1/topics/{topic}/keys/{key}", "Show the newest message of a key in a compacted topic", read(), browse::value)
         .id("getKeyValue");
     routes.get("/v1/topics/{topic}/tail", "Follow the new messages of a topic", read(), tail::tail);
     routes.get("/v1/topics/{topic}/export", "Export the messages of a topic", read(), browse::export);
-    routes.get("/v1/archives/{archive}/messages", "Search the messages of an archive, newest first", archives::permission(), archives::search)
+    routes.get("/v1/archives/{archive}/messages", "Search the messages of an archive", archives::permission(), archives::search)
         .id("searchArchive");
     routes.get("/v1/archives/{archive}/messages/{id}", "Show a message of an archive", archives::permission(), archives::show)
         .id("getArchivedMessage");
@@ -59,6 +64,9 @@ fn dead_letter_routes(state: Arc<State>) -> Table {
     routes.get("/v1/dead-letters/rules/{bus}/{rule}", "List the pending dead letters of a rule", On(Kind::Bus, READ), rules::list);
     routes.get("/v1/dead-letters/flows/{flow}", "List the pending dead letters of a flow", On(Kind::Flow, SUBSCRIBE), flows::list);
     routes.get("/v1/groups/{group}/dead-letters", "List the pending dead letters of a group", On(Kind::Group, READ), groups::list);
+    routes.get("/v1/dead-letters/rules/{bus}/{rule}/export", "Export the pending dead letters of a rule", On(Kind::Bus, READ), rules::export);
+    routes.get("/v1/dead-letters/flows/{flow}/export", "Export the pending dead letters of a flow", On(Kind::Flow, SUBSCRIBE), flows::export);
+    routes.get("/v1/groups/{group}/dead-letters/export", "Export the pending dead letters of a group", On(Kind::Group, READ), groups::export);
     routes.post("/v1/groups/{group}/redrive", "Deliver dead letters to their group again", On(Kind::Group, UPDATE), groups::redrive).dry_run();
     routes.post("/v1/groups/{group}/purge-dead-letters", "Discard dead letters of a group", On(Kind::Group, UPDATE), groups::purge).dry_run();
     routes.into()

@@ -34,7 +34,7 @@ pub(crate) fn update_channel() -> Permission {
 
 impl Viewer for Access<'_> {
     fn may_read(&self, channel: &Channel) -> bool {
-        self.0.may(kind_of(channel), channel.name(), READ)
+        self.0.may(kind_of(channel), channel.name(), READ) && !self.has_copies(channel)
     }
 
     fn may_see(&self, channel: &Channel, Consumer { kind, name, .. }: &Consumer) -> bool {
@@ -61,7 +61,17 @@ impl Access<'_> {
     /// The name under which a channel is listed, if the caller may read it.
     pub(crate) fn readable(self, catalog: &Catalog, channel: &Channel) -> Result<Channel> {
         let channel = catalog.resolve(channel);
-        self.require(&channel, READ).map(|()| channel)
+        self.require(&channel, READ)?;
+        if self.has_copies(&channel) {
+            self.0.require_super().map(|()| channel)
+        } else {
+            Ok(channel)
+        }
+    }
+
+    /// Whether the permission for a topic may not cover all of its messages. Samples and shapes are shared by all users.
+    fn has_copies(self, channel: &Channel) -> bool {
+        matches!(channel, Channel::Topic(topic) if self.0.readable(topic).is_some())
     }
 
     /// The readable channels, or only the one that a request names.

@@ -1,8 +1,10 @@
 //! The history of a stored message in flows, and their dead letters, for the message browser.
 
 use bytes::Bytes;
+use flow::SourceKind;
 use flow::api::DeadLetter;
 use flow_runner::Error;
+use protocol::flows::{DEAD_PREFIX, dead_letter_topic};
 use protocol::record::Record;
 
 use crate::service::Flows;
@@ -31,6 +33,30 @@ impl Flows {
         compiled
             .map(|(name, flow)| (name.clone(), flow_runner::consumer_group(&flow.plan)))
             .collect()
+    }
+
+    /// The topics that a flow reads, including those of its buses and lookups; `None` if one of them is unknown.
+    pub fn source_topics(&self, name: &str) -> Option<Vec<String>> {
+        let entries = self.catalog.entries();
+        let plan = &entries.get(name)?.compiled.as_ref().ok()?.plan;
+        let topic = |name: &String| match plan.source().kind {
+            SourceKind::Bus => self.bridge.bus_topic(name),
+            _ => Some(name.clone()),
+        };
+        let lookups = plan.lookup_topics().into_iter().map(|it| Some(it.to_owned()));
+        plan.source().names.iter().map(topic).chain(lookups).collect()
+    }
+
+    /// The flow whose dead letters, state, shuffle or outbox a topic holds.
+    pub fn owner_of(&self, topic: &str) -> Option<String> {
+        // Names have the form `FLOW_KIND_ID` or `FLOW_KIND_ID_…`, except those for dead letters.
+        let id = topic.split('_').nth(2).filter(|_| !topic.starts_with(DEAD_PREFIX));
+        let entries = self.catalog.entries();
+        let owner = entries.iter().find(|(name, entry)| match id {
+            Some(id) => entry.compiled.as_ref().is_ok_and(|flow| flow.identity.id == id),
+            None => dead_letter_topic(name) == topic,
+        });
+        owner.map(|(name, _)| name.clone())
     }
 
     /// Traces a message that is stored on `broker`; `None` if the flow does not read its topic. `record` borrows from `body`.

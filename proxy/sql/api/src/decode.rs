@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin::message::each_message;
 use admin::scan::{QueueRange, StoredRecord};
+use api::Readable;
 use bytes::Bytes;
 use events::event::Event;
 use protocol::record::{Record, sys_flag};
@@ -38,6 +39,7 @@ pub(crate) struct DecodedRows<R> {
     records: R,
     scan: Scan,
     meter: Arc<Meter>,
+    readable: Option<Readable>,
     /// The remaining rows of the current record. The last one is next.
     rows: Vec<Row>,
 }
@@ -54,8 +56,20 @@ impl<R: Records> Rows for DecodedRows<R> {
 }
 
 impl<R: Records + 'static> DecodedRows<R> {
-    pub(crate) fn boxed(records: R, scan: &Scan, meter: &Arc<Meter>) -> Box<dyn Rows> {
-        Box::new(Self { records, scan: scan.clone(), meter: meter.clone(), rows: Vec::new() })
+    /// The messages that `readable` does not allow are left out.
+    pub(crate) fn boxed(
+        records: R,
+        scan: &Scan,
+        meter: &Arc<Meter>,
+        readable: Option<Readable>,
+    ) -> Box<dyn Rows> {
+        Box::new(Self {
+            records,
+            scan: scan.clone(),
+            meter: meter.clone(),
+            readable,
+            rows: Vec::new(),
+        })
     }
 }
 
@@ -83,7 +97,12 @@ impl<R> DecodedRows<R> {
                 }
                 part += 1;
             };
-            if stored.offsets.contains(&record.queue_offset) {
+            if stored.offsets.contains(&record.queue_offset)
+                && self
+                    .readable
+                    .as_ref()
+                    .is_none_or(|it| it.allows(record.topic, record.properties))
+            {
                 contents(&self.scan, record, stored.record.bytes(), add);
             }
             ControlFlow::Continue(())

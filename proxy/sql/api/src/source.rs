@@ -77,8 +77,12 @@ impl ClusterSource {
             _ => archives::select_unmoved(requests, &snapshot, scan, parts)?,
         };
         let (keys, tags, meter) = (index::keys(scan), tag_expression(scan), &requests.meter);
-        let mut is_indexed =
-            (keys.is_some() || tags.is_some()) && self.is_indexed(&snapshot, scan)?;
+        let readable =
+            self.caller.readable(&snapshot.topic).filter(|_| scan.table == TableKind::Topic);
+        // With an index, the progress would count the hidden messages that have a key or a tag.
+        let mut is_indexed = readable.is_none()
+            && (keys.is_some() || tags.is_some())
+            && self.is_indexed(&snapshot, scan)?;
         for part in parts.iter().filter(|it| !self.without_brokers.contains(&it.holder)) {
             if scan.brokers.as_ref().is_none_or(|labels| labels.contains(&part.label())) {
                 let cached = self.seen.lock().snapshots.get(&part.topic).cloned();
@@ -92,7 +96,7 @@ impl ClusterSource {
         if let Some(keys) = keys.filter(|_| is_indexed && !snapshot.is_static)
             && let Some(found) = index::find(requests, &queues, &keys, scan)?
         {
-            return Ok(DecodedRows::boxed(found, scan, meter));
+            return Ok(DecodedRows::boxed(found, scan, meter, readable));
         }
         let queues = within_times(requests, queues, scan)?;
         if !queues.is_empty() {
@@ -102,8 +106,12 @@ impl ClusterSource {
         meter.count(|totals| totals.total += queues.iter().map(length).sum::<u64>());
         let tags = tags.filter(|_| is_indexed).map_or_else(|| "*".into(), Arc::from);
         Ok(match scan.order {
-            Order::Any => DecodedRows::boxed(Sequence::new(requests, queues, tags), scan, meter),
-            order => DecodedRows::boxed(Merge::new(requests, queues, tags, order), scan, meter),
+            Order::Any => {
+                DecodedRows::boxed(Sequence::new(requests, queues, tags), scan, meter, readable)
+            }
+            order => {
+                DecodedRows::boxed(Merge::new(requests, queues, tags, order), scan, meter, readable)
+            }
         })
     }
 

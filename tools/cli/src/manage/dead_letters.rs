@@ -1,13 +1,21 @@
 //! The `ferromq group` commands that list, redrive and purge dead letters.
 
+use std::sync::Arc;
+
 use admin::Admin;
-use admin::dead_letters::Selection;
+use admin::dead_letters::{LetterFilter, Selection};
 use admin::groups::GroupSummary;
 use admin::hazard::Hazard;
 use admin::locate::{Located, Position};
+use admin::scan::Select;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCompleter;
-use protocol::properties::name::RETRY_TOPIC;
+use protocol::properties::{
+    self,
+    name::{KEYS, RETRY_TOPIC, TAGS},
+};
+use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde_json::json;
@@ -52,6 +60,20 @@ struct Criteria {
     /// Select the dead letters up to this time
     #[arg(long, alias = "to", value_name = "TIME", requires = "group", value_parser = Moment::parse)]
     until: Option<Moment>,
+    /// Select the dead letters that were consumed from this topic
+    #[arg(long, requires = "group", value_parser = NonEmptyStringValueParser::new(), add = ArgValueCompleter::new(complete::topics))]
+    topic: Option<String>,
+    /// Select the dead letters that have this text in the body, the tag, a key or a user property, in any case
+    #[arg(long, requires = "group", value_parser = NonEmptyStringValueParser::new())]
+    text: Option<String>,
+}
+
+/// `text` must be in lower case.
+fn contains(record: &Record<'_>, text: &str) -> bool {
+    let is_own = |name: &str| [TAGS, KEYS].contains(&name) || !admin::send::is_managed(name);
+    let pairs = properties::pairs(record.properties);
+    let values = pairs.filter(|(name, _)| is_own(&String::from_utf8_lossy(name))).map(|it| it.1);
+    values.chain([record.body]).any(|it| String::from_utf8_lossy(it).to_lowercase().contains(text))
 }
 
 impl Criteria {
@@ -61,7 +83,16 @@ impl Criteria {
         if to_ms.is_some() && from_ms > to_ms {
             return Err(Failure::Wrong("--since must be earlier than --until".to_owned()));
         }
-        Ok(Selection { ids: Some(self.ids.clone()).filter(|ids| !ids.is_empty()), from_ms, to_ms })
+        let content = self.text.as_deref().map(str::to_lowercase).map(|text| -> Arc<Select<()>> {
+            Arc::new(move |_: &str, record: &Record<'_>| contains(record, &text).then_some(()))
+        });
+        let ids = Some(self.ids.clone()).filter(|ids| !ids.is_empty());
+        Ok(Selection {
+            ids,
+            from_ms,
+            to_ms,
+            filter: LetterFilter::new(self.topic.clone(), content),
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The `ferromq message` commands, which find, track, read and send messages.
+//! The `ferromq message` commands, which find, track, read, send and resend messages.
 
 use std::io::Write;
 
@@ -11,6 +11,7 @@ use serde_json::json;
 use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::output::Table;
+use crate::terminal::notice;
 use crate::{complete, publish, subscribe};
 
 /// Find, track, read and send messages.
@@ -53,6 +54,19 @@ enum Command {
         topic: String,
         /// Message id, as printed by `ferromq pub` or returned to a producer
         id: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Deliver a stored message again to one group; other groups do not receive it
+    Resend {
+        /// Topic of the message
+        #[arg(add = ArgValueCompleter::new(complete::topics))]
+        topic: String,
+        /// Message id, offset id or position (BROKER:QUEUE:OFFSET)
+        id: String,
+        /// Consumer group that receives the message
+        #[arg(long, add = ArgValueCompleter::new(complete::groups))]
+        group: String,
         #[command(flatten)]
         common: Common,
     },
@@ -103,6 +117,9 @@ pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
         Command::Value { topic, key, common } => Ok(common
             .run(out, async |admin| show(admin, &topic, Selector::Value(&key), 1).await)
             .await?),
+        Command::Resend { topic, id, group, common } => Ok(common
+            .run(out, async |admin| Box::pin(resend(admin, &common, &topic, &id, &group)).await)
+            .await?),
         Command::Track { topic, id, common } => {
             Ok(common.run(out, async |admin| track(admin, &topic, &id).await).await?)
         }
@@ -128,6 +145,26 @@ async fn show(
 ) -> Result<Output, Failure> {
     let found = admin.find_messages(topic, selector, limit).await?;
     Ok(Output::table("stored queue offset id tag keys body | properties", &found))
+}
+
+async fn resend(
+    admin: &Admin,
+    common: &Common,
+    topic: &str,
+    id: &str,
+    group: &str,
+) -> Result<Output, Failure> {
+    let plan = admin.plan_resend(group, admin.locate_message(topic, id).await?).await?;
+    let change = format!("the message {id} of {} to the group {group}", plan.topic);
+    if !common.guard(None, &[])? {
+        return Ok(Output::dry_run(&format!("resend {change}"), &[]));
+    }
+    if !plan.apply().await? {
+        notice(
+            "the broker has stored the copy, but its disk or replicas did not confirm this in time",
+        );
+    }
+    Ok(Output::Change(format!("resent {change}")))
 }
 
 async fn track(admin: &Admin, topic: &str, id: &str) -> Result<Output, Failure> {

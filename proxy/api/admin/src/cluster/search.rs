@@ -40,7 +40,7 @@ async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<S
     // A key cannot contain a space, because spaces separate the keys of a message.
     let has_messages =
         query.only != Some(SearchScope::Names) && !text.is_empty() && !text.contains(' ');
-    let figures = admin.figures().await?;
+    let (figures, reader) = (admin.figures().await?, caller.clone());
     let (all, name, cluster) = (figures.clone(), text.to_owned(), context.cluster.clone());
     let (mut results, topics) = on_blocking_thread(move || {
         let results = has_names.then(|| names(&all, &caller, &cluster, name, limit));
@@ -53,6 +53,7 @@ async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<S
             topics.into_iter().map(|at| figures.topics[at].name.as_str()).collect();
         let found = admin.match_messages(text, &topics, limit, &figures.missing).await?;
         (results.messages, results.missing) = (found.messages, found.missing);
+        results.messages.retain(|it| visible::is_readable(&reader, it));
         let skipped = topics.iter().rev().take(found.topics_not_searched);
         let has_messages =
             |name: &&&str| figures.topic(name).is_some_and(|it| it.messages != Some(0));

@@ -36,3 +36,10 @@ pub(crate) fn topic(caller: &Caller, mut detail: TopicDetail) -> TopicDetail {
     detail.group_list.retain(|it| caller.may(Kind::Group, &it.name, LIST));
     detail
 }
+
+/// Whether the caller may see a message that was found in a readable topic. A dead letter may be from a denied topic.
+pub(crate) fn is_readable(caller: &Caller, found: &admin::figures::MessageMatch) -> bool {
+    use protocol::properties::{encode, name::RETRY_TOPIC};
+    let properties = encode(found.original_topic.as_deref().map(|topic| (RETRY_TOPIC, topic)));
+    caller.readable(&found.topic).is_none_or(|it| it.allows(&found.topic, &properties))
+}

@@ -51,7 +51,7 @@ pub(crate) async fn search(
     let select = move |broker: &str, record: &Record<'_>| {
         view.select(&filter, broker, record).filter(|_| contains(&contents, record))
     };
-    let scan = browse::new_scan(scope, call.query.offset, key, after, limit);
+    let scan = browse::new_scan(scope, &call.query, key, after, limit);
     browse::scan_page(&state, scan, Arc::new(select)).await
 }
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use admin::ErrorKind;
 use admin::locate::{Located, PATIENCE};
-use admin::scan::{self, Cursor, Scan, Scope, Select};
+use admin::scan::{self, Cursor, Direction, Scan, Scope, Select};
 use api::{Call, Download, Error, Json, Lines, Result};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::record::Record;
 use remoting::blocking::spawn_blocking;
 
 use crate::messages::filter::Filter;
-use crate::messages::state::State;
-use crate::messages::types::messages::{Message, MessagePage, MessageQuery, Stop};
+use crate::messages::state::{State, require_readable};
+use crate::messages::types::messages::{Message, MessageOrder, MessagePage, MessageQuery, Stop};
 use crate::messages::view::{self, View};
 
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
@@ -24,8 +24,7 @@ const DECODED_BYTES_MAX: usize = 8 << 20;
 /// The checked parameters that searches, tails and exports share.
 pub(crate) fn parse(call: &Call<MessageQuery>) -> Result<(Scope, Filter, Option<Cursor>)> {
     let MessageQuery { q, from_ms, to_ms, broker, queue, offset, after, .. } = call.query.clone();
-    let filter = Filter::parse(q.as_deref().unwrap_or_default());
-    let filter = filter.map_err(|reason| Error::invalid_parameter("q", reason))?;
+    let filter = Filter::of_request(q.as_deref())?;
     if offset.is_some_and(|offset| offset < 0 || queue.is_none()) {
         let reason =
             "the parameter `offset` must not be negative, and requires the parameter `queue`";
@@ -47,8 +46,10 @@ pub(crate) async fn search(
     let (admin, (scope, filter, after)) = (state.context.admin()?, parse(&call)?);
     let (view, limit) =
         (View::with_fields(call.query.fields.as_deref())?, view::limit(call.query.limit)?);
-    let view = view.decoding(state.formats(&scope.topic, &call.caller).await);
-    let mut key = filter.key().map(str::to_owned);
+    let view = state.view(view, &scope.topic, &call.caller).await;
+    // With the index, `hasHidden` would tell whether a hidden message has the key.
+    let mut key =
+        filter.key().filter(|_| call.caller.readable(&scope.topic).is_none()).map(str::to_owned);
     if let Some((id, is_explicit)) = filter.id() {
         match admin.locate_message(&scope.topic, id).await {
             // Several copies can have this id, and the index finds all of them.
@@ -64,20 +65,26 @@ pub(crate) async fn search(
             Err(_) => {}
         }
     }
-    let select = move |broker: &str, record: &Record<'_>| view.select(&filter, broker, record);
-    scan_page(&state, new_scan(scope, call.query.offset, key, after, limit), Arc::new(select)).await
+    let (scan, used) = (new_scan(scope, &call.query, key, after, limit), view.clone());
+    let select = move |broker: &str, record: &Record<'_>| used.select(&filter, broker, record);
+    let Json(page) = scan_page(&state, scan, Arc::new(select)).await?;
+    Ok(Json(MessagePage { has_hidden: view.has_hidden(), ..page }))
 }
 
 pub(crate) fn new_scan(
     scope: Scope,
-    last_offset: Option<i64>,
+    query: &MessageQuery,
     key: Option<String>,
     after: Option<Cursor>,
     limit: usize,
 ) -> Scan {
     Scan {
         scope,
-        last_offset,
+        direction: match query.order {
+            Some(MessageOrder::Oldest) => Direction::Forward,
+            Some(MessageOrder::Newest) | None => Direction::Backward,
+        },
+        offset: query.offset,
         key,
         after,
         since: None,
@@ -108,6 +115,7 @@ pub(crate) async fn scan_page(
             scan::Stop::Time => Stop::Time,
             scan::Stop::Bytes => Stop::Bytes,
         },
+        has_hidden: false,
         missing: view::missing(found.missing),
     }))
 }
@@ -124,6 +132,7 @@ fn page_of_one(located: Option<&Located>, filter: &Filter, view: &View) -> Messa
         scanned: total,
         reached_ms: None,
         stopped: Stop::End,
+        has_hidden: view.has_hidden(),
         missing: Vec::new(),
     }
 }
@@ -136,6 +145,7 @@ pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>>
 pub(crate) async fn value(state: Arc<State>, call: Call) -> Result<Json<Message>> {
     let located =
         state.context.admin()?.locate_value(call.param("topic"), call.param("key")).await?;
+    require_readable(&call.caller, call.param("topic"), &located)?;
     whole(&state, &call, located).await
 }
 
@@ -156,7 +166,7 @@ pub(crate) async fn export(state: Arc<State>, call: Call<MessageQuery>) -> Resul
         let reason = "an export has no cursor; continue it with `broker`, `queue` and `offset`";
         return Err(Error::invalid_parameter("after", reason));
     }
-    let view = View::WHOLE.decoding(state.formats(&scope.topic, &call.caller).await);
+    let view = state.view(View::WHOLE, &scope.topic, &call.caller).await;
     let (file_name, selection) = (format!("{}.jsonl", scope.topic), Arc::new((view, filter)));
     let slot = state.transfers.take().await?;
     let export = state.context.admin()?.export_messages(scope, call.query.offset).await?;

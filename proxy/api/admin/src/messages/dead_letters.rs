@@ -4,6 +4,7 @@ pub(crate) mod flows;
 pub(crate) mod groups;
 mod item;
 pub(crate) mod rules;
+mod selection;
 
 use std::sync::Arc;
 

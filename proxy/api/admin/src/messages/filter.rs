@@ -12,6 +12,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use serde_json::json;
 
 use crate::messages::path::{document, read_path};
+use crate::messages::{syntax, text};
 
 const BYTES_MAX: usize = 4096;
 const TERMS_MAX: usize = 32;
@@ -23,10 +24,14 @@ pub(crate) struct Filter {
     /// A message has one tag, so these are alternatives.
     tags: Vec<String>,
     terms: Vec<Term>,
+    /// The terms that a message must not match.
+    excluded: Vec<Term>,
 }
 
 #[derive(Debug)]
 enum Term {
+    /// One of these tags.
+    Tags(Vec<String>),
     Key(String),
     Id(String),
     /// Text in the body, the tag, a key or a user's property. `NAME=VALUE` also matches that property.
@@ -42,8 +47,17 @@ impl Filter {
         }
         let (mut filter, mut rest) = (Self::default(), query.trim());
         while !rest.is_empty() {
-            rest = filter.read_term(rest)?.trim_start();
-            if filter.tags.len() + filter.terms.len() > TERMS_MAX {
+            let negated = rest.strip_prefix('-');
+            negated.map_or(Ok(()), syntax::check_negation)?;
+            let follows = rest.len() < query.trim().len();
+            let (term, after) = read_term(negated.unwrap_or(rest), follows)?;
+            match term {
+                _ if negated.is_some() => filter.excluded.push(term),
+                Term::Tags(tags) => filter.tags.extend(tags),
+                _ => filter.terms.push(term),
+            }
+            rest = after.trim_start();
+            if filter.tags.len() + filter.terms.len() + filter.excluded.len() > TERMS_MAX {
                 return Err(format!("the search has more than {TERMS_MAX} terms"));
             }
         }
@@ -54,40 +68,20 @@ impl Filter {
         Ok(filter)
     }
 
-    fn read_term<'q>(&mut self, text: &'q str) -> Result<&'q str, String> {
-        if text.starts_with("$.") || text.starts_with("$[") {
-            let (path, rest) = read_path(text)?;
-            let (pattern, rest) = condition(rest.trim_start())?;
-            self.terms.push(Term::Field(path, pattern));
-            return Ok(rest);
-        }
-        if let Some((prefix @ ("tag" | "key" | "id"), rest)) = text.split_once(':') {
-            let (value, _, rest) = word(rest.trim_start());
-            match prefix {
-                _ if value.is_empty() => return Err(format!("`{prefix}:` needs a value")),
-                "tag" => self.tags.extend(value.split("||").map(|tag| tag.trim().to_owned())),
-                "key" => self.terms.push(Term::Key(value)),
-                _ => self.terms.push(Term::Id(value)),
-            }
-            return Ok(rest);
-        }
-        let name = text.split_once("=\"").filter(|(name, _)| !name.contains([' ', '"']));
-        let quoted = name.map(|(name, _)| (name, word(&text[name.len() + 1..])));
-        let (value, rest) = match quoted {
-            Some((name, (value, true, rest))) => (format!("{name}={value}"), rest),
-            _ => {
-                let (value, _, rest) = word(text);
-                (value, rest)
-            }
-        };
-        let regex = RegexBuilder::new(&regex::escape(&value)).case_insensitive(true).build();
-        self.terms.push(Term::Text(value, regex.map_err(|error| error.to_string())?));
-        Ok(rest)
+    /// Parses the search in the parameter or field `q`.
+    pub(crate) fn of_request(q: Option<&str>) -> api::Result<Self> {
+        Self::parse(q.unwrap_or_default()).map_err(|it| api::Error::invalid_parameter("q", it))
+    }
+
+    /// Whether every message matches.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tags.is_empty() && self.terms.is_empty() && self.excluded.is_empty()
     }
 
     /// Whether a term looks at the body.
     pub(crate) fn reads_body(&self) -> bool {
-        self.terms.iter().any(|term| matches!(term, Term::Text(..) | Term::Field(..)))
+        let mut all = self.terms.iter().chain(&self.excluded);
+        all.any(|term| matches!(term, Term::Text(..) | Term::Field(..)))
     }
 
     /// A key that all matching messages have.
@@ -99,7 +93,9 @@ impl Filter {
 
     /// The id that the search asks for, and whether it was written as `id:`. A single term counts if it looks like an id.
     pub(crate) fn id(&self) -> Option<(&str, bool)> {
-        let is_id = |text: &str| text.len() >= 32 && text.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_id = |text: &str| {
+            text.len() >= 32 && text.bytes().all(|it| it.is_ascii_hexdigit()) || is_position(text)
+        };
         self.terms.iter().find_map(|term| match term {
             Term::Id(id) => Some((&**id, true)),
             Term::Text(text, _) if self.terms.len() == 1 && is_id(text) => Some((&**text, false)),
@@ -109,28 +105,84 @@ impl Filter {
 
     /// Whether a message of this broker matches. With `has_id`, the message is known to have the id that the search asks for.
     pub(crate) fn matches(&self, broker: &str, record: &Record<'_>, has_id: bool) -> bool {
-        let property = |name: &str| properties::get(record.properties, name);
-        let has_tag = |tag: &String| property(name::TAGS) == Some(tag.as_bytes());
-        if !self.tags.is_empty() && !self.tags.iter().any(has_tag) {
+        let has_tag = |tags: &[String]| {
+            let own = properties::get(record.properties, name::TAGS);
+            tags.iter().any(|tag| own == Some(tag.as_bytes()))
+        };
+        if !self.tags.is_empty() && !has_tag(&self.tags) {
             return false;
         }
-        let body = LazyCell::new(|| document(record.body));
-        self.terms.iter().all(|term| match term {
-            Term::Key(key) => property(name::KEYS).is_some_and(|keys| {
+        let gbk = LazyCell::new(|| text::gbk(record.body));
+        let shown = || gbk.as_deref().map_or(record.body, str::as_bytes);
+        let unescaped = LazyCell::new(|| text::unescaped(shown()));
+        let body = LazyCell::new(|| document(shown()));
+        let holds = |term: &Term| match term {
+            Term::Tags(tags) => has_tag(tags),
+            Term::Key(key) => properties::get(record.properties, name::KEYS).is_some_and(|keys| {
                 keys.split(|byte| *byte == KEY_SEPARATOR).any(|one| one == key.as_bytes())
             }),
-            Term::Id(id) => has_id || is_named(broker, record, id),
-            Term::Text(..) if has_id && self.terms.len() == 1 => true,
+            Term::Id(id) => is_named(broker, record, id),
             Term::Text(text, regex) => {
-                regex.is_match(record.body) || has_property(record, text, regex)
+                regex.is_match(record.body)
+                    || has_property(record, text, regex)
+                    || gbk.is_some() && regex.is_match(shown())
+                    || unescaped.as_deref().is_some_and(|it| regex.is_match(it))
             }
             Term::Field(path, pattern) => body.as_ref().is_some_and(|body| {
                 path.search(body)
                     .iter()
                     .any(|value| pattern.as_ref().is_none_or(|it| accepts(it, value)))
             }),
-        })
+        };
+        let is_known = |term: &Term| match term {
+            Term::Text(..) => has_id && self.terms.len() == 1,
+            _ => has_id && matches!(term, Term::Id(_)),
+        };
+        self.terms.iter().all(|term| is_known(term) || holds(term))
+            && !self.excluded.iter().any(holds)
     }
+}
+
+/// Reads one term, and returns the rest of the text. `follows` tells whether the search has an earlier term.
+fn read_term(text: &str, follows: bool) -> Result<(Term, &str), String> {
+    if text.starts_with("$.") || text.starts_with("$[") {
+        let (path, rest) = read_path(text)?;
+        let (pattern, rest) = condition(rest.trim_start())?;
+        return Ok((Term::Field(path, pattern), rest));
+    }
+    if let Some((prefix @ ("tag" | "key" | "id"), rest)) = text.split_once(':') {
+        let (value, is_quoted, rest) = word(rest.trim_start());
+        if value.is_empty() {
+            return Err(format!("`{prefix}:` needs a value"));
+        }
+        if !is_quoted {
+            syntax::check_value(prefix, &value)?;
+        }
+        let term = match prefix {
+            "tag" => Term::Tags(value.split("||").map(|tag| tag.trim().to_owned()).collect()),
+            "key" => Term::Key(value),
+            _ => Term::Id(value),
+        };
+        return Ok((term, rest));
+    }
+    let name = text
+        .split_once("=\"")
+        .filter(|(name, _)| !name.contains([' ', '"']) && !name.ends_with(['!', '=']));
+    let quoted = name.map(|(name, _)| (name, word(&text[name.len() + 1..])));
+    let (value, is_quoted, rest) = match quoted {
+        Some((name, (value, true, rest))) => (format!("{name}={value}"), true, rest),
+        _ => word(text),
+    };
+    if !is_quoted && !is_position(&value) {
+        syntax::check_text(text, follows)?;
+    }
+    let regex = RegexBuilder::new(&text::pattern(&value)).case_insensitive(true).build();
+    Ok((Term::Text(value, regex.map_err(|error| error.to_string())?), rest))
+}
+
+/// Whether a text is `BROKER:QUEUE:OFFSET`, and not a time of day.
+fn is_position(text: &str) -> bool {
+    text.starts_with(char::is_alphabetic) && admin::locate::Position::parse(text).is_some()
 }
 
 fn is_named(broker: &str, record: &Record<'_>, id: &str) -> bool {
@@ -179,9 +231,12 @@ fn word(text: &str) -> (String, bool, &str) {
 /// Reads the comparison after a path, if there is one.
 fn condition(text: &str) -> Result<(Option<Pattern>, &str), String> {
     let Some(operator) = OPERATORS.into_iter().find(|it| text.starts_with(it)) else {
-        return Ok((None, text));
+        return syntax::check_comparison(text, false).map(|()| (None, text));
     };
     let (value, is_quoted, rest) = word(text[operator.len()..].trim_start());
+    if !is_quoted {
+        syntax::check_comparison(&value, true)?;
+    }
     let unquoted =
         value.strip_prefix('\'').and_then(|it| it.strip_suffix('\'')).filter(|_| !is_quoted);
     let string = json!(unquoted.unwrap_or(&value)).to_string();
@@ -247,13 +302,13 @@ mod tests {
             region="far north" ; level=warn ; $.id=9007199254740993 ; $.sum > 19.8 $.sum<=19.9 ; $.no = 17 ;
             $.city == "Köln West" ; $.city ~ West ; $.paid=true ; $.items.name=cable ; $.items[0].name='lamp' ;
             $.items[*].name != lamp ; $["a b"] ; $['a b'] ; $.items[-1].name=cable ;
-            $..name=lamp ; $.sum != 3 lamp"#;
+            $..name=lamp ; $.sum != 3 lamp ; -tag:new ; lamp -sofa ; -"17 18" ; -$.none ; -key:k ; -id:b:1:8"#;
         for query in found.split(';') {
             assert!(matches(query), "{query}");
         }
         let not_found = r#"lamp sofa ; "lamp cable" ; cluster ; ABC ; l.mp ; tag:pai ; key:k ; id:b:1:8 ; region=far ;
             $.id=9007199254740992 ; $.sum > 19.9 ; $.sum = "19.90" ; $.items[1].name=lamp ; $.none ; $.none != 1 ;
-            $.no != 17"#;
+            $.no != 17 ; -tag:new||paid ; -LAMP ; cable -$.paid=true ; -key:k1 ; -region="far north""#;
         for query in not_found.split(';') {
             assert!(!matches(query), "{query}");
         }

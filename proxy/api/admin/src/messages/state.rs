@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin::locate::Located;
-use admin::message::Message;
 use api::{Call, Caller, Context, Error, Kind, Permission, READ, Result};
 use flow_api::Flows;
 use protocol::name::DEAD_LETTER_PREFIX;
-use protocol::properties::name::RETRY_TOPIC;
 use registry::TopicFormats;
 use remoting::http::StatusCode;
 use rules::{Bridge, DeadLetterIndex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::messages::view::View;
 
 /// How long a request waits for a free slot.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -72,18 +72,25 @@ impl State {
         Some(formats.of_topic(topic, &|origin| caller.may(Kind::Topic, origin, READ)))
     }
 
+    /// Completes a view for a caller's request about a topic.
+    pub(crate) async fn view(&self, view: View, topic: &str, caller: &Caller) -> View {
+        view.decoding(self.formats(topic, caller).await).only(caller.readable(topic))
+    }
+
     /// Finds the message that a route with [`message_permission`] names.
     pub(crate) async fn message(&self, call: &Call) -> Result<Located> {
-        let (topic, caller) = (call.param("topic"), &call.caller);
+        self.locate(&call.caller, call.param("topic"), call.param("id")).await
+    }
+
+    /// Finds a message that the caller may read.
+    pub(crate) async fn locate(&self, caller: &Caller, topic: &str, id: &str) -> Result<Located> {
         let group = topic.strip_prefix(DEAD_LETTER_PREFIX);
         let group = group.filter(|group| caller.may(Kind::Group, group, READ));
         if group.is_none() {
             caller.require(Kind::Topic, topic, READ)?;
         }
-        let located = self.context.admin()?.locate_message(topic, call.param("id")).await?;
-        if group.is_some() && !may_read_dead_letter(caller, &located.message) {
-            caller.require(Kind::Topic, topic, READ)?;
-        }
+        let located = self.context.admin()?.locate_message(topic, id).await?;
+        require_readable(caller, topic, &located)?;
         Ok(located)
     }
 }
@@ -98,8 +105,10 @@ pub(crate) fn message_permission() -> Permission {
     })
 }
 
-/// Whether a caller who may read a group may also read the content of this dead letter of the group.
-pub(crate) fn may_read_dead_letter(caller: &Caller, letter: &Message) -> bool {
-    let topics = [Some(letter.topic.as_str()), letter.property(RETRY_TOPIC)];
-    topics.into_iter().flatten().any(|topic| caller.may(Kind::Topic, topic, READ))
+/// Refuses a message of `topic` that is a copy from a topic which the caller may not read.
+pub(crate) fn require_readable(caller: &Caller, topic: &str, located: &Located) -> Result<()> {
+    let (message, Some(readable)) = (&located.message, caller.readable(topic)) else {
+        return Ok(());
+    };
+    readable.require(&message.topic, &message.encoded_properties())
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin::scan::{Cursor, Found, Scan, Scope, Select};
+use admin::scan::{Cursor, Direction, Found, Scan, Scope, Select};
 use admin::{Admin, ErrorKind};
 use api::{Call, Error, Lines, Result};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -69,12 +69,13 @@ struct Tail {
 pub(crate) async fn tail(state: Arc<State>, call: Call<MessageQuery>) -> Result<Lines<TailLine>> {
     let (admin, (scope, filter, after)) = (state.context.admin()?.clone(), browse::parse(&call)?);
     let view = View::with_fields(call.query.fields.as_deref())?;
-    let view = view.decoding(state.formats(&scope.topic, &call.caller).await);
+    let view = state.view(view, &scope.topic, &call.caller).await;
     let select: Arc<Select<Message>> =
         Arc::new(move |broker: &str, record: &Record<'_>| view.select(&filter, broker, record));
     let mut scan = Scan {
         scope: Scope { from_ms: None, to_ms: None, ..scope },
-        last_offset: None,
+        direction: Direction::Backward,
+        offset: None,
         key: None,
         after: None,
         since: None,

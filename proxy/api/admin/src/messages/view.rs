@@ -2,9 +2,11 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use admin::locate::{Located, Position, is_held};
-use api::{Error, Result};
+use api::{Error, Readable, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use json::path::Path;
 use protocol::name::TRANSACTION_HALF_TOPIC;
@@ -14,6 +16,7 @@ use registry::{Decoded, TopicFormats};
 
 use crate::messages::filter::Filter;
 use crate::messages::path::{document, read_path};
+use crate::messages::text;
 use crate::messages::types::messages::{DecodedBody, Held, Message};
 
 /// The part of a body or a field that a list includes.
@@ -26,13 +29,15 @@ pub(crate) struct View {
     body_bytes_max: usize,
     fields: Vec<Path>,
     formats: Option<TopicFormats>,
+    /// The check of each message, and whether it has refused one. Clones share the flag.
+    readable: Option<Arc<(Readable, AtomicBool)>>,
 }
 
 impl View {
     pub(crate) const WHOLE: Self =
-        Self { body_bytes_max: usize::MAX, fields: Vec::new(), formats: None };
+        Self { body_bytes_max: usize::MAX, fields: Vec::new(), formats: None, readable: None };
     pub(crate) const PREVIEW: Self =
-        Self { body_bytes_max: PREVIEW_BYTES, fields: Vec::new(), formats: None };
+        Self { body_bytes_max: PREVIEW_BYTES, fields: Vec::new(), formats: None, readable: None };
 
     /// A preview with the values at these paths, which are separated by commas.
     pub(crate) fn with_fields(paths: Option<&str>) -> Result<Self> {
@@ -56,6 +61,24 @@ impl View {
         Self { formats, ..self }
     }
 
+    /// Makes the view leave out the messages that the caller may not read.
+    pub(crate) fn only(self, readable: Option<Readable>) -> Self {
+        Self { readable: readable.map(|it| Arc::new((it, AtomicBool::new(false)))), ..self }
+    }
+
+    /// Whether the view or one of its clones has left out a message.
+    pub(crate) fn has_hidden(&self) -> bool {
+        self.readable.as_ref().is_some_and(|it| it.1.load(Ordering::Relaxed))
+    }
+
+    /// This check precedes the filter, so that no answer depends on the contents of a hidden message.
+    fn allows(&self, record: &Record<'_>) -> bool {
+        let Some((readable, has_hidden)) = self.readable.as_deref() else { return true };
+        let is_allowed = readable.allows(record.topic, record.properties);
+        has_hidden.fetch_or(!is_allowed, Ordering::Relaxed);
+        is_allowed
+    }
+
     /// The message, if it matches. The filter sees a decoded body instead of the stored one.
     pub(crate) fn select(
         &self,
@@ -63,6 +86,9 @@ impl View {
         broker: &str,
         record: &Record<'_>,
     ) -> Option<Message> {
+        if !self.allows(record) {
+            return None;
+        }
         let decoded = LazyCell::new(|| self.decode(record));
         let body =
             if filter.reads_body() { readable(record, decoded.as_ref()) } else { record.body };
@@ -76,7 +102,8 @@ impl View {
         let record = message.record(&properties);
         let decoded = self.decode(&record);
         let body = readable(&record, decoded.as_ref());
-        filter.matches(&broker.name, &Record { body, ..record.clone() }, true)
+        self.allows(&record)
+            && filter.matches(&broker.name, &Record { body, ..record.clone() }, true)
     }
 
     fn decode(&self, record: &Record<'_>) -> Option<Decoded> {
@@ -140,6 +167,8 @@ impl View {
 
     fn fields(&self, body: &[u8]) -> BTreeMap<String, String> {
         let mut fields = BTreeMap::new();
+        let gbk = self.fields.first().and_then(|_| text::gbk(body));
+        let body = gbk.as_deref().map_or(body, str::as_bytes);
         let Some(document) = self.fields.first().and_then(|_| document(body)) else {
             return fields;
         };

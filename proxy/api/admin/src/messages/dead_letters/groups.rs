@@ -3,20 +3,31 @@
 use std::sync::Arc;
 
 use admin::cluster::Outcome;
-use admin::dead_letters::Selection;
+use admin::dead_letters::{LetterFilter, Selection};
 use admin::locate::{Located, Position};
-use api::{Call, Caller, Error, Json, Kind, Missing, READ, Result};
+use admin::scan::Select;
+use api::{Call, Caller, Error, Json, Kind, Lines, Missing, READ, Result};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use protocol::name::dead_letter_topic;
 use protocol::properties::name::RETRY_TOPIC;
+use protocol::record::Record;
 use protocol::reply::ReplyCode;
+use remoting::blocking::spawn_blocking;
 
+use super::selection::{export_limit, limited};
 use crate::cluster::guard::guard;
-use crate::messages::state::{State, may_read_dead_letter};
+use crate::messages::filter::Filter;
+use crate::messages::state::{State, require_readable};
 use crate::messages::types::dead_letters::{
     DeadLetterChange, DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection,
     DeadLetterSource,
 };
+use crate::messages::types::messages::Message;
 use crate::messages::types::trace::{ConsumerKind, ConsumerName};
-use crate::messages::view::{self, PREVIEW_BYTES};
+use crate::messages::view::{self, PREVIEW_BYTES, View};
+
+/// The number of dead letters that an export reads at a time.
+const EXPORT_PAGE: usize = 256;
 
 pub(super) async fn sources(
     state: Option<&State>,
@@ -39,11 +50,13 @@ pub(crate) async fn list(
     state: Arc<State>,
     call: Call<DeadLetterQuery>,
 ) -> Result<Json<DeadLetterPage>> {
-    let DeadLetterQuery { from_ms, to_ms, limit, after, .. } = call.query.clone();
-    let (selection, after) =
-        (Selection { ids: None, from_ms, to_ms }, after.filter(|it| !it.is_empty()));
-    let (admin, limit) = (state.context.admin()?, view::limit(limit)?);
-    let page = admin.dead_letters(call.param("group"), &selection, after.as_deref(), limit).await?;
+    let (admin, group) = (state.context.admin()?, call.param("group"));
+    let (after, limit) = (call.query.after.as_deref(), view::limit(call.query.limit)?);
+    let selection = selection(&state, &call.caller, group, of_query(&call.query)).await?;
+    let after = after.filter(|it| !it.is_empty());
+    let reading =
+        async { Ok(Box::pin(admin.dead_letters(group, &selection, after, limit)).await?) };
+    let page = limited(&state, selection.filter.is_some(), reading).await?;
     Ok(Json(DeadLetterPage {
         items: page.letters.iter().map(|letter| item(letter, &call.caller)).collect(),
         next: page.next,
@@ -52,8 +65,83 @@ pub(crate) async fn list(
     }))
 }
 
-fn item(Located { broker, message }: &Located, caller: &Caller) -> DeadLetterItem {
-    let readable = Some(message).filter(|it| may_read_dead_letter(caller, it));
+/// Exports whole messages, which can be imported. The dead letters that the caller may not read are left out.
+pub(crate) async fn export(
+    state: Arc<State>,
+    call: Call<DeadLetterQuery>,
+) -> Result<Lines<Message>> {
+    let (admin, group) = (state.context.admin()?.clone(), call.param("group").to_owned());
+    let (limit, slot) = (export_limit(&call.query)?, state.transfers.take().await?);
+    let mut selection = selection(&state, &call.caller, &group, of_query(&call.query)).await?;
+    // With the filter, each page would read all dead letters, so it is applied to the pages instead.
+    let filter = selection.filter.take();
+    let view = state.view(View::WHOLE, &dead_letter_topic(&group), &call.caller).await;
+    let first = Box::pin(admin.dead_letters(&group, &selection, None, EXPORT_PAGE)).await?;
+    if let Some((_, error)) = first.missing.first() {
+        return Err(error.clone().into());
+    }
+    let (file_name, left) = (format!("{group}-dead-letters.jsonl"), first.total);
+    let shared = Arc::new((admin, group, selection, filter, view, slot));
+    let pages = stream::try_unfold((Some(first), left), move |(page, left)| {
+        let shared = shared.clone();
+        async move {
+            let Some(page) = page else { return Ok(None) };
+            if let Some((_, error)) = page.missing.into_iter().next() {
+                return Err(Error::from(error));
+            }
+            // The count ends the export of a group whose messages keep failing.
+            let (left, (admin, group, selection, ..)) =
+                (left - page.letters.len() as i64, &*shared);
+            let next = match page.next.as_deref().filter(|_| left > 0) {
+                None => None,
+                after => {
+                    Some(Box::pin(admin.dead_letters(group, selection, after, EXPORT_PAGE)).await?)
+                }
+            };
+            let letters = page.letters;
+            let shown = spawn_blocking(move || whole(&letters, shared.3.as_ref(), &shared.4)).await;
+            let shown = shown.map_err(|error| Error::unavailable(error.to_string()))?;
+            Ok(Some((stream::iter(shown).map(Ok::<_, Error>), (next, left))))
+        }
+    });
+    Ok(Lines::new(pages.try_flatten().take(limit)).saved_as(file_name))
+}
+
+fn whole(letters: &[Located], filter: Option<&LetterFilter>, view: &View) -> Vec<Message> {
+    let one = |Located { broker, message }: &Located| {
+        let properties = message.encoded_properties();
+        let record = message.record(&properties);
+        let is_selected = filter.is_none_or(|it| it.matches(&broker.name, &record));
+        is_selected.then(|| view.select(&Filter::default(), &broker.name, &record)).flatten()
+    };
+    letters.iter().filter_map(one).collect()
+}
+
+fn of_query(query: &DeadLetterQuery) -> DeadLetterSelection {
+    let DeadLetterQuery { from_ms, to_ms, topic, q, id, .. } = query.clone();
+    let (ids, topic) = ((!id.is_empty()).then_some(id), topic.filter(|it| !it.is_empty()));
+    DeadLetterSelection { ids, from_ms, to_ms, topic, q }
+}
+
+async fn selection(
+    state: &State,
+    caller: &Caller,
+    group: &str,
+    DeadLetterSelection { ids, from_ms, to_ms, topic, q }: DeadLetterSelection,
+) -> Result<Selection> {
+    let (filter, mut content) = (Filter::of_request(q.as_deref())?, None::<Arc<Select<()>>>);
+    if !filter.is_empty() {
+        let view = state.view(View::PREVIEW, &dead_letter_topic(group), caller).await;
+        content = Some(Arc::new(move |broker: &str, record: &Record<'_>| {
+            view.select(&filter, broker, record).map(drop)
+        }));
+    }
+    Ok(Selection { ids, from_ms, to_ms, filter: LetterFilter::new(topic, content) })
+}
+
+fn item(letter: &Located, caller: &Caller) -> DeadLetterItem {
+    let Located { broker, message } = letter;
+    let readable = require_readable(caller, &message.topic, letter).ok().map(|()| message);
     let (body, body_base64) =
         readable.map(|it| view::body(&it.body, PREVIEW_BYTES)).unwrap_or_default();
     DeadLetterItem {
@@ -92,10 +180,19 @@ async fn settle(
     call: Call<(), DeadLetterSelection>,
     redrive: bool,
 ) -> Result<Json<DeadLetterChange>> {
-    let DeadLetterSelection { ids, from_ms, to_ms } = call.body.clone();
-    let selection = Selection { ids, from_ms, to_ms };
-    let plan =
-        state.context.admin()?.plan_dead_letters(call.param("group"), &selection, redrive).await?;
+    let (admin, group) = (state.context.admin()?, call.param("group"));
+    // A script with an unset variable would otherwise change all dead letters.
+    for (field, value) in [("topic", &call.body.topic), ("q", &call.body.q)] {
+        if value.as_ref().is_some_and(|it| it.trim().is_empty()) {
+            let message =
+                format!("the field `{field}` is empty; omit it to select all dead letters");
+            return Err(Error::invalid(message).code("invalidBody").with("field", field));
+        }
+    }
+    let selection = selection(state, &call.caller, group, call.body.clone()).await?;
+    let planning =
+        async { Ok(Box::pin(admin.plan_dead_letters(group, &selection, redrive)).await?) };
+    let plan = limited(state, selection.filter.is_some(), planning).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.dry_run)?;
     let (selected, pending, mut warnings) = (plan.selected, plan.pending, plan.warnings.clone());
     let (count, outcome) =

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use events::event::Event;
 
-use crate::messages::types::dead_letters::{DeadLetterItem, DeadLetterQuery, DeadLetterReason};
-use crate::messages::view::{self, PREVIEW_BYTES};
+use crate::messages::types::dead_letters::{DeadLetterItem, DeadLetterReason};
+use crate::messages::view;
 
 /// The number of reasons that a source lists.
 const REASONS_MAX: usize = 5;
@@ -14,9 +14,14 @@ const REASONS_MAX: usize = 5;
 pub(super) type Sources =
     (Vec<crate::messages::types::dead_letters::DeadLetterSource>, Vec<String>);
 
-pub(super) fn of_event(position: String, died_ms: i64, event: &Event) -> DeadLetterItem {
+pub(super) fn of_event(
+    position: String,
+    died_ms: i64,
+    event: &Event,
+    bytes_max: usize,
+) -> DeadLetterItem {
     let data: &[u8] = event.data.as_ref().map_or(&[], |data| data);
-    let (body, body_base64) = view::body(data, PREVIEW_BYTES);
+    let (body, body_base64) = view::body(data, bytes_max);
     DeadLetterItem {
         position,
         id: event.id.clone(),
@@ -28,7 +33,7 @@ pub(super) fn of_event(position: String, died_ms: i64, event: &Event) -> DeadLet
         tag: Some(event.kind.clone()),
         keys: view::keys(event.attribute("keys")),
         size: data.len(),
-        truncated: data.len() > PREVIEW_BYTES,
+        truncated: data.len() > bytes_max,
         body,
         body_base64,
     }
@@ -40,10 +45,6 @@ pub(super) fn most_frequent(counts: BTreeMap<String, i64>) -> Vec<DeadLetterReas
     reasons.sort_by_key(|it| -it.count);
     reasons.truncate(REASONS_MAX);
     reasons
-}
-
-pub(super) fn is_in_period(query: &DeadLetterQuery, died_ms: i64) -> bool {
-    (query.from_ms.unwrap_or(i64::MIN)..=query.to_ms.unwrap_or(i64::MAX)).contains(&died_ms)
 }
 
 pub(super) fn invalid_cursor() -> api::Error {

@@ -3,17 +3,22 @@
 use std::sync::Arc;
 
 use admin::locate::{PATIENCE, Position};
-use api::{Call, Caller, Error, Json, Kind, READ, Result};
+use api::{Call, Caller, Error, Json, Kind, Lines, READ, Result};
 use futures_util::future::join_all;
-use rules::{DeadLetterIndex, TargetDeadLetters};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rules::{DeadLetterIndex, Queue, RuleDeadLetter, TargetDeadLetters};
 
 use super::item::{self, Sources};
+use super::selection::{EventSelection, export_limit, limited};
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{
     DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSource,
 };
 use crate::messages::types::trace::{ConsumerKind, ConsumerName};
-use crate::messages::view;
+use crate::messages::view::{self, PREVIEW_BYTES};
+
+/// The time at which an event became a dead letter, its queue and its offset.
+type Place = (i64, Arc<Queue>, i64);
 
 async fn of_bus(
     index: &DeadLetterIndex,
@@ -62,15 +67,8 @@ pub(crate) async fn list(
     state: Arc<State>,
     call: Call<DeadLetterQuery>,
 ) -> Result<Json<DeadLetterPage>> {
-    let (bridge, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
-    let (bus, query, limit) = (call.param("bus"), &call.query, view::limit(call.query.limit)?);
-    let topic = bridge.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
-    let (mut targets, _) = of_bus(index, bus).await.map_err(Error::unavailable)?;
-    targets.retain(|it| {
-        it.rule == call.param("rule") && query.target.as_ref().is_none_or(|name| *name == it.target)
-    });
-    let mut letters: Vec<_> = targets.into_iter().flat_map(|it| it.letters).collect();
-    letters.retain(|(died_ms, ..)| item::is_in_period(query, *died_ms));
+    let (query, limit) = (&call.query, view::limit(call.query.limit)?);
+    let (topic, mut letters) = selected(&state, &call).await?;
     let total = letters.len() as i64;
     if let Some(after) = query.after.as_deref().filter(|it| !it.is_empty()) {
         let (after_ms, at) = after.split_once(',').ok_or_else(item::invalid_cursor)?;
@@ -81,21 +79,83 @@ pub(crate) async fn list(
             (*died_ms, &*queue.broker, queue.id, *offset) > after
         });
     }
-    letters.sort_unstable();
     let (mut items, mut next) = (Vec::new(), None);
-    for (died_ms, queue, offset) in letters.iter().take(limit) {
-        let position =
-            Position { broker: &queue.broker, queue: queue.id, offset: *offset }.to_string();
-        next = (letters.len() > limit).then(|| format!("{died_ms},{position}"));
-        let letter = Box::pin(index.read(queue, *offset)).await;
-        let letter = letter.map_err(|error| Error::unavailable(error.to_string()))?;
-        items.extend(letter.map(|letter| DeadLetterItem {
-            topic: Some(topic.clone()),
-            attempts: Some(letter.attempts.into()),
-            reason: Some(letter.reason),
-            stage: Some(letter.target),
-            ..item::of_event(position, *died_ms, &letter.event)
-        }));
+    for place in letters.iter().take(limit) {
+        next = (letters.len() > limit).then(|| format!("{},{}", place.0, position(place)));
+        items.extend(
+            read(&state, place).await?.map(|it| of_letter(&topic, place, it, PREVIEW_BYTES)),
+        );
     }
     Ok(Json(DeadLetterPage { items, next, total, missing: Vec::new() }))
+}
+
+pub(crate) async fn export(
+    state: Arc<State>,
+    call: Call<DeadLetterQuery>,
+) -> Result<Lines<DeadLetterItem>> {
+    let (limit, slot) = (export_limit(&call.query)?, state.transfers.take().await?);
+    let (topic, letters) = selected(&state, &call).await?;
+    let shared = Arc::new((state, topic, slot));
+    let items = stream::iter(letters).take(limit).map(Ok).try_filter_map(move |place: Place| {
+        let shared = shared.clone();
+        async move {
+            let letter = read(&shared.0, &place).await?;
+            Ok::<_, Error>(letter.map(|it| of_letter(&shared.1, &place, it, usize::MAX)))
+        }
+    });
+    Ok(Lines::new(items).saved_as(format!("{}-dead-letters.jsonl", call.param("rule"))))
+}
+
+/// The topic of the bus, and the selected dead letters from the oldest to the newest.
+async fn selected(state: &State, call: &Call<DeadLetterQuery>) -> Result<(String, Vec<Place>)> {
+    let (bridge, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
+    let (bus, query, selection) =
+        (call.param("bus"), &call.query, EventSelection::new(&call.query)?);
+    let topic = bridge.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
+    let (mut targets, _) = of_bus(index, bus).await.map_err(Error::unavailable)?;
+    targets.retain(|it| {
+        it.rule == call.param("rule") && query.target.as_ref().is_none_or(|name| *name == it.target)
+    });
+    let mut letters: Vec<Place> = targets.into_iter().flat_map(|it| it.letters).collect();
+    letters.retain(|(died_ms, ..)| selection.includes(*died_ms, Some(&topic)));
+    letters.sort_unstable();
+    if !selection.has_terms() {
+        return Ok((topic, letters));
+    }
+    let search = async {
+        let mut matching = Vec::new();
+        for place in letters {
+            let letter = read(state, &place).await?;
+            matching.extend(
+                letter.filter(|it| selection.matches(&it.event, &it.reason)).map(|_| place),
+            );
+        }
+        Ok(matching)
+    };
+    Ok((topic, limited(state, true, search).await?))
+}
+
+/// `None` if the dead letter has expired.
+async fn read(state: &State, (_, queue, offset): &Place) -> Result<Option<RuleDeadLetter>> {
+    let (_, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
+    Box::pin(index.read(queue, *offset)).await.map_err(|it| Error::unavailable(it.to_string()))
+}
+
+fn position((_, queue, offset): &Place) -> String {
+    Position { broker: &queue.broker, queue: queue.id, offset: *offset }.to_string()
+}
+
+fn of_letter(
+    topic: &str,
+    place: &Place,
+    letter: RuleDeadLetter,
+    bytes_max: usize,
+) -> DeadLetterItem {
+    DeadLetterItem {
+        topic: Some(topic.to_owned()),
+        attempts: Some(letter.attempts.into()),
+        reason: Some(letter.reason),
+        stage: Some(letter.target),
+        ..item::of_event(position(place), place.0, &letter.event, bytes_max)
+    }
 }

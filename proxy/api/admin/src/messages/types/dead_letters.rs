@@ -57,7 +57,7 @@ pub(crate) struct DeadLetterReason {
 }
 
 /// The query of `GET /v1/groups/{group}/dead-letters`, `/v1/dead-letters/rules/{bus}/{rule}` and
-/// `/v1/dead-letters/flows/{flow}`.
+/// `/v1/dead-letters/flows/{flow}`, and of their exports.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct DeadLetterQuery {
@@ -67,9 +67,16 @@ pub(crate) struct DeadLetterQuery {
     pub(crate) to_ms: Option<i64>,
     /// Lists only the dead letters of this target of a rule.
     pub(crate) target: Option<String>,
-    /// The number of items: 50 by default, at most 1,000.
+    /// Lists only the dead letters that were consumed from this topic.
+    pub(crate) topic: Option<String>,
+    /// Terms that must all match, as in a search for messages. For a rule or a flow, text also matches the reason.
+    pub(crate) q: Option<String>,
+    /// Lists only the dead letter of a group that has this position or message id. It can be repeated.
+    #[serde(default)]
+    pub(crate) id: Vec<String>,
+    /// The number of items: for a list 50 by default and at most 1,000; for an export unlimited by default.
     pub(crate) limit: Option<usize>,
-    /// The `next` of the previous page.
+    /// The `next` of the previous page. An export has no pages.
     pub(crate) after: Option<String>,
 }
 
@@ -104,9 +111,10 @@ pub(crate) struct DeadLetterItem {
     pub(crate) keys: Vec<String>,
     /// The size of the whole body or event data.
     pub(crate) size: usize,
-    /// Whether only the first 512 bytes are included.
+    /// Whether only the first 512 bytes are included. An export has whole bodies.
     pub(crate) truncated: bool,
-    /// The body is absent if the user may read neither the original topic nor the dead-letter topic.
+    /// The body is absent if the user may read neither the original topic nor the dead-letter topic, or is denied the
+    /// original topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) body: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,6 +131,10 @@ pub(crate) struct DeadLetterSelection {
     pub(crate) from_ms: Option<i64>,
     /// The latest such time.
     pub(crate) to_ms: Option<i64>,
+    /// The topic from which the dead letters were consumed.
+    pub(crate) topic: Option<String>,
+    /// Terms that must all match, as in a search for messages. They select only dead letters that the user may read.
+    pub(crate) q: Option<String>,
 }
 
 /// The result of a redrive or a purge.

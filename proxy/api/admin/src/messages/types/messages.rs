@@ -77,7 +77,8 @@ pub(crate) enum Held {
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MessageQuery {
-    /// Terms that must all match: text, `"a phrase"`, `tag:A`, `key:K`, `id:ID`, `PROPERTY=VALUE` and `$.path > 5`.
+    /// Terms that must all match: text, `"a phrase"`, `tag:A`, `key:K`, `id:ID`, `PROPERTY=VALUE` and `$.path > 5`. A
+    /// leading `-` excludes a term.
     pub(crate) q: Option<String>,
     /// The earliest store time, in milliseconds since 1970. A tail ignores it.
     pub(crate) from_ms: Option<i64>,
@@ -87,8 +88,10 @@ pub(crate) struct MessageQuery {
     pub(crate) broker: Option<String>,
     /// Reads only the queues with this number.
     pub(crate) queue: Option<i32>,
-    /// A search reads backwards from this offset, and an export forwards. It requires `queue`.
+    /// The offset at which a search or an export begins. It requires `queue`.
     pub(crate) offset: Option<i64>,
+    /// The messages with which a search begins; the default is `newest`. A tail and an export ignore it.
+    pub(crate) order: Option<MessageOrder>,
     /// Paths into JSON bodies, separated by commas, such as `$.order.id,$.total`. An export ignores them.
     pub(crate) fields: Option<String>,
     /// The number of messages: for a search 50 by default and at most 1,000; for a tail or an export unlimited by default.
@@ -97,11 +100,18 @@ pub(crate) struct MessageQuery {
     pub(crate) after: Option<String>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum MessageOrder {
+    Newest,
+    Oldest,
+}
+
 /// The answer of `GET /v1/topics/{topic}/messages`.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MessagePage {
-    /// The matching messages, newest first.
+    /// The matching messages, in the requested order.
     pub(crate) items: Vec<Message>,
     /// The cursor that continues the search. It is null when the whole range has been searched.
     pub(crate) next: Option<String>,
@@ -111,9 +121,11 @@ pub(crate) struct MessagePage {
     pub(crate) total: i64,
     /// The number of messages that this request and the earlier pages have searched.
     pub(crate) scanned: i64,
-    /// The store time back to which all queues have been searched. It is null at the end of the search.
+    /// The store time as far as which all queues have been searched. It is null at the end of the search.
     pub(crate) reached_ms: Option<i64>,
     pub(crate) stopped: Stop,
+    /// Whether messages were left out, because they are copies from a topic that the user may not read.
+    pub(crate) has_hidden: bool,
     /// The brokers that did not answer. Their messages are not included.
     pub(crate) missing: Vec<api::Missing>,
 }
@@ -195,4 +207,23 @@ pub(crate) struct Imported {
     pub(crate) unconfirmed: usize,
     /// The properties that were left out, because brokers and clients set them for each send.
     pub(crate) ignored_properties: Vec<String>,
+}
+
+/// The body of `POST /v1/groups/{group}/resend`.
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MessageResend {
+    pub(crate) topic: String,
+    /// The id, the offset id or the position of the message.
+    pub(crate) id: String,
+}
+
+/// The message that the group receives again, or would receive after a dry run.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub(crate) struct MessageResent {
+    /// The topic to which its producer sent it.
+    pub(crate) topic: String,
+    pub(crate) id: String,
+    /// The copy is stored, but the disk or the replicas did not confirm it in time.
+    pub(crate) unconfirmed: bool,
 }

@@ -1,0 +1,123 @@
+//! Delivers one stored message again to one group, through the group's retry topic.
+
+use protocol::body::{DeadLetterOffsets, MessageModel, MessageQueue, dead_letter_index};
+use protocol::header::dead_letter::SettleDeadLetters;
+use protocol::header::send::Send;
+use protocol::json::{self, Dialect};
+use protocol::properties::{self, name as property};
+use protocol::reply::ReplyCode;
+use protocol::{internal, name};
+use remoting::clock;
+
+use crate::cluster::BrokerQueue;
+use crate::dead_letters;
+use crate::error::Error;
+use crate::handle::Admin;
+use crate::locate::{Located, by_offset_id, is_held};
+use crate::send::{self, SEND_OK, is_managed};
+
+/// The attribute of a group that consumes lite topics.
+const LITE_PARENT: &str = "lite.bind.topic";
+
+/// A checked request to deliver a message again.
+#[derive(Debug)]
+pub struct Resend {
+    admin: Admin,
+    group: String,
+    located: Located,
+    is_ordered: bool,
+    /// The topic under which the group receives the message.
+    pub topic: String,
+}
+
+impl Admin {
+    /// Checks that the group would receive the message. A retry or a dead letter stands for its original.
+    pub async fn plan_resend(&self, group: &str, located: Located) -> Result<Resend, Error> {
+        let (cluster, Located { broker, message }) = (&self.cluster, &located);
+        let refuse = |reason: &str| {
+            Err(Error::Invalid(format!("cannot send the message to the group `{group}`: {reason}")))
+        };
+        name::check_group(group).map_err(|error| Error::Invalid(error.to_string()))?;
+        if is_held(&message.topic) {
+            return refuse("it is still delayed, or its transaction is not committed");
+        }
+        let original = message.property(property::RETRY_TOPIC);
+        let topic = original.filter(|_| internal::is_of_group(&message.topic));
+        let topic = topic.unwrap_or(&message.topic).to_owned();
+        // A broker may create the group whose settings are requested, so its existence is checked first.
+        self.group(group).await?;
+        let config = cluster.group_config(&broker.address, group).await?;
+        if internal::is_group(group) || config.attributes.contains_key(LITE_PARENT) {
+            return refuse("system groups and consumers of lite topics read no retry topic");
+        }
+        match cluster.consumer_connection(group, Some(&broker.address)).await {
+            Ok(members) if members.message_model == MessageModel::Broadcasting => {
+                return refuse("a group that broadcasts reads no retry topic");
+            }
+            Ok(_) | Err(Error::Refused { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        if !cluster.groups_of(&topic).await?.contains(group) {
+            return refuse(&format!("it does not consume the topic `{topic}`"));
+        }
+        // A stock broker does not give the messages of this retry topic to consumers that pop.
+        if dead_letters::pending(cluster, &broker.address, group).await?.1 {
+            let remark = format!(
+                "the broker {} cannot send a message to one group; this requires a current FerroMQ broker",
+                broker.name
+            );
+            return Err(Error::refusal(ReplyCode::RequestCodeNotSupported, remark));
+        }
+        let (admin, is_ordered) = (self.clone(), config.consume_message_orderly);
+        Ok(Resend { admin, group: group.to_owned(), located, is_ordered, topic })
+    }
+}
+
+impl Resend {
+    /// Stores the copy. Returns whether the disk and the replicas have confirmed it in time.
+    pub async fn apply(self) -> Result<bool, Error> {
+        let (properties, cluster) = (self.properties(), &self.admin.cluster);
+        let Located { broker, message } = &self.located;
+        let queue = MessageQueue::new(name::retry_topic(&self.group), broker.name.as_str(), 0);
+        let to = BrokerQueue { queue, address: broker.address.clone() };
+        // A group that consumes in order gets only redriven messages from its retry topic. The broker makes the copy a
+        // dead letter if it exceeds this limit, or if a member holds the lock of a queue.
+        let header = Send {
+            flag: message.flag,
+            max_reconsume_times: self.is_ordered.then_some(-1),
+            ..send::header(&to, &properties, false, clock::now_ms())
+        };
+        let sent = cluster.send_with(&to, header, message.body.clone()).await?;
+        let stored =
+            by_offset_id(cluster, &to.address, &to.queue.topic, &sent.reply.msg_id).await?;
+        if let Some(letter) = stored.filter(|it| it.topic != to.queue.topic) {
+            // The nameservers may not know a new dead-letter topic yet, so the broker is asked directly.
+            let index = dead_letter_index(letter.queue_id, letter.queue_offset);
+            let ranges = Vec::from_iter(std::iter::once(index..index + 1));
+            let body = json::write(&DeadLetterOffsets { ranges }, Dialect::Standard);
+            let request = SettleDeadLetters { consumer_group: self.group.clone(), redrive: true };
+            cluster.ask_with(&to.address, &request, body).await?;
+        }
+        Ok(sent.status == SEND_OK)
+    }
+
+    /// The user's properties and the ids of the message, without those that would delay or place the copy.
+    fn properties(&self) -> String {
+        let message = &self.located.message;
+        let is_kept = |name: &str| {
+            !is_managed(name) && ![property::LITE_TOPIC, property::PRIORITY].contains(&name)
+        };
+        let (id, offset_id) = (message.id(), message.offset_id());
+        let mut pairs = message.by_name();
+        pairs.retain(|name, _| is_kept(name));
+        pairs.extend([
+            (property::UNIQ_KEY, id.as_str()),
+            (property::RETRY_TOPIC, self.topic.as_str()),
+            (
+                property::ORIGIN_MESSAGE_ID,
+                message.property(property::ORIGIN_MESSAGE_ID).unwrap_or(&offset_id),
+            ),
+        ]);
+        String::from_utf8_lossy(&properties::encode(pairs)).into_owned()
+    }
+}

@@ -1,0 +1,158 @@
+//! A user who may not read a topic may not read the copies of its messages either.
+
+use integration_tests::cluster::wait_until;
+use integration_tests::wire::Wire;
+use serde_json::{Value, json};
+
+use super::{ROOT, column, dead_letter, run, send, send_back, start};
+use crate::client::Api;
+
+const SETTINGS: [(&str, &str); 2] = [
+    ("auth.enabled", "true"),
+    ("initAuthenticationUser", r#"{"username":"root","password":"sesame"}"#),
+];
+const TOPICS: [&str; 2] = ["orders", "salaries"];
+
+fn user(root: &Api, name: &str, policies: &Value) -> Api {
+    let body = json!({"password": "secret-secret", "policies": policies});
+    root.send("PUT", &format!("/v1/users/{name}"), &body).ok();
+    root.as_user(name, "secret-secret")
+}
+
+fn all_but_salaries(root: &Api) -> Api {
+    let deny = json!({"resource": "Topic:sal*", "actions": ["All"], "allow": false});
+    user(root, "ann", &json!([{"resource": "*", "actions": ["All"]}, deny]))
+}
+
+/// The topics whose bodies the search, the export and SQL show in a topic. All three must agree.
+#[track_caller]
+fn shown(api: &Api, topic: &str) -> Vec<&'static str> {
+    let path = format!("/v1/topics/{}", topic.replace('%', "%25"));
+    let sql = json!({"sql": format!("SELECT text FROM topic('{topic}')")});
+    let answers = [
+        api.get(&format!("{path}/messages")),
+        api.get(&format!("{path}/export")),
+        api.send("POST", "/v1/sql", &sql),
+    ];
+    let [search, export, sql] = answers.map(|answer| {
+        Vec::from_iter(TOPICS.into_iter().filter(|it| answer.text().contains(&format!("of-{it}"))))
+    });
+    assert_eq!((&search, &search), (&export, &sql), "{topic}");
+    search
+}
+
+#[test]
+fn retries_dead_letters_and_delayed_messages_of_a_denied_topic_are_hidden() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, api) = start(data.path(), &SETTINGS);
+    let root = api.as_user(ROOT.0, ROOT.1);
+    let credentials = Some(auth::Credentials::new(ROOT.0, ROOT.1));
+    let mut wire = Wire::connect(server.broker).unwrap().signing_as(credentials);
+    let mut ids = Vec::new();
+    for topic in TOPICS {
+        let sent = run(server.nameserver, &format!("pub {topic} of-{topic} -k k -o json"), "");
+        let sent = serde_json::from_str::<Value>(&sent).unwrap()[0].take();
+        dead_letter(&mut wire, "billing", topic, &sent["offsetId"]);
+        let position = protocol::id::decode_offset_id(sent["offsetId"].as_str().unwrap());
+        send_back(&mut wire, "billing", topic, position.unwrap().1, 18);
+        send(&root, topic, [json!({"body": format!("of-{topic}"), "delayMs": 3_600_000})]);
+        ids.push(sent["id"].as_str().unwrap().to_owned());
+    }
+    let ann = all_but_salaries(&root);
+    let allow = |resource| json!({"resource": resource, "actions": ["Get", "Update"]});
+    let operator = user(&root, "operator", &json!([allow("Group:billing"), allow("Topic:orders")]));
+    let default = json!({"resource": "Topic:*", "actions": ["All"], "allow": false});
+    let collector = user(&root, "collector", &json!([allow("Topic:%DLQ%billing"), default]));
+    let letters = "/v1/groups/billing/dead-letters";
+    wait_until("the route", || root.get(letters).json()["total"] == 2);
+
+    for api in [&ann, &operator] {
+        assert_eq!(column(&api.get(letters).ok()["items"], "body"), "of-orders null");
+        assert_eq!(api.get(&format!("{letters}?q=of-salaries")).ok()["total"], 0);
+        assert_eq!(api.lines(&format!("{letters}/export")).count(), 1);
+        let counted =
+            api.send("POST", "/v1/groups/billing/redrive?dryRun=true", &json!({"q": "-x"}));
+        assert_eq!(counted.ok()["count"], 1);
+        let body = json!({"topic": "%DLQ%billing", "id": ids[1]});
+        api.send("POST", "/v1/groups/billing/resend", &body).error(403, "forbidden");
+    }
+    let found =
+        |api: &Api| api.get("/v1/search?q=key:k").ok()["messages"].as_array().unwrap().len();
+    wait_until("the figures", || found(&root) == 4);
+    assert_eq!(found(&ann), 2);
+    ann.get("/v1/catalog/samples?channel=topic:%25DLQ%25billing&type=x")
+        .error(403, "superUserRequired");
+    assert_eq!(shown(&collector, "%DLQ%billing"), TOPICS);
+
+    let retries = "/v1/topics/%25RETRY%25billing";
+    wait_until("the route", || root.get(&format!("{retries}/messages")).status == 200);
+    let mut tail = operator.lines(&format!("{retries}/tail"));
+    tail.next();
+    for topic in ["salaries", "orders"] {
+        operator.send("POST", "/v1/groups/billing/redrive", &json!({"topic": topic})).ok();
+    }
+    assert_eq!(tail.find(|it| it["message"].is_object()).unwrap()["message"]["body"], "of-orders");
+    for topic in ["%DLQ%billing", "%RETRY%billing", "rmq_sys_wheel_timer"] {
+        assert_eq!(
+            (shown(&root, topic), shown(&ann, topic)),
+            (TOPICS.into(), vec!["orders"]),
+            "{topic}"
+        );
+    }
+    assert_eq!(shown(&operator, "%RETRY%billing"), ["orders"]);
+    for api in [&ann, &operator] {
+        let page = api.get(&format!("{retries}/messages?q=id:{}", ids[1])).ok();
+        assert_eq!((&page["items"], &page["hasHidden"]), (&json!([]), &json!(true)));
+        for end in ["", "/body", "/trace"] {
+            assert_eq!(api.get(&format!("{retries}/messages/{}{end}", ids[0])).status, 200);
+            api.get(&format!("{retries}/messages/{}{end}", ids[1])).error(403, "forbidden");
+        }
+    }
+}
+
+#[test]
+fn buses_archives_and_flows_of_a_denied_topic_are_refused() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, api) = start(data.path(), &SETTINGS);
+    let root = api.as_user(ROOT.0, ROOT.1);
+    run(server.nameserver, "topic create out", "");
+    let ann = all_but_salaries(&root);
+    for (name, topic) in [("open", "orders"), ("closed", "salaries")] {
+        root.send("PUT", &format!("/v1/buses/{name}"), &json!({"topic": topic})).ok();
+        let archive = json!({"bus": name, "retentionDays": 1, "pattern": {"specversion": ["1.0"]}});
+        root.send("PUT", &format!("/v1/archives/{name}"), &archive).ok();
+        let flow = json!({"source": {"type": "rocketmq", "config": {"topic": topic, "start": "earliest"}},
+            "steps": [{"js": "export default e => { throw new Error('no') }"}],
+            "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "out"}}]});
+        root.send("PUT", &format!("/v1/flows/{name}"), &flow).ok();
+        send(&root, topic, [json!({"body": format!("of-{topic}")})]);
+        let letters = format!("/v1/dead-letters/flows/{name}");
+        wait_until("the dead letter", || root.get(&letters).json()["total"] == 1);
+        let copies = root.get(&format!("/v1/archives/{name}")).ok()["copyTopic"].clone();
+        let copies = copies.as_str().unwrap();
+        let status = if name == "open" { 200 } else { 403 };
+        for path in [
+            letters.clone(),
+            format!("{letters}/export"),
+            format!("/v1/flows/{name}/dead-letters"),
+            format!("/v1/topics/FLOW_DLQ_{name}/messages"),
+            format!("/v1/topics/{copies}/export"),
+            format!("/v1/archives/{name}/messages"),
+            format!("/v1/buses/{name}/events"),
+            format!("/v1/buses/{name}/dead-letters"),
+        ] {
+            wait_until(&path, || root.get(&path).status == 200);
+            assert_eq!(ann.get(&path).status, status, "{path}");
+        }
+        for table in
+            [format!("bus('{name}')"), format!("archive('{name}')"), format!("topic('{copies}')")]
+        {
+            let answer =
+                ann.send("POST", "/v1/sql", &json!({"sql": format!("SELECT * FROM {table}")}));
+            assert_eq!(answer.status, status, "{table}: {}", answer.text());
+        }
+        ann.get(&format!("/v1/flows/{name}")).ok();
+    }
+    // The topics that a deleted flow leaves behind have no known source.
+    ann.get("/v1/topics/FLOW_DLQ_gone/messages").error(403, "forbidden");
+}
