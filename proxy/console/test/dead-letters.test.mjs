@@ -1,6 +1,7 @@
 // The dead letters of groups, rules and flows.
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { after, test } from "node:test";
 import { open, startCluster, until } from "./harness/index.mjs";
@@ -128,4 +129,56 @@ test("the dead letters of a rule and a flow show their reasons, and are redriven
   await tab.see("Redrives 2 dead letters.");
   await cluster.shell(await tab.command());
   await until("the results", async () => (await cluster.cli(["sub", "names", "--no-follow"])) === "unknown\nunknown\n");
+});
+
+test("dead letters are filtered by topic, time and text, and the selection is exported and redriven", async (t) => {
+  await cluster.cli(["group", "create", "billing", "--retries", "0"]);
+  const take = async (topic) =>
+    (await cluster.api("POST", `/v1/groups/billing/receive?topic=${topic}&max=32`)).messages;
+  for (const [index, topic] of ["payments", "refunds"].entries()) {
+    await cluster.cli(["topic", "create", topic, "--queues", "1"]);
+    await take(topic);
+    await cluster.api(
+      "POST",
+      `/v1/topics/${topic}/messages`,
+      [10, 20, 30].map((sum) => ({ body: `{"sum":${sum}}` })),
+    );
+    await until("the dead letters", async () => {
+      const receipts = (await take(topic)).map(({ receipt }) => receipt);
+      if (receipts.length)
+        await cluster.api("POST", "/v1/groups/billing/change-invisible", { receipts, invisibleMs: 1 });
+      return (await sources()).find((it) => it.name === "billing")?.count === 3 * (index + 1);
+    });
+  }
+  const tab = await open(t, cluster, "#/dead-letters?kind=group&name=billing");
+  const rows = (count) =>
+    until(`${count} rows`, async () => (await tab.page.locator(".dead-letters tbody tr").count()) === count);
+  await rows(6);
+  await tab.click("All topics");
+  await tab.click("refunds");
+  await rows(3);
+  await tab.click("All time");
+  await tab.click("Last hour");
+  await tab.click("Discard matching");
+  await tab.see("Discards 3 dead letters.");
+  assert.match(await cluster.shell(`${await tab.command()} --dry-run`), /purge 3 of the 6/);
+  await tab.click("Cancel");
+
+  await tab.fill("Filter the dead letters", "$.sum > 10");
+  await tab.enter();
+  await rows(2);
+  await tab.audit("dead-letters-filtered");
+  await tab.click("Export");
+  await tab.see("The selection has 2 dead letters.");
+  await tab.audit("dead-letters-export");
+  const [download] = await Promise.all([tab.page.waitForEvent("download"), tab.click("Download")]);
+  const lines = (await readFile(await download.path(), "utf8")).trim().split("\n");
+  assert.deepEqual(lines.map((line) => JSON.parse(line).body).sort(), ['{"sum":20}', '{"sum":30}']);
+
+  await tab.click("Redrive matching");
+  await tab.see("Redrives 2 dead letters.");
+  await tab.click("Redrive");
+  await tab.see("No dead letter matches the filter.");
+  await tab.click("Clear the filter");
+  await rows(4);
 });

@@ -292,3 +292,48 @@ test("an import sends nothing from a file with a bad line, and takes arrays and 
   const expected = ["four", "one", "two", '{"n":1.0}'].flatMap((body) => [body, body]);
   assert.deepEqual((await stored("imports")).map((it) => it.body).sort(), expected);
 });
+
+test("the browser reads from the oldest message or an offset, excludes terms, and resends to one group", async (t) => {
+  await cluster.api("PUT", "/v1/topics/parcels", { queues: 1 });
+  const parcel = (_, n) => ({ body: `parcel-${n}.`, tag: n % 10 ? "web" : "shop" });
+  await cluster.api("POST", "/v1/topics/parcels/messages", Array.from({ length: 60 }, parcel));
+  for (const group of ["courier", "customs"]) {
+    await cluster.api("PUT", `/v1/groups/${group}`, {});
+    await cluster.api("POST", `/v1/groups/${group}/reset`, { topic: "parcels", to: "end" });
+  }
+  const tab = await openTopic(t, "parcels");
+  const first = (text) => rows(tab).first().getByText(text).waitFor();
+  await tab.click("Newest first");
+  await tab.click("Oldest first");
+  await first("parcel-0.");
+  await tab.click("Show newer");
+  await countRows(tab, 60);
+  await tab.click("Oldest first");
+  await tab.click("Go to an offset…");
+  await tab.fill("Offset", "25");
+  await tab.audit("messages-offset");
+  await tab.click("Show messages");
+  await first("parcel-25.");
+  await tab.fill("Filter", "-tag:web");
+  await tab.enter();
+  await tab.see("3 matches");
+
+  await tab.click(rows(tab).first().getByRole("link"));
+  await tab.audit("messages-oldest-first");
+  await tab.click("Resend");
+  await tab.page.getByLabel("Group", { exact: true }).selectOption("courier");
+  await tab.see("Delivers one message to courier.");
+  await tab.audit("messages-resend");
+  await cluster.shell(`${await tab.command()} --dry-run`);
+  await tab.click("Send");
+  await tab.see("The message was resent to courier.");
+  const receive = async (group) => (await cluster.api("POST", `/v1/groups/${group}/receive?topic=parcels`)).messages;
+  assert.equal((await until("the copy", async () => (await receive("courier"))[0])).body, "parcel-30.");
+  assert.deepEqual(await receive("customs"), []);
+
+  await tab.go("#/topics/parcels?q=web%20OR%20shop");
+  await tab.see("The search does not understand");
+  await tab.click("中文");
+  await tab.see("无法识别“OR”");
+  await tab.click("EN");
+});

@@ -37,13 +37,17 @@ export interface PagedList<Page> extends Query<Page> {
 export function usePagedList<Page extends ListPage<unknown>>(
   key: unknown,
   load: (parameters: ListParameters, signal: AbortSignal) => Promise<Page>,
-  { sort: defaultSort = "", limit = 50 } = {},
+  { sort: defaultSort = "", limit = 50, refreshMs }: { sort?: string; limit?: number; refreshMs?: number } = {},
 ): PagedList<Page> {
   const [q, sort, after] = [param("q"), param("sort") || defaultSort, param("after")];
   // For each cursor, the cursor of the page before it and the number of rows before it.
   const [trail] = useState(() => new Map<string, { before: string; skipped: number | undefined }>());
   const parameters = { q: q || undefined, sort: sort || undefined, after: after || undefined, limit };
-  const query = useQuery([key, parameters], (signal) => load(parameters, signal), { keep: true, delayMs: q ? 120 : 0 });
+  const query = useQuery([key, parameters], (signal) => load(parameters, signal), {
+    keep: true,
+    delayMs: q ? 120 : 0,
+    refreshMs,
+  });
   const skipped = after ? trail.get(after)?.skipped : 0;
   const { next: cursor, items = [] } = query.data ?? {};
   const forward = (to: string) => {

@@ -1,15 +1,16 @@
 // Redrives or purges dead letters, after showing how many.
 
-import { ActionDialog, ferromq, type Permission, post, type Schema, toast } from "../kit";
+import { ActionDialog, curl, ferromq, type Permission, post, type Schema, toast } from "../kit";
 import { reportText } from "../texts/reports";
 import type { Consumer } from "./consumer";
+import type { Selection } from "./selection";
 import { t } from "./texts";
 
 interface Props {
   consumer: Consumer;
   verb: "redrive" | "purge";
-  /** The positions of the chosen dead letters of a group. Without them, the change applies to all. */
-  ids?: string[];
+  /** The dead letters of a rule or a flow can only be redriven all together. */
+  selection: Selection;
   needs: Permission;
   onDone: () => void;
   onClose: () => void;
@@ -17,10 +18,14 @@ interface Props {
 
 type Change = Pick<Schema<"DeadLetterChange">, "count" | "warnings"> & { failed?: number; late?: number };
 
-async function run({ consumer: { kind, name, bus, target }, verb, ids }: Props, dryRun?: boolean): Promise<Change> {
+const ROUTES = { redrive: "/v1/groups/{group}/redrive", purge: "/v1/groups/{group}/purge-dead-letters" } as const;
+
+async function run(
+  { consumer: { kind, name, bus, target }, verb, selection }: Props,
+  dryRun?: boolean,
+): Promise<Change> {
   if (kind === "group") {
-    const route = verb === "purge" ? "/v1/groups/{group}/purge-dead-letters" : "/v1/groups/{group}/redrive";
-    return post(route, { path: { group: name }, query: { dryRun }, body: { ids } });
+    return post(ROUTES[verb], { path: { group: name }, query: { dryRun }, body: selection });
   }
   if (kind === "flow") {
     const answer = await post("/v1/flows/{flow}/redrive", { path: { flow: name }, query: { dryRun } });
@@ -33,14 +38,18 @@ async function run({ consumer: { kind, name, bus, target }, verb, ids }: Props, 
   return { count: redriven, warnings: [] };
 }
 
-function command({ consumer: { kind, name, bus, target }, verb, ids }: Props): string {
+function command({ consumer: { kind, name, bus, target }, verb, selection }: Props): string {
   if (kind === "flow") return ferromq("flow redrive", [name]);
   if (kind === "rule") return ferromq("event redrive", [], { bus, rule: name, target });
-  return ferromq(verb === "purge" ? "group purge-dead" : "group redrive", [name], { id: ids });
+  const { ids, topic, q, fromMs, toMs } = selection;
+  // The command line searches only for plain text.
+  if (q) return curl("POST", ROUTES[verb], { path: { group: name }, body: selection });
+  const [since, until] = [fromMs, toMs].map((ms) => (ms === undefined ? ms : new Date(ms).toISOString()));
+  return ferromq(verb === "purge" ? "group purge-dead" : "group redrive", [name], { id: ids, topic, since, until });
 }
 
 export function ChangeDialog(props: Props) {
-  const { consumer, verb, ids } = props;
+  const { consumer, verb, selection } = props;
   const purges = verb === "purge";
   const show = ({ count, warnings }: Change) => (
     <>
@@ -64,9 +73,9 @@ export function ChangeDialog(props: Props) {
       title={(purges ? t.purgeTitle : t.redriveTitle)(consumer.name)}
       action={t[verb]}
       danger={purges}
-      confirmName={purges && !ids ? consumer.name : undefined}
+      confirmName={purges && !selection.ids ? consumer.name : undefined}
       needs={props.needs}
-      dryRun={{ key: [verb, ids], load: () => run(props, true), show }}
+      dryRun={{ key: [verb, selection], load: () => run(props, true), show }}
       run={() => run(props)}
       command={command(props)}
       onDone={done}

@@ -1,7 +1,7 @@
 // The dead letters of one group, rule or flow, with their details and the actions on them.
 
-import { Inbox, RotateCw, Trash2 } from "lucide-preact";
-import { useState } from "preact/hooks";
+import { Download, Inbox, RotateCw, SearchX, Trash2 } from "lucide-preact";
+import { useEffect, useState } from "preact/hooks";
 import { BodyViewer, visible } from "../body/BodyViewer";
 import {
   Button,
@@ -11,7 +11,6 @@ import {
   Empty,
   Facts,
   format,
-  get,
   href,
   hrefWith,
   Loaded,
@@ -29,52 +28,66 @@ import {
   usePagedList,
 } from "../kit";
 import { MessagePanel } from "../messages/MessagePanel";
-import { bodyBytes } from "../messages/message";
+import { bodyBytes, bodyLine } from "../messages/message";
 import { translated } from "../texts/reports";
 import { ChangeDialog } from "./ChangeDialog";
-import { type Consumer, consumerHref, hasOwnName, listCommand, paramsOf } from "./consumer";
+import { type Consumer, consumerHref, hasOwnName, listCommand, loadLetters, paramsOf } from "./consumer";
+import { ExportDialog } from "./ExportDialog";
+import { Filters } from "./Filters";
+import { isAll, NO_FILTER, readFilter, type Selection, selectionOf, setFilter } from "./selection";
 import { t } from "./texts";
 import "./dead.css";
 
 type Letter = Schema<"DeadLetterItem">;
 
-function load(
-  { kind, name, bus = "", target }: Consumer,
-  query: { after?: string; limit: number },
-  signal: AbortSignal,
-) {
-  if (kind === "group") return get("/v1/groups/{group}/dead-letters", { path: { group: name }, query, signal });
-  if (kind === "flow") return get("/v1/dead-letters/flows/{flow}", { path: { flow: name }, query, signal });
-  return get("/v1/dead-letters/rules/{bus}/{rule}", {
-    path: { bus: bus ?? "", rule: name },
-    query: { ...query, target: target ?? undefined },
-    signal,
-  });
-}
+/** A filter reads all dead letters of its period, so its result is refreshed less often. */
+const FILTERED_REFRESH_MS = 60_000;
 
 /** With `named`, the heading names the consumer and links to it. */
 export function Letters({ consumer, named }: { consumer: Consumer; named?: boolean }) {
-  const list = usePagedList(consumer, ({ after, limit }, signal) => load(consumer, { after, limit }, signal));
+  const filter = readFilter();
+  const list = usePagedList(
+    [consumer, filter],
+    ({ after, limit }, signal) => loadLetters(consumer, selectionOf(filter), { after, limit }, signal),
+    { refreshMs: filter.topic || filter.q ? FILTERED_REFRESH_MS : undefined },
+  );
   const [ticked, setTicked] = useState<ReadonlySet<string>>(new Set());
-  const [change, setChange] = useState<{ verb: "redrive" | "purge"; ids?: string[] }>();
+  const [change, setChange] = useState<{ verb: "redrive" | "purge" | "export"; selection: Selection }>();
+  const [topics] = useState(() => new Set<string>());
+  // A tick must not outlive the filter under which its row was visible.
+  useEffect(() => setTicked(new Set()), [filter.topic, filter.period, filter.q]);
   const { kind, name } = consumer;
   const { items = [] } = list.data ?? {};
   const isGroup = kind === "group";
   const open = items.find((letter) => letter.position === param("letter"));
   const ids = ticked.size > 0 ? [...ticked] : undefined;
+  const filtered = !isAll(selectionOf(filter));
+  const extent = ids ? "chosen" : filtered ? "matching" : "all";
+  const begin = (verb: "redrive" | "purge" | "export") => () =>
+    setChange({ verb, selection: ids ? { ids } : selectionOf(filter) });
+  for (const { topic } of items) if (topic) topics.add(topic);
   const needs: Permission = [
     "Update",
     { group: `Group:${name}`, rule: `Bus:${consumer.bus}`, flow: `Flow:${name}` }[kind],
   ];
   const actions = items.length > 0 && (
     <>
+      <Button compact icon={Download} onClick={begin("export")}>
+        {t.export}
+      </Button>
       {isGroup && (
-        <Button compact icon={Trash2} needs={needs} onClick={() => setChange({ verb: "purge", ids })}>
-          {ids ? t.purgeChosen(ids.length) : t.purgeAll}
+        <Button compact icon={Trash2} needs={needs} onClick={begin("purge")}>
+          {t.purgeSome[extent](ticked.size)}
         </Button>
       )}
-      <Button compact icon={RotateCw} needs={needs} onClick={() => setChange({ verb: "redrive", ids })}>
-        {ids ? t.redriveChosen(ids.length) : t.redriveAll}
+      <Button
+        compact
+        icon={RotateCw}
+        needs={needs}
+        disabled={filtered && !isGroup && t.onlyAll}
+        onClick={begin("redrive")}
+      >
+        {t.redriveSome[extent](ticked.size)}
       </Button>
     </>
   );
@@ -110,7 +123,8 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
       title: t.body,
       class: isGroup ? "mono muted fill" : "mono muted",
       optional: !isGroup,
-      cell: (letter) => visible(letter.body?.slice(0, 200) ?? t.binary(format.bytes(letter.size))),
+      cell: (letter) =>
+        (letter.body ?? letter.bodyBase64) === undefined ? <i>{t.hidden}</i> : visible(bodyLine(letter)),
     },
   ];
   const title = named ? (
@@ -126,7 +140,7 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
       consumer={consumer}
       letter={open}
       needs={needs}
-      onRedrive={() => setChange({ verb: "redrive", ids: [open.position] })}
+      onRedrive={() => setChange({ verb: "redrive", selection: { ids: [open.position] } })}
     />
   );
   return (
@@ -139,6 +153,7 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
         actions={actions}
         footer={(items.length > 0 || list.previous) && <Pager list={list} />}
       >
+        {(filtered || items.length > 0) && <Filters consumer={consumer} seen={[...topics]} onRepeat={list.reload} />}
         <Loaded query={list}>
           {() =>
             items.length ? (
@@ -152,6 +167,10 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
                 selected={ticked}
                 onSelect={isGroup ? setTicked : undefined}
               />
+            ) : filtered && !list.previous ? (
+              <Empty icon={SearchX} action={<Button onClick={() => setFilter(NO_FILTER)}>{t.clearFilter}</Button>}>
+                {t.noMatch}
+              </Empty>
             ) : (
               <Empty icon={Inbox} command={listCommand(consumer)}>
                 {list.previous ? common.pageEmpty : t.noLetters[kind]}
@@ -160,10 +179,14 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
           }
         </Loaded>
       </Card>
-      {change && (
+      {change?.verb === "export" && (
+        <ExportDialog consumer={consumer} selection={change.selection} onClose={() => setChange(undefined)} />
+      )}
+      {change && change.verb !== "export" && (
         <ChangeDialog
           consumer={consumer}
-          {...change}
+          verb={change.verb}
+          selection={change.selection}
           needs={needs}
           onDone={() => setTicked(new Set())}
           onClose={() => setChange(undefined)}

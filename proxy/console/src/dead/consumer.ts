@@ -1,6 +1,7 @@
 // The group, rule or flow to which dead letters belong.
 
-import { ferromq, href, type Schema } from "../kit";
+import { ferromq, href, type RequestOptions, type Schema, send } from "../kit";
+import type { Selection } from "./selection";
 
 export type Consumer = Pick<Schema<"DeadLetterSource">, "kind" | "name" | "bus" | "target">;
 
@@ -20,4 +21,27 @@ export function consumerHref({ kind, name, bus }: Consumer): string {
 
 export function listCommand({ kind, name, bus }: Consumer): string {
   return kind === "rule" ? ferromq("event dead", [], { bus }) : ferromq(`${kind} dead`, [name]);
+}
+
+/** The route that lists some dead letters of a consumer, and its parameters. */
+export function listRequest(
+  { kind, name, bus, target }: Consumer,
+  { ids, ...filter }: Selection,
+): [string, RequestOptions] {
+  const route = {
+    group: "/v1/groups/{name}/dead-letters",
+    flow: "/v1/dead-letters/flows/{name}",
+    rule: "/v1/dead-letters/rules/{bus}/{name}",
+  }[kind];
+  return [route, { path: { name, bus: bus ?? "" }, query: { ...filter, id: ids, target } }];
+}
+
+export async function loadLetters(
+  consumer: Consumer,
+  selection: Selection,
+  page: { after?: string; limit: number },
+  signal: AbortSignal,
+): Promise<Schema<"DeadLetterPage">> {
+  const [route, { path, query }] = listRequest(consumer, selection);
+  return (await send("GET", route, { path, query: { ...query, ...page }, signal })).json();
 }

@@ -27,6 +27,7 @@ import {
 import { translated } from "../texts/reports";
 import { type Consumer, hasOwnName, paramsOf } from "./consumer";
 import { Letters } from "./Letters";
+import { NO_FILTER } from "./selection";
 import { t } from "./texts";
 import "./dead.css";
 
@@ -98,7 +99,7 @@ export default function DeadLetters() {
       cell: (source) => <Time ms={source.newestMs} relative />,
     },
   ];
-  const rowHref = (source: Source) => hrefWith({ ...paramsOf(source), after: null, letter: null });
+  const rowHref = (source: Source) => hrefWith({ ...paramsOf(source), ...NO_FILTER, after: null, letter: null });
   return (
     <Page
       title={common.pages["dead-letters"]}

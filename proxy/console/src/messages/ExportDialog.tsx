@@ -35,7 +35,9 @@ export function ExportDialog({ topic, scope, onClose }: { topic: string; scope: 
   const [period] = useState(() => range(scope.period));
   const signal = useCloseSignal();
   const { q, broker, queue } = scope;
-  const query = { q, broker, queue, ...period };
+  // An export reads forwards, so only the offset at which such a list begins applies to it.
+  const offset = scope.oldestFirst ? scope.offset : undefined;
+  const query = { q, broker, queue, offset, ...period };
   const request = { path: { topic }, query: { ...query, limit } };
   const name = `${topic}.${kind}`;
   const run = async () => {
@@ -60,7 +62,9 @@ export function ExportDialog({ topic, scope, onClose }: { topic: string; scope: 
           [t.period, periodLabel(scope.period)],
           (broker !== undefined || queue !== undefined) && [
             t.queueTitle,
-            [broker, queue].filter((it) => it !== undefined).join(" · "),
+            [broker, queue, offset === undefined ? offset : t.sinceOffset(format.count(offset))]
+              .filter((it) => it !== undefined)
+              .join(" · "),
           ],
         ]}
       />

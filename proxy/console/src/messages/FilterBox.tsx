@@ -1,18 +1,27 @@
-// The filter of the message browser. Enter turns the typed text into terms, which can be edited and removed.
+// The filter of messages or dead letters. Enter turns the typed text into terms, which can be edited and removed.
 import { CircleHelp, Search, X } from "lucide-preact";
 import { useRef, useState } from "preact/hooks";
-import { Button, Dialog, format, param, setParams } from "../kit";
-import type { Scope } from "./scope";
+import { Button, Dialog } from "../kit";
 import { splitTerms } from "./terms";
 import { t } from "./texts";
 
-export function FilterBox({ scope, onRepeat }: { scope: Scope; onRepeat: () => void }) {
+interface Props {
+  q: string;
+  onChange: (q: string) => void;
+  /** Enter was pressed without a new term. */
+  onRepeat: () => void;
+  /** A further condition, which is shown before the terms. */
+  place?: { text: string; remove: () => void };
+  label?: string;
+}
+
+export function FilterBox({ q, onChange, onRepeat, place, label }: Props) {
   const [draft, setDraft] = useState("");
   const [help, setHelp] = useState(false);
   const input = useRef<HTMLInputElement>(null);
-  const terms = splitTerms(scope.q);
+  const terms = splitTerms(q);
   const keep = (kept: string[]) => {
-    setParams({ q: kept.join(" "), message: null }, { push: true });
+    onChange(kept.join(" "));
     input.current?.focus();
   };
   const edit = (index: number) => {
@@ -25,18 +34,13 @@ export function FilterBox({ scope, onRepeat }: { scope: Scope; onRepeat: () => v
     if (event.key === "Enter") {
       const all = [...new Set([...terms, ...splitTerms(draft)])];
       setDraft("");
-      if (all.join(" ") === param("q")) onRepeat();
+      if (all.join(" ") === q) onRepeat();
       else keep(all);
     } else if (event.key === "Backspace" && !event.repeat && draft === "" && terms.length > 0) {
       event.preventDefault();
       edit(terms.length - 1);
     }
   };
-  const place = [
-    scope.broker,
-    scope.queue !== undefined && t.queue(scope.queue),
-    scope.offset !== undefined && t.upToOffset(format.count(scope.offset)),
-  ].filter(Boolean);
   const remove = (text: string, onClick: () => void) => (
     <button type="button" aria-label={t.removeTerm(text)} onClick={onClick}>
       <X class="icon" aria-hidden="true" />
@@ -45,10 +49,10 @@ export function FilterBox({ scope, onRepeat }: { scope: Scope; onRepeat: () => v
   return (
     <div class="row wrap filter terms">
       <Search class="icon muted" aria-hidden="true" />
-      {place.length > 0 && (
+      {place?.text && (
         <span class="chip">
-          <span class="small">{place.join(" · ")}</span>
-          {remove(place.join(" · "), () => setParams({ broker: null, queue: null, offset: null }, { push: true }))}
+          <span class="small">{place.text}</span>
+          {remove(place.text, place.remove)}
         </span>
       )}
       {terms.map((term, index) => (
@@ -62,7 +66,7 @@ export function FilterBox({ scope, onRepeat }: { scope: Scope; onRepeat: () => v
       <input
         ref={input}
         type="search"
-        aria-label={t.filter}
+        aria-label={label ?? t.filter}
         placeholder={t.filterHint}
         value={draft}
         spellcheck={false}
@@ -89,6 +93,7 @@ const EXAMPLES = {
   equal: '$.items[0].sku = "LAMP"',
   contains: "$.city ~ West",
   exists: "$.coupon",
+  not: "-tag:test",
 };
 
 function FilterHelp({ onClose }: { onClose: () => void }) {

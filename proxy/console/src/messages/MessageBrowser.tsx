@@ -14,6 +14,7 @@ import {
   Legend,
   Menu,
   MissingBrokers,
+  Notice,
   param,
   Skeleton,
   Split,
@@ -26,6 +27,7 @@ import { FilterBox } from "./FilterBox";
 import { MessagePanel } from "./MessagePanel";
 import { MessageTable } from "./MessageTable";
 import type { Message } from "./message";
+import { OrderMenu } from "./OrderMenu";
 import { choosePeriod, PeriodMenu } from "./PeriodMenu";
 import { addTerm, COLUMNS_MAX, periodLabel, range, readScope, type Scope, toggleColumn } from "./scope";
 import { t } from "./texts";
@@ -66,15 +68,32 @@ export function MessageBrowser({ topic, isArchive, lastStoredMs, revision, empty
       isArchive={isArchive}
       id={selected}
       onClose={() => setParams({ message: null })}
-      steps={{ newer: step(rows[index - 1]), older: step(rows[index + 1]) }}
+      steps={{ above: step(rows[index - 1]), below: step(rows[index + 1]), oldestFirst: scope.oldestFirst }}
       onSent={list.reload}
       marked={scope.columns}
       fieldActions={(field) => <FieldActions field={field} scope={scope} />}
     />
   );
-  const newest = Math.max(list.startedMs ?? Number.POSITIVE_INFINITY, rows[0]?.storedMs ?? 0);
-  const outdated = !live && range(scope.period).toMs === undefined && (lastStoredMs ?? 0) > newest;
-  const blank = list.items?.length === 0 && !scope.q && !scope.period && !scope.broker && scope.queue === undefined;
+  const newest = Math.max(
+    list.startedMs ?? Number.POSITIVE_INFINITY,
+    rows.at(scope.oldestFirst ? -1 : 0)?.storedMs ?? 0,
+  );
+  const outdated =
+    !live && !scope.oldestFirst && range(scope.period).toMs === undefined && (lastStoredMs ?? 0) > newest;
+  const place = [
+    scope.broker,
+    scope.queue !== undefined && t.queue(scope.queue),
+    scope.offset !== undefined && (scope.oldestFirst ? t.sinceOffset : t.upToOffset)(format.count(scope.offset)),
+  ]
+    .filter(Boolean)
+    .join(" · ");
+  const blank =
+    list.items?.length === 0 &&
+    !list.hasHidden &&
+    !scope.q &&
+    !scope.period &&
+    !scope.broker &&
+    scope.queue === undefined;
   const actions = (
     <>
       {!blank && !live && !isArchive && (
@@ -97,14 +116,22 @@ export function MessageBrowser({ topic, isArchive, lastStoredMs, revision, empty
   return (
     <>
       <div class="row wrap toolbar">
-        <PeriodMenu period={scope.period} />
-        <FilterBox scope={scope} onRepeat={list.reload} />
+        <PeriodMenu period={scope.period} onChange={choosePeriod} />
+        <OrderMenu scope={scope} rows={rows} />
+        <FilterBox
+          q={scope.q}
+          onChange={(q) => setParams({ q, message: null }, { push: true })}
+          onRepeat={list.reload}
+          place={{ text: place, remove: () => setParams({ broker: null, queue: null, offset: null }, { push: true }) }}
+        />
         {!isArchive && (
           <>
             <Button
               icon={live ? Pause : Play}
               pressed={live}
-              onClick={() => setParams(live ? { live: null } : { live: 1, period: null, offset: null, message: null })}
+              onClick={() =>
+                setParams(live ? { live: null } : { live: 1, period: null, offset: null, order: null, message: null })
+              }
             >
               {t.follow}
             </Button>
@@ -115,11 +142,11 @@ export function MessageBrowser({ topic, isArchive, lastStoredMs, revision, empty
         )}
       </div>
       <MissingBrokers missing={list.missing} />
+      {list.hasHidden && <Notice>{t.hasHidden}</Notice>}
       <div class="browser">
         <Split panel={panel}>
           <Card
             title={t.messages}
-            note={t.newestFirst}
             actions={actions}
             footer={list.items && !(blank && !live) && <Progress list={list} scope={scope} live={live} held={held} />}
           >
@@ -159,8 +186,10 @@ function SearchedVolume({ topic, scope, list, live }: { topic: string; scope: Sc
   );
   // The list works without the bars, and shows its own error if the topic cannot be read.
   if (volume.error) return null;
-  const reached = list.page?.next ? (list.page.reachedMs ?? Date.now()) : 0;
-  const searched = list.page || live ? { fromMs: live ? 0 : reached, toMs: Number.POSITIVE_INFINITY } : undefined;
+  const all = { fromMs: 0, toMs: Number.POSITIVE_INFINITY };
+  const reached = list.page?.reachedMs;
+  const part = scope.oldestFirst ? { ...all, toMs: reached ?? 0 } : { ...all, fromMs: reached ?? Date.now() };
+  const searched = live ? all : list.page && (list.page.next ? part : all);
   return <Volume volume={volume.data} searched={searched} onRange={(from, to) => choosePeriod(`${from}-${to}`)} />;
 }
 
@@ -179,8 +208,9 @@ function Progress({ list, scope, live, held }: { list: List; scope: Scope; live:
       </>
     );
   }
+  const words = scope.oldestFirst ? t.forwards : t;
   const extent = page?.next
-    ? (scope.q ? t.searchedPart : t.listedPart)(page.scanned, page.total, format.time(page.reachedMs))
+    ? (scope.q ? words.searchedPart : words.listedPart)(page.scanned, page.total, format.time(page.reachedMs))
     : page && (scope.q ? t.searchedAll(page.total) : t.listedAll);
   return (
     <>
@@ -190,7 +220,7 @@ function Progress({ list, scope, live, held }: { list: List; scope: Scope; live:
       {list.searching && <span class="spinner muted" />}
       {(list.searching || page?.next) && (
         <Button compact onClick={list.searching ? list.stop : list.further}>
-          {list.searching ? t.stop : scope.q ? t.searchFurther : t.showOlder}
+          {list.searching ? t.stop : scope.q ? t.searchFurther : words.showMore}
         </Button>
       )}
     </>
@@ -208,7 +238,11 @@ function Nothing({ scope, live, complete }: { scope: Scope; live: boolean; compl
   const period = periodLabel(scope.period);
   return (
     <Empty icon={SearchX} action={action}>
-      {!complete ? t.noMatchYet : scope.q ? t.noMatch(scope.q, period) : t.noMessage(period)}
+      {!complete
+        ? (scope.oldestFirst ? t.forwards : t).noMatchYet
+        : scope.q
+          ? t.noMatch(scope.q, period)
+          : t.noMessage(period)}
     </Empty>
   );
 }

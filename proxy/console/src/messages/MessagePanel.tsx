@@ -20,6 +20,7 @@ import {
 } from "../kit";
 import { MessageBody } from "./MessageBody";
 import { LITE_TOPIC, type Message, ORDER_KEY, PRIORITY, properties } from "./message";
+import { ResendDialog } from "./ResendDialog";
 import { SendDialog } from "./SendDialog";
 import { Trace } from "./Trace";
 import { termValue } from "./terms";
@@ -34,7 +35,7 @@ interface Props {
   id: string;
   onClose: () => void;
   /** Opens the neighbours of the message in the list. */
-  steps?: { newer?: () => void; older?: () => void };
+  steps?: { above?: () => void; below?: () => void; oldestFirst: boolean };
   onSent?: () => void;
   marked?: string[];
   fieldActions?: (field: BodyField) => ComponentChildren;
@@ -49,11 +50,24 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
       : get("/v1/topics/{topic}/messages/{id}", { path: { topic, id }, signal });
   const query = useQuery([topic, id, isArchive], load, { refreshMs: 0 });
   const [editing, setEditing] = useState(false);
+  const [resending, setResending] = useState(false);
   const message = query.data;
   const actions = steps && (
     <>
-      <Button kind="quiet" icon={ChevronUp} label={t.newer} disabled={!steps.newer} onClick={steps.newer} />
-      <Button kind="quiet" icon={ChevronDown} label={t.older} disabled={!steps.older} onClick={steps.older} />
+      <Button
+        kind="quiet"
+        icon={ChevronUp}
+        label={steps.oldestFirst ? t.older : t.newer}
+        disabled={!steps.above}
+        onClick={steps.above}
+      />
+      <Button
+        kind="quiet"
+        icon={ChevronDown}
+        label={steps.oldestFirst ? t.newer : t.older}
+        disabled={!steps.below}
+        onClick={steps.below}
+      />
     </>
   );
   const footer = message && !isArchive && (
@@ -63,6 +77,11 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
       </CopyButton>
       <span class="end" />
       <CopyButton text={() => location.href}>{t.copyLink}</CopyButton>
+      {!message.held && !message.topic.startsWith("%DLQ%") && (
+        <Button compact onClick={() => setResending(true)}>
+          {t.resend}
+        </Button>
+      )}
       <Button compact needs={["Pub", `Topic:${originalTopic(message)}`]} onClick={() => setEditing(true)}>
         {t.editAndSend}
       </Button>
@@ -85,6 +104,9 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
           )}
         </Loaded>
       </Panel>
+      {resending && message && (
+        <ResendDialog message={message} original={originalTopic(message)} onClose={() => setResending(false)} />
+      )}
       {editing && message && (
         <SendDialog
           topic={originalTopic(message)}

@@ -1,4 +1,4 @@
-// The choice of the period that the message browser searches.
+// The choice of the period in which messages or dead letters are searched.
 import { Check, ChevronDown, Clock } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { Button, Dialog, Field, format, Menu, setParams, TextInput } from "../kit";
@@ -10,12 +10,17 @@ export const choosePeriod = (period: string) => setParams({ period, live: null, 
 /** A time in the form of an input of the type `datetime-local`. */
 export const localTime = (ms: number) => `${format.date(ms)}T${format.clock(ms)}`;
 
-export function PeriodMenu({ period }: { period: string }) {
+interface Props {
+  period: string;
+  onChange: (period: string) => void;
+}
+
+export function PeriodMenu({ period, onChange }: Props) {
   const [custom, setCustom] = useState(false);
   const items = ["", ...Object.keys(PERIODS)].map((name) => ({
     label: periodLabel(name),
     icon: name === period ? Check : undefined,
-    onClick: () => choosePeriod(name),
+    onClick: () => onChange(name),
   }));
   return (
     <div class="choices">
@@ -23,18 +28,18 @@ export function PeriodMenu({ period }: { period: string }) {
         {periodLabel(period)}
         <ChevronDown class="icon muted" aria-hidden="true" />
       </Menu>
-      {custom && <CustomPeriod period={period} onClose={() => setCustom(false)} />}
+      {custom && <CustomPeriod period={period} onChange={onChange} onClose={() => setCustom(false)} />}
     </div>
   );
 }
 
-function CustomPeriod({ period, onClose }: { period: string; onClose: () => void }) {
+function CustomPeriod({ period, onChange, onClose }: Props & { onClose: () => void }) {
   const { fromMs = Date.now() - PERIODS["1h"], toMs = Date.now() } = range(period);
   const [from, setFrom] = useState(localTime(fromMs));
   const [to, setTo] = useState(localTime(toMs));
   const [start, end] = [Math.max(0, Date.parse(from)), Date.parse(to) + 999];
   const submit = () => {
-    choosePeriod(`${start}-${end}`);
+    onChange(`${start}-${end}`);
     onClose();
   };
   const footer = (

@@ -21,7 +21,7 @@ export function bodyBytes(message: Pick<Message, "body" | "bodyBase64">): Bytes 
 }
 
 /** The start of the body on one line: as text if it is UTF-8 or GBK, otherwise in hexadecimal. */
-export function bodyLine(message: Message): string {
+export function bodyLine(message: Pick<Message, "body" | "bodyBase64" | "decoded">): string {
   if (message.decoded?.json != null) return message.decoded.json.slice(0, 200);
   const bytes = message.body == null ? bodyBytes(message).subarray(0, 512) : undefined;
   const text = bytes ? (decode(bytes, "utf-8", true) ?? guessGbk(bytes, true)) : message.body?.slice(0, 512);

@@ -1,4 +1,4 @@
-// The messages that the browser shows: filter, period, queue and columns. All of them are kept in the address.
+// The messages that the browser shows: filter, period, queue, order and columns. All of them are kept in the address.
 import { format, param, setParams } from "../kit";
 import { filteredPaths, splitPaths, splitTerms } from "./terms";
 import { t } from "./texts";
@@ -20,6 +20,7 @@ export function readScope() {
     broker: param("broker") || undefined,
     queue,
     offset: queue === undefined ? undefined : whole("offset"),
+    oldestFirst: param("order") === "oldest" && param("live") === "",
     chosen,
     /** A field that the filter tests is always a column. */
     columns: [...new Set([...filteredPaths(q), ...chosen])].slice(0, COLUMNS_MAX),

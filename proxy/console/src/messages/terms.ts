@@ -2,7 +2,7 @@
 
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"?`;
 const PATH = String.raw`\$[.[](?:[^\s"=!<>~]|${QUOTED})*`;
-const TERM = new RegExp(String.raw`(?:${PATH}\s*[=!<>~]+\s*|(?:tag|key|id):\s+)?(?:[^\s"]|${QUOTED})+`, "g");
+const TERM = new RegExp(String.raw`(?:-?${PATH}\s*[=!<>~]+\s*|-?(?:tag|key|id):\s+)?(?:[^\s"]|${QUOTED})+`, "g");
 
 export function splitTerms(filter: string): string[] {
   return filter.match(TERM) ?? [];
@@ -10,7 +10,7 @@ export function splitTerms(filter: string): string[] {
 
 /** The paths of the body's fields that the filter tests. */
 export function filteredPaths(filter: string): string[] {
-  return splitTerms(filter).flatMap((term) => term.match(new RegExp(`^${PATH}`))?.[0] ?? []);
+  return splitTerms(filter).flatMap((term) => term.match(new RegExp(`^-?(${PATH})`))?.[1] ?? []);
 }
 
 /** The paths in a list that is separated by commas. */

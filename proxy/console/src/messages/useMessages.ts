@@ -14,11 +14,13 @@ const DRAW_MS = 250;
 const RECONNECT_MS = 3000;
 
 export interface Rows {
-  /** Newest first. It is undefined until the first answer. */
+  /** In the order of the search. It is undefined until the first answer. */
   items?: Message[];
   /** The last answer of the search. A tail removes it when it drops rows. */
   page?: Schema<"MessagePage">;
   searching: boolean;
+  /** The search has left out copies from a topic that the user may not read. */
+  hasHidden?: boolean;
   error?: unknown;
   missing?: Missing[];
   /** The counts of the tail, once it is connected. */
@@ -36,7 +38,15 @@ export function useMessages(topic: string, scope: Scope, live: boolean, revision
   const visible = useVisible();
   const task = useRef<AbortController | undefined>(undefined);
   const shown = useRef({ subject: "", attempt, live, query: {} as Query }).current;
-  const subject = JSON.stringify([topic, scope.q, scope.period, scope.broker, scope.queue, scope.offset]);
+  const subject = JSON.stringify([
+    topic,
+    scope.q,
+    scope.period,
+    scope.broker,
+    scope.queue,
+    scope.offset,
+    scope.oldestFirst,
+  ]);
   const key = JSON.stringify([subject, scope.columns, revision]);
   const lastKey = useRef(key);
 
@@ -70,6 +80,7 @@ export function useMessages(topic: string, scope: Scope, live: boolean, revision
       queue,
       fields: scope.columns.join(","),
       ...(!live && { offset, ...range(scope.period) }),
+      order: scope.oldestFirst ? "oldest" : undefined,
     };
     start((update, signal) => (live ? follow : search)(source, shown.query, update, signal));
     return () => task.current?.abort();
@@ -85,7 +96,8 @@ export function useMessages(topic: string, scope: Scope, live: boolean, revision
 }
 
 type Query = Partial<
-  Record<"q" | "broker" | "fields" | "after", string> & Record<"queue" | "offset" | "fromMs" | "toMs", number>
+  Record<"q" | "broker" | "fields" | "after", string> &
+    Record<"queue" | "offset" | "fromMs" | "toMs", number> & { order: "oldest" }
 >;
 
 type Source = { topic: string; isArchive: boolean };
@@ -98,6 +110,7 @@ async function searchOnce({ topic, isArchive }: Source, query: Query, update: Up
     : get("/v1/topics/{topic}/messages", { path: { topic }, query, signal: limited }));
   update((old) => ({
     page,
+    hasHidden: page.hasHidden || (Boolean(query.after) && old.hasHidden),
     missing: page.missing,
     items: query.after ? [...(old.items ?? []), ...page.items] : page.items,
     ...(!query.after && { startedMs, tail: undefined }),

@@ -35,7 +35,7 @@ export default {
   attempts: "Attempts",
   reason: "Reason",
   body: "Body",
-  binary: (size: string) => `Binary, ${size}`,
+  hidden: "You may not read this topic",
   onlyStart: (size: string) => `This is only the beginning of ${size}.`,
   noLetters: {
     group: "This group has no dead letters.",
@@ -46,9 +46,29 @@ export default {
   showAttempts: "Show the event and its attempts",
   showSource: "Show the source message",
 
+  filter: "Filter the dead letters",
+  allTopics: "All topics",
+  noMatch: "No dead letter matches the filter.",
+  clearFilter: "Clear the filter",
+
+  export: "Export",
+  exportTitle: (name: string) => `Export dead letters of ${name}`,
+  exportNotes: {
+    messages:
+      "The file has one whole message on each line, and can be imported into a topic. It leaves out the messages that you may not read. The dead letters stay in this list.",
+    events:
+      "The file has one line for each event, with its whole data and the reason. The dead letters stay in this list.",
+  },
+  willExport: (count: number) => `The selection has ${format.plural(count, "dead letter")}.`,
+  download: "Download",
+
   redrive: "Redrive",
-  redriveAll: "Redrive all",
-  redriveChosen: (count: number) => `Redrive ${count} selected`,
+  redriveSome: {
+    all: () => "Redrive all",
+    matching: () => "Redrive matching",
+    chosen: (count: number) => `Redrive ${count} selected`,
+  },
+  onlyAll: "The dead letters of a rule or a flow can be redriven only all together. Clear the filter first.",
   redriveTitle: (name: string) => `Redrive dead letters of ${name}`,
   redriveNotes: {
     group: "Only this group receives the messages again. Other groups do not see them a second time.",
@@ -62,8 +82,11 @@ export default {
   stillLate: (count: number) =>
     `The watermark has passed ${format.plural(count, "event")}. To process late events, reset the flow to an earlier time.`,
   purge: "Discard",
-  purgeAll: "Discard all",
-  purgeChosen: (count: number) => `Discard ${count} selected`,
+  purgeSome: {
+    all: () => "Discard all",
+    matching: () => "Discard matching",
+    chosen: (count: number) => `Discard ${count} selected`,
+  },
   purgeTitle: (name: string) => `Discard dead letters of ${name}`,
   overwritesChanges:
     "These dead letters are old changes. They overwrite any newer changes of the same rows in the target.",

@@ -36,7 +36,7 @@ export default {
   attempts: "尝试次数",
   reason: "原因",
   body: "消息体",
-  binary: (size) => `二进制，${size}`,
+  hidden: "你无权读取该主题",
   onlyStart: (size) => `这只是开头部分，共 ${size}。`,
   noLetters: {
     group: "该消费者组没有死信。",
@@ -47,9 +47,27 @@ export default {
   showAttempts: "查看事件及其投递记录",
   showSource: "查看来源消息",
 
+  filter: "过滤死信",
+  allTopics: "全部主题",
+  noMatch: "没有死信匹配过滤条件。",
+  clearFilter: "清除过滤条件",
+
+  export: "导出",
+  exportTitle: (name) => `导出 ${name} 的死信`,
+  exportNotes: {
+    messages: "文件的每一行是一条完整的消息，可以导入到主题中。你无权读取的消息不会导出。死信仍保留在列表中。",
+    events: "文件的每一行是一个事件，包含完整的数据和失败原因。死信仍保留在列表中。",
+  },
+  willExport: (count) => `所选范围内有 ${format.count(count)} 条死信。`,
+  download: "下载",
+
   redrive: "重新投递",
-  redriveAll: "全部重新投递",
-  redriveChosen: (count) => `重新投递所选的 ${count} 条`,
+  redriveSome: {
+    all: () => "全部重新投递",
+    matching: () => "重新投递匹配项",
+    chosen: (count) => `重新投递所选的 ${count} 条`,
+  },
+  onlyAll: "规则或数据流的死信只能全部一起重新投递。请先清除过滤条件。",
   redriveTitle: (name) => `重新投递 ${name} 的死信`,
   redriveNotes: {
     group: "只有该消费者组会再次收到这些消息，其他消费者组不会重复收到。",
@@ -61,8 +79,11 @@ export default {
   failedAgain: (count, failed) => `已重新投递 ${format.count(count)} 条死信，但有 ${format.count(failed)} 条再次失败。`,
   stillLate: (count) => `水位线已越过 ${format.count(count)} 个事件。如需处理迟到事件，请将数据流重置到更早的时间。`,
   purge: "丢弃",
-  purgeAll: "全部丢弃",
-  purgeChosen: (count) => `丢弃所选的 ${count} 条`,
+  purgeSome: {
+    all: () => "全部丢弃",
+    matching: () => "丢弃匹配项",
+    chosen: (count) => `丢弃所选的 ${count} 条`,
+  },
   purgeTitle: (name) => `丢弃 ${name} 的死信`,
   overwritesChanges: "这些死信是较早的变更，会覆盖目标中相同行的较新变更。",
   purgeNote: "丢弃的死信会从列表中移除，且无法再重新投递。",

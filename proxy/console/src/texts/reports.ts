@@ -1,11 +1,13 @@
 // Translates the server's warnings, reasons and advice. They have no codes, so patterns identify them.
 import { language } from "../frame/preferences";
 import advice from "./advice.zh";
+import messages from "./messagesServer.zh";
 
 /** In a translation, `$1` inserts a part unchanged, and `@1` inserts a part that is translated in turn. */
 type Patterns = [RegExp, string][];
 
 const zh: Patterns = [
+  ...messages,
   [/^The (?:pattern matches every event|event matches)\.$|^All events match\.$/, "此事件匹配。"],
   [/^The expression evaluates to (.*)\.$/s, "表达式的结果为 $1。"],
   [/^The expression cannot be evaluated: (.*)\.$/s, "无法计算表达式：$1。"],
