@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use admin::Admin;
+use admin::scope::Scope;
 use anyhow::Context as _;
 use auth::{Asks, Credentials};
 use backend::Backend;
@@ -71,7 +72,7 @@ pub fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
         }
     });
     let admin = Admin::new(&config.nameservers, config.access.own.clone(), tls.clone());
-    let cluster = Arc::new(cluster.with_tls(tls).with_auth(&config.access)?);
+    let cluster = Arc::new(cluster.named(&config.cluster).with_tls(tls).with_auth(&config.access)?);
     let proxy = Proxy::new(config, Backend::Cluster(cluster), shutdown.clone());
     let managed = managed(&proxy, &proxy.config.cluster, proxy.config.access.own.clone(), admin);
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
@@ -128,6 +129,11 @@ fn managed(
     members: Option<Credentials>,
     admin: Result<Admin, admin::Error>,
 ) -> http::Cluster {
+    let scope = match *proxy.backend {
+        Backend::Cluster(_) => Scope::of_proxy(name),
+        Backend::Local(_) => Scope::Named(name.to_owned()),
+    };
+    let admin = admin.map(|it| it.with_scope(scope));
     let (cluster, proxy_id, shutdown) =
         (name.to_owned(), proxy.own_id.clone(), proxy.ending.clone());
     http::Cluster { context: api::Context { cluster, proxy_id, shutdown, admin }, members }
@@ -148,7 +154,9 @@ fn serve(
     let health = Health::new(shutdown.clone());
     // A proxy that shares its process with a broker serves only that broker.
     let is_remote = matches!(*proxy.backend, Backend::Cluster(_));
-    let remote = cluster.context.admin.clone().ok().filter(|_| is_remote);
+    // The clusters of the same nameservers share the event bridge and the list of broker groups.
+    let remote = cluster.context.admin.as_ref().ok().filter(|_| is_remote);
+    let remote = remote.map(|it| it.with_scope(Scope::All));
     if let Some(admin) = remote.clone() {
         serving.spawn(crate::known_groups::record(admin, shutdown.clone()).boxed());
     }

@@ -213,7 +213,7 @@ impl Reporter {
 
     async fn brokers(&mut self) -> Vec<String> {
         self.unsupported.retain(|_, answered| answered.elapsed() < UNSUPPORTED_PAUSE);
-        let mut brokers = self.proxy.backend.brokers().await.unwrap_or_default();
+        let mut brokers = self.proxy.backend.own_brokers().await.unwrap_or_default();
         brokers.retain(|broker| !self.unsupported.contains_key(broker));
         brokers
     }

@@ -3,7 +3,9 @@
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
-use admin::pending::CancelPlan;
+use admin::Admin;
+use admin::cluster::Cluster;
+use admin::pending::{CancelPlan, Selection};
 use anyhow::Result;
 use clap::{Args as ClapArgs, Subcommand};
 use cli::failure::Failure;
@@ -70,7 +72,7 @@ pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             let now = time(now_ms);
             let of_all = topic.is_none() && from.is_none() && until.is_none();
             let query = Query { topic: topic.clone(), from, until, max };
-            let mut waiting = timers.list(&query).await.map_err(with_status)?;
+            let mut waiting = list(&timers, &cluster, &query).await?;
             // Brokers count what was taken back until it is due; a whole list knows better.
             if of_all && (max == 0 || waiting.timers.len() < max) {
                 waiting.pending = waiting.timers.len() as u64;
@@ -85,12 +87,30 @@ pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             tokio::time::sleep(pause).await;
         },
         Command::Cancel { topic, key, dry_run } => {
-            let plan = admin::Admin::from(cluster).plan_cancel_timers(&topic, &key).await;
-            let said = cancel(&timers, &topic, plan.map_err(Failure::from)?, dry_run).await?;
+            let plan = Admin::from(cluster.clone()).plan_cancel_timers(&topic, &key).await;
+            let said =
+                cancel(&timers, &cluster, &topic, plan.map_err(Failure::from)?, dry_run).await?;
             args.output.print_change(!dry_run, &said, out)?;
         }
     }
     Ok(())
+}
+
+/// The pending messages of the selected cluster. `timers` lists those of all clusters of the nameservers.
+async fn list(timers: &Timers, cluster: &Cluster, query: &Query) -> Result<Waiting> {
+    if cluster.scope.name().is_none() {
+        return timers.list(query).await.map_err(with_status);
+    }
+    let own = cluster.info().await.map_err(Failure::from)?.broker_addr_table;
+    let mut waiting = timers.list(&Query { max: 0, ..query.clone() }).await.map_err(with_status)?;
+    waiting.timers.retain(|it| own.contains_key(&it.broker));
+    if query.max > 0 {
+        waiting.timers.truncate(query.max);
+    }
+    let first = Selection { topic: None, key: None, after: None, limit: 1, is_visible: &|_| true };
+    let page = Admin::from(cluster.clone()).timers(first, None, None).await;
+    waiting.pending = page.map_err(Failure::from)?.total;
+    Ok(waiting)
 }
 
 /// Parses a due time. A duration lies in the future, and a small number without a unit means seconds.
@@ -106,14 +126,20 @@ fn due(text: &str) -> Result<Moment, String> {
 }
 
 /// Cancels the messages, and describes the result.
-async fn cancel(timers: &Timers, topic: &str, plan: CancelPlan, dry_run: bool) -> Result<String> {
+async fn cancel(
+    timers: &Timers,
+    cluster: &Cluster,
+    topic: &str,
+    plan: CancelPlan,
+    dry_run: bool,
+) -> Result<String> {
     for hazard in &plan.hazards {
         cli::notice(&format!("warning: this change will {}", hazard.summary().effect));
     }
     let key = plan.key.clone();
     let count = if dry_run {
         let query = Query { topic: Some(topic.to_owned()), ..Query::default() };
-        let all = timers.list(&query).await.map_err(with_status)?.timers;
+        let all = list(timers, cluster, &query).await?.timers;
         all.iter().filter(|it| it.message_id == key || it.keys.contains(&key)).count()
     } else {
         plan.apply().await.map_err(Failure::from)?

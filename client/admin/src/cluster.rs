@@ -1,5 +1,6 @@
 //! The admin client of a cluster: finds brokers through the nameservers, and sends requests to both.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{Error, ErrorKind};
+use crate::scope::Scope;
 
 /// The nameserver address to use when none is configured.
 pub const DEFAULT_NAMESERVER: &str = "127.0.0.1:9876";
@@ -36,6 +38,7 @@ pub struct Cluster {
     expanded: Vec<String>,
     is_resolved: bool,
     pub timeout: Duration,
+    pub scope: Scope,
     pool: Arc<Pool>,
     credentials: Option<Credentials>,
     tls: Option<Connector>,
@@ -118,8 +121,17 @@ impl Cluster {
             )));
         }
         let pool = Arc::new(Pool::new(Shutdown::new()).with_tls(tls.clone()));
-        let (expanded, timeout) = (Vec::new(), TIMEOUT);
-        Ok(Self { nameservers, expanded, is_resolved: false, timeout, pool, credentials, tls })
+        let (expanded, timeout, scope) = (Vec::new(), TIMEOUT, Scope::All);
+        Ok(Self {
+            nameservers,
+            expanded,
+            is_resolved: false,
+            timeout,
+            scope,
+            pool,
+            credentials,
+            tls,
+        })
     }
 
     /// The address of every nameserver, including each server behind a host name that has several addresses.
@@ -139,6 +151,11 @@ impl Cluster {
     /// A client with a different timeout for each request.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// A client for other clusters of the same nameservers.
+    pub fn with_scope(&self, scope: Scope) -> Self {
+        Self { scope, ..self.clone() }
     }
 
     /// A new connection pool with this client's TLS setting and credentials.
@@ -270,9 +287,43 @@ impl Cluster {
         Err(last.expect("a cluster has a nameserver"))
     }
 
-    /// The clusters and brokers that are registered with the nameserver.
+    /// The clusters and brokers in the scope that are registered with the nameserver.
     pub async fn info(&self) -> Result<ClusterInfo, Error> {
-        body(&self.plain_nameserver(RequestCode::GetBrokerClusterInfo).await?)
+        let mut info: ClusterInfo =
+            body(&self.plain_nameserver(RequestCode::GetBrokerClusterInfo).await?)?;
+        self.scope.observe(info.broker_addr_table.values().map(|it| it.cluster.as_str()));
+        if self.scope.is_undecided() {
+            Box::pin(self.find_substitute(&info)).await;
+        }
+        self.scope.narrow_info(&mut info);
+        Ok(info)
+    }
+
+    /// Selects the only registered cluster, unless the list of groups shows that `DefaultCluster` is merely stopped.
+    async fn find_substitute(&self, info: &ClusterInfo) {
+        let clusters = BTreeSet::from_iter(info.broker_addr_table.values().map(|it| &it.cluster));
+        let (Some(only), 1) = (clusters.first(), clusters.len()) else { return };
+        if self.missing_groups(info).await.is_empty() {
+            self.scope.substitute(only);
+        }
+    }
+
+    /// Fails if no cluster is named, and a change could reach several. A change of a `topic` reaches only its brokers.
+    pub async fn require_one_cluster(&self, topic: Option<&str>) -> Result<(), Error> {
+        if !matches!(self.scope, Scope::Unnamed) {
+            return Ok(());
+        }
+        let groups = match topic {
+            Some(topic) => {
+                Box::pin(self.route_if_any(topic)).await?.unwrap_or_default().broker_datas
+            }
+            None => Box::pin(self.info()).await?.broker_addr_table.into_values().collect(),
+        };
+        let clusters = BTreeSet::from_iter(groups.into_iter().map(|it| it.cluster));
+        if clusters.len() > 1 {
+            return Err(Error::SeveralClusters(clusters.into_iter().collect()));
+        }
+        Ok(())
     }
 
     /// The master of each broker group that has one. Fails if no group has a master.
@@ -290,18 +341,29 @@ impl Cluster {
     }
 
     pub(crate) fn no_master(&self) -> Error {
+        let of_cluster = self.scope.name().map(|it| format!(" of the cluster `{it}`"));
+        let of_cluster = of_cluster.unwrap_or_default();
         Error::NotFound(format!(
-            "the nameserver {} knows no broker that is a master",
+            "the nameserver {} knows no broker that is a master{of_cluster}",
             self.nameservers.join(";")
         ))
     }
 
-    /// The route of a topic: its brokers and their queues.
+    /// The route of a topic: its brokers in the scope and their queues.
     pub async fn route(&self, topic: &str) -> Result<TopicRouteData, Error> {
         let request =
             GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
-        let (_, reply) = self.ask_nameserver(&request).await?;
-        body(&reply)
+        let mut route: TopicRouteData = body(&self.ask_nameserver(&request).await?.1)?;
+        self.scope.observe(route.broker_datas.iter().map(|it| it.cluster.as_str()));
+        if self.scope.is_undecided() {
+            Box::pin(self.info()).await?;
+        }
+        if !self.scope.narrow_route(&mut route) {
+            // These are a nameserver's words, so that callers treat both cases alike.
+            let remark = format!("No topic route info in name server for the topic: {topic}");
+            return Err(Error::refusal(ReplyCode::TopicNotExist, remark));
+        }
+        Ok(route)
     }
 
     /// The route of a topic, or `None` if no broker has the topic.

@@ -196,6 +196,7 @@ impl Admin {
         selection: &Selection,
         redrive: bool,
     ) -> Result<DeadLetterPlan, Error> {
+        self.cluster.require_one_cluster(None).await?;
         if selection.to_ms.is_some() && selection.from_ms > selection.to_ms {
             return Err(Error::Invalid("fromMs must not be later than toMs".to_owned()));
         }

@@ -6,6 +6,7 @@ mod events;
 mod finding;
 mod groups;
 mod mirrors;
+mod replicas;
 mod trust;
 mod writes;
 
@@ -14,7 +15,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use protocol::body::history::BrokerHealth;
 use protocol::body::{BrokerData, ClusterInfo};
 use protocol::perm;
 use protocol::reply::ReplyCode;
@@ -29,6 +29,7 @@ use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::masters::{MissingBroker, QUERY_TIMEOUT, ask_each};
+use crate::scope::Scope;
 pub use events::flow_finding;
 use finding::FindingCode as Code;
 pub use finding::{Finding, FindingCode, Remedy, Severity};
@@ -58,7 +59,7 @@ pub struct BrokerCheck {
     pub name: String,
     /// 0 for the master.
     pub id: i64,
-    /// Empty for a replica that is no longer registered.
+    /// Empty for a broker that is no longer registered, unless a controller knows it.
     pub address: String,
     pub state: BrokerCondition,
     pub disk_percent: Option<f64>,
@@ -139,7 +140,9 @@ impl Admin {
         checkup.missing = health.missing;
         let health: Vec<_> =
             health.found.into_iter().filter_map(|(master, it)| Some((master.name, it?))).collect();
-        findings.extend(health.iter().flat_map(|(broker, it)| lagging_replicas(broker, it)));
+        for (broker, it) in &health {
+            replicas::add_lagging(broker, it, findings);
+        }
         findings.extend(events::failing_targets(&health));
         findings.extend(clocks::of_proxies(&health));
         used.extend([of_controllers, of_brokers, certificates::of_proxies(&health)].concat());
@@ -182,27 +185,14 @@ async fn brokers(
     findings.extend(safety(info, &reports));
     findings.extend(trust::of_brokers(reports.iter().map(|it| (it.name.as_str(), &it.runtime))));
     let addresses: Vec<_> = controller_addresses(&reports).into_iter().map(str::to_owned).collect();
-    let (found, used, of_clocks) = tokio::join!(
+    let (found, stopped, used, of_clocks) = tokio::join!(
         controllers(cluster, &reports),
+        Box::pin(replicas::unregistered(cluster, info, &addresses)),
         reader.of_controllers(addresses.clone()),
         Box::pin(clocks::of_controllers(cluster, &addresses))
     );
-    findings.extend(found.into_iter().chain(of_clocks));
+    findings.extend(found.into_iter().chain(stopped).chain(of_clocks));
     (reports, used)
-}
-
-fn lagging_replicas(broker: &str, health: &BrokerHealth) -> Vec<Finding> {
-    let finding = |(id, bytes): &(i64, u64)| {
-        // A stock slave does not report its id.
-        let replica = if *id < 0 { "a stock slave".to_owned() } else { format!("replica {id}") };
-        let message =
-            format!("{replica} is not in sync; it lacks {bytes} bytes of the master's log");
-        let advice = "start the replica, or check its disk and network; a replica that was removed on purpose is reported until the master restarts";
-        let values = json!({"broker": broker, "replica": id, "lagBytes": bytes});
-        Finding::warning(format!("replica {id} of {broker}"), message, advice)
-            .coded(Code::ReplicaOutOfSync, values)
-    };
-    health.lagging_replicas.iter().map(finding).collect()
 }
 
 fn conditions(
@@ -215,26 +205,37 @@ fn conditions(
         let found = |code| {
             findings.iter().filter(move |it| it.code == code && it.name("broker") == Some(name))
         };
-        let lagging =
-            found(Code::ReplicaOutOfSync).filter_map(|it| it.values.get("replica")?.as_i64());
-        let lagging: BTreeSet<i64> = lagging.filter(|id| *id > 0).collect();
-        for id in group.broker_addrs.keys().chain(&lagging).collect::<BTreeSet<_>>() {
-            let address = group.broker_addrs.get(id).cloned().unwrap_or_default();
+        let (mut members, mut lagging) = (Vec::from_iter(group.broker_addrs.clone()), Vec::new());
+        for finding in found(Code::ReplicaOutOfSync) {
+            let id = finding.values.get("replica").and_then(serde_json::Value::as_i64);
+            let Some(id) = id.filter(|id| *id > 0) else { continue };
+            let address = finding.name("address");
+            if address.is_some() || !group.broker_addrs.contains_key(&id) {
+                members.push((id, address.unwrap_or_default().to_owned()));
+            }
+            lagging.push(id);
+        }
+        // Only a controller remembers the address of a stopped master.
+        if !group.broker_addrs.contains_key(&0) && members.len() == group.broker_addrs.len() {
+            members.push((0, String::new()));
+        }
+        members.sort();
+        for (id, address) in members {
             let report = reports.iter().find(|it| it.address == address);
             let is_alone = !group.broker_addrs.contains_key(&0);
             let state = match report.map(|it| it.runtime.contains_key("replicationTrouble")) {
                 None => BrokerCondition::Unreachable,
-                Some(_) if *id == 0 && found(Code::BrokerDrained).next().is_some() => {
+                Some(_) if id == 0 && found(Code::BrokerDrained).next().is_some() => {
                     BrokerCondition::Drained
                 }
-                Some(_) if *id == 0 => BrokerCondition::Serving,
-                Some(has_trouble) if has_trouble || is_alone || lagging.contains(id) => {
+                Some(_) if id == 0 => BrokerCondition::Serving,
+                Some(has_trouble) if has_trouble || is_alone || lagging.contains(&id) => {
                     BrokerCondition::OutOfSync
                 }
                 Some(_) => BrokerCondition::InSync,
             };
             let disk_percent = report.and_then(disk_percent);
-            all.push(BrokerCheck { name: name.clone(), id: *id, address, state, disk_percent });
+            all.push(BrokerCheck { name: name.clone(), id, address, state, disk_percent });
         }
     }
     all
@@ -289,13 +290,25 @@ async fn nameservers(cluster: &Cluster, findings: &mut Vec<Finding>) -> ClusterI
         }
     }
     if info.broker_addr_table.is_empty() {
-        let advice = "start a broker with `namesrvAddr` set to this nameserver";
-        findings.push(
-            Finding::problem("cluster", "no broker is registered", advice)
-                .coded(Code::NoBrokers, json!({})),
-        );
+        findings.push(no_brokers(cluster).await);
     }
     info
+}
+
+async fn no_brokers(cluster: &Cluster) -> Finding {
+    if let Some(name) = cluster.scope.name()
+        && let Ok(all) = cluster.with_scope(Scope::All).info().await
+        && !all.broker_addr_table.is_empty()
+    {
+        let others = Vec::from_iter(all.cluster_addr_table.into_keys()).join(", ");
+        let message =
+            format!("no broker of the cluster {name} is registered, only brokers of {others}");
+        let advice = "start the brokers of the cluster, or correct its name; a proxy takes the name from `rocketMQClusterName`";
+        let values = json!({"cluster": name, "others": others});
+        return Finding::problem("cluster", message, advice).coded(Code::NoBrokers, values);
+    }
+    let advice = "start a broker with `namesrvAddr` set to this nameserver";
+    Finding::problem("cluster", "no broker is registered", advice).coded(Code::NoBrokers, json!({}))
 }
 
 /// The finding for a server whose request failed. `fallback` is the advice if the error suggests none.

@@ -27,6 +27,8 @@ pub enum Error {
     NoNameserver,
     #[error("{0}")]
     Invalid(String),
+    #[error("the change would reach several clusters that share the nameservers: {}", .0.join(", "))]
+    SeveralClusters(Vec<String>),
     /// `kind` is `topic` or `group`.
     #[error("the {kind} `{name}` already exists")]
     AlreadyExists { kind: &'static str, name: String },
@@ -75,7 +77,7 @@ impl Error {
             Self::Call(_) | Self::ClosedWithoutTls(_) | Self::BrokerUnavailable { .. } => {
                 ErrorKind::Unreachable
             }
-            Self::NoNameserver | Self::Invalid(_) => ErrorKind::Invalid,
+            Self::NoNameserver | Self::Invalid(_) | Self::SeveralClusters(_) => ErrorKind::Invalid,
             Self::AlreadyExists { .. } => ErrorKind::AlreadyExists,
             Self::NotFound(_)
             | Self::NoSuch { .. }

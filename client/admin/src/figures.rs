@@ -14,6 +14,7 @@ mod table;
 mod topic;
 mod volume;
 
+pub(crate) use cause::RESET_MS;
 pub use details::*;
 pub use find::MessageMatches;
 pub use group::InFlight;

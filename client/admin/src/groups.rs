@@ -180,6 +180,7 @@ impl Admin {
     }
 
     async fn group_hazards(&self, group: &str) -> Result<Vec<Hazard>, Error> {
+        self.cluster.require_one_cluster(None).await?;
         let info = self.cluster.known_info().await?;
         let absent = Object::Group(group).absent_masters(&self.cluster, &info, None).await?;
         Ok(Hazard::of_group(group).into_iter().chain(absent).collect())

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::figures::cache::Cache;
+use crate::scope::Scope;
 
 /// Administers one cluster. Clones are cheap and share their connections.
 #[derive(Debug, Clone)]
@@ -37,6 +38,11 @@ impl Admin {
         tls: Option<Connector>,
     ) -> Result<Self, Error> {
         Cluster::unresolved(nameservers.to_vec(), credentials, tls).map(Self::from)
+    }
+
+    /// A handle for other clusters of the same nameservers. It shares the connections.
+    pub fn with_scope(&self, scope: Scope) -> Self {
+        self.cluster.with_scope(scope).into()
     }
 
     /// The client for requests to single servers.

@@ -126,6 +126,10 @@ pub enum Hazard {
         group: String,
         count: i64,
     },
+    /// A FerroMQ broker gets a value for a key that only RocketMQ uses.
+    IgnoredSetting {
+        key: String,
+    },
 }
 
 /// The consent that a hazard needs.
@@ -224,6 +228,8 @@ impl Hazard {
                 format!("leave out the queues on {}, where the group does not exist; save the group to create it there", listed(brokers, ", "))),
             Self::DiscardedDeadLetters { group, count } => ("discardsDeadLetters", Warning,
                 format!("discard {count} dead letter{} of the group {group}", if *count == 1 { "" } else { "s" })),
+            Self::IgnoredSetting { key } => ("hasNoEffect", Warning,
+                format!("have no effect, because FerroMQ ignores the setting `{key}`")),
         };
         Summary { kind, severity, effect }
     }

@@ -78,6 +78,7 @@ impl Admin {
         options: ImportOptions,
         keeps: &(dyn Fn(Kind, &str) -> bool + Sync),
     ) -> Result<ImportPlan, Error> {
+        self.cluster.require_one_cluster(None).await?;
         let cluster = self.cluster.with_timeout(IMPORT_TIMEOUT);
         let export = setup::read(&cluster).await?;
         let current = export.value;

@@ -162,6 +162,9 @@ impl Cluster {
         if !lists.known.groups.is_empty() {
             lists.silent.clear();
         }
+        lists.known.groups.retain(|name, it| {
+            self.scope.includes(&it.cluster) || info.broker_addr_table.contains_key(name)
+        });
         lists
     }
 

@@ -35,6 +35,7 @@ pub mod resend;
 pub mod reset;
 pub mod scaling;
 pub mod scan;
+pub mod scope;
 pub mod search;
 pub mod send;
 pub mod servers;

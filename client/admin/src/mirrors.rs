@@ -36,6 +36,7 @@ impl Admin {
         name: &str,
         site: Option<&str>,
     ) -> Result<MirrorRemoval, Error> {
+        self.cluster.require_one_cluster(None).await?;
         let (cluster, mut found) =
             (Cluster::clone(&self.cluster), BTreeMap::<String, Vec<_>>::new());
         let mut known = BTreeSet::new();

@@ -144,6 +144,7 @@ impl Admin {
 
     /// Plans to cancel the delayed messages of a topic that have this message id, offset id or key.
     pub async fn plan_cancel_timers(&self, topic: &str, key: &str) -> Result<CancelPlan, Error> {
+        self.cluster.require_one_cluster(Some(topic)).await?;
         // The timers are indexed by their unique ids, so an offset id is converted first.
         let located = match protocol::id::decode_offset_id(key) {
             Ok(_) => Box::pin(self.locate_message(topic, key)).await.ok(),

@@ -58,6 +58,7 @@ pub struct Replica {
     pub behind_bytes: Option<i64>,
     /// The RocketMQ release that the broker reports.
     pub version: Option<String>,
+    /// When the broker started or last changed its role.
     pub started_ms: Option<i64>,
     pub in_per_second: Option<f64>,
     pub out_per_second: Option<f64>,

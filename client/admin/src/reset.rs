@@ -107,6 +107,7 @@ impl Admin {
         topic: &str,
         target: &Target,
     ) -> Result<MovePlan, Error> {
+        self.cluster.require_one_cluster(Some(topic)).await?;
         let time_ms = match *target {
             Target::Time(time_ms) if time_ms < 0 => {
                 return Err(Error::Invalid("timeMs must not be negative".to_owned()));

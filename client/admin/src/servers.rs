@@ -12,8 +12,11 @@ use crate::cluster::{Outcome, address_of};
 use crate::error::{Error, MissingBroker};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::query::broker_at;
 use crate::replicas::BrokerGroupState;
 use crate::scaling::group::Group;
+use crate::scope::Scope;
+use crate::settings::{Key, SettingEffect};
 
 /// A cluster with its numbers of broker groups, brokers and masters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -161,9 +164,16 @@ impl Admin {
     ) -> Result<SettingPlan, Error> {
         let address = self.broker_address(broker).await?;
         let group = self.cluster.info().await?.broker_addr_table.remove(broker);
+        let mut hazards = Vec::new();
+        // A user who may change the settings need not have the permission to read them.
+        if Key::named(key).is_some_and(|it| it.effect == SettingEffect::None)
+            && let Ok(all) = self.cluster.settings(&address, RequestCode::GetBrokerConfig).await
+            && Key::of(&all, key).is_some()
+        {
+            hazards.push(Hazard::IgnoredSetting { key: key.to_owned() });
+        }
         let addresses =
             group.map_or_else(|| vec![address], |it| it.broker_addrs.into_values().collect());
-        let mut hazards = Vec::new();
         if key == "brokerPermission" {
             hazards.extend(self.rerouted_keys(broker).await);
         }
@@ -207,6 +217,16 @@ impl Admin {
 
     async fn broker_address(&self, broker: &str) -> Result<String, Error> {
         if broker.contains(':') {
+            // A broker that no nameserver lists can still be reached by its address.
+            if let Some(name) = self.cluster.scope.name()
+                && let Ok(all) = self.cluster.with_scope(Scope::All).info().await
+                && let Some(group) = broker_at(&all, broker).filter(|it| it.cluster != name)
+            {
+                let other = &group.cluster;
+                let text =
+                    format!("the broker {broker} is in the cluster `{other}`, not in `{name}`");
+                return Err(Error::NotFound(text));
+            }
             return Ok(broker.to_owned());
         }
         let groups = self.cluster.info().await?.broker_addr_table;

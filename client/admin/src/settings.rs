@@ -1,5 +1,7 @@
 //! Compares the settings of the brokers of a cluster.
 
+mod keys;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
@@ -12,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::masters::MissingBroker;
+pub use keys::{Key, SettingEffect};
 
 /// A setting of a broker group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -21,6 +24,11 @@ pub struct BrokerSetting {
     pub value: Option<String>,
     /// The brokers of the same cluster that have another value. Names, addresses and paths are not compared.
     pub others: Vec<SettingValue>,
+    /// It is absent if it is unknown, as for a RocketMQ broker.
+    pub effect: Option<SettingEffect>,
+    /// The default value and the description, in English, of a setting that has an effect.
+    pub default: Option<&'static str>,
+    pub description: Option<&'static str>,
 }
 
 /// The value of a setting on one broker.
@@ -97,7 +105,15 @@ impl Admin {
             let value = own.values.get(key);
             let others = all.iter().filter(|it| !is_individual(key) && it.values.get(key) != value);
             let others = others.map(|it| it.value_of(key)).collect();
-            BrokerSetting { key: key.clone(), value: value.cloned(), others }
+            let known = Key::of(&own.values, key);
+            BrokerSetting {
+                key: key.clone(),
+                value: value.cloned(),
+                others,
+                effect: known.map(|it| it.effect),
+                default: known.and_then(|it| it.default),
+                description: known.and_then(|it| it.description),
+            }
         };
         Ok((keys.into_iter().map(setting).collect(), missing))
     }

@@ -138,6 +138,7 @@ impl Admin {
 
     /// Plans the creation of a topic on all masters. A compacted topic is placed only on the first master in service.
     pub async fn plan_create_topic(&self, spec: &TopicSpec) -> Result<TopicPlan, Error> {
+        self.cluster.require_one_cluster(None).await?;
         if self.topic_exists(spec).await? {
             return Err(Error::AlreadyExists { kind: "topic", name: spec.name.clone() });
         }
@@ -157,6 +158,8 @@ impl Admin {
         if !self.topic_exists(spec).await? {
             return Err(Error::no_such("topic", &spec.name));
         }
+        let reached = (!spec.every_broker).then_some(spec.name.as_str());
+        self.cluster.require_one_cluster(reached).await?;
         let (mut hazards, mut current) = (self.topic_hazards(&spec.name).await?, Vec::new());
         for master in self.cluster.masters().await? {
             current.push((self.cluster.topic_config(&master.address, &spec.name).await?, master));
@@ -216,6 +219,7 @@ impl Admin {
 
     /// Plans the deletion of a topic with all its messages.
     pub async fn plan_delete_topic(&self, topic: &str) -> Result<TopicDeletion, Error> {
+        self.cluster.require_one_cluster(Some(topic)).await?;
         let route = self.cluster.route_if_any(topic).await?;
         let route = route.ok_or_else(|| Error::no_such("topic", topic))?;
         let (info, object) = (self.cluster.known_info().await?, Object::Topic(topic));

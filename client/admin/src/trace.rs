@@ -20,12 +20,22 @@ use crate::cluster::{Cluster, Master, body};
 use crate::dead_letters;
 use crate::error::{Error, ErrorKind};
 use crate::handle::{Admin, Partial};
+use crate::history::Reset;
 use crate::locate::{Located, PATIENCE, brokers_of};
 use crate::message::Message;
 
 /// The most groups in one trace, and the number that are read at the same time.
 pub const GROUPS_MAX: usize = 200;
 const GROUPS_IN_FLIGHT: usize = 16;
+/// The brokers' counter of the messages that a group has received from a topic.
+const DELIVERIES: &str = "GROUP_GET_NUMS";
+
+// The reasons why it is not known that a group has consumed a message.
+const DIFFERENT_FILTERS: &str = "the members have different subscriptions";
+const UNKNOWN_FILTERS: &str = "the broker does not report the subscription of each member";
+const RESET: &str = "the group's offsets were reset after the message was stored";
+const NO_DELIVERY: &str =
+    "the broker's delivery counts of the last day do not show that it was delivered";
 
 /// The state of a message in a group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,7 +43,7 @@ pub enum State {
     Waiting,
     InFlight,
     Consumed,
-    /// The group's offset is past the message, but its filter is unknown.
+    /// The group's offset is past the message, but the group may not have received it.
     Passed,
     Filtered,
     Retrying,
@@ -65,7 +75,7 @@ pub struct Step {
 pub struct GroupTrace {
     pub group: String,
     pub state: State,
-    /// The group's filter unless it accepts everything, or the error that made the state unknown.
+    /// The group's filter unless it accepts everything, or the reason why the state is uncertain or unknown.
     pub detail: Option<String>,
     /// The number of messages that the group must read in this queue first.
     pub ahead: Option<i64>,
@@ -120,8 +130,9 @@ impl Admin {
             result.warnings.push(format!("only {GROUPS_MAX} of {} groups are shown", groups.len()));
         }
         let id = message.unique_id().unwrap_or_default();
+        let resets = Box::pin(cluster.resets_at(&broker.address, message.store_timestamp)).await;
         let mut tracer =
-            Tracer { cluster: &cluster, located, brokers: Vec::new(), timers: Vec::new() };
+            Tracer { cluster: &cluster, located, resets, brokers: Vec::new(), timers: Vec::new() };
         let brokers = brokers_of(&cluster.route(topic).await?);
         let timers = brokers.iter().map(|it| cluster.copies(&it.address, name::TIMER_TOPIC, id));
         for (timers, broker) in join_all(timers).await.into_iter().zip(brokers.clone()) {
@@ -150,6 +161,8 @@ impl Admin {
 struct Tracer<'a> {
     cluster: &'a Cluster,
     located: &'a Located,
+    /// The resets on the message's broker since it was stored.
+    resets: Vec<Reset>,
     brokers: Vec<Master>,
     /// The copies of the message that were stored for a later delivery to any group.
     timers: Vec<Located>,
@@ -222,13 +235,24 @@ impl Tracer<'_> {
                 Err(Error::Refused { .. }) => None,
                 members => Some(members?),
             };
+        let figures = self.figures(&trace.group).await?;
         let filter = members.as_ref().and_then(|it| it.subscription_table.get(&message.topic));
         let filter = match filter {
             Some(it) => Some((it.sub_string.trim().to_owned(), it.expression_type == "SQL92")),
-            None => self.filter_of_pops(&trace.group).await?,
+            None => figures.as_ref().and_then(|it| filter_of_pops(it, &message.topic)),
         };
+        // The broker reports the filter of one member, which need not be the member that has the queue.
+        let doubt = match &figures {
+            Some(it) => it.subscriptions_differ.then_some(DIFFERENT_FILTERS),
+            None => {
+                members.as_ref().filter(|it| it.connection_set.len() > 1).map(|_| UNKNOWN_FILTERS)
+            }
+        };
+        let filter = filter.filter(|_| doubt.is_none());
         let accepts = filter.as_ref().and_then(|(text, is_sql)| accepts(text, *is_sql, message));
-        trace.detail = filter.map(|(text, _)| text).filter(|it| !matches!(&**it, "" | "*"));
+        let filter = filter.map(|(text, _)| text).filter(|it| !matches!(&**it, "" | "*"));
+        let takes_all = filter.is_none();
+        trace.detail = filter.or_else(|| doubt.map(str::to_owned));
         if accepts == Some(false) {
             return Ok(State::Filtered);
         }
@@ -247,7 +271,38 @@ impl Tracer<'_> {
             trace.ahead = committed.map(|offset| message.queue_offset - offset);
             return Ok(State::Waiting);
         }
-        Ok(if accepts.is_some() { State::Consumed } else { State::Passed })
+        if accepts.is_none() {
+            return Ok(State::Passed);
+        }
+        // Without a filter, a group that received this message has also received all that it has passed since.
+        let passed = committed.filter(|_| takes_all).map_or(1, |it| it - message.queue_offset);
+        let Some(doubt) = self.doubt_of_delivery(&trace.group, passed.max(1)).await? else {
+            return Ok(State::Consumed);
+        };
+        trace.detail = Some(doubt.to_owned());
+        Ok(State::Passed)
+    }
+
+    /// The reason why a group may have moved past the message without receiving it. If it has received the message, the
+    /// broker has delivered at least `deliveries_min` messages of the topic to it.
+    async fn doubt_of_delivery(
+        &self,
+        group: &str,
+        deliveries_min: i64,
+    ) -> Result<Option<&'static str>, Error> {
+        let Located { broker, message } = self.located;
+        if self.resets.iter().any(|it| it.group == group && it.topic == message.topic) {
+            return Ok(Some(RESET));
+        }
+        let key = format!("{}@{group}", message.topic);
+        let counts = match self.cluster.broker_stats(&broker.address, DELIVERIES, &key).await {
+            // The broker has no counter before the first delivery.
+            Err(Error::Refused { .. }) => return Ok(Some(NO_DELIVERY)),
+            counts => counts?,
+        };
+        let windows = [counts.stats_minute, counts.stats_hour, counts.stats_day];
+        let is_enough = windows.into_iter().flatten().any(|it| it.sum >= deliveries_min);
+        Ok((!is_enough).then_some(NO_DELIVERY))
     }
 
     async fn in_flight(&self, group: &str) -> Result<InFlightList, Error> {
@@ -262,30 +317,16 @@ impl Tracer<'_> {
         Ok(self.cluster.in_flight_at(&broker.address, &request).await?.unwrap_or_default())
     }
 
-    /// The filter of a group that pops without being connected, as over HTTP, and whether it is SQL92.
-    async fn filter_of_pops(&self, group: &str) -> Result<Option<(String, bool)>, Error> {
+    /// The figures of a group in the message's topic, if the broker reports them.
+    async fn figures(&self, group: &str) -> Result<Option<GroupFigures>, Error> {
         let Located { broker, message } = self.located;
         let (group, topic) = (Some(group.to_owned()), Some(message.topic.clone()));
         let request = FiguresRequest { group, topic, ..FiguresRequest::default() };
         let request = json::write(&request, Dialect::Standard);
-        let reply = match self
-            .cluster
-            .plain(&broker.address, RequestCode::GetGroupFigures, request)
-            .await
-        {
-            Err(Error::Refused { .. }) => return Ok(None),
-            reply => reply?,
-        };
-        let Some(row) = body::<FiguresPage<GroupFigures>>(&reply)?.rows.pop() else {
-            return Ok(None);
-        };
-        let popped = row.subscriptions.into_iter().find(|it| it.pops && it.topic == message.topic);
-        // The broker knows the filter only after a request since its start.
-        let text = popped.and_then(|it| it.filter.or_else(|| row.active.then(String::new)));
-        Ok(text.map(|text| {
-            let is_sql = text.contains(['=', '<', '>', ' ', '(']) && Sql::parse(&text).is_ok();
-            (text, is_sql)
-        }))
+        match self.cluster.plain(&broker.address, RequestCode::GetGroupFigures, request).await {
+            Err(Error::Refused { .. }) => Ok(None),
+            reply => Ok(body::<FiguresPage<GroupFigures>>(&reply?)?.rows.pop()),
+        }
     }
 
     async fn committed(&self, group: &str, at: &Located) -> Result<Option<i64>, Error> {
@@ -300,6 +341,15 @@ impl Tracer<'_> {
             answer => Ok(Some(answer?.0.offset).filter(|offset| *offset >= 0)),
         }
     }
+}
+
+/// The filter of a group that pops without being connected, as over HTTP, and whether it is SQL92.
+fn filter_of_pops(group: &GroupFigures, topic: &str) -> Option<(String, bool)> {
+    let popped = group.subscriptions.iter().find(|it| it.pops && it.topic == topic)?;
+    // The broker knows the filter only after a request since its start.
+    let text = popped.filter.clone().or_else(|| group.active.then(String::new))?;
+    let is_sql = text.contains(['=', '<', '>', ' ', '(']) && Sql::parse(&text).is_ok();
+    Some((text, is_sql))
 }
 
 fn step(copy: &Message) -> Step {

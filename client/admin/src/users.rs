@@ -114,6 +114,7 @@ impl Admin {
         name: &str,
         change: UserChange,
     ) -> Result<UserPlan, Error> {
+        self.cluster.require_one_cluster(None).await?;
         let mut user = self.read_user(name).await?;
         let Copies { found, missing, failed } = &mut user.copies;
         let is_denied = failed.iter().all(|(_, it)| it.kind() == ErrorKind::PermissionDenied);

@@ -1,7 +1,9 @@
 //! The routes of topics, groups and search.
 
 mod clusters;
+mod diagnoses;
 mod groups;
 mod hazards;
+mod neighbours;
 mod shop;
 mod topics;

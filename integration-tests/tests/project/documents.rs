@@ -31,6 +31,35 @@ fn the_tables_of_keys_are_those_the_servers_read() {
     );
 }
 
+/// The HTTP API and the command line describe settings without depending on the broker's crate.
+#[test]
+fn the_administration_knows_the_effect_of_each_broker_key() {
+    let explained = std::fs::read_to_string(workspace().join("tools/cli/src/explain.tsv")).unwrap();
+    let mut rows = Vec::new();
+    for line in include_str!("../../../broker/src/config/keys.tsv").lines() {
+        let columns: Vec<&str> = line.split('\t').collect();
+        let [name, _, default, effect] = columns[..] else { panic!("not four columns: {line}") };
+        let default = OUR_DEFAULTS.iter().find(|it| it.0 == name).map_or(default, |it| it.1);
+        // These defaults depend on the command or the machine.
+        let is_fixed = default != "null" && !["storePathRootDir", "brokerName"].contains(&name);
+        let default = if is_fixed { default } else { "" };
+        let start = format!("key\t{name}\t\t");
+        let meaning = explained.lines().find_map(|line| line.strip_prefix(&start));
+        rows.push(match (effect, meaning) {
+            ("start" | "live", Some(meaning)) => {
+                format!("{name}\t{effect}\t{default}\t{meaning}\n")
+            }
+            _ => format!("{name}\tnone\n"),
+        });
+    }
+    let (path, wanted) = (workspace().join("client/admin/src/settings/keys.tsv"), rows.concat());
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, &wanted).unwrap();
+    }
+    let is_current = std::fs::read_to_string(&path).unwrap() == wanted;
+    assert!(is_current, "{} is out of date; run this test with UPDATE_DOCS=1", path.display());
+}
+
 /// In the form of a `keys.tsv`.
 fn rows(keys: impl Iterator<Item = &'static Setting>, is_live: impl Fn(&str) -> bool) -> String {
     let row = |Setting { key, kind, default, honoured, .. }: &Setting| {

@@ -11,7 +11,9 @@ use auth::{Access, Asks, Credentials, Mode};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::body::known_groups::KnownGroups;
-use protocol::body::{ClusterInfo, SubscriptionGroupConfig, TopicConfig, TopicRouteData};
+use protocol::body::{
+    BrokerData, ClusterInfo, SubscriptionGroupConfig, TopicConfig, TopicRouteData,
+};
 use protocol::fields::Sink as _;
 use protocol::frame::Command;
 use protocol::header::group::GetSubscriptionGroupConfig;
@@ -50,6 +52,10 @@ use crate::handle::Handle;
 #[derive(Debug)]
 pub struct Cluster {
     nameservers: Vec<String>,
+    /// The proxy's own cluster, among those that share the nameservers.
+    name: Option<String>,
+    /// Set once a broker of that cluster has been listed.
+    is_name_known: AtomicBool,
     /// The nameserver that answered last.
     answered: AtomicUsize,
     /// The connections for infrequent requests, and for the requests that brokers send to the proxy.
@@ -137,6 +143,8 @@ impl Cluster {
     ) -> Self {
         Self {
             nameservers,
+            name: None,
+            is_name_known: AtomicBool::new(false),
             answered: AtomicUsize::new(0),
             pool: Pool::serving(shutdown.clone(), incoming),
             connections: Mutex::default(),
@@ -165,6 +173,11 @@ impl Cluster {
             master_changes: MasterChanges::default(),
             versions: Mutex::default(),
         }
+    }
+
+    /// Takes users and groups from this cluster, and creates topics in it. Routes still cover all clusters.
+    pub fn named(self, name: &str) -> Self {
+        Self { name: Some(name.to_owned()), ..self }
     }
 
     /// Uses TLS for all connections if `tls` is set.
@@ -226,7 +239,8 @@ impl Cluster {
             let cluster = self.clone();
             let masters = async move {
                 let table = cluster.table().await?;
-                Ok(table.values().filter_map(|it| it.broker_addrs.get(&0).cloned()).collect())
+                let own = cluster.own_groups(&table).into_iter();
+                Ok(own.filter_map(|it| it.broker_addrs.get(&0).cloned()).collect())
             };
             Box::pin(masters) as users::Brokers
         };
@@ -320,7 +334,10 @@ impl Cluster {
         group: String,
     ) -> Result<Option<SubscriptionGroupConfig>, Failed> {
         let table = self.table().await?;
-        let masters = table.values().filter_map(|broker| broker.broker_addrs.get(&0));
+        // A client can use a group of another cluster through this proxy, but the own cluster has precedence.
+        let mut groups = Vec::from_iter(table.values());
+        groups.sort_by_key(|it| Some(&it.cluster) != self.name.as_ref());
+        let masters = groups.into_iter().filter_map(|broker| broker.broker_addrs.get(&0));
         let request = GetSubscriptionGroupConfig { group };
         let unknown = ReplyCode::SubscriptionGroupNotExist;
         self.ask_any(masters.cloned().collect(), &request, unknown).await
@@ -430,6 +447,21 @@ impl Cluster {
         let table = self.table().await?;
         let masters = table.values().filter(|broker| broker.broker_addrs.contains_key(&0));
         Ok(masters.map(|broker| broker.broker_name.clone()).collect())
+    }
+
+    pub(super) async fn own_brokers(self: &Arc<Self>) -> Result<Vec<String>, Failed> {
+        let table = self.table().await?;
+        let own = self.own_groups(&table).into_iter();
+        let masters = own.filter(|broker| broker.broker_addrs.contains_key(&0));
+        Ok(masters.map(|broker| broker.broker_name.clone()).collect())
+    }
+
+    /// The groups of the proxy's cluster. A proxy whose cluster has never been listed uses all groups.
+    fn own_groups<'t>(&self, table: &'t Brokers) -> Vec<&'t BrokerData> {
+        let is_own = |it: &&BrokerData| Some(&it.cluster) == self.name.as_ref();
+        let is_listed = table.values().any(|it| is_own(&it));
+        let is_known = self.is_name_known.fetch_or(is_listed, Ordering::Relaxed) || is_listed;
+        table.values().filter(|it| !is_known || is_own(it)).collect()
     }
 
     pub(super) async fn broker_at(self: &Arc<Self>, address: &str) -> Option<String> {

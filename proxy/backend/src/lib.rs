@@ -409,6 +409,14 @@ impl Backend {
         }
     }
 
+    /// Like [`Self::brokers`], without the groups of other clusters that use the same nameservers.
+    pub async fn own_brokers(&self) -> Result<Vec<String>, Failed> {
+        match self {
+            Self::Cluster(cluster) => cluster.own_brokers().await,
+            Self::Local(local) => Ok(local.brokers()),
+        }
+    }
+
     /// Returns the names of all broker groups that have a master.
     pub async fn brokers(&self) -> Result<Vec<String>, Failed> {
         match self {

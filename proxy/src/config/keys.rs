@@ -124,7 +124,7 @@ static KEYS: &[Setting] = &[
     Setting::new("renewSchedulePeriodMillis", Long, "5000")
         .help("The interval in milliseconds at which the proxy checks for receipt handles to renew"),
     Setting::new("rocketMQClusterName", Text, "DefaultCluster")
-        .help("The name of the cluster that the proxy serves"),
+        .help("The cluster that the proxy serves, and that its console and HTTP API manage"),
     Setting::new("tlsCertPath", Text, "")
         .help("The PEM file with the proxy's certificate chain"),
     Setting::new("tlsCertWatchIntervalMs", Int, "500")

@@ -296,7 +296,7 @@ impl ConfigStore {
         Ok(topic.is_some_and(|topic| topic.is_compacted()))
     }
 
-    /// Creates the topic on the first broker by name that is not drained. The topic is compacted if that broker compares
+    /// Creates the topic on the own cluster's first broker by name that is not drained. The topic is compacted if that broker compares
     /// revisions.
     async fn create_topic(&self) -> Result<Arc<Route>, Failed> {
         let (backend, ConfigNames { topic, marker_topic, .. }) = (&self.backend, self.names);
@@ -317,6 +317,7 @@ impl ConfigStore {
                 ))
             });
         }
+        let brokers = backend.own_brokers().await?;
         let drained = topics::drained(backend, &brokers).await;
         let broker = brokers.iter().min_by_key(|broker| (drained.contains(broker), *broker));
         let broker = broker.ok_or_else(topics::no_broker)?;

@@ -51,12 +51,12 @@ pub fn unavailable(remark: &str) -> Failed {
     refused(ReplyCode::SystemError, remark)
 }
 
-/// Returns a topic's route. If the topic does not exist, creates it with `queues` queues on each broker.
+/// Returns a topic's route. If the topic does not exist, creates it with `queues` queues on each broker of the own cluster.
 pub async fn ensure(backend: &Backend, topic: &str, queues: i32) -> Result<Arc<Route>, Failed> {
     if let Some(route) = backend.route(topic).await? {
         return Ok(route);
     }
-    let brokers = backend.brokers().await?;
+    let brokers = backend.own_brokers().await?;
     // The topic must accept ordered, delayed and transactional messages too.
     let mixed = Some("+message.type=MIXED".to_owned());
     for broker in &brokers {

@@ -65,6 +65,7 @@ fn target(words: &[String]) -> Target {
     Target {
         namesrv: after(["-n", "--namesrv"]),
         context: after(["--context", "--context"]),
+        cluster: after(["--cluster"; 2]),
         encryption: Encryption {
             tls: words.iter().any(|word| word == "--tls"),
             trust: after(["--trust", "--trust"]).map(Into::into),

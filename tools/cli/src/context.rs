@@ -28,6 +28,9 @@ pub struct Contexts {
 pub struct Context {
     /// The nameserver addresses (`host:port`), separated by semicolons.
     pub namesrv: String,
+    /// The name of the cluster, if several share the nameservers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_key: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -146,6 +149,9 @@ enum Command {
         /// Nameserver addresses (`host:port`), separated by semicolons
         #[arg(short, long)]
         namesrv: String,
+        /// Name of the cluster, if several share the nameservers
+        #[arg(long, value_name = "NAME")]
+        cluster: Option<String>,
         /// Access key of the user that signs requests
         #[arg(long)]
         access_key: Option<String>,
@@ -182,7 +188,7 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut all = Contexts::load()?;
     match args.command {
         Command::List => {
-            let mut table = Table::new("name current namesrv accessKey | tls");
+            let mut table = Table::new("name current namesrv accessKey | tls cluster");
             for (name, it) in &all.contexts {
                 let current = all.current.as_ref() == Some(name);
                 table.row([
@@ -191,12 +197,23 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
                     json!(it.namesrv),
                     json!(it.access_key),
                     json!(it.tls),
+                    json!(it.cluster),
                 ]);
             }
             table.print(args.output, out)?;
             return Ok(());
         }
-        Command::Create { name, namesrv, access_key, tls, trust, tls_cert, tls_key, proxy } => {
+        Command::Create {
+            name,
+            namesrv,
+            cluster,
+            access_key,
+            tls,
+            trust,
+            tls_cert,
+            tls_key,
+            proxy,
+        } => {
             let secret_key = access_key.is_some().then(crate::terminal::first_line).transpose()?;
             // Store absolute paths, so that the context works from any working directory.
             let whole = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
@@ -204,7 +221,17 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             all.current.get_or_insert_with(|| name.clone());
             all.contexts.insert(
                 name,
-                Context { namesrv, access_key, secret_key, tls, trust, tls_cert, tls_key, proxy },
+                Context {
+                    namesrv,
+                    cluster,
+                    access_key,
+                    secret_key,
+                    tls,
+                    trust,
+                    tls_cert,
+                    tls_key,
+                    proxy,
+                },
             );
         }
         Command::Use { name } => {

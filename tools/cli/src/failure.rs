@@ -83,6 +83,7 @@ pub(crate) fn with_advice(error: &Error) -> String {
             "if the server accepts only TLS connections, add --tls or set FERROMQ_TLS=true"
         }
         Error::NoNameserver => "add -n HOST:PORT",
+        Error::SeveralClusters(_) => "select one with --cluster NAME, or all with --cluster '*'",
         Error::AlreadyExists { kind, .. } => &format!("use `ferromq {kind} update` to change it"),
         Error::NoRoute { .. } => "run `ferromq doctor` to see why",
         Error::NoAutoCreation(topic) => &format!("create it with `ferromq topic create {topic}`"),

@@ -68,7 +68,9 @@ pub async fn run(
     if let Some(nameservers) = given.get("n") {
         target.namesrv = Some(nameservers.clone());
     }
-    let mut call = Call { cluster: target.cluster()?, command, given, out, err: &mut *err };
+    // These commands select their cluster with their own options.
+    let cluster = target.cluster()?.with_scope(admin::scope::Scope::All);
+    let mut call = Call { cluster, command, given, out, err: &mut *err };
     let done = table::run(command.name, &mut call).await;
     let Err(failure) = done else { return Ok(None) };
     if let Failure::Io(_) = failure {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use admin::cluster::{self, Cluster};
+use admin::scope::Scope;
 use remoting::tls;
 
 use crate::context::{self, Context, Contexts};
@@ -17,6 +18,9 @@ pub struct Target {
     /// Use the cluster that is saved under this name; see `ferromq context`
     #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
     pub context: Option<String>,
+    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the context's cluster]
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
+    pub cluster: Option<String>,
     #[command(flatten)]
     pub encryption: Encryption,
 }
@@ -104,7 +108,14 @@ impl Target {
         let of_context = Some(context.namesrv.clone()).filter(|it| !it.is_empty());
         let nameservers =
             self.given().or(of_context).unwrap_or_else(|| cluster::DEFAULT_NAMESERVER.to_owned());
-        Ok(Cluster::new(&nameservers, credentials(&context), self.encryption.connector(&context)?)?)
+        let tls = self.encryption.connector(&context)?;
+        let cluster = Cluster::new(&nameservers, credentials(&context), tls)?;
+        let name = self.cluster.clone().or_else(|| set("FERROMQ_CLUSTER")).or(context.cluster);
+        Ok(cluster.with_scope(match name {
+            None => Scope::Unnamed,
+            Some(name) if name == "*" => Scope::All,
+            Some(name) => Scope::Named(name),
+        }))
     }
 
     /// The name of the user with which requests are signed.

@@ -291,6 +291,7 @@ fn import_manifest(args: Import) -> anyhow::Result<()> {
     crate::events::run(crate::events::Command::Apply(ApplyArgs {
         server: Server::with_flags(&common, proxy),
         namesrv: common.target.namesrv,
+        cluster: common.target.cluster,
         files: vec![file],
         prune,
         every_broker,

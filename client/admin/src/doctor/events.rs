@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::finding::{Finding, FindingCode as Code};
 use super::groups::NEW_DEAD_LETTER_MS;
 use crate::cluster::Cluster;
+use crate::scope::Scope;
 
 /// A flow that lags by more than this gets a warning.
 const LAG_SECONDS_MAX: f64 = 60.0;
@@ -29,6 +30,8 @@ pub(super) async fn stored_rules(cluster: &Cluster, info: &ClusterInfo) -> Store
     if info.broker_addr_table.is_empty() {
         return StoredRules::Present;
     }
+    // Another cluster of the same nameservers may store the rules.
+    let cluster = cluster.with_scope(Scope::All);
     // The marker is created after the topic, so it is read first.
     let marker = cluster.route_if_any(RULES_MARKER_TOPIC).await;
     match (marker, cluster.route_if_any(EVENT_RULES_TOPIC).await) {

@@ -93,6 +93,7 @@ pub enum FindingCode {
     NameserverUnreachable,
     /// `address`, `other`, `brokers`
     NameserversDisagree,
+    /// `cluster` and `others`, if only other clusters have brokers
     NoBrokers,
     /// `broker`, `address`, `error`
     BrokerUnreachable,
@@ -106,7 +107,7 @@ pub enum FindingCode {
     ObjectStoreFailing,
     /// `broker`, `address`, `error`
     ReplicationFailing,
-    /// `broker`, `replica`, `lagBytes`
+    /// `broker`, `replica`, and `lagBytes`, or `address` if the replica is not registered
     ReplicaOutOfSync,
     /// `keys`
     SettingsDiffer,
@@ -134,7 +135,8 @@ pub enum FindingCode {
     GroupWithoutMembers,
     /// `group`, `topic`, `lag`, `waitMs`, `rateIn`, `rateOut`
     GroupFallingBehind,
-    /// `group`, `topic`, `stuckQueues`, `queues`, `lag`, `waitMs`; if known, `broker`, `queue`, `offset`, `attempts`
+    /// `group`, `topic`, `stuckQueues`, `queues`, `lag`, `waitMs`; if known, `broker`, `queue`, `offset`, `attempts`,
+    /// `stuckMs`, and `blocked` (a consumer has received that message and not acknowledged it)
     GroupStuck,
     /// `group`, `topic`, `lag`, `waitMs`
     GroupLosingMessages,

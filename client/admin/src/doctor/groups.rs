@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::finding::{Finding, FindingCode as Code, Remedy};
 use crate::cluster::{self, Cluster};
-use crate::figures::{GroupRow, GroupState, LagCause, SubscriptionRow};
+use crate::figures::{CauseCode, GroupRow, GroupState, LagCause, RESET_MS, SubscriptionRow};
 use crate::handle::Admin;
 use crate::masters::ask_each;
 use crate::query::lag;
@@ -91,7 +91,11 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
     if group.lag.state == GroupState::NoMembers {
         findings.push(without_members(name, group.lag.lag.unwrap_or(0)));
     }
-    if let Some(it) = worst(&|it| it.lag.state == GroupState::Stuck) {
+    let follows_reset = |subscription: &SubscriptionRow| {
+        let cause = cause.filter(|it| it.topic.as_ref() == Some(&subscription.topic));
+        cause.and_then(|it| it.since_reset_ms).is_some_and(|it| it < RESET_MS)
+    };
+    if let Some(it) = worst(&|it| it.lag.state == GroupState::Stuck && !follows_reset(it)) {
         findings.push(stuck(subject(), it, cause).coded(Code::GroupStuck, values(it)));
     }
     if let Some(it) = worst(&|it| it.lag.state == GroupState::FallingBehind) {
@@ -147,17 +151,26 @@ fn stuck(subject: String, subscription: &SubscriptionRow, cause: Option<&LagCaus
         backlog(subscription)
     );
     let mut values = json!({"stuckQueues": stuck, "queues": queues});
-    if let Some(queue) = cause.and_then(|it| it.queue.as_ref()).filter(|it| it.topic == *topic)
+    let mut advice =
+        "check whether the consumers of these queues hang; `ferromq group lag` shows the queues";
+    if let Some(cause) = cause
+        && let Some(queue) = cause.queue.as_ref().filter(|it| it.topic == *topic)
         && let Some(head) = &queue.head
     {
+        let is_blocked =
+            matches!(cause.code, CauseCode::FailingMessage | CauseCode::UnacknowledgedMessage);
+        if is_blocked {
+            advice = "fix the consumer that fails on the blocking message, or reset the offset to skip the message";
+        }
+        (values["blocked"], values["stuckMs"]) = (is_blocked.into(), queue.stuck_ms.into());
+        let verb = if is_blocked { "is blocked" } else { "has stopped" };
         message += &format!(
-            "; queue {} of {} is blocked at offset {}",
+            "; queue {} of {} {verb} at offset {}",
             queue.queue, queue.broker, head.offset
         );
         (values["broker"], values["queue"]) = (queue.broker.clone().into(), queue.queue.into());
         (values["offset"], values["attempts"]) = (head.offset.into(), head.attempts.into());
     }
-    let advice = "fix the consumer that fails on the blocking message, or reset the offset to skip the message";
     Finding::problem(subject, message, advice).coded(Code::GroupStuck, values)
 }
 

@@ -1,10 +1,50 @@
 //! Determines why a group lags.
 
+use protocol::body::STUCK_MS;
+
 use super::details::{CauseCode, GroupQueue, LagCause};
 use super::rows::{GroupRow, GroupState, SubscriptionRow};
 
 /// The queues are uneven if one of them has more than this percentage of the lag.
 const UNEVEN_PERCENT: i64 = 80;
+/// The time that consumers which pull get to follow a reset. Those of RocketMQ 4.x wait for ten seconds, and then for
+/// their next rebalance.
+pub(crate) const RESET_MS: i64 = 60_000;
+
+/// The last reset of a group that pulls.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LastReset {
+    pub age_ms: i64,
+    /// A consumer is known to have received the head of the cause's queue. The brokers' count of messages in flight
+    /// does not show this, because it still includes the deliveries before the reset.
+    pub is_head_received: bool,
+}
+
+/// Whether a reset can make a healthy group that pulls look like this.
+pub(super) fn may_follow_reset(code: CauseCode) -> bool {
+    use CauseCode::{InFlight, NotReceiving, SlowConsumers, UnacknowledgedMessage, UnevenQueues};
+    matches!(code, UnacknowledgedMessage | NotReceiving | InFlight | SlowConsumers | UnevenQueues)
+}
+
+/// Replaces a cause for which [`may_follow_reset`] holds, unless there is evidence for it.
+pub(super) fn after_reset(cause: LagCause, reset: LastReset) -> LagCause {
+    let is_proven = match cause.code {
+        CauseCode::UnacknowledgedMessage => reset.is_head_received,
+        _ => reset.age_ms >= RESET_MS,
+    };
+    if is_proven {
+        return cause;
+    }
+    let text = reset_text(cause.topic.as_deref().unwrap_or_default());
+    let since_reset_ms = Some(reset.age_ms);
+    LagCause { code: CauseCode::OffsetsReset, text, queue: None, since_reset_ms, ..cause }
+}
+
+fn reset_text(topic: &str) -> String {
+    format!(
+        "The offsets in {topic} were reset. Consumers of RocketMQ 4.x need about half a minute to continue from the new offsets. If the lag does not shrink then, check the consumers."
+    )
+}
 
 /// The cause of the lag in the group's worst topic.
 pub(super) fn cause(group: &GroupRow, queues: &[GroupQueue]) -> Option<LagCause> {
@@ -14,13 +54,25 @@ pub(super) fn cause(group: &GroupRow, queues: &[GroupQueue]) -> Option<LagCause>
         .max_by_key(|it| (it.unreadable && it.lag.lag > Some(0), it.lag.state, it.lag.lag));
     if group.paused {
         let text = "The group is paused. Resume it to deliver its messages.".to_owned();
-        return Some(LagCause { code: CauseCode::Paused, text, topic: None, queue: None });
+        return Some(LagCause {
+            code: CauseCode::Paused,
+            text,
+            topic: None,
+            queue: None,
+            since_reset_ms: None,
+        });
     }
     let subscription = worst.filter(|it| it.lag.lag > Some(0))?;
     let queues: Vec<_> = queues.iter().filter(|it| it.topic == subscription.topic).collect();
     let (code, queue) = classify(group, subscription, &queues)?;
     let text = text(code, subscription, queue);
-    Some(LagCause { code, text, topic: Some(subscription.topic.clone()), queue: queue.cloned() })
+    Some(LagCause {
+        code,
+        text,
+        topic: Some(subscription.topic.clone()),
+        queue: queue.cloned(),
+        since_reset_ms: None,
+    })
 }
 
 fn classify<'q>(
@@ -30,7 +82,9 @@ fn classify<'q>(
 ) -> Option<(CauseCode, Option<&'q GroupQueue>)> {
     let attempts = |queue: &GroupQueue| queue.head.as_ref().and_then(|it| it.attempts).unwrap_or(0);
     let queues = queues.iter().copied();
-    let oldest = queues.clone().max_by_key(|it| it.wait_ms);
+    // An old message may have been delivered a moment ago, so its age proves nothing.
+    let is_overdue = |it: &&GroupQueue| it.held_ms >= Some(STUCK_MS) || attempts(it) > 1;
+    let overdue = queues.clone().filter(is_overdue).max_by_key(|it| it.wait_ms);
     let largest = queues.clone().max_by_key(|it| it.lag);
     let lag = &subscription.lag;
     // Without order, any member that pops can help with any queue.
@@ -56,12 +110,15 @@ fn classify<'q>(
         GroupState::Retrying => {
             (CauseCode::Retries, queues.max_by_key(|it| (attempts(it) > 1, it.wait_ms)))
         }
-        GroupState::CatchingUp if is_shared && lag.lag == lag.in_flight => {
-            (CauseCode::UnacknowledgedMessage, oldest)
+        GroupState::CatchingUp if is_shared && lag.lag == lag.in_flight && overdue.is_some() => {
+            (CauseCode::UnacknowledgedMessage, overdue)
         }
         GroupState::CatchingUp => (CauseCode::Backlog, None),
         GroupState::Behind | GroupState::FallingBehind => match uneven {
-            _ if lag.lag == lag.in_flight => (CauseCode::UnacknowledgedMessage, oldest),
+            _ if lag.lag == lag.in_flight && overdue.is_some() => {
+                (CauseCode::UnacknowledgedMessage, overdue)
+            }
+            _ if lag.lag == lag.in_flight => (CauseCode::InFlight, None),
             Some(_) => (CauseCode::UnevenQueues, uneven),
             None => (CauseCode::SlowConsumers, None),
         },
@@ -112,6 +169,10 @@ fn text(code: CauseCode, subscription: &SubscriptionRow, queue: Option<&GroupQue
         CauseCode::SlowConsumers => format!(
             "{topic} receives {stored:.1} messages per second for the group, which consumes {delivered:.1}. Add consumers or speed them up."
         ),
+        CauseCode::InFlight => format!(
+            "The whole lag in {topic} counts as delivered and is not acknowledged yet. No message is known to be overdue."
+        ),
+        CauseCode::OffsetsReset => reset_text(topic),
         CauseCode::Backlog => format!(
             "The group is working through a backlog in {topic}. It consumes {delivered:.1} messages per second while {stored:.1} arrive."
         ),

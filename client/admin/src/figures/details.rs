@@ -82,6 +82,8 @@ pub struct GroupQueue {
     pub last_consumed_ms: Option<i64>,
     /// For how long the queue has been stuck. It is absent if the queue is not stuck.
     pub stuck_ms: Option<i64>,
+    /// For a group that pops, the time since `head` was last delivered or its invisible time was changed.
+    pub held_ms: Option<i64>,
     /// The id of the member that the queue is assigned to. Members that pop share all queues.
     pub client: Option<String>,
     /// The oldest message in the lag.
@@ -140,7 +142,8 @@ pub struct GroupMember {
     pub version: String,
     /// The number of queues that are assigned to the member. It is absent if the member pops or did not answer.
     pub queues: Option<usize>,
-    /// The filter for each topic: the member's own if it answered, otherwise the group's.
+    /// The filter for each topic: the member's own if it answered, or else the group's if all members have the same.
+    /// It is empty if it is unknown.
     pub subscriptions: BTreeMap<String, String>,
 }
 
@@ -153,9 +156,11 @@ pub struct LagCause {
     pub text: String,
     /// The topic that the cause applies to.
     pub topic: Option<String>,
-    /// The queue that the cause applies to. Its `head` is the message that blocks it. To skip that message, reset this
-    /// queue to `head.offset + 1`.
+    /// The queue that the cause applies to. With `failingMessage` and `unacknowledgedMessage`, its `head` is the message
+    /// at fault. To skip that message, reset this queue to `head.offset + 1`.
     pub queue: Option<GroupQueue>,
+    /// With `offsetsReset`, the time since the reset.
+    pub since_reset_ms: Option<i64>,
 }
 
 /// The kinds of [`LagCause`].
@@ -184,6 +189,10 @@ pub enum CauseCode {
     SlowConsumers,
     /// The consumers are working through a backlog.
     Backlog,
+    /// The whole lag counts as delivered, and no message is known to be overdue.
+    InFlight,
+    /// The offsets in `topic` were reset, and the consumers may not have continued from the new ones yet.
+    OffsetsReset,
 }
 
 /// A lite topic below a parent topic.

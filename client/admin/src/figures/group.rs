@@ -1,13 +1,14 @@
 //! The details of one group: its queues, members and messages in flight.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::body::{
-    ConsumeType, ConsumerConnection, ConsumerRunningInfo, FiguresRequest, GroupFigures,
-    InFlightList, InFlightRequest, MessageQueue, SubscriptionData, SubscriptionGroupConfig,
+    ConsumeStats, ConsumeType, ConsumerConnection, ConsumerRunningInfo, FiguresRequest,
+    GroupFigures, InFlightList, InFlightRequest, MessageQueue, ProcessQueueInfo, SubscriptionData,
+    SubscriptionGroupConfig,
 };
 use protocol::header::client::GetConsumerRunningInfo;
 use protocol::language::version;
@@ -15,8 +16,8 @@ use protocol::name;
 use protocol::properties::name::SHARDING_KEY;
 use protocol::request::RequestCode;
 
-use super::cause::cause;
-use super::details::{GroupDetail, GroupMember, GroupQueue, UnackedMessage};
+use super::cause::{LastReset, RESET_MS, after_reset, cause, may_follow_reset};
+use super::details::{GroupDetail, GroupMember, GroupQueue, LagCause, UnackedMessage};
 use super::merge::{self, Source};
 use super::{stock, table};
 use crate::cluster::{BrokerQueue, Cluster, Master, body};
@@ -64,9 +65,21 @@ impl Admin {
         // After one broker's timeout, there is no time left to wait for members.
         let asked_at = found.iter().find(|(_, it)| !it.members.connection_set.is_empty());
         let asked_at = asked_at.filter(|_| missing.is_empty()).map(|(it, _)| it.address.as_str());
-        let member_list = members(&cluster, asked_at, group, all, &mut queue_list).await;
+        // A broker reports one filter for the group, and a limited broker cannot tell whether all members have it.
+        let is_uniform = !row.subscriptions_differ
+            && (all.connection_set.len() < 2 || found.iter().all(|(_, it)| !it.source.is_limited));
+        let (member_list, held) =
+            members(&cluster, asked_at, group, all, is_uniform, &mut queue_list).await;
         row.members = Some(i32::try_from(member_list.len()).unwrap_or(i32::MAX));
         let mut cause = cause(&row, &queue_list);
+        let pulls = |topic: &str| row.subscriptions.iter().any(|it| it.topic == topic && !it.pops);
+        if let Some(it) = &cause
+            && may_follow_reset(it.code)
+            && it.topic.as_deref().is_some_and(pulls)
+            && let Some(reset) = Box::pin(last_reset(&cluster, &found, it, &held)).await
+        {
+            cause = cause.map(|it| after_reset(it, reset));
+        }
         if let Some(head) = cause.as_mut().and_then(|it| it.queue.as_mut()?.head.as_mut())
             && let Some((master, _)) =
                 found.iter().find(|(it, part)| it.name == head.broker && part.source.is_limited)
@@ -150,6 +163,41 @@ async fn part(cluster: &Cluster, master: Master, group: &str) -> Result<Option<P
     Ok(Some(Part { config, source, figures, members }))
 }
 
+/// The last reset in the topic of a cause, if it is recent or the cause's queue has not moved since it.
+/// `held` has the queues whose first message a member is working on.
+async fn last_reset(
+    cluster: &Cluster,
+    parts: &[(Master, Part)],
+    cause: &LagCause,
+    held: &BTreeSet<MessageQueue>,
+) -> Option<LastReset> {
+    let (group, topic) = (&parts.first()?.1.figures.name, cause.topic.as_deref()?);
+    let queue = cause.queue.as_ref();
+    let period_ms = RESET_MS + queue.and_then(|it| it.stuck_ms).unwrap_or(0);
+    let mut requests = Vec::new();
+    for (master, part) in parts {
+        if queue.is_none_or(|it| it.broker == master.name) {
+            let now_ms = part.source.now_ms;
+            requests.push(async move {
+                let resets = cluster.resets_at(&master.address, now_ms - period_ms).await;
+                let own = resets.iter().filter(|it| it.group == *group && it.topic == topic);
+                own.map(|it| ((now_ms - it.time_ms).max(0), &master.address)).min()
+            });
+        }
+    }
+    let (age_ms, address) = join_all(requests).await.into_iter().flatten().min()?;
+    let Some(queue) = queue else { return Some(LastReset { age_ms, is_head_received: false }) };
+    let place = MessageQueue::new(topic, &*queue.broker, queue.queue);
+    // A reset clears the pull offset, and the pull that learns of the reset begins behind the earlier deliveries.
+    let is_pulled = |mut stats: ConsumeStats| {
+        let offsets = stats.offset_table.remove(&place);
+        offsets.is_some_and(|it| it.pull_offset < queue.consumed + queue.in_flight)
+    };
+    let is_head_received = held.contains(&place)
+        || cluster.consume_stats_at(address, group, Some(topic)).await.is_ok_and(is_pulled);
+    Some(LastReset { age_ms, is_head_received })
+}
+
 fn queues(master: &Master, part: &Part) -> Vec<GroupQueue> {
     let age = |time_ms: i64| (part.source.now_ms - time_ms).max(0);
     let mut queues = Vec::new();
@@ -167,6 +215,7 @@ fn queues(master: &Master, part: &Part) -> Vec<GroupQueue> {
             wait_ms: it.progress.oldest_ms.map(age),
             last_consumed_ms: it.progress.advanced_ms,
             stuck_ms: it.stuck_since_ms.map(age),
+            held_ms: it.head.as_ref().and_then(|it| it.delivered_ms).map(age),
             client: it.client.clone(),
             head: it.head.clone().map(|head| UnackedMessage {
                 topic: subscription.topic.clone(),
@@ -178,13 +227,15 @@ fn queues(master: &Master, part: &Part) -> Vec<GroupQueue> {
 }
 
 /// Lists the members. Members that pull are asked, through the broker at `address`, for their queues and subscriptions.
+/// Also returns the queues whose first unacknowledged message a member has.
 async fn members(
     cluster: &Cluster,
     address: Option<&str>,
     group: &str,
     all: ConsumerConnection,
+    is_uniform: bool,
     queues: &mut [GroupQueue],
-) -> Vec<GroupMember> {
+) -> (Vec<GroupMember>, BTreeSet<MessageQueue>) {
     let (cluster, address) = (
         &cluster.with_timeout(MEMBER_TIMEOUT),
         address.filter(|_| all.consume_type != ConsumeType::Pop),
@@ -203,12 +254,14 @@ async fn members(
         let info = answers.next().flatten();
         let subscriptions = match &info {
             Some(info) => filters(info.subscription_set.iter()),
-            None => filters(all.subscription_table.values()),
+            None if is_uniform => filters(all.subscription_table.values()),
+            None => BTreeMap::new(),
         };
-        let assigned = info.map(|it| it.mq_table.into_keys().collect::<Vec<_>>());
-        let count = assigned.as_ref().map(|it| it.iter().filter(|it| !is_retry(&it.topic)).count());
-        owners
-            .extend(assigned.into_iter().flatten().map(|queue| (queue, member.client_id.clone())));
+        let assigned = info.map(|it| it.mq_table);
+        let count = assigned.as_ref().map(|it| it.keys().filter(|it| !is_retry(&it.topic)).count());
+        for (queue, state) in assigned.into_iter().flatten() {
+            owners.insert(queue, (member.client_id.clone(), first_held(&state)));
+        }
         members.push(GroupMember {
             client: member.client_id,
             address: member.client_addr,
@@ -218,12 +271,25 @@ async fn members(
             subscriptions,
         });
     }
-    for queue in queues.iter_mut().filter(|it| it.client.is_none()) {
-        queue.client =
-            owners.remove(&MessageQueue::new(&*queue.topic, &*queue.broker, queue.queue));
+    let mut held = BTreeSet::new();
+    for queue in queues {
+        let place = MessageQueue::new(&*queue.topic, &*queue.broker, queue.queue);
+        let Some((client, first)) = owners.remove(&place) else { continue };
+        queue.client.get_or_insert(client);
+        if queue.head.as_ref().is_some_and(|it| Some(it.offset) == first) {
+            held.insert(place);
+        }
     }
     members.sort_by(|one, other| one.client.cmp(&other.client));
-    members
+    (members, held)
+}
+
+/// The offset of the first message that a member has received from a queue and not finished.
+fn first_held(queue: &ProcessQueueInfo) -> Option<i64> {
+    // An orderly consumer keeps the messages that its listener has in the "transaction".
+    let in_listener = (queue.transaction_msg_count > 0).then_some(queue.transaction_msg_min_offset);
+    let cached = (queue.cached_msg_count > 0).then_some(queue.cached_msg_min_offset);
+    in_listener.or(cached).filter(|_| !queue.droped)
 }
 
 fn is_retry(topic: &str) -> bool {

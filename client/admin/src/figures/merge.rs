@@ -178,18 +178,23 @@ pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
             all.add(source, figures);
         }
     }
+    row.subscriptions_differ = any(|it| it.subscriptions_differ);
+    let checked = |state| match state {
+        GroupState::KeepsUp if row.subscriptions_differ => GroupState::SubscriptionsDiffer,
+        state => state,
+    };
     let finish = |(topic, (subscription, totals)): (&str, (SubscriptionRow, Totals))| {
-        let state = fixed_state.unwrap_or_else(|| totals.state(subscription.active, system));
+        let state =
+            fixed_state.unwrap_or_else(|| checked(totals.state(subscription.active, system)));
         let retry = name::retry_group(topic) == Some(&row.name);
         SubscriptionRow { topic: topic.to_owned(), retry, lag: totals.lag(state), ..subscription }
     };
     row.subscriptions = topics.into_iter().map(finish).collect();
     row.active = any(|it| it.active);
-    let without_topics = Totals::default().state(row.active, system);
+    let without_topics = checked(Totals::default().state(row.active, system));
     let states = row.subscriptions.iter().map(|it| it.lag.state);
     row.lag = all.lag(fixed_state.unwrap_or_else(|| states.fold(without_topics, Ord::max)));
     row.members = parts.iter().map(|it| it.1.members).max();
-    row.subscriptions_differ = any(|it| it.subscriptions_differ);
     row.dead_letters = Some(parts.iter().map(|it| it.1.dead_letters).sum());
     row.last_dead_letter_ms = parts.iter().filter_map(|it| it.1.last_dead_letter_ms).max();
     row

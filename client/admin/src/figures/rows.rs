@@ -124,6 +124,8 @@ pub enum GroupState {
     Broadcasting,
     /// No message has waited for more than 20 seconds.
     KeepsUp,
+    /// No message has waited for long, but the members have different subscriptions, so they may drop messages.
+    SubscriptionsDiffer,
     /// The lag is shrinking.
     CatchingUp,
     /// Messages have waited for more than 20 seconds, and the lag neither grows nor shrinks.

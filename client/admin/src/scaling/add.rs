@@ -48,7 +48,7 @@ impl Admin {
         broker: &str,
         options: AddOptions,
     ) -> Result<AddPlan, Error> {
-        let cluster = self.cluster.with_timeout(TIMEOUT);
+        let cluster = Group::client(&self.cluster, broker).await?.with_timeout(TIMEOUT);
         let info = cluster.info().await?;
         let peers = Group::peers(&info, broker)?;
         let from: Vec<Group> =

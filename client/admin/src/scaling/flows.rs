@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::group::Group;
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::scope::Scope;
 
 #[derive(Debug, Default)]
 pub(crate) struct Configuration {
@@ -57,7 +58,16 @@ pub(crate) struct Identity {
 }
 
 impl Configuration {
+    /// The clusters of the same nameservers share one configuration, so it may be outside the scope.
     pub(crate) async fn read(cluster: &Cluster, info: &ClusterInfo) -> Result<Self, Error> {
+        if cluster.scope.name().is_none() {
+            return Self::read_at(cluster, info).await;
+        }
+        let all = cluster.with_scope(Scope::All);
+        Box::pin(Self::read_at(&all, &all.info().await?)).await
+    }
+
+    async fn read_at(cluster: &Cluster, info: &ClusterInfo) -> Result<Self, Error> {
         let Some(route) = cluster.route_if_any(EVENT_RULES_TOPIC).await? else {
             if cluster.route_if_any(RULES_MARKER_TOPIC).await?.is_none() {
                 return Ok(Self::default());

@@ -18,6 +18,7 @@ use remoting::{clock, pool};
 use crate::cluster::{BrokerQueue, Cluster, body};
 use crate::error::{Error, MissingBroker};
 use crate::pull::{Pull, Status};
+use crate::scope::Scope;
 
 /// A broker waits for its disk, its replicas and its nameservers before it answers a change.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,6 +45,13 @@ impl Group {
             reason: "it has no registered master".to_owned(),
         })?;
         Ok(Self { cluster: cluster.clone(), name: name.to_owned(), address })
+    }
+
+    /// The client for adding or retiring a group, which must be in the scope. It sees all clusters of the nameservers,
+    /// because they share the records of rules, flows and mirrors.
+    pub(super) async fn client(cluster: &Cluster, name: &str) -> Result<Cluster, Error> {
+        Self::peers(&cluster.info().await?, name)?;
+        Ok(cluster.with_scope(Scope::All))
     }
 
     /// The names of the other groups in the cluster of `name`. Fails if `name` is unknown.

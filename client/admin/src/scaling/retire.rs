@@ -64,7 +64,7 @@ impl Admin {
         broker: &str,
         options: RetireOptions,
     ) -> Result<RetirePlan, Error> {
-        let cluster = self.cluster.with_timeout(TIMEOUT);
+        let cluster = Group::client(&self.cluster, broker).await?.with_timeout(TIMEOUT);
         let info = cluster.info().await?;
         let peers = Group::peers(&info, broker)?;
         let status = Group::of(&cluster, &info, broker)?.status().await?.ok_or_else(|| {

@@ -73,6 +73,7 @@ impl Admin {
 
     /// Plans to remove all messages of a topic. The topic, its settings and its groups remain, and its offsets continue.
     pub async fn plan_purge_topic(&self, topic: &str) -> Result<TopicPurge, Error> {
+        self.cluster.require_one_cluster(Some(topic)).await?;
         let (cluster, info) = (self.cluster(), self.cluster.known_info().await?);
         if is_system_topic(&info, topic) && !topic.starts_with('%') {
             return Err(Error::Invalid(format!(

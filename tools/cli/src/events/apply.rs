@@ -42,6 +42,9 @@ pub struct ApplyArgs {
     /// Nameserver addresses (host:port), separated by semicolons, for topics, groups and users [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
     #[arg(short, long, value_name = "ADDRESSES", help_heading = "Cluster")]
     pub(crate) namesrv: Option<String>,
+    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the context's cluster]
+    #[arg(long, value_name = "NAME", help_heading = "Cluster")]
+    pub(crate) cluster: Option<String>,
     /// A JSON or YAML file with `topics`, `groups`, `users`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
@@ -74,7 +77,8 @@ pub(super) fn run(args: &ApplyArgs) -> Result<()> {
 }
 
 async fn apply(args: &ApplyArgs) -> Result<()> {
-    let (mut files, common) = (Files::read(&args.files)?, args.server.common(args.namesrv.clone()));
+    let (mut files, common) =
+        (Files::read(&args.files)?, args.server.common(args.namesrv.clone(), args.cluster.clone()));
     let (wanted, setup) = (files.lists()?, brokers::setup(&files)?);
     let progress = Progress::start("validating the files");
     let (admin, proxy) = connect(args, &common, &files, &wanted).await?;

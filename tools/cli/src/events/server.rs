@@ -154,9 +154,9 @@ impl Server {
     }
 
     /// The reverse of [`Self::with_flags`].
-    pub(super) fn common(&self, namesrv: Option<String>) -> Common {
+    pub(super) fn common(&self, namesrv: Option<String>, cluster: Option<String>) -> Common {
         let Self { context, encryption, watch, dry_run, yes, .. } = self.clone();
-        let target = Target { namesrv, context, encryption };
+        let target = Target { namesrv, context, cluster, encryption };
         Common { target, output: self.out.format(), watch, dry_run, yes }
     }
 

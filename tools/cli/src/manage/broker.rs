@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use admin::Admin;
+use admin::settings::{Key, SettingEffect};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
@@ -153,14 +154,21 @@ fn pairs(pairs: BTreeMap<String, String>) -> Output {
 }
 
 async fn settings(admin: &Admin, broker: &str, key: Option<&str>) -> Result<Output, Failure> {
-    let mut settings = admin.broker_settings(broker).await?;
-    if let Some(key) = key {
-        settings.retain(|name, _| name == key);
-        if settings.is_empty() {
-            return Err(Failure::NotFound(format!("{broker} has no setting `{key}`")));
+    let settings = admin.broker_settings(broker).await?;
+    let effect = |name: &str| Key::of(&settings, name).map(|it| it.effect);
+    let Some(key) = key else {
+        let mut table = Table::new("name value effect");
+        for (name, value) in &settings {
+            table.row([json!(name), json!(value), json!(effect(name))]);
         }
-    }
-    Ok(pairs(settings))
+        return Ok(Output::Table(table, Vec::new()));
+    };
+    let missing = || Failure::NotFound(format!("{broker} has no setting `{key}`"));
+    let mut table = Table::new("name value");
+    table.row([json!(key), json!(settings.get(key).ok_or_else(missing)?)]);
+    let is_ignored = effect(key) == Some(SettingEffect::None);
+    let warning = is_ignored.then(|| format!("warning: FerroMQ ignores the setting `{key}`"));
+    Ok(Output::Table(table, Vec::from_iter(warning)))
 }
 
 async fn set(admin: &Admin, args: &BrokerArgs, key: &str, value: &str) -> Result<Output, Failure> {

@@ -51,6 +51,7 @@ pub(super) async fn run(
     args: &MoveArgs,
 ) -> Result<Output, Failure> {
     let MoveArgs { topic, queues, from, to, forget: forgotten } = args;
+    admin.cluster().require_one_cluster(None).await?;
     if let Some(group) = forgotten {
         return forget(admin, common, topic, group).await;
     }

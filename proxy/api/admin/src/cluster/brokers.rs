@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use admin::hazard::Hazard;
-use admin::replicas::BrokerGroup;
-use admin::settings::{BrokerSetting, SettingValue, is_secret};
+use admin::replicas::{BrokerGroup, BrokerGroupState};
+use admin::settings::{BrokerSetting, SettingEffect, SettingValue, is_secret};
 use api::Permission::On;
 use api::{
     Call, Context, Error, GET, Json, Kind, LIST, ListQuery, Missing, Page, Result, Routes, UPDATE,
@@ -44,6 +44,9 @@ struct SettingsQuery {
     /// Only the settings in which another broker differs.
     #[serde(default)]
     differing: bool,
+    /// Leaves out the settings that have no effect.
+    #[serde(default)]
+    effective: bool,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -100,7 +103,8 @@ struct Election {
 async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<BrokerGroup>>> {
     let groups = context.admin()?.broker_groups().await?;
     let mut silent = Vec::new();
-    for group in &groups {
+    // A group whose master answers is not missing. Its row shows the replicas that do not answer.
+    for group in groups.iter().filter(|it| it.state == BrokerGroupState::NoMaster) {
         let errors = group.replicas.iter().filter_map(|it| it.error.as_ref());
         silent.extend(
             errors.map(|error| Missing { broker: group.name.clone(), error: error.clone() }),
@@ -126,6 +130,7 @@ async fn settings(
 ) -> Result<Json<Page<BrokerSetting>>> {
     let (mut settings, silent) = context.admin()?.compare_settings(call.param("broker")).await?;
     settings.retain(|it| !call.query.differing || !it.others.is_empty());
+    settings.retain(|it| !call.query.effective || it.effect != Some(SettingEffect::None));
     let page = call.query.list.page(settings, |it| &it.key, &[])?;
     Ok(Json(page.with_missing(missing(silent))))
 }
