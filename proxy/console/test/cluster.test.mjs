@@ -37,6 +37,21 @@ test("a setting that differs is shown, and four clicks change it on every replic
   }
 });
 
+test("a setting without effect is hidden until it is searched for, and saving it says so", async (t) => {
+  const tab = await openBroker(t);
+  await tab.see("At once");
+  await tab.gone("No effect");
+  await tab.fill("Find a setting", "sendMessageThreadPoolNums");
+  await tab.see("No effect");
+  await tab.click("sendMessageThreadPoolNums");
+  await tab.see("Changing it has no effect.");
+  await tab.fill("sendMessageThreadPoolNums", "96");
+  await tab.see("→ 96");
+  await tab.audit("broker-ignored-setting", { english: /sendMessageThreadPoolNums/ });
+  await tab.enter();
+  await tab.see("was saved, but it has no effect.");
+});
+
 test("four clicks drain a broker group, after a warning that it is the last one", async (t) => {
   await replicated.cli(["topic", "create", "orders"]);
   const tab = await openBroker(t);

@@ -73,6 +73,13 @@ function Details({ group }: { group: Group }) {
     { metric: "messagesIn", label: t.in },
     { metric: "messagesOut", label: t.out },
   ] as const;
+  // The tiles count the same messages as the plot. Without a history, only the broker's own rates are known.
+  const history = useGet("/v1/history", { query: { ...select, period: "5m", metrics: "messagesIn,messagesOut" } }).data;
+  const rate = (metric: "messagesIn" | "messagesOut", own: number | null | undefined) => {
+    const values = history?.series.find((it) => it.metric === metric)?.values;
+    const sampled = values?.slice(-2).findLast((it) => it != null);
+    return { value: format.rate(sampled ?? own), note: sampled == null ? t.withSystem : t.lastSample };
+  };
   return (
     <>
       {group.drained && <Notice tone="warn">{t.drainedText}</Notice>}
@@ -88,8 +95,8 @@ function Details({ group }: { group: Group }) {
       })}
       <Figures
         figures={[
-          { label: t.messagesIn, value: format.rate(master?.inPerSecond), note: t.withSystem },
-          { label: t.messagesOut, value: format.rate(master?.outPerSecond), note: t.withSystem },
+          { label: t.messagesIn, ...rate("messagesIn", master?.inPerSecond) },
+          { label: t.messagesOut, ...rate("messagesOut", master?.outPerSecond) },
           {
             label: t.stored,
             value: format.bytes(master?.logBytes),

@@ -1,8 +1,10 @@
 // The settings of a broker group, compared with the other brokers, and the dialog that changes one.
 import { useState } from "preact/hooks";
+import { language } from "../frame/preferences";
 import {
   ActionDialog,
   type Answer,
+  Badge,
   Checkbox,
   Empty,
   Facts,
@@ -12,6 +14,7 @@ import {
   get,
   hrefWith,
   ListCard,
+  Notice,
   param,
   put,
   setParams,
@@ -19,17 +22,27 @@ import {
   toast,
   usePagedList,
 } from "../kit";
+import descriptions from "../texts/settings.zh";
 import { UPDATE } from "./dialogs";
 import { t } from "./texts";
 
 type Setting = Answer<"/v1/brokers/{broker}/settings">["items"][number];
 
+const describe = ({ key, description }: Setting) =>
+  description && ((language.value === "zh" && descriptions.get(key)) || description);
+
 export function Settings({ name, differences }: { name: string; differences: number }) {
   const differing = param("differing") === "true";
+  const ignored = param("ignored") === "true";
   const list = usePagedList(
-    [name, differing],
+    [name, differing, ignored],
     (query, signal) =>
-      get("/v1/brokers/{broker}/settings", { path: { broker: name }, query: { ...query, differing }, signal }),
+      get("/v1/brokers/{broker}/settings", {
+        path: { broker: name },
+        // A search also finds the settings without effect, so that the page can say why they do nothing.
+        query: { ...query, differing, effective: !(ignored || differing || query.q) },
+        signal,
+      }),
     { limit: 15 },
   );
   const chosen = list.data?.items.find(({ key }) => key === param("setting"));
@@ -46,11 +59,18 @@ export function Settings({ name, differences }: { name: string; differences: num
         label={t.settings}
         filter={t.filterSettings}
         tools={
-          <Checkbox
-            label={t.onlyDiffering(differences)}
-            value={differing}
-            onChange={(on) => setParams({ differing: on, after: null })}
-          />
+          <>
+            <Checkbox
+              label={t.onlyDiffering(differences)}
+              value={differing}
+              onChange={(on) => setParams({ differing: on, after: null })}
+            />
+            <Checkbox
+              label={t.withIgnored}
+              value={ignored}
+              onChange={(on) => setParams({ ignored: on, after: null })}
+            />
+          </>
         }
         rowKey={({ key }) => key}
         rowHref={({ key }) => hrefWith({ setting: key })}
@@ -60,6 +80,24 @@ export function Settings({ name, differences }: { name: string; differences: num
             title: t.value,
             class: "mono fill",
             cell: ({ value }) => value || <span class="muted">{format.UNKNOWN}</span>,
+          },
+          list.data?.items.some(({ effect }) => effect) && {
+            title: t.effect,
+            class: "muted",
+            cell: ({ effect }) =>
+              effect === "none" ? (
+                <Badge tone="warn">{t.effects.none}</Badge>
+              ) : effect ? (
+                t.effects[effect]
+              ) : (
+                format.UNKNOWN
+              ),
+          },
+          list.data?.items.some(({ description }) => description) && {
+            title: t.description,
+            class: "muted fill lines",
+            optional: true,
+            cell: describe,
           },
           list.data?.items.some(({ others }) => others.length > 0) && {
             title: t.otherBrokers,
@@ -74,7 +112,8 @@ export function Settings({ name, differences }: { name: string; differences: num
   );
 }
 
-function SettingDialog({ name, setting: { key, value: old, others } }: { name: string; setting: Setting }) {
+function SettingDialog({ name, setting }: { name: string; setting: Setting }) {
+  const { key, value: old, others, effect } = setting;
   const [value, setValue] = useState(old ?? "");
   const call = (dryRun: boolean, signal?: AbortSignal) =>
     put("/v1/brokers/{broker}/settings/{key}", {
@@ -106,9 +145,13 @@ function SettingDialog({ name, setting: { key, value: old, others } }: { name: s
         ),
       }}
       run={() => call(false)}
-      onDone={() => toast(t.saved(key))}
+      onDone={() => toast(effect === "none" ? t.savedIgnored(key) : t.saved(key))}
       onClose={() => setParams({ setting: null })}
     >
+      {effect === "none" && <Notice tone="warn">{t.ignoredText}</Notice>}
+      {effect === "start" && <Notice>{t.startText}</Notice>}
+      {setting.description && <p>{describe(setting)}</p>}
+      {setting.default != null && <Facts facts={[[t.defaultValue, <code key={key}>{setting.default}</code>]]} />}
       <Field label={key} hint={t.settingHint}>
         <TextInput mono value={value} onChange={setValue} suggestions={[...new Set(suggestions)]} />
       </Field>

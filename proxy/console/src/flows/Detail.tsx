@@ -156,6 +156,8 @@ function Summary({ flow: { name, status }, rate }: { flow: Flow; rate: ReturnTyp
   const recorded = useGet("/v1/history/rates").data?.flows.find((one) => one.flow === name);
   const plot = useTrends({ flow: name }, ["flowRead", "flowWritten", "lag"]);
   const waitMs = (status?.lagSeconds ?? 0) * 1000;
+  // The backlog counts only source messages. The steps below also show those that wait inside the flow.
+  const waits = waitMs > 0;
   return (
     <>
       <Figures
@@ -175,7 +177,12 @@ function Summary({ flow: { name, status }, rate }: { flow: Flow; rate: ReturnTyp
           {
             label: shared.backlog,
             value: format.compact(status?.lagMessages),
-            note: waitMs >= 1000 || status?.lagMessages ? t.oldestWaits(format.duration(waitMs)) : t.keepsUp,
+            note:
+              waitMs >= 1000 || status?.lagMessages
+                ? t.oldestWaits(format.duration(waitMs))
+                : waits
+                  ? t.waitsInside
+                  : t.keepsUp,
             href: flowHref(name, "tasks"),
             plot: plot("lag", "p4"),
           },

@@ -21,6 +21,8 @@ const TAB: Partial<Record<Code, "members" | "queues" | "in-flight">> = {
   unevenQueues: "queues",
   slowConsumers: "members",
   retries: "in-flight",
+  inFlight: "queues",
+  offsetsReset: "members",
 };
 
 export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: Schema<"LagCause"> }) {
@@ -28,7 +30,7 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
   const { code, queue } = cause;
   const topic = cause.topic ?? queue?.topic ?? "";
   const head = ABOUT_MESSAGE.includes(code) ? queue?.head : undefined;
-  const tone = code === "paused" ? "muted" : (TONES[group.state] ?? "warn");
+  const tone = code === "paused" || code === "offsetsReset" ? "muted" : (TONES[group.state] ?? "warn");
   const Icon = code === "paused" ? CirclePause : tone === "bad" ? CircleAlert : TriangleAlert;
   const [title, text] = t.causes[code]({
     topic,
@@ -37,7 +39,9 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
     lag: group.lag ?? 0,
     attempts: head?.attempts ?? 0,
     retries: group.settings.retries,
-    stuck: format.duration(queue?.stuckMs ?? queue?.waitMs),
+    stuck: queue?.stuckMs == null ? "" : format.duration(queue.stuckMs),
+    held: format.duration(queue?.heldMs),
+    sinceReset: format.duration(cause.sinceResetMs),
     client: queue?.client ?? "",
     rateIn: format.rate(group.rateIn),
     rateOut: format.rate(group.rateOut),

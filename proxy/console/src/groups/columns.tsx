@@ -15,6 +15,7 @@ export const TONES: Partial<Record<Group["state"], Tone>> = {
   retrying: "warn",
   behind: "warn",
   catchingUp: "warn",
+  subscriptionsDiffer: "warn",
 };
 
 export function State({ group, of, badge }: { group: string; of: Progress; badge?: boolean }) {
@@ -76,7 +77,7 @@ export function groupColumns(options: { topic?: string; trend?: (group: string) 
         <span class="row">
           <State group={it.name} of={it} />
           {it.system && !ownerOf(it.name) && <Badge>{t.system}</Badge>}
-          {it.subscriptionsDiffer && <Badge tone="warn">{t.differ}</Badge>}
+          {it.subscriptionsDiffer && it.state !== "subscriptionsDiffer" && <Badge tone="warn">{t.differ}</Badge>}
         </span>
       ),
     },

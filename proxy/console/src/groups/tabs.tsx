@@ -89,7 +89,7 @@ export function Members({ group }: Props) {
       .map(([topic, filter]) => (filter === "*" || !filter ? topic : `${topic} (${filter})`))
       .join(", ");
   const counts = new Map<string, number>();
-  for (const row of rows) counts.set(text(row), (counts.get(text(row)) ?? 0) + 1);
+  for (const row of rows.filter(text)) counts.set(text(row), (counts.get(text(row)) ?? 0) + 1);
   const usual = [...counts].toSorted((a, b) => b[1] - a[1])[0]?.[0];
   return (
     <>
@@ -108,11 +108,14 @@ export function Members({ group }: Props) {
           {
             title: t.subscriptions,
             class: "fill lines",
-            cell: (it) => (
-              <>
-                <code>{text(it)}</code> {text(it) !== usual && <Badge tone="warn">{t.differs}</Badge>}
-              </>
-            ),
+            cell: (it) =>
+              text(it) ? (
+                <>
+                  <code>{text(it)}</code> {text(it) !== usual && <Badge tone="warn">{t.differs}</Badge>}
+                </>
+              ) : (
+                format.UNKNOWN
+              ),
           },
         ]}
         empty={<Empty icon={Plug}>{t.noMembers}</Empty>}

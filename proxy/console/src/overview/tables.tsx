@@ -30,6 +30,7 @@ const GROUP_TONES: Partial<Record<Group["state"], Tone>> = {
   behind: "warn",
   retrying: "warn",
   catchingUp: "warn",
+  subscriptionsDiffer: "warn",
 };
 const BROKER_TONES: Record<Broker["state"], Tone> = {
   serving: "good",

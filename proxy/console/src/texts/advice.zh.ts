@@ -5,6 +5,18 @@ export default new Map([
     "请启动该副本，或检查其磁盘和网络。有意移除的副本在主节点重启前仍会被报告。",
   ],
   [
+    "start the replica, or check its network; if it will not return, remove it with `ferromq admin cleanBrokerMetadata`",
+    "请启动该副本，或检查其网络。如果它不会恢复，请用 ferromq admin cleanBrokerMetadata 将其移除。",
+  ],
+  [
+    "start the brokers of the cluster, or correct its name; a proxy takes the name from `rocketMQClusterName`",
+    "请启动该集群的 Broker，或更正集群名称。Proxy 从 rocketMQClusterName 读取该名称。",
+  ],
+  [
+    "check whether the consumers of these queues hang; `ferromq group lag` shows the queues",
+    "请检查这些队列的消费者是否卡住。ferromq group lag 会列出这些队列。",
+  ],
+  [
     "start the nameserver, or remove its address from the configuration of clients and brokers",
     "请启动该 NameServer，或从客户端和 Broker 的配置中删除其地址。",
   ],

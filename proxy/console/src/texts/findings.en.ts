@@ -10,10 +10,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
     "The nameservers list different brokers",
     `${v("address")} and ${v("other")} differ in ${v("brokers")}.`,
   ],
-  noBrokers: () => [
-    "No broker is registered",
-    "Clients cannot send or receive until a broker registers with the nameservers.",
-  ],
+  noBrokers: (v) =>
+    v("others")
+      ? [`No broker of ${v("cluster")} is registered`, `The nameservers know only brokers of ${v("others")}.`]
+      : ["No broker is registered", "Clients cannot send or receive until a broker registers with the nameservers."],
   brokerUnreachable: (v) => [`${v("broker")} does not answer`, `Error: ${v("error")}`],
   loopbackAddress: (v) => [
     `${v("broker")} advertises a loopback address`,
@@ -29,12 +29,18 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
   ],
   objectStoreFailing: (v) => [`${v("broker")} cannot use its object store`, v("error")],
   replicationFailing: (v) => [`Replication fails in ${v("broker")}`, `${v("address")}: ${v("error")}`],
-  replicaOutOfSync: (v, n) => [
-    `A replica of ${v("broker")} is out of sync`,
-    Number.isFinite(n("lagBytes"))
-      ? `${v("replica")} is ${bytes(n("lagBytes"))} behind its master.`
-      : `${v("replica")} is not following its master.`,
-  ],
+  replicaOutOfSync: (v, n) =>
+    v("address")
+      ? [
+          `The replica ${v("address")} of ${v("broker")} is gone`,
+          "The controllers know it, but it is not registered with the nameserver.",
+        ]
+      : [
+          `A replica of ${v("broker")} is out of sync`,
+          Number.isFinite(n("lagBytes"))
+            ? `${v("replica")} is ${bytes(n("lagBytes"))} behind its master.`
+            : `${v("replica")} is not following its master.`,
+        ],
   settingsDiffer: (v) => ["The brokers have different settings", `They differ in ${v("keys")}.`],
   noMaster: (v) => [
     `${v("broker")} has no master`,
@@ -80,7 +86,9 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
     `${v("group")} has stopped in ${count(n("stuckQueues"))} of ${plural(n("queues"), "queue")}`,
     n("attempts") > 1
       ? `One message of ${v("topic")} has been delivered ${count(n("attempts"))} times and holds up the messages behind it.`
-      : `One message of ${v("topic")} has held up the messages behind it for ${duration(n("waitMs"))}.`,
+      : v("blocked") === "true"
+        ? `One message of ${v("topic")} has held up the messages behind it for ${duration(n("stuckMs"))}.`
+        : `The oldest unread message of ${v("topic")} is ${duration(n("waitMs"))} old.`,
   ],
   groupLosingMessages: (v, n) => [
     `${v("group")} is about to lose unread messages`,

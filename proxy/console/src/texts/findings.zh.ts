@@ -7,7 +7,10 @@ const sentences: typeof en = {
     "各 NameServer 的 Broker 列表不一致",
     `${v("address")} 与 ${v("other")} 的差异：${v("brokers")}。`,
   ],
-  noBrokers: () => ["没有已注册的 Broker", "在 Broker 注册到 NameServer 之前，客户端无法收发消息。"],
+  noBrokers: (v) =>
+    v("others")
+      ? [`集群 ${v("cluster")} 没有已注册的 Broker`, `NameServer 上只有 ${v("others")} 的 Broker。`]
+      : ["没有已注册的 Broker", "在 Broker 注册到 NameServer 之前，客户端无法收发消息。"],
   brokerUnreachable: (v) => [`${v("broker")} 没有响应`, `错误：${v("error")}`],
   loopbackAddress: (v) => [
     `${v("broker")} 公布的是回环地址`,
@@ -23,12 +26,15 @@ const sentences: typeof en = {
   ],
   objectStoreFailing: (v) => [`${v("broker")} 无法使用对象存储`, `错误：${v("error")}`],
   replicationFailing: (v) => [`${v("broker")} 的复制失败`, `${v("address")} 的错误：${v("error")}`],
-  replicaOutOfSync: (v, n) => [
-    `${v("broker")} 有副本未同步`,
-    Number.isFinite(n("lagBytes"))
-      ? `${v("replica")} 落后主节点 ${bytes(n("lagBytes"))}。`
-      : `${v("replica")} 没有跟随主节点。`,
-  ],
+  replicaOutOfSync: (v, n) =>
+    v("address")
+      ? [`${v("broker")} 的副本 ${v("address")} 已离线`, "Controller 记录了该副本，但它没有注册到 NameServer。"]
+      : [
+          `${v("broker")} 有副本未同步`,
+          Number.isFinite(n("lagBytes"))
+            ? `${v("replica")} 落后主节点 ${bytes(n("lagBytes"))}。`
+            : `${v("replica")} 没有跟随主节点。`,
+        ],
   settingsDiffer: (v) => ["各 Broker 的配置不一致", `不一致的配置项：${v("keys")}。`],
   noMaster: (v) => [`${v("broker")} 没有主节点`, "在选出或启动主节点之前，它的队列不接收消息。"],
   fewReplicas: (v, n) => [`${v("broker")} 的副本过少`, `它只有 ${count(n("count"))} 个副本，一次故障就可能中断服务。`],
@@ -56,7 +62,9 @@ const sentences: typeof en = {
     `${v("group")} 的 ${count(n("queues"))} 个队列中有 ${count(n("stuckQueues"))} 个阻塞`,
     n("attempts") > 1
       ? `主题 ${v("topic")} 的一条消息已投递 ${count(n("attempts"))} 次，阻塞了后续消息。`
-      : `主题 ${v("topic")} 的一条消息已阻塞后续消息 ${duration(n("waitMs"))}。`,
+      : v("blocked") === "true"
+        ? `主题 ${v("topic")} 的一条消息已阻塞后续消息 ${duration(n("stuckMs"))}。`
+        : `主题 ${v("topic")} 最早的未消费消息已保存 ${duration(n("waitMs"))}。`,
   ],
   groupLosingMessages: (v, n) => [
     `${v("group")} 即将丢失未消费的消息`,

@@ -18,7 +18,8 @@ export default {
   revision: (revision: number, time: string) => `Revision ${revision}, saved ${time}`,
   waits: "The flow is blocked:",
   oldestWaits: (time: string) => `the oldest message waits for ${time}`,
-  keepsUp: "no message waits",
+  keepsUp: "no source message waits",
+  waitsInside: "messages wait only between steps",
   lateEvents: (count: string) => `${count} late events in total`,
   notRedriven: "not redriven yet",
   atLeastOnce:

@@ -10,7 +10,10 @@ interface Evidence {
   lag: number;
   attempts: number;
   retries: number;
+  /** The time for which the queue has not advanced. It is empty if the queue is not stuck. */
   stuck: string;
+  held: string;
+  sinceReset: string;
   client: string;
   rateIn: string;
   rateOut: string;
@@ -35,10 +38,16 @@ const causes = {
     `A failing message blocks ${queue}`,
     `It has been delivered ${plural(attempts, "time")} without an acknowledgement. Delivery is ordered, so it holds up ${messages(Math.max(0, queueLag - 1))}. Fix the consumer or skip the message. The group's limit is ${plural(retries, "retry", "retries")}.`,
   ],
-  unacknowledgedMessage: ({ queue, stuck, client }) => [
-    `An unacknowledged message blocks ${queue}`,
-    `${client ? `The consumer ${client}` : "A consumer"} has received it, and the queue has not advanced for ${stuck}. Check whether the consumer hangs or keeps failing, or skip the message.`,
-  ],
+  unacknowledgedMessage: ({ queue, stuck, held, client }) =>
+    !stuck
+      ? [
+          `A message in ${queue} is not acknowledged`,
+          `It was last delivered ${held} ago. Check whether the consumer hangs or keeps failing, or skip the message.`,
+        ]
+      : [
+          `An unacknowledged message blocks ${queue}`,
+          `${client ? `The consumer ${client}` : "A consumer"} has received it, and the queue has not advanced for ${stuck}. Check whether the consumer hangs or keeps failing, or skip the message.`,
+        ],
   subscriptionsDiffer: ({ queue }) => [
     "The members have different subscriptions",
     `A member that does not subscribe to the topic was assigned ${queue}. Give all members the same subscriptions, or use separate groups.`,
@@ -62,6 +71,14 @@ const causes = {
   backlog: ({ rateIn, rateOut }) => [
     "The consumers are working through a backlog",
     `Messages arrive at ${rateIn} and are delivered at ${rateOut}, so the lag is shrinking.`,
+  ],
+  inFlight: () => [
+    "The whole lag is in flight",
+    "These messages count as delivered and are not acknowledged yet. None of them is known to be overdue.",
+  ],
+  offsetsReset: ({ topic, sinceReset }) => [
+    `The offsets in ${topic} were reset ${sinceReset} ago`,
+    "Consumers of RocketMQ 4.x need about half a minute to continue from the new offsets. If the lag does not shrink then, check the consumers.",
   ],
 } satisfies Record<string, Explanation>;
 
@@ -89,6 +106,7 @@ export default {
     retrying: "Retrying",
     behind: "Behind",
     catchingUp: "Catching up",
+    subscriptionsDiffer: "Subscriptions differ",
     keepsUp: "Keeps up",
     broadcasting: "Broadcasting",
     idle: "Idle",

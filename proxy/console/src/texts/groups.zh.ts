@@ -25,6 +25,7 @@ export default {
     retrying: "正在重试",
     behind: "消费滞后",
     catchingUp: "正在追赶",
+    subscriptionsDiffer: "订阅关系不一致",
     keepsUp: "消费正常",
     broadcasting: "广播消费",
     idle: "空闲",
@@ -82,10 +83,16 @@ export default {
       `一条消费失败的消息阻塞了${queue}`,
       `该消息已投递 ${count(attempts)} 次但未被确认。由于是顺序消费，它阻塞了后面的 ${count(Math.max(0, queueLag - 1))} 条消息。请修复消费者或跳过该消息。该组最多重试 ${count(retries)} 次。`,
     ],
-    unacknowledgedMessage: ({ queue, stuck, client }) => [
-      `一条未确认的消息阻塞了${queue}`,
-      `消费者${client && ` ${client} `}已收到该消息，但队列已有 ${stuck}没有推进。请检查消费者是否卡住或持续失败，或跳过该消息。`,
-    ],
+    unacknowledgedMessage: ({ queue, stuck, held, client }) =>
+      !stuck
+        ? [
+            `${queue} 中有一条消息未被确认`,
+            `它最近一次投递是在 ${held}前。请检查消费者是否卡住或持续失败，或跳过该消息。`,
+          ]
+        : [
+            `一条未确认的消息阻塞了${queue}`,
+            `消费者${client && ` ${client} `}已收到该消息，但队列已有 ${stuck}没有推进。请检查消费者是否卡住或持续失败，或跳过该消息。`,
+          ],
     subscriptionsDiffer: ({ queue }) => [
       "成员的订阅关系不一致",
       `${queue} 被分配给了未订阅该主题的成员。请让所有成员使用相同的订阅，或使用不同的消费者组。`,
@@ -93,6 +100,11 @@ export default {
     notReceiving: ({ queue, stuck, client }) => [
       `没有消费者拉取${queue} 的消息`,
       `消费者在线，但队列已有 ${stuck}没有推进。请检查消费者${client && ` ${client} `}是否被挂起或卡住。`,
+    ],
+    inFlight: () => ["堆积的消息都在处理中", "这些消息计为已投递但尚未确认。目前没有发现超时的消息。"],
+    offsetsReset: ({ topic, sinceReset }) => [
+      `主题 ${topic} 的消费位点已在 ${sinceReset}前重置`,
+      "RocketMQ 4.x 的消费者大约需要半分钟才会从新位点继续消费。如果之后堆积仍未减少，请检查消费者。",
     ],
     retries: () => [
       "有消息消费失败，正在等待重试",

@@ -47,6 +47,7 @@ export default {
     broadcasting: "Broadcasting",
     retrying: "Retrying",
     stuck: "Stuck",
+    subscriptionsDiffer: "Subscriptions differ",
     keepsUp: "Keeps up",
     catchingUp: "Catching up",
     behind: "Behind",

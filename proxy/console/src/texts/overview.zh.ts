@@ -48,6 +48,7 @@ export default {
     broadcasting: "广播消费",
     retrying: "正在重试",
     stuck: "阻塞",
+    subscriptionsDiffer: "订阅关系不一致",
     keepsUp: "消费正常",
     catchingUp: "正在追赶",
     behind: "消费滞后",

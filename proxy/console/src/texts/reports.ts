@@ -40,6 +40,11 @@ const zh: Patterns = [
     "目标 $1 的服务器上的投递位点记录（已投递的数据会保留）",
   ],
 
+  [/^the members have different subscriptions$/, "成员的订阅关系不一致"],
+  [/^the broker does not report the subscription of each member$/, "Broker 不报告每个成员的订阅"],
+  [/^the group's offsets were reset after the message was stored$/, "消息存储之后，该组的消费位点被重置过"],
+  [/^the broker's delivery counts of the last day .*$/, "Broker 最近一天的投递计数不能证明它已被投递"],
+
   [/^the server was contacted, and no problem was found$/, "已连接服务器，未发现问题"],
   [/^brokers$/, "Broker"],
   [/^source `(.*)`$/, "来源 $1"],

@@ -136,6 +136,7 @@ export default {
   deleteAction: "Delete",
   deletes: (messages: number, queues: number) =>
     `Deletes ${plural(messages, "message")} in ${plural(queues, "queue")}. This cannot be undone.`,
+  deletedOn: "It is deleted on these broker groups:",
   consumedBy: (n: number) => (n ? `The topic is consumed by ${plural(n, "group")}:` : "No group consumes the topic."),
   deleted: (name: string) => `The topic ${name} was deleted.`,
 };

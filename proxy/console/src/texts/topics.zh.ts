@@ -135,6 +135,7 @@ export default {
   deleteTitle: (name) => `删除主题 ${name}`,
   deleteAction: "删除",
   deletes: (messages, queues) => `将删除 ${count(queues)} 个队列中的 ${count(messages)} 条消息。此操作无法撤销。`,
+  deletedOn: "将从以下 Broker 组中删除：",
   consumedBy: (n) => (n ? `有 ${count(n)} 个消费者组消费该主题：` : "没有消费者组消费该主题。"),
   deleted: (name) => `已删除主题 ${name}。`,
 } satisfies typeof en;

@@ -37,6 +37,9 @@ function Loss({ messages, queues, ...plan }: Schema<"TopicDeleted">) {
         <b>{t.deletes(messages, queues)}</b>
       </p>
       <p>
+        {t.deletedOn} <span translate={false}>{format.list(plan.brokers)}</span>
+      </p>
+      <p>
         {t.consumedBy(groupCount)}{" "}
         <span translate={false}>
           {format.list(groups.slice(0, NAMES_MAX).map(groupLabel))}
