@@ -4,7 +4,7 @@ import { open, startCluster, until } from "./harness/index.mjs";
 
 test("an archive is browsed, queried and replayed, and its deletion says what is lost", async (t) => {
   const cluster = await startCluster();
-  const tab = await open(t, cluster, "#/rules?tab=archives");
+  const tab = await open(t, cluster, "#/archives");
   await tab.see("There are no archives yet");
   await tab.click("New archive");
   await tab.fill("Name", "all");
@@ -15,7 +15,7 @@ test("an archive is browsed, queried and replayed, and its deletion says what is
   await cluster.cli(["event", "put", "--type", "order.paid", "--id", "e1", '{"total": 1249.90}']);
   await cluster.cli(["event", "put", "--type", "order.sent", "--id", "e2", '{"total": 7}']);
   await until("the copy", async () => (await cluster.api("GET", "/v1/archives/audit/status")).events === 1);
-  await tab.go("#/rules?tab=archives&name=audit");
+  await tab.go("#/archives?name=audit");
   await tab.see("Browse");
   await tab.audit("archives");
   await tab.click("Browse");
@@ -25,14 +25,14 @@ test("an archive is browsed, queried and replayed, and its deletion says what is
   await tab.audit("archive-browser");
   await tab.click("Query with SQL");
   await tab.see("archive('audit')");
-  await tab.go("#/rules?tab=archives&name=audit");
+  await tab.go("#/archives?name=audit");
   await tab.click("Replay");
   await tab.click("Start the replay");
   await until(
     "the replay",
     async () => (await cluster.api("GET", "/v1/buses/default/replays")).replays[0]?.archive === "audit",
   );
-  await tab.go("#/rules?tab=archives&name=audit");
+  await tab.go("#/archives?name=audit");
   await tab.click("Delete");
   await tab.see("Archived events that this drops: 1.");
 });

@@ -82,7 +82,7 @@ test("four clicks elect a master, and the election is among the recent changes",
   await tab.visit("Brokers");
   await tab.see("Leader");
   await tab.audit("brokers");
-  await tab.click("Recent changes");
+  await tab.visit("Recent changes");
   await tab.see("POST /v1/brokers/broker-a/elect");
   await tab.audit("changes");
 });

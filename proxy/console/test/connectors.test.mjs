@@ -127,7 +127,7 @@ test("a fix can be copied, and a flow whose server is gone is deleted only on re
 });
 
 test("the secrets of a connection appear neither in its command nor in its panel", async (t) => {
-  const tab = await open(t, cluster, "#/rules?tab=connections&create=true&type=aws");
+  const tab = await open(t, cluster, "#/connections?create=true&type=aws");
   await tab.fill("Name", "lake");
   await tab.fill("Access key id", "AKIDLAKE");
   await tab.fill("Secret access key", "very-secret");

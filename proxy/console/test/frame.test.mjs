@@ -11,11 +11,17 @@ const PAGES = [
   "delayed",
   "sql",
   "catalog",
+  "graph",
+  "buses",
   "rules",
+  "archives",
   "flows",
+  "connectors",
+  "connections",
   "brokers",
   "clients",
   "users",
+  "changes",
 ];
 const cluster = await startCluster();
 const data = (url) => url.pathname.startsWith("/v1/") && url.pathname !== "/v1/sign-in";
@@ -45,6 +51,7 @@ test("on a narrow screen, the side bar is a menu", async (t) => {
   const tab = await open(t, cluster, "#/", { viewport: { width: 390, height: 800 } });
   await tab.click("Menu");
   await tab.picture("menu");
+  assert.equal(await tab.page.locator(".side-pages").evaluate((it) => it.scrollHeight - it.clientHeight), 0);
   await tab.visit("Groups");
   await tab.page.getByRole("heading", { level: 1, name: "Groups" }).waitFor();
   assert.equal(await tab.page.locator(".side-pages").isVisible(), false);

@@ -35,7 +35,7 @@ const refresh = (tab) => tab.page.evaluate(() => document.dispatchEvent(new Even
 const rows = (tab) => tab.page.locator("tbody tr");
 
 test("the graph of the catalogue leads from a site to the page of its mirror", async (t) => {
-  const tab = await open(t, target, "#/catalog?tab=graph&focus=site:beijing");
+  const tab = await open(t, target, "#/graph?focus=site:beijing");
   await tab.page.locator('.node[title="topic:audit"]').waitFor();
   await tab.audit("catalog-graph-mirrors");
   await tab.click(tab.page.locator(".graph").getByRole("link", { name: "Mirror spare" }));

@@ -12,7 +12,13 @@ const receiver = createServer(async (request, response) => {
   received.push({ path: request.url, authorization: request.headers.authorization, body });
   response.end();
 });
-const EXAMPLES = { rules: "audit", connections: "crm", destinations: "hook", webhooks: "repo", replays: "yesterday" };
+const EXAMPLES = [
+  ["#/rules", "audit"],
+  ["#/connections", "crm"],
+  ["#/connections?tab=destinations", "hook"],
+  ["#/buses?tab=webhooks", "repo"],
+  ["#/archives?tab=replays", "yesterday"],
+];
 let cluster;
 let url;
 
@@ -33,10 +39,10 @@ after(() => receiver.close().closeAllConnections());
 test("the command of each empty list creates what it says", async (t) => {
   const own = await startCluster();
   const tab = await open(t, own, "#/nowhere");
-  for (const [list, name] of Object.entries(EXAMPLES)) {
-    await tab.go(`#/rules?tab=${list}`);
+  for (const [address, name] of EXAMPLES) {
+    await tab.go(address);
     await tab.page.locator(".empty").getByText(name).waitFor();
-    await tab.picture(`${list}-empty`);
+    await tab.picture(`${address.match(/\w+$/)}-empty`);
     await own.shell(await tab.command());
     await tab.page.reload();
     await tab.page.getByRole("table").getByRole("link", { name }).waitFor();
@@ -87,6 +93,24 @@ test("the form offers the fields of real events, and corrects a field that they 
   await tab.audit("rule-fields", { english: /^Enter a value/ });
   await tab.click("data.total");
   assert.deepEqual([await field(1), await field(2)], ["$.data.id", "$.data.total"]);
+});
+
+test("older events that match become the samples, and a request shows its ce- headers", async (t) => {
+  await cluster.api("PUT", "/v1/buses/rare", {});
+  const put = (type, data) => cluster.cli(["event", "put", "--bus", "rare", "--type", type, data]);
+  await put("refund", '{"id": 9007199254740993}');
+  await cluster.cli(["pub", "rare"], "{}\n".repeat(10));
+  const tab = await open(t, cluster, `#/rules/new?bus=rare&pattern=${encodeURIComponent('{"type":["refund"]}')}`);
+  await tab.fill("URL", `${url}/refunds`);
+  await shows(tab, "Filter", "0 of 10 match");
+  await tab.click("Count the matches of the last 24 hours");
+  await tab.click("Use matching events as samples");
+  await shows(tab, "Source", "1 event that matched the filter");
+  await shows(tab, "Target", "9007199254740993");
+  await shows(tab, "Target", "ce-type refund");
+  await tab.audit("rule-matches");
+  await tab.click("Use the newest messages");
+  await shows(tab, "Filter", "0 of 10 match");
 });
 
 test("three clicks show why an event did not match", async (t) => {
@@ -201,7 +225,7 @@ test("a schedule shows its next times, and a new rule does not replace another",
 });
 
 test("a connection keeps its secret out of the page, and a replay uses it", async (t) => {
-  const tab = await open(t, cluster, "#/rules?tab=connections");
+  const tab = await open(t, cluster, "#/connections");
   await tab.click("New connection");
   await tab.fill("Name", "crm");
   await tab.fill("Token", "open-sesame");
@@ -218,6 +242,8 @@ test("a connection keeps its secret out of the page, and a replay uses it", asyn
   await tab.click("Delete");
   await tab.see("It is used once: sales");
   await tab.click("Cancel");
+  await shows(tab, "crm", "Used by");
+  await tab.visit("Archives");
   await tab.click("Replays");
   await tab.click("New replay");
   await tab.fill("Rules", "sales");
@@ -229,7 +255,7 @@ test("a connection keeps its secret out of the page, and a replay uses it", asyn
 });
 
 test("a webhook source on a new bus accepts requests at the displayed address", async (t) => {
-  const tab = await open(t, cluster, "#/rules?tab=buses");
+  const tab = await open(t, cluster, "#/buses");
   await tab.click("New bus");
   await tab.fill("Name", "partners");
   await tab.click("Create");

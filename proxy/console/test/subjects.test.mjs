@@ -17,8 +17,8 @@ test("a topic gets a subject with a reference, whose versions are checked, compa
   await subject("shop/money", { format: "avro", schema: record("Money", { cents: "long" }) });
   const order = (count) => record("Order", { id: "long", shop: "int", count, total: "Money" });
   const tab = await open(t, cluster, "#/topics/orders");
-  await tab.click(/^More/);
-  await tab.click("Show in the schema registry");
+  await tab.click(tab.page.locator(".tabs").getByRole("link", { name: "Schemas" }));
+  await tab.see("No subject of the schema registry describes this topic.");
   await tab.click("Create a subject");
   await select(tab, "Format", "avro");
   await tab.fill("Schema", order("int"));

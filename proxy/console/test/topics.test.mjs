@@ -1,7 +1,9 @@
 // The list of topics, and the tabs and changes of one topic.
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { test } from "node:test";
 import { open, startCluster, until } from "./harness/index.mjs";
+import { importSource } from "./harness/source.mjs";
 
 const cluster = await startCluster();
 const names = async () => (await cluster.json(["topic", "list"])).map((it) => it.name);
@@ -109,6 +111,7 @@ test("a topic is deleted in five clicks, after a dry run and its typed name", as
   await tab.click("More actions");
   await tab.click("Delete topic");
   await tab.see("Deletes 3 messages in 2 queues.");
+  await tab.see("This topic received a message");
   assert.equal(await tab.control("Delete").getAttribute("aria-disabled"), "true");
   await tab.page.getByRole("dialog").getByRole("textbox").fill("old");
   await tab.picture("topic-delete");
@@ -121,6 +124,69 @@ test("a topic is deleted in five clicks, after a dry run and its typed name", as
   await tab.see("The topic old does not exist.");
   await cluster.shell(await tab.command());
   await cluster.shell(`${command} --yes`);
+});
+
+test("a pattern selects topics, which are downloaded, closed and deleted together", async (t) => {
+  for (const name of ["tmp-a", "tmp-b", "tmp-kept", "my-tmp-c"])
+    await cluster.api("PUT", `/v1/topics/${name}`, { queues: 1 });
+  await cluster.api("PUT", "/v1/buses/kept", { topic: "tmp-kept" });
+  await cluster.api("PUT", "/v1/archives/kept", { bus: "kept", retentionDays: 1 });
+  for (const name of ["tmp-a", "tmp-kept"]) await cluster.cli(["pub", name, "one"]);
+  await until("the list", async () => (await cluster.api("GET", "/v1/topics?q=tmp-")).total === 4);
+  const tab = await open(t, cluster, "#/topics?q=TMP-*");
+  await tab.see("3 in total");
+  const [file] = await Promise.all([tab.page.waitForEvent("download"), tab.click("Download CSV")]);
+  const lines = (await readFile(await file.path(), "utf8")).trim().split("\r\n");
+  assert.deepEqual(
+    lines.map((line) => line.split(",")[0]),
+    ["name", "tmp-a", "tmp-b", "tmp-kept"],
+  );
+
+  await tab.click("Select tmp-b");
+  await tab.audit("topics-selected");
+  await tab.click("Change access");
+  await tab.see("Sends to 1 topic will fail.");
+  await cluster.shell(`${await tab.command()} --dry-run`);
+  await tab.click("Save");
+  await tab.see("Changed 1 topic.");
+  assert.equal((await cluster.api("GET", "/v1/topics/tmp-b")).access, "read");
+
+  await tab.click("Select tmp-a");
+  await tab.click("Select all 3");
+  await tab.see("3 selected");
+  await tab.click("Delete");
+  await tab.see("1 topic cannot be part of this change.");
+  await tab.see("1 topic received messages in the last five minutes.");
+  await tab.fill("Type 3 to confirm", "3");
+  assert.equal(await tab.control("Delete").getAttribute("aria-disabled"), "true");
+  await tab.audit("topics-delete");
+  await tab.click("Leave out");
+  await tab.fill("Type 2 to confirm", "2");
+  await tab.see("Deletes 1 message in 2 topics.");
+  const refuse = (route) =>
+    route.request().method() === "DELETE"
+      ? route.fulfill({ status: 503, json: { error: "no master" } })
+      : route.fallback();
+  await tab.page.route("**/v1/topics/tmp-b", refuse);
+  await tab.enter();
+  await tab.see("The change failed for 1 of 2 topics, and only these remain selected. tmp-b: No master");
+  await tab.page.unroute("**/v1/topics/tmp-b");
+  await tab.fill("Type 1 to confirm", "1");
+  await tab.enter();
+  await tab.see("Deleted 1 topic.");
+  assert.deepEqual((await names()).filter((name) => name.includes("tmp-")).sort(), ["my-tmp-c", "tmp-kept"]);
+});
+
+test("a pattern matches whole names, and a spreadsheet reads every name as text", async () => {
+  const { matches } = await importSource("topics/pattern.ts");
+  const matching = (pattern) => ["a", "aa", "ab", "a|b", "Bab"].filter((name) => matches(pattern, name));
+  assert.deepEqual(["a*a", "*ab", "a*|*", "*.*"].map(matching), [["aa"], ["ab", "Bab"], ["a|b"], []]);
+
+  const { topicsCsv } = await importSource("topics/csv.ts");
+  const cell = (name) => topicsCsv([{ name }])[1].split(",")[0];
+  for (const name of ["-1", "-cmd|calc", "007", "1e5", "2024-01", "MAR-1", "1-Mar", "50%", "true"])
+    assert.equal(cell(name), `'${name}`);
+  for (const name of ["orders", "2fa-codes", "%DLQ%billing", "markets"]) assert.equal(cell(name), name);
 });
 
 test("a rule and a flow appear among the groups of a topic under their own names and states", async (t) => {

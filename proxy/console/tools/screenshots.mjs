@@ -36,7 +36,7 @@ await shoot("messages", "#/topics/orders", "dark", async (tab) => {
 await shoot("flow", "#/flows/sales-by-country/edit", "light", (tab) =>
   tab.page.locator(".strip button").first().waitFor(),
 );
-await shoot("graph", "#/catalog?tab=graph&focus=bus:orders", "light", (tab) => tab.page.locator(".graph").waitFor());
+await shoot("graph", "#/graph?focus=bus:orders", "light", (tab) => tab.page.locator(".graph").waitFor());
 
 await closeBrowser();
 stopAll();

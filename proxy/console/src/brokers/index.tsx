@@ -1,44 +1,13 @@
 // The brokers and the other servers of the cluster.
 import { Server } from "lucide-preact";
-import {
-  can,
-  common,
-  Empty,
-  Freshness,
-  format,
-  get,
-  href,
-  ListCard,
-  Page,
-  type PageProps,
-  param,
-  Tabs,
-  usePagedList,
-} from "../kit";
+import { can, common, Empty, Freshness, format, get, href, ListCard, Page, type PageProps, usePagedList } from "../kit";
 import { BrokerPage } from "./Broker";
-import { Changes } from "./Changes";
 import { Disk, type Group, GroupState, masterOf } from "./parts";
 import { Servers } from "./Servers";
 import { t } from "./texts";
 
 export default function Brokers({ path: [name] }: PageProps) {
-  if (name) return <BrokerPage key={name} name={name} />;
-  return param("tab") === "changes" ? (
-    <Page title={common.pages.brokers}>
-      <BrokerTabs current="changes" />
-      <Changes />
-    </Page>
-  ) : (
-    <BrokerList />
-  );
-}
-
-function BrokerTabs({ current }: { current: string }) {
-  const tabs = [
-    { id: "servers", label: t.servers, href: href(["brokers"]) },
-    { id: "changes", label: t.changes, href: href(["brokers"], { tab: "changes" }) },
-  ];
-  return <Tabs current={current} tabs={tabs} />;
+  return name ? <BrokerPage key={name} name={name} /> : <BrokerList />;
 }
 
 function BrokerList() {
@@ -53,7 +22,6 @@ function BrokerList() {
       : t.inSyncOf(replicas.filter(({ inSync }) => inSync).length, replicas.length);
   return (
     <Page title={common.pages.brokers} actions={<Freshness query={list} />}>
-      <BrokerTabs current="servers" />
       <ListCard<Group>
         list={list}
         label={common.pages.brokers}

@@ -11,6 +11,7 @@ import {
   get,
   ListCard,
   language,
+  narrow,
   param,
   type Schema,
   Select,
@@ -22,7 +23,7 @@ import {
 import { findingInChinese } from "../texts/catalogServer.zh";
 import { channelHref, graphHref, listHref, typeHref } from "./links";
 import { sampleNow, typeLabel } from "./model";
-import { Name, OwnerFilter, Unknown } from "./parts";
+import { ChannelName, Name, OwnerFilter, Unknown } from "./parts";
 import { t } from "./texts";
 
 type Finding = Schema<"CatalogFinding">;
@@ -40,7 +41,7 @@ const TONES: Partial<Record<Kind, Tone>> = {
 
 /** The page on which the cause can be seen or removed. */
 function causeHref({ kind, channel, type }: Finding): string {
-  if (!channel) return listHref(kind === "possibleLoop" ? "graph" : "services");
+  if (!channel) return kind === "possibleLoop" ? graphHref() : listHref("services");
   if (kind === "loop" || kind === "possibleLoop" || kind === "unsentType") return graphHref(channel);
   if (type == null) return channelHref(channel);
   return typeHref(channel, type, kind === "schemaMismatch" ? "schema" : undefined);
@@ -60,10 +61,26 @@ export function Findings() {
     get("/v1/catalog/findings", { query: { ...parameters, owner, channel, ignore }, signal }),
   );
   const sample = useAction(() => sampleNow(channel));
-  const columns: Column<Finding>[] = [
-    { title: t.finding, cell: ({ kind }) => <Badge tone={TONES[kind]}>{t.findingKinds[kind]}</Badge> },
-    { title: t.type, cell: ({ type }) => (type == null ? <Unknown /> : <Name>{typeLabel(type)}</Name>) },
-    { title: t.channel, optional: true, class: "muted", cell: (row) => <Name>{row.channel ?? <Unknown />}</Name> },
+  const columns: (Column<Finding> | false)[] = [
+    {
+      title: t.finding,
+      class: narrow.value ? "lines" : undefined,
+      cell: ({ kind, type }) => (
+        <>
+          <Badge tone={TONES[kind]}>{t.findingKinds[kind]}</Badge>
+          {narrow.value && type != null && (
+            <p class="clip">
+              <Name>{typeLabel(type)}</Name>
+            </p>
+          )}
+        </>
+      ),
+    },
+    !narrow.value && {
+      title: t.type,
+      cell: ({ type }) => (type == null ? <Unknown /> : <Name>{typeLabel(type)}</Name>),
+    },
+    { title: t.channel, optional: true, class: "muted", cell: (row) => <ChannelName name={row.channel} /> },
     { title: t.details, class: "fill lines", cell: sentence },
     { title: t.owner, optional: true, cell: (row) => <Name>{row.owner ?? <Unknown />}</Name> },
   ];
@@ -71,7 +88,7 @@ export function Findings() {
     <>
       {channel && (
         <Button label={t.remove(channel)} onClick={() => setParams({ channel: null, after: null })}>
-          <Name>{channel}</Name>
+          <ChannelName name={channel} />
           <X class="icon" aria-hidden="true" />
         </Button>
       )}

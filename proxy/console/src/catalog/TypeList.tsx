@@ -29,8 +29,8 @@ import {
   usePagedList,
 } from "../kit";
 import { channelHref, serviceHref, teamHref, typeHref } from "./links";
-import { declare, declareCommand, onChannel, typeKey, typeLabel } from "./model";
-import { Name, OwnerField, OwnerFilter, TypeState, Unknown, useNames, useValues } from "./parts";
+import { declare, declareCommand, nameOf, onChannel, typeKey, typeLabel } from "./model";
+import { ChannelName, Name, OwnerField, OwnerFilter, TypeState, Unknown, useNames, useValues } from "./parts";
 import { t } from "./texts";
 
 const HITS_MAX = 100;
@@ -54,14 +54,20 @@ export function Types() {
   );
 }
 
-export function TypeList(props: { channel?: string; owner?: string; filter?: boolean; empty: ComponentChildren }) {
+export function TypeList(props: {
+  channel?: string;
+  owner?: string;
+  filter?: boolean;
+  tools?: ComponentChildren;
+  empty: ComponentChildren;
+}) {
   const { channel, owner } = props;
   const list = usePagedList(["types", channel, owner], (parameters, signal) =>
     get("/v1/catalog/types", { query: { ...parameters, channel, owner }, signal }),
   );
   const columns: (Column<Schema<"CatalogType">> | false)[] = [
     { title: t.type, sort: "name", cell: (row) => <Name>{typeLabel(row.type)}</Name> },
-    !channel && { title: t.channel, class: "muted", cell: (row) => <Name>{row.channel}</Name> },
+    !channel && { title: t.channel, class: "muted", cell: (row) => <ChannelName name={row.channel} /> },
     { title: t.summary, optional: true, class: "muted fill", cell: (row) => <Name>{row.summary}</Name> },
     { title: t.owner, sort: "owner", optional: true, cell: (row) => <Name>{row.owner ?? <Unknown />}</Name> },
     { title: t.state, optional: true, cell: (row) => <TypeState state={row.state} /> },
@@ -80,6 +86,7 @@ export function TypeList(props: { channel?: string; owner?: string; filter?: boo
     <ListCard
       list={list}
       filter={props.filter ? common.filter : false}
+      tools={props.tools}
       label={t.lists.types}
       columns={columns}
       rowKey={typeKey}
@@ -98,9 +105,12 @@ function Hits({ q }: { q: string }) {
   const hits = useGet("/v1/catalog/search", { query: { q, limit: HITS_MAX } }, { keep: true, delayMs: 120 });
   const { total = 0, missing } = hits.data ?? {};
   const columns: Column<Schema<"CatalogHit">>[] = [
-    { title: t.name, cell: (hit) => <Name>{typeLabel(hit.name)}</Name> },
+    {
+      title: t.name,
+      cell: (hit) => <Name>{hit.kind === "channel" ? nameOf(hit.channel ?? hit.name) : typeLabel(hit.name)}</Name>,
+    },
     { title: t.kind, optional: true, class: "muted", cell: (hit) => t.hitKinds[hit.kind] },
-    { title: t.channel, class: "muted", cell: (hit) => <Name>{hit.channel ?? format.UNKNOWN}</Name> },
+    { title: t.channel, class: "muted", cell: (hit) => <ChannelName name={hit.channel} /> },
     { title: t.owner, optional: true, cell: (hit) => <Name>{hit.owner ?? <Unknown />}</Name> },
     { title: t.matchingFields, class: "mono fill", cell: (hit) => hit.fields.join(", ") },
   ];

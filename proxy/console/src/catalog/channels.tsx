@@ -1,6 +1,6 @@
-// The list of topics and buses, and the page of one.
-import { Layers, Network, Trash2 } from "lucide-preact";
-import { useState } from "preact/hooks";
+// The list of topics and buses, and the part of a topic's page that the catalogue provides.
+import { Layers, Trash2 } from "lucide-preact";
+import { useEffect, useState } from "preact/hooks";
 import {
   Button,
   Card,
@@ -10,13 +10,17 @@ import {
   Field,
   format,
   get,
+  go,
   href,
   ListCard,
   Loaded,
   Menu,
   Notice,
   Page,
+  type Query,
+  route,
   type Schema,
+  Skeleton,
   TextArea,
   usePagedList,
   useQuery,
@@ -24,11 +28,12 @@ import {
 import { type Pair, repeatedName } from "../messages/PairList";
 import { ExportMenu } from "./documents";
 import { EditableCard, type FormProps } from "./EditableCard";
-import { findChannel } from "./find";
-import { channelHref, graphHref, listHref } from "./links";
-import { declaring, editable, onChannel } from "./model";
+import { type Entry, findTopic } from "./find";
+import { aboutHref, listHref } from "./links";
+import { declaring, editable, nameOf, onChannel } from "./model";
 import { Prose } from "./Prose";
 import {
+  ChannelName,
   DeleteDeclaration,
   Labels,
   LabelsField,
@@ -48,7 +53,7 @@ type Channel = Schema<"CatalogChannel">;
 export function ChannelList() {
   const list = usePagedList("channels", (query, signal) => get("/v1/catalog/channels", { query, signal }));
   const columns: Column<Channel>[] = [
-    { title: t.channel, sort: "name", cell: (row) => <Name>{row.channel}</Name> },
+    { title: t.channel, sort: "name", cell: (row) => <ChannelName name={row.channel} /> },
     {
       title: t.description,
       optional: true,
@@ -66,69 +71,82 @@ export function ChannelList() {
       label={t.lists.channels}
       columns={columns}
       rowKey={(row) => row.channel}
-      rowHref={(row) => channelHref(row.channel)}
+      rowHref={(row) => aboutHref(row.topic)}
       empty={<Empty icon={Layers}>{t.noChannels}</Empty>}
     />
   );
 }
 
-export function ChannelPage(props: { channel: string }) {
-  const query = useQuery(props.channel, (signal) => findChannel(props.channel, signal));
-  const channel = query.data?.channel ?? props.channel;
-  const [isDeleting, setDeleting] = useState(false);
-  const row = query.data;
-  const actions = row && (
-    <>
-      <Button href={listHref("findings", { channel })}>{t.lists.findings}</Button>
-      <Button icon={Network} href={graphHref(channel)}>
-        {t.lists.graph}
-      </Button>
-      <ExportMenu channel={channel} />
-      {row.declaration && (
-        <Menu
-          items={[
-            { label: t.deleteDeclaration, icon: Trash2, ...declaring(channel), onClick: () => setDeleting(true) },
-          ]}
-        />
-      )}
-    </>
-  );
+/** Leads from `#/catalog/CHANNEL` to the page of the channel's topic. */
+export function ChannelRedirect({ channel }: { channel: string }) {
+  const query = useQuery(channel, (signal) => findTopic(channel, signal), { refreshMs: 0 });
+  const topic = query.data;
+  useEffect(() => {
+    if (topic) go(href(["topics", topic, "about"], Object.fromEntries(route.value.params)), { replace: true });
+  }, [topic]);
   return (
-    <Page title={channel} parent={parent()} actions={actions}>
-      {row ? (
-        <>
-          {row.other && <Notice tone="warn">{t.unlistedTypes(format.count(row.other.messages))}</Notice>}
-          <Registration row={row} />
-          <TypeList filter channel={channel} empty={<Empty>{t.channelHasNoTypes}</Empty>} />
-        </>
-      ) : (
-        <Card>
-          <Loaded query={query}>{() => <Empty icon={Layers}>{t.noSuchChannel(channel)}</Empty>}</Loaded>
-        </Card>
-      )}
-      {isDeleting && (
-        <DeleteDeclaration
-          list="channels"
-          name={channel}
-          query={{ channel: row?.declaration?.channel ?? channel }}
-          needs={onChannel("Update", channel)}
-          effect={t.deletesChannel}
-          onClose={() => setDeleting(false)}
-        />
-      )}
+    <Page title={nameOf(channel)} parent={parent()}>
+      <Card>
+        <Loaded query={query}>
+          {() => (topic ? <Skeleton /> : <Empty icon={Layers}>{t.noSuchChannel(channel)}</Empty>)}
+        </Loaded>
+      </Card>
     </Page>
   );
 }
 
-function Registration({ row }: { row: Channel }) {
-  const { owner, description, labels } = row.declaration ?? {};
+export function About({ query }: { query: Query<Entry> }) {
+  const [isDeleting, setDeleting] = useState(false);
+  const entry = query.data;
+  if (!entry) {
+    return (
+      <Card>
+        <Loaded query={query}>{() => null}</Loaded>
+      </Card>
+    );
+  }
+  const { channel, row } = entry;
+  const empty = <Empty>{t.channelHasNoTypes}</Empty>;
+  const remove = { label: t.deleteDeclaration, icon: Trash2, ...declaring(channel), onClick: () => setDeleting(true) };
+  const tools = (
+    <>
+      <Button href={listHref("findings", { channel })}>{t.lists.findings}</Button>
+      <ExportMenu channel={channel} />
+      {row?.declaration && <Menu items={[remove]} />}
+    </>
+  );
+  return (
+    <Loaded query={query}>
+      {() => (
+        <>
+          {row?.other && <Notice tone="warn">{t.unlistedTypes(format.count(row.other.messages))}</Notice>}
+          <Registration entry={entry} />
+          {row ? <TypeList filter channel={channel} tools={tools} empty={empty} /> : <Card>{empty}</Card>}
+          {isDeleting && (
+            <DeleteDeclaration
+              list="channels"
+              name={nameOf(channel)}
+              query={{ channel: row?.declaration?.channel ?? channel }}
+              needs={onChannel("Update", channel)}
+              effect={t.deletesChannel}
+              onClose={() => setDeleting(false)}
+            />
+          )}
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function Registration({ entry: { channel, row } }: { entry: Entry }) {
+  const { owner, description, labels } = row?.declaration ?? {};
   return (
     <EditableCard
       title={t.registration}
       editLabel={t.editRegistration}
       list="channels"
-      stored={editable(row.channel, row.declaration)}
-      subject={row}
+      stored={editable(channel, row?.declaration)}
+      subject={{ declaration: row?.declaration }}
       form={RegistrationForm}
     >
       {description && <Prose text={description} />}
@@ -136,15 +154,14 @@ function Registration({ row }: { row: Channel }) {
         facts={[
           [t.owner, <Owner name={owner} />],
           [t.labels, <Labels labels={labels} />],
-          [t.storedIn, <Name to={href(["topics", row.topic])}>{row.topic}</Name>],
-          [t.rate, format.rate(row.traffic?.perSecond)],
+          [t.nameInApi, <code key="">{channel}</code>],
         ]}
       />
     </EditableCard>
   );
 }
 
-function RegistrationForm({ subject: { declaration }, wrap }: FormProps & { subject: Channel }) {
+function RegistrationForm({ subject: { declaration }, wrap }: FormProps & { subject: Partial<Channel> }) {
   const [form, bind] = useValues(() => ({
     owner: declaration?.owner ?? "",
     description: declaration?.description ?? "",

@@ -3,10 +3,9 @@ import { Plus, Upload } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { Button, can, common, Page, type PageProps, param, Tabs } from "../kit";
 import { t as documents } from "../texts/documents";
-import { ChannelList, ChannelPage } from "./channels";
+import { ChannelList, ChannelRedirect } from "./channels";
 import { ExportMenu, ImportDialog } from "./documents";
 import { Findings } from "./Findings";
-import { GraphView } from "./graph/GraphView";
 import { listHref } from "./links";
 import { declarationsOff, declaring } from "./model";
 import { ServiceDialog } from "./ServiceDialog";
@@ -22,7 +21,6 @@ const LISTS = {
   services: ServiceList,
   teams: TeamList,
   findings: Findings,
-  graph: GraphView,
 };
 type ListName = keyof typeof LISTS;
 
@@ -32,7 +30,7 @@ export default function Catalog({ path }: PageProps) {
   if (first === undefined) return <Lists />;
   if (first === "services" && second) return <ServicePage key={key} name={second} />;
   if (first === "teams" && second) return <TeamPage key={key} name={second} />;
-  return second ? <TypePage key={key} channel={first} type={type} /> : <ChannelPage key={key} channel={first} />;
+  return second ? <TypePage key={key} channel={first} type={type} /> : <ChannelRedirect key={key} channel={first} />;
 }
 
 function Lists() {

@@ -3,7 +3,11 @@ import { href, type Params } from "../frame/router";
 
 export const listHref = (tab?: string, params?: Params) => href(["catalog"], { tab, ...params });
 
-export const channelHref = (channel: string) => href(["catalog", channel]);
+/** A channel has the page of its topic. The address of a bus leads there when its topic has been looked up. */
+export const channelHref = (channel: string) =>
+  channel.startsWith("topic:") ? aboutHref(channel.slice("topic:".length)) : href(["catalog", channel]);
+
+export const aboutHref = (topic: string) => href(["topics", topic, "about"]);
 
 /** The type of messages without a tag is empty, so its address ends after `types/`. */
 export const typeHref = (channel: string, type: string, tab?: string, params?: Params) =>
@@ -13,4 +17,4 @@ export const serviceHref = (name: string) => href(["catalog", "services", name])
 
 export const teamHref = (name: string) => href(["catalog", "teams", name]);
 
-export const graphHref = (focus: string, type?: string) => listHref("graph", { focus, type });
+export const graphHref = (focus?: string, type?: string) => href(["graph"], { focus, type });

@@ -19,7 +19,7 @@ import {
 } from "../kit";
 import { type Pair, PairList } from "../messages/PairList";
 import { channelHref, listHref, serviceHref, teamHref, typeHref } from "./links";
-import { type DeclarationList, typeLabel } from "./model";
+import { type DeclarationList, isBus, nameOf, typeLabel } from "./model";
 import { t } from "./texts";
 import "./catalog.css";
 
@@ -47,7 +47,19 @@ export const Owner = ({ name }: Optional) => (name ? <Name to={teamHref(name)}>{
 
 export const ServiceLink = ({ name }: Optional) => (name ? <Name to={serviceHref(name)}>{name}</Name> : <Unknown />);
 
-export const ChannelLink = ({ name }: Optional) => (name ? <Name to={channelHref(name)}>{name}</Name> : <Unknown />);
+/** A topic or bus under the name that it has on the other pages, without the prefix that the API needs. */
+export function ChannelName({ name, to }: Optional & { to?: string }) {
+  if (!name) return <Unknown />;
+  return (
+    <>
+      <Name to={to}>{nameOf(name)}</Name> {isBus(name) && <Badge>{t.nodeKinds.bus}</Badge>}
+    </>
+  );
+}
+
+export const ChannelLink = ({ name }: Optional) => (
+  <ChannelName name={name} to={name ? channelHref(name) : undefined} />
+);
 
 export function TypeLink({ channel, type }: { channel: string; type: string }) {
   return <Name to={typeHref(channel, type)}>{typeLabel(type)}</Name>;
@@ -135,7 +147,8 @@ export function DeleteDeclaration(props: {
       run={() => request("DELETE", route, { query })}
       onDone={() => {
         toast(t.deleted(name));
-        go(listHref(list === "types" ? undefined : list), { replace: true });
+        // The page of a topic does not depend on its declaration.
+        if (list !== "channels") go(listHref(list === "types" ? undefined : list), { replace: true });
       }}
       onClose={props.onClose}
     />

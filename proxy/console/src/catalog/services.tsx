@@ -24,7 +24,7 @@ import { findService } from "./find";
 import { channelHref, graphHref, listHref, serviceHref, typeHref } from "./links";
 import { declaring, typeKey, typeLabel } from "./model";
 import { Prose } from "./Prose";
-import { DeleteDeclaration, Name, Owner, parent, Unknown } from "./parts";
+import { ChannelName, DeleteDeclaration, Name, Owner, parent, Unknown } from "./parts";
 import { CLAIMS, covers, ServiceDialog, type TypeRef } from "./ServiceDialog";
 import { t } from "./texts";
 
@@ -127,7 +127,7 @@ function Uses({ title, declared, observed }: { title: string; declared: TypeRef[
   };
   const columns: Column<TypeRef>[] = [
     { title: t.type, cell: ({ type }) => <Name>{type == null ? t.allTypes : typeLabel(type)}</Name> },
-    { title: t.channel, class: "muted fill", cell: ({ channel }) => <Name>{channel}</Name> },
+    { title: t.channel, class: "muted fill", cell: ({ channel }) => <ChannelName name={channel} /> },
     { title: t.state, cell: state },
   ];
   const rows = [...observed, ...unseen];

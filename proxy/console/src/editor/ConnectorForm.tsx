@@ -1,6 +1,7 @@
 // The form of a source or a target, generated from the description of its type.
 
-import { href, Loaded, Notice } from "../kit";
+import { Loaded, Notice } from "../kit";
+import { resourceHref } from "../resources/links";
 import { connectorDescription, parameterDescription } from "../texts/connectors";
 import { type Connector, connectorOf, type Parameter, prefixOf, type Role, useCatalog } from "./catalog";
 import { Scope, useValue } from "./draft";
@@ -69,7 +70,7 @@ export function ConnectionChoice(props: { of?: Role; type: string; offersNew?: b
   const hint = props.offersNew && (
     <>
       {t.connectionHint}{" "}
-      <a class="link" href={href(["rules"], { tab: "connections", create: true, type: usual })}>
+      <a class="link" href={resourceHref("connections", { create: true, type: usual })}>
         {t.newConnection}
       </a>
     </>
@@ -78,7 +79,8 @@ export function ConnectionChoice(props: { of?: Role; type: string; offersNew?: b
 }
 
 /** Shows the parts of a sentence that stand in backticks as code. */
-const withCode = (text: string) => text.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part));
+export const withCode = (text: string) =>
+  text.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part));
 
 function hintOf(role: Role, connector: Connector, parameter: Parameter) {
   const { kind, required, constant, minimum, maximum } = parameter;

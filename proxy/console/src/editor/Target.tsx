@@ -53,7 +53,7 @@ export function unfinishedTarget(targets: Json | undefined): Mistake | undefined
 }
 
 /** A target whose name differs from those of the others. */
-export function newTarget(others: readonly Json[], type: Type): JsonObject {
+export function newTarget(others: readonly Json[], type: string): JsonObject {
   const taken = others.map((other) => get(other, ["name"]));
   let number = others.length + 1;
   while (taken.includes(`target-${number}`)) number++;

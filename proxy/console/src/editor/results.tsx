@@ -22,8 +22,8 @@ export type TargetRequest = Schema<"RequestPreview">;
 
 const FATE_ICONS = { passed: Check, dropped: Minus, failed: X, absent: undefined };
 const LINE_MAX = 200;
-/** The headers and properties that every delivery has. */
-const ADDED = /^((ce|eb)[-_]|uniq_key$|idempotency-key$)/i;
+/** The headers and properties that every delivery has, except for the event's attributes in an HTTP request. */
+const ADDED = /^(ce_|ce-eb|eb[-_]|uniq_key$|idempotency-key$)/i;
 
 /** One small button for each sample message, which shows its fate and chooses it. */
 export function Strip({ fates, chosen, onChoose }: { fates: readonly Fate[] } & Choosing) {
@@ -163,6 +163,8 @@ interface SampleProps extends Choosing {
   onExample: (event: JsonObject | undefined) => void;
   onRefresh: () => void;
   refreshLabel?: string;
+  /** Describes a sample of other stored messages than the newest. */
+  title?: string;
   /** The attribute that an example may set besides its data. */
   attribute: "type" | "tags";
   /** The sentence for a source without messages. */
@@ -175,7 +177,9 @@ export function Sample({ events, chosen, onChoose, isExample, onExample, ...prop
   const current = events[chosen];
   return (
     <>
-      <ResultHead title={isExample ? t.yourExample : events.length ? t.newest(events.length) : props.none}>
+      <ResultHead
+        title={isExample ? t.yourExample : events.length ? (props.title ?? t.newest(events.length)) : props.none}
+      >
         <Button compact icon={PencilLine} onClick={() => setTyping(true)}>
           {t.tryExample}
         </Button>

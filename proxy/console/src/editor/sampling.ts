@@ -11,6 +11,8 @@ export const TYPING_MS = 250;
 export function useSampling(source: string) {
   const [round, setRound] = useState(0);
   const [example, setExample] = useState<JsonObject>();
+  // Stored events that replace the newest ones, until the source changes or the user refreshes the sample.
+  const [loaded, setLoaded] = useState<{ source: string; round: number; events: JsonObject[] }>();
   const [choice, setChoice] = useState<{ of: object; index: number }>();
   // The first answer with messages sets the time, and later requests ask for the messages before it.
   const pin = useMemo<{ untilMs?: number }>(() => ({}), [source, round, example]);
@@ -19,6 +21,12 @@ export function useSampling(source: string) {
     pin,
     example,
     setExample,
+    loaded: loaded?.source === source && loaded.round === round ? loaded.events : undefined,
+    load: (events: JsonObject[]) => {
+      setLoaded({ source, round: round + 1, events });
+      setExample(undefined);
+      setRound(round + 1);
+    },
     refresh: () => setRound(round + 1),
     /** The index of the message that the user chose, if any. */
     picked: choice?.of === pin ? choice.index : undefined,

@@ -15,9 +15,10 @@ export default function Flows({ path: [name, tab] }: PageProps) {
   if (name === "new" && tab === undefined) {
     const [from, topic, bus] = [param("from"), param("topic"), param("bus")];
     if (from) return <SavedEditor key={`copy ${from}`} name={from} copies />;
-    const source = bus ? { type: "bus", config: { bus } } : { type: "rocketmq", config: { topic: topic || undefined } };
-    const key = `new flow ${topic} ${bus}`;
-    return <Editor key={key} draftKey={key} initial={{ source, steps: [], targets: [newTarget([], "rocketmq")] }} />;
+    const [type, target] = [param("source") || "rocketmq", param("target") || "rocketmq"];
+    const source = bus ? { type: "bus", config: { bus } } : { type, config: { topic: topic || undefined } };
+    const key = `new flow ${topic} ${bus} ${type} ${target}`;
+    return <Editor key={key} draftKey={key} initial={{ source, steps: [], targets: [newTarget([], target)] }} />;
   }
   return tab === "edit" ? <SavedEditor key={name} name={name} /> : <Detail key={name} name={name} tab={tab} />;
 }

@@ -1,7 +1,7 @@
 // The side bar: the search button, the pages with their counts, and the user. On a narrow screen it is a menu.
 import { Eye, LogIn, LogOut, Menu, Search, ShieldOff, X } from "lucide-preact";
 import { Fragment } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { Button, classes, format, href, route, type Schema, session, useGet } from "../kit";
 import { overviewCounts } from "../overview/counts";
 import { openSearch } from "../search/Search";
@@ -15,6 +15,14 @@ const COUNTS_REFRESH_MS = 15_000;
 export function SideBar({ current, onSkip }: { current: string; onSkip: () => void }) {
   const [open, setOpen] = useState(false);
   useEffect(() => setOpen(false), [route.value]);
+  // In a low window, the list of pages scrolls.
+  const list = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    const [frame, link] = [list.current, list.current?.querySelector<HTMLElement>("[aria-current]")];
+    if (!frame || !link) return;
+    const lowest = link.offsetTop + link.offsetHeight + 2 - frame.clientHeight;
+    frame.scrollTop = Math.min(Math.max(frame.scrollTop, lowest), link.offsetTop - 2);
+  }, [current, open]);
   const own = useGet("/v1/overview", current === "overview" ? null : { query: { period: "1m" } }, {
     refreshMs: COUNTS_REFRESH_MS,
   });
@@ -53,7 +61,7 @@ export function SideBar({ current, onSkip }: { current: string; onSkip: () => vo
         {t.searchShort}
         <kbd class="end">{/Mac|iPhone|iPad/.test(navigator.userAgent) ? "⌘ K" : "Ctrl K"}</kbd>
       </Button>
-      <div class="side-pages">
+      <div ref={list} class="side-pages">
         {pages.map((page, index) => (
           <Fragment key={page.id}>
             {page.section && page.section !== pages[index - 1]?.section && <p>{t.sections[page.section]}</p>}

@@ -40,6 +40,13 @@ export function switchTheme() {
   theme.value = chosen;
 }
 
+const narrowScreen = matchMedia("(max-width: 640px)");
+/** Whether the screen is as narrow as that of a phone. */
+export const narrow = signal(narrowScreen.matches);
+narrowScreen.addEventListener("change", () => {
+  narrow.value = narrowScreen.matches;
+});
+
 effect(() => {
   document.documentElement.lang = locale.value;
   document.documentElement.dataset.theme = theme.value;

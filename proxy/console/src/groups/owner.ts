@@ -1,5 +1,6 @@
 // Rules and flows store their positions in consumer groups. The pages show such a group under its owner's name.
 import { get, href, useQuery } from "../kit";
+import { resourceHref } from "../resources/links";
 import { t } from "./texts";
 
 export interface Owner {
@@ -20,8 +21,8 @@ export function ownerOf(group: string): Owner | undefined {
   const [prefix, bus, rule, last] = group.replaceAll("|", ".").split("%");
   if (prefix !== "EVENTBRIDGE" || !bus) return undefined;
   if (rule) return { kind: "rule", name: rule, bus, target: last, href: href(["rules", bus, rule]) };
-  if (last) return { kind: "replay", name: last, href: href(["rules"], { tab: "replays", bus, name: last }) };
-  return { kind: "bus", name: bus, href: href(["rules"], { tab: "buses", name: bus }) };
+  if (last) return { kind: "replay", name: last, href: resourceHref("replays", { bus, name: `${bus}/${last}` }) };
+  return { kind: "bus", name: bus, href: resourceHref("buses", { name: bus }) };
 }
 
 /** The name of a group, or that of its owner: "Rule large-orders". */

@@ -18,16 +18,18 @@ type Props<Row> = Omit<TableProps<Row>, "rows" | "sort" | "onSort"> & {
   tools?: ComponentChildren;
   /** The `Empty` to show when the unfiltered list has no rows. */
   empty: ComponentChildren;
+  /** The sentence for a filter without results. */
+  noMatch?: string;
 };
 
-export function ListCard<Row>({ list, filter = t.filter, tools, empty, ...table }: Props<Row>) {
+export function ListCard<Row>({ list, filter = t.filter, tools, empty, noMatch, ...table }: Props<Row>) {
   const none = () => {
     if (list.previous)
       return <Empty action={<Button onClick={list.previous}>{t.previous}</Button>}>{t.pageEmpty}</Empty>;
     if (!list.q) return empty;
     return (
       <Empty icon={SearchX} action={<Button onClick={() => list.setQ("")}>{t.clearFilter}</Button>}>
-        {t.noMatch(list.q)}
+        {noMatch ?? t.noMatch(list.q)}
       </Empty>
     );
   };

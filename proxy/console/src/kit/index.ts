@@ -5,7 +5,7 @@ export * from "../api/query";
 export * from "../api/rates";
 export * from "../api/routes";
 export type { PageProps } from "../frame/pages";
-export { language, locale, save, saved, theme } from "../frame/preferences";
+export { language, locale, narrow, save, saved, theme } from "../frame/preferences";
 export * from "../frame/router";
 export { can, type Permission, refusal, session } from "../frame/session";
 export { t as common, texts } from "../texts";

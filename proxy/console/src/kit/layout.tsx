@@ -54,8 +54,19 @@ export interface Tab {
 }
 
 export function Tabs({ tabs, current }: { tabs: (Tab | false | null | undefined)[]; current: string }) {
+  // On a narrow screen the row scrolls, and the current tab must stay in view.
+  const row = useRef<HTMLElement>(null);
+  useLayoutEffect(() => {
+    const element = row.current as HTMLElement;
+    const observer = new ResizeObserver(() => {
+      const tab = element.querySelector<HTMLElement>("[aria-current]");
+      if (tab) element.scrollLeft = tab.offsetLeft - (element.clientWidth - tab.offsetWidth) / 2;
+    });
+    for (const part of [element, ...element.children]) observer.observe(part);
+    return () => observer.disconnect();
+  }, [current]);
   return (
-    <nav class="tabs" aria-label={t.tabs}>
+    <nav ref={row} class="tabs" aria-label={t.tabs}>
       {tabs.map(
         (tab) =>
           tab && (

@@ -9,8 +9,8 @@ import { plain } from "../editor/notations";
 import { VISIBLE } from "../editor/suggestions";
 import { t as shared } from "../editor/texts";
 import { Button, Card, Checkbox, Field, Select, useGet } from "../kit";
-import { connections } from "../rules/connections";
-import { SaveDialog } from "../rules/Resources";
+import { connections } from "../resources/connections";
+import { SaveDialog } from "../resources/Resources";
 import { t } from "./texts";
 import "./mirrors.css";
 

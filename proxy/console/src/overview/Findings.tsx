@@ -20,7 +20,8 @@ import { findingTexts, t } from "./texts";
 
 type Finding = Schema<"Finding">;
 const { sentence } = format;
-const SHOWN = 3;
+/** The overview shows this many findings in full, and counts the others. */
+export const SHOWN = 5;
 const ALL = href(["overview", "findings"]);
 
 export function FindingsCard({ findings }: { findings: Schema<"Findings"> }) {
@@ -32,12 +33,17 @@ export function FindingsCard({ findings }: { findings: Schema<"Findings"> }) {
   );
   const all = (
     <a class="link" href={ALL}>
-      {total > SHOWN ? t.all(format.count(total)) : t.passed(passed)}
+      {t.passed(passed)}
+    </a>
+  );
+  const more = (
+    <a class="link" href={ALL}>
+      {t.moreFindings(total - SHOWN)}
     </a>
   );
   return (
-    <Card class="attention" title={title} actions={total > 0 && all}>
-      {total === 0 ? <Healthy passed={passed} /> : <FindingList findings={items} />}
+    <Card class="attention" title={title} actions={total > 0 && all} footer={total > SHOWN && more}>
+      {total === 0 ? <Healthy passed={passed} /> : <FindingList findings={items.slice(0, SHOWN)} />}
     </Card>
   );
 }

@@ -13,6 +13,7 @@ import {
   Legend,
   Loaded,
   MissingBrokers,
+  narrow,
   Page,
   PeriodPicker,
   type Schema,
@@ -22,7 +23,7 @@ import {
   valuesOf,
 } from "../kit";
 import { overviewCounts } from "./counts";
-import { FindingsCard, FindingsPage } from "./Findings";
+import { FindingsCard, FindingsPage, SHOWN } from "./Findings";
 import { FirstSteps } from "./FirstSteps";
 import { BrokersCard, GroupsCard, TopicsCard } from "./tables";
 import { t } from "./texts";
@@ -58,7 +59,7 @@ function Overview() {
             <KeyFigures overview={overview} />
             <div class="columns overview">
               <Card title={t.throughput} note={t.perSecond} actions={<Legend series={series} />}>
-                <HistoryLines history={overview.history} series={series} height={236} />
+                <HistoryLines history={overview.history} series={series} height={plotHeight(overview.findings.total)} />
               </Card>
               <FindingsCard findings={overview.findings} />
             </div>
@@ -76,6 +77,12 @@ function Overview() {
       </Loaded>
     </Page>
   );
+}
+
+/** The plot grows with the findings beside it. It has the height of three. */
+function plotHeight(findings: number): number {
+  const further = narrow.value ? 0 : Math.max(0, Math.min(findings, SHOWN) - 3);
+  return 236 + further * 80 + (further > 0 && findings > SHOWN ? 44 : 0);
 }
 
 /** The first steps create one topic, and remain until the user has a group or a second topic. */

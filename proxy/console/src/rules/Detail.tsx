@@ -28,6 +28,7 @@ import {
   useGet,
   useQuery,
 } from "../kit";
+import { resourceHref } from "../resources/links";
 import { translated } from "../texts/reports";
 import { DeleteDialog, DisableDialog, ResumeDialog, ruleCommand, setState } from "./dialogs";
 import { Times } from "./Editor";
@@ -85,7 +86,7 @@ export function Detail({ id, tab = "overview" }: { id: RuleName; tab?: string })
             label: t.replay,
             icon: History,
             needs: ["Update", `Bus:${id.bus}`],
-            href: href(["rules"], { tab: "replays", bus: id.bus, rule: id.name, create: true }),
+            href: resourceHref("replays", { bus: id.bus, rule: id.name, create: true }),
           },
           {
             label: shared.duplicate,
@@ -107,7 +108,7 @@ export function Detail({ id, tab = "overview" }: { id: RuleName; tab?: string })
   const note = rule && (
     <span translate={false}>
       {rule.description ? `${textOf(rule.description)} · ` : ""}
-      <a class="link" href={href(["rules"], { tab: "buses", name: id.bus })}>
+      <a class="link" href={resourceHref("buses", { name: id.bus })}>
         {t.onBus(id.bus)}
       </a>
       {" · "}

@@ -6,7 +6,7 @@ import { roundedInRule } from "../editor/digits";
 import { type Draft, useDraft, useKeys, useValue } from "../editor/draft";
 import { EditorPage, showMistake } from "../editor/EditorPage";
 import { type SampleField, sampleFields } from "../editor/events";
-import { applyCommand, exact } from "../editor/exact";
+import { applyCommand, type Exact, exact } from "../editor/exact";
 import { Filter, filterSummary } from "../editor/Filter";
 import { Choice, literally, More, Pairs, Text } from "../editor/inputs";
 import { get, items, type Json, type JsonObject, type Mistake, stringify, textOf } from "../editor/json";
@@ -58,7 +58,7 @@ const places = (keys: string[]) => keys.map((key) => [key]);
 const only = (rule: JsonObject, keys: string[]): JsonObject => Object.fromEntries(keys.map((key) => [key, rule[key]]));
 
 /** Tries the whole draft. If a part is wrong, tries the parts before it, so that their results remain visible. */
-async function evaluate(draft: JsonObject, { pin, example }: Sampling, signal: AbortSignal): Promise<Outcome> {
+async function evaluate(draft: JsonObject, { pin, example, loaded }: Sampling, signal: AbortSignal): Promise<Outcome> {
   const outcome: Outcome = { mistake: unfinished(draft) };
   const selection = [...FILTER_KEYS, ...SCHEDULE_KEYS];
   for (const keys of [[...selection, "targets"], selection, []]) {
@@ -66,7 +66,7 @@ async function evaluate(draft: JsonObject, { pin, example }: Sampling, signal: A
     if (unfinished(rule)) continue;
     try {
       const { trials, untilMs } = await tryRule(rule, {
-        events: example && [example],
+        events: example ? [example] : loaded,
         limit: SAMPLE_SIZE,
         untilMs: pin.untilMs,
         signal,
@@ -144,6 +144,8 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
         isExample={sampling.example !== undefined}
         onExample={sampling.setExample}
         onRefresh={sampling.refresh}
+        title={sampling.loaded && t.loadedMatches(events.length)}
+        refreshLabel={sampling.loaded && t.useNewest}
         attribute="type"
         none={query.data?.trials ? t.busEmpty : shared.sampleMessages}
       />
@@ -189,7 +191,7 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
           at={[]}
           owns={places(FILTER_KEYS)}
           fields={parts.fields}
-          result={<Matches {...parts} definition={definition} />}
+          result={<Matches {...parts} definition={definition} onLoad={sampling.load} />}
         >
           <Filter />
         </Stage>
@@ -313,7 +315,9 @@ export function Times({ times }: { times: readonly string[] | undefined }) {
   );
 }
 
-function Matches({ trials, chosen, onChoose, definition }: Parts & { definition: JsonObject }) {
+type Counting = { definition: JsonObject; onLoad: (events: JsonObject[]) => void };
+
+function Matches({ trials, chosen, onChoose, definition, onLoad }: Parts & Counting) {
   const trial = trials[chosen];
   if (!trial) return <Hint>{shared.noSample}</Hint>;
   const fates = trials.map(({ explanation }): Fate => (explanation.matched ? "passed" : "dropped"));
@@ -324,15 +328,19 @@ function Matches({ trials, chosen, onChoose, definition }: Parts & { definition:
       </ResultHead>
       <p>{(trial.explanation.matched ? t.eventMatches : t.eventDoesNotMatch)(chosen + 1)}</p>
       {filterSummary(definition) !== "" && <Explained {...trial} />}
-      <DayCount key={stringify(only(definition, ["bus", ...FILTER_KEYS]))} definition={definition} />
+      <DayCount key={stringify(only(definition, ["bus", ...FILTER_KEYS]))} definition={definition} onLoad={onLoad} />
     </>
   );
 }
 
 /** Counting reads a day of events, so it runs only on request. */
-function DayCount({ definition }: { definition: JsonObject }) {
-  const [counted, setCounted] = useState<Pick<Schema<"RuleDryRun">, "events" | "matched" | "complete">>();
-  const options = { path: { bus: textOf(definition.bus) }, query: { limit: 1 }, json: only(definition, FILTER_KEYS) };
+function DayCount({ definition, onLoad }: Counting) {
+  const [counted, setCounted] = useState<Exact<Schema<"RuleDryRun">>>();
+  const options = {
+    path: { bus: textOf(definition.bus) },
+    query: { limit: SAMPLE_SIZE },
+    json: only(definition, FILTER_KEYS),
+  };
   const count = useAction(async () =>
     setCounted(await exact("POST", "/v1/buses/{bus}/dry-run", { ...options, signal: AbortSignal.timeout(60_000) })),
   );
@@ -343,6 +351,11 @@ function DayCount({ definition }: { definition: JsonObject }) {
       ) : (
         <Button compact busy={count.busy} onClick={count.run}>
           {t.countDay}
+        </Button>
+      )}
+      {counted && counted.samples.length > 0 && (
+        <Button compact onClick={() => onLoad(counted.samples.map(({ event }) => event))}>
+          {t.useMatches}
         </Button>
       )}
       <ErrorNote error={count.error} />

@@ -3,19 +3,12 @@
 import { BridgeOff } from "../editor/BridgeOff";
 import { isObject, tryParse } from "../editor/json";
 import { newTarget } from "../editor/Target";
-import { common, href, Loaded, Page, type PageProps, param, session, Tabs, useQuery } from "../kit";
-import { ArchivePage, archives } from "./archives";
-import { buses, replays } from "./buses";
-import { connections, destinations } from "./connections";
+import { common, href, Loaded, Page, type PageProps, param, session, useQuery } from "../kit";
 import { Detail } from "./Detail";
 import Editor from "./Editor";
 import { List, NewRule } from "./List";
 import { loadRule, type RuleName, writable } from "./model";
-import { NewResource, Resources } from "./Resources";
 import { t } from "./texts";
-import { webhooks } from "./webhooks";
-
-const RESOURCES = [buses, connections, destinations, webhooks, archives, replays];
 
 export default function Rules({ path: [bus, name, tab] }: PageProps) {
   if (!session.value?.features.events) return <BridgeOff title={common.pages.rules} />;
@@ -23,28 +16,15 @@ export default function Rules({ path: [bus, name, tab] }: PageProps) {
     const [id, key] = [{ bus, name }, `${bus}/${name}`];
     return tab === "edit" ? <SavedEditor key={key} id={id} /> : <Detail key={key} id={id} tab={tab} />;
   }
-  if (bus === "archive") return <ArchivePage key={param("name")} name={param("name")} />;
-  return bus === "new" ? <NewEditor /> : <Lists />;
+  return bus === "new" ? <NewEditor /> : <ListPage />;
 }
 
-function Lists() {
-  const resource = RESOURCES.find(({ list }) => list === param("tab"));
-  const tabs = RESOURCES.map(({ list }) => ({
-    id: list,
-    label: t.resources[list].title,
-    href: href(["rules"], { tab: list }),
-  }));
+function ListPage() {
   return (
-    <Page
-      title={common.pages.rules}
-      note={t.listNote}
-      actions={resource ? <NewResource primary resource={resource} /> : <NewRule primary bus={param("bus")} />}
-    >
-      <Tabs
-        current={resource?.list ?? "rules"}
-        tabs={[{ id: "rules", label: common.pages.rules, href: href(["rules"]) }, ...tabs]}
-      />
-      <div class="contents roomy">{resource ? <Resources key={resource.list} resource={resource} /> : <List />}</div>
+    <Page title={common.pages.rules} note={t.listNote} actions={<NewRule primary bus={param("bus")} />}>
+      <div class="contents roomy">
+        <List />
+      </div>
     </Page>
   );
 }
@@ -54,8 +34,8 @@ function NewEditor() {
   if (from) return <SavedEditor key={`${bus}/${from}`} id={{ bus, name: from }} copies />;
   const pattern = source ? { source: [source] } : tryParse(param("pattern"));
   const filter = isObject(pattern) ? { pattern } : { tags: param("tags") || undefined };
-  const key = `new rule ${bus} ${source}${param("pattern")}${param("tags")}`;
-  const initial = { bus, ...filter, targets: [newTarget([], "http")] };
+  const key = `new rule ${bus} ${source}${param("pattern")}${param("tags")}${param("target")}`;
+  const initial = { bus, ...filter, targets: [newTarget([], param("target") || "http")] };
   return <Editor key={key} draftKey={key} initial={initial} />;
 }
 

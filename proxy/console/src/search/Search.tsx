@@ -3,7 +3,7 @@ import "./search.css";
 import { signal } from "@preact/signals";
 import { Search as SearchIcon, X } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
-import { Button, classes, common, ErrorNote, go, MissingBrokers, Notice, useModal } from "../kit";
+import { Button, classes, common, ErrorNote, format, go, MissingBrokers, Notice, useModal } from "../kit";
 import { type Result, t, useResults } from "./results";
 
 const shown = signal(false);
@@ -40,7 +40,7 @@ function SearchDialog() {
   const [selected, setSelected] = useState<string | undefined>(undefined);
   const [entered, setEntered] = useState(false);
   const q = text.trim();
-  const { results, pending, settled, error, retry, missing, notSearched } = useResults(q);
+  const { results, pending, settled, error, retry, missing, notSearched, failed } = useResults(q);
   const index = Math.max(
     0,
     results.findIndex((result) => result.href === selected),
@@ -106,9 +106,12 @@ function SearchDialog() {
         ))}
       </div>
       <div role="status">
-        {results.length === 0 && !error && <p class="muted finder-none">{pending ? t.searching : t.nothing(q)}</p>}
+        {results.length === 0 && !error && failed.length === 0 && (
+          <p class="muted finder-none">{pending ? t.searching : t.nothing(q)}</p>
+        )}
         <ErrorNote error={error} retry={retry} />
         <MissingBrokers missing={missing} />
+        {failed.length > 0 && <Notice tone="warn">{t.failed(format.list(failed.map((kind) => t.kinds[kind])))}</Notice>}
         {notSearched > 0 && <Notice>{t.notSearched(notSearched)}</Notice>}
       </div>
       <p class="row wrap muted small finder-keys">

@@ -1,18 +1,7 @@
 // Finds pages, names and messages for the search box.
-import {
-  ArrowRightLeft,
-  Braces,
-  Layers,
-  type LucideIcon,
-  Mail,
-  Server,
-  Shield,
-  Split,
-  Users,
-  Workflow,
-} from "lucide-preact";
+import { Layers, type LucideIcon, Mail, Server, Users } from "lucide-preact";
 import { pages } from "../frame/pages";
-import { can, common, format, get, href, session, texts, useGet, useQuery } from "../kit";
+import { common, format, href, texts, useGet, useQuery } from "../kit";
 import frameEn from "../texts/frame.en";
 import en from "../texts/search.en";
 import zh from "../texts/search.zh";
@@ -25,11 +14,18 @@ const MATCHES_MAX = 50;
 const COPY = /^%(DLQ|RETRY)%([^+]+)/;
 const ONCE = { refreshMs: 0, delayMs: 100 };
 
+/** This code needs the texts of several areas, so it is not part of the first page. */
+const objects = () => import("./objects");
+
+export type Kind = keyof typeof t.kinds;
+
 export interface Result {
-  kind: keyof typeof t.kinds;
+  kind: Kind;
   icon: LucideIcon;
   name: string;
   note?: string;
+  /** Further words by which it is found. */
+  alias?: string;
   /** Whether the servers created the topic or group for their own use. */
   system?: boolean;
   href: string;
@@ -43,7 +39,11 @@ export function useResults(q: string) {
     ...ONCE,
     delayMs: 300,
   });
-  const others = useQuery(q && !forMessages ? q : null, (signal) => findOthers(q, signal), ONCE);
+  const wanted = Boolean(q) && !forMessages;
+  const whole = useQuery(wanted ? "lists" : null, async (signal) => (await objects()).loadLists(signal), {
+    refreshMs: 0,
+  });
+  const others = useQuery(wanted ? q : null, async (signal) => (await objects()).search(q, LIMIT, signal), ONCE);
   // The servers' own topics and groups repeat the names of users' objects, so they appear only when their name is typed.
   const isWanted = ({ name, system }: { name: string; system: boolean }) => !system || name.startsWith(q);
   const { topics = [], groups = [], brokers = [] } = names.data ?? {};
@@ -58,7 +58,8 @@ export function useResults(q: string) {
       const note = lag == null ? undefined : t.lag(format.count(lag));
       return { kind: "group", icon: Users, name, note, system, href: href(["groups", name]) };
     }),
-    ...(others.data ?? []),
+    ...(others.data?.results ?? []),
+    ...matching(whole.data?.results ?? [], q),
     ...brokers.map((name): Result => ({ kind: "broker", icon: Server, name, href: href(["brokers", name]) })),
   ];
   const found = (messages.data?.messages ?? [])
@@ -74,62 +75,34 @@ export function useResults(q: string) {
   const rank = ({ name, system }: Result) =>
     name === q ? 0 : system ? 3 : name.toLowerCase().startsWith(q.toLowerCase()) ? 1 : 2;
   const results = [...named.toSorted((a, b) => rank(a) - rank(b)), ...found];
-  const namesPending = names.loading || others.loading;
+  const namesPending = names.loading || others.loading || whole.loading;
   return {
     results,
     pending: namesPending || messages.loading,
     /** Whether the first result is final, so that Enter can open it. */
-    settled: results[0]?.name === q || (!namesPending && (named.length > 0 || !messages.loading)),
-    error: names.error ?? messages.error,
-    retry: () => [names, messages, others].map((query) => query.reload()),
+    settled: (results[0]?.name === q && !names.loading) || (!namesPending && (named.length > 0 || !messages.loading)),
+    error: names.error ?? messages.error ?? others.error ?? whole.error,
+    /** The kinds of objects whose lists failed. */
+    failed: [...(others.data?.failed ?? []), ...(whole.data?.failed ?? [])],
+    retry: () => [names, messages, others, whole].map((query) => query.reload()),
     missing: messages.data?.missing ?? names.data?.missing,
     notSearched: messages.data?.topicsNotSearched ?? 0,
   };
+}
+
+/** The shortest matching names of each kind. */
+function matching(all: Result[], q: string): Result[] {
+  const found = all.filter(({ name, alias }) => `${name} ${alias ?? ""}`.toLowerCase().includes(q.toLowerCase()));
+  return [...new Set(found.map(({ kind }) => kind))].flatMap((kind) =>
+    found
+      .filter((result) => result.kind === kind)
+      .sort((a, b) => a.name.length - b.name.length)
+      .slice(0, LIMIT),
+  );
 }
 
 function findPages(q: string): Result[] {
   return pages
     .filter(({ id }) => `${common.pages[id]} ${frameEn.pages[id]}`.toLowerCase().includes(q.toLowerCase()))
     .map(({ id, icon }) => ({ kind: "page", icon, name: common.pages[id], href: href([id]) }));
-}
-
-/** Rules, flows, mirrors, subjects and users have their own lists. A list that the user may not read contributes nothing. */
-async function findOthers(q: string, signal: AbortSignal): Promise<Result[]> {
-  const { features, accessControl } = session.value ?? {};
-  const query = { q, limit: LIMIT };
-  const rules = async () =>
-    (await get("/v1/rules", { query, signal })).items.map(
-      ({ name, bus }): Result => ({ kind: "rule", icon: Split, name, note: bus, href: href(["rules", bus, name]) }),
-    );
-  const whole = { query: { status: false, visible: true }, signal };
-  const matching = (all: { name: string }[]) =>
-    all
-      .map(({ name }) => name)
-      .filter((name) => name.toLowerCase().includes(q.toLowerCase()))
-      .toSorted((a, b) => a.length - b.length)
-      .slice(0, LIMIT);
-  const flows = async () =>
-    matching((await get("/v1/flows", whole)).flows).map(
-      (name): Result => ({ kind: "flow", icon: Workflow, name, href: href(["flows", name]) }),
-    );
-  const mirrors = async () =>
-    matching((await get("/v1/mirrors", whole)).mirrors).map(
-      (name): Result => ({ kind: "mirror", icon: ArrowRightLeft, name, href: href(["mirrors", name, "overview"]) }),
-    );
-  const users = async () =>
-    (await get("/v1/users", { query, signal })).items.map(
-      ({ name }): Result => ({ kind: "user", icon: Shield, name, href: href(["users", name]) }),
-    );
-  const subjects = async () =>
-    (await get("/v1/subjects", { query, signal })).items.map(
-      ({ name }): Result => ({ kind: "subject", icon: Braces, name, href: href(["schemas", name]) }),
-    );
-  const lists = await Promise.allSettled([
-    features?.events ? rules() : [],
-    features?.flows ? flows() : [],
-    features?.mirrors ? mirrors() : [],
-    features?.events ? subjects() : [],
-    accessControl && can(["Get", "Cluster"]) ? users() : [],
-  ]);
-  return lists.flatMap((list) => (list.status === "fulfilled" ? list.value : []));
 }

@@ -1,5 +1,5 @@
 // One subject: its settings, its versions and their differences.
-import { BookOpen, Plus, Settings, Trash2 } from "lucide-preact";
+import { Layers, Plus, Settings, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { channelHref } from "../catalog/links";
 import { Name } from "../catalog/parts";
@@ -81,7 +81,7 @@ export function SubjectPage({ name }: { name: string }) {
       {row.channel && (
         <Menu
           items={[
-            { label: common.showInCatalog, icon: BookOpen, href: channelHref(row.channel) },
+            { label: t.openTopic, icon: Layers, href: channelHref(row.channel) },
             versions.length > 0 && remove(row.liveVersions === 0),
           ]}
         />

@@ -1,17 +1,13 @@
 // The schema registry: the list at #/schemas, and a subject at #/schemas/SUBJECT.
 import { Braces, Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { Name } from "../catalog/parts";
 import { BridgeOff } from "../editor/BridgeOff";
 import {
   apiUrl,
-  Badge,
   Button,
-  type Column,
   CopyButton,
   common,
   Empty,
-  format,
   get,
   ListCard,
   Page,
@@ -20,8 +16,9 @@ import {
   session,
   usePagedList,
 } from "../kit";
+import { subjectColumns } from "./columns";
 import { VersionDialog } from "./dialogs";
-import { FORMATS, type Row, subjectHref, t } from "./model";
+import { subjectHref, t } from "./model";
 import { SubjectPage } from "./SubjectPage";
 
 export default function Schemas({ path: [name] }: PageProps) {
@@ -33,22 +30,6 @@ function List() {
   const list = usePagedList("subjects", (query, signal) => get("/v1/subjects", { query, signal }));
   const [creates, setCreates] = useState(false);
   const url = apiUrl("/v1/schema-registry");
-  const columns: Column<Row>[] = [
-    { title: t.subject, class: "fill", cell: (it) => <Name>{it.name}</Name> },
-    {
-      title: t.format,
-      cell: (it) =>
-        it.format ? (
-          <Name>{FORMATS[it.format]}</Name>
-        ) : (
-          <Badge>{it.deletedVersions ? t.deleted : t.onlySettings}</Badge>
-        ),
-    },
-    { title: t.version, number: true, cell: (it) => it.version ?? format.UNKNOWN },
-    { title: t.id, number: true, optional: true, class: "mono", cell: (it) => it.id ?? format.UNKNOWN },
-    { title: t.compatibility, optional: true, class: "mono", cell: (it) => it.compatibility },
-    { title: t.enforcement, optional: true, cell: (it) => t.enforce[it.enforce] },
-  ];
   const create = (
     <Button kind="primary" icon={Plus} onClick={() => setCreates(true)}>
       {t.create}
@@ -68,7 +49,7 @@ function List() {
       <ListCard
         list={list}
         label={common.pages.schemas}
-        columns={columns}
+        columns={subjectColumns()}
         tools={address}
         rowKey={(it) => it.name}
         rowHref={(it) => subjectHref(it.name)}

@@ -1,6 +1,4 @@
 export default {
-  servers: "Servers",
-  changes: "Recent changes",
   group: "Broker group",
   state: "State",
   states: { ok: "Serving", drained: "Drained", degraded: "Degraded", noMaster: "No master" },
@@ -103,19 +101,4 @@ export default {
   noControllers: "The brokers use no controller, so a failed master is not replaced automatically.",
   leader: "Leader",
   follower: "Follower",
-
-  filterChanges: "Filter by user, operation or object",
-  time: (zone: string) => `Time (${zone})`,
-  change: "Change",
-  kinds: { election: "New master", start: "Server started" },
-  user: "User",
-  from: "From",
-  server: "Server",
-  result: "Result",
-  done: "Done",
-  denied: "Denied",
-  failed: "Failed",
-  unknown: "Unknown",
-  noChanges:
-    "Administrative changes, elections and restarts appear here. This list needs FerroMQ brokers with enableHistory=true.",
 };

@@ -1,8 +1,6 @@
 import type en from "./brokers.en";
 
 export default {
-  servers: "服务器",
-  changes: "最近变更",
   group: "Broker 组",
   state: "状态",
   states: { ok: "服务中", drained: "已排空", degraded: "已降级", noMaster: "没有主节点" },
@@ -103,18 +101,4 @@ export default {
   noControllers: "Broker 没有使用 Controller，主节点故障后不会自动切换。",
   leader: "领导者",
   follower: "跟随者",
-
-  filterChanges: "按用户、操作或对象筛选",
-  time: (zone) => `时间（${zone}）`,
-  change: "变更",
-  kinds: { election: "选出新的主节点", start: "服务器启动" },
-  user: "用户",
-  from: "来源",
-  server: "服务器",
-  result: "结果",
-  done: "已完成",
-  denied: "已拒绝",
-  failed: "失败",
-  unknown: "未知",
-  noChanges: "管理操作、选举和重启会显示在这里。此列表需要 FerroMQ Broker，并设置 enableHistory=true。",
 } satisfies typeof en;

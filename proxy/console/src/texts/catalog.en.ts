@@ -38,6 +38,8 @@ export default {
   lastSent: "Last sent",
   firstSent: "First seen",
   storedIn: "Topic",
+  nameInApi: "Name in commands",
+  shortShare: "Share",
   notes: "Notes",
   data: "Data",
   more: (number: number) => `${count(number)} more`,
@@ -143,7 +145,7 @@ export default {
   },
   noSuchType: (type: string, channel: string) => `The type ${type} has been neither sent nor declared on ${channel}.`,
   makeRule: "Make a rule",
-  needsBus: "A rule needs a bus, and a bus cannot have the name of this topic. Create a bus for it under Rules.",
+  needsBus: "A rule needs a bus, and a bus cannot have the name of this topic. Create a bus for it under Buses.",
   deprecation: (sunset: string | null | undefined) =>
     sunset ? `This type is deprecated and ends on ${sunset}.` : "This type is deprecated.",
   useInstead: "Its successor is",
@@ -310,7 +312,11 @@ export default {
   lag: "Lag",
   wait: "Wait",
 
-  focus: "Focus",
+  graphPageNote: "Where messages come from, and where they go.",
+  wholeCluster: "Whole cluster",
+  busiestChannels: (shown: number, total: number) =>
+    `The graph shows the ${count(shown)} busiest of ${count(total)} topics and buses. Enter a name to see another one.`,
+  focus: "Topic, bus or service",
   show: "Show",
   open: "Open its page",
   depth: "Depth",

@@ -158,6 +158,12 @@ const sources: Record<string, Text> = {
 };
 
 const targets: Record<string, Text> = {
+  // These types have forms of their own, with their own texts for the parameters.
+  http: { description: "为每个事件或每批事件发送一个 HTTP 请求。", parameters: {} },
+  rocketmq: { title: "RocketMQ 主题", description: "将每个事件作为消息发送到本集群或其他集群的主题。", parameters: {} },
+  bus: { title: "事件总线", description: "将每个事件发布到本集群的另一条事件总线。", parameters: {} },
+  file: { title: "文件", description: "为每个事件在 Proxy 上的文件末尾追加一行。", parameters: {} },
+  stdout: { title: "标准输出", description: "为每个事件向 Proxy 的标准输出写入一行。", parameters: {} },
   postgres: {
     description: "为每个事件插入或更新一行，或将变更事件应用到表。",
     parameters: {

@@ -18,6 +18,7 @@ export default {
 
   attention: "Needs attention",
   findings: "Findings",
+  moreFindings: (count: number) => plural(count, "more finding"),
   healthy: "Nothing needs attention",
   passed: (checks: number) => `${plural(checks, "check")} passed`,
   severities: { problem: "Problem", warning: "Warning" },

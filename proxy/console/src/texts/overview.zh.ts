@@ -19,6 +19,7 @@ export default {
 
   attention: "需要关注",
   findings: "检查结果",
+  moreFindings: (count) => `还有 ${count} 项`,
   healthy: "一切正常",
   passed: (checks) => `${checks} 项检查通过`,
   severities: { problem: "故障", warning: "警告" },

@@ -80,6 +80,7 @@ const zh: Patterns = [
     "Broker $1 不支持条件追加，因此数据流只保证至少处理一次",
   ],
 
+  [/^drop (\d+) events? and empty the archive `([^`]*)`$/, "丢弃 $1 个事件并清空归档“$2”"],
   [/^the target answered (.*?): (.*)$/s, "目标返回了 $1：$2"],
   [/^the (?:target|server) answered (.*)$/s, "对方返回了 $1"],
   [/^(?:the target did not respond|no answer) within (\d+) ms$/, "目标在 $1 毫秒内没有响应"],
@@ -320,7 +321,9 @@ const en: Patterns = [
 ];
 
 /** A sentence in the current language. An unknown sentence is returned unchanged. */
-export function translated(sentence: string): string {
+export function translated(given: string): string {
+  // A server quotes the body of an error response after a colon, also if the body is empty.
+  const sentence = given.replace(/:\s*$/, "");
   const chinese = language.value === "zh";
   const fixed = chinese ? advice.get(sentence) : undefined;
   if (fixed) return fixed;

@@ -41,7 +41,10 @@ export default {
   stuckGroups: (n: number) => `${plural(n, "group")} stuck`,
   stuck: (n: number) => `${count(n)} stuck`,
 
-  filter: "Filter topics by name",
+  filter: "Filter by name, or by a pattern such as test-*",
+  noPatternMatch: (pattern: string) => `No name matches “${pattern}”. A pattern must match the whole name.`,
+  patternCut: (n: number) => `Only ${count(n)} topics were compared with the pattern. Make the pattern more specific.`,
+  downloadCsv: "Download CSV",
   allKinds: "All types",
   onlyUnused: "Only unused",
   withSystem: "Show system topics",
@@ -54,6 +57,9 @@ export default {
 
   tabs: {
     messages: "Messages",
+    about: "About",
+    schemas: "Schemas",
+    graph: "Graph",
     groups: "Groups",
     queues: "Queues",
     "lite-topics": "Lite topics",
@@ -63,6 +69,8 @@ export default {
   stores: (n: number) => plural(n, "message"),
   receives: (rate: string) => `${rate} per second`,
   keptFor: (time: string) => `kept for ${time}`,
+  ofBus: "bus",
+  ownedBy: "owned by",
   send: "Send message",
   import: "Import",
 
@@ -113,6 +121,35 @@ export default {
   settingsDiffer:
     "The brokers have different settings for this topic. A setting that you change is applied to all of them.",
 
+  selectedTopics: "Selected topics",
+  selected: (n: number) => `${count(n)} selected`,
+  selectAll: (n: number) => `Select all ${count(n)}`,
+  clearSelection: "Clear the selection",
+  tooManySelected: (n: number) => `Select at most ${count(n)} topics.`,
+  downloadSelected: "Download",
+  changeAccess: "Change access",
+  accessOfSeveral: (n: number) => `Change the access of ${plural(n, "topic")}`,
+  accessEffects: {
+    "read-write": (n: number) => `Clients can send to and read from ${plural(n, "topic")}.`,
+    read: (n: number) => `Sends to ${plural(n, "topic")} will fail. Consumers can read.`,
+    write: (n: number) => `Consumers cannot read ${plural(n, "topic")}. Producers can send.`,
+    none: (n: number) => `Clients can neither send to nor read from ${plural(n, "topic")}.`,
+  },
+  savedSeveral: (n: number) => `Changed ${plural(n, "topic")}.`,
+  deleteSeveral: (n: number) => `Delete ${plural(n, "topic")}`,
+  deletesSeveral: (messages: number, topics: number) =>
+    `Deletes ${plural(messages, "message")} in ${plural(topics, "topic")}. This cannot be undone.`,
+  severalReceive: (n: number) =>
+    `${plural(n, "topic")} received messages in the last five minutes. Stop the producers first. After the deletion, their sends fail or create the topic again.`,
+  deletedSeveral: (n: number) => `Deleted ${plural(n, "topic")}.`,
+  receiving: "Recent messages",
+  contents: (messages: number, groups: number) => `${plural(messages, "message")}, ${plural(groups, "group")}`,
+  would: (effect: string) => `The change would ${effect}.`,
+  blocked: (n: number) => `${plural(n, "topic")} cannot be part of this change.`,
+  leaveOut: "Leave out",
+  someFailed: (failed: number, all: number, name: string, reason: string) =>
+    `The change failed for ${count(failed)} of ${plural(all, "topic")}, and only these remain selected. ${name}: ${reason}`,
+
   create: "Create topic",
   createAction: "Create",
   created: (name: string) => `The topic ${name} was created.`,
@@ -131,6 +168,8 @@ export default {
   affectsClients: "This change affects the topic’s clients.",
 
   delete: "Delete topic",
+  stillReceives: (age: string) =>
+    `This topic received a message ${age}. Stop any producers first. After the deletion, their sends fail or create the topic again.`,
   deleteHint: "Deleting a topic deletes all its messages. You see what would be lost before you confirm.",
   deleteTitle: (name: string) => `Delete the topic ${name}`,
   deleteAction: "Delete",

@@ -42,7 +42,10 @@ export default {
   stuckGroups: (n) => `${count(n)} 个消费者组阻塞`,
   stuck: (n) => `${count(n)} 个阻塞`,
 
-  filter: "按名称过滤主题",
+  filter: "按名称或模式（如 test-*）过滤",
+  noPatternMatch: (pattern) => `没有名称匹配“${pattern}”。模式必须匹配完整的名称。`,
+  patternCut: (n) => `只有 ${count(n)} 个主题与模式进行了比较。请使用更具体的模式。`,
+  downloadCsv: "下载 CSV",
   allKinds: "所有类型",
   onlyUnused: "仅闲置主题",
   withSystem: "显示系统主题",
@@ -55,6 +58,9 @@ export default {
 
   tabs: {
     messages: "消息",
+    about: "简介",
+    schemas: "Schema 列表",
+    graph: "血缘图",
     groups: "消费者组",
     queues: "队列",
     "lite-topics": "轻量主题",
@@ -64,6 +70,8 @@ export default {
   stores: (n) => `${count(n)} 条消息`,
   receives: (rate) => `每秒 ${rate} 条`,
   keptFor: (time) => `保留 ${time}`,
+  ofBus: "事件总线",
+  ownedBy: "负责团队",
   send: "发送消息",
   import: "导入",
 
@@ -113,6 +121,35 @@ export default {
   attributes: "属性",
   settingsDiffer: "各 Broker 上该主题的设置不一致。你修改的设置会应用到所有这些 Broker。",
 
+  selectedTopics: "所选主题",
+  selected: (n) => `已选 ${count(n)} 个`,
+  selectAll: (n) => `选择全部 ${count(n)} 个`,
+  clearSelection: "取消选择",
+  tooManySelected: (n) => `最多可选择 ${count(n)} 个主题。`,
+  downloadSelected: "下载",
+  changeAccess: "修改读写权限",
+  accessOfSeveral: (n) => `修改 ${count(n)} 个主题的读写权限`,
+  accessEffects: {
+    "read-write": (n) => `客户端可以读写 ${count(n)} 个主题。`,
+    read: (n) => `向 ${count(n)} 个主题发送消息将会失败。消费者可以读取。`,
+    write: (n) => `消费者将无法读取 ${count(n)} 个主题。生产者可以发送。`,
+    none: (n) => `客户端将无法读写 ${count(n)} 个主题。`,
+  },
+  savedSeveral: (n) => `已修改 ${count(n)} 个主题。`,
+  deleteSeveral: (n) => `删除 ${count(n)} 个主题`,
+  deletesSeveral: (messages, topics) =>
+    `将删除 ${count(topics)} 个主题中的 ${count(messages)} 条消息。此操作无法撤销。`,
+  severalReceive: (n) =>
+    `有 ${count(n)} 个主题在最近五分钟内收到过消息。请先停止生产者。删除后，它们的发送会失败或重新创建主题。`,
+  deletedSeveral: (n) => `已删除 ${count(n)} 个主题。`,
+  receiving: "近期有消息",
+  contents: (messages, groups) => `${count(messages)} 条消息，${count(groups)} 个消费者组`,
+  would: (effect) => `此修改的影响：${effect}。`,
+  blocked: (n) => `有 ${count(n)} 个主题无法参与此修改。`,
+  leaveOut: "排除",
+  someFailed: (failed, all, name, reason) =>
+    `${count(all)} 个主题中有 ${count(failed)} 个修改失败，只有这些主题仍被选中。${name}：${reason}`,
+
   create: "创建主题",
   createAction: "创建",
   created: (name) => `已创建主题 ${name}。`,
@@ -131,6 +168,8 @@ export default {
   affectsClients: "此修改会影响该主题的客户端。",
 
   delete: "删除主题",
+  stillReceives: (age) =>
+    `该主题${age}收到过消息。请先停止仍在运行的生产者。删除后，它们的发送会失败或重新创建该主题。`,
   deleteHint: "删除主题会删除其所有消息。确认之前会先显示将丢失的内容。",
   deleteTitle: (name) => `删除主题 ${name}`,
   deleteAction: "删除",

@@ -1,6 +1,7 @@
 // Deletes a topic after showing what would be lost.
 import { groupLabel, isPrivateCopy } from "../groups/owner";
-import { ActionDialog, del, ferromq, format, go, href, type Schema, toast } from "../kit";
+import { ActionDialog, del, ferromq, format, go, href, Notice, type Schema, toast } from "../kit";
+import { isReceiving, planDeletion } from "./deletion";
 import { t } from "./texts";
 
 const NAMES_MAX = 10;
@@ -15,8 +16,15 @@ export function DeleteTopic({ name, onClose }: { name: string; onClose: () => vo
       command={ferromq("topic delete", [name])}
       dryRun={{
         key: name,
-        load: (signal) => del("/v1/topics/{topic}", { path, query: { dryRun: true }, signal }),
-        show: Loss,
+        load: (signal) => planDeletion(name, signal),
+        show: ({ plan, topic }) => (
+          <div class="stack">
+            <div>
+              <Loss {...plan} />
+            </div>
+            {isReceiving(topic) && <Notice tone="warn">{t.stillReceives(format.relative(topic.lastStoredMs))}</Notice>}
+          </div>
+        ),
       }}
       run={() => del("/v1/topics/{topic}", { path })}
       onDone={() => {

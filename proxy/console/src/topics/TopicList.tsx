@@ -1,6 +1,8 @@
 // The list of topics with their figures.
-import { CircleCheck, Layers, Plus } from "lucide-preact";
-import { useState } from "preact/hooks";
+import "./topics.css";
+import { CircleCheck, Download, Layers, Plus, Trash2, X } from "lucide-preact";
+import { useEffect, useState } from "preact/hooks";
+import { download } from "../body/download";
 import { count, Name, wait } from "../groups/cells";
 import {
   Badge,
@@ -8,35 +10,45 @@ import {
   Checkbox,
   common,
   Empty,
+  ErrorNote,
   Freshness,
   format,
-  get,
   href,
   ListCard,
+  Notice,
   Page,
   param,
-  type Schema,
   Select,
   Sparkline,
   setParams,
   Time,
+  toast,
+  useAction,
   useGet,
   usePagedList,
 } from "../kit";
+import { BulkAccess, BulkDelete, SELECTED_MAX } from "./BulkDialog";
+import { topicsCsv } from "./csv";
+import { allTopics, COMPARED_MAX, type Filter, type Topic, topicPage } from "./find";
 import { KINDS, TopicDialog } from "./TopicDialog";
 import { t } from "./texts";
-
-type Topic = Schema<"TopicRow">;
 
 export function TopicList() {
   const kind = KINDS.find((it) => it === param("kind"));
   const filter = { system: param("system") ? true : undefined, unused: param("unused") ? true : undefined, kind };
-  const list = usePagedList(
-    ["topics", filter],
-    (page, signal) => get("/v1/topics", { query: { ...page, ...filter }, signal }),
-    { sort: "name" },
-  );
+  const list = usePagedList(["topics", filter], (page, signal) => topicPage({ ...page, ...filter }, signal), {
+    sort: "name",
+  });
   const [creating, setCreating] = useState(false);
+  const search = { ...filter, q: list.q || undefined };
+  // The selection lasts across pages, but not across filters, which would hide selected topics.
+  const [selected, setSelected] = useState<ReadonlySet<string>>(new Set());
+  useEffect(() => setSelected(new Set()), [JSON.stringify(search)]);
+  const select = (keys: Set<string>) => {
+    const isElsewhere = (name: string) => !list.data?.items.some((it) => it.name === name);
+    setSelected(new Set([...keys, ...[...selected].filter(isElsewhere)]));
+  };
+  const exporting = useAction(() => downloadCsv(search));
   const names = list.data?.items
     .map((it) => it.name)
     .toSorted()
@@ -74,10 +86,15 @@ export function TopicList() {
       actions={
         <>
           <Freshness query={list} />
+          <Button icon={Download} busy={exporting.busy} onClick={exporting.run}>
+            {t.downloadCsv}
+          </Button>
           {create("primary")}
         </>
       }
     >
+      <ErrorNote error={exporting.error} />
+      {list.data?.isCut && <Notice tone="warn">{t.patternCut(COMPARED_MAX)}</Notice>}
       <ListCard<Topic>
         list={list}
         label={common.pages.topics}
@@ -95,6 +112,9 @@ export function TopicList() {
           </>
         }
         empty={empty}
+        noMatch={list.q.includes("*") ? t.noPatternMatch(list.q) : undefined}
+        selected={selected}
+        onSelect={select}
         rowKey={(it) => it.name}
         rowHref={(it) => href(["topics", it.name])}
         columns={[
@@ -121,8 +141,76 @@ export function TopicList() {
           { title: t.state, cell: (it) => <Marks topic={it} /> },
         ]}
       />
-      {creating && <TopicDialog name={list.data?.items.length ? "" : list.q} onClose={() => setCreating(false)} />}
+      {selected.size > 0 && (
+        <Selection selected={selected} onChange={setSelected} search={search} total={list.data?.total ?? 0} />
+      )}
+      {creating && (
+        <TopicDialog
+          name={list.data?.items.length || list.q.includes("*") ? "" : list.q}
+          onClose={() => setCreating(false)}
+        />
+      )}
     </Page>
+  );
+}
+
+/** Saves all topics that match the filters, or only the selected ones. */
+async function downloadCsv(search: Filter, only?: ReadonlySet<string>) {
+  const { items, missing } = await allTopics(search, Number.POSITIVE_INFINITY);
+  if (missing.length > 0)
+    toast(common.missing(format.list([...new Set(missing.map((it) => it.broker))])), { tone: "warn" });
+  download(topicsCsv(items.filter(({ name }) => only?.has(name) ?? true)), "topics.csv");
+}
+
+function Selection(props: {
+  selected: ReadonlySet<string>;
+  onChange: (selected: ReadonlySet<string>) => void;
+  search: Filter;
+  total: number;
+}) {
+  const { selected, onChange, search, total } = props;
+  const [dialog, setDialog] = useState<"delete" | "access">();
+  const selectAll = useAction(async () => {
+    const { items } = await allTopics(search, COMPARED_MAX);
+    onChange(new Set(items.map(({ name }) => name)));
+  });
+  const exporting = useAction(() => downloadCsv(search, selected));
+  const tooMany = selected.size > SELECTED_MAX && t.tooManySelected(SELECTED_MAX);
+  const bulk = {
+    names: [...selected].sort(),
+    onDeselect: (names: string[]) => onChange(new Set([...selected].filter((name) => !names.includes(name)))),
+    onClose: () => setDialog(undefined),
+  };
+  return (
+    <>
+      <ErrorNote error={selectAll.error ?? exporting.error} />
+      <fieldset class="row wrap selection-bar" aria-label={t.selectedTopics}>
+        <b role="status">{t.selected(selected.size)}</b>
+        {selected.size < total && total <= SELECTED_MAX && (
+          <Button compact kind="link" busy={selectAll.busy} onClick={selectAll.run}>
+            {t.selectAll(total)}
+          </Button>
+        )}
+        <Button compact busy={exporting.busy} onClick={exporting.run}>
+          {t.downloadSelected}
+        </Button>
+        <Button compact needs={["Update", "Topic"]} disabled={tooMany} onClick={() => setDialog("access")}>
+          {t.changeAccess}
+        </Button>
+        <Button
+          compact
+          icon={Trash2}
+          needs={["Delete", "Topic"]}
+          disabled={tooMany}
+          onClick={() => setDialog("delete")}
+        >
+          {t.deleteAction}
+        </Button>
+        <Button kind="quiet" icon={X} label={t.clearSelection} onClick={() => onChange(new Set())} />
+      </fieldset>
+      {dialog === "delete" && <BulkDelete {...bulk} />}
+      {dialog === "access" && <BulkAccess {...bulk} />}
+    </>
   );
 }
 

@@ -1,7 +1,8 @@
 // One topic: its heading, actions and tabs.
-import { BookOpen, Braces, Database, Inbox, Layers, Pencil, Send, Trash2, Upload, Workflow } from "lucide-preact";
+import { Database, Inbox, Layers, Pencil, Send, Trash2, Upload, Workflow } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { channelHref } from "../catalog/links";
+import { type Entry, findEntry } from "../catalog/find";
+import { teamHref } from "../catalog/links";
 import { Limited, LoadedTab } from "../groups/cells";
 import {
   ApiError,
@@ -17,16 +18,19 @@ import {
   Menu,
   MissingBrokers,
   Page,
+  type Query,
   type Schema,
   session,
   Tabs,
   useGet,
+  useQuery,
 } from "../kit";
 import { chooseFile } from "../messages/files";
 import { ImportDialog } from "../messages/ImportDialog";
 import { MessageBrowser } from "../messages/MessageBrowser";
 import { LITE_TOPIC, PRIORITY } from "../messages/message";
 import { SendDialog } from "../messages/SendDialog";
+import { resourceHref } from "../resources/links";
 import { sqlHref } from "../sql/link";
 import { DeleteTopic } from "./DeleteTopic";
 import { TopicDialog } from "./TopicDialog";
@@ -34,7 +38,19 @@ import { Marks } from "./TopicList";
 import { Groups, LiteTopics, Queues, readersOf, Settings, Traffic } from "./tabs";
 import { t } from "./texts";
 
-const TABS = ["messages", "groups", "queues", "lite-topics", "traffic", "settings"] as const;
+const TABS = [
+  "messages",
+  "about",
+  "groups",
+  "queues",
+  "lite-topics",
+  "traffic",
+  "schemas",
+  "graph",
+  "settings",
+] as const;
+/** These tabs also work for a topic that is only declared, and for a user who may read only its bus. */
+const CATALOG_TABS: readonly string[] = ["about", "schemas", "graph"];
 
 /** The flags that a message of each type needs. */
 const PUB_FLAGS: Record<string, Record<string, string>> = {
@@ -50,6 +66,8 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
   const [revision, setRevision] = useState(0);
   const tab = TABS.find((it) => it === props.tab) ?? "messages";
   const topic = query.data;
+  const inCatalog = CATALOG_TABS.includes(tab);
+  const entry = useQuery(name, (signal) => findEntry(name, signal), { refreshMs: inCatalog ? 5000 : 60_000 });
   const resource = `Topic:${name}`;
   const parent = { label: common.pages.topics, href: href(["topics"]) };
   const close = () => setDialog(undefined);
@@ -67,6 +85,7 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
             {t.noSuchTopic(name)}
           </Empty>
         </Card>
+        {entry.data?.row && <LazyCatalogTab topic={name} tab="about" entry={entry} />}
         {dialog === "create" && <TopicDialog name={name} onClose={close} />}
       </Page>
     );
@@ -90,12 +109,6 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
       {send("primary")}
       <Menu
         items={[
-          { label: common.showInCatalog, icon: BookOpen, href: channelHref(`topic:${name}`) },
-          features?.events && {
-            label: common.showInRegistry,
-            icon: Braces,
-            href: href(["schemas"], { q: name, topic: name }),
-          },
           features?.flows && { label: t.createFlow, icon: Workflow, href: href(["flows", "new"], { topic: name }) },
           {
             label: t.edit,
@@ -128,13 +141,21 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
     </Empty>
   );
   return (
-    <Page title={name} parent={parent} badges={badges} note={topic ? summary(topic) : "\u00a0"} actions={actions}>
+    <Page
+      title={name}
+      parent={parent}
+      badges={badges}
+      note={<Summary topic={topic} entry={entry.data} />}
+      actions={actions}
+    >
       <TopicTabs name={name} topic={topic} current={tab} />
       {tab === "messages" ? (
         <>
           {topic && <ErrorNote error={query.error} retry={query.reload} />}
           <MessageBrowser topic={name} lastStoredMs={topic?.lastStoredMs} revision={revision} empty={empty} />
         </>
+      ) : inCatalog ? (
+        <LazyCatalogTab topic={name} tab={tab} entry={entry} />
       ) : (
         <LoadedTab query={query}>
           {(topic) => (
@@ -158,13 +179,30 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
   );
 }
 
-function summary({ messages, rate, retentionMs, compacted }: Schema<"TopicDetail">): string {
+function LazyCatalogTab(props: { topic: string; tab: string; entry: Query<Entry> }) {
+  const code = useQuery("code", () => import("./CatalogTab"), { refreshMs: 0 });
+  return <LoadedTab query={code}>{({ default: Tab }) => <Tab {...props} />}</LoadedTab>;
+}
+
+function Summary({ topic, entry }: { topic?: Schema<"TopicDetail">; entry?: Entry }) {
+  const { messages, rate, retentionMs, compacted } = topic ?? {};
+  const [bus, owner] = [entry?.channel.match(/^bus:(.*)/)?.[1], entry?.row?.declaration?.owner];
+  const link = (label: string, to: string, text: string) => (
+    <>
+      {label}{" "}
+      <a class="link" href={to} translate={false}>
+        {text}
+      </a>
+    </>
+  );
   const parts = [
     messages != null && t.stores(messages),
     rate != null && t.receives(format.compact(rate)),
     retentionMs != null && !compacted && t.keptFor(format.duration(retentionMs)),
-  ];
-  return parts.filter(Boolean).join(" · ") || "\u00a0";
+    bus && link(t.ofBus, resourceHref("buses", { name: bus }), bus),
+    owner && link(t.ownedBy, teamHref(owner), owner),
+  ].filter(Boolean);
+  return <>{parts.length ? parts.flatMap((part, at) => (at ? [" · ", part] : [part])) : "\u00a0"}</>;
 }
 
 function TopicTabs(props: { name: string; topic: Schema<"TopicDetail"> | undefined; current: string }) {
@@ -174,7 +212,11 @@ function TopicTabs(props: { name: string; topic: Schema<"TopicDetail"> | undefin
     groups: stuck > 0 ? t.stuck(stuck) : topic && format.count(readersOf(topic).length),
     queues: topic && format.count(topic.queueList.length),
   };
-  const tabs = TABS.filter((id) => id !== "lite-topics" || topic?.kind === "lite").map((id) => ({
+  const hidden: Record<string, boolean> = {
+    "lite-topics": topic?.kind !== "lite",
+    schemas: !session.value?.features.events,
+  };
+  const tabs = TABS.filter((id) => !hidden[id]).map((id) => ({
     id,
     label: t.tabs[id],
     href: href(id === "messages" ? ["topics", name] : ["topics", name, id]),

@@ -33,7 +33,7 @@ async function findFaults(page, name, english) {
     await settle(page);
     const excess = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
     if (excess > 0) faults.push(`the page is ${excess} px too wide at ${width} px`);
-    if (PICTURES && width === 390) await page.screenshot({ path: join(PICTURES, `${name}.narrow.png`) });
+    if (PICTURES && width === 390) await narrowPictures(page, name);
   }
   await page.setViewportSize(size);
 
@@ -51,6 +51,15 @@ export async function picture(page, name) {
     await setTheme(page, theme);
     await page.screenshot({ path: join(PICTURES, `${name}.${theme}.png`), animations: "disabled" });
   }
+}
+
+async function narrowPictures(page, name) {
+  await page.screenshot({ path: join(PICTURES, `${name}.narrow.png`) });
+  await setTheme(page, "dark");
+  await switchLanguage(page);
+  await page.screenshot({ path: join(PICTURES, `${name}.narrow.zh.png`), animations: "disabled" });
+  await switchLanguage(page);
+  await setTheme(page, "light");
 }
 
 export async function setTheme(page, colorScheme) {

@@ -38,11 +38,18 @@ const ICONS: Record<Node["kind"], LucideIcon> = {
 
 const at = ({ x, y }: Point) => ({ left: `${x}px`, top: `${y}px` });
 
-export function Diagram({ graph: { nodes, edges }, loops }: { graph: Graph; loops: Map<string, Loop> }) {
+export function Diagram({
+  graph: { nodes, edges },
+  focus,
+  loops,
+}: {
+  graph: Graph;
+  focus?: string;
+  loops: Map<string, Loop>;
+}) {
   const { width, height, nodeWidth, places, routes } = useMemo(() => layOut(nodes, edges), [nodes, edges]);
   const [pointed, setPointed] = useState<string>();
   const frame = useRef<HTMLDivElement>(null);
-  const focus = nodes[0]?.id;
   useLayoutEffect(() => {
     const [element, { x = 0, y = 0 } = {}] = [frame.current, places.get(focus ?? "")];
     element?.scrollTo(x + (nodeWidth - element.clientWidth) / 2, y + (NODE_HEIGHT - element.clientHeight) / 2);
@@ -56,7 +63,7 @@ export function Diagram({ graph: { nodes, edges }, loops }: { graph: Graph; loop
     .map((node) => ({ node, ...(places.get(node.id) as Point) }))
     .sort((a, b) => a.x - b.x || a.y - b.y);
   return (
-    <div ref={frame} class="graph-frame" tabIndex={0}>
+    <div ref={frame} class={classes("graph-frame", !focus && "whole")} tabIndex={0}>
       <div class="graph" style={{ width: `${width}px`, height: `${height}px` }}>
         <svg width={width} height={height} aria-hidden="true">
           {lines.map(({ edge, path, look }) => {

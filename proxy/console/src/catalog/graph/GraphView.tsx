@@ -1,7 +1,7 @@
-// The graph around one node, as a diagram or a table, and the loops of the catalogue.
+// The graph of the cluster or around one node, as a diagram or a table, and the loops of the catalogue.
 import { Network } from "lucide-preact";
-import { Fragment } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { type ComponentChildren, Fragment } from "preact";
+import { useState } from "preact/hooks";
 import {
   ApiError,
   Badge,
@@ -13,27 +13,27 @@ import {
   Empty,
   ErrorNote,
   ferromq,
-  hrefWith,
   Loaded,
   MissingBrokers,
   Notice,
+  narrow,
   param,
   type Query,
-  route,
   type Schema,
   Segments,
   Select,
-  Skeleton,
   setParams,
   Table,
   Time,
   useGet,
   useParam,
+  useQuery,
 } from "../../kit";
-import { listHref } from "../links";
+import { graphHref, listHref } from "../links";
 import { nameOf, typeLabel } from "../model";
 import { Name, useNames } from "../parts";
 import { t } from "../texts";
+import { loadCluster } from "./cluster";
 import { Diagram } from "./Diagram";
 import {
   type Edge,
@@ -53,47 +53,38 @@ import {
 const DEPTHS = ["1", "2", "3", "4", "6", "8"];
 const LOOPS_MAX = 20;
 
-export function GraphView() {
-  const isChosen = route.value.params.has("focus");
-  // The graph starts at the busiest channel, which is then kept in the address so that it does not change.
-  const busiest = useGet("/v1/catalog/channels", isChosen ? null : { query: { sort: "-perSecond", limit: 1 } });
-  const first = busiest.data?.items[0]?.channel;
-  useEffect(() => {
-    if (first && !isChosen) setParams({ focus: first });
-  }, [first, isChosen]);
-  if (isChosen) return <Focused />;
-  return (
-    <Card>
-      <Loaded query={busiest}>{() => (first ? <Skeleton /> : <Empty icon={Network}>{t.noGraph}</Empty>)}</Loaded>
-    </Card>
-  );
-}
-
-function Focused() {
-  const [focus, type] = [param("focus"), param("type")];
-  const [depth, setDepth] = useParam("depth", "2");
-  const [view, setView] = useParam("view", "diagram");
-  const graph = useGet("/v1/graph", { query: { focus, type, depth: Number(depth) } }, { keep: true });
-  const loops = useGet("/v1/catalog/loops", {}, { refreshMs: 15_000 });
-  const marked = loopsByEdge(loops.data?.items ?? []);
-  const centre = graph.data?.nodes[0];
-  const page = centre && pageHref(centre);
-  const types = new Set([...(graph.data?.edges.flatMap((edge) => edge.types) ?? []), type].filter(Boolean).sort());
-  const actions = (
-    <>
-      {page && (
-        <Button compact href={page}>
-          {t.open}
-        </Button>
-      )}
-      <Segments label={t.view} value={view} options={Object.entries(t.views)} onChange={setView} />
-    </>
-  );
-  const footer = graph.data && <span class="muted small grow">{view === "table" ? t.ratesNote : t.graphNote}</span>;
+export function ClusterView() {
+  const graph = useQuery("cluster", loadCluster, { refreshMs: 15_000 });
+  const { channels = 0, total = 0 } = graph.data ?? {};
   return (
     <>
       <div class="row wrap toolbar">
-        <FocusInput focus={focus} />
+        <FocusInput focus="" />
+      </div>
+      {channels < total && <Notice>{t.busiestChannels(channels, total)}</Notice>}
+      <GraphCard title={t.wholeCluster} graph={graph} none={t.noGraph} />
+    </>
+  );
+}
+
+/** With `isFixed`, the page is that of the focus, and offers no other one. */
+export function FocusView({ focus, isFixed }: { focus: string; isFixed?: boolean }) {
+  const type = param("type");
+  const [depth, setDepth] = useParam("depth", "2");
+  const graph = useGet("/v1/graph", { query: { focus, type, depth: Number(depth) } }, { keep: true });
+  const centre = graph.data?.nodes[0];
+  const types = new Set([...(graph.data?.edges.flatMap((edge) => edge.types) ?? []), type].filter(Boolean).sort());
+  const title = centre ? (
+    <>
+      <span class="muted">{t.nodeKinds[centre.kind]}</span> <Name>{centre.name}</Name>
+    </>
+  ) : (
+    <Name>{nameOf(focus)}</Name>
+  );
+  return (
+    <>
+      <div class="row wrap toolbar">
+        {!isFixed && <FocusInput focus={focus} />}
         <span class="contents" translate={false}>
           <Select
             label={t.type}
@@ -108,46 +99,94 @@ function Focused() {
           options={DEPTHS.map((it) => [it, t.steps(Number(it))])}
           onChange={setDepth}
         />
+        <Button href={graphHref()}>{t.wholeCluster}</Button>
       </div>
-      <MissingBrokers missing={graph.data?.missing} />
-      <Card title={<Name>{centre?.id ?? focus}</Name>} actions={actions} footer={footer}>
-        {graph.error instanceof ApiError && graph.error.status === 404 ? (
-          <Empty icon={Network}>{t.noSuchNode(focus)}</Empty>
-        ) : (
-          <Loaded query={graph}>
-            {(data) =>
-              view === "table" ? <Edges graph={data} loops={marked} /> : <Diagram graph={data} loops={marked} />
-            }
-          </Loaded>
-        )}
-      </Card>
-      <Loops query={loops} />
+      <GraphCard
+        title={title}
+        graph={graph}
+        focus={centre?.id}
+        page={centre && !isFixed ? pageHref(centre) : undefined}
+        none={isFixed ? t.noGraph : t.noSuchNode(focus)}
+      />
       <Command text={ferromq("catalog graph", [focus], { type, depth, diagram: "mermaid" })} />
     </>
   );
 }
 
-/** Also accepts the plain name of a channel or service. */
+function GraphCard(props: {
+  title: ComponentChildren;
+  graph: Query<Schema<"Lineage">>;
+  focus?: string;
+  /** The address of the page of the focus. */
+  page?: string;
+  /** The sentence for a graph without nodes. */
+  none: string;
+}) {
+  const { graph, page } = props;
+  // A phone has room for only one column of the diagram.
+  const [view, setView] = useParam("view", narrow.value ? "table" : "diagram");
+  const loops = useGet("/v1/catalog/loops", {}, { refreshMs: 15_000 });
+  const marked = loopsByEdge(loops.data?.items ?? []);
+  const isEmpty = (graph.error instanceof ApiError && graph.error.status === 404) || graph.data?.nodes.length === 0;
+  const actions = !isEmpty && (
+    <>
+      {page && (
+        <Button compact href={page}>
+          {t.open}
+        </Button>
+      )}
+      <Segments label={t.view} value={view} options={Object.entries(t.views)} onChange={setView} />
+    </>
+  );
+  const footer = graph.data && !isEmpty && (
+    <span class="muted small grow">{view === "table" ? t.ratesNote : t.graphNote}</span>
+  );
+  return (
+    <>
+      <MissingBrokers missing={graph.data?.missing} />
+      <Card title={props.title} actions={actions} footer={footer}>
+        {isEmpty ? (
+          <Empty icon={Network}>{props.none}</Empty>
+        ) : (
+          <Loaded query={graph}>
+            {(data) =>
+              view === "table" ? (
+                <Edges graph={data} loops={marked} />
+              ) : (
+                <Diagram graph={data} focus={props.focus} loops={marked} />
+              )
+            }
+          </Loaded>
+        )}
+      </Card>
+      <Loops query={loops} />
+    </>
+  );
+}
+
+/** Accepts the name of a channel or service, or the id of any node. */
 function FocusInput({ focus }: { focus: string }) {
-  const [text, setText] = useState(focus);
-  useEffect(() => setText(focus), [focus]);
   const known = [...useNames("channels"), ...useNames("services").map((name) => `service:${name}`)];
+  const find = (name: string) => known.find((id) => nameOf(id) === name);
+  const plain = (id: string) => (find(nameOf(id)) === id ? nameOf(id) : id);
+  const [typed, setTyped] = useState<{ at: string; text: string }>();
+  const text = typed?.at === focus ? typed.text : plain(focus);
   const submit = (event: Event) => {
     event.preventDefault();
-    const typed = text.trim();
-    const named = known.find((id) => nameOf(id) === typed) ?? (typed.includes(":") ? typed : `topic:${typed}`);
-    if (typed) setParams({ focus: named, type: null }, { push: true });
+    const name = text.trim();
+    const id = find(name) ?? (name.includes(":") || !name ? name : `topic:${name}`);
+    setTyped(undefined);
+    setParams({ focus: id, type: null }, { push: true });
   };
   return (
     <form class="row focus-form" onSubmit={submit}>
       <Combo
-        mono
         class="grow"
         label={t.focus}
-        placeholder="topic:orders"
-        suggestions={known}
+        placeholder={t.focus}
+        suggestions={known.map(plain)}
         value={text}
-        onChange={setText}
+        onChange={(text) => setTyped({ at: focus, text })}
       />
       <Button submit>{t.show}</Button>
     </form>
@@ -160,9 +199,9 @@ function Edges({ graph: { nodes, edges }, loops }: { graph: Graph; loops: Map<st
   const end = (id: string) => {
     const node = byId.get(id) as Node;
     return (
-      <>
+      <span class="edge-end">
         <span class="muted">{t.nodeKinds[node.kind]}</span> <Name to={focusHref(node)}>{nodeName(node)}</Name>
-      </>
+      </span>
     );
   };
   const state = (edge: Edge) => {
@@ -174,8 +213,8 @@ function Edges({ graph: { nodes, edges }, loops }: { graph: Graph; loops: Map<st
   const columns: Column<Edge>[] = [
     { title: t.from, cell: (edge) => end(edge.from) },
     { title: t.to, cell: (edge) => end(edge.to) },
-    { title: t.lists.types, class: "mono fill", cell: typesOf },
-    { title: t.notes, cell: state },
+    { title: t.lists.types, optional: true, class: "mono fill", cell: typesOf },
+    { title: t.notes, optional: true, cell: state },
     { title: t.rate, number: true, cell: rateOf },
     { title: t.lastSent, number: true, optional: true, cell: (edge) => <Time relative ms={edge.traffic?.lastMs} /> },
   ];
@@ -195,7 +234,7 @@ function Loops({ query }: { query: Query<Schema<"CatalogLoops">> }) {
           <Badge tone={loopTone(loop)}>{t.certainties[loop.certainty]}</Badge>{" "}
           {loop.steps.map(({ channel, type, kind, consumer, service }, step) => (
             <Fragment key={step}>
-              <Name to={hrefWith({ focus: channel, type: null })}>{channel}</Name> <code>{typeLabel(type)}</code>
+              <Name to={graphHref(channel)}>{nameOf(channel)}</Name> <code>{typeLabel(type)}</code>
               {` → ${t.nodeKinds[kind]} `}
               <Name>{consumer}</Name>
               {service && ` → ${t.nodeKinds.service} `}
@@ -203,7 +242,7 @@ function Loops({ query }: { query: Query<Schema<"CatalogLoops">> }) {
               {" → "}
             </Fragment>
           ))}
-          <Name>{loop.steps[0]?.channel}</Name>
+          <Name>{nameOf(loop.steps[0]?.channel ?? "")}</Name>
         </p>
       ))}
       {items.length > LOOPS_MAX && <Name to={listHref("findings")}>{t.more(items.length - LOOPS_MAX)}</Name>}

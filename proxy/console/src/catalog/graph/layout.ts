@@ -13,7 +13,7 @@ const WIDE_COLUMNS_MAX = 4;
 export const NODE_HEIGHT = 48;
 const ROW_GAP = 16;
 const MARGIN = 16;
-/** The distance between the lanes below the nodes, in which edges run that do not lead to the next column. */
+/** The distance between the lanes below the nodes, in which edges run that do not lead to the right. */
 const LANE_GAP = 24;
 const CORNER = 8;
 const LABEL_WIDTH = 56;
@@ -54,25 +54,47 @@ function rowsOf(nodes: readonly Node[], edges: readonly Edge[], levels: number[]
 
 export function layOut(nodes: readonly Node[], edges: readonly Edge[]): Layout {
   const levels = [...new Set(nodes.map((node) => node.level))].sort((a, b) => a - b);
-  const rows = rowsOf(nodes, edges, levels);
+  const columns = new Map(nodes.map(({ id, level }) => [id, levels.indexOf(level)]));
+  // An edge that skips columns gets a row of its own in each of them, so that it crosses no node.
+  const passes = edges.map(({ from, to }): Node[] =>
+    levels
+      .slice((columns.get(from) ?? 0) + 1, columns.get(to))
+      .map((level) => ({ id: `${from} ${to} ${level}`, level })),
+  );
+  const parts = edges.flatMap(({ from, to }, at) => {
+    const ids = [from, ...(passes[at] ?? []).map(({ id }) => id), to];
+    return ids.slice(1).map((to, step) => ({ from: ids[step] as string, to }));
+  });
+  const all = [...nodes, ...passes.flat()];
+  const rows = rowsOf(all, parts, levels);
   const top = Math.min(...rows.values());
   const [nodeWidth, gap] = levels.length > WIDE_COLUMNS_MAX ? NARROW : WIDE;
   const side = MARGIN + gap / 4;
   const places = new Map<string, Point>();
-  for (const { id, level } of nodes) {
+  for (const { id, level } of all) {
     const x = side + levels.indexOf(level) * (nodeWidth + gap);
     places.set(id, { x, y: Math.round(MARGIN + ((rows.get(id) ?? 0) - top) * (NODE_HEIGHT + ROW_GAP)) });
   }
   let bottom = Math.max(...[...places.values()].map(({ y }) => y)) + NODE_HEIGHT;
   const fanOut = (id: string) => edges.filter(({ from }) => from === id).length;
   const fanIn = (id: string) => edges.filter(({ to }) => to === id).length;
-  const routes = edges.map(({ from, to }) => {
-    const [source, target] = [places.get(from) as Point, places.get(to) as Point];
-    const start = { x: source.x + nodeWidth, y: source.y + NODE_HEIGHT / 2 };
-    const end = { x: target.x, y: target.y + NODE_HEIGHT / 2 };
-    if (end.x - start.x === gap) return curve(start, end, fanOut(from) - fanIn(to));
-    bottom += LANE_GAP;
-    return detour(start, end, bottom);
+  const port = (id: string, offset: number) => {
+    const { x, y } = places.get(id) as Point;
+    return { x: x + offset, y: y + NODE_HEIGHT / 2 };
+  };
+  const routes = edges.map(({ from, to }, at) => {
+    let [start, lead] = [port(from, nodeWidth), ""];
+    const end = port(to, 0);
+    if (end.x < start.x) {
+      bottom += LANE_GAP;
+      return detour(start, end, bottom);
+    }
+    for (const { id } of passes[at] ?? []) {
+      lead += `${curve(start, port(id, 0), 0).path}h${nodeWidth}`;
+      start = port(id, nodeWidth);
+    }
+    const last = curve(start, end, lead ? 0 : fanOut(from) - fanIn(to));
+    return { path: lead + last.path, label: lead ? { x: start.x - nodeWidth / 2, y: start.y } : last.label };
   });
   const width = 2 * side + levels.length * (nodeWidth + gap) - gap;
   return { width, height: bottom + MARGIN, nodeWidth, places, routes };

@@ -1,5 +1,6 @@
 // The names and addresses of the graph's nodes, and the edges that belong to loops.
-import { format, href, hrefWith, type Schema } from "../../kit";
+import { format, href, param, type Schema } from "../../kit";
+import { resourceHref } from "../../resources/links";
 import { channelHref, serviceHref } from "../links";
 import { nameOf, typeLabel } from "../model";
 import { t } from "../texts";
@@ -15,13 +16,14 @@ export const nodeName = ({ name, folded }: Node) => (folded ? t.more(folded) : n
 
 /** The graph around a node, if the node can be a focus. */
 export function focusHref({ id, kind, folded }: Node): string | undefined {
-  return folded || kind === "target" || kind === "source" ? undefined : hrefWith({ focus: id });
+  if (folded || kind === "target" || kind === "source") return undefined;
+  return href(["graph"], { focus: id, type: param("type"), depth: param("depth"), view: param("view") });
 }
 
 /** The page of the object that a node stands for. */
 export function pageHref({ id, kind, name }: Node): string | undefined {
   if (kind === "topic" || kind === "bus") return channelHref(id);
-  if (kind === "archive") return href(["rules"], { tab: "archives", name });
+  if (kind === "archive") return resourceHref("archives", { name });
   if (kind === "rule") return href(["rules", ...nameOf(id).split("/")]);
   if (kind === "flow") return href(["flows", name, "steps"]);
   if (kind === "mirror") return href(["mirrors", name]);

@@ -13,6 +13,7 @@ import {
   format,
   Meter,
   Notice,
+  narrow,
   type Schema,
   Table,
   useAction,
@@ -48,7 +49,7 @@ function columnsOf({ shape, versions }: TypeDetail): (Column<Row> | false)[] {
   const hasSchema = versions.length > 0;
   const share = ({ sampled }: Row) => (shape?.messages ? (sampled?.messages ?? 0) / shape.messages : undefined);
   const marks = ({ declared, differences }: Row) => (
-    <span class="row">
+    <span class={narrow.value ? "row wrap" : "row"}>
       {declared?.isRequired && <Badge>{t.required}</Badge>}
       {declared?.isSensitive && <Badge>{t.sensitive}</Badge>}
       {differences.map(({ kind, share, types }) => (
@@ -59,21 +60,24 @@ function columnsOf({ shape, versions }: TypeDetail): (Column<Row> | false)[] {
     </span>
   );
   return [
-    { title: t.field, class: "mono", cell: (row) => row.path },
+    { title: t.field, class: narrow.value ? "mono lines" : "mono", cell: (row) => row.path },
     {
       title: t.jsonType,
-      class: hasSchema ? "mono" : "mono fill",
+      optional: hasSchema,
+      class: hasSchema || narrow.value ? "mono" : "mono fill",
       cell: ({ declared, sampled }) =>
         (declared?.types ?? Object.keys(sampled?.types ?? {})).join(" | ") || <Unknown />,
     },
-    hasSchema && { title: t.notes, cell: marks },
+    hasSchema && { title: t.notes, class: narrow.value ? "lines" : undefined, cell: marks },
     hasSchema && {
       title: t.description,
       optional: true,
       class: "fill lines",
       cell: ({ declared }) => <Name>{declared?.description}</Name>,
     },
-    { title: t.share, cell: (row) => <Meter share={share(row)} /> },
+    narrow.value
+      ? { title: t.shortShare, number: true, cell: (row) => format.percent(share(row)) }
+      : { title: t.share, cell: (row) => <Meter share={share(row)} /> },
   ];
 }
 

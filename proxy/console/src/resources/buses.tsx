@@ -1,7 +1,8 @@
 // Buses, and the replays of their past events.
 
-import { History, Split } from "lucide-preact";
+import { History, RadioTower } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { aboutHref } from "../catalog/links";
 import { useValue } from "../editor/draft";
 import { applyCommand, exact } from "../editor/exact";
 import { filterSummary } from "../editor/Filter";
@@ -14,6 +15,7 @@ import { t as shared } from "../editor/texts";
 import {
   Badge,
   Button,
+  type Column,
   common,
   curl,
   ErrorNote,
@@ -28,12 +30,13 @@ import {
   useGet,
   useQuery,
 } from "../kit";
+import { ofBuses, useTargetRates } from "../rules/List";
+import type { Rule } from "../rules/model";
+import { PublishDialog } from "../rules/PublishDialog";
+import { t } from "../rules/texts";
 import { sqlHref } from "../sql/link";
-import { ofBuses } from "./List";
-import type { Rule } from "./model";
-import { PublishDialog } from "./PublishDialog";
+import { resourceHref } from "./links";
 import { type Item, type Resource, routeOf } from "./Resources";
-import { t } from "./texts";
 
 export const data = (value: Json | undefined) => <span translate={false}>{textOf(value) || format.UNKNOWN}</span>;
 export const created = ({ createdMs }: Item) =>
@@ -53,20 +56,56 @@ function useArchives(bus: string): string[] | undefined {
 }
 
 function ArchiveLinks({ bus }: { bus: string }) {
-  const links = useArchives(bus)?.map((name) => link(href(["rules"], { tab: "archives", name }), name));
+  const links = useArchives(bus)?.map((name) => link(resourceHref("archives", { name }), name));
   return links?.length ? <span class="row wrap">{links}</span> : data(undefined);
+}
+
+const FIGURES = { refreshMs: 15_000 };
+const ROWS_MAX = 1000;
+
+/** A figure is unknown if its list is too long for one request, or lacks a broker. */
+function useBusColumns(): Column<Item>[] {
+  const channels = useGet("/v1/catalog/channels", { query: { q: "bus:", limit: ROWS_MAX } }, FIGURES).data;
+  const rules = useGet("/v1/rules", { query: { limit: ROWS_MAX } }, FIGURES).data;
+  const archives = useGet("/v1/archives", VISIBLE, FIGURES).data?.archives;
+  const rates = useTargetRates();
+  const rate = ({ name }: Item) => {
+    const row = channels?.missing.length ? undefined : channels?.items.find(({ channel }) => channel === `bus:${name}`);
+    return row && (row.traffic?.perSecond ?? 0);
+  };
+  const on = <Row extends { bus?: string }>(rows: Row[] | undefined, bus: Item) =>
+    rows?.filter((row) => row.bus === bus.name);
+  const sum = (bus: Item, kind: "delivered" | "failed") =>
+    format.rate(on(rates?.targets, bus)?.reduce((total, target) => total + target[kind], 0));
+  return [
+    { title: shared.targetTypes.rocketmq, optional: true, class: "mono", cell: topicOf },
+    { title: shared.description, optional: true, class: "muted fill", cell: (bus) => data(bus.description) },
+    { title: t.eventsIn, number: true, cell: (bus) => format.rate(rate(bus)) },
+    { title: t.delivered, number: true, cell: (bus) => sum(bus, "delivered") },
+    { title: t.failed, number: true, optional: true, cell: (bus) => sum(bus, "failed") },
+    {
+      title: common.pages.rules,
+      number: true,
+      cell: (bus) => format.count(rules?.next ? null : on(rules?.items, bus)?.length),
+    },
+    {
+      title: common.pages.archives,
+      number: true,
+      optional: true,
+      cell: (bus) => format.count(on(archives, bus)?.length),
+    },
+  ];
 }
 
 export const buses: Resource = {
   list: "buses",
-  icon: Split,
-  columns: () => [
-    { title: shared.targetTypes.rocketmq, class: "mono", cell: topicOf },
-    { title: shared.description, class: "muted fill", cell: (bus) => data(bus.description) },
-  ],
+  icon: RadioTower,
+  columns: useBusColumns,
   facts: (bus) => [
     [shared.targetTypes.rocketmq, link(href(["topics", topicOf(bus)]), topicOf(bus))],
     [common.pages.rules, link(href(["rules"], { bus: bus.name }), t.showRules)],
+    [t.resources.webhooks.title, link(resourceHref("webhooks", { bus: bus.name }), t.showWebhooks)],
+    [common.pages.catalog, link(aboutHref(topicOf(bus)), t.showTypes)],
     [t.resources.archives.title, <ArchiveLinks key="" bus={bus.name} />],
     [shared.description, data(bus.description)],
     created(bus),

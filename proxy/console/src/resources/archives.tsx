@@ -1,19 +1,18 @@
-// Archives, and the browser of their events.
+// Archives, which keep the events of a bus.
 
-import { Archive, Inbox } from "lucide-preact";
+import { Archive } from "lucide-preact";
 import { applyCommand, exactAt } from "../editor/exact";
 import { filterSummary } from "../editor/Filter";
 import { Code, Text } from "../editor/inputs";
 import { textOf } from "../editor/json";
 import { number } from "../editor/notations";
 import { t as shared } from "../editor/texts";
-import { Button, common, Empty, ErrorNote, ferromq, format, href, Page, useGet } from "../kit";
-import { MessageBrowser } from "../messages/MessageBrowser";
-import { sqlHref } from "../sql/link";
+import { Button, ErrorNote, ferromq, format, href, useGet } from "../kit";
+import { t } from "../rules/texts";
 import { translated } from "../texts/reports";
 import { created, data, link, onBus } from "./buses";
+import { resourceHref } from "./links";
 import { BusChoice, type Item, type Resource, routeOf } from "./Resources";
-import { t } from "./texts";
 
 const retention = ({ retentionDays }: Item) =>
   Number(retentionDays) ? t.days(Number(retentionDays)) : t.retentionOfBus;
@@ -27,7 +26,7 @@ export const archives: Resource = {
     { title: shared.description, class: "muted fill", cell: (archive) => data(archive.description) },
   ],
   facts: (archive) => [
-    [t.bus, link(href(["rules"], { tab: "buses", name: textOf(archive.bus) }), textOf(archive.bus))],
+    [t.bus, link(resourceHref("buses", { name: textOf(archive.bus) }), textOf(archive.bus))],
     [t.filter, <code key="">{filterSummary(archive) || t.allEvents}</code>],
     [t.retention, retention(archive)],
     [t.archivedEvents, <Size key={archive.name} name={archive.name} />],
@@ -63,10 +62,10 @@ export const archives: Resource = {
   },
   Actions: ({ item: { name, bus } }) => (
     <>
-      <Button compact href={href(["rules", "archive"], { name })}>
+      <Button compact href={href(["archives", name])}>
         {t.browse}
       </Button>
-      <Button compact href={href(["rules"], { tab: "replays", create: true, bus: textOf(bus), archive: name })}>
+      <Button compact href={resourceHref("replays", { create: true, bus: textOf(bus), archive: name })}>
         {t.replayArchive}
       </Button>
     </>
@@ -91,23 +90,5 @@ function Size({ name }: { name: string }) {
         </p>
       ))}
     </div>
-  );
-}
-
-export function ArchivePage({ name }: { name: string }) {
-  return (
-    <Page
-      title={name}
-      parent={{ label: t.resources.archives.title, href: href(["rules"], { tab: "archives", name }) }}
-      actions={<Button href={sqlHref("archive", name)}>{common.queryWithSql}</Button>}
-    >
-      <MessageBrowser
-        topic={name}
-        isArchive
-        lastStoredMs={undefined}
-        revision={0}
-        empty={<Empty icon={Inbox}>{t.emptyArchive}</Empty>}
-      />
-    </Page>
   );
 }

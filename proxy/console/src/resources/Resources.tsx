@@ -15,8 +15,10 @@ import {
   Button,
   type Column,
   Empty,
+  ErrorNote,
   type Fact,
   Facts,
+  format,
   hrefWith,
   ListCard,
   Panel,
@@ -28,18 +30,21 @@ import {
   toast,
   usePagedList,
   useParam,
+  useQuery,
 } from "../kit";
-import { BusFilter, ofBuses } from "./List";
-import { mistakeOf } from "./model";
-import { t } from "./texts";
+import { BusFilter, ofBuses } from "../rules/List";
+import { mistakeOf } from "../rules/model";
+import { t } from "../rules/texts";
+import type { ListName } from "./links";
 
 export type Item = JsonObject & { name: string };
 
 export interface Resource {
   /** The name of the list in routes, responses and manifests. */
-  list: keyof typeof t.resources;
+  list: ListName;
   icon: LucideIcon;
   isOnBus?: boolean;
+  /** It is called on each rendering, so it can use hooks. */
   columns: () => Column<Item>[];
   facts: (item: Item) => (Fact | false | undefined)[];
   initial: () => JsonObject;
@@ -53,6 +58,8 @@ export interface Resource {
   isFixed?: boolean;
   /** Lists the rules and flows that use an item. */
   users?: (item: Item, signal: AbortSignal) => Promise<string[]>;
+  /** Whether the side panel lists them too. */
+  showsUsers?: boolean;
   /** Says which data saving an item drops, or deleting it. */
   loss?: (method: "PUT" | "DELETE", item: JsonObject, signal: AbortSignal) => Promise<string>;
   /** Further buttons of the side panel. */
@@ -107,7 +114,12 @@ export function Resources({ resource }: { resource: Resource }) {
   const panel = item && (
     <Panel title={item.name} onClose={() => setParams({ name: null })} footer={footer}>
       <section>
-        <Facts facts={resource.facts(item)} />
+        <Facts
+          facts={[
+            ...resource.facts(item),
+            !!resource.showsUsers && [t.users, <Users key={item.name} resource={resource} item={item} />],
+          ]}
+        />
       </section>
     </Panel>
   );
@@ -147,6 +159,12 @@ export function Resources({ resource }: { resource: Resource }) {
       {dialog === "delete" && item && <DeleteDialog resource={resource} item={item} onClose={close} />}
     </Split>
   );
+}
+
+function Users({ resource, item }: { resource: Resource; item: Item }) {
+  const { data, error } = useQuery(item.name, async (signal) => resource.users?.(item, signal), { refreshMs: 30_000 });
+  if (!data) return error ? <ErrorNote error={error} /> : format.UNKNOWN;
+  return data.length ? <span translate={false}>{data.join(", ")}</span> : <span class="muted">{t.unused}</span>;
 }
 
 export function SaveDialog(props: {

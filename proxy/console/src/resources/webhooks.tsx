@@ -8,10 +8,10 @@ import { get, items, type Json, type JsonObject, textOf } from "../editor/json";
 import { list, number, plain } from "../editor/notations";
 import { t as shared } from "../editor/texts";
 import { apiUrl, Button, Command, Field, ferromq, href, Select } from "../kit";
+import { t } from "../rules/texts";
 import { created, data, onBus } from "./buses";
 import { withoutSecrets } from "./connections";
 import type { Resource } from "./Resources";
-import { t } from "./texts";
 
 const senders = () => ({
   github: "GitHub",

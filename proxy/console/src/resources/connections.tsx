@@ -9,11 +9,11 @@ import { entries, get, isObject, items, type Json, type JsonObject, textOf } fro
 import { number, plain } from "../editor/notations";
 import { t as shared } from "../editor/texts";
 import { curl, Field, ferromq, format, param, Select, session } from "../kit";
+import { ofBuses } from "../rules/List";
+import type { Rule } from "../rules/model";
+import { t } from "../rules/texts";
 import { created, data } from "./buses";
-import { ofBuses } from "./List";
-import type { Rule } from "./model";
 import type { Item, Resource } from "./Resources";
-import { t } from "./texts";
 
 const AUTH_FIELDS = {
   bearer: ["token"],
@@ -122,6 +122,7 @@ export const connections: Resource = {
     }),
   deleteCommand: (connection) => ferromq("connection delete", [connection.name]),
   example: `echo '{"type": "bearer", "token": "SECRET"}' | ferromq connection create crm`,
+  showsUsers: true,
   users: (connection, signal) => usersOf("connection", connection, signal),
 };
 
@@ -203,5 +204,6 @@ export const destinations: Resource = {
   saveCommand: (destination) => applyCommand("destinations", destination),
   deleteCommand: ({ name }) => curl("DELETE", "/v1/destinations/{name}", { path: { name } }),
   example: `echo 'destinations: [{name: hook, url: "https://example.com/hook"}]' | ferromq apply -f -`,
+  showsUsers: true,
   users: (destination, signal) => usersOf("destination", destination, signal),
 };

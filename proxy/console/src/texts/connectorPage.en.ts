@@ -1,0 +1,27 @@
+export default {
+  note: "The systems that flows can read, and that rules and flows can write to.",
+  connector: "Connector",
+  role: "Role",
+  roles: { sources: "Source", targets: "Target" },
+  allRoles: "Sources and targets",
+  description: "Description",
+  type: "Type",
+  uses: "Used by",
+  unused: "No rule or flow that you may see uses it.",
+  inFlow: "Delivery in a flow",
+  inRule: "Delivery in a rule",
+  promises: {
+    "at least once": "At least once",
+    "exactly once": "Exactly once",
+    "exactly once in this cluster": "Exactly once in this cluster",
+    "exactly once from a stream; a core subject can lose messages":
+      "Exactly once from a stream; a core subject can lose messages",
+  } as Record<string, string>,
+  connections: "Types of connection",
+  parameters: "Parameters",
+  required: "Required",
+  newFlow: "New flow",
+  newRule: "New rule",
+  newConnection: "New connection",
+  none: "This proxy has no such connector.",
+};
