@@ -1,1 +1,0 @@
-import{r as e}from"./chunk-A4ROX7QT.js";import{Bb as r,Bc as f,Ga as t,Hc as o,Jc as i}from"./chunk-7PQK3QOD.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};

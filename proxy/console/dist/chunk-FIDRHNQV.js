@@ -1,1 +1,0 @@
-import{s as r}from"./chunk-7PQK3QOD.js";var o=(t,s)=>r(["catalog"],{tab:t,...s}),g=t=>r(["catalog",t]),c=(t,s,e,a)=>r(["catalog",t,"types",s],{tab:e,...a}),i=t=>r(["catalog","services",t]),p=t=>r(["catalog","teams",t]),f=(t,s)=>o("graph",{focus:t,type:s});export{o as a,g as b,c,i as d,p as e,f};

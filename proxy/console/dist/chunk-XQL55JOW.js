@@ -1,0 +1,1 @@
+function n(o,e){let t=document.createElement("a");t.href=o,t.download=e,t.click()}function c(o,e){let t=URL.createObjectURL(new Blob(o,{type:"application/octet-stream"}));n(t,e),setTimeout(()=>URL.revokeObjectURL(t),6e4)}export{n as a,c as b};
