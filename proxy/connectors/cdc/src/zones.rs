@@ -8,7 +8,12 @@ use json::{Json, Member, Value};
 /// These values are in UTC, but a server would read them in its own zone. The zone of other tools' messages is unknown.
 pub fn with_zones(event: &Event, data: Bytes) -> Bytes {
     let is_own = event.kind.starts_with("mysql.") && data.starts_with(b"{\"data\":");
-    let Some(Ok(message)) = is_own.then(|| json::parse(&data)) else { return data.clone() };
+    is_own.then(|| append_zones(&data)).flatten().unwrap_or(data)
+}
+
+/// Returns `None` if no value lacks its zone.
+fn append_zones(data: &[u8]) -> Option<Bytes> {
+    let message = json::parse(data).ok()?;
     let part = |name: &str| members(&message).iter().find(|it| it.key == name).map(|it| &it.value);
     let is_timestamp =
         |it: &&Member<'_>| matches!(&it.value.value, Value::Text(it) if it == "timestamp");
@@ -26,7 +31,7 @@ pub fn with_zones(event: &Event, data: Bytes) -> Bytes {
     let mut quotes: Vec<usize> =
         rows.flat_map(members).filter(lacks_zone).map(|it| it.value.end - 1).collect();
     if quotes.is_empty() {
-        return data.clone();
+        return None;
     }
     quotes.sort_unstable();
     let (mut out, mut copied) = (Vec::with_capacity(data.len() + quotes.len()), 0);
@@ -36,7 +41,7 @@ pub fn with_zones(event: &Event, data: Bytes) -> Bytes {
         copied = quote;
     }
     out.extend_from_slice(&data[copied..]);
-    out.into()
+    Some(out.into())
 }
 
 fn members<'j, 'a>(object: &'j Json<'a>) -> &'j [Member<'a>] {
