@@ -131,7 +131,7 @@ fn a_timestamp_in_canals_envelope_keeps_its_instant() {
     );
     script::save_connection(&cluster);
     let change = r#"{"data":[{"id":"1","at":"1970-01-02 00:00:00"}],"mysqlType":{"at":"timestamp"},"type":"INSERT"}"#;
-    cluster.publish("rows", &[change]);
+    cluster.publish("rows", [change]);
     let config = json!({"url": server.0.url(), "mode": "cdc", "table": "t"});
     let flow = json!({
         "name": "rows",
