@@ -9,6 +9,7 @@
 mod archives;
 mod bindings;
 mod catalog;
+mod earlier_release;
 mod events;
 mod flows;
 mod mirrors;
