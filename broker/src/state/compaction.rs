@@ -356,8 +356,11 @@ impl<F: Filter> Filter for Newest<'_, F> {
     }
 
     fn by_record(&mut self, bytes: &[u8]) -> bool {
-        let is_newest = Record::decode(bytes)
-            .is_ok_and(|(record, _)| self.keys.is_last(key_of(&record), record.queue_offset));
+        // A message that was appended after the keys were read is newer than all that they know.
+        let is_newest = Record::decode(bytes).is_ok_and(|(record, _)| {
+            record.queue_offset >= self.keys.next()
+                || self.keys.is_last(key_of(&record), record.queue_offset)
+        });
         is_newest && (!self.filter.wants_records() || self.filter.by_record(bytes))
     }
 }
@@ -396,6 +399,21 @@ mod tests {
 
     fn write(broker: &Broker, queue: QueueRef, key: &str, body: &[u8]) {
         broker.append(&mut batch(broker, queue, key, body)).unwrap();
+    }
+
+    #[test]
+    fn a_message_that_is_appended_during_a_read_is_not_skipped() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let (queue, store, mut keys) = (topic(&broker), &broker.store, Keys::default());
+        write(&broker, queue, "a", b"1");
+        write(&broker, queue, "a", b"2");
+        assert!(follow(store, queue, &mut keys, Access::Blocking).unwrap());
+        write(&broker, queue, "a", b"3");
+        write(&broker, queue, "b", b"4");
+        let newest = Newest { filter: store::All, keys: &keys };
+        let read = store.read(queue, 0, LIMITS, Access::Blocking, newest).unwrap();
+        assert_eq!(Vec::from_iter(read.entries.iter().map(|it| it.queue_offset)), [1, 2, 3]);
     }
 
     /// The offset and body of a key's newest message.
