@@ -1,4 +1,4 @@
-//! What each setting does on a FerroMQ broker. The test of the manual's tables writes `keys.tsv` from the broker's table.
+//! The effect, default and description of each broker setting. A test generates `keys.tsv` from the broker's settings.
 
 use std::collections::BTreeMap;
 
