@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use auth::{Credentials, Secret};
+use broker::process::registration::first_attempt;
 use broker::config::Config;
 use broker::monitoring::metrics::Metrics;
 use broker::process::current::CurrentBroker;
@@ -104,6 +105,8 @@ pub(crate) async fn standalone_then(
         reloads.serve(move || Some(broker.clone()));
     }
     give_event_key(&mut proxy, &args.data)?;
+    // Until the broker has registered, clients would find none of the stored topics.
+    shutdown.run_until_cancelled(first_attempt(&broker.broker, &here.to_string())).await;
     // What the proxy still has to answer needs the broker: it is told to end first.
     let proxy = proxy::process::start_local(proxy, &broker, shutdown)?;
     let labels = Metrics::labels(&broker.broker.config.load());

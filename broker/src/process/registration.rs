@@ -30,6 +30,8 @@ use crate::state::topics::{News, Topic};
 const GATHER: Duration = Duration::from_millis(2);
 /// How long whoever changes a topic waits for the nameservers.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+/// How long a start waits for its first registration.
+const FIRST_ATTEMPT_MAX: Duration = Duration::from_secs(10);
 /// How long a nameserver has to take our leave when the process ends.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a replica waits for its new master before it tells nameservers of itself.
@@ -58,6 +60,14 @@ const TOPICS_PER_SINGLE: usize = 32;
 pub fn is_known(broker: &Broker) -> bool {
     let reached = broker.registered.borrow();
     broker.config.load().nameservers.is_empty() || reached.values().any(Option::is_some)
+}
+
+/// Waits until the first registration with this nameserver has succeeded or failed.
+pub async fn first_attempt(broker: &Broker, nameserver: &str) {
+    let mut registered = broker.registered.subscribe();
+    // The generation 0 marks a nameserver that has not answered yet.
+    let ended = registered.wait_for(|all| all.get(nameserver).is_some_and(|it| *it != Some(0)));
+    let _ = tokio::time::timeout(FIRST_ATTEMPT_MAX, ended).await;
 }
 
 /// Registers with every nameserver, each on its own, until the process ends; then unregisters.

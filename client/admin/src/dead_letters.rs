@@ -245,11 +245,19 @@ impl Admin {
             )));
         }
         name::check_group(group).map_err(|error| Error::Invalid(error.to_string()))?;
-        let Some(route) = self.cluster.route_if_any(&name::dead_letter_topic(group)).await? else {
+        let topic = name::dead_letter_topic(group);
+        let route = if let Some(route) = self.cluster.route_if_any(&topic).await? {
+            route
+        } else {
             if self.cluster.route_if_any(&name::retry_topic(group)).await?.is_none() {
                 self.group(group).await?;
             }
-            return Ok((Vec::new(), absent(&self.cluster).await));
+            let missing = absent(&self.cluster).await;
+            // A broker that has registered since the first lookup is neither missing nor known to be empty.
+            let Some(route) = self.cluster.route_if_any(&topic).await? else {
+                return Ok((Vec::new(), missing));
+            };
+            route
         };
         let (brokers, cluster) = (brokers_of(&route), self.cluster.with_timeout(PATIENCE));
         let answers =
