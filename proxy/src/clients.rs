@@ -341,6 +341,7 @@ mod tests {
             namespace: String::new(),
             user: None,
             timeout: None,
+            copies: auth::CopyCheck::default(),
             receive_id: None,
             connection: Arc::new(connection),
         }

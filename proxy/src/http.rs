@@ -104,6 +104,7 @@ impl Routes {
                 mirrors: events.is_some(),
             },
             lineage: events.map(|it| it.clone() as Arc<dyn api::Lineage>),
+            owners: events.map(|it| it.bridge.clone() as Arc<dyn api::owners::Owners>),
             changes: proxy.changes.clone(),
             shutdown: context.shutdown.clone(),
         };

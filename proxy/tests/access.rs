@@ -23,6 +23,7 @@ async fn stage(way: Way) -> Stage {
 both_ways! {
     every_rpc_is_served_to_those_alone_who_may
     a_user_who_is_gone_is_served_no_longer
+    the_dead_letters_of_a_denied_topic_are_refused
     remoting_clients_ask_for_routes_in_their_own_name
     whoever_sends_too_fast_has_to_wait
     only_who_may_send_to_a_topic_is_asked_about_its_transactions
@@ -131,6 +132,41 @@ async fn every_rpc_is_served_to_those_alone_who_may(stage: Stage) {
         let is_known = who.is_some_and(|(name, secret)| name != "stranger" && secret == SECRET);
         assert_eq!(telemetry.is_ok(), is_known, "Telemetry by {who:?}: {telemetry:?}");
     }
+    stage.end().await;
+}
+
+async fn the_dead_letters_of_a_denied_topic_are_refused(stage: Stage) {
+    user(&stage, "ann", "*", "All").await;
+    let deny = r#"{"policies":[{"entries":[{"resource":"Topic:closed","actions":["All"],"decision":"Deny"}]}]}"#;
+    let subject = Some("User:ann".to_owned());
+    stage.admin(Command::request(3007, &CreateAcl { subject }).with_body(deny.to_owned())).await;
+    let (mut admin, mut ann) = (stage.caller("admin").await, stage.caller("ann").await);
+    admin.user = Some(Credentials::new("admin", SECRET));
+    ann.user = Some(Credentials::new("ann", SECRET));
+    stage.group("reader", false, 16).await;
+    for (name, expected) in [("open", Code::Ok), ("closed", Code::Forbidden)] {
+        let dead = format!("%DLQ%{name}");
+        stage.group(name, false, 16).await;
+        for (topic, group) in [(name, name), (&dead, "reader")] {
+            stage.topic(topic, "NORMAL", 1).await;
+            admin.begun(topic, group).await;
+        }
+        admin.send(vec![message(name, "x")]).await;
+        let receipt_handle = handle(&admin.gather(name, name, 1).await[0]);
+        let (topic, group) = (named(name), named(name));
+        let forward = ForwardMessageToDeadLetterQueueRequest {
+            topic,
+            group,
+            receipt_handle,
+            ..Default::default()
+        };
+        let forwarded: ForwardMessageToDeadLetterQueueResponse =
+            admin.ask("ForwardMessageToDeadLetterQueue", forward).await;
+        assert_eq!(codes([forwarded.status]), [OK]);
+        let (status, messages) = ann.receive(receive(&dead, "reader", 900), None).await;
+        assert_eq!((status.code(), messages.len()), (expected, usize::from(name == "open")));
+    }
+    assert_eq!(body(&admin.gather("%DLQ%closed", "reader", 1).await[0]), "x");
     stage.end().await;
 }
 

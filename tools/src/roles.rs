@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use auth::{Credentials, Secret};
-use broker::process::registration::first_attempt;
 use broker::config::Config;
 use broker::monitoring::metrics::Metrics;
 use broker::process::current::CurrentBroker;
+use broker::process::registration::first_attempt;
 use remoting::process::Shutdown;
 use remoting::{clock, http, process, tls};
 use tracing::{info, warn};

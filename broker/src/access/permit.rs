@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use auth::{Action, Kind, Named, Principal};
+use auth::{Action, CopyCheck, Kind, Named, Principal};
 use protocol::light;
 use protocol::name;
 use protocol::properties;
@@ -45,7 +45,23 @@ impl Permit {
             let allowed = access.authorize(principal, named, any, self.source);
             allowed.map_err(|denied| Refusal::new(ReplyCode::NoPermission, denied.to_string()))
         };
-        on_topic(&mut check, topic, self.any)
+        on_topic(&mut check, topic, self.any)?;
+        if self.any.contains(&Action::Pub) {
+            return Ok(());
+        }
+        CopyCheck::new(&access, principal, topic, self.any, self.source)?.record(message)
+    }
+}
+
+/// The check for the records that a request reads from `topic`.
+#[inline]
+pub(crate) fn copy_check(context: &Context<'_>, topic: &str) -> Result<CopyCheck, Refusal> {
+    let Context { broker, principal, peer, needs, .. } = context;
+    match principal {
+        Some(it) if CopyCheck::applies_to(topic) && broker.config.load().authorizes => {
+            CopyCheck::new(&broker.state.users.access(), it, topic, needs.any, peer.remote.ip())
+        }
+        _ => Ok(CopyCheck::default()),
     }
 }
 

@@ -11,7 +11,7 @@ use remoting::clock;
 use store::{Access, KeyKind, KeyQuery};
 
 use super::conversion;
-use crate::access::permit::Permit;
+use crate::access::permit::{Permit, copy_check};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::{invalid, unreadable};
@@ -92,6 +92,7 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
     let found = broker.store.query_before(&query, before.unwrap_or(u64::MAX));
     let (mut found, mut next) = found.map_err(unreadable)?;
     found.retain(|it| !Record::decode(it).is_ok_and(|(it, _)| broker.store.is_purged(&it)));
+    copy_check(context, &request.topic)?.records(&found)?;
     let mut reply = Command::reply(&QueryMessageReply {
         index_last_update_timestamp: clock::now_ms(),
         index_last_update_phyoffset: broker.store.appended_position().cast_signed(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::CopyCheck;
 use bytes::Bytes;
 use protocol::body::MessageModel;
 use protocol::fields::Header;
@@ -20,6 +21,7 @@ use store::{Access, Limits, QueueRef, Read, Status};
 use tokio::sync::Semaphore;
 use tracing::debug;
 
+use crate::access::permit::copy_check;
 use crate::access::quotas;
 use crate::answer::Context;
 use crate::broker::Broker;
@@ -70,6 +72,7 @@ struct Pull {
     topic: Arc<Topic>,
     filter: MessageFilter,
     reader: Option<Reader>,
+    copies: CopyCheck,
     suggest_broker_id: i64,
     threads: Arc<Semaphore>,
     /// Of a pull whose cold messages count against a threshold.
@@ -217,6 +220,7 @@ fn check(context: &Context<'_>) -> Result<Pull, Refused> {
     let (broker, threads) = (broker.clone(), context.threads.clone());
     Ok(Pull {
         broker,
+        copies: copy_check(context, &request.topic)?,
         request,
         to: context.to,
         queue,
@@ -391,6 +395,7 @@ impl Pull {
             Refusal::new(ReplyCode::SystemError, remark)
         })?;
         readable::cut(&mut read, self.segment_end);
+        self.copies.records(&read.slices)?;
         if let Some(reader) = self.reader.filter(|it| it.needs_conversion(&read.slices)) {
             match access {
                 // The conversion may take as long as a disk read, so it runs on the same threads.

@@ -20,6 +20,7 @@ use super::ack::{self, Ack};
 use super::handle::{self, Handle};
 use super::lite::LitePop;
 use super::take::{Attempt, Pop, PopReply};
+use crate::access::permit::copy_check;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::conversion::Reader;
@@ -32,8 +33,10 @@ use crate::state::topics::Topic;
 /// Code 200050.
 pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     let to = context.to;
-    let pop = context.header().and_then(|request: PopMessage| Pop::check(context.broker, &request));
-    let pop = match pop {
+    let pop = context.header().and_then(|request: PopMessage| {
+        Ok((copy_check(context, &request.topic)?, Pop::check(context.broker, &request)?))
+    });
+    let (copies, pop) = match pop {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
@@ -47,6 +50,9 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         match pop.try_take(Access::Cached) {
             Ok(Attempt::Found(reply)) => {
                 pop.wake_next(&reply);
+                if let Err(refusal) = copies.records(&reply.slices) {
+                    return out.now.refuse(to, &refusal);
+                }
                 let reply = for_client(reply);
                 if reader.is_some_and(|it| it.needs_conversion(&reply.slices)) {
                     return out.later(give_converted(to, reader, reply));
@@ -62,7 +68,7 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     }
     let to = if pop.waits() { to.polling() } else { to };
     out.later(async move {
-        match pop.serve().await {
+        match pop.serve().await.and_then(|it| copies.records(&it.slices).map(|()| it)) {
             Ok(reply) => give_converted(to, reader, for_client(reply)).await,
             Err(refusal) => Chunk::refusal(to, &refusal),
         }
@@ -288,16 +294,17 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
     let pop = context.header().and_then(|request: PeekMessage| {
         let PeekMessage { consumer_group, topic, queue_id, max_msg_nums } = request;
         let pop = PopMessage { max_msg_nums, ..pop_of(consumer_group, topic, queue_id) };
-        Pop::validate(context.broker, &pop)
+        Ok((copy_check(context, &pop.topic)?, Pop::validate(context.broker, &pop)?))
     });
-    let pop = match pop {
+    let (copies, pop) = match pop {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
     let (threads, reader) = (context.threads.clone(), Reader::of(context.request));
     out.later(async move {
         let _permit = threads.acquire().await.expect("it is never closed");
-        let peeked = spawn_blocking(move || pop.peek()).await;
+        let peek = move || pop.peek().and_then(|it| copies.records(&it.slices).map(|()| it));
+        let peeked = spawn_blocking(peek).await;
         match peeked.unwrap_or_else(|_| Err(crate::error::defect())) {
             Ok(reply) => {
                 let none = reply.slices.is_empty();

@@ -11,6 +11,7 @@ use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
 use store::QueueRef;
 
+use crate::access::permit::copy_check;
 use crate::answer::{Context, committed, later, until_kept};
 use crate::broker::Broker;
 use crate::error::{defect, invalid, unreadable};
@@ -21,8 +22,9 @@ use crate::error::{defect, invalid, unreadable};
 pub fn read(context: &Context<'_>, out: &mut Outbox) {
     let (broker, threads) = (context.broker.clone(), context.threads.clone());
     let request = context.header::<ReadKey>();
+    let request = request.and_then(|it| Ok((copy_check(context, &it.topic)?, it)));
     later(context, out, async move {
-        let (request, reader) = (request?, broker.clone());
+        let ((copies, request), reader) = (request?, broker.clone());
         let found = {
             let _permit = threads.acquire().await.expect("it is never closed");
             let work = spawn_blocking(move || newest(&reader, &request));
@@ -30,6 +32,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         };
         let reply = Command::reply(&Empty {});
         let Ok((record, size)) = Record::decode(&found) else { return Ok(reply) };
+        copies.record(&record)?;
         let end = record.physical_offset.cast_unsigned() + size as u64;
         if let Some(committed) = committed(&broker, end, false) {
             until_kept(committed, true).await.map_err(|refusal| {

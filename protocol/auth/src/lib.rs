@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 mod access;
+pub mod copies;
+mod copy_check;
 mod credentials;
 pub mod nameserver;
 mod need;
@@ -16,6 +18,7 @@ mod user;
 mod whitelist;
 
 pub use access::{Access, Denied};
+pub use copy_check::CopyCheck;
 pub use credentials::{Credentials, is_sealed};
 pub use need::{Action, Kind, Named, Need};
 pub use policy::{

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use auth::{Access, Acl, Action, Kind, Named, Principal};
+use auth::copies::{self, Denials, Lineage};
+use auth::{Access, Acl, Action, CopyCheck, Kind, Named, Principal};
 use remoting::http::StatusCode;
 
-use crate::copies::{self, Denials, Lineage};
 use crate::error::{Error, Result};
-use crate::permission::{Need, READ};
+use crate::owners::Neighbours;
+use crate::permission::{Need, READ, SUBSCRIBE};
 
 /// The caller of a route. It holds a copy of the user's policies, so its questions never wait for a broker.
 #[derive(Debug, Clone)]
@@ -21,6 +22,7 @@ pub struct Caller {
     /// The request comes from a console that may not make changes.
     pub(crate) is_read_only: bool,
     pub(crate) lineage: Option<Arc<dyn Lineage>>,
+    pub(crate) neighbours: Neighbours,
 }
 
 /// Decides which messages of a retry, dead-letter, delay or transaction topic a caller may read.
@@ -43,7 +45,14 @@ struct User {
 impl Caller {
     /// A caller who may do everything, as all callers may without access control.
     pub fn unrestricted(source: IpAddr) -> Self {
-        Self { source, user: None, is_unsigned: false, is_read_only: false, lineage: None }
+        Self {
+            source,
+            user: None,
+            is_unsigned: false,
+            is_read_only: false,
+            lineage: None,
+            neighbours: Neighbours::default(),
+        }
     }
 
     pub(crate) fn unsigned(source: IpAddr) -> Self {
@@ -84,6 +93,7 @@ impl Caller {
     /// Whether the caller may do one of the actions on a resource.
     pub fn may(&self, kind: Kind, name: &str, any: &[Action]) -> bool {
         match self.restricted() {
+            _ if self.neighbours.check_resource(kind, name).is_err() => false,
             None => true,
             Some(user) if !user.authorizes => !any.iter().any(is_change),
             Some(_) => {
@@ -96,6 +106,7 @@ impl Caller {
 
     /// Fails with an error that names the missing permission, unless [`Caller::may`] returns true.
     pub fn require(&self, kind: Kind, name: &str, any: &[Action]) -> Result<()> {
+        self.neighbours.check_resource(kind, name)?;
         let Some(user) = self.restricted() else { return Ok(()) };
         if !user.authorizes {
             return if any.iter().any(is_change) { self.require_super() } else { Ok(()) };
@@ -118,6 +129,15 @@ impl Caller {
         let is_of_group =
             protocol::name::retry_group(topic).is_some() || !self.may(Kind::Topic, topic, READ);
         Some(Readable { caller: self.clone(), topic: topic.to_owned(), is_of_group })
+    }
+
+    /// The check for the messages that the caller consumes from a topic.
+    pub fn copy_check(&self, topic: &str) -> CopyCheck {
+        let user = self.restricted().filter(|user| user.authorizes);
+        let check =
+            |it: &User| CopyCheck::new(&it.access, &it.principal, topic, SUBSCRIBE, self.source);
+        // The only failure is an unknown source, which `require` has judged with the lineage.
+        user.and_then(|it| check(it).ok()).unwrap_or_default()
     }
 
     /// A denied topic whose messages a resource contains.
@@ -169,7 +189,17 @@ impl Caller {
     /// Requires all permissions in `needs`, or a super user if it is `None`.
     pub(crate) fn require_all(&self, needs: Option<&[Need]>) -> Result<()> {
         let Some(needs) = needs else { return self.require_super() };
-        needs.iter().try_for_each(|(kind, name, any)| self.require(*kind, name, any))
+        needs.iter().try_for_each(|(kind, name, any)| self.require(*kind, name, any))?;
+        // Flows and buses read with the proxy's credentials, so their single messages are never checked.
+        let is_delegated = needs.iter().any(|it| matches!(it.0, Kind::Flow | Kind::Bus));
+        if !is_delegated || !self.restricted().is_some_and(|user| user.authorizes) {
+            return Ok(());
+        }
+        let denied = needs.iter().find_map(|(kind, name, any)| {
+            (*kind == Kind::Topic && *any == SUBSCRIBE && copies::is_mixed(name)).then_some(())?;
+            self.denials(copies::resource_of(name), any)?.of_unknown_source()
+        });
+        denied.map_or(Ok(()), |topic| Err(self.copy_refusal(&topic, SUBSCRIBE)))
     }
 
     pub(crate) fn acl(&self) -> Option<&Acl> {
@@ -209,9 +239,9 @@ fn is_change(action: &Action) -> bool {
 
 /// As on brokers, the policy of a group covers its retry topic.
 fn resource(kind: Kind, name: &str) -> Named<'_> {
-    match (kind, protocol::name::retry_group(name)) {
-        (Kind::Topic, Some(group)) => Named { kind: Kind::Group, name: group },
-        (Kind::GroupAndTopic, _) => Named { kind: Kind::Group, name },
+    match kind {
+        Kind::Topic => copies::resource_of(name),
+        Kind::GroupAndTopic => Named { kind: Kind::Group, name },
         _ => Named { kind, name },
     }
 }

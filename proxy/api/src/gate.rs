@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use auth::copies::Lineage;
 use auth::signature::{self, AMAZON, Posted};
 use auth::{Access, Asks, Claim, Credentials, Principal, Secret, Wrong};
 use base64::Engine as _;
@@ -21,7 +22,6 @@ use serde::Serialize;
 use crate::attempts::Attempts;
 use crate::caller::Caller;
 use crate::cookie::Cookie;
-use crate::copies::Lineage;
 use crate::error::{Error, Result};
 
 /// The users of the cluster, as a proxy knows them.
@@ -84,6 +84,8 @@ pub struct Settings {
     pub features: Features,
     /// Without it, a user with a denied topic can read no topic of an archive, a bus or a flow.
     pub lineage: Option<Arc<dyn Lineage>>,
+    /// The clusters to which definitions belong.
+    pub owners: Option<Arc<dyn crate::owners::Owners>>,
     /// Receives a copy of each audit entry, for the history of the cluster.
     pub changes: Arc<PendingChanges>,
     /// Streams end when it is cancelled.

@@ -154,6 +154,8 @@ pub fn apply_route<S: Send + Sync + 'static>(
 async fn apply(table: Arc<Vec<Resource>>, call: Call) -> Result<Json<AppliedManifest>> {
     let manifest = Arc::new(Manifest::read(&call.request.body, &all_lists(&table))?);
     let (mut counts, mut whole, mut planned) = (BTreeMap::new(), Plan::default(), Vec::new());
+    let neighbours = &call.caller.neighbours;
+    manifest.names("flows").iter().try_for_each(|name| neighbours.check("flow", name))?;
     for kind in table.iter() {
         let count: usize = kind.lists.iter().map(|list| manifest.entries(list.name).count()).sum();
         if count > 0 || kind.is_always_counted {
@@ -161,6 +163,10 @@ async fn apply(table: Arc<Vec<Resource>>, call: Call) -> Result<Json<AppliedMani
         }
         if count > 0 {
             let Plan { changes, warnings, losses } = (kind.plan)(manifest.clone()).await?;
+            for Change { kind, name, .. } in &changes {
+                neighbours.check(kind, name)?;
+                name.split_once('/').map_or(Ok(()), |(bus, _)| neighbours.check("bus", bus))?;
+            }
             whole.changes.extend(changes);
             whole.warnings.extend(warnings);
             whole.losses.extend(losses);

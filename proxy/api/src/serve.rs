@@ -19,6 +19,7 @@ use crate::caller::Caller;
 use crate::cookie::Cookie;
 use crate::error::{Error, Result};
 use crate::gate::{Gate, Port, Proof, amazon_operation};
+use crate::owners::{self, Neighbours};
 use crate::permission::Permission;
 use crate::route::{Effect, Input, JSON, Route};
 use crate::table::{Amendment, Routes, Table};
@@ -166,7 +167,8 @@ impl Endpoint {
     }
 
     async fn answer(&self, input: Input) -> Reply {
-        let mut reply = (self.route.handler)(input).await.unwrap_or_else(Reply::from);
+        let mut reply =
+            owners::as_request((self.route.handler)(input)).await.unwrap_or_else(Reply::from);
         if reply.status == StatusCode::OK {
             reply.status = self.route.status.unwrap_or(StatusCode::OK);
         }
@@ -210,7 +212,21 @@ impl Endpoint {
             let needs = self.route.needs(request, &self.gate.settings.cluster);
             caller.require_all(needs.as_deref())?;
         }
+        if let Some(owners) = self.gate.settings.owners.as_ref().filter(|it| it.has_neighbours()) {
+            if self.route.effect(request) == Effect::Change {
+                owners.catch_up().await;
+            }
+            caller.neighbours = Neighbours(Some(owners.clone()));
+            self.keep_to_cluster(request, &caller.neighbours)?;
+        }
         Ok(caller)
+    }
+
+    /// Refuses a request whose path or body names a definition of another cluster.
+    fn keep_to_cluster(&self, request: &Request, neighbours: &Neighbours) -> Result<()> {
+        owners::KINDS.iter().try_for_each(|kind| neighbours.check(kind, request.param(kind)))?;
+        let needs = self.route.needs(request, &self.gate.settings.cluster).unwrap_or_default();
+        needs.iter().try_for_each(|(kind, name, _)| neighbours.check_resource(*kind, name))
     }
 
     /// Resolves when the caller of a stream has lost the permission, or when the proxy shuts down.

@@ -11,9 +11,7 @@ use auth::{Access, Asks, Credentials, Mode};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::body::known_groups::KnownGroups;
-use protocol::body::{
-    BrokerData, ClusterInfo, SubscriptionGroupConfig, TopicConfig, TopicRouteData,
-};
+use protocol::body::{ClusterInfo, SubscriptionGroupConfig, TopicConfig, TopicRouteData};
 use protocol::fields::Sink as _;
 use protocol::frame::Command;
 use protocol::header::group::GetSubscriptionGroupConfig;
@@ -43,6 +41,7 @@ use super::calls::{refused, too_many_polls};
 use super::changes::MasterChanges;
 use super::commands::{ack, batch_ack, popped, popped_lite, pulled, send_command, stored};
 use super::directory::{BrokerDirectory, Brokers};
+use super::membership::Membership;
 use super::overdue;
 use super::route::Route;
 use super::waiting::LongPollPools;
@@ -52,10 +51,7 @@ use crate::handle::Handle;
 #[derive(Debug)]
 pub struct Cluster {
     nameservers: Vec<String>,
-    /// The proxy's own cluster, among those that share the nameservers.
-    name: Option<String>,
-    /// Set once a broker of that cluster has been listed.
-    is_name_known: AtomicBool,
+    pub(super) membership: Membership,
     /// The nameserver that answered last.
     answered: AtomicUsize,
     /// The connections for infrequent requests, and for the requests that brokers send to the proxy.
@@ -143,8 +139,7 @@ impl Cluster {
     ) -> Self {
         Self {
             nameservers,
-            name: None,
-            is_name_known: AtomicBool::new(false),
+            membership: Membership::default(),
             answered: AtomicUsize::new(0),
             pool: Pool::serving(shutdown.clone(), incoming),
             connections: Mutex::default(),
@@ -177,7 +172,7 @@ impl Cluster {
 
     /// Takes users and groups from this cluster, and creates topics in it. Routes still cover all clusters.
     pub fn named(self, name: &str) -> Self {
-        Self { name: Some(name.to_owned()), ..self }
+        Self { membership: Membership::of(name), ..self }
     }
 
     /// Uses TLS for all connections if `tls` is set.
@@ -239,7 +234,7 @@ impl Cluster {
             let cluster = self.clone();
             let masters = async move {
                 let table = cluster.table().await?;
-                let own = cluster.own_groups(&table).into_iter();
+                let own = table.values().filter(|it| cluster.membership.includes(it));
                 Ok(own.filter_map(|it| it.broker_addrs.get(&0).cloned()).collect())
             };
             Box::pin(masters) as users::Brokers
@@ -336,7 +331,7 @@ impl Cluster {
         let table = self.table().await?;
         // A client can use a group of another cluster through this proxy, but the own cluster has precedence.
         let mut groups = Vec::from_iter(table.values());
-        groups.sort_by_key(|it| Some(&it.cluster) != self.name.as_ref());
+        groups.sort_by_key(|it| !self.membership.includes(it));
         let masters = groups.into_iter().filter_map(|broker| broker.broker_addrs.get(&0));
         let request = GetSubscriptionGroupConfig { group };
         let unknown = ReplyCode::SubscriptionGroupNotExist;
@@ -378,6 +373,7 @@ impl Cluster {
             Some(table) => table,
             None => self.routed_brokers().await?,
         };
+        self.membership.observe(&table);
         Box::pin(self.remove_former_groups(&table)).await;
         Ok(self.directory.lock().merge(table, clock::instant()))
     }
@@ -451,17 +447,9 @@ impl Cluster {
 
     pub(super) async fn own_brokers(self: &Arc<Self>) -> Result<Vec<String>, Failed> {
         let table = self.table().await?;
-        let own = self.own_groups(&table).into_iter();
+        let own = table.values().filter(|it| self.membership.includes(it));
         let masters = own.filter(|broker| broker.broker_addrs.contains_key(&0));
         Ok(masters.map(|broker| broker.broker_name.clone()).collect())
-    }
-
-    /// The groups of the proxy's cluster. A proxy whose cluster has never been listed uses all groups.
-    fn own_groups<'t>(&self, table: &'t Brokers) -> Vec<&'t BrokerData> {
-        let is_own = |it: &&BrokerData| Some(&it.cluster) == self.name.as_ref();
-        let is_listed = table.values().any(|it| is_own(&it));
-        let is_known = self.is_name_known.fetch_or(is_listed, Ordering::Relaxed) || is_listed;
-        table.values().filter(|it| !is_known || is_own(it)).collect()
     }
 
     pub(super) async fn broker_at(self: &Arc<Self>, address: &str) -> Option<String> {

@@ -10,10 +10,12 @@ pub mod faults;
 pub mod handle;
 mod leaders;
 pub mod local;
+mod membership;
 pub mod overdue;
 pub mod route;
 pub mod waiting;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -406,6 +408,22 @@ impl Backend {
             (Self::Cluster(cluster), false) => cluster.forward(command).await,
             (Self::Local(local), true) => local.nameserver(command).await,
             (Self::Local(local), false) => local.forward(command).await,
+        }
+    }
+
+    /// The proxy's cluster, once the nameservers have listed it. A broker in this process shares nothing with others.
+    pub fn own_cluster(&self) -> Option<&str> {
+        match self {
+            Self::Cluster(cluster) => cluster.membership.own(),
+            Self::Local(_) => None,
+        }
+    }
+
+    /// The other clusters that the nameservers have listed since the proxy started.
+    pub fn other_clusters(&self) -> BTreeSet<String> {
+        match self {
+            Self::Cluster(cluster) => cluster.membership.others(),
+            Self::Local(_) => BTreeSet::new(),
         }
     }
 

@@ -9,6 +9,7 @@ use connector::{Connector, Context, SinkError, SourceConnector};
 use events::event::Event;
 use events::rule::{Bus, Destination, Rule, Target};
 use events::schema::{Saving, Schema};
+use futures_util::future::BoxFuture;
 use registry::{Formats, Operation, Registry, Update};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -20,6 +21,20 @@ use crate::control::references::References;
 use crate::enforcement::SendCheck;
 use crate::plan::standby::Sources;
 use crate::records::Records;
+
+impl api::owners::Owners for Bridge {
+    fn has_neighbours(&self) -> bool {
+        !self.buses.backend.other_clusters().is_empty()
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.configuration.catch_up())
+    }
+
+    fn other_cluster(&self, key: &str) -> Option<String> {
+        self.configuration.records.other_cluster(key)
+    }
+}
 
 impl Bridge {
     /// The part of the configuration store whose keys start with `KIND/`.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use auth::quota::Of;
 use auth::signature::{self, Wrong};
-use auth::{Access, Action, Asks, Credentials, Kind, Named, Principal, nameserver};
+use auth::{Access, Action, Asks, CopyCheck, Credentials, Kind, Named, Principal, nameserver};
 use http::HeaderMap;
 use protocol::frame::Command;
 use protocol::grpc::*;
@@ -56,7 +56,12 @@ pub(super) async fn admit(
         request.each(&mut |kind, resource, any| {
             let name = resource.as_ref().map(|resource| resource.name.as_str()).unwrap_or_default();
             let allowed = access.authorize(principal, Named { kind, name }, any, source);
-            allowed.map_err(|denied| Failure::new(Code::Forbidden, denied.to_string()))
+            allowed.map_err(|denied| Failure::new(Code::Forbidden, denied.to_string()))?;
+            if kind == Kind::Topic && any == SUB {
+                let copies = CopyCheck::new(access, principal, name, any, source);
+                context.copies = copies.map_err(|it| Failure::new(Code::Forbidden, it.remark))?;
+            }
+            Ok(())
         })
     };
     let proven = prove(proxy, metadata, may).await?;

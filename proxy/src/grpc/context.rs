@@ -28,6 +28,8 @@ pub struct Context {
     pub namespace: String,
     /// The authenticated user of a send.
     pub user: Option<String>,
+    /// The check for the messages that the call returns.
+    pub copies: auth::CopyCheck,
     /// How long the client waits, from when the request came.
     pub timeout: Option<Duration>,
     /// The receive call that this request is, or that this heartbeat ends.
@@ -63,6 +65,7 @@ impl Context {
             namespace: owned("x-mq-namespace"),
             user: None,
             timeout: text("grpc-timeout").and_then(timeout),
+            copies: auth::CopyCheck::default(),
             receive_id: text(RECEIVE_ID_HEADER).map(str::to_owned),
             connection: connection.clone(),
         })

@@ -83,6 +83,7 @@ pub(super) async fn pull_message(
             ]);
         }
     };
+    context.copies.records(&[&records]).map_err(|it| Failure::new(Code::Forbidden, it.remark))?;
     let topic = queue.and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let mut answers = vec![content(Content::Status(ok()))];
     let mut rest = records;

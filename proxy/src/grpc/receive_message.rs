@@ -44,6 +44,7 @@ struct ReceiveRequest {
     invisible_ms: i64,
     renew: bool,
     attempt_id: Option<String>,
+    copies: auth::CopyCheck,
 }
 
 pub(crate) async fn receive_message(
@@ -177,6 +178,7 @@ async fn wanted(
         renew,
         topic: queue.and_then(|queue| queue.topic.clone()).unwrap_or_default(),
         attempt_id: request.attempt_id,
+        copies: context.copies.clone(),
     })
 }
 
@@ -271,6 +273,10 @@ async fn take(
     } else {
         popped::messages(&popped, &wanted.broker, &wanted.topic, wanted.in_order)
     };
+    if let Err(refusal) = wanted.copies.records(&popped.records) {
+        give_back(&proxy, &wanted, taken.into_iter().map(|taken| taken.handle));
+        return Err(Failure::new(Code::Forbidden, refusal.remark));
+    }
     taken.retain(|taken| {
         let keeps = if !wants(&wanted.filter, &taken.message) {
             &mut wrong_tag

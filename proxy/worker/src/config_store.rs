@@ -130,7 +130,28 @@ impl ConfigStore {
         value: Option<Exact>,
         expected: Option<i64>,
     ) -> Result<i64, PutError> {
-        self.write(&Change { key: key.to_owned(), after: expected, renewed: false, value }).await
+        self.put_for(None, key, value, expected).await
+    }
+
+    /// Like [`Self::put`]. A new key belongs to `cluster`, and an existing key keeps its cluster.
+    pub async fn put_for(
+        &self,
+        cluster: Option<&str>,
+        key: &str,
+        value: Option<Exact>,
+        expected: Option<i64>,
+    ) -> Result<i64, PutError> {
+        let stored = self.table.lock().entries.get(key).map(|it| it.cluster.clone());
+        let cluster = stored.unwrap_or_else(|| cluster.map(str::to_owned));
+        self.write(&Change { key: key.to_owned(), after: expected, renewed: false, cluster, value })
+            .await
+    }
+
+    /// The cluster of a key, if it is another one at the same nameservers. The keys of a cluster that was renamed,
+    /// removed or restored elsewhere therefore stay usable.
+    pub fn other_cluster(&self, key: &str) -> Option<String> {
+        let cluster = self.table.lock().entries.get(key)?.cluster.clone()?;
+        self.backend.other_clusters().take(&cluster)
     }
 
     /// Reads to the end of the topic.
@@ -343,7 +364,7 @@ impl ConfigStore {
             Err(failed) => return Err(failed),
         }
         // The key does not exist, so only a broker that ignores revisions accepts this change.
-        let change = Change { key: "x".to_owned(), after: Some(0), renewed: false, value: None };
+        let change = Change { key: "x".to_owned(), after: Some(0), ..Change::default() };
         let sent = self.send(broker, &probe, &change, true).await;
         self.backend.ask(broker, &DeleteTopic { topic: probe }, Vec::new()).await?;
         Ok(sent.is_err_and(|failed| is_revision_mismatch(&failed)))

@@ -151,3 +151,54 @@ fn a_proxy_without_a_name_manages_the_only_cluster_unless_its_own_is_stopped() {
     assert_ne!(first(&unnamed), "0-other");
     assert_ne!(first(&later), "0-other");
 }
+
+#[test]
+fn definitions_belong_to_the_cluster_that_created_them() {
+    let (shop, data) = (Shop::start(&["a"], &[]), tempfile::tempdir().unwrap());
+    let (mut other, _) = add_neighbour(&shop, data.path());
+    let proxy = |name| {
+        let settings = [("httpPort", "off"), ("rocketMQClusterName", name)];
+        let (process, address) = cluster::proxy(shop.nameserver, &settings).unwrap();
+        let api = Api::new(address);
+        wait_until("the event bridge", || api.get("/v1/buses").status == 200);
+        (process, api)
+    };
+    let ((_ours, ours), (_theirs, theirs)) = (proxy("DefaultCluster"), proxy("Other"));
+    ours.send("PUT", "/v1/buses/shop", &json!({})).ok();
+    let targets = json!([{"name": "out", "type": "rocketmq", "config": {"topic": "theirs"}}]);
+    let rule = json!({"pattern": {"type": ["paid"]}, "targets": targets});
+    let flow = json!({"name": "copy", "targets": targets, "source": {"type": "bus", "config": {"bus": "mall"}}});
+    let archive = json!({"bus": "mall", "retentionDays": 1});
+    let definitions = [
+        ("buses", "mall", &json!({})),
+        ("buses/default/rules", "paid", &rule),
+        ("flows", "copy", &flow),
+        ("archives", "past", &archive),
+    ];
+    for (list, name, body) in definitions {
+        let (list, path) = (format!("/v1/{list}"), format!("/v1/{list}/{name}"));
+        theirs.send("PUT", &path, body).ok();
+        ours.send("DELETE", &path, &Value::Null).error(409, "otherCluster");
+        ours.send("PUT", &path, body).error(409, "otherCluster");
+        ours.get(&path).error(409, "otherCluster");
+        let is_listed = |api: &Api| api.get(&list).text().contains(&format!("\"{name}\""));
+        assert_eq!((is_listed(&ours), is_listed(&theirs)), (false, true), "{list}");
+    }
+    // A change by the owner keeps the cluster.
+    theirs.send("POST", "/v1/flows/copy/pause", &Value::Null).ok();
+    ours.send("POST", "/v1/flows/copy/resume", &Value::Null).error(409, "otherCluster");
+    for manifest in [json!({"flows": [flow]}), json!({"buses": [{"name": "mall"}]})] {
+        ours.send("POST", "/v1/apply?dryRun=true", &manifest).error(409, "otherCluster");
+    }
+    let named = json!({"eventBusName": "default", "eventRuleName": "paid"});
+    let answer = ours.send("POST", "/rule/disableEventRule", &named).text();
+    assert!(answer.contains("belongs to the cluster `Other`"), "{answer}");
+    theirs.send("DELETE", "/v1/buses/shop", &Value::Null).error(409, "otherCluster");
+
+    // Only a proxy that has never seen the other cluster takes over its definitions.
+    other.kill();
+    wait_until("the neighbour to leave", || rows(&shop, "cluster list")[1].is_null());
+    ours.get("/v1/buses/mall").error(409, "otherCluster");
+    let (_later, later) = proxy("DefaultCluster");
+    wait_until("the bus", || later.get("/v1/buses/mall").status == 200);
+}

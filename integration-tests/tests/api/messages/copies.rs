@@ -1,7 +1,15 @@
 //! A user who may not read a topic may not read the copies of its messages either.
 
+use integration_tests::ask;
 use integration_tests::cluster::wait_until;
 use integration_tests::wire::Wire;
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::pop::{PeekMessage, PopMessage};
+use protocol::header::pull::PullMessage;
+use protocol::record::Record;
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
 use super::{ROOT, column, dead_letter, run, send, send_back, start};
@@ -22,6 +30,23 @@ fn user(root: &Api, name: &str, policies: &Value) -> Api {
 fn all_but_salaries(root: &Api) -> Api {
     let deny = json!({"resource": "Topic:sal*", "actions": ["All"], "allow": false});
     user(root, "ann", &json!([{"resource": "*", "actions": ["All"]}, deny]))
+}
+
+fn connect(broker: std::net::SocketAddr, user: &str) -> Wire {
+    let secret = if user == ROOT.0 { ROOT.1 } else { "secret-secret" };
+    Wire::connect(broker).unwrap().signing_as(Some(auth::Credentials::new(user, secret)))
+}
+
+fn pull(topic: &str, offset: i64) -> Command<'static> {
+    ask::request(&PullMessage::everything("reader", topic, 0, offset, 1))
+}
+
+fn request(code: RequestCode, fields: &[(&'static str, &str)]) -> Command<'static> {
+    let mut request = Command::request(code.to_wire(), &Empty {});
+    for (name, value) in fields {
+        request.fields = request.fields.with(name, *value);
+    }
+    request
 }
 
 /// The topics whose bodies the search, the export and SQL show in a topic. All three must agree.
@@ -152,7 +177,74 @@ fn buses_archives_and_flows_of_a_denied_topic_are_refused() {
             assert_eq!(answer.status, status, "{table}: {}", answer.text());
         }
         ann.get(&format!("/v1/flows/{name}")).ok();
+        for topic in [&format!("FLOW_DLQ_{name}"), copies] {
+            let refused = connect(server.broker, "ann").call(pull(topic, 0)).unwrap();
+            assert!(refused.remark.unwrap().contains("by its exact name"), "{topic}");
+        }
     }
+    let allow = |resource| json!({"resource": resource, "actions": ["Sub"]});
+    let deny = json!({"resource": "Topic:salaries", "actions": ["All"], "allow": false});
+    user(&root, "bob", &json!([allow("*"), allow("Topic:FLOW_DLQ_open"), deny]));
+    assert_eq!(connect(server.broker, "bob").call(pull("FLOW_DLQ_open", 0)).unwrap().code, 0);
     // The topics that a deleted flow leaves behind have no known source.
     ann.get("/v1/topics/FLOW_DLQ_gone/messages").error(403, "forbidden");
+}
+
+#[test]
+fn no_consumer_receives_the_copies_of_a_denied_topic() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, api) = start(data.path(), &SETTINGS);
+    let root = api.as_user(ROOT.0, ROOT.1);
+    let ann = all_but_salaries(&root);
+    let (mut wire, mut anns) = (connect(server.broker, ROOT.0), connect(server.broker, "ann"));
+    for (offset, topic) in (0..).zip(TOPICS) {
+        let (group, is_denied) = (format!("g-{topic}"), topic == "salaries");
+        let sent = run(server.nameserver, &format!("pub {topic} of-{topic} -k k -o json"), "");
+        let sent = serde_json::from_str::<Value>(&sent).unwrap()[0].take();
+        dead_letter(&mut wire, &group, topic, &sent["offsetId"]);
+        let letters = format!("/v1/groups/{group}/dead-letters");
+        wait_until("the route", || root.get(&letters).json()["total"] == 1);
+        root.send("POST", &format!("/v1/groups/{group}/redrive"), &json!({})).ok();
+        send(&root, topic, [json!({"body": format!("of-{topic}"), "delayMs": 3_600_000})]);
+
+        let (dead, retries) = (format!("%DLQ%{group}"), format!("%RETRY%{group}"));
+        let mut requests = vec![pull("rmq_sys_wheel_timer", offset)];
+        for copies in [&dead, &retries] {
+            let stored = wire.call(pull(copies, 0)).unwrap().body;
+            let position = Record::decode(&stored).unwrap().0.physical_offset.to_string();
+            let (consumer_group, topic) = ("popper".to_owned(), copies.clone());
+            let times = [("beginTimestamp", "0"), ("endTimestamp", "9999999999999")];
+            let query =
+                [("topic", copies.as_str()), ("key", "k"), ("maxNum", "8"), times[0], times[1]];
+            requests.extend([
+                pull(copies, 0),
+                ask::request(&PeekMessage { consumer_group, topic, queue_id: 0, max_msg_nums: 1 }),
+                ask::request(&PopMessage::plain("popper", copies)),
+                request(RequestCode::ViewMessageById, &[("offset", &position)]),
+                request(RequestCode::QueryMessage, &query),
+            ]);
+        }
+        for request in requests {
+            let reply = anns.call(request.clone()).unwrap();
+            let is_shown = String::from_utf8_lossy(&reply.body).contains(&format!("of-{topic}"));
+            let is_refused = reply.code == ReplyCode::NoPermission.to_wire();
+            assert_eq!((is_shown, is_refused), (!is_denied, is_denied), "{request:?}: {reply:?}");
+        }
+
+        root.send("PUT", "/v1/groups/web", &json!({})).ok();
+        let path = format!("/v1/groups/web/receive?topic=%25DLQ%25{group}&waitMs=20000");
+        let mut received = ann.send("POST", &path, &json!({}));
+        if is_denied {
+            assert_eq!(received.status, 403, "{}", received.text());
+            // The group has not lost the message.
+            received = root.send("POST", &path, &json!({}));
+        }
+        assert_eq!(column(&received.ok()["messages"], "body"), format!("of-{topic}"));
+
+        // A flow would also read the messages that arrive later.
+        let flow = json!({"source": {"type": "rocketmq", "config": {"topic": dead}},
+            "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "orders"}}]});
+        ann.send("PUT", "/v1/flows/leak", &flow).error(403, "forbidden");
+        ann.send("PUT", "/v1/buses/leak", &json!({"topic": dead})).error(403, "forbidden");
+    }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use api::{Error, Result};
+use api::{Error, Result, owners};
 use backend::{Backend, Failed};
 use connector::{CompiledTarget, Connector};
 use events::rule::{Bus, Connection, Destination, Progress, Replay};
@@ -246,7 +246,15 @@ impl Configuration {
         if value.is_none() && revision.is_none() {
             return Ok(true);
         }
-        let outcome = self.records.put(key, value, revision).await;
+        let (kind, name) = key.split_once('/').unwrap_or_default();
+        // Every cluster has the default bus.
+        let is_owned =
+            owners::is_request() && owners::KINDS.contains(&kind) && key != "bus/default";
+        if is_owned && let Some(cluster) = self.records.other_cluster(key) {
+            return Err(owners::refusal(kind, name, &cluster));
+        }
+        let cluster = self.backend.own_cluster().filter(|_| is_owned);
+        let outcome = self.records.put_for(cluster, key, value, revision).await;
         self.apply_changes();
         match outcome {
             Ok(_) => Ok(true),

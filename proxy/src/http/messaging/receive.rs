@@ -249,7 +249,8 @@ async fn pop(
     let broker = Broker { name: broker.to_owned(), ..Broker::default() };
     request.message_queue.get_or_insert_default().broker = Some(broker);
     request.long_polling_timeout = Some(time::duration(wait.as_millis() as i64));
-    let context = context(&call.request, Some(wait + GRACE));
+    let mut context = context(&call.request, Some(wait + GRACE));
+    context.copies = call.caller.copy_check(&call.query.topic);
     let (mut answers, mut messages) = (receive_message(proxy, &context, request).await, Vec::new());
     while let Some(Ok(answer)) = answers.next().await {
         match answer.content {

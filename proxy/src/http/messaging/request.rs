@@ -20,6 +20,7 @@ pub(super) fn context(request: &Request, timeout: Option<Duration>) -> Context {
         namespace: String::new(),
         user: None,
         timeout,
+        copies: auth::CopyCheck::default(),
         receive_id: None,
         connection: Arc::new(connection),
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 const REJECTED_MAX: usize = 1024;
 
 /// The JSON body of a record.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Change {
     /// The configuration key. It is stored as the message key, not in the body.
     #[serde(skip)]
@@ -24,6 +24,9 @@ pub(super) struct Change {
     /// True if the record only repeats the current value to protect it from retention.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) renewed: bool,
+    /// The cluster that has created the key. Without one, all clusters of the nameservers share the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cluster: Option<String>,
     /// The new value; `None` deletes the key. Long numbers are stored with every digit, and older releases round them.
     pub(super) value: Option<Exact>,
 }
@@ -47,7 +50,7 @@ impl Change {
     fn decode(record: &Record<'_>) -> Result<Self, serde_json::Error> {
         let key = properties::get_str(record.properties, name::KEYS).unwrap_or_default().to_owned();
         if record.body.is_empty() {
-            return Ok(Self { key, after: None, renewed: false, value: None });
+            return Ok(Self { key, ..Self::default() });
         }
         serde_json::from_slice(record.body).map(|change| Self { key, ..change })
     }
@@ -58,6 +61,7 @@ impl Change {
 pub struct Versioned {
     pub revision: i64,
     stored_ms: i64,
+    pub(super) cluster: Option<String>,
     pub value: Exact,
 }
 
@@ -135,6 +139,7 @@ impl Table {
             key: key.clone(),
             after: Some(entry.revision),
             renewed: true,
+            cluster: entry.cluster.clone(),
             value: Some(entry.value.clone()),
         })
         .collect()
@@ -164,7 +169,8 @@ impl Table {
         }
         match change.value {
             Some(value) => {
-                let entry = Versioned { revision: offset, stored_ms, value };
+                let entry =
+                    Versioned { revision: offset, stored_ms, cluster: change.cluster, value };
                 self.entries.insert(change.key.clone(), entry);
             }
             None => {
@@ -188,6 +194,7 @@ mod tests {
             key: key.to_owned(),
             after,
             renewed: false,
+            cluster: None,
             value: (value > 0).then(|| json!(value).into()),
         }
     }
@@ -223,7 +230,7 @@ mod tests {
         table.apply(5, 0, change("a", None, 6));
         assert_eq!(
             table.entries["a"],
-            Versioned { revision: 5, stored_ms: 0, value: json!(6).into() }
+            Versioned { revision: 5, stored_ms: 0, cluster: None, value: json!(6).into() }
         );
     }
 

@@ -3,9 +3,11 @@
 use std::fmt::Debug;
 use std::net::IpAddr;
 
-use auth::{Acl, Action, Decision, Kind, Named};
 use protocol::properties::{self, name as property};
 use protocol::{flows, internal, light, mirrors, name};
+
+use crate::need::{Action, Kind, Named};
+use crate::policy::{Acl, Decision, single_resource};
 
 /// The property of a stored delivery that names its bus.
 const BUS: &str = "EB_BUS";
@@ -21,17 +23,17 @@ pub trait Lineage: Debug + Send + Sync {
 
 /// The denials of one user, applied to the contents of one resource.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Denials<'a> {
-    pub(crate) acl: &'a Acl,
-    pub(crate) source: IpAddr,
-    pub(crate) lineage: Option<&'a dyn Lineage>,
+pub struct Denials<'a> {
+    pub acl: &'a Acl,
+    pub source: IpAddr,
+    pub lineage: Option<&'a dyn Lineage>,
     /// The resource that the user asks for, and the actions of which one is required.
-    pub(crate) holder: Named<'a>,
-    pub(crate) any: &'a [Action],
+    pub holder: Named<'a>,
+    pub any: &'a [Action],
 }
 
 /// Whether a permission gives access to messages that other topics have too. `Get` on a flow shows only its definition.
-pub(crate) fn reads_copies(Named { kind, name }: Named<'_>, any: &[Action]) -> bool {
+pub fn reads_copies(Named { kind, name }: Named<'_>, any: &[Action]) -> bool {
     let reads = any.contains(&Action::Sub) && !any.contains(&Action::Pub) && !name.is_empty();
     reads
         && match kind {
@@ -43,7 +45,7 @@ pub(crate) fn reads_copies(Named { kind, name }: Named<'_>, any: &[Action]) -> b
 }
 
 /// Whether all messages of a topic come from the sources of one bus, flow or mirror.
-fn is_derived(topic: &str) -> bool {
+pub(crate) fn is_derived(topic: &str) -> bool {
     const PREFIXES: [&str; 6] = [
         internal::ARCHIVE_PREFIX,
         internal::EVENT_DEAD_PREFIX,
@@ -57,15 +59,23 @@ fn is_derived(topic: &str) -> bool {
 }
 
 /// Whether each message of a topic names the topic that it belongs to.
-pub(crate) fn is_mixed(topic: &str) -> bool {
+pub fn is_mixed(topic: &str) -> bool {
     internal::is_of_group(topic)
         || name::is_system_topic(topic)
         || topic == internal::EVENT_RETRY_TOPIC
         || light::is_light(topic)
 }
 
+/// The resource whose policy applies to a topic. The policy of a group covers its retry topic.
+pub fn resource_of(topic: &str) -> Named<'_> {
+    match name::retry_group(topic) {
+        Some(group) => Named { kind: Kind::Group, name: group },
+        None => Named { kind: Kind::Topic, name: topic },
+    }
+}
+
 /// The topic from which a retry or a dead letter was consumed, also while the retry waits for its time.
-pub(crate) fn consumed_topic<'m>(topic: &'m str, stored: &'m [u8]) -> Option<&'m str> {
+pub fn consumed_topic<'m>(topic: &'m str, stored: &'m [u8]) -> Option<&'m str> {
     let original = properties::get_str(stored, property::RETRY_TOPIC);
     original.filter(|_| internal::is_of_group(destination(topic, stored)))
 }
@@ -78,14 +88,14 @@ fn destination<'m>(topic: &'m str, stored: &'m [u8]) -> &'m str {
 
 impl Denials<'_> {
     /// A denied topic whose messages the holder may contain.
-    pub(crate) fn of_holder(&self) -> Option<String> {
+    pub fn of_holder(&self) -> Option<String> {
         // This spares most users the search for the sources.
         self.any_topic()?;
         self.of_sources(self.holder, 0)
     }
 
     /// A denied topic to which a message of a [mixed](is_mixed) topic belongs.
-    pub(crate) fn of_message(&self, stored_in: &str, stored: &[u8]) -> Option<String> {
+    pub fn of_message(&self, stored_in: &str, stored: &[u8]) -> Option<String> {
         let topic = destination(stored_in, stored);
         if topic == internal::EVENT_RETRY_TOPIC {
             let bus = properties::get_str(stored, BUS)?;
@@ -115,12 +125,20 @@ impl Denials<'_> {
             Some(topics) if !topics.iter().any(|topic| is_mixed(topic)) => {
                 topics.iter().find_map(|topic| self.of_topic(topic, depth))
             }
-            _ => self.any_topic(),
+            _ => self.of_unknown_source(),
         }
     }
 
+    /// Messages of an unknown source can belong to any denied topic. An entry with the holder's exact name states that
+    /// they may be read.
+    pub fn of_unknown_source(&self) -> Option<String> {
+        let entry = self.acl.deciding_entry(self.holder, self.any, self.source);
+        let is_named = entry.is_some_and(|(_, it)| single_resource(&it.resource).is_some());
+        self.any_topic().filter(|_| !is_named)
+    }
+
     /// The name or the pattern of the first denied topic.
-    fn any_topic(&self) -> Option<String> {
+    pub(crate) fn any_topic(&self) -> Option<String> {
         let entries = self.acl.policies.iter().flat_map(|policy| &policy.entries);
         entries.filter(|entry| entry.decision == Decision::Deny).find_map(|entry| {
             let (kind, pattern) = entry.resource.trim().split_once(':')?;

@@ -1,0 +1,96 @@
+//! Refuses reads that would give a consumer the copies of a denied topic's messages.
+//!
+//! A read is refused as a whole. If it left out single messages, the consumer would commit offsets beyond them.
+
+use std::net::IpAddr;
+
+use protocol::light;
+use protocol::record::Record;
+use protocol::reply::{Refusal, ReplyCode};
+
+use crate::access::Access;
+use crate::copies::{Denials, is_derived, is_mixed, resource_of};
+use crate::need::Action;
+use crate::policy::Acl;
+use crate::principal::Principal;
+
+/// The check of the records that one user reads from one topic. The default accepts every record.
+#[derive(Debug, Clone, Default)]
+pub struct CopyCheck(Option<Box<Reader>>);
+
+#[derive(Debug, Clone)]
+struct Reader {
+    user: String,
+    acl: Acl,
+    source: IpAddr,
+    topic: String,
+    any: &'static [Action],
+}
+
+impl CopyCheck {
+    /// Whether a topic can have copies, so that [`Self::new`] is needed.
+    pub fn applies_to(topic: &str) -> bool {
+        is_mixed(topic) && !light::is_light(topic) || is_derived(topic)
+    }
+
+    /// Prepares the check for a user who may do one of the actions on `topic`. Fails if the topic's records do not name
+    /// their source, and that source could be denied.
+    pub fn new(
+        access: &Access,
+        principal: &Principal,
+        topic: &str,
+        any: &'static [Action],
+        source: IpAddr,
+    ) -> Result<Self, Refusal> {
+        let user = principal.name();
+        let applies = !principal.is_super() && Self::applies_to(topic);
+        let Some(acl) = applies.then(|| access.acl(user)).flatten() else { return Ok(Self(None)) };
+        let denials = Denials { acl, source, lineage: None, holder: resource_of(topic), any };
+        if is_derived(topic) {
+            let Some(denied) = denials.of_unknown_source() else { return Ok(Self(None)) };
+            let remark = format!(
+                "user {user} may not read Topic:{denied}, and {topic} could have copies of its messages; \
+                 use the HTTP API, or allow Topic:{topic} by its exact name"
+            );
+            return Err(Refusal::new(ReplyCode::NoPermission, remark));
+        }
+        Ok(Self(denials.any_topic().map(|_| {
+            let (user, topic) = (user.to_owned(), topic.to_owned());
+            Box::new(Reader { user, acl: acl.clone(), source, topic, any })
+        })))
+    }
+
+    /// Checks buffers of whole records.
+    #[inline]
+    pub fn records(&self, buffers: &[impl AsRef<[u8]>]) -> Result<(), Refusal> {
+        if self.0.is_none() {
+            return Ok(());
+        }
+        buffers.iter().try_for_each(|buffer| self.buffer(buffer.as_ref()))
+    }
+
+    fn buffer(&self, mut rest: &[u8]) -> Result<(), Refusal> {
+        while let Ok((record, size)) = Record::decode(rest) {
+            self.record(&record)?;
+            rest = &rest[size..];
+        }
+        Ok(())
+    }
+
+    pub fn record(&self, record: &Record<'_>) -> Result<(), Refusal> {
+        let Some(Reader { user, acl, source, topic, any }) = self.0.as_deref() else {
+            return Ok(());
+        };
+        let holder = resource_of(topic);
+        let denials = Denials { acl, source: *source, lineage: None, holder, any };
+        let Some(denied) = denials.of_message(record.topic, record.properties) else {
+            return Ok(());
+        };
+        let remark = format!(
+            "user {user} may not read Topic:{denied}, and the message at offset {} of {topic} is a copy from it; \
+             the console and the HTTP API show the other messages",
+            record.queue_offset
+        );
+        Err(Refusal::new(ReplyCode::NoPermission, remark))
+    }
+}
