@@ -6,6 +6,7 @@ pub mod plain_acl;
 pub mod quotas;
 pub mod requests;
 pub mod resources;
+pub mod roles;
 
 use std::net::IpAddr;
 

@@ -10,6 +10,7 @@ use remoting::outbox::Outbox;
 
 use crate::access::requests as access;
 use crate::access::resources::{self, Resources};
+use crate::access::roles;
 use crate::admin::{
     self, cleaning, cold, config, groups, layout, listing, offsets, queue, reset, runtime,
     static_topics, topics,
@@ -242,6 +243,8 @@ const GET: &[Action] = &[Action::Get];
 const LIST: &[Action] = &[Action::List];
 /// What consumers ask of what they consume, and tools, too.
 const SUB_OR_GET: &[Action] = &[Action::Sub, Action::Get];
+/// The same for requests that return no messages.
+const OFFSETS: &[Action] = &[Action::Sub, Action::Get, Action::View];
 const SUB_OR_UPDATE: &[Action] = &[Action::Sub, Action::Update];
 
 /// Every request that a broker serves.
@@ -267,15 +270,15 @@ pub const TABLE: &[Request] = &[
     consume(Code::PullMessage, Own(pull::pull)).not_on_fast_port().slave_read(),
     consume(Code::LitePullMessage, Own(pull::pull)).not_on_fast_port().slave_read(),
     consume(Code::ConsumerSendMsgBack, Own(send_back::send_back)).writes(),
-    both(SUB_OR_GET, Code::QueryConsumerOffset, Own(consume_offsets::query)).slave_read(),
+    both(OFFSETS, Code::QueryConsumerOffset, Own(consume_offsets::query)).slave_read(),
     both(SUB_OR_UPDATE, Code::UpdateConsumerOffset, Own(consume_offsets::update))
         .writes_progress()
         .slave_read()
         .routine(),
-    topic(SUB_OR_GET, Code::GetMaxOffset, AtOnce(consume_offsets::max)).slave_read(),
-    topic(SUB_OR_GET, Code::GetMinOffset, Own(consume_offsets::min)).slave_read(),
-    topic(SUB_OR_GET, Code::SearchOffsetByTimestamp, Blocking(consume_offsets::search)),
-    topic(SUB_OR_GET, Code::GetEarliestMsgStoretime, Blocking(consume_offsets::earliest)),
+    topic(OFFSETS, Code::GetMaxOffset, AtOnce(consume_offsets::max)).slave_read(),
+    topic(OFFSETS, Code::GetMinOffset, Own(consume_offsets::min)).slave_read(),
+    topic(OFFSETS, Code::SearchOffsetByTimestamp, Blocking(consume_offsets::search)),
+    topic(OFFSETS, Code::GetEarliestMsgStoretime, Blocking(consume_offsets::earliest)),
     // Consuming by popping
     consume(Code::PopMessage, Own(pop::pop)).writes_progress().not_on_fast_port(),
     consume(Code::PeekMessage, Own(pop::peek)).not_on_fast_port(),
@@ -287,7 +290,7 @@ pub const TABLE: &[Request] = &[
     consume(Code::ChangeInvisibleTime, AtOnce(pop::change_invisible))
         .writes_progress()
         .names(AckHeader),
-    both(SUB_OR_GET, Code::PollingInfo, AtOnce(pop::polling_info)).not_on_fast_port(),
+    both(OFFSETS, Code::PollingInfo, AtOnce(pop::polling_info)).not_on_fast_port(),
     both(SUB_OR_GET, Code::GetPopState, Blocking(transfer::get)).master_only(),
     both(SUB_OR_UPDATE, Code::MergePopState, BlockingCommitted(transfer::merge))
         .writes_progress()
@@ -314,7 +317,7 @@ pub const TABLE: &[Request] = &[
     group(SUB, Code::UnregisterClient, AtOnce(clients::unregister)).names(OptionalHeader),
     // It says what the client will ask for; that is checked when it does.
     group(SUB, Code::CheckClientConfig, AtOnce(clients::check_config)).names(Later),
-    group(SUB_OR_GET, Code::GetConsumerListByGroup, AtOnce(clients::consumer_list)),
+    group(OFFSETS, Code::GetConsumerListByGroup, AtOnce(clients::consumer_list)),
     group(SUB, Code::LockBatchMq, Committed(clients::lock))
         .slave_read()
         .names(Body(resources::locks)),
@@ -482,6 +485,8 @@ pub const TABLE: &[Request] = &[
     users(UPDATE, Code::AuthDeleteAcl, Committed(access::delete_acl)).writes().all_members(),
     users(GET, Code::AuthGetAcl, AtOnce(access::get_acl)),
     users(GET, Code::AuthListAcl, AtOnce(access::list_acls)),
+    users(GET, Code::ListRoles, Blocking(roles::list)),
+    users(UPDATE, Code::ReplaceRole, BlockingCommitted(roles::replace)).writes(),
     // The store
     topic(UPDATE, Code::ResumeCheckHalfMessage, BlockingCommitted(transaction::resume)).writes(),
     topic(GET, Code::QueryConsumeQueue, Blocking(queue::entries)),

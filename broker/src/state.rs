@@ -446,6 +446,8 @@ impl State {
             Event::User(user) => self.users.put(user),
             Event::UserDeleted(name) => self.users.remove(name),
             Event::UsersKey(sealed) => self.users.take_key(sealed),
+            Event::Role(role) => self.users.put_role(role),
+            Event::RoleDeleted(name) => self.users.remove_role(name),
             Event::Acl(acl) => {
                 let user = acl.subject.strip_prefix("User:").unwrap_or(&acl.subject);
                 self.users.put_acl(user, acl.clone());

@@ -290,6 +290,8 @@ requests! {
     300140  GetKnownGroups:                    Empty                            => Empty,                     Broker;
     300141  ShareKnownGroups:                  Empty                            => Empty,                     Broker;
     300142  UpdateKnownGroups:                 Empty                            => Empty,                     Broker;
+    300170  ListRoles:                         Empty                            => Empty,                     Broker;
+    300171  ReplaceRole:                       Empty                            => Empty,                     Broker;
 }
 
 impl RequestCode {

@@ -88,6 +88,7 @@ pub struct Config {
     pub console: bool,
     /// Whether changes from the console are refused.
     pub console_read_only: bool,
+    pub single_sign_on: Option<api::oidc::Settings>,
     pub metrics: MetricsConfig,
     /// Whether events are served and delivered.
     pub event_bridge: bool,
@@ -165,6 +166,7 @@ impl Default for Config {
             http_hosts: http::Hosts::default(),
             console: true,
             console_read_only: false,
+            single_sign_on: None,
             event_bridge: true,
             history: true,
             event_networks: Vec::new(),
@@ -188,6 +190,8 @@ pub enum ConfigError {
     Tls(#[from] tls::TlsError),
     #[error(transparent)]
     Access(#[from] auth::Refused),
+    #[error(transparent)]
+    SingleSignOn(#[from] api::oidc::InvalidSetting),
     #[error("`quotas`: {0}")]
     Quotas(#[from] WrongQuota),
     #[error(transparent)]
@@ -341,7 +345,6 @@ impl Values {
         let http_hosts = self.get(http::HOSTS_KEY, d.http_hosts)?.with_own(advertised);
         let http_api = self.text(http::API_KEY).map(|_| self.get(http::API_KEY, false));
         Ok(Config {
-            quotas: Arc::default(),
             cluster: self.get("rocketMQClusterName", d.cluster)?,
             name: self.get("proxyName", d.name)?,
             listeners,
@@ -383,8 +386,6 @@ impl Values {
             request_bytes_max: self.get("grpcMaxInboundMessageSize", d.request_bytes_max)?,
             drain_max: self.seconds("grpcShutdownTimeSeconds", d.drain_max)?,
             certificate: self.certificate()?,
-            tls: d.tls,
-            access: d.access,
             certificate_watch: self.millis("tlsCertWatchIntervalMs", d.certificate_watch)?,
             delay_levels_ms: self.delay_levels()?,
             heartbeat_period: self
@@ -402,7 +403,8 @@ impl Values {
             event_key_file: self.text("eventKeyFile").map(PathBuf::from),
             flows: self.flows(&d.flows)?,
             runs_mirrors: self.get("enableMirrors", d.runs_mirrors)?,
-            change_log_level: None,
+            single_sign_on: api::oidc::Settings::read(&|key| self.text(key))?,
+            ..d
         })
     }
 

@@ -98,6 +98,7 @@ impl Routes {
             cluster: context.cluster.clone(),
             members,
             is_console_read_only: proxy.config.console_read_only,
+            single_sign_on: proxy.config.single_sign_on.clone(),
             features: Features {
                 events: events.is_some(),
                 flows: events.is_some(),

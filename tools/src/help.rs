@@ -12,7 +12,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
         &["event", "bus", "rule", "target", "webhook", "schema", "subject", "archive", "catalog"],
     ),
     ("Flows and mirrors", &["flow", "mirror", "connector", "connection"]),
-    ("Configuration", &["apply", "export", "import", "user", "context", "config"]),
+    (
+        "Configuration",
+        &["apply", "export", "import", "user", "role", "login", "logout", "context", "config"],
+    ),
     ("Diagnosis", &["status", "doctor", "cluster", "debug", "explain", "bench"]),
     ("Stored data", &["backup", "store"]),
     ("Other commands", &["admin", "completions", "man"]),

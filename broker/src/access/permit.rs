@@ -70,7 +70,19 @@ pub(super) fn on_topic(check: &mut Check<'_>, topic: &str, any: &[Action]) -> Re
     // The light queue of a lite topic is as open as its parent.
     let topic = light::lite_topic(topic).map_or(topic, |(parent, _)| parent);
     match name::retry_group(topic) {
-        Some(group) => check(Named { kind: Kind::Group, name: group }, &[Action::Sub, Action::Get]),
+        Some(group) => check(Named { kind: Kind::Group, name: group }, on_retries(any)),
         None => check(Named { kind: Kind::Topic, name: topic }, any),
+    }
+}
+
+/// The actions on a group that allow one of `any` on its retry topic.
+fn on_retries(any: &[Action]) -> &'static [Action] {
+    use Action::{Create, Delete, Get, Sub, Update, View};
+    if View.covers(any) {
+        &[Sub, Get, View]
+    } else if any.contains(&Sub) {
+        &[Sub, Get]
+    } else {
+        &[Sub, Create, Update, Delete]
     }
 }

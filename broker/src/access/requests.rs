@@ -1,8 +1,8 @@
 //! Admin requests for users and ACLs (codes 3001 to 3010). Secrets are accepted but never returned.
 
 use auth::{
-    Acl, NAME_BYTES_MAX, PolicyType, Principal, Secret, User, UserInfo, UserStatus, UserType,
-    is_sealed,
+    Access, Acl, NAME_BYTES_MAX, PolicyType, Principal, Secret, User, UserInfo, UserStatus,
+    UserType, is_sealed,
 };
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -90,6 +90,10 @@ fn secret(context: &Context<'_>, user: &str, text: &str) -> Result<Secret, Refus
     Err(invalid(format_args!("a password must be {min} to {max} bytes long")))
 }
 
+fn has_admin_role(context: &Context<'_>, user: &str) -> bool {
+    context.broker.state.users.access().has_admin_role(user)
+}
+
 /// Users without limits are made and changed by such users only.
 fn may_touch_super(context: &Context<'_>) -> Result<(), Refusal> {
     takes_super(context, "The super user can only be changed by a super user")
@@ -117,7 +121,7 @@ pub fn create_user(context: &Context<'_>) -> Outcome {
     let name = named(context, context.header::<CreateUser>()?.username)?;
     let info: UserInfo = context.body()?;
     let kind = kind(&info)?.unwrap_or_default();
-    if kind == UserType::Super {
+    if kind == UserType::Super || has_admin_role(context, &name) {
         may_touch_super(context)?;
     }
     let secret = secret(context, &name, info.password.as_deref().unwrap_or_default())?;
@@ -151,7 +155,7 @@ pub fn update_user(context: &Context<'_>) -> Outcome {
     once(context, &name, || {
         let known = context.broker.state.users.access().user(&name).cloned();
         let mut user = known.ok_or_else(|| missing(&name))?;
-        let was_super = user.kind == UserType::Super;
+        let was_super = user.kind == UserType::Super || has_admin_role(context, &name);
         user.kind = kind(&info)?.unwrap_or(user.kind);
         user.status = status(&info)?.unwrap_or(user.status);
         if let Some(text) = info.password.as_deref().filter(|text| !text.is_empty()) {
@@ -171,8 +175,8 @@ pub fn delete_user(context: &Context<'_>) -> Outcome {
     once(context, &name, || {
         match context.broker.state.users.kind(&name) {
             None => return Ok(done()),
-            Some(UserType::Super) => may_touch_super(context)?,
-            Some(UserType::Normal) => {}
+            Some(UserType::Normal) if !has_admin_role(context, &name) => {}
+            Some(_) => may_touch_super(context)?,
         }
         context.broker.record(&[Event::UserDeleted(name.clone())])?;
         Ok(done())
@@ -180,7 +184,7 @@ pub fn delete_user(context: &Context<'_>) -> Outcome {
 }
 
 /// Only other processes of the cluster get the secret, and sealed, as they have to know who signs.
-fn shown(context: &Context<'_>, user: &User) -> UserInfo {
+fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
     let is_member = context.principal.is_some_and(Principal::is_member);
     let members = context.broker.config.load().members.clone().filter(|_| is_member);
     UserInfo {
@@ -188,6 +192,7 @@ fn shown(context: &Context<'_>, user: &User) -> UserInfo {
         password: members.and_then(|members| members.seal(&user.name, &user.secret).ok()),
         user_type: Some(user.kind.name().to_owned()),
         user_status: Some(user.status.name().to_owned()),
+        roles: access.roles_of_user(&user.name),
     }
 }
 
@@ -195,7 +200,7 @@ fn shown(context: &Context<'_>, user: &User) -> UserInfo {
 pub fn get_user(context: &Context<'_>) -> Outcome {
     let name = named(context, context.header::<GetUser>()?.username)?;
     let access = context.broker.state.users.access();
-    access.user(&name).map_or_else(|| Ok(done()), |user| body(&shown(context, user)))
+    access.user(&name).map_or_else(|| Ok(done()), |user| body(&shown(context, &access, user)))
 }
 
 /// Code 3005.
@@ -203,7 +208,10 @@ pub fn list_users(context: &Context<'_>) -> Outcome {
     let filter = context.header::<ListUsers>()?.filter.unwrap_or_default();
     let access = context.broker.state.users.access();
     let users = access.users().filter(|user| user.name.contains(&filter));
-    listing::sorted(context, users.map(|user| (user.name.as_str(), || Some(shown(context, user)))))
+    listing::sorted(
+        context,
+        users.map(|user| (user.name.as_str(), || Some(shown(context, &access, user)))),
+    )
 }
 
 /// `User:ann` as the name of a user who is there.

@@ -167,6 +167,35 @@ fn resources(row: &Request, topic: &str, group: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_viewer_gets_no_messages_and_a_reader_changes_nothing() {
+    let stage = Stage::new();
+    for name in ["viewer", "reader"] {
+        stage.user(name, UserType::Normal, &[], &[]);
+        let (name, users) = (name.to_owned(), [name.to_owned()].into());
+        stage.users.put_role(&auth::role::Role { name, users, ..Default::default() });
+    }
+    for topic in ["orders", "%RETRY%billing", "%DLQ%billing"] {
+        for row in TABLE.iter().filter(|row| !is_checked_later(row.code)) {
+            let admits = |user| {
+                stage
+                    .admits(row, &signed(request(row.code, topic, "billing"), user, SECRET))
+                    .is_ok()
+            };
+            let reads = row.needs.any.iter().any(|it| matches!(it, Action::Get | Action::List));
+            let has_bodies =
+                matches!(row.code, Code::QueryMessage | Code::ReadKey | Code::GetPopState);
+            assert_eq!(
+                [admits("viewer"), admits("reader")],
+                [reads && !has_bodies, reads],
+                "{:?} {topic}",
+                row.code
+            );
+        }
+    }
+    assert!(!Action::View.covers(Request::find(Code::ViewMessageById).unwrap().needs.any));
+}
+
+#[test]
 fn a_producer_of_all_topics_cannot_store_copies() {
     let stage = Stage::new();
     stage.user("producer", UserType::Normal, &["Topic:*"], &[Action::Pub]);

@@ -15,6 +15,7 @@ use super::plot::Plot;
 use super::proxies::REPORT_BYTES_MAX;
 use super::sample::Header;
 use super::{observe, topic};
+use crate::access::roles::redacted;
 use crate::admin::done;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
@@ -96,7 +97,7 @@ pub fn health(context: &Context<'_>) -> Outcome {
     reply(&BrokerHealth {
         rates,
         dead_letters: bus_dead_letters(broker),
-        failing_targets: failing.take(FINDINGS_MAX).cloned().collect(),
+        failing_targets: redacted(context, failing.take(FINDINGS_MAX).cloned().collect()),
         lagging_replicas: lagging_replicas(broker),
         delayed: broker.timers.count(&broker.state.timers),
         proxies: reports.iter().take(FINDINGS_MAX).map(|(report, _)| summary(report)).collect(),
@@ -212,6 +213,7 @@ pub fn list_proxies(context: &Context<'_>) -> Outcome {
             Some(rest) => room = rest,
             None => (report.clients, report.failing_targets) = Default::default(),
         }
+        report.failing_targets = redacted(context, report.failing_targets);
         reports.push(report);
     }
     reply(&reports)

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use auth::Acl;
+use auth::role::Role;
 use protocol::body::known_groups::KnownGroups;
 use protocol::body::mirrors::Registration;
 use protocol::body::scaling::{GroupStatus, ImportCursor};
@@ -70,6 +71,8 @@ pub enum Event {
     UsersKey(String),
     /// All that a user may do; without policies nothing.
     Acl(Acl),
+    Role(Box<Role>),
+    RoleDeleted(String),
     /// How a group consumes a topic.
     RequestMode(SetMessageRequestModeRequestBody),
     /// How far a delay level has been delivered.
@@ -109,6 +112,8 @@ impl Event {
             Self::RequestMode(mode) => return json_line(out, "request-mode", mode),
             Self::User(user) => return json_line(out, "user", user),
             Self::Acl(acl) => return json_line(out, "acl", acl),
+            Self::Role(role) => return json_line(out, "role", role),
+            Self::RoleDeleted(name) => format!("role-deleted {name}\n"),
             Self::Locked(held) => return json_line(out, "locked", held),
             Self::Unlocked(held) => return json_line(out, "unlocked", held),
             Self::GroupStatus(status) => return json_line(out, "group-status", status),
@@ -165,6 +170,8 @@ impl Event {
             "request-mode" => Self::RequestMode(json::read(rest.as_bytes()).ok()?),
             "user" => Self::User(json::read(rest.as_bytes()).ok()?),
             "acl" => Self::Acl(json::read(rest.as_bytes()).ok()?),
+            "role" => Self::Role(json::read(rest.as_bytes()).ok()?),
+            "role-deleted" => Self::RoleDeleted(word()?),
             "locked" => Self::Locked(json::read(rest.as_bytes()).ok()?),
             "unlocked" => Self::Unlocked(json::read(rest.as_bytes()).ok()?),
             "group-status" => Self::GroupStatus(json::read(rest.as_bytes()).ok()?),
@@ -276,6 +283,8 @@ mod tests {
             Event::OffsetsRemoved { group, topic: None },
             Event::RequestMode(SetMessageRequestModeRequestBody::default()),
             Event::User(StoredUser { username: "ann".into(), ..StoredUser::default() }),
+            Event::Role(Box::new(Role { groups: ["a b".into()].into(), ..Role::default() })),
+            Event::RoleDeleted("shop".into()),
             Event::UserDeleted("ann".into()),
             Event::UserDeleted("ann lee\n".into()),
             Event::UsersKey("sealed:a+/=".into()),

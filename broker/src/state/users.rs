@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use auth::role::Role;
 use auth::{Access, Acl, Credentials, Seal, Secret, User, UserStatus, UserType};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -114,7 +115,7 @@ impl Users {
             std::io::Error::new(std::io::ErrorKind::InvalidData, remark)
         };
         let key = Key(*key.first_chunk().ok_or_else(wrong)?).into();
-        let access = Access::new(members.clone()).into();
+        let access = Access::new(members.clone()).with_clock(remoting::clock::now_ms).into();
         let (is_shared, sealed) = (AtomicBool::new(false), Mutex::default());
         let (deleted, unread_key) = (Mutex::default(), Mutex::default());
         Ok(Self { path, key, members, is_shared, access, sealed, deleted, unread_key })
@@ -229,6 +230,7 @@ impl Users {
         let access = self.access();
         let users = access.users().filter_map(|user| self.stored(user).ok()).map(Event::User);
         let acls = access.acls().map(|(_, acl)| Event::Acl(acl.clone()));
+        let acls = acls.chain(access.roles().map(|role| Event::Role(role.clone().into())));
         unread.or(key).into_iter().chain(deleted).chain(sealed).chain(users).chain(acls).collect()
     }
 
@@ -236,6 +238,14 @@ impl Users {
         self.deleted.lock().insert(name);
         self.sealed.lock().remove(name);
         self.access.write().remove_user(name);
+    }
+
+    pub fn put_role(&self, role: &Role) {
+        self.access.write().put_role(role.clone());
+    }
+
+    pub fn remove_role(&self, name: &str) {
+        self.access.write().remove_role(name);
     }
 
     pub fn put_acl(&self, user: &str, acl: Acl) {

@@ -27,6 +27,9 @@ pub struct User {
     /// The user status: `enable` or `disable`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_status: Option<String>,
+    /// The roles of the user. A change of the user does not change them.
+    #[serde(skip_serializing)]
+    pub roles: Vec<auth::role::Role>,
 }
 
 impl User {

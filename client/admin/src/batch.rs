@@ -89,6 +89,22 @@ impl<'a> Writer<'a> {
             .map(drop)
     }
 
+    /// Saves the roles, and deletes those that the desired setup lacks.
+    pub(crate) async fn replace_roles(&self, names: &[&str]) -> Result<(), Error> {
+        let mut stored = self.cluster.roles(self.address).await?;
+        for &name in names {
+            let after = self.desired.roles.get(name).map(|it| it.stored(name)).transpose()?;
+            let change = auth::role::Replacement {
+                name: name.to_owned(),
+                before: stored.remove(name),
+                after,
+            };
+            self.cluster.replace_role(self.address, &change).await?;
+            (self.count)(1);
+        }
+        Ok(())
+    }
+
     pub(crate) async fn delete(&self, names: &[&str]) -> Result<(), Error> {
         self.each(names, |at| self.delete_one(names[at])).await.map(drop)
     }
@@ -168,6 +184,7 @@ impl<'a> Writer<'a> {
             password: None,
             user_type: Some(if it.admin { "Super" } else { "Normal" }.to_owned()),
             user_status: Some(if it.enabled { "enable" } else { "disable" }.to_owned()),
+            roles: Vec::new(),
         };
         cluster.put_user(address, &user, false).await?;
         let subject = format!("User:{name}");

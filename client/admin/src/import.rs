@@ -96,6 +96,7 @@ impl Admin {
         if options.every_broker {
             plan.add_missing(&masters).await?;
         }
+        plan.review_roles(&masters).await?;
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
         let info = plan.cluster.known_info().await?;
@@ -214,6 +215,7 @@ impl ImportPlan {
             let writer =
                 Writer::new(&self.cluster, &master.address, kind, &self.desired, count).await?;
             match (kind, action) {
+                (Kind::Role, _) => writer.replace_roles(&names).await?,
                 (_, Action::Delete) => writer.delete(&names).await?,
                 (Kind::Topic, _) => {
                     outcome.warnings.extend(writer.put_topics(&names, &self.current).await?)
@@ -226,6 +228,38 @@ impl ImportPlan {
         if (kind, action) == (Kind::Topic, Action::Delete) {
             let names: Vec<&str> = changes.iter().map(|it| it.name.as_str()).collect();
             delete_routes(&self.cluster, &names).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the roles that differ only on later masters, and warns about members that do not exist.
+    async fn review_roles(&mut self, masters: &[Master]) -> Result<(), Error> {
+        if self.desired.roles.is_empty() {
+            return Ok(());
+        }
+        for master in masters {
+            let stored = self.cluster.roles(&master.address).await?;
+            for (name, role) in &self.desired.roles {
+                if self.current.roles.get(name) == Some(role)
+                    && stored.get(name).map(Into::into).as_ref() != Some(role)
+                {
+                    let (name, masters) = (name.clone(), vec![master.clone()]);
+                    self.changes.push(Change {
+                        kind: Kind::Role,
+                        name,
+                        action: Action::Change,
+                        masters,
+                    });
+                }
+            }
+        }
+        for (name, role) in &self.desired.roles {
+            let is_unknown = |it: &&String| {
+                !self.current.users.contains_key(*it) && !auth::temporary::is_of_person(it)
+            };
+            self.warnings.extend(role.users.iter().filter(is_unknown).map(|user| {
+                format!("role `{name}`: the user `{user}` does not exist, and gets the role when it is created")
+            }));
         }
         Ok(())
     }
@@ -292,6 +326,9 @@ impl ImportPlan {
                     });
                     let new = group_config(name, &desired.groups[name], stored.as_ref());
                     validate::group(&new, old.map(|it| &it.attributes))
+                }
+                (Kind::Role, _) => {
+                    desired.roles[name].stored(name).map(drop).map_err(|it| it.to_string())
                 }
                 (Kind::User, _) => {
                     desired.users[name].permissions.iter().try_for_each(validate::permission)
@@ -383,6 +420,10 @@ fn changes(desired: &Setup, current: &Setup, prune: bool) -> Vec<Change> {
     let mut all = compare(Kind::Topic, &desired.topics, &current.topics, prune);
     all.extend(compare(Kind::Group, &desired.groups, &current.groups, prune));
     all.extend(compare(Kind::User, &desired.users, &current.users, prune));
+    let mut roles = compare(Kind::Role, &desired.roles, &current.roles, prune);
+    // The caller may lose this role, and with it the permission for further changes.
+    roles.sort_by_key(|it| it.name == auth::role::ADMIN);
+    all.extend(roles);
     all
 }
 

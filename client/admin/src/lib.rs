@@ -33,6 +33,7 @@ pub mod query;
 pub mod replicas;
 pub mod resend;
 pub mod reset;
+pub mod roles;
 pub mod scaling;
 pub mod scan;
 pub mod scope;

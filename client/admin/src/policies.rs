@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use auth::role::{ADMIN, Role};
 use auth::{Action, Decision, Named, PolicyType, Secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ pub const ENTRIES_MAX: usize = 1000;
 pub struct UserPolicyEntry {
     /// A resource such as `Topic:orders`, `Group:pay*` or `*`.
     pub resource: String,
-    /// `All`, `Pub`, `Sub`, `Create`, `Update`, `Delete`, `Get` or `List`.
+    /// `All`, `Pub`, `Sub`, `Create`, `Update`, `Delete`, `Get`, `List` or `View`.
     pub actions: Vec<String>,
     /// Whether the entry allows the actions or denies them.
     #[serde(default = "allows")]
@@ -63,7 +64,7 @@ impl UserPolicyEntry {
         Ok(())
     }
 
-    fn stored(&self) -> auth::Entry {
+    pub(crate) fn stored(&self) -> auth::Entry {
         auth::Entry {
             resource: self.resource.clone(),
             actions: self.actions.clone(),
@@ -92,6 +93,14 @@ pub struct UserAccount {
     pub super_user: bool,
     pub enabled: bool,
     pub policies: Vec<UserPolicyEntry>,
+    /// The roles of the user. The field is absent if there are none.
+    #[serde(serialize_with = "role_names", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub roles: Vec<Role>,
+}
+
+fn role_names<S: serde::Serializer>(roles: &[Role], out: S) -> Result<S::Ok, S::Error> {
+    out.collect_seq(roles.iter().map(|it| &it.name))
 }
 
 /// Whether a user has a permission, and why.
@@ -101,6 +110,9 @@ pub struct PermissionDecision {
     pub reason: DecisionReason,
     /// The deciding entry, if the reason is `entry`.
     pub entry: Option<UserPolicyEntry>,
+    /// The role that has the deciding entry, unless the user has that entry itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
 }
 
 /// The fact that decides on a permission.
@@ -129,16 +141,22 @@ impl UserAccount {
         action: Action,
         source: IpAddr,
     ) -> PermissionDecision {
-        let acl = acl_of(&self.name, &self.policies);
+        let mut acl = acl_of(&self.name, &self.policies);
+        self.roles.iter().for_each(|role| acl.extend(role.policy().entries));
+        let is_super = self.super_user || self.roles.iter().any(|it| it.name == ADMIN);
         let entry = acl.deciding_entry(resource, &[action], source);
         let (allowed, reason, entry) = match entry.map(|(kind, it)| UserPolicyEntry::new(kind, it))
         {
             _ if !self.enabled => (false, DecisionReason::Disabled, None),
-            _ if self.super_user => (true, DecisionReason::SuperUser, None),
+            _ if is_super => (true, DecisionReason::SuperUser, None),
             Some(entry) => (entry.allow, DecisionReason::Entry, Some(entry)),
             None => (false, DecisionReason::NoEntry, None),
         };
-        PermissionDecision { allowed, reason, entry }
+        let shared =
+            entry.as_ref().filter(|it| !self.policies.contains(it)).map(UserPolicyEntry::stored);
+        let role = shared
+            .and_then(|entry| self.roles.iter().find(|it| it.policy().entries.contains(&entry)));
+        PermissionDecision { allowed, reason, entry, role: role.map(|it| it.name.clone()) }
     }
 }
 
@@ -202,6 +220,7 @@ impl UserSpec {
             super_user: self.super_user.or_else(|| before.map(|it| it.super_user)).unwrap_or(false),
             enabled: self.enabled.or_else(|| before.map(|it| it.enabled)).unwrap_or(true),
             policies,
+            roles: before.map(|it| it.roles.clone()).unwrap_or_default(),
         }
     }
 }

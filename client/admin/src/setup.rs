@@ -15,6 +15,7 @@ use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
 use crate::masters::{self, MissingBroker};
+use crate::roles::RoleSpec;
 use crate::update::DEFAULT_QUEUES;
 
 /// The topic through which the proxies that run flows find each other. It exists once a flow has run.
@@ -29,6 +30,8 @@ pub struct Setup {
     pub topics: BTreeMap<String, Topic>,
     pub groups: BTreeMap<String, Group>,
     pub users: BTreeMap<String, Account>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: BTreeMap<String, RoleSpec>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +113,7 @@ pub enum Kind {
     Group,
     Topic,
     User,
+    Role,
 }
 
 impl Kind {
@@ -251,10 +255,16 @@ async fn add_users(
         Err(error @ Error::Refused { .. }) => {
             export.warnings.push(format!("users are not included: {error}"));
             export.errors.push(error);
-            Vec::new()
+            return Ok(());
         }
         users => users?,
     };
+    // Only FerroMQ's brokers have roles.
+    if cluster.pages_by_name(address).await? {
+        for (name, role) in cluster.roles(address).await? {
+            export.value.roles.entry(name).or_insert_with(|| RoleSpec::from(&role));
+        }
+    }
     if users.is_empty() {
         return Ok(());
     }

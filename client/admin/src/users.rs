@@ -22,6 +22,8 @@ pub struct UserSummary {
     pub name: String,
     pub admin: bool,
     pub enabled: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<String>,
 }
 
 /// The users, or one user, as each master stores them.
@@ -82,8 +84,11 @@ impl Admin {
             let mut users = BTreeMap::new();
             for it in cluster.users(&master.address, None).await? {
                 let (admin, enabled) = (it.is_admin(), it.is_enabled());
-                users
-                    .insert(it.username.clone(), UserSummary { name: it.username, admin, enabled });
+                let roles = it.roles.into_iter().map(|role| role.name).collect();
+                users.insert(
+                    it.username.clone(),
+                    UserSummary { name: it.username, admin, enabled, roles },
+                );
             }
             Ok(users)
         };
@@ -138,7 +143,7 @@ impl Admin {
     }
 
     /// Like [`Self::ask_masters`], but keeps the errors.
-    async fn read_masters<T, F: Future<Output = Result<T, Error>>>(
+    pub(crate) async fn read_masters<T, F: Future<Output = Result<T, Error>>>(
         &self,
         read: impl Fn(Cluster, Master) -> F,
     ) -> Result<Copies<T>, Error> {
@@ -169,7 +174,7 @@ impl<T> Copies<T> {
         self.failed.first().map(|(_, error)| error.clone())
     }
 
-    fn require_one(&self, cluster: &Cluster) -> Result<(), Error> {
+    pub(crate) fn require_one(&self, cluster: &Cluster) -> Result<(), Error> {
         if !self.found.is_empty() {
             return Ok(());
         }
@@ -197,7 +202,7 @@ async fn read_account(
         policies.extend(entries.iter().map(|entry| UserPolicyEntry::new(policy_type, entry)));
     }
     let (super_user, enabled) = (user.is_admin(), user.is_enabled());
-    Ok(Some(UserAccount { name: user.username, super_user, enabled, policies }))
+    Ok(Some(UserAccount { name: user.username, super_user, enabled, policies, roles: user.roles }))
 }
 
 /// Each broker group that lacks a user or stores it differently from the first group that has it, with a sentence.
@@ -278,6 +283,17 @@ impl UserChange {
 }
 
 impl UserPlan {
+    /// Whether the user is a super user before or after the change, by its type or by the role `admin`.
+    pub async fn concerns_super_user(&self) -> Result<bool, Error> {
+        for Master { address, .. } in &self.masters {
+            let roles = self.user.admin.cluster.roles(address).await?;
+            if roles.get(auth::role::ADMIN).is_some_and(|it| it.users.contains(&self.user.name)) {
+                return Ok(true);
+            }
+        }
+        Ok(self.user.accounts().chain(&self.after).any(|it| it.super_user))
+    }
+
     /// Fails where a master would refuse the change. A dry run calls this instead of [`Self::apply`].
     pub async fn validate(&self) -> Result<(), Error> {
         let StoredUser { name, admin, .. } = &self.user;
@@ -344,6 +360,7 @@ async fn save(
             password: spec.password.as_ref().map(|it| it.reveal().to_owned()),
             user_type: super_user.map(|it| if it { "Super" } else { "Normal" }.to_owned()),
             user_status: enabled.map(|it| if it { "enable" } else { "disable" }.to_owned()),
+            roles: Vec::new(),
         };
         cluster.put_user(address, &user, is_new).await?;
     }

@@ -1,15 +1,19 @@
 //! All users and policies of a cluster, with authentication and authorization against them.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::credentials::Credentials;
 use crate::need::{Action, Named};
-use crate::policy::{Acl, Decision};
+use crate::policy::{self, Acl, Decision};
 use crate::principal::{Principal, Rank};
+use crate::role::{self, Role};
+use crate::roles::{CompiledRole, Roles};
 use crate::secret::Secret;
 use crate::signature::{Claim, Wrong};
+use crate::temporary::{self, Grant};
 use crate::user::{User, UserStatus, UserType};
 
 /// Who there is, and what they may do.
@@ -20,6 +24,9 @@ pub struct Access {
     acls: BTreeMap<String, Acl>,
     /// What processes of this cluster sign with. They need no user.
     members: Option<Credentials>,
+    roles: Roles,
+    /// Returns the time in milliseconds. Without it, all temporary keys count as expired.
+    clock: Option<fn() -> i64>,
 }
 
 /// Why somebody may not do something.
@@ -38,6 +45,29 @@ impl Access {
         Self { members, ..Self::default() }
     }
 
+    /// Also accepts temporary keys, until they expire by this clock.
+    pub fn with_clock(self, now_ms: fn() -> i64) -> Self {
+        Self { clock: Some(now_ms), ..self }
+    }
+
+    /// Makes temporary keys for a person whom the identity provider has confirmed.
+    pub fn issue(
+        &self,
+        person: &str,
+        groups: &[String],
+        expires_ms: i64,
+    ) -> Result<Credentials, Wrong> {
+        let groups = groups.iter().map(|it| temporary::group_id(it));
+        let groups =
+            Vec::from_iter(BTreeSet::from_iter(groups.filter(|it| self.roles.has_group(it))));
+        let name = format!("{}{person}", temporary::PERSON_PREFIX);
+        if person.is_empty() || !role::is_name(&name) || groups.len() > temporary::GROUPS_MAX {
+            return Err(Wrong::UnusablePerson);
+        }
+        let cluster = self.members.as_ref().ok_or(Wrong::Unfitting(name))?;
+        Ok(temporary::issue(&cluster.secret, person, &Grant { expires_ms, groups }))
+    }
+
     /// Who made this signature.
     pub fn authenticate(&self, claim: &Claim<'_>) -> Result<Principal, Wrong> {
         self.proven(claim.user, |secret| claim.fits(secret))
@@ -51,7 +81,7 @@ impl Access {
     /// Whether there is anybody of this name, who has to prove it then.
     pub fn knows(&self, name: &str) -> bool {
         let is_member = self.members.as_ref().is_some_and(|members| members.access_key == name);
-        is_member || self.users.contains_key(name)
+        is_member || self.users.contains_key(name) || temporary::is_of_person(name)
     }
 
     fn proven(&self, name: &str, fits: impl Fn(&Secret) -> bool) -> Result<Principal, Wrong> {
@@ -60,12 +90,36 @@ impl Access {
         {
             return Ok(Principal::new(name.into(), Rank::Member));
         }
-        self.enabled(name, fits).ok_or_else(|| Wrong::Unfitting(name.chars().take(100).collect()))
+        if let Some((person, grant, _)) = self.temporary(name).filter(|it| fits(&it.2)) {
+            return self.person(&person, grant.into());
+        }
+        self.enabled(name, fits).ok_or_else(|| {
+            Wrong::Unfitting(
+                temporary::person(name).as_deref().unwrap_or(name).chars().take(100).collect(),
+            )
+        })
+    }
+
+    fn temporary(&self, access_key: &str) -> Option<(String, Grant, Secret)> {
+        temporary::open(&self.members.as_ref()?.secret, access_key)
+    }
+
+    fn person(&self, name: &str, grant: Arc<Grant>) -> Result<Principal, Wrong> {
+        if self.clock.is_none_or(|now_ms| now_ms() >= grant.expires_ms) {
+            return Err(Wrong::Expired);
+        }
+        let roles = || self.roles.of(name, &grant.groups).map(|it| it.role.name.as_str());
+        if roles().next().is_none() || roles().any(|it| it == role::BLOCKED) {
+            return Err(Wrong::NoRole(name.to_owned()));
+        }
+        let rank = if roles().any(|it| it == role::ADMIN) { Rank::Super } else { Rank::Normal };
+        Ok(Principal::new(name.into(), rank).with_grant(grant))
     }
 
     fn enabled(&self, name: &str, fits: impl Fn(&Secret) -> bool) -> Option<Principal> {
         let (name, user) = self.users.get_key_value(name)?;
-        let rank = if user.kind == UserType::Super { Rank::Super } else { Rank::Normal };
+        let is_super = user.kind == UserType::Super || self.has_admin_role(name);
+        let rank = if is_super { Rank::Super } else { Rank::Normal };
         (user.status == UserStatus::Enable && fits(&user.secret))
             .then(|| Principal::new(name.clone(), rank))
     }
@@ -81,8 +135,9 @@ impl Access {
         if principal.is_super() {
             return Ok(());
         }
-        let acl = self.acls.get(principal.name());
-        let why = match acl.and_then(|acl| acl.decide(named, any, source)) {
+        let own = self.acls.get(principal.name()).map_or(&[][..], |acl| &acl.policies);
+        let shared = self.roles.of(principal.name(), principal.groups()).map(|it| &it.policy);
+        let why = match policy::decide(&own.iter().chain(shared), named, any, source) {
             Some(Decision::Allow) => return Ok(()),
             Some(Decision::Deny) => "the decision is deny.",
             None => "no matched policies.",
@@ -104,7 +159,56 @@ impl Access {
         source: IpAddr,
     ) -> bool {
         let allows = |now: Principal| self.authorize(&now, named, any, source).is_ok();
-        principal.is_member() || self.enabled(principal.name(), |_| true).is_some_and(allows)
+        let now = match &principal.grant {
+            Some(grant) => self.person(principal.name(), grant.clone()).ok(),
+            None => self.enabled(principal.name(), |_| true),
+        };
+        principal.is_member() || now.is_some_and(allows)
+    }
+
+    /// All policies that decide for a principal: its own, and those of its roles.
+    pub fn policies(&self, principal: &Principal) -> Cow<'_, Acl> {
+        let mut acl = self.acls.get(principal.name()).map(Cow::Borrowed).unwrap_or_default();
+        for role in self.distinct_roles(principal).into_values() {
+            acl.to_mut().extend(role.policy.entries.clone());
+        }
+        acl
+    }
+
+    pub fn role_names(&self, principal: &Principal) -> Vec<String> {
+        self.distinct_roles(principal).into_keys().cloned().collect()
+    }
+
+    fn distinct_roles<'a>(&'a self, of: &'a Principal) -> BTreeMap<&'a String, &'a CompiledRole> {
+        self.roles.of(of.name(), of.groups()).map(|it| (&it.role.name, it)).collect()
+    }
+
+    /// The roles of a stored user, sorted by name and without their other members.
+    pub fn roles_of_user(&self, user: &str) -> Vec<Role> {
+        let mut roles = Vec::from_iter(self.roles.of(user, &[]).map(|it| it.role.of_user(user)));
+        roles.sort_by(|one, other| one.name.cmp(&other.name));
+        roles
+    }
+
+    /// Whether a user of this name is a super user through a role, or would be one if it were created.
+    pub fn has_admin_role(&self, user: &str) -> bool {
+        self.role(role::ADMIN).is_some_and(|it| it.users.contains(user))
+    }
+
+    pub fn role(&self, name: &str) -> Option<&Role> {
+        self.roles.by_name.get(name).map(|it| &it.role)
+    }
+
+    pub fn roles(&self) -> impl Iterator<Item = &Role> {
+        self.roles.by_name.values().map(|it| &it.role)
+    }
+
+    pub fn put_role(&mut self, role: Role) {
+        self.roles.put(role);
+    }
+
+    pub fn remove_role(&mut self, name: &str) {
+        self.roles.remove(name);
     }
 
     pub fn user(&self, name: &str) -> Option<&User> {
@@ -113,7 +217,11 @@ impl Access {
 
     /// What to sign with for a user who has shown a certificate. A request is signed where it comes in, so that it is
     /// checked, counted and passed on like any other. The credentials of the cluster are never given.
+    /// A temporary access key gives its pair even after the expiry, so the caller must still authenticate with it.
     pub fn credentials_of(&self, name: &str) -> Option<Credentials> {
+        if let Some((.., secret)) = self.temporary(name) {
+            return Some(Credentials { access_key: name.to_owned(), secret });
+        }
         let user = self.user(name)?;
         Some(Credentials { access_key: user.name.clone(), secret: user.secret.clone() })
     }
@@ -135,8 +243,10 @@ impl Access {
     pub fn remove_user(&mut self, name: &str) {
         self.users.remove(name);
         self.acls.remove(name);
+        self.roles.remove_user(name);
     }
 
+    /// The entries of a user without those of its roles; see [`Self::policies`].
     pub fn acl(&self, user: &str) -> Option<&Acl> {
         self.acls.get(user)
     }
@@ -154,3 +264,6 @@ impl Access {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

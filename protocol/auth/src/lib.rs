@@ -11,9 +11,12 @@ pub mod plain_acl;
 mod policy;
 mod principal;
 pub mod quota;
+pub mod role;
+mod roles;
 mod secret;
 mod settings;
 pub mod signature;
+pub mod temporary;
 mod user;
 mod whitelist;
 

@@ -78,6 +78,16 @@ pub fn authorize(
         return Ok(());
     };
     let topic = request.fields.get("topic").unwrap_or_default();
+    if request.code == Code::DeleteTopicInNamesrv.to_wire() {
+        // This is the last step of deleting a topic, or the retry topic of a group.
+        let of_topic = Named { kind: Kind::Topic, name: topic };
+        let named =
+            name::retry_group(topic).map_or(of_topic, |name| Named { kind: Kind::Group, name });
+        let is_unambiguous = request.fields.iter().filter(|it| it.0 == b"topic").count() == 1;
+        if is_unambiguous && access.authorize(principal, named, &[Action::Delete], source).is_ok() {
+            return Ok(());
+        }
+    }
     let named = match (kind, name::retry_group(topic)) {
         (Kind::Topic, Some(group)) => Named { kind: Kind::Group, name: group },
         // What a topic would be made like says where brokers are, which every user has to know.

@@ -13,13 +13,15 @@ pub enum Action {
     Delete,
     Get,
     List,
+    /// Like `Get` and `List`, but without the contents of messages. RocketMQ does not have this action.
+    View,
 }
 
 impl Action {
     /// Reads a name in any case, as tools send it.
     pub fn named(name: &str) -> Option<Self> {
-        use Action::{All, Create, Delete, Get, List, Pub, Sub, Update};
-        let all = [All, Pub, Sub, Create, Update, Delete, Get, List];
+        use Action::{All, Create, Delete, Get, List, Pub, Sub, Update, View};
+        let all = [All, Pub, Sub, Create, Update, Delete, Get, List, View];
         all.into_iter().find(|action| action.name().eq_ignore_ascii_case(name.trim()))
     }
 
@@ -33,7 +35,23 @@ impl Action {
             Self::Delete => "Delete",
             Self::Get => "Get",
             Self::List => "List",
+            Self::View => "View",
         }
+    }
+
+    /// Whether an entry with this action applies to a request that needs one of `any`.
+    pub fn covers(self, any: &[Self]) -> bool {
+        let has = |action| any.contains(&action);
+        has(self)
+            || match self {
+                Self::All => true,
+                Self::Get => has(Self::View),
+                // A request that consumers may send and producers may not can return messages.
+                Self::View => {
+                    (has(Self::Get) || has(Self::List)) && (has(Self::Pub) || !has(Self::Sub))
+                }
+                _ => false,
+            }
     }
 }
 

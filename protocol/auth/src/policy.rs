@@ -70,7 +70,9 @@ pub enum WrongPolicy {
          Mirror:NAME. A name that ends in * matches a prefix"
     )]
     Resource(String),
-    #[error("unknown action `{0}`; expected All, Pub, Sub, Create, Update, Delete, Get or List")]
+    #[error(
+        "unknown action `{0}`; expected All, Pub, Sub, Create, Update, Delete, Get, List or View"
+    )]
     Action(String),
     #[error("invalid source `{0}`; expected an IP address or a network such as 10.0.0.0/8")]
     Source(String),
@@ -147,9 +149,7 @@ impl Entry {
     }
 
     fn allows(&self, any: &[Action], source: IpAddr) -> bool {
-        let action = |name: &String| {
-            Action::named(name).is_some_and(|it| it == Action::All || any.contains(&it))
-        };
+        let action = |name: &String| Action::named(name).is_some_and(|it| it.covers(any));
         let from =
             |text: &String| network::parse(text).is_some_and(|net| network::contains(&net, source));
         self.actions.iter().any(action)
@@ -214,16 +214,7 @@ impl Acl {
 
     /// What the most exact entry says that is about this. Where two are equally exact, a denial counts.
     pub fn decide(&self, named: Named<'_>, any: &[Action], source: IpAddr) -> Option<Decision> {
-        // Producers and consumers ask for a route alike: a denial of one role must not stop the other.
-        let roles = [Action::Pub, Action::Sub];
-        if roles.iter().all(|role| any.contains(role))
-            && roles
-                .iter()
-                .any(|role| self.decide(named, &[*role], source) == Some(Decision::Allow))
-        {
-            return Some(Decision::Allow);
-        }
-        self.deciding_entry(named, any, source).map(|(_, entry)| entry.decision)
+        decide(&self.policies.iter(), named, any, source)
     }
 
     /// The most specific entry that matches one of the actions, with the type of its policy.
@@ -233,17 +224,53 @@ impl Acl {
         any: &[Action],
         source: IpAddr,
     ) -> Option<(PolicyType, &Entry)> {
-        [PolicyType::Custom, PolicyType::Default].into_iter().find_map(|kind| {
-            let policies = self.policies.iter().filter(|policy| policy.policy_type == kind);
-            let matching = policies.flat_map(|policy| &policy.entries).filter_map(|entry| {
-                let (of, pattern) = target(&entry.resource)?;
-                let about = of.is_none_or(|of| of == named.kind) && pattern.matches(named.name);
-                let order = (of.is_none(), pattern, entry.decision == Decision::Allow);
-                (about && entry.allows(any, source)).then_some((order, entry))
-            });
-            matching.min_by_key(|(order, _)| *order).map(|(_, entry)| (kind, entry))
-        })
+        deciding_entry(&self.policies.iter(), named, any, source)
     }
+
+    /// Adds entries to the custom policy. Unlike [`Self::merge`], it replaces none.
+    pub fn extend(&mut self, entries: Vec<Entry>) {
+        match self.policies.iter_mut().find(|it| it.policy_type == PolicyType::Custom) {
+            Some(custom) => custom.entries.extend(entries),
+            None => self.policies.push(Policy { policy_type: PolicyType::Custom, entries }),
+        }
+    }
+}
+
+/// Like [`Acl::decide`], for the policies of a user and of its roles together.
+pub(crate) fn decide<'p>(
+    policies: &(impl Iterator<Item = &'p Policy> + Clone),
+    named: Named<'_>,
+    any: &[Action],
+    source: IpAddr,
+) -> Option<Decision> {
+    // Producers and consumers ask for a route alike: a denial of one role must not stop the other.
+    let roles = [Action::Pub, Action::Sub];
+    if roles.iter().all(|role| any.contains(role))
+        && roles
+            .iter()
+            .any(|role| decide(policies, named, &[*role], source) == Some(Decision::Allow))
+    {
+        return Some(Decision::Allow);
+    }
+    deciding_entry(policies, named, any, source).map(|(_, entry)| entry.decision)
+}
+
+fn deciding_entry<'p>(
+    policies: &(impl Iterator<Item = &'p Policy> + Clone),
+    named: Named<'_>,
+    any: &[Action],
+    source: IpAddr,
+) -> Option<(PolicyType, &'p Entry)> {
+    [PolicyType::Custom, PolicyType::Default].into_iter().find_map(|kind| {
+        let policies = policies.clone().filter(|policy| policy.policy_type == kind);
+        let matching = policies.flat_map(|policy| &policy.entries).filter_map(|entry| {
+            let (of, pattern) = target(&entry.resource)?;
+            let about = of.is_none_or(|of| of == named.kind) && pattern.matches(named.name);
+            let order = (of.is_none(), pattern, entry.decision == Decision::Allow);
+            (about && entry.allows(any, source)).then_some((order, entry))
+        });
+        matching.min_by_key(|(order, _)| *order).map(|(_, entry)| (kind, entry))
+    })
 }
 
 impl Pattern<'_> {

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use crate::temporary::{Grant, GroupId};
+
 /// A user that was authenticated. Only this crate makes one, so that whoever has it need not ask again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
     name: Arc<str>,
     rank: Rank,
+    /// Only a person with temporary keys has one.
+    pub(crate) grant: Option<Arc<Grant>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +23,20 @@ pub(crate) enum Rank {
 
 impl Principal {
     pub(crate) fn new(name: Arc<str>, rank: Rank) -> Self {
-        Self { name, rank }
+        Self { name, rank, grant: None }
+    }
+
+    pub(crate) fn with_grant(self, grant: Arc<Grant>) -> Self {
+        Self { grant: Some(grant), ..self }
+    }
+
+    pub(crate) fn groups(&self) -> &[GroupId] {
+        self.grant.as_ref().map_or(&[], |it| &it.groups)
+    }
+
+    /// The time at which the temporary keys of a person expire.
+    pub fn expires_ms(&self) -> Option<i64> {
+        self.grant.as_ref().map(|it| it.expires_ms)
     }
 
     pub fn name(&self) -> &str {

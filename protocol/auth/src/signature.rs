@@ -63,6 +63,17 @@ pub enum Wrong {
     Old,
     #[error("user {0} is unknown or disabled, or the secret key is wrong")]
     Unfitting(String),
+    #[error(
+        "the temporary keys have expired; get new ones with `ferromq login` or POST /v1/credentials"
+    )]
+    Expired,
+    #[error("{0} has no role in this cluster, or is blocked; ask an administrator for a role")]
+    NoRole(String),
+    #[error(
+        "a person needs a name of 1 to 251 bytes without control characters, and at most {} groups that have roles",
+        crate::temporary::GROUPS_MAX
+    )]
+    UnusablePerson,
 }
 
 /// The header fields that say who asks, and prove it.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::role::Role;
 use crate::secret::Secret;
 
 /// Bytes of a name.
@@ -26,6 +27,9 @@ pub struct UserInfo {
     pub password: Option<String>,
     pub user_type: Option<String>,
     pub user_status: Option<String>,
+    /// The roles of the user, without their other members. Brokers ignore this field in requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<Role>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

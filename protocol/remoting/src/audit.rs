@@ -1,8 +1,10 @@
 //! The audit log: a line for each change, with its user, source address, operation and result.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use auth::role::{Replacement, Role};
 use auth::signature::ACCESS_KEY;
 use auth::{UserInfo, UserStatus, UserType};
 use http::StatusCode;
@@ -105,6 +107,8 @@ enum Outcome {
 
 impl Entry {
     pub fn new(user: &str, source: IpAddr, request: &str, object: &str) -> Self {
+        let person = auth::temporary::person(user);
+        let user = person.as_deref().unwrap_or(user);
         let [user, request, object] =
             [user, request, object].map(|text| text.chars().take(CHARS_MAX).collect());
         let outcome = OnceLock::new();
@@ -258,6 +262,7 @@ fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
             let entries = acl.policies.iter().flat_map(|policy| &policy.entries);
             entries.map(granted).collect()
         }
+        Code::ReplaceRole => role_change(json::read(body).ok()?),
         Code::AuthCreateUser | Code::AuthUpdateUser => {
             let UserInfo { password, user_type, user_status, .. } = json::read(body).ok()?;
             let kind = user_type.as_deref().and_then(UserType::named);
@@ -271,6 +276,22 @@ fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
         }
         _ => return None,
     })
+}
+
+/// The name of a role, and the parts that a change adds (`+`) and removes (`-`).
+fn role_change(Replacement { name, before, after }: Replacement) -> Vec<String> {
+    let [old, new] = [before, after].map(|role| {
+        let Role { base, names, entries, users, groups, .. } = role.unwrap_or_default();
+        let mut parts = BTreeSet::from_iter(entries.iter().map(granted));
+        parts.extend(base.map(|it| format!("base={it}")));
+        parts.extend(names.iter().map(|it| format!("names={it}")));
+        parts.extend(users.iter().map(|it| format!("users={it}")));
+        parts.extend(groups.iter().map(|it| format!("groups={it}")));
+        parts
+    });
+    let added = new.difference(&old).map(|it| format!("+{it}"));
+    let removed = old.difference(&new).map(|it| format!("-{it}"));
+    [format!("role={name}")].into_iter().chain(added).chain(removed).collect()
 }
 
 fn granted(entry: &auth::Entry) -> String {

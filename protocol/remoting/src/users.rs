@@ -4,14 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::role::Role;
+use auth::temporary::{PERSON_PREFIX, is_of_person};
 use auth::{Access, Acl, Credentials, NAME_BYTES_MAX, User, UserInfo, UserStatus, UserType};
 use futures_util::future::BoxFuture;
+use protocol::frame::Command;
+use protocol::header::Empty;
 use protocol::header::auth::{GetAcl, GetUser};
 use protocol::json;
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 
 use crate::cache::{Cache, Fetch, Rules};
-use crate::pool::{Failed, Pool};
+use crate::clock;
+use crate::pool::{Failed, Pool, successful};
 
 /// A change to a user takes effect within this time, as long as the brokers respond.
 pub const CACHED_MAX: Duration = Duration::from_secs(10);
@@ -53,6 +59,8 @@ impl Users {
         if let Some(members) = self.members(name) {
             return Ok(members);
         }
+        // All persons share one entry, which holds the roles.
+        let name = if is_of_person(name) { PERSON_PREFIX } else { name };
         if name.len() > NAME_BYTES_MAX {
             return Ok(self.nobody.clone());
         }
@@ -80,10 +88,29 @@ impl Users {
                 Err(error) => failure = Some(error),
             }
         }
-        failure.map_or_else(|| Ok(Access::default()), Err)
+        let nobody =
+            if name == PERSON_PREFIX { self.persons(Vec::new()) } else { Access::default() };
+        failure.map_or(Ok(nobody), Err)
+    }
+
+    fn persons(&self, roles: Vec<Role>) -> Access {
+        let mut access = Access::new(Some(self.own.clone())).with_clock(clock::now_ms);
+        roles.into_iter().for_each(|role| access.put_role(role));
+        access
+    }
+
+    async fn ask_roles(&self, address: &str) -> Result<Option<Access>, Failed> {
+        let request = Command::request(RequestCode::ListRoles.to_wire(), &Empty {});
+        let reply = successful(self.pool.call(address, request, ANSWER_TIMEOUT).await?)?;
+        let roles: Vec<Role> = read(&reply.body)?;
+        // A broker group that was just added has no roles yet.
+        Ok((!roles.is_empty()).then(|| self.persons(roles)))
     }
 
     async fn ask_one(&self, name: &str, address: &str) -> Result<Option<Access>, Failed> {
+        if name == PERSON_PREFIX {
+            return self.ask_roles(address).await;
+        }
         let user = GetUser { username: Some(name.to_owned()) };
         let (_, reply) = self.pool.ask(address, &user, Vec::new(), ANSWER_TIMEOUT).await?;
         if reply.body.is_empty() {
@@ -106,6 +133,7 @@ impl Users {
             // A missing or unknown status disables the user.
             status: UserStatus::named(&named(&info.user_status)).unwrap_or(UserStatus::Disable),
         });
+        info.roles.into_iter().for_each(|role| access.put_role(role));
         let acl = GetAcl { subject: Some(format!("User:{name}")) };
         let (_, reply) = self.pool.ask(address, &acl, Vec::new(), ANSWER_TIMEOUT).await?;
         if !reply.body.is_empty() {

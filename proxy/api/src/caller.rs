@@ -38,11 +38,15 @@ pub struct Readable {
 struct User {
     principal: Principal,
     access: Access,
+    roles: Vec<String>,
     /// Without authorization, policies do not apply: every user reads and publishes, and only super users make changes.
     authorizes: bool,
 }
 
 impl Caller {
+    /// The text that replaces such an error; see [`Caller::only_views`].
+    pub const HIDDEN_REASON: &str = auth::role::HIDDEN_REASON;
+
     /// A caller who may do everything, as all callers may without access control.
     pub fn unrestricted(source: IpAddr) -> Self {
         Self {
@@ -62,11 +66,13 @@ impl Caller {
     pub(crate) fn user(
         source: IpAddr,
         principal: Principal,
-        access: Access,
+        known: &Access,
         authorizes: bool,
     ) -> Self {
+        let (mut access, roles) = (Access::default(), known.role_names(&principal));
+        access.put_acl(principal.name(), known.policies(&principal).into_owned());
         Self {
-            user: Some(Arc::new(User { principal, access, authorizes })),
+            user: Some(Arc::new(User { principal, access, roles, authorizes })),
             ..Self::unrestricted(source)
         }
     }
@@ -78,6 +84,14 @@ impl Caller {
 
     pub fn principal(&self) -> Option<&Principal> {
         self.user.as_ref().map(|user| &user.principal)
+    }
+
+    pub(crate) fn roles(&self) -> &[String] {
+        self.user.as_ref().map_or(&[], |user| &user.roles)
+    }
+
+    pub(crate) fn expires_ms(&self) -> Option<i64> {
+        self.principal()?.expires_ms()
     }
 
     /// The address of the client.
@@ -102,6 +116,11 @@ impl Caller {
                 decision == Some(auth::Decision::Allow) && self.denied_source(named, any).is_none()
             }
         }
+    }
+
+    /// Whether the caller sees a resource only through `View`. Its errors are then hidden, because they can quote messages.
+    pub fn only_views(&self, kind: Kind, name: &str) -> bool {
+        self.may(kind, name, &[Action::View]) && !self.may(kind, name, READ)
     }
 
     /// Fails with an error that names the missing permission, unless [`Caller::may`] returns true.

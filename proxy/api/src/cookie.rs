@@ -21,7 +21,10 @@ pub(crate) struct Cookie {
 impl Cookie {
     /// Signs a cookie. Its key depends on the user's secret, so a new password ends all sign-ins of the user.
     pub(crate) fn new(user: &str, secret: &Secret, cluster: &Secret, now_ms: i64) -> Self {
-        let expires_ms = now_ms + LIFETIME_SECONDS * 1000;
+        Self::until(user, secret, cluster, now_ms + LIFETIME_SECONDS * 1000)
+    }
+
+    pub(crate) fn until(user: &str, secret: &Secret, cluster: &Secret, expires_ms: i64) -> Self {
         let code = hmac::sign(&key(secret, cluster), signed(user, expires_ms).as_bytes());
         Self { user: user.to_owned(), expires_ms, code: code.as_ref().to_vec() }
     }
@@ -47,10 +50,10 @@ impl Cookie {
     }
 
     /// The value of the `Set-Cookie` header that stores this cookie.
-    pub(crate) fn header(&self, is_secure: bool) -> String {
+    pub(crate) fn header(&self, is_secure: bool, now_ms: i64) -> String {
         let code = URL_SAFE_NO_PAD.encode(&self.code);
         let value = format!("{}.{code}", signed(&self.user, self.expires_ms));
-        header(&value, LIFETIME_SECONDS, is_secure)
+        header(&value, (self.expires_ms - now_ms + 999) / 1000, is_secure)
     }
 }
 
@@ -82,7 +85,7 @@ mod tests {
     #[test]
     fn a_cookie_is_valid_for_its_user_secret_cluster_and_time() {
         let [secret, cluster, other] = ["secret", "cluster", "other"].map(Secret::new);
-        let set = Cookie::new("李;.", &secret, &cluster, 0).header(false);
+        let set = Cookie::new("李;.", &secret, &cluster, 0).header(false, 0);
         let sent = format!("theme=dark; {}", set.split(';').next().unwrap());
         let read =
             || Cookie::read(&HeaderMap::from_iter([(COOKIE, sent.parse().unwrap())])).unwrap();

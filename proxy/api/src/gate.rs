@@ -1,5 +1,5 @@
-//! Authenticates callers: by HTTP Basic authentication (curl's `-u`), by Amazon's signature, or by the cookie of a
-//! sign-in.
+//! Authenticates callers: by HTTP Basic authentication (curl's `-u`), by Amazon's signature, by a bearer token of
+//! the identity provider, or by the cookie of a sign-in.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use auth::copies::Lineage;
 use auth::signature::{self, AMAZON, Posted};
+use auth::temporary::PERSON_PREFIX;
 use auth::{Access, Asks, Claim, Credentials, Principal, Secret, Wrong};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,6 +24,7 @@ use crate::attempts::Attempts;
 use crate::caller::Caller;
 use crate::cookie::Cookie;
 use crate::error::{Error, Result};
+use crate::oidc::{self, Person, Provider, Token};
 
 /// The users of the cluster, as a proxy knows them.
 pub trait Users: Send + Sync {
@@ -82,6 +84,7 @@ pub struct Settings {
     /// Whether changes from the console are refused.
     pub is_console_read_only: bool,
     pub features: Features,
+    pub single_sign_on: Option<oidc::Settings>,
     /// Without it, a user with a denied topic can read no topic of an archive, a bus or a flow.
     pub lineage: Option<Arc<dyn Lineage>>,
     /// The clusters to which definitions belong.
@@ -116,6 +119,7 @@ pub(crate) enum Proof<'a> {
     Password(String, Secret),
     Amazon(Result<Claim<'a>, Wrong>),
     Cookie(Cookie),
+    Bearer(&'a str),
 }
 
 /// Authenticates the callers of one proxy.
@@ -126,6 +130,7 @@ pub struct Gate {
     pub(crate) attempts: Mutex<Attempts>,
     /// The part of every cookie's key that users do not know.
     pub(crate) cookie_secret: Secret,
+    provider: Option<Provider>,
 }
 
 impl Gate {
@@ -135,7 +140,43 @@ impl Gate {
         let cookie_secret = shared.or_else(Secret::random);
         let cookie_secret =
             cookie_secret.ok_or_else(|| std::io::Error::other("cannot generate a random key"))?;
-        Ok(Self { users, settings, attempts: Mutex::default(), cookie_secret })
+        let provider = settings.single_sign_on.clone().map(Provider::new).transpose()?;
+        if provider.is_some() && (users.asks() != Asks::Whether || settings.members.is_none()) {
+            return Err(std::io::Error::other(
+                "oidcIssuer requires auth.enabled=true, and in a cluster also innerClientAuthenticationCredentials",
+            ));
+        }
+        Ok(Self { users, settings, attempts: Mutex::default(), cookie_secret, provider })
+    }
+
+    pub(crate) fn provider(&self) -> Result<&Provider> {
+        let message = "this proxy has no single sign-on; set oidcIssuer and oidcClientId";
+        self.provider.as_ref().ok_or_else(|| Error::unsupported(message))
+    }
+
+    /// Makes temporary keys for a person who has a role.
+    pub(crate) async fn issue(
+        &self,
+        person: &Person,
+        source: IpAddr,
+    ) -> Result<(Credentials, Caller)> {
+        let lifetime_ms = self.provider()?.settings.session_ms;
+        let mut issued = Err(Wrong::Missing);
+        let mut visit = |access: &Access| {
+            let keys = access.issue(&person.name, &person.groups, clock::now_ms() + lifetime_ms);
+            issued = keys.and_then(|keys| {
+                let principal = access.log_in(&keys.access_key, &keys.secret)?;
+                Ok((keys, Caller::user(source, principal, access, true)))
+            });
+        };
+        self.users.look_up(PERSON_PREFIX, &mut visit).await?;
+        issued.map_err(|wrong| match &wrong {
+            Wrong::NoRole(user) => Error::new(StatusCode::FORBIDDEN, wrong.to_string())
+                .code("noRole")
+                .with("user", user.as_str())
+                .with("groups", person.groups.clone()),
+            _ => Error::new(StatusCode::UNAUTHORIZED, wrong.to_string()).code("invalidToken"),
+        })
     }
 
     /// Returns the caller of a request. `takes_cookie` says whether the cookie of a sign-in counts for it.
@@ -160,7 +201,13 @@ impl Gate {
                     result => return result,
                 }
             }
-            Proof::Missing => "send an access key and a secret key: curl -u ACCESS:SECRET",
+            Proof::Bearer(token) if self.provider.is_some() => {
+                let person = Box::pin(self.provider()?.bearer(token)).await?;
+                return Ok(self.issue(&person, source).await?.1);
+            }
+            Proof::Missing | Proof::Bearer(_) => {
+                "send an access key and a secret key: curl -u ACCESS:SECRET"
+            }
         };
         if authorization(request).is_empty() && self.users.is_permissive() {
             self.users.count_unsigned(source);
@@ -180,8 +227,8 @@ impl Gate {
 
     fn verify(&self, cookie: &Cookie, access: &Access) -> Result<Principal, Wrong> {
         let members = self.settings.members.as_ref().filter(|it| it.access_key == cookie.user);
-        let secrets =
-            [members.map(|it| &it.secret), access.user(&cookie.user).map(|it| &it.secret)];
+        let own = access.credentials_of(&cookie.user);
+        let secrets = [members, own.as_ref()].map(|it| Some(&it?.secret));
         let fits = |secret: &&Secret| cookie.is_valid(secret, &self.cookie_secret, clock::now_ms());
         let secret = secrets.into_iter().flatten().find(fits);
         access.log_in(&cookie.user, secret.ok_or_else(|| Wrong::Unfitting(String::new()))?)
@@ -196,11 +243,8 @@ impl Gate {
         let authorizes = self.users.asks() == Asks::Whether;
         let mut caller = Err(Wrong::Unfitting(String::new()));
         let mut visit = |access: &Access| {
-            caller = prove(access).map(|principal| {
-                let mut own = Access::default();
-                own.put_acl(name, access.acl(name).cloned().unwrap_or_default());
-                Caller::user(source, principal, own, authorizes)
-            });
+            caller =
+                prove(access).map(|principal| Caller::user(source, principal, access, authorizes));
         };
         self.users.look_up(name, &mut visit).await?;
         caller.map_err(wrong_credentials)
@@ -220,16 +264,22 @@ impl<'a> Proof<'a> {
         // A reverse proxy with a password of its own makes the browser send that one too, so the cookie comes first.
         let cookie = takes_cookie.then(|| Cookie::read(&request.headers)).flatten();
         let password = || basic(given).map(|(name, secret)| Self::Password(name, secret));
-        cookie.map(Self::Cookie).or_else(password).unwrap_or(Self::Missing)
+        let token = || bearer(request).map(Self::Bearer);
+        cookie.map(Self::Cookie).or_else(password).or_else(token).unwrap_or(Self::Missing)
     }
 
     /// The name of the user that the request claims to come from.
-    pub(crate) fn user(&self) -> &str {
+    pub(crate) fn user(self, settings: &Settings) -> Option<String> {
         match self {
-            Self::Password(name, _) => name,
-            Self::Amazon(Ok(claim)) => claim.user,
-            Self::Cookie(cookie) => &cookie.user,
-            Self::Missing | Self::Amazon(Err(_)) => "",
+            Self::Password(name, _) => Some(name),
+            Self::Amazon(Ok(claim)) => Some(claim.user.to_owned()),
+            Self::Cookie(cookie) => Some(cookie.user),
+            Self::Bearer(token) => {
+                let (settings, token) =
+                    (settings.single_sign_on.as_ref()?, Token::parse(token).ok()?);
+                Some(format!("{PERSON_PREFIX}{}", token.name(settings)?))
+            }
+            Self::Missing | Self::Amazon(Err(_)) => None,
         }
     }
 }
@@ -243,6 +293,12 @@ pub(crate) fn amazon_operation(request: &Request) -> Option<&str> {
 
 fn authorization(request: &Request) -> &str {
     request.header("authorization").unwrap_or_default()
+}
+
+/// The token of `Authorization: Bearer`.
+pub(crate) fn bearer(request: &Request) -> Option<&str> {
+    let (scheme, token) = authorization(request).split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 /// The name and the secret of `Authorization: Basic`.

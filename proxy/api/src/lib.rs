@@ -11,6 +11,7 @@ mod error;
 mod gate;
 mod json;
 mod manifest;
+pub mod oidc;
 mod openapi;
 mod origin;
 pub mod owners;
@@ -21,6 +22,7 @@ mod resource;
 mod route;
 mod serve;
 mod sign_in;
+mod single_sign_on;
 mod table;
 
 pub use answer::{Answer, Deleted, Download, Json, Lines, NoContent};
@@ -35,7 +37,9 @@ pub use json::{Exact, Raw};
 pub use manifest::{List, Manifest};
 pub use origin::is_cross_origin;
 pub use page::{Key, ListQuery, Missing, Page, Sort};
-pub use permission::{DELETE, GET, LIST, Need, PUBLISH, Permission, READ, SAVE, SUBSCRIBE, UPDATE};
+pub use permission::{
+    DELETE, GET, LIST, Need, PUBLISH, Permission, READ, SAVE, SUBSCRIBE, UPDATE, VIEW,
+};
 pub use resource::{Change, Plan, Resource, apply_route};
 pub use route::{Effect, Route};
 pub use serve::Service;

@@ -49,7 +49,7 @@ pub(crate) fn document(routes: &[Arc<Route>]) -> Value {
             "description": "Manages a FerroMQ cluster, and publishes and receives messages and events.",
         },
         "servers": [{"url": ".."}],
-        "security": [{"basic": []}, {}],
+        "security": [{"basic": []}, {"bearer": []}, {}],
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -58,6 +58,10 @@ pub(crate) fn document(routes: &[Arc<Route>]) -> Value {
                 "type": "http",
                 "scheme": "basic",
                 "description": "The access key and the secret key of a user, if access control is enabled.",
+            }, "bearer": {
+                "type": "http",
+                "scheme": "bearer",
+                "description": "A JSON Web Token of the identity provider, if single sign-on is enabled.",
             }},
         },
     })

@@ -10,6 +10,8 @@ pub const GET: &[Action] = &[Action::Get];
 pub const LIST: &[Action] = &[Action::List, Action::Get];
 /// Reading messages without consuming them.
 pub const READ: &[Action] = &[Action::Sub, Action::Get];
+/// Counting messages without seeing their contents.
+pub const VIEW: &[Action] = &[Action::Sub, Action::Get, Action::View];
 pub const SAVE: &[Action] = &[Action::Create, Action::Update];
 pub const UPDATE: &[Action] = &[Action::Update];
 pub const DELETE: &[Action] = &[Action::Delete];

@@ -23,7 +23,7 @@ use crate::owners::{self, Neighbours};
 use crate::permission::Permission;
 use crate::route::{Effect, Input, JSON, Route};
 use crate::table::{Amendment, Routes, Table};
-use crate::{openapi, origin, query, sign_in};
+use crate::{openapi, origin, query, sign_in, single_sign_on};
 
 /// The interval at which the permission of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -66,7 +66,7 @@ impl Service {
     pub fn new(mut table: Table, gate: Gate) -> Self {
         let amendments = std::mem::take(&mut table.amendments);
         let (gate, mut routes) = (Arc::new(gate), shared(table));
-        let described = [routes.clone(), shared(sign_in::routes(&gate, Port::Plain))].concat();
+        let described = [routes.clone(), sign_in_routes(&gate, Port::Plain)].concat();
         let mut names: Vec<String> = described.iter().map(|route| format!("{route:?}")).collect();
         names.sort();
         let twice = names.windows(2).find(|pair| pair[0] == pair[1]);
@@ -84,12 +84,18 @@ impl Service {
 
     /// The routes for one kind of port.
     pub fn router(&self, port: Port) -> Router {
-        let sign_in = (port != Port::Metrics).then(|| shared(sign_in::routes(&self.gate, port)));
+        let sign_in = (port != Port::Metrics).then(|| sign_in_routes(&self.gate, port));
         let routes = self.routes.iter().cloned().chain(sign_in.unwrap_or_default());
         routes.fold(Router::new(), |router, route| {
             router.merge(&Arc::new(Endpoint { gate: self.gate.clone(), route, port }).router())
         })
     }
+}
+
+fn sign_in_routes(gate: &Arc<Gate>, port: Port) -> Vec<Arc<Route>> {
+    let mut routes = sign_in::routes(gate, port);
+    single_sign_on::add_routes(&mut routes);
+    shared(routes.into())
 }
 
 fn shared(table: Table) -> Vec<Arc<Route>> {
@@ -261,7 +267,10 @@ impl Endpoint {
         }
         let proof = Proof::of(request, self.takes_cookie(request));
         // Without access control, a name in the request proves nothing.
-        let user = if self.gate.users.asks() == Asks::Nothing { "" } else { proof.user() };
+        let user = proof
+            .user(&self.gate.settings)
+            .filter(|_| self.gate.users.asks() != Asks::Nothing)
+            .unwrap_or_default();
         let by_path = || format!("{} {}", request.method, request.path);
         let name = amazon_operation(request).map_or_else(by_path, str::to_owned);
         let body = request.body.get(..AUDITED_BYTES_MAX).unwrap_or(&request.body[..]);
@@ -272,14 +281,18 @@ impl Endpoint {
         let query = request.query.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let named = query.filter(|(name, _)| is_known(name)).chain(fields);
         let object: Vec<String> = named.map(|(name, value)| format!("{name}={value}")).collect();
-        let entry = audit::Entry::new(user, request.peer.ip(), &name, &object.join(" "));
+        let entry = audit::Entry::new(&user, request.peer.ip(), &name, &object.join(" "));
         Some(entry.copied_to(&self.gate.settings.changes))
     }
 }
 
 fn refusal(error: Error, is_amazon: bool, is_browser: bool) -> Reply {
     // A browser would answer a challenge with a password dialog of its own.
-    let challenges = error.code == "signInRequired" && !is_browser;
+    let challenge = match error.code {
+        "signInRequired" if !is_browser => Some("Basic realm=\"ferromq\""),
+        "invalidToken" => Some("Bearer error=\"invalid_token\""),
+        _ => None,
+    };
     let reply = match is_amazon {
         true => Reply::json(
             error.status,
@@ -287,5 +300,8 @@ fn refusal(error: Error, is_amazon: bool, is_browser: bool) -> Reply {
         ),
         false => error.into(),
     };
-    if challenges { reply.with_header(WWW_AUTHENTICATE, "Basic realm=\"ferromq\"") } else { reply }
+    match challenge {
+        Some(challenge) => reply.with_header(WWW_AUTHENTICATE, challenge),
+        None => reply,
+    }
 }

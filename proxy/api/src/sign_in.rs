@@ -17,9 +17,9 @@ use crate::error::{Error, Result};
 use crate::gate::{Features, Gate, Port};
 use crate::origin;
 use crate::permission::Permission::Public;
-use crate::table::{Routes, Table};
+use crate::table::Routes;
 
-const PATH: &str = "/v1/sign-in";
+pub(crate) const PATH: &str = "/v1/sign-in";
 const BODY_BYTES_MAX: usize = 4096;
 
 #[derive(Deserialize, JsonSchema)]
@@ -38,11 +38,14 @@ struct Session {
     access_control: bool,
     /// Whether policies apply. If they do not, every user reads and publishes, and only super users make changes.
     authorization: bool,
+    /// Whether persons can sign in through an identity provider.
+    single_sign_on: bool,
     signed_in: bool,
     /// Whether other routes refuse this caller for lack of credentials.
     sign_in_required: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
+    roles: Vec<String>,
     /// Whether the caller may do everything.
     super_user: bool,
     /// The first entry that matches the resource and one of the actions decides. Without a match, access is denied.
@@ -67,12 +70,12 @@ struct SessionPolicy {
     allow: bool,
 }
 
-struct State {
-    gate: Arc<Gate>,
+pub(crate) struct State {
+    pub(crate) gate: Arc<Gate>,
     port: Port,
 }
 
-pub(crate) fn routes(gate: &Arc<Gate>, port: Port) -> Table {
+pub(crate) fn routes(gate: &Arc<Gate>, port: Port) -> Routes<State> {
     let mut routes = Routes::new(Arc::new(State { gate: gate.clone(), port }));
     routes.get(PATH, "Show the caller and the caller's permissions", Public, show);
     routes
@@ -84,13 +87,13 @@ pub(crate) fn routes(gate: &Arc<Gate>, port: Port) -> Table {
         .delete(PATH, "Sign out by removing the cookie", Public, sign_out)
         .reads()
         .answers_empty(StatusCode::NO_CONTENT);
-    routes.into()
+    routes
 }
 
 async fn show(state: Arc<State>, call: Call) -> Result<Json<Session>> {
     let caller =
         match state.gate.caller(&call.request, origin::is_from_console(&call.request)).await {
-            Err(error) if error.status == StatusCode::UNAUTHORIZED => None,
+            Err(error) if error.status.is_client_error() => None,
             result => Some(result?),
         };
     Ok(Json(session(&state.gate, caller.as_ref())))
@@ -114,10 +117,11 @@ async fn sign_in(state: Arc<State>, call: Call<(), SignIn>) -> Result<Reply> {
     let caller = caller.inspect_err(|error| {
         tracing::warn!(target: audit::TARGET, %source, error = ?error.message, "a sign-in failed");
     })?;
-    tracing::info!(target: audit::TARGET, user, %source, "a user signed in");
-    let cookie = Cookie::new(user, &secret, &gate.cookie_secret, clock::now_ms());
+    tracing::info!(target: audit::TARGET, user = caller.name(), %source, "a user signed in");
+    let now_ms = clock::now_ms();
+    let cookie = Cookie::new(user, &secret, &gate.cookie_secret, now_ms);
     let reply = Reply::json(StatusCode::OK, &session(gate, Some(&caller)));
-    Ok(reply.with_header(SET_COOKIE, &cookie.header(state.is_secure(&call.request))))
+    Ok(reply.with_header(SET_COOKIE, &cookie.header(state.is_secure(&call.request), now_ms)))
 }
 
 async fn sign_out(state: Arc<State>, call: Call) -> Result<Reply> {
@@ -127,7 +131,7 @@ async fn sign_out(state: Arc<State>, call: Call) -> Result<Reply> {
 
 impl State {
     /// Whether the client uses TLS, which may end at a reverse proxy. A browser's `Origin` is the best evidence.
-    fn is_secure(&self, request: &Request) -> bool {
+    pub(crate) fn is_secure(&self, request: &Request) -> bool {
         let is_forwarded = request.header("x-forwarded-proto") == Some("https");
         let by_origin = request.header("origin").map(|origin| origin.starts_with("https://"));
         by_origin.unwrap_or(self.port == Port::Encrypted || is_forwarded)
@@ -146,6 +150,8 @@ fn session(gate: &Gate, caller: Option<&Caller>) -> Session {
     Session {
         access_control: gate.users.asks() != Asks::Nothing,
         authorization: gate.users.asks() == Asks::Whether,
+        single_sign_on: gate.settings.single_sign_on.is_some(),
+        roles: caller.map(|it| it.roles().to_vec()).unwrap_or_default(),
         signed_in: user.is_some(),
         sign_in_required: caller.is_none(),
         user,

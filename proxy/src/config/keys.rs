@@ -6,7 +6,7 @@ use remoting::settings::Setting;
 
 /// All keys of a proxy, including those of the event bridge and flows. The keys for access control and TLS have their own tables.
 pub fn keys() -> impl Iterator<Item = &'static Setting> + Clone {
-    KEYS.iter().chain(rules::KEYS).chain(flow_api::KEYS)
+    KEYS.iter().chain(api::oidc::KEYS).chain(rules::KEYS).chain(flow_api::KEYS)
 }
 
 #[rustfmt::skip]

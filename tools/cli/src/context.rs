@@ -104,7 +104,7 @@ impl Contexts {
     }
 
     /// Replaces the contexts file atomically. Only its owner may read the file.
-    fn save(&self) -> Result<(), Failure> {
+    pub(crate) fn save(&self) -> Result<(), Failure> {
         let path = path()
             .ok_or_else(|| Failure::Wrong("cannot find the contexts file, because $HOME is not set; set it or $FERROMQ_CONTEXTS".to_owned()))?;
         let text =
@@ -191,11 +191,12 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             let mut table = Table::new("name current namesrv accessKey | tls cluster");
             for (name, it) in &all.contexts {
                 let current = all.current.as_ref() == Some(name);
+                let person = it.access_key.as_deref().and_then(auth::temporary::person);
                 table.row([
                     json!(name),
                     json!(current),
                     json!(it.namesrv),
-                    json!(it.access_key),
+                    json!(person.as_ref().or(it.access_key.as_ref())),
                     json!(it.tls),
                     json!(it.cluster),
                 ]);

@@ -13,6 +13,7 @@ pub mod events;
 pub mod explain;
 pub mod failure;
 mod interrupt;
+pub mod login;
 pub mod manage;
 pub mod output;
 pub mod printable;
@@ -54,6 +55,12 @@ pub enum Command {
     Cluster(Args<manage::cluster::Command>),
     /// Manage users and their permissions
     User(Args<manage::user::Command>),
+    /// Manage the roles of users and of an identity provider's groups
+    Role(Args<manage::role::Command>),
+    /// Sign in through the identity provider, and save temporary keys
+    Login(login::Login),
+    /// Remove the temporary keys from a context
+    Logout(login::Logout),
     /// Save the addresses and credentials of clusters under a name
     Context(context::Args),
     /// Show the brokers, traffic, lag and problems of a cluster on one screen
@@ -89,7 +96,7 @@ impl Command {
     /// Whether the command waits for messages or input by design, or must print exactly what `mqadmin` prints.
     fn streams(&self) -> bool {
         match self {
-            Self::Pub(_) | Self::Sub(_) | Self::Admin { .. } => true,
+            Self::Pub(_) | Self::Sub(_) | Self::Login(_) | Self::Admin { .. } => true,
             Self::Message(args) => args.streams(),
             _ => false,
         }
@@ -110,6 +117,9 @@ pub fn run(command: Command) -> ExitCode {
         }
         Command::Cluster(args) => Ok(manage::cluster::run(args, out).await.map(|()| None)?),
         Command::User(args) => Ok(manage::user::run(args, out).await.map(|()| None)?),
+        Command::Role(args) => Ok(manage::role::run(args, out).await.map(|()| None)?),
+        Command::Login(args) => login::login(args, out).await.map(|()| None),
+        Command::Logout(args) => login::logout(args).map(|()| None),
         Command::Context(args) => Ok(context::run(args, out).map(|()| None)?),
         Command::Status(args) => Ok(manage::status::run(args, out).await.map(|()| None)?),
         Command::Doctor(args) => Ok(doctor::run(args, out).await?),

@@ -8,6 +8,7 @@ mod dead_letters;
 pub mod group;
 pub mod message;
 mod reset;
+pub mod role;
 pub mod scaling;
 mod static_topic;
 pub mod status;

@@ -78,7 +78,9 @@ pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
                     else {
                         continue;
                     };
-                    let is_secret = (SECRETS.contains(&key.as_str()) || key.ends_with("Password"))
+                    let is_secret = (SECRETS.contains(&key.as_str())
+                        || key.ends_with("Password")
+                        || key.ends_with("Secret"))
                         && !value.is_empty();
                     let value = if is_secret { "(hidden)" } else { value };
                     table.row([section, key.as_str(), value, from].map(serde_json::Value::from));

@@ -53,6 +53,7 @@ pub enum DependentKind {
     Topic,
     Group,
     User,
+    Role,
     CompactedTopic,
     StaticTopic,
     Rules,
@@ -167,6 +168,7 @@ impl Rows {
         topics
             .chain(groups)
             .chain(users)
+            .chain(spread.roles.keys().map(|it| (DependentKind::Role, it.clone())))
             .for_each(|(kind, name)| self.add(kind, &name, None, missing));
         for (topic, config) in &spread.compacted {
             if !is_compacted(&config.attributes) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use auth::role::{Replacement, Role};
 use protocol::body::mirrors::Registration;
 use protocol::body::scaling::{FirstOffsets, ScalingChange};
 use protocol::body::{
@@ -33,6 +34,7 @@ pub(super) struct Spread {
     pub(super) groups: BTreeMap<String, SubscriptionGroupConfig>,
     pub(super) users: BTreeMap<String, User>,
     acls: BTreeMap<String, Acl>,
+    pub(super) roles: BTreeMap<String, Role>,
     /// The topics that each of `groups` may not read.
     forbidden: Vec<(String, String)>,
     /// The topics that cannot be on several groups in the ordinary way.
@@ -100,7 +102,13 @@ impl Spread {
         let users: BTreeSet<_> = users.into_iter().map(|it| it.username).collect();
         let acls = cluster.acls(&to.address, None, None).await?;
         let subjects: BTreeSet<_> = acls.into_iter().map(|it| it.subject).collect();
+        let roles = cluster.roles(&to.address).await?;
         for source in from {
+            for (name, role) in cluster.roles(&source.address).await? {
+                if !roles.contains_key(&name) {
+                    self.roles.entry(name).or_insert(role);
+                }
+            }
             for user in cluster.users(&source.address, None).await? {
                 if !users.contains(&user.username) {
                     self.users.entry(user.username.clone()).or_insert(user);
@@ -132,6 +140,11 @@ impl Spread {
         let (cluster, address) = (&to.cluster, &to.address);
         progress("copying users and consumer groups");
         copy_registrations(from, to).await?;
+        for (name, role) in self.roles.clone() {
+            cluster
+                .replace_role(address, &Replacement { name, before: None, after: Some(role) })
+                .await?;
+        }
         for user in self.users.values() {
             cluster.put_user(address, user, true).await?;
         }

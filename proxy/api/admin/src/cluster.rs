@@ -7,6 +7,7 @@ mod groups;
 pub(crate) mod guard;
 mod lists;
 pub(crate) mod partial;
+mod roles;
 mod search;
 mod servers;
 mod topics;
@@ -29,5 +30,6 @@ pub fn routes(context: &Context) -> Table {
     servers::add_routes(&mut routes);
     clients::add_routes(&mut routes);
     users::add_routes(&mut routes);
+    roles::add_routes(&mut routes);
     routes.into()
 }

@@ -45,7 +45,7 @@ pub struct ApplyArgs {
     /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the context's cluster]
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     pub(crate) cluster: Option<String>,
-    /// A JSON or YAML file with `topics`, `groups`, `users`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
+    /// A JSON or YAML file with `topics`, `groups`, `users`, `roles`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,

@@ -300,7 +300,7 @@ impl Server {
     }
 
     /// The proxy of a command that has its own output flags.
-    pub(super) fn at(
+    pub(crate) fn at(
         proxy: Option<String>,
         context: Option<String>,
         encryption: Encryption,

@@ -95,7 +95,7 @@ pub struct GrantArgs {
     /// Resources, such as Topic:orders, Topic:or* or Group:*
     #[arg(required = true, value_delimiter = ',')]
     resources: Vec<String>,
-    /// Actions, separated by commas: Pub, Sub, Get, List, Create, Update, Delete or All
+    /// Actions, separated by commas: Pub, Sub, Get, List, View, Create, Update, Delete or All
     #[arg(short, long, value_delimiter = ',', default_value = "Pub,Sub")]
     actions: Vec<String>,
     /// Apply the permission or denial only to clients with these IP addresses
@@ -203,7 +203,8 @@ async fn check(admin: &Admin, args: &CheckArgs) -> Result<Output, Failure> {
     ]);
     let differs =
         |(broker, _)| format!("the user `{user}` differs on {broker}, which may decide otherwise");
-    Ok(Output::Table(table, stored.differing().into_iter().map(differs).collect()))
+    let role = decision.role.map(|it| format!("this entry belongs to the role `{it}`"));
+    Ok(Output::Table(table, stored.differing().into_iter().map(differs).chain(role).collect()))
 }
 
 async fn show(admin: &Admin, user: &str) -> Result<Output, Failure> {
@@ -215,6 +216,9 @@ async fn show(admin: &Admin, user: &str) -> Result<Output, Failure> {
         table.row([json!(it.resource), json!(it.actions), json!(decision), json!(from)]);
     }
     let mut warnings = unread(&stored.copies.missing);
+    warnings.extend(stored.existing()?.roles.iter().map(|it| {
+        format!("the user also has the role `{0}`; see `ferromq role show {0}`", it.name)
+    }));
     warnings.extend(stored.differing().into_iter().map(|(_, sentence)| sentence));
     Ok(Output::Table(table, warnings))
 }

@@ -36,7 +36,14 @@ pub(crate) fn needs(wanted: &Lists, kind: &Kind) -> bool {
 }
 
 /// Whether this is the caller's own user, without which the rest of the command would fail. Prints a notice if so.
+/// The role `admin` is kept for the same reason, and `blocked` because its deletion would grant access.
 pub(crate) fn keeps_own_user(own: Option<&str>, kind: setup::Kind, name: &str) -> bool {
+    if kind == setup::Kind::Role && [auth::role::ADMIN, auth::role::BLOCKED].contains(&name) {
+        notice(&format!(
+            "--prune keeps the members of the role `{name}`; list the role in the file to change them"
+        ));
+        return true;
+    }
     let is_own = kind == setup::Kind::User && own == Some(name);
     if is_own {
         notice(&format!("--prune keeps the user `{name}`, because you are signed in as this user"));

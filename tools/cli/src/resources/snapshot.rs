@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use admin::roles::RoleSpec;
 use admin::setup::{Account, Group, Setup, Topic};
 use anyhow::{Context as _, Result, bail, ensure};
 use json::node::{self, Node};
@@ -33,6 +34,8 @@ struct Sections {
     groups: BTreeMap<String, Group>,
     #[serde(default)]
     users: BTreeMap<String, Account>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    roles: BTreeMap<String, RoleSpec>,
     #[serde(flatten)]
     events: Node,
 }
@@ -51,7 +54,7 @@ struct Definition {
 impl Snapshot {
     /// Reads the export format, as TOML or JSON.
     pub(crate) fn read(text: &str) -> Result<Self> {
-        let Sections { topics, groups, users, events: sections } =
+        let Sections { topics, groups, users, roles, events: sections } =
             match text.trim_start().starts_with('{') {
                 true => serde_json::from_str(text)?,
                 false => toml::from_str(text)?,
@@ -63,7 +66,7 @@ impl Snapshot {
                 let mut known = Vec::from_iter(exported().map(|it| it.section().0));
                 known.dedup();
                 bail!(
-                    "unknown field `{section}`, expected one of `topics`, `groups`, `users`, `{}`",
+                    "unknown field `{section}`, expected one of `topics`, `groups`, `users`, `roles`, `{}`",
                     known.join("`, `")
                 );
             };
@@ -92,7 +95,7 @@ impl Snapshot {
                 "the type `{name}` has different schemas in `schemas` and `declarations`; make them equal, or remove one"
             );
         }
-        Ok(Self { setup: Setup { topics, groups, users }, events })
+        Ok(Self { setup: Setup { topics, groups, users, roles }, events })
     }
 
     /// Writes the export format.
@@ -110,8 +113,8 @@ impl Snapshot {
         // Users compare new exports with old ones, which begin with the flows.
         sections.sort_by_key(|(section, _)| *section != "flows");
         let events = mapping(sections.into_iter().map(|(name, it)| (name.to_owned(), mapping(it))));
-        let Setup { topics, groups, users } = self.setup;
-        let file = Sections { topics, groups, users, events };
+        let Setup { topics, groups, users, roles } = self.setup;
+        let file = Sections { topics, groups, users, roles, events };
         Ok(if as_json {
             serde_json::to_string_pretty(&file)? + "\n"
         } else {

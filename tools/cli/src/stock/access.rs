@@ -40,6 +40,7 @@ async fn sources(call: &mut Call<'_>) -> Result<Option<Vec<String>>, Failure> {
 
 fn user(call: &Call<'_>) -> User {
     User {
+        roles: Vec::new(),
         username: call.need("u"),
         password: call.get("p"),
         user_type: call.get("t"),
@@ -73,7 +74,7 @@ fn print_users(call: &mut Call<'_>, users: &[User]) -> Result<(), Failure> {
             "#UserName", "#Password", "#UserType", "#UserStatus"
         )?;
     }
-    for User { username, password, user_type, user_status } in users {
+    for User { username, password, user_type, user_status, .. } in users {
         let [password, kind, status] =
             [password, user_type, user_status].map(|it| or_null(it.as_ref()));
         writeln!(call.out, "{username:<16}  {password:<22}  {kind:<22}  {status:<22}")?;

@@ -48,6 +48,8 @@ struct UserRow {
     name: String,
     super_user: bool,
     enabled: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    roles: Vec<String>,
 }
 
 /// A user. Its password is never returned.
@@ -121,6 +123,7 @@ async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<
         name: it.name,
         super_user: it.admin,
         enabled: it.enabled,
+        roles: it.roles,
     });
     let page = call.query.page(rows.collect(), |it| &it.name, &[])?;
     Ok(Json(page.with_missing(missing(silent))))
@@ -176,7 +179,7 @@ async fn delete(context: Arc<Context>, call: Call) -> Result<Json<UserChange>> {
 
 async fn change(caller: &api::Caller, dry_run: bool, plan: UserPlan) -> Result<Json<UserChange>> {
     // Brokers make this check for their own clients, but they see only the proxy's credentials here.
-    if plan.user.accounts().chain(&plan.after).any(|it| it.super_user) {
+    if !caller.is_super() && plan.concerns_super_user().await? {
         caller.require_super()?;
     }
     let hazards = guard(caller, &plan.hazards, dry_run)?;
@@ -212,7 +215,7 @@ async fn check(
         invalid(
             "action",
             format!(
-                "`action` must be Pub, Sub, Create, Update, Delete, Get or List, not `{action}`"
+                "`action` must be Pub, Sub, Create, Update, Delete, Get, List or View, not `{action}`"
             ),
         )
     })?;

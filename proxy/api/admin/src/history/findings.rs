@@ -35,7 +35,7 @@ pub(crate) fn visible(
     found.sort_by_key(|it| std::cmp::Reverse(it.severity));
     Findings {
         total: found.len(),
-        items: found.into_iter().take(limit).map(describe).collect(),
+        items: found.into_iter().take(limit).map(|it| redacted(caller, describe(it), it)).collect(),
         passed: passed.len(),
         checked_at: *checked_at,
         missing: state::missing(&checkup.missing),
@@ -57,6 +57,18 @@ fn may_see(caller: &Caller, cluster: &str, finding: &doctor::Finding) -> bool {
         [_, _, Some(bus), None] => may(Kind::Bus, bus),
         _ => may(Kind::Cluster, cluster),
     }
+}
+
+/// Hides an error of a flow or a target from a caller who may not read the messages that it can quote.
+fn redacted(caller: &Caller, mut shown: Finding, finding: &doctor::Finding) -> Finding {
+    let only_views = |kind, key| finding.name(key).is_some_and(|it| caller.only_views(kind, it));
+    if let Some(error) = finding.name("error").filter(|it| !it.is_empty())
+        && (only_views(Kind::Flow, "flow") || only_views(Kind::Bus, "bus"))
+    {
+        shown.evidence = shown.evidence.replace(error, Caller::HIDDEN_REASON);
+        shown.values.insert("error".to_owned(), Caller::HIDDEN_REASON.into());
+    }
+    shown
 }
 
 /// A broker that only its own machine can reach is a development broker, for which the default flush mode is right.

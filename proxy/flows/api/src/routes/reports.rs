@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, Json, Kind, LIST, Raw, Result};
+use api::{Call, Caller, Json, Kind, LIST, Raw, Result};
 use flow::api::{
     DeadLetter, Figures, Flow, FlowDeadLetter, FlowDeadLetterList, FlowKey, FlowKeyList, FlowList,
     FlowStatus, FlowSummary, State,
@@ -88,27 +88,49 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
     FlowStatus { state, waiting, follows, figures, tasks: with_tasks.then_some(tasks) }
 }
 
-fn shown(name: &str, entry: &Entry, status: Option<FlowStatus>) -> Flow<Raw> {
+fn shown(caller: &Caller, name: &str, entry: &Entry, mut status: Option<FlowStatus>) -> Flow<Raw> {
+    if let Some(status) = status.as_mut().filter(|_| caller.only_views(Kind::Flow, name)) {
+        let of_tasks = status.tasks.iter_mut().flatten().filter_map(|it| it.waiting.as_mut());
+        status.waiting.truncate(1);
+        status.waiting.iter_mut().chain(of_tasks).for_each(|it| *it = Caller::HIDDEN_REASON.into());
+    }
     let definition = Raw(entry.record.definition.clone());
     Flow { summary: summary(name, &entry.record), status, definition }
 }
 
-async fn listed(flows: &Flows, name: &str, entry: &Entry, with_status: bool) -> Flow<Raw> {
-    shown(name, entry, if with_status { Some(status(flows, entry, false).await) } else { None })
+async fn listed(
+    flows: &Flows,
+    caller: &Caller,
+    name: &str,
+    entry: &Entry,
+    with_status: bool,
+) -> Flow<Raw> {
+    shown(
+        caller,
+        name,
+        entry,
+        if with_status { Some(status(flows, entry, false).await) } else { None },
+    )
 }
 
 pub(super) async fn list(flows: Arc<Flows>, call: Call<ListQuery>) -> Answer<FlowList<Raw>> {
     let with_status = call.query.status.unwrap_or(true);
     let entries = flows.catalog.entries();
     let visible = entries.iter().filter(|(name, _)| call.caller.may(Kind::Flow, name, LIST));
-    let reads: Vec<_> =
-        visible.map(|(name, entry)| listed(&flows, name, entry, with_status)).collect();
+    let reads: Vec<_> = visible
+        .map(|(name, entry)| listed(&flows, &call.caller, name, entry, with_status))
+        .collect();
     Ok(Json(FlowList { flows: stream::iter(reads).buffered(STATUSES_IN_FLIGHT).collect().await }))
 }
 
 pub(super) async fn show(flows: Arc<Flows>, call: Call) -> Answer<Flow<Raw>> {
     let entry = flows.catalog.entry(call.param("flow"))?;
-    Ok(Json(shown(call.param("flow"), &entry, Some(status(&flows, &entry, true).await))))
+    Ok(Json(shown(
+        &call.caller,
+        call.param("flow"),
+        &entry,
+        Some(status(&flows, &entry, true).await),
+    )))
 }
 
 pub(super) async fn dead_letters(

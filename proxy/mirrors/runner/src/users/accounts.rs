@@ -42,7 +42,7 @@ impl Broker<'_> {
             acls.into_iter().map(|it| (it.subject.clone(), it)).collect();
         let account = |user: UserInfo| {
             let (name, subject) = (&user.username, format!("User:{}", user.username));
-            let account = Account {
+            let mut account = Account {
                 kind: user.user_type.as_deref().and_then(UserType::named).unwrap_or_default(),
                 // An unknown status disables the user.
                 status: (user.user_status.as_deref())
@@ -50,8 +50,17 @@ impl Broker<'_> {
                     .unwrap_or(UserStatus::Disable),
                 secret: (user.password.as_deref().filter(|it| !it.is_empty()))
                     .and_then(|text| signer.as_ref()?.open(name, text).ok()),
-                acl: acls.remove(&subject).unwrap_or_default().tidied(),
+                acl: acls.remove(&subject).unwrap_or_default(),
             };
+            // The target has its own roles, so the copy gets the permissions of the source's roles as entries.
+            for role in &user.roles {
+                if role.name == auth::role::ADMIN {
+                    account.kind = UserType::Super;
+                }
+                account.acl.subject.clone_from(&subject);
+                account.acl.extend(role.policy().entries);
+            }
+            account.acl = account.acl.tidied();
             (user.username, account)
         };
         Ok(users.into_iter().map(account).collect())
@@ -69,6 +78,7 @@ impl Broker<'_> {
             password: it.secret.as_ref().map(|it| it.reveal().to_owned()),
             user_type: Some(it.kind.name().to_owned()),
             user_status: Some(it.status.name().to_owned()),
+            roles: Vec::new(),
         };
         let (username, body) = (Some(name.to_owned()), json::write(&user, Dialect::Fastjson));
         match is_new {

@@ -24,6 +24,7 @@ pub(super) fn setup(files: &Files) -> Result<Setup> {
         topics: entries(files, "topics", &json!({}))?,
         groups: entries(files, "groups", &json!({}))?,
         users: entries(files, "users", &json!({"enabled": true}))?,
+        roles: entries(files, "roles", &json!({}))?,
     })
 }
 
@@ -104,6 +105,7 @@ impl BrokerChanges {
                 setup::Kind::Topic => json!(setup.topics.get(name)),
                 setup::Kind::Group => json!(setup.groups.get(name)),
                 setup::Kind::User => json!(setup.users.get(name)),
+                setup::Kind::Role => json!(setup.roles.get(name)),
             };
             match action {
                 Action::Create => json!({"kind": kind, "name": name, "change": "create"}),

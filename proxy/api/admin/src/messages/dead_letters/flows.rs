@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin::locate::PATIENCE;
-use api::{Call, Caller, Error, Json, Kind, Lines, READ, Result, SUBSCRIBE};
+use api::{Call, Caller, Error, Json, Kind, Lines, Result, SUBSCRIBE, VIEW};
 use flow_api::{DeadLetter, Flows};
 use futures_util::future::join_all;
 use futures_util::stream;
@@ -36,7 +36,7 @@ pub(super) async fn sources(state: Option<&State>, caller: &Caller) -> Sources {
     let (mut sources, mut warnings) = Sources::default();
     let Some(flows) = state.and_then(|it| it.flows.as_deref()) else { return (sources, warnings) };
     let mut names: Vec<String> = flows.names().into_iter().map(|(name, _)| name).collect();
-    names.retain(|name| caller.may(Kind::Flow, name, READ));
+    names.retain(|name| caller.may(Kind::Flow, name, VIEW));
     let answers = join_all(names.iter().map(|name| oldest(flows, name, SAMPLE))).await;
     for (found, name) in answers.into_iter().zip(names) {
         let Ok((letters, total @ 1..)) = found.map_err(|error| warnings.push(error.message)) else {

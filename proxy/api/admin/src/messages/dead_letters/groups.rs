@@ -6,7 +6,7 @@ use admin::cluster::Outcome;
 use admin::dead_letters::{LetterFilter, Selection};
 use admin::locate::{Located, Position};
 use admin::scan::Select;
-use api::{Call, Caller, Error, Json, Kind, Lines, Missing, READ, Result};
+use api::{Call, Caller, Error, Json, Kind, Lines, Missing, Result, VIEW};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::name::dead_letter_topic;
 use protocol::properties::name::RETRY_TOPIC;
@@ -35,7 +35,7 @@ pub(super) async fn sources(
 ) -> Result<(Vec<DeadLetterSource>, Vec<Missing>)> {
     let Some(state) = state else { return Ok(Default::default()) };
     let (counts, missing) = state.context.admin()?.dead_letter_counts_by_broker().await?;
-    let visible = counts.into_iter().filter(|(group, _)| caller.may(Kind::Group, group, READ));
+    let visible = counts.into_iter().filter(|(group, _)| caller.may(Kind::Group, group, VIEW));
     let sources = visible.map(|(group, it)| DeadLetterSource {
         consumer: ConsumerName::new(ConsumerKind::Group, group),
         count: it.count,

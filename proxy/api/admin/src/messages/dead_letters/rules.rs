@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use admin::locate::{PATIENCE, Position};
-use api::{Call, Caller, Error, Json, Kind, Lines, READ, Result};
+use api::{Call, Caller, Error, Json, Kind, Lines, READ, Result, VIEW};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rules::{DeadLetterIndex, Queue, RuleDeadLetter, TargetDeadLetters};
@@ -36,7 +36,7 @@ pub(super) async fn sources(state: Option<&State>, caller: &Caller) -> Sources {
         return (sources, warnings);
     };
     let mut buses = bridge.bus_names();
-    buses.retain(|bus| caller.may(Kind::Bus, bus, READ));
+    buses.retain(|bus| caller.may(Kind::Bus, bus, VIEW));
     for (found, bus) in
         join_all(buses.iter().map(|bus| of_bus(index, bus))).await.into_iter().zip(&buses)
     {
@@ -56,7 +56,12 @@ pub(super) async fn sources(state: Option<&State>, caller: &Caller) -> Sources {
                 count: letters.len() as i64,
                 oldest_ms: times().min(),
                 newest_ms: times().max(),
-                reasons: item::most_frequent(reasons),
+                // A reason can quote the event.
+                reasons: if caller.may(Kind::Bus, bus, READ) {
+                    item::most_frequent(reasons)
+                } else {
+                    Vec::new()
+                },
             });
         }
     }

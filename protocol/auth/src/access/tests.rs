@@ -1,0 +1,91 @@
+//! Tests roles and temporary keys together.
+
+use super::*;
+use crate::need::Kind;
+use crate::role::InvalidRole;
+
+fn limited(name: &str, base: &str, pattern: &str) -> Role {
+    let (base, names) = (Some(base.to_owned()), vec![pattern.to_owned()]);
+    Role { name: name.to_owned(), base, names, groups: [name.to_owned()].into(), ..Role::default() }
+}
+
+fn cluster() -> Access {
+    let mut access = Access::new(Some(Credentials::new("cluster", "secret"))).with_clock(|| 100);
+    access.put_role(limited("a", "operator", "a-*"));
+    access.put_role(limited("b", "reader", "b"));
+    access
+}
+
+fn may(access: &Access, who: &Principal, name: &str, action: Action) -> bool {
+    access.still_allows(who, Named { kind: Kind::Topic, name }, &[action], [10, 0, 0, 1].into())
+}
+
+#[test]
+fn a_person_has_the_current_roles_of_all_groups_until_the_expiry() {
+    let mut access = cluster();
+    let keys = access.issue("李 ~,=:/", &["a", "b", "c"].map(str::to_owned), 101).unwrap();
+    assert!(!keys.access_key.contains([',', '=', ':', ' ', '/']));
+    assert_eq!(access.credentials_of(&keys.access_key).as_ref(), Some(&keys));
+    let who = access.log_in(&keys.access_key, &keys.secret).unwrap();
+    assert_eq!(who.name(), "sso:李 ~,=:/");
+    assert!(may(&access, &who, "a-1", Action::Pub) && may(&access, &who, "b", Action::Sub));
+    assert!(!may(&access, &who, "b", Action::Pub) && !may(&access, &who, "b2", Action::Sub));
+    access.remove_role("a");
+    assert!(!may(&access, &who, "a-1", Action::Pub) && may(&access, &who, "b", Action::Sub));
+    let later = access.with_clock(|| 101);
+    assert!(!may(&later, &who, "b", Action::Sub));
+    assert_eq!(later.log_in(&keys.access_key, &keys.secret), Err(Wrong::Expired));
+}
+
+#[test]
+fn no_character_of_a_temporary_key_can_be_changed() {
+    let access = cluster();
+    let Credentials { access_key, secret } = access.issue("ann", &["a".to_owned()], 500).unwrap();
+    assert!(access.log_in(&access_key, &Secret::new("wrong")).is_err());
+    for (at, old) in access_key.char_indices() {
+        let mut changed = access_key.clone();
+        changed.replace_range(at..=at, if old == '9' { "8" } else { "9" });
+        for key in [&changed[..], &access_key[..at]] {
+            assert!(
+                access.log_in(key, &secret).is_err() && access.credentials_of(key).is_none(),
+                "{key}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_longest_name_with_the_most_groups_gets_keys() {
+    let (mut access, name) = (cluster(), "n".repeat(251));
+    let groups = Vec::from_iter((0..=temporary::GROUPS_MAX).map(|it| it.to_string()));
+    groups.iter().for_each(|it| access.put_role(limited(it, "viewer", "x")));
+    let keys = access.issue(&name, &groups[1..], i64::MAX).unwrap();
+    assert!(access.log_in(&keys.access_key, &keys.secret).is_ok());
+    assert_eq!(access.issue(&name, &groups, 500), Err(Wrong::UnusablePerson));
+    assert_eq!(access.issue(&(name + "n"), &[], 500), Err(Wrong::UnusablePerson));
+}
+
+#[test]
+fn a_deleted_user_leaves_its_roles() {
+    let mut access = cluster();
+    access.put_role(Role {
+        users: ["ann", "bob"].map(str::to_owned).into(),
+        ..limited("a", "reader", "a")
+    });
+    access.remove_user("ann");
+    assert_eq!(["ann", "bob"].map(|it| access.roles_of_user(it).len()), [0, 1]);
+}
+
+#[test]
+fn a_pattern_cannot_reach_internal_topics() {
+    for pattern in ["*", "r*", "%DLQ%*", "E*", "EVENTBRIDGE_RULES", "FLOW_STATE_a", "SCH*"] {
+        assert!(
+            matches!(limited("a", "reader", pattern).check(), Err(InvalidRole::Reserved(..))),
+            "{pattern}"
+        );
+    }
+    assert_eq!(limited("a", "reader", "*-eu").check(), Err(InvalidRole::Pattern("*-eu".into())));
+    assert_eq!(limited("admin", "viewer", "a").check(), Err(InvalidRole::BuiltIn));
+    assert_eq!(limited("a", "blocked", "a").check(), Err(InvalidRole::Base));
+    assert_eq!(limited("a", "admin", "r").check(), Ok(()));
+}

@@ -1,0 +1,76 @@
+//! All roles of a cluster, indexed by their members.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use crate::policy::Policy;
+use crate::role::Role;
+use crate::temporary::{GroupId, group_id};
+
+#[derive(Debug, Default)]
+pub(crate) struct Roles {
+    pub(crate) by_name: BTreeMap<String, Arc<CompiledRole>>,
+    by_user: HashMap<String, Vec<Arc<CompiledRole>>>,
+    by_group: HashMap<GroupId, Vec<Arc<CompiledRole>>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct CompiledRole {
+    pub(crate) role: Role,
+    pub(crate) policy: Policy,
+}
+
+impl Roles {
+    /// The roles of a user or a person with these groups. A role can appear several times.
+    pub(crate) fn of<'a>(
+        &'a self,
+        user: &str,
+        groups: &'a [GroupId],
+    ) -> impl Iterator<Item = &'a CompiledRole> + Clone + use<'a> {
+        let of_groups = groups.iter().filter_map(|group| self.by_group.get(group));
+        self.by_user.get(user).into_iter().chain(of_groups).flatten().map(|it| &**it)
+    }
+
+    pub(crate) fn has_group(&self, group: &GroupId) -> bool {
+        self.by_group.contains_key(group)
+    }
+
+    pub(crate) fn put(&mut self, role: Role) {
+        self.remove(&role.name);
+        let compiled = Arc::new(CompiledRole { policy: role.policy(), role });
+        for user in &compiled.role.users {
+            self.by_user.entry(user.clone()).or_default().push(compiled.clone());
+        }
+        for group in &compiled.role.groups {
+            self.by_group.entry(group_id(group)).or_default().push(compiled.clone());
+        }
+        self.by_name.insert(compiled.role.name.clone(), compiled);
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        let Some(old) = self.by_name.remove(name) else { return };
+        let is_emptied = |roles: &mut Vec<_>| {
+            roles.retain(|it| !Arc::ptr_eq(it, &old));
+            roles.is_empty()
+        };
+        for user in &old.role.users {
+            if self.by_user.get_mut(user).is_some_and(is_emptied) {
+                self.by_user.remove(user);
+            }
+        }
+        for group in old.role.groups.iter().map(|it| group_id(it)) {
+            if self.by_group.get_mut(&group).is_some_and(is_emptied) {
+                self.by_group.remove(&group);
+            }
+        }
+    }
+
+    /// Takes a user out of all roles, so that a later user of the same name does not inherit them.
+    pub(crate) fn remove_user(&mut self, user: &str) {
+        for compiled in self.by_user.remove(user).unwrap_or_default() {
+            let mut role = compiled.role.clone();
+            role.users.remove(user);
+            self.put(role);
+        }
+    }
+}

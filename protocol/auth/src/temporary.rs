@@ -1,0 +1,73 @@
+//! Temporary key pairs for the persons of an identity provider.
+//!
+//! The access key is `sso~PERSON~EXPIRY~GROUPS~TAG`. The tag and the secret key are two parts of an HMAC under the
+//! cluster credentials, so every process can check a pair, and none stores it.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::{digest, hmac};
+use subtle::ConstantTimeEq as _;
+
+use crate::credentials::Credentials;
+use crate::secret::Secret;
+
+/// Marks the name of a person in roles, quotas and logs. Brokers create no user with a colon in its name.
+pub const PERSON_PREFIX: &str = "sso:";
+const KEY_PREFIX: &str = "sso~";
+const KEY_BYTES_MAX: usize = 1400;
+/// The groups of one person that may have roles.
+pub const GROUPS_MAX: usize = 50;
+
+/// A digest of a group's name. Names can be long, and clients send the access key with every request.
+pub(crate) type GroupId = [u8; 15];
+
+/// The limits of a person's access.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Grant {
+    pub(crate) expires_ms: i64,
+    pub(crate) groups: Vec<GroupId>,
+}
+
+pub(crate) fn group_id(name: &str) -> GroupId {
+    let digest = digest::digest(&digest::SHA256, name.as_bytes());
+    *digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
+}
+
+/// Whether this is a temporary access key or the name of a person. Neither belongs to a stored user.
+pub fn is_of_person(name: &str) -> bool {
+    name.starts_with(KEY_PREFIX) || name.starts_with(PERSON_PREFIX)
+}
+
+/// The person that a temporary access key names, as `sso:NAME`. The key is not verified.
+pub fn person(access_key: &str) -> Option<String> {
+    let rest = access_key.strip_prefix(KEY_PREFIX).filter(|it| it.len() <= KEY_BYTES_MAX)?;
+    let name = URL_SAFE_NO_PAD.decode(rest.split_once('~')?.0).ok()?;
+    Some(format!("{PERSON_PREFIX}{}", str::from_utf8(&name).ok()?))
+}
+
+pub(crate) fn issue(cluster: &Secret, person: &str, grant: &Grant) -> Credentials {
+    let [person, groups] =
+        [person.as_bytes(), grant.groups.as_flattened()].map(|it| URL_SAFE_NO_PAD.encode(it));
+    let content = format!("{KEY_PREFIX}{person}~{}~{groups}", grant.expires_ms);
+    let (tag, secret) = derive(cluster, &content);
+    Credentials { access_key: format!("{content}~{tag}"), secret }
+}
+
+/// The person, the grant and the secret key, if this cluster has issued the access key.
+pub(crate) fn open(cluster: &Secret, access_key: &str) -> Option<(String, Grant, Secret)> {
+    let (person, (content, given)) = (person(access_key)?, access_key.rsplit_once('~')?);
+    let (tag, secret) = derive(cluster, content);
+    bool::from(tag.as_bytes().ct_eq(given.as_bytes())).then_some(())?;
+    let mut parts = content.split('~').skip(2);
+    let expires_ms = parts.next()?.parse().ok()?;
+    let groups = URL_SAFE_NO_PAD.decode(parts.next()?).ok()?.as_chunks().0.to_vec();
+    Some((person, Grant { expires_ms, groups }, secret))
+}
+
+/// No request is signed with SHA-384, so a signature by the cluster credentials never reveals a secret key.
+fn derive(cluster: &Secret, content: &str) -> (String, Secret) {
+    let key = hmac::Key::new(hmac::HMAC_SHA384, cluster.reveal().as_bytes());
+    let code = hmac::sign(&key, content.as_bytes());
+    let code = code.as_ref();
+    (URL_SAFE_NO_PAD.encode(&code[..12]), Secret::new(protocol::hex::lower(&code[24..])))
+}

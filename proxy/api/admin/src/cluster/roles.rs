@@ -1,0 +1,78 @@
+//! The routes below `/v1/roles`.
+
+use std::sync::Arc;
+
+use admin::hazard::Hazard;
+use admin::roles::{RoleChange, RolePlan, RoleSpec, RoleSummary, RoleUpdate};
+use api::Permission::{On, SuperUser};
+use api::{Call, Caller, Context, Error, GET, Json, Kind, ListQuery, Page, Result, Routes};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::guard::guard;
+use crate::cluster::partial::{applied, missing};
+
+pub(crate) fn add_routes(routes: &mut Routes<Context>) {
+    let (one, get) = ("/v1/roles/{role}", || On(Kind::Cluster, GET));
+    routes.get("/v1/roles", "List the roles", get(), list).always_signed();
+    routes.get(one, "Show a role with its members", get(), show).always_signed();
+    routes.put(one, "Create or change a role", SuperUser, save).dry_run().always_signed();
+    routes.delete(one, "Delete a role", SuperUser, delete).dry_run().always_signed();
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+struct SaveRoleQuery {
+    /// Fails with 409 if the role exists.
+    #[serde(default)]
+    create: bool,
+}
+
+/// A change of a role.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct RoleChangeReport {
+    dry_run: bool,
+    /// It is null for a new role.
+    before: Option<RoleSpec>,
+    /// It is null for a deleted role.
+    after: Option<RoleSpec>,
+    hazards: Vec<Hazard>,
+}
+
+async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<RoleSummary>>> {
+    let (roles, silent) = context.admin()?.roles().await?;
+    Ok(Json(call.query.page(roles, |it| &it.name, &[])?.with_missing(missing(silent))))
+}
+
+async fn show(context: Arc<Context>, call: Call) -> Result<Json<RoleSummary>> {
+    let ((roles, _), name) = (context.admin()?.roles().await?, call.param("role"));
+    roles
+        .into_iter()
+        .find(|it| it.name == name)
+        .map(Json)
+        .ok_or_else(|| Error::no_such("role", name))
+}
+
+async fn save(
+    context: Arc<Context>,
+    call: Call<SaveRoleQuery, RoleUpdate>,
+) -> Result<Json<RoleChangeReport>> {
+    let (admin, name) = (context.admin()?, call.param("role"));
+    let is_new = call.query.create || admin.roles().await?.0.iter().all(|it| it.name != name);
+    let wanted = if is_new { RoleChange::Create } else { RoleChange::Update };
+    let plan = admin.plan_role_change(name, wanted(call.body.clone())).await?;
+    change(&call.caller, call.dry_run, plan).await
+}
+
+async fn delete(context: Arc<Context>, call: Call) -> Result<Json<RoleChangeReport>> {
+    let plan = context.admin()?.plan_role_change(call.param("role"), RoleChange::Delete).await?;
+    change(&call.caller, call.dry_run, plan).await
+}
+
+async fn change(caller: &Caller, dry_run: bool, plan: RolePlan) -> Result<Json<RoleChangeReport>> {
+    let hazards = guard(caller, &plan.hazards, dry_run)?;
+    if !dry_run {
+        applied(plan.apply().await)?;
+    }
+    Ok(Json(RoleChangeReport { dry_run, before: plan.before, after: plan.after, hazards }))
+}

@@ -1,0 +1,9 @@
+//! The client of an OpenID Connect provider.
+
+mod provider;
+mod settings;
+mod token;
+
+pub(crate) use provider::{DeviceSignIn, Provider};
+pub use settings::{InvalidSetting, KEYS, Settings};
+pub(crate) use token::{Person, Token};

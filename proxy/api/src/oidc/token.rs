@@ -1,0 +1,154 @@
+//! Verifies signed JSON Web Tokens, and reads a person from their claims.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use remoting::http::StatusCode;
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::Value;
+
+use super::settings::Settings;
+use crate::error::{Error, Result};
+
+const TOKEN_BYTES_MAX: usize = 32 * 1024;
+/// The tolerated difference between the clocks of the provider and the proxy.
+const LEEWAY_MS: i64 = 60_000;
+
+/// A token that is not verified yet.
+pub(crate) struct Token<'a> {
+    header: Value,
+    pub(super) claims: Value,
+    signed: &'a str,
+    signature: Vec<u8>,
+}
+
+/// A person or a service account, as the provider describes it.
+#[derive(Debug)]
+pub(crate) struct Person {
+    pub(crate) name: String,
+    pub(crate) groups: Vec<String>,
+}
+
+impl<'a> Token<'a> {
+    pub(crate) fn parse(text: &'a str) -> Result<Self> {
+        let json = |part| serde_json::from_slice(&decode(part)?).ok().filter(Value::is_object);
+        let parse = || {
+            let (signed, signature) =
+                text.rsplit_once('.').filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
+            let (header, claims) = signed.split_once('.')?;
+            Some(Self {
+                header: json(header)?,
+                claims: json(claims)?,
+                signed,
+                signature: decode(signature)?,
+            })
+        };
+        parse().ok_or_else(|| {
+            refused(&format!(
+                "it is not a signed JSON Web Token of at most {TOKEN_BYTES_MAX} bytes"
+            ))
+        })
+    }
+
+    /// The name that the token claims, for the audit log.
+    pub(crate) fn name(&self, settings: &Settings) -> Option<&str> {
+        name(&self.claims, settings).map(|(_, name)| name)
+    }
+
+    /// Checks everything except the signature.
+    pub(super) fn check(&self, issuer: &str, audience: &str, now_ms: i64) -> Result<()> {
+        let Self { header, claims, .. } = self;
+        let time_ms = |name: &str| claims[name].as_f64().map(|seconds| (seconds * 1000.0) as i64);
+        let reason = if !matches!(header["alg"].as_str(), Some("RS256" | "PS256" | "ES256")) {
+            "its algorithm is not RS256, PS256 or ES256"
+        } else if !header["crit"].is_null() {
+            "it requires an extension (`crit`)"
+        } else if claims["iss"] != issuer {
+            "its `iss` differs from oidcIssuer"
+        } else if !texts(&claims["aud"]).any(|it| it == audience) {
+            &format!("its `aud` does not include `{audience}`")
+        } else if time_ms("exp").is_none_or(|it| it <= now_ms - LEEWAY_MS) {
+            "it has expired, or has no `exp`"
+        } else if time_ms("nbf").is_some_and(|it| it > now_ms + LEEWAY_MS) {
+            "it is not valid yet; check the clocks"
+        } else {
+            return Ok(());
+        };
+        Err(refused(reason))
+    }
+
+    /// Whether one of these JSON Web Keys has signed the token.
+    pub(super) fn is_signed(&self, keys: &[Value]) -> bool {
+        keys.iter().any(|key| self.verify(key).is_some())
+    }
+
+    fn verify(&self, key: &Value) -> Option<()> {
+        let Self { header, signed, signature, .. } = self;
+        let agrees = |it: &str| key[it].is_null() || header[it].is_null() || key[it] == header[it];
+        (agrees("kid") && agrees("alg") && (key["use"].is_null() || key["use"] == "sig"))
+            .then_some(())?;
+        let bytes = |name: &str| decode(key[name].as_str()?.trim_end_matches('='));
+        let parameters = match (header["alg"].as_str()?, key["kty"].as_str()?) {
+            ("RS256", "RSA") => &signature::RSA_PKCS1_2048_8192_SHA256,
+            ("PS256", "RSA") => &signature::RSA_PSS_2048_8192_SHA256,
+            ("ES256", "EC") if key["crv"] == "P-256" => {
+                let point = [vec![4], bytes("x")?, bytes("y")?].concat();
+                let key = UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point);
+                return key.verify(signed.as_bytes(), signature).ok();
+            }
+            _ => return None,
+        };
+        // Some providers write the modulus with a sign byte, which `ring` refuses.
+        let n: Vec<u8> = bytes("n")?.into_iter().skip_while(|it| *it == 0).collect();
+        RsaPublicKeyComponents { n, e: bytes("e")? }
+            .verify(parameters, signed.as_bytes(), signature)
+            .ok()
+    }
+}
+
+impl Person {
+    pub(super) fn of(claims: &Value, settings: &Settings) -> Result<Self> {
+        let (source, name) = name(claims, settings).ok_or_else(|| {
+            refused(&format!(
+                "it lacks the claim `{}`; check oidcNameClaim and oidcScopes",
+                settings.name_claims
+            ))
+        })?;
+        let verified = &claims["email_verified"];
+        if source == "email" && (verified.as_bool() == Some(false) || verified == "false") {
+            return Err(refused("the provider has not verified its email address"));
+        }
+        let groups = texts(claim(claims, &settings.groups_claim)).map(str::to_owned).collect();
+        Ok(Self { name: name.to_owned(), groups })
+    }
+
+    /// Whether the claims include the groups and the preferred name.
+    pub(super) fn is_complete(claims: &Value, settings: &Settings) -> bool {
+        let mut wanted = settings.name_claims.split(',').take(1).chain([&*settings.groups_claim]);
+        wanted.all(|it| !claim(claims, it.trim()).is_null())
+    }
+}
+
+/// The first of the name claims that is present, with its value.
+fn name<'c, 's>(claims: &'c Value, settings: &'s Settings) -> Option<(&'s str, &'c str)> {
+    let mut names = settings.name_claims.split(',').map(str::trim);
+    names.find_map(|it| Some((it, claim(claims, it).as_str()?)))
+}
+
+/// A name with dots is either one claim, such as a URL, or a path.
+fn claim<'c>(claims: &'c Value, name: &str) -> &'c Value {
+    claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |value, part| &value[part]))
+}
+
+/// One string, or the strings of an array.
+pub(super) fn texts(value: &Value) -> impl Iterator<Item = &str> {
+    value.as_array().into_iter().flatten().chain([value]).filter_map(Value::as_str)
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text).ok()
+}
+
+pub(super) fn refused(reason: &str) -> Error {
+    Error::new(StatusCode::UNAUTHORIZED, format!("the token is refused, because {reason}"))
+        .code("invalidToken")
+}
