@@ -2,5 +2,6 @@
 import "./style/index.css";
 import { render } from "preact";
 import { App } from "./frame/App";
+import { finishSingleSignOn } from "./frame/singleSignOn";
 
-render(<App />, document.getElementById("app") as HTMLElement);
+finishSingleSignOn().then(() => render(<App />, document.getElementById("app") as HTMLElement));

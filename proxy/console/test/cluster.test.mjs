@@ -95,17 +95,17 @@ test("three clicks create a viewer, and the check names the deciding entry", asy
   await tab.see("Use at most 255 letters");
   await tab.fill("Name", "auditor");
   await tab.fill("Password", "a-long-secret");
-  assert.equal(await tab.command(), "ferromq user create auditor\nferromq user allow auditor '*' --actions Get,List");
+  assert.equal(await tab.command(), "ferromq user create auditor\nferromq role grant viewer --user auditor");
   await tab.audit("user-create");
   await tab.enter();
-  await tab.see("Get, List");
+  await tab.see("only the permissions of its roles");
   assert.equal(tab.clicks, 3);
-  assert.match(await secured.cli(["user", "show", "auditor"]), /Get List/);
+  assert.match(await secured.cli(["role", "list"]), /viewer.*auditor/);
 
   await tab.fill("Resource", "orders");
   await tab.see("No entry matches.");
   await tab.page.getByLabel("Action", { exact: true }).selectOption("Get");
-  await tab.see("This entry decides: Allow Get,List *");
+  await tab.see("This entry decides: Allow View Topic:*");
   await tab.audit("user");
   await tab.visit("Users");
   await tab.see("auditor");

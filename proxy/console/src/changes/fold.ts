@@ -18,6 +18,7 @@ const CAUSES: [http: RegExp, remoting: RegExp][] = [
   [/^PUT \/v1\/brokers\/[^/]+\/settings\/([^/]+)$/, /^UpdateBrokerConfig$/],
   [/^POST \/v1\/brokers\/([^/]+)\/(?:drain|resume)$/, /^(ApplyScalingChange|UpdateBrokerConfig)$/],
   [/^(?:PUT|DELETE) \/v1\/users\/([^/]+)/, /^(Auth)?(Create|Update|Delete)(User|Acl)$/],
+  [/^(?:PUT|DELETE) \/v1\/roles\/([^/]+)/, /^ReplaceRole$/],
 ];
 
 function causes(http: Change, part: Change): boolean {

@@ -9,6 +9,7 @@ import { href, route } from "./router";
 import { SideBar } from "./SideBar";
 import { SignInDialog, SignInPage, signInPrompt } from "./SignIn";
 import { session } from "./session";
+import { singleSignOnError } from "./singleSignOn";
 
 const SESSION_REFRESH_MS = 10_000;
 
@@ -45,6 +46,8 @@ function Screen() {
     opened.current = true;
   }, [id, path[0]]);
   useEffect(() => {
+    // In permissive mode, the console opens although the sign-in has failed.
+    if (singleSignOnError.value && !session.value?.signedIn) signInPrompt.value = "chosen";
     document.addEventListener("keydown", focusFilter);
     return () => document.removeEventListener("keydown", focusFilter);
   }, []);

@@ -94,7 +94,8 @@ function Count({ id, counts }: { id: PageEntry["id"]; counts: Schema<"OverviewCo
 }
 
 function User() {
-  const { accessControl, signedIn, user, readOnly } = session.value ?? {};
+  const { accessControl, signedIn, readOnly } = session.value ?? {};
+  const user = session.value?.user?.replace(/^sso:/, "");
   const signIn = () => {
     signInPrompt.value = "chosen";
   };

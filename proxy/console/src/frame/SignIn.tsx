@@ -1,4 +1,4 @@
-// Signing in and out with the cluster's users.
+// Signing in and out with the cluster's users, or through the identity provider.
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import {
@@ -18,6 +18,7 @@ import {
 import { t } from "../texts";
 import { Switches } from "./Switches";
 import { session } from "./session";
+import { promptNextTime, singleSignOnError, startSingleSignOn } from "./singleSignOn";
 
 /** The reason why the sign-in dialog is open. A user can choose to sign in when the cluster does not require it. */
 export const signInPrompt = signal<"expired" | "chosen" | undefined>(undefined);
@@ -25,6 +26,7 @@ export const signInPrompt = signal<"expired" | "chosen" | undefined>(undefined);
 export async function signOut() {
   try {
     await del("/v1/sign-in");
+    promptNextTime();
     session.value = await get("/v1/sign-in");
     signInPrompt.value = undefined;
     refreshAll();
@@ -34,16 +36,27 @@ export async function signOut() {
 }
 
 function useSignIn() {
-  const [user, setUser] = useState(session.value?.user ?? "");
+  const known = session.value?.user?.replace(/^sso:.*/, "") ?? "";
+  const [user, setUser] = useState(known);
+  const [byProvider, setByProvider] = useState(Boolean(session.value?.singleSignOn) && !known);
+  const redirect = useAction(startSingleSignOn);
   const [password, setPassword] = useState("");
   const action = useAction(async () => {
     await post("/v1/sign-in", { body: { user: user.trim(), password } });
     const current = await get("/v1/sign-in");
     if (!current.signedIn) throw new Error(t.cookieRefused);
     session.value = current;
+    singleSignOnError.value = undefined;
     signInPrompt.value = undefined;
   });
-  const fields = (
+  const switcher = session.value?.singleSignOn && (
+    <Button kind="quiet" onClick={() => setByProvider(!byProvider)}>
+      {byProvider ? t.withPassword : t.useSingleSignOn}
+    </Button>
+  );
+  const fields = byProvider ? (
+    <ErrorNote error={redirect.error ?? singleSignOnError.value} />
+  ) : (
     <>
       <Field label={t.user}>
         <TextInput required autoComplete="username" value={user} onChange={setUser} />
@@ -55,20 +68,21 @@ function useSignIn() {
     </>
   );
   const button = (
-    <Button submit kind="primary" busy={action.busy}>
-      {t.signIn}
+    <Button submit kind="primary" busy={action.busy || redirect.busy}>
+      {byProvider ? t.withSingleSignOn : t.signIn}
     </Button>
   );
-  return { fields, button, run: action.run };
+  const text = byProvider ? t.singleSignOnText : t.signInText;
+  return { fields, button, switcher, text, byProvider, run: byProvider ? redirect.run : action.run };
 }
 
 export function SignInPage() {
-  const { fields, button, run } = useSignIn();
+  const { fields, button, switcher, text, byProvider, run } = useSignIn();
   const form = useRef<HTMLFormElement>(null);
   useEffect(() => {
     document.title = `${t.signIn} · FerroMQ`;
   }, [t.signIn]);
-  useEffect(() => form.current?.querySelector("input")?.focus(), []);
+  useEffect(() => form.current?.querySelector<HTMLElement>("input, button")?.focus(), [byProvider]);
   const submit = (event: Event) => {
     event.preventDefault();
     run();
@@ -81,12 +95,13 @@ export function SignInPage() {
         </span>
         <div>
           <h1>{t.signInTitle}</h1>
-          <p class="muted">{t.signInText}</p>
+          <p class="muted">{text}</p>
         </div>
         {fields}
         {button}
+        {switcher}
       </form>
-      <p class="muted small">{t.firstUser}</p>
+      {!byProvider && <p class="muted small">{t.firstUser}</p>}
       <div class="row">
         <Switches />
       </div>
@@ -95,7 +110,7 @@ export function SignInPage() {
 }
 
 export function SignInDialog() {
-  const { fields, button, run } = useSignIn();
+  const { fields, button, switcher, text, run } = useSignIn();
   const expired = signInPrompt.value === "expired";
   const close = () => {
     if (expired) session.value = undefined;
@@ -103,8 +118,18 @@ export function SignInDialog() {
     refreshAll();
   };
   return (
-    <Dialog title={t.signInTitle} onClose={close} onSubmit={run} footer={button}>
-      <p class="muted">{expired ? t.signInEnded : t.signInText}</p>
+    <Dialog
+      title={t.signInTitle}
+      onClose={close}
+      onSubmit={run}
+      footer={
+        <>
+          {switcher}
+          {button}
+        </>
+      }
+    >
+      <p class="muted">{expired ? t.signInEnded : text}</p>
       {fields}
     </Dialog>
   );

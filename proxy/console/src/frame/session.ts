@@ -27,7 +27,7 @@ export function refusal(permission: Permission): string | undefined {
   if (!current.authorization) return ["Create", "Update", "Delete"].includes(action) ? t.needsSuper : undefined;
   const resource = given === "Cluster" ? `Cluster:${current.cluster}` : policyResource(given);
   const entries = current.policies.filter(({ actions }) =>
-    actions.some((name) => ["all", action.toLowerCase()].includes(name.toLowerCase())),
+    actions.some((name) => ["all", action.toLowerCase(), reads && "view"].includes(name.toLowerCase())),
   );
   // The server lists the entries in the order in which they decide.
   const allowed = resource.includes(":")
@@ -37,6 +37,14 @@ export function refusal(permission: Permission): string | undefined {
 }
 
 export const can = (permission: Permission) => refusal(permission) === undefined;
+
+/** Whether the user sees a resource, but not its messages. */
+export function onlyViews(resource: string): boolean {
+  const { superUser, authorization, policies = [] } = session.value ?? {};
+  const entries = policies.filter((entry) => entry.allow && covers(entry.resource, policyResource(resource)));
+  const has = (...names: string[]) => entries.some(({ actions }) => actions.some((name) => names.includes(name)));
+  return Boolean(authorization) && !superUser && has("View") && !has("All", "Get", "Sub");
+}
 
 /** The policy of a group covers its retry topic. */
 const policyResource = (resource: string) => resource.replace(/^Topic:%RETRY%/, "Group:").replace(/:\*?$/, "");

@@ -44,7 +44,7 @@ export function curl(method: Method, route: string, options: RequestOptions = {}
   const headers = Object.entries({ ...(json && { "content-type": "application/json" }), ...options.headers });
   return shell(
     "curl",
-    user ? ["-u", user] : null,
+    user?.startsWith("sso:") ? ["--oauth2-bearer", "TOKEN"] : user ? ["-u", user] : null,
     method !== "GET" && ["-X", method],
     apiUrl(route, options),
     headers.map(([name, value]) => ["-H", `${name}: ${value}`]),

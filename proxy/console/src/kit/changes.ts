@@ -19,6 +19,7 @@ const OPERATIONS: [RegExp, keyof typeof t.operations][] = [
   [/^PUT \/v1\/buses\/[^/]+\/rules\//, "rule"],
   [/^(PUT|POST) \/v1\/flows(\/[^/]+)?$/, "flow"],
   [/^(PUT|POST) \/v1\/mirrors(\/[^/]+)?$/, "mirror"],
+  [/^ReplaceRole$|^PUT \/v1\/roles\//, "role"],
   [/^POST \/v1\/mirrors\/[^/]+\/promote$/, "promoted"],
   [/^POST \/v1\/mirrors\/[^/]+\/failover$/, "failedOver"],
   [/^POST \/v1\/mirrors\/[^/]+\/restart$/, "resumed"],

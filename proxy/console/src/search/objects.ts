@@ -155,6 +155,11 @@ export function search(q: string, limit: number, signal: AbortSignal) {
     (await get("/v1/subjects", few)).items.map(({ name }) => ({ name, href: href(["schemas", name]) }));
   const users = async () =>
     (await get("/v1/users", few)).items.map(({ name }) => ({ name, href: href(["users", name]) }));
+  const roles = async () =>
+    (await get("/v1/roles", few)).items.map(({ name }) => ({
+      name,
+      href: href(["users"], { tab: "roles", role: name }),
+    }));
   const proxies = async () =>
     (await get("/v1/proxies", few)).items.map(({ name }) => ({ name, href: href(["brokers"]) }));
   const clients = async () =>
@@ -171,6 +176,7 @@ export function search(q: string, limit: number, signal: AbortSignal) {
     ["team", UsersRound, inCatalog("team", teamHref)],
     features?.events && ["subject", Braces, subjects],
     accessControl && can(["Get", "Cluster"]) && ["user", Shield, users],
+    accessControl && can(["Get", "Cluster"]) && ["role", Shield, roles],
     can(["List", "Cluster"]) && ["proxy", Server, proxies],
     ["client", Plug, clients],
   ]);

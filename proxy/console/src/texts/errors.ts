@@ -10,6 +10,8 @@ const en: Sentences = {
   "console.timeout": () => "The server did not answer in time.",
   "console.status": ({ status }) => `The server answered with HTTP status ${status}.`,
   forbidden: ({ resource, actions }) => `You need the permission ${[actions].flat().join(" or ")} on ${resource}.`,
+  noRole: ({ user, groups }) =>
+    `${user} has no role in this cluster, or is blocked. Ask an administrator for a role. Your groups: ${[groups].flat().join(", ") || "none"}.`,
   wrongCredentials: () => "The user name or the password is wrong, or the user is disabled.",
 };
 
@@ -25,6 +27,7 @@ const KINDS: Record<string, string> = {
   mirror: "镜像",
   broker: "Broker",
   user: "用户",
+  role: "角色",
   type: "类型",
   channel: "通道",
   node: "节点",
@@ -33,6 +36,11 @@ const KINDS: Record<string, string> = {
 const zh: Sentences = {
   signInRequired: () => "请先登录。",
   wrongCredentials: () => "用户名或密码错误，或者该用户已被禁用。",
+  noRole: ({ user, groups }) =>
+    `${user} 在本集群中没有角色，或已被封禁。请向管理员申请角色。你所在的用户组：${[groups].flat().join("、") || "无"}。`,
+  providerUnavailable: () => "身份提供方不可用，原因见 Proxy 日志。请稍后重试，或使用密码登录。",
+  providerRefused: () => "身份提供方拒绝了请求，原因见 Proxy 日志。请重新登录。",
+  invalidToken: () => "身份提供方的令牌未通过校验，原因见 Proxy 日志。",
   tooManyAttempts: ({ seconds }) => `此地址登录失败的次数过多。请在 ${seconds} 秒后重试。`,
   noAccessControl: () => "访问控制未启用。请设置 auth.enabled=true。",
   forbidden: ({ user, resource, actions }) =>

@@ -9,6 +9,17 @@ type Patterns = [RegExp, string][];
 const zh: Patterns = [
   ...messages,
   [/^The (?:pattern matches every event|event matches)\.$|^All events match\.$/, "此事件匹配。"],
+  [/^the reason is shown only to users who may read the messages$/, "原因只对可以读取消息的用户显示"],
+  [/^the name of a role must consist of 1 to (\d+) .*$/, "角色名称须由 1 至 $1 个字母、数字、_ 或 - 组成"],
+  [/^`base` must be viewer, .*$/, "请选择一个基础角色，或至少添加一个条目"],
+  [/^a role with the base `admin` needs .*$/, "基于 admin 的角色必须限定名称；管理整个集群请使用内置角色 admin"],
+  [/^`(.*)` matches nothing; use one name, .*$/, "“$1”不匹配任何名称；请使用一个名称，或以 * 结尾的前缀"],
+  [
+    /^`(.*)` also matches the internal names that begin with `(.*?)`; .*$/,
+    "“$1”也会匹配以“$2”开头的内部名称；请换一个前缀，或留空以表示所有名称",
+  ],
+  [/^the role `blocked` accepts only persons, .*$/, "角色 blocked 只接受写作 sso:名称 的人员"],
+  [/^the user `(.*)` does not exist; write a person .*$/, "用户“$1”不存在；身份提供方的人员请写作 sso:$1"],
   [/^The expression evaluates to (.*)\.$/s, "表达式的结果为 $1。"],
   [/^The expression cannot be evaluated: (.*)\.$/s, "无法计算表达式：$1。"],
   [/^The expression is true for the event's properties\.$/, "事件的属性满足表达式。"],

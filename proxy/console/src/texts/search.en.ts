@@ -13,6 +13,7 @@ export default {
     mirror: "Mirror",
     broker: "Broker",
     user: "User",
+    role: "Role",
     bus: "Bus",
     archive: "Archive",
     replay: "Replay",

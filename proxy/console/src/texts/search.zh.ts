@@ -14,6 +14,7 @@ export default {
     mirror: "镜像",
     broker: "Broker",
     user: "用户",
+    role: "角色",
     bus: "事件总线",
     archive: "归档",
     replay: "重放",

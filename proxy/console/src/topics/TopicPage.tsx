@@ -3,6 +3,7 @@ import { Database, Inbox, Layers, Pencil, Send, Trash2, Upload, Workflow } from 
 import { useState } from "preact/hooks";
 import { type Entry, findEntry } from "../catalog/find";
 import { teamHref } from "../catalog/links";
+import { onlyViews } from "../frame/session";
 import { Limited, LoadedTab } from "../groups/cells";
 import {
   ApiError,
@@ -219,7 +220,7 @@ function TopicTabs(props: { name: string; topic: Schema<"TopicDetail"> | undefin
   const tabs = TABS.filter((id) => !hidden[id]).map((id) => ({
     id,
     label: t.tabs[id],
-    href: href(id === "messages" ? ["topics", name] : ["topics", name, id]),
+    href: href(id === "messages" && !onlyViews(`Topic:${name}`) ? ["topics", name] : ["topics", name, id]),
     badge: badges[id],
     tone: id === "groups" && stuck > 0 ? ("bad" as const) : undefined,
   }));

@@ -5,7 +5,7 @@ import { t } from "./texts";
 
 export type Entry = Answer<"/v1/users/{user}">["policies"][number];
 
-export const ACTIONS = ["Pub", "Sub", "Get", "List", "Create", "Update", "Delete"];
+export const ACTIONS = ["Pub", "Sub", "Get", "List", "View", "Create", "Update", "Delete"];
 const KINDS = ["Topic", "Group", "Bus", "Rule", "Flow", "Mirror", "Function", "Connection", "Destination"];
 
 export function allowing(resource: string, actions: string[]): Entry {

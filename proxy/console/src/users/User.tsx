@@ -28,6 +28,7 @@ import {
 } from "../kit";
 import { DeleteDialog, EnableDialog, PasswordDialog, PermissionsDialog, UPDATE, type User } from "./dialogs";
 import { ACTIONS, type Entry, entryText } from "./Entries";
+import { roleHref } from "./Roles";
 import { t } from "./texts";
 
 const DIALOGS = {
@@ -42,7 +43,7 @@ export function UserPage({ name }: { name: string }) {
   // A dialog works on the user as it was when the dialog opened.
   const [dialog, setDialog] = useState<{ kind: keyof typeof DIALOGS; user: User } | undefined>(undefined);
   const user = query.data;
-  const needs = user?.superUser ? "super" : UPDATE;
+  const needs = user?.superUser || user?.roles?.includes("admin") ? "super" : UPDATE;
   const show = (kind: keyof typeof DIALOGS) => () => user && setDialog({ kind, user });
   const Open = dialog && DIALOGS[dialog.kind];
   const actions = user && (
@@ -64,6 +65,16 @@ export function UserPage({ name }: { name: string }) {
       />
     </>
   );
+  const roles = user?.roles && (
+    <span class="row wrap">
+      {t.roles}
+      {user.roles.map((role) => (
+        <Button key={role} compact href={roleHref(role)}>
+          <span translate={false}>{role}</span>
+        </Button>
+      ))}
+    </span>
+  );
   const badges = (
     <>
       {user?.superUser && <Badge>{t.superUser}</Badge>}
@@ -71,7 +82,13 @@ export function UserPage({ name }: { name: string }) {
     </>
   );
   return (
-    <Page title={name} parent={{ label: common.pages.users, href: href(["users"]) }} badges={badges} actions={actions}>
+    <Page
+      title={name}
+      parent={{ label: common.pages.users, href: href(["users"]) }}
+      badges={badges}
+      note={roles}
+      actions={actions}
+    >
       <Loaded query={query}>
         {(user) => (
           <>
@@ -98,7 +115,7 @@ function Policies({ user }: { user: User }) {
   return (
     <Card title={t.permissions} note={!user.superUser && t.order}>
       {user.superUser || user.policies.length === 0 ? (
-        <Empty icon={Shield}>{user.superUser ? t.superText : t.noEntries}</Empty>
+        <Empty icon={Shield}>{user.superUser ? t.superText : user.roles ? t.onlyRoles : t.noEntries}</Empty>
       ) : (
         <Table<Entry>
           label={t.permissions}
@@ -163,9 +180,10 @@ function Check({ user }: { user: User }) {
       <div class="stack" aria-live="polite">
         {complete ? (
           <Loaded query={answer} rows={1}>
-            {({ allowed, reason, entry }) => (
+            {({ allowed, reason, entry, role }) => (
               <Notice tone={allowed ? "good" : "warn"}>
-                <b>{allowed ? t.allowed : t.denied}</b> {t.reasons[reason]} {entry && <code>{entryText(entry)}</code>}
+                <b>{allowed ? t.allowed : t.denied}</b> {role ? t.ofRole(role) : t.reasons[reason]}{" "}
+                {entry && <code>{entryText(entry)}</code>}{" "}
               </Notice>
             )}
           </Loaded>

@@ -18,11 +18,14 @@ import {
   put,
   refusal,
   Segments,
+  Select,
   TextInput,
   toast,
+  useGet,
 } from "../kit";
 import { policyCommands } from "./commands";
 import { allowing, cleaned, Entries, type Entry, entryText, incomplete } from "./Entries";
+import { ROLE } from "./RoleDialog";
 import { t } from "./texts";
 
 const ROUTE = "/v1/users/{user}";
@@ -31,34 +34,46 @@ export type User = Answer<typeof ROUTE>;
 type Body = NonNullable<Options<typeof ROUTE, "put">["body"]> & { policies?: Entry[] };
 type Props = { user: User; onClose: () => void };
 
-const ROLES = {
-  viewer: [allowing("*", ["Get", "List"])],
+const KINDS = {
+  role: [],
   application: ["Topic:*", "Group:*"].map((resource) => allowing(resource, ["Pub", "Sub"])),
   super: [],
 } satisfies Record<string, Entry[]>;
-type Role = keyof typeof ROLES;
+type Kind = keyof typeof KINDS;
 
 export function CreateDialog({ onClose }: { onClose: () => void }) {
   const [typed, setName] = useState("");
   const [password, setPassword] = useState("");
-  const [role, setRole] = useState<Role>("viewer");
-  const [entries, setEntries] = useState<Entry[]>(ROLES.viewer);
-  const [name, superUser, policies] = [typed.trim(), role === "super", cleaned(entries)];
+  const [kind, setKind] = useState<Kind>(refusal("super") ? "application" : "role");
+  const [role, setRole] = useState("viewer");
+  const roles = useGet("/v1/roles", { query: { limit: 1000 } }, { refreshMs: 0 }).data?.items ?? [
+    { name: role, builtIn: true },
+  ];
+  const [entries, setEntries] = useState<Entry[]>(KINDS[kind]);
+  const [name, superUser, policies] = [typed.trim(), kind === "super", cleaned(entries)];
   const badName = !/^[\w.@-]{0,255}$/.test(name) && t.badName;
-  const choose = (chosen: Role) => {
-    setRole(chosen);
-    setEntries(ROLES[chosen]);
+  const choose = (chosen: Kind) => {
+    setKind(chosen);
+    setEntries(KINDS[chosen]);
   };
   const create = ferromq(superUser ? "user create --admin" : "user create", [name || "NAME"]);
+  const grants =
+    kind === "role"
+      ? [ferromq("role grant", [role], { user: name || "NAME" })]
+      : policyCommands(name || "NAME", [], policies);
+  const run = async () => {
+    await put(ROUTE, { path: { user: name }, query: { create: true }, body: { password, superUser, policies } });
+    if (kind === "role") await put(ROLE, { path: { role }, body: { grant: { users: [name] } } });
+  };
   return (
     <ActionDialog
       wide
       title={t.create}
       action={t.createAction}
-      needs={superUser ? "super" : UPDATE}
+      needs={kind === "application" ? UPDATE : "super"}
       disabled={badName || (incomplete(entries) && t.incomplete)}
-      command={[create, ...policyCommands(name || "NAME", [], policies)].join("\n")}
-      run={() => put(ROUTE, { path: { user: name }, query: { create: true }, body: { password, superUser, policies } })}
+      command={[create, ...grants].join("\n")}
+      run={run}
       onDone={() => go(href(["users", name]))}
       onClose={onClose}
     >
@@ -70,14 +85,24 @@ export function CreateDialog({ onClose }: { onClose: () => void }) {
       </div>
       <div class="field">
         <Segments
-          label={t.role}
-          value={role}
+          label={t.type}
+          value={kind}
           onChange={choose}
-          options={(Object.keys(ROLES) as Role[]).map((one) => [one, t.roles[one]] as const)}
+          options={(Object.keys(KINDS) as Kind[]).map((one) => [one, t.kinds[one]] as const)}
         />
-        <p class="muted small">{t.roleHints[role]}</p>
+        <p class="muted small">{t.kindHints[kind]}</p>
       </div>
-      {!superUser && <Entries entries={entries} onChange={setEntries} />}
+      {kind === "role" && (
+        <Field label={t.role} hint={roles.some((it) => it.name === role && it.builtIn) ? t.builtIn[role] : undefined}>
+          <Select
+            mono
+            value={role}
+            onChange={setRole}
+            options={roles.filter((it) => it.name !== "blocked").map((it) => [it.name, it.name] as const)}
+          />
+        </Field>
+      )}
+      {kind === "application" && <Entries entries={entries} onChange={setEntries} />}
     </ActionDialog>
   );
 }

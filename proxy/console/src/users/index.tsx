@@ -12,7 +12,6 @@ import {
   get,
   href,
   ListCard,
-  Notice,
   Page,
   type PageProps,
   param,
@@ -21,6 +20,7 @@ import {
   usePagedList,
 } from "../kit";
 import { CreateDialog, UPDATE } from "./dialogs";
+import { Names, RoleList, UserTabs } from "./Roles";
 import { t } from "./texts";
 import { UserPage } from "./User";
 
@@ -28,6 +28,7 @@ type Row = Answer<"/v1/users">["items"][number];
 
 export default function Users({ path: [name] }: PageProps) {
   if (name) return <UserPage key={name} name={name} />;
+  if (param("tab") === "roles") return <RoleList />;
   if (session.value?.accessControl || param("prepare")) return <UserList />;
   return (
     <Page title={common.pages.users}>
@@ -54,7 +55,7 @@ function UserList() {
   );
   return (
     <Page title={common.pages.users} actions={create}>
-      {!session.value?.accessControl && <Notice tone="warn">{t.notEnforced}</Notice>}
+      <UserTabs current="users" />
       <ListCard<Row>
         list={list}
         label={common.pages.users}
@@ -62,7 +63,12 @@ function UserList() {
         rowHref={({ name }) => href(["users", name])}
         columns={[
           { title: t.name, sort: "name", cell: ({ name }) => <span translate={false}>{name}</span> },
-          { title: t.type, cell: ({ superUser }) => (superUser ? t.superUser : <span class="muted">{t.normal}</span>) },
+          {
+            title: t.type,
+            cell: ({ superUser, roles }) =>
+              superUser || roles?.includes("admin") ? t.superUser : <span class="muted">{t.normal}</span>,
+          },
+          { title: t.roles, cell: ({ roles }) => <Names names={roles} /> },
           {
             title: t.state,
             cell: ({ enabled }) =>

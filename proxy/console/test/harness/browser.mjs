@@ -65,7 +65,7 @@ export async function open(t, cluster, address = "#/", { account, ...options } =
   const context = await (reusable ? reusableContext(cluster.url) : newContext(options));
   const page = await context.newPage();
   const { origin } = new URL(cluster.url);
-  const faults = watch(page, origin);
+  const faults = watch(page, [origin, cluster.otherOrigin]);
   t.after(async () => {
     await (reusable ? release(context, origin) : context.close());
     assert.deepEqual(faults, []);
@@ -76,7 +76,7 @@ export async function open(t, cluster, address = "#/", { account, ...options } =
   return tab;
 }
 
-function watch(page, origin) {
+function watch(page, origins) {
   const faults = [];
   page.on("pageerror", (error) => faults.push(error.stack));
   page.on("dialog", (dialog) => {
@@ -88,7 +88,7 @@ function watch(page, origin) {
     if (message.type() === "error" && !/^Failed to load resource/.test(message.text())) faults.push(message.text());
   });
   page.on("request", (request) => {
-    if (new URL(request.url()).origin !== origin) faults.push(`a request to ${request.url()}`);
+    if (!origins.includes(new URL(request.url()).origin)) faults.push(`a request to ${request.url()}`);
   });
   return faults;
 }

@@ -14,7 +14,7 @@ export async function consoleAddress(proxy) {
   const folder = process.env.CONSOLE_FILES;
   if (!folder) return `http://${proxy}/console/`;
   const server = createServer((incoming, outgoing) => {
-    const file = incoming.url.match(/^\/console\/([\w.-]*)$/);
+    const file = incoming.url.match(/^\/console\/([\w.-]*)(\?|$)/);
     if (file) serve(join(folder, file[1] || "index.html"), outgoing);
     else forward(proxy, incoming, outgoing);
   });
