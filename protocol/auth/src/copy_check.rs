@@ -44,7 +44,8 @@ impl CopyCheck {
     ) -> Result<Self, Refusal> {
         let user = principal.name();
         let applies = !principal.is_super() && Self::applies_to(topic);
-        let Some(acl) = applies.then(|| access.acl(user)).flatten() else { return Ok(Self(None)) };
+        let policies = applies.then(|| access.policies(principal));
+        let Some(acl) = policies.as_deref() else { return Ok(Self(None)) };
         let denials = Denials { acl, source, lineage: None, holder: resource_of(topic), any };
         if is_derived(topic) {
             let Some(denied) = denials.of_unknown_source() else { return Ok(Self(None)) };

@@ -245,6 +245,9 @@ test("files carry roles to another cluster, and a mirror copies their permission
   const support = await member("sue", "support");
   await assert.rejects(support.api("GET", "/v1/topics/pay/messages"), / 403 /);
   await assert.rejects(support.api("GET", "/v1/flows/pay/dead-letters"), / 403 /);
+  const delayed = "admin printMsg -t rmq_sys_wheel_timer";
+  assert.match(await reader.cli(delayed), /CANARY/);
+  assert.doesNotMatch(await support.cli(delayed).catch(({ stdout }) => stdout), /CANARY/);
   const other = await startCluster({ auth: true, settings: { brokerClusterName: "Other" } });
   for (const name of ["all.yaml", "all.toml"]) {
     const path = `${newFolder()}/${name}`;
