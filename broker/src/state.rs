@@ -6,6 +6,7 @@ pub mod checkpoint;
 pub mod clients;
 pub mod compaction;
 pub mod dead_letters;
+pub mod deliveries;
 pub mod events;
 pub mod files;
 pub mod floors;

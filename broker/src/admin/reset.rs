@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::body::{MessageQueue, MessageQueueForC, ResetOffsetBody, ResetOffsetBodyForC};
+use protocol::body::{
+    MessageQueue, MessageQueueForC, Passage, ResetOffsetBody, ResetOffsetBodyForC,
+};
 use protocol::frame::Command;
 use protocol::header::offset::ResetOffset;
 use protocol::json::{self, Dialect};
@@ -10,6 +12,7 @@ use protocol::language::{Language, version};
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
+use remoting::clock;
 use store::Boundary;
 use tracing::{info, warn};
 
@@ -24,6 +27,7 @@ use crate::error::{failed, invalid};
 use crate::moved::progress::Progress;
 use crate::moved::reads::WholeQueue;
 use crate::moved::sync;
+use crate::state::pops::Kind;
 use crate::state::segments;
 use crate::state::topics::Topic;
 
@@ -80,6 +84,7 @@ fn here(broker: &Broker, request: &ResetOffset) -> Outcome {
     subscribed::note(broker, group, topic);
     let mut events = Vec::new();
     for (queue_id, offset) in offsets.iter().map(|(queue_id, offset)| (*queue_id, *offset)) {
+        record(broker, group, topic, queue_id, offset);
         let progress = Progress { broker, topic: &known, queue_id, group };
         if known.has_moved(queue_id) && known.leads(queue_id) {
             sync::reset(progress, offset)?;
@@ -94,6 +99,20 @@ fn here(broker: &Broker, request: &ResetOffset) -> Outcome {
     broker.lite.offer(topic, Some(group));
     info!(group, topic, ?offsets, "offsets reset");
     body(&ResetOffsetBody { offset_table: by_queue(broker, topic, offsets) })
+}
+
+/// Records a reset for figures and traces. The committed offset must still be the old one.
+fn record(broker: &Broker, group: &str, topic: &str, queue_id: i32, offset: i64) {
+    let state = &broker.state;
+    let skipped = state.offsets.committed(group, topic, queue_id).unwrap_or(0)..offset;
+    let (kind, subscriptions) = match name::retry_group(topic) {
+        Some(_) => (Kind::Retry, state.pops.of_group(group)),
+        None => (Kind::Topic, Vec::from_iter(state.pops.find(group, topic))),
+    };
+    for pop_queue in subscriptions.iter().filter_map(|it| it.pop_queue((kind, queue_id))) {
+        pop_queue.deliveries.lock().record(skipped.clone(), &Passage::Reset);
+    }
+    state.offsets.record_reset(group, topic, queue_id, skipped, clock::now_ms());
 }
 
 /// An earlier broker cannot tell whether the start of its segment also stands for messages of other brokers. The group
@@ -164,6 +183,9 @@ fn at_the_clients(broker: &Broker, request: &ResetOffset, for_cpp: bool) -> Outc
     };
     if let Some(old) = members.values().find(|member| member.version < version::V3_0_7_SNAPSHOT) {
         return Err(too_old(old));
+    }
+    for (queue_id, offset) in &offsets {
+        record(broker, group, topic, *queue_id, *offset);
     }
     let offset_table = by_queue(broker, topic, offsets);
     let told = if for_cpp {

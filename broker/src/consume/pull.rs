@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use auth::CopyCheck;
 use bytes::Bytes;
-use protocol::body::MessageModel;
+use protocol::body::{MessageModel, Passage};
 use protocol::fields::Header;
 use protocol::frame::Head;
 use protocol::header::pull::{PullMessage, PullMessageReply};
-use protocol::light;
-use protocol::perm;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
+use protocol::{light, name, perm};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
@@ -36,6 +35,7 @@ use crate::monitoring::metrics::tiered;
 use crate::monitoring::traces;
 use crate::moved::progress::Progress;
 use crate::moved::reads;
+use crate::state::deliveries;
 use crate::state::groups::FORBIDDEN_READ;
 use crate::state::pops::pulled::PullFrom;
 use crate::state::segments;
@@ -71,6 +71,7 @@ struct Pull {
     queue: QueueRef,
     topic: Arc<Topic>,
     filter: MessageFilter,
+    passage: Passage,
     reader: Option<Reader>,
     copies: CopyCheck,
     suggest_broker_id: i64,
@@ -182,15 +183,18 @@ fn check(context: &Context<'_>) -> Result<Pull, Refused> {
     let by_properties = broker.config.load().property_filter;
     let parse = |kind: &str, text: &str| {
         let record = |_: &_| broker.figures.pull_filters.record(group, topic_name, kind, text);
-        MessageFilter::parse(kind, text, by_properties).inspect(record)
+        let filter = MessageFilter::parse(kind, text, by_properties).inspect(record);
+        filter.map(|it| (it, deliveries::read_with(kind, text)))
     };
-    let filter = if request.sys_flag & flag::SUBSCRIPTION != 0 {
+    let (filter, passage) = if request.sys_flag & flag::SUBSCRIPTION != 0 {
         let kind = request.expression_type.as_deref().unwrap_or("TAG");
         let text = request.subscription.as_deref().unwrap_or("*");
         parse(kind, text)?
     } else {
         let missing = |remark: &'static str| Refusal::new(ReplyCode::SubscriptionNotExist, remark);
-        let Some((model, subscription)) = broker.clients.subscription(group, topic_name) else {
+        let Some((model, subscription, is_own)) =
+            broker.clients.subscription_for_pull(group, topic_name, context.peer.id)
+        else {
             return Err(missing("the consumer's group info not exist").into());
         };
         if model == MessageModel::Broadcasting && !group_config.consume_broadcast_enable {
@@ -209,7 +213,15 @@ fn check(context: &Context<'_>) -> Result<Pull, Refused> {
             let remark = "the consumer's subscription not latest";
             return Err(Refusal::new(ReplyCode::SubscriptionNotLatest, remark).into());
         }
-        parse(&subscription.expression_type, &subscription.sub_string)?
+        let (filter, passage) = parse(&subscription.expression_type, &subscription.sub_string)?;
+        (
+            filter,
+            if is_own || name::retry_group(topic_name).is_some() {
+                passage
+            } else {
+                Passage::OtherSubscription
+            },
+        )
     };
     let (mut request, mut topic) = (request, topic);
     if let Some(lite_topic) = request.lite_topic.take().filter(|it| !it.trim().is_empty()) {
@@ -226,6 +238,7 @@ fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         queue,
         topic,
         filter,
+        passage,
         reader: Reader::of(context.request),
         suggest_broker_id: 0,
         threads,
@@ -330,7 +343,7 @@ impl Pull {
 
     /// Answers with messages of an earlier segment, which the broker group `earlier` stores.
     async fn read_from(self, earlier: String) -> Chunk {
-        let PullMessage { consumer_group: group, topic, queue_id, .. } = &self.request;
+        let PullMessage { consumer_group: group, topic, .. } = &self.request;
         let pulling = async {
             let _permit = self.threads.acquire().await.expect("it is never closed");
             quotas::turn_of_group(&self.broker, group, quotas::WAIT_MAX).await?;
@@ -351,8 +364,8 @@ impl Pull {
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
         };
         self.broker.stats.flow.pulled(messages);
+        self.record(next, (messages > 0).then(clock::now_ms));
         if messages > 0 {
-            self.broker.state.offsets.set_given(group, topic, *queue_id, next, clock::now_ms());
             self.broker.stats.given(group, topic, messages, bytes);
             quotas::given(&self.broker, group, messages, bytes);
         }
@@ -365,6 +378,14 @@ impl Pull {
         let mut chunk = Chunk::default();
         chunk.reply_with_code(self.to, code, &reply, &records);
         chunk
+    }
+
+    /// Records that the pull has read up to `next`. `given_ms` is the time of the answer, if that has messages.
+    fn record(&self, next: i64, given_ms: Option<i64>) {
+        let PullMessage { consumer_group: group, topic, queue_id, queue_offset, .. } =
+            &self.request;
+        let offsets = &self.broker.state.offsets;
+        offsets.record_pull(group, topic, *queue_id, *queue_offset..next, &self.passage, given_ms);
     }
 
     fn readable(&self) -> Readable<'_> {
@@ -502,6 +523,10 @@ impl Pull {
                     if offset < read.max_offset {
                         continue;
                     }
+                    // The figures apply tags themselves, but only a pull shows that SQL92 excludes these messages.
+                    if matches!(self.filter, MessageFilter::Sql(_)) {
+                        self.record(offset, None);
+                    }
                 }
                 Status::Empty if offset == 0 => {}
                 Status::AtEnd => {}
@@ -518,6 +543,9 @@ impl Pull {
             };
             if !go_on {
                 let moved = offset != self.request.queue_offset;
+                if moved {
+                    self.record(offset, None);
+                }
                 let code =
                     if moved { ReplyCode::PullRetryImmediately } else { code(&read, offset) };
                 let reply = PullMessageReply { next_begin_offset: offset, ..self.positions() };
@@ -566,8 +594,10 @@ impl Pull {
         if code == ReplyCode::Success {
             let PullMessage { consumer_group: group, topic, queue_id, .. } = &self.request;
             let (state, now_ms) = (&self.broker.state, clock::now_ms());
-            state.offsets.set_given(group, topic, *queue_id, read.next_offset, now_ms);
+            self.record(read.next_offset, Some(now_ms));
             state.pops.given(group, topic, *queue_id, read.next_offset, now_ms);
+        } else if read.status == Status::NoMatch {
+            self.record(reply.next_begin_offset, None);
         }
         if let Some(turn) = self.cold_turn {
             cold::pulled(&self.broker, &self.request.consumer_group, read, turn);

@@ -159,7 +159,9 @@ impl Group<'_> {
         let mut sources = BTreeMap::<String, Source>::new();
         for (topic, offsets) in state.offsets.of_group(self.name) {
             // Like `mqadmin`, omit the topics that the connected members no longer subscribe to.
-            if !members.is_remoting || members.subscriptions.contains_key(&topic) {
+            // If the members differ, each heartbeat replaces the topics.
+            if !members.is_remoting || members.differ || members.subscriptions.contains_key(&topic)
+            {
                 sources.entry(topic).or_default().offsets = offsets;
             }
         }
@@ -190,6 +192,7 @@ impl Group<'_> {
         let subscription = self.members.subscriptions.get(lite.map_or(&*topic.name, |it| it.0));
         let advanced_ms = source.offsets.iter().map(|it| it.advanced_ms).max();
         let is_active = subscription.is_some()
+            || self.members.differ
             || is_retry && self.members.count > 0
             || source.pops.iter().any(|it| it.wait_queues.waiting() > 0)
             || now_ms - request.at_ms.max(advanced_ms.unwrap_or(0)) < STUCK_MS;
@@ -199,6 +202,7 @@ impl Group<'_> {
         figures.filter =
             (!filter.is_empty()).then(|| filter.chars().take(FILTER_CHARS_MAX).collect());
         figures.active |= is_active;
+        figures.compacted = topic.is_compacted;
         figures.pops |= !source.pops.is_empty();
         figures.unreadable |= !perm::may_read(topic.config.perm & broker.config.load().permission)
             || broker.state.groups.forbidden(self.name, &topic.name) & FORBIDDEN_READ != 0;
@@ -249,9 +253,9 @@ impl Group<'_> {
             let Standing { committed, pulled, advanced_ms, moved_ms, .. } = source.offsets[at];
             position = Position { committed: Some(committed), advanced_ms, moved_ms, ..position };
             // Messages that were pulled by a member that has left are no longer in flight.
-            if let Some(pulled) = pulled.filter(|_| self.members.count > 0) {
-                let given = self.broker.state.offsets.given(self.name, &topic.name, queue_id);
-                position.delivered = given.map_or(pulled, |(next, _)| next.max(pulled));
+            if self.members.count > 0 {
+                let answers = self.broker.state.offsets.answers(self.name, &topic.name, queue_id);
+                position = position.with_pulls(pulled.unwrap_or(0), &answers);
             }
         }
         let kind =

@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 
-use protocol::body::{InFlightList, InFlightRequest, LISTED_MAX, PendingMessage};
+use protocol::body::{InFlightList, InFlightRequest, LISTED_MAX, Passage, PendingMessage};
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::{id, light, name};
+use remoting::clock;
 use store::{Access, Limits};
 
 use super::memory::Budget;
@@ -29,8 +30,10 @@ pub fn in_flight(context: &Context<'_>) -> Outcome {
         for pop_queue in subscription.pop_queues() {
             let is_retry = pop_queue.kind == Kind::Retry;
             let topic = if is_retry { &retry_topic } else { &*subscription.topic };
-            let parent = light::lite_topic(topic).map_or(topic, |(parent, _)| parent);
-            if request.topic.as_deref().is_some_and(|it| it != topic && it != parent)
+            // An offset in a parent topic says nothing about its lite topics.
+            let parent =
+                light::lite_topic(topic).map(|it| it.0).filter(|_| request.offset.is_none());
+            if request.topic.as_deref().is_some_and(|it| it != topic && Some(it) != parent)
                 || request.queue_id.is_some_and(|it| it != pop_queue.queue_id)
             {
                 continue;
@@ -39,6 +42,7 @@ pub fn in_flight(context: &Context<'_>) -> Outcome {
             if let Some(offset) = request.offset {
                 list.acknowledged =
                     Some(ledger.is_acked(offset) && list.acknowledged != Some(false));
+                list.passage = list.passage.or_else(|| pop_queue.deliveries.lock().at(offset));
             }
             let is_selected = |hold: &&Hold| {
                 !hold.early && request.offset.is_none_or(|it| hold.run.offsets().any(|at| at == it))
@@ -54,6 +58,17 @@ pub fn in_flight(context: &Context<'_>) -> Outcome {
         }
     }
     keep_worst(&mut holds, limit);
+    if let (Some(topic), Some(queue_id), Some(offset)) =
+        (&request.topic, request.queue_id, request.offset)
+    {
+        let (offsets, group) = (&broker.state.offsets, &request.group);
+        // A reset is in both records, so a read in either of them is newer.
+        let both = list.passage.into_iter().chain(offsets.passage(group, topic, queue_id, offset));
+        list.passage = both.min_by_key(|it| *it == Passage::Reset);
+        list.pulled = offsets.answers(group, topic, queue_id).last.is_some_and(|it| offset < it.0);
+        list.postponed = holds.iter().any(|(_, it)| it.replaced_ms.is_some());
+        list.expired = holds.iter().any(|(_, it)| it.invisible_until_ms <= clock::now_ms());
+    }
     let messages = holds.iter().flat_map(|(queue, hold)| {
         let (topic, queue_id) = broker.store.queue_name(*queue);
         let offsets = hold.run.offsets().filter(|at| request.offset.is_none_or(|it| it == *at));

@@ -1,6 +1,6 @@
 //! The progress of a group in one queue: its lag under the tag filter, its oldest message, and whether it is stuck.
 
-use protocol::body::{Progress, QueueFigures, STUCK_ATTEMPTS, STUCK_MS};
+use protocol::body::{Progress, QueueFigures, RESET_MS, STUCK_ATTEMPTS, STUCK_MS};
 use store::{Backlog, QueueRef};
 
 use super::memory::{Budget, QueueMemory, TagSample, digest};
@@ -8,6 +8,7 @@ use super::messages::pending;
 use crate::broker::Broker;
 use crate::consume::filter::Tags;
 use crate::monitoring::deleted_unread::stored_here;
+use crate::state::offsets::Answers;
 use crate::state::pops::ledger::{Hold, Ledger};
 
 /// The most queue entries that a tag filter is applied to, as in RocketMQ. The lag beyond them is extrapolated.
@@ -36,6 +37,10 @@ pub(super) struct Position {
     pub delivered: i64,
     pub advanced_ms: i64,
     pub moved_ms: i64,
+    /// The group's filter is known to exclude the messages from `committed` to this offset.
+    pub excluded_to: i64,
+    /// The time of a reset after which no pull has received a message.
+    pub reset_ms: Option<i64>,
     pub holds: Option<Holds>,
 }
 
@@ -49,6 +54,20 @@ pub(super) struct Holds {
 }
 
 impl Position {
+    /// `pulled` is the offset at which the last pull began.
+    pub(super) fn with_pulls(self, pulled: i64, answers: &Answers) -> Self {
+        let (delivered, reset_ms) = match (answers.last, answers.reset_ms) {
+            (Some((next, _)), _) => (next.max(pulled), None),
+            (None, None) => (pulled, None),
+            // The pull that learns of a reset still begins at the old offset.
+            (None, reset_ms) => (0, reset_ms),
+        };
+        let is_excluded = self.committed.is_some_and(|it| answers.excluded.contains(&it));
+        let excluded_to = if is_excluded { answers.excluded.end } else { 0 };
+        let moved_ms = self.moved_ms.max(answers.first_ms);
+        Self { delivered, reset_ms, excluded_to, moved_ms, ..self }
+    }
+
     pub(super) fn with_ledger(self, ledger: &Ledger, now_ms: i64) -> Self {
         let mut holds = Holds { first: ledger.holds().next().copied(), ..Holds::default() };
         for hold in ledger.holds().filter(|hold| !hold.early) {
@@ -71,10 +90,12 @@ impl Consumers<'_> {
     ) -> QueueFigures {
         let store = &self.broker.store;
         let committed = position.committed.unwrap_or(0).max(0);
-        let [unread, new] = store.backlog(queue, [committed, position.delivered.max(committed)]);
+        let pulls = position.holds.is_none();
+        let first = if pulls { committed.max(position.excluded_to) } else { committed };
+        let [unread, new] = store.backlog(queue, [first, position.delivered.max(first)]);
         let (start, end) = (store.min_offset(queue), store.max_offset(queue));
         // A ledger knows its unacknowledged messages, so only the messages after them need the filter.
-        let filtered = if position.holds.is_some() { new } else { unread };
+        let filtered = if pulls { unread } else { new };
         let counter = TagCounter { broker: self.broker, budget: self.budget, tags: &self.tags };
         let (matches, estimated) = counter.matches(queue, filtered, new, memory);
         let holds = position.holds.unwrap_or_default();
@@ -102,6 +123,7 @@ impl Consumers<'_> {
         if progress.lag > 0 {
             let offset = if held > 0 { unread.first } else { matches.first };
             progress.oldest_ms = self.stored_ms(queue, offset, memory);
+            progress.reset_ms = position.reset_ms.filter(|it| pulls && self.now_ms - it < RESET_MS);
             stuck_since_ms = self.stuck_since(&position, &progress);
             progress.stuck_queues = stuck_since_ms.is_some().into();
             let hold = holds.first.filter(|it| it.run.first == offset);
@@ -136,6 +158,7 @@ impl Consumers<'_> {
         let waits_since = progress.oldest_ms?.max(position.moved_ms);
         let since = waits_since.max(self.able_since_ms?);
         let since = match position.holds.map(|it| it.first) {
+            None if progress.reset_ms.is_some() => return None,
             None => since,
             Some(Some(hold)) if self.ordered && i32::from(hold.attempts) >= STUCK_ATTEMPTS => {
                 return Some(waits_since);

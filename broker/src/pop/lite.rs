@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::body::Passage;
 use protocol::header::lite::{PopLiteMessage, PopLiteMessageReply};
 use protocol::header::pop::NotificationReply;
 use protocol::light;
@@ -117,6 +118,7 @@ impl LitePop {
             topic: broker.topic(queue)?,
             broker: broker.clone(),
             filter: MessageFilter::Tags(Tags::All),
+            passage: Passage::All,
             queue_id: light::QUEUE_ID,
             max: self.max,
             invisible_ms: self.invisible_ms,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::body::Passage;
 use protocol::header::pop::{PopMessage, PopMessageReply};
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
@@ -30,6 +31,7 @@ use crate::monitoring::deleted_unread::met_by_pop;
 use crate::monitoring::metrics::tiered;
 use crate::monitoring::traces;
 use crate::moved::progress::Progress;
+use crate::state::deliveries;
 use crate::state::pops::event::{Event, Popped};
 use crate::state::pops::ledger::{Ledger, Offer, Run, Runs, runs};
 use crate::state::pops::pulled::HELD_MS;
@@ -57,6 +59,7 @@ pub struct Pop {
     pub(super) subscription: Arc<PopSubscription>,
     pub(super) topic: Arc<Topic>,
     pub(super) filter: MessageFilter,
+    pub(super) passage: Passage,
     pub(super) queue_id: i32,
     pub(super) max: usize,
     pub(super) invisible_ms: i64,
@@ -175,6 +178,7 @@ impl Pop {
             broker: broker.clone(),
             topic,
             filter,
+            passage: deliveries::read_with(kind, text),
             queue_id: *queue_id,
             max: usize::try_from(request.max_msg_nums).unwrap_or(0).max(1),
             invisible_ms: request.invisible_time.clamp(*INVISIBLE_MS.start(), *INVISIBLE_MS.end()),
@@ -337,7 +341,7 @@ impl Pop {
     /// How far members of the group have pulled this queue a moment ago, who may still work on it.
     fn given_to_pulls(&self, queue_id: i32, now_ms: i64) -> Option<i64> {
         let PopSubscription { group, topic, .. } = &*self.subscription;
-        let (next, at_ms) = self.broker.state.offsets.given(group, topic, queue_id)?;
+        let (next, at_ms) = self.broker.state.offsets.answers(group, topic, queue_id).last?;
         (now_ms - at_ms < HELD_MS).then_some(next)
     }
 
@@ -446,8 +450,8 @@ impl Pop {
             let gone = Event::Acked(std::mem::take(&mut taken.gone));
             self.broker.state.pops.record(pop_queue, &mut ledger, &gone, now_ms)?;
         }
-        let moved = next != ledger.next();
-        if moved || !taken.again.is_empty() || !taken.fresh.is_empty() {
+        let from = ledger.next();
+        if next != from || !taken.again.is_empty() || !taken.fresh.is_empty() {
             let event = Event::Popped(Popped {
                 at_ms: now_ms,
                 invisible_ms: self.invisible_ms,
@@ -458,6 +462,8 @@ impl Pop {
                 next,
             });
             self.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
+            let passage = if pop_queue.kind == Kind::Topic { &self.passage } else { &Passage::All };
+            pop_queue.deliveries.lock().record(from..next, passage);
         }
         self.keep_dead(batch, pop_queue, &mut ledger, std::mem::take(&mut taken.dead))?;
         batch.due_ms = [batch.due_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();

@@ -48,6 +48,8 @@ pub struct ConsumerGroup {
     pub message_model: MessageModel,
     pub consume_from_where: ConsumeFromWhere,
     pub subscriptions: BTreeMap<String, SubscriptionData>,
+    /// The digest of `subscriptions`, to compare with that of a member.
+    digest: u32,
     /// By the id of the member's connection.
     pub members: BTreeMap<u64, Member>,
 }
@@ -115,6 +117,18 @@ impl std::fmt::Display for Mismatch {
     }
 }
 
+/// A digest of topics and filters that ignores their order and the retry topic.
+fn digest<'s>(subscriptions: impl Iterator<Item = &'s SubscriptionData>) -> u32 {
+    let of_one = |it: &SubscriptionData| {
+        let mut tags: Vec<_> = it.sub_string.split("||").map(str::trim).collect();
+        tags.retain(|tag| !matches!(*tag, "" | "*"));
+        tags.sort_unstable();
+        crc32fast::hash(format!("{} {tags:?}", it.topic).as_bytes())
+    };
+    let own = subscriptions.filter(|it| retry_group(&it.topic).is_none());
+    own.map(of_one).fold(0, u32::wrapping_add)
+}
+
 impl ConsumerGroup {
     fn new(data: &ConsumerData) -> Self {
         Self {
@@ -122,20 +136,20 @@ impl ConsumerGroup {
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
             subscriptions: BTreeMap::new(),
+            digest: 0,
             members: BTreeMap::new(),
         }
     }
 
+    /// Whether the group's subscriptions are those of the member on a connection, or of all members if it has none.
+    fn agrees_with(&self, peer_id: u64) -> bool {
+        let agrees = |member: &Member| member.subscriptions == self.digest;
+        self.members.get(&peer_id).map_or_else(|| self.members.values().all(agrees), agrees)
+    }
+
     /// Adds or replaces a member. Returns whether it is new.
     fn insert(&mut self, member: &Member, data: &ConsumerData) -> bool {
-        let digest = |it: &SubscriptionData| {
-            let mut tags: Vec<_> = it.sub_string.split("||").map(str::trim).collect();
-            tags.retain(|tag| !matches!(*tag, "" | "*"));
-            tags.sort_unstable();
-            crc32fast::hash(format!("{} {tags:?}", it.topic).as_bytes())
-        };
-        let own = data.subscription_data_set.iter().filter(|it| retry_group(&it.topic).is_none());
-        let subscriptions = own.map(digest).fold(0, u32::wrapping_add);
+        let subscriptions = digest(data.subscription_data_set.iter());
         let joined_ms = self.members.get(&member.peer.id).unwrap_or(member).joined_ms;
         let member = Member { joined_ms, subscriptions, ..member.clone() };
         self.members.insert(member.peer.id, member).is_none()
@@ -158,6 +172,7 @@ impl ConsumerGroup {
             |topic: &String| data.subscription_data_set.iter().any(|new| new.topic == *topic);
         let before = self.subscriptions.len();
         self.subscriptions.retain(|topic, _| named(topic));
+        self.digest = digest(self.subscriptions.values());
         changed || self.subscriptions.len() != before
     }
 
@@ -309,6 +324,22 @@ impl Clients {
         let table = self.table.lock();
         let group = table.consumers.get(group)?;
         Some((group.message_model, group.subscriptions.get(topic).cloned()))
+    }
+
+    /// Like [`Self::subscription`], and whether the member that pulls on this connection has the group's subscriptions.
+    pub fn subscription_for_pull(
+        &self,
+        group: &str,
+        topic: &str,
+        peer_id: u64,
+    ) -> Option<(MessageModel, Option<SubscriptionData>, bool)> {
+        let table = self.table.lock();
+        let group = table.consumers.get(group)?;
+        Some((
+            group.message_model,
+            group.subscriptions.get(topic).cloned(),
+            group.agrees_with(peer_id),
+        ))
     }
 
     /// Whether a member of the group subscribes to the topic.

@@ -1,10 +1,13 @@
 //! Consumer offsets: committed ones, and pending resets.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 
 use parking_lot::Mutex;
+use protocol::body::Passage;
 use serde::{Deserialize, Serialize};
 
+use crate::state::deliveries::Deliveries;
 use crate::state::events::Event;
 
 /// Offsets of all groups.
@@ -28,8 +31,7 @@ struct Table {
     now_ms: i64,
     /// Where the last pull began; what tools call the pull offset.
     pulled: ByQueue<i64>,
-    /// Where the last answer to a pull ended, and when.
-    given: ByQueue<(i64, i64)>,
+    given: ByQueue<(Answers, Deliveries)>,
     /// The groups with an entry in the three tables above, so that deleting a topic does not visit every group.
     by_topic: ByTopic,
     /// Where a group has to go on from at its next pull, whatever it asks for.
@@ -47,6 +49,18 @@ struct Committed {
     advanced_ms: i64,
     /// When the offset last changed, also by a reset.
     moved_ms: i64,
+}
+
+/// The answers to a group's pulls of one queue since its last reset.
+#[derive(Debug, Clone, Default)]
+pub struct Answers {
+    /// Where the last answer with messages ended, and when.
+    pub last: Option<(i64, i64)>,
+    /// The time of the first answer with messages, or 0.
+    pub first_ms: i64,
+    /// The offsets in which the latest pulls found no message that matches their filter.
+    pub excluded: Range<i64>,
+    pub reset_ms: Option<i64>,
 }
 
 /// Where a group stands in one queue.
@@ -88,6 +102,14 @@ impl Table {
 
     fn get(&self, group: &str, topic: &str, queue_id: i32) -> Option<Committed> {
         self.committed.get(group)?.get(topic)?.get(&queue_id).copied()
+    }
+
+    fn given(&self, group: &str, topic: &str, queue_id: i32) -> Option<&(Answers, Deliveries)> {
+        self.given.get(group)?.get(topic)?.get(&queue_id)
+    }
+
+    fn given_mut(&mut self, group: &str, topic: &str, queue_id: i32) -> &mut (Answers, Deliveries) {
+        queues_mut(&mut self.given, &mut self.by_topic, group, topic).entry(queue_id).or_default()
     }
 
     /// The topics in which a group has any entry.
@@ -380,14 +402,53 @@ impl Offsets {
         queues_mut(pulled, by_topic, group, topic).insert(queue_id, offset);
     }
 
-    /// Notes where an answer to a pull ended, and when.
-    pub fn set_given(&self, group: &str, topic: &str, queue_id: i32, next: i64, now_ms: i64) {
-        let Table { given, by_topic, .. } = &mut *self.table.lock();
-        queues_mut(given, by_topic, group, topic).insert(queue_id, (next, now_ms));
+    /// Records that a pull has read a range. `given_ms` is the time of its answer, if that has messages.
+    pub fn record_pull(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        range: Range<i64>,
+        passage: &Passage,
+        given_ms: Option<i64>,
+    ) {
+        let mut table = self.table.lock();
+        let (answers, deliveries) = table.given_mut(group, topic, queue_id);
+        deliveries.record(range.clone(), passage);
+        if let Some(now_ms) = given_ms {
+            if answers.last.replace((range.end, now_ms)).is_none() {
+                answers.first_ms = now_ms;
+            }
+            answers.excluded = Range::default();
+        } else if (answers.excluded.start..=answers.excluded.end).contains(&range.start) {
+            answers.excluded.end = range.end;
+        } else {
+            answers.excluded = range;
+        }
     }
 
-    pub fn given(&self, group: &str, topic: &str, queue_id: i32) -> Option<(i64, i64)> {
-        self.table.lock().given.get(group)?.get(topic)?.get(&queue_id).copied()
+    /// Records a reset that skips a range, which may be empty. Earlier answers are no longer in flight.
+    pub fn record_reset(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        skipped: Range<i64>,
+        now_ms: i64,
+    ) {
+        let mut table = self.table.lock();
+        let (answers, deliveries) = table.given_mut(group, topic, queue_id);
+        deliveries.record(skipped, &Passage::Reset);
+        *answers = Answers { reset_ms: Some(now_ms), ..Answers::default() };
+    }
+
+    pub fn answers(&self, group: &str, topic: &str, queue_id: i32) -> Answers {
+        self.table.lock().given(group, topic, queue_id).map(|it| it.0.clone()).unwrap_or_default()
+    }
+
+    /// How a pull or a reset last moved a group over an offset.
+    pub fn passage(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Option<Passage> {
+        self.table.lock().given(group, topic, queue_id)?.1.at(offset)
     }
 
     /// Where pulls began, as `topic@group` to queue to offset.
@@ -447,7 +508,7 @@ mod tests {
             offsets.commit_with_pull(group, topic, 0, 1);
         }
         offsets.set_pulled("reader", "t", 0, 1);
-        offsets.set_given("reader", "t", 0, 2, 0);
+        offsets.record_pull("reader", "t", 0, 1..2, &Passage::All, Some(0));
         offsets.apply(&Event::OffsetsRemoved { group: "g".into(), topic: None });
         assert_eq!(offsets.groups_of("t"), ["h"]);
         offsets.apply(&Event::TopicDeleted("t".into()));

@@ -25,6 +25,7 @@ use store::{QueueRef, Store};
 use tracing::warn;
 
 use crate::error::unwritten;
+use crate::state::deliveries::Deliveries;
 use crate::state::journal::JournalError;
 use event::{Event, put};
 use journal::Journal;
@@ -81,6 +82,7 @@ pub struct PopQueue {
     pub queue_id: i32,
     pub queue: QueueRef,
     pub ledger: Mutex<Ledger>,
+    pub deliveries: Mutex<Deliveries>,
     /// What members have that pull instead.
     pulled: Mutex<Pulled>,
     /// The ledger is forgotten, and nothing more is written of it. Changes under its lock.
@@ -483,8 +485,8 @@ fn nonce(random: u32) -> i32 {
 impl PopQueue {
     fn new(id: u32, (kind, queue_id): (Kind, i32), queue: QueueRef, ledger: Ledger) -> Self {
         let (ledger, gone) = (Mutex::new(ledger), AtomicBool::new(false));
-        let pulled = Mutex::default();
-        Self { id, kind, queue_id, queue, ledger, pulled, gone }
+        let (deliveries, pulled) = Default::default();
+        Self { id, kind, queue_id, queue, ledger, deliveries, pulled, gone }
     }
 
     /// Whether its ledger is forgotten. The answer holds while the ledger is locked.

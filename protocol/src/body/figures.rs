@@ -10,6 +10,9 @@ pub const LISTED_MAX: usize = 10_000;
 pub const STUCK_MS: i64 = 20_000;
 /// An ordered queue is also stuck if its oldest message has been delivered this many times.
 pub const STUCK_ATTEMPTS: i32 = 3;
+/// The time that consumers which pull get to follow a reset. Those of RocketMQ 4.x wait for ten seconds, and then for
+/// their next rebalance.
+pub const RESET_MS: i64 = 60_000;
 /// The topic name under which a group's subscriptions are added up when it has too many to list.
 pub const OTHER_TOPICS: &str = "*";
 
@@ -128,6 +131,8 @@ pub struct SubscriptionFigures {
     pub active: bool,
     /// The permissions of the broker, the topic or the group forbid reading.
     pub unreadable: bool,
+    /// Retention keeps the last message of each key.
+    pub compacted: bool,
     pub progress: Progress,
     /// The messages for this group that were stored in the last minute.
     pub in_per_minute: i64,
@@ -158,6 +163,8 @@ pub struct Progress {
     pub oldest_ms: Option<i64>,
     /// When the committed offset last advanced, if it did since the broker became the master.
     pub advanced_ms: Option<i64>,
+    /// The time of a reset within [`RESET_MS`], if the group pulls, has a lag, and has received nothing since.
+    pub reset_ms: Option<i64>,
 }
 
 impl Progress {
@@ -171,6 +178,7 @@ impl Progress {
         self.stuck_queues += other.stuck_queues;
         self.oldest_ms = self.oldest_ms.into_iter().chain(other.oldest_ms).min();
         self.advanced_ms = self.advanced_ms.max(other.advanced_ms);
+        self.reset_ms = self.reset_ms.max(other.reset_ms);
     }
 }
 
@@ -261,4 +269,30 @@ pub struct InFlightList {
     pub total: i64,
     /// For one selected message in a queue that the group pops: whether it was acknowledged or skipped.
     pub acknowledged: Option<bool>,
+    /// For one selected message: how the group last moved over it, if the broker has a record of that.
+    pub passage: Option<Passage>,
+    /// The selected message lies before the end of the last answer to a pull, and no reset has followed.
+    pub pulled: bool,
+    /// A consumer has changed the invisible time of the selected message. A renewal by the proxy does not count.
+    pub postponed: bool,
+    /// The invisible time of the selected message has ended.
+    pub expired: bool,
+}
+
+/// How a group moved over a range of a queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Passage {
+    /// The broker delivered all messages.
+    All,
+    /// The broker delivered the messages that have one of these tags.
+    Tags(Box<str>),
+    /// The broker delivered the messages that match this SQL92 expression.
+    Sql(Box<str>),
+    /// The filter was too long to be recorded.
+    LongFilter,
+    /// The broker used the subscription of another member, so the receiver may have dropped messages.
+    OtherSubscription,
+    /// A reset moved the group's offset over the range.
+    Reset,
 }
