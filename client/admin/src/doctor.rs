@@ -137,6 +137,13 @@ impl Admin {
         findings.extend(events::missing_rules(rules, of_groups.has_readers));
         findings.extend(of_groups.findings.into_iter().chain(dead.1));
         checkup.group_dead_letters = dead.0;
+        for (subject, missing) in [
+            ("groups", &of_groups.missing),
+            ("dead letters", &dead.2),
+            ("replicas and proxies", &health.missing),
+        ] {
+            findings.extend(unanswered(subject, missing, &reports));
+        }
         checkup.missing = health.missing;
         let health: Vec<_> =
             health.found.into_iter().filter_map(|(master, it)| Some((master.name, it?))).collect();
@@ -153,6 +160,16 @@ impl Admin {
         checkup.brokers = conditions(&info, &reports, findings);
         checkup
     }
+}
+
+/// The warnings for masters that are running and failed to answer one check. Other masters have their own findings.
+fn unanswered(subject: &str, missing: &[MissingBroker], reports: &[BrokerReport]) -> Vec<Finding> {
+    let is_running = |it: &&MissingBroker| {
+        reports.iter().any(|report| report.is_master && report.name == it.broker)
+    };
+    let warning =
+        |it: &MissingBroker| Finding::unchecked(&format!("{subject} of {}", it.broker), &it.error);
+    missing.iter().filter(is_running).map(warning).collect()
 }
 
 /// Queries all brokers at once, and checks each of them and their controllers. Also returns the controllers' certificates.
@@ -241,7 +258,7 @@ fn conditions(
     all
 }
 
-/// Checks that every nameserver answers, and that all know the same brokers. Returns the first one's list of brokers.
+/// Checks that every nameserver answers, and that all know the same brokers. Returns the longest list of brokers.
 async fn nameservers(cluster: &Cluster, findings: &mut Vec<Finding>) -> ClusterInfo {
     let mut known = Vec::new();
     let ask = |address: String| async move {
@@ -271,6 +288,8 @@ async fn nameservers(cluster: &Cluster, findings: &mut Vec<Finding>) -> ClusterI
             }
         }
     }
+    // A nameserver that has just started knows no brokers yet.
+    known.sort_by_key(|(_, it)| std::cmp::Reverse(it.broker_addr_table.len()));
     let Some((first, info)) = known.first().cloned() else { return ClusterInfo::default() };
     let names =
         |info: &ClusterInfo| info.broker_addr_table.keys().cloned().collect::<BTreeSet<_>>();
@@ -358,8 +377,14 @@ async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Opti
             let (round_trip, received_ms) = (started.elapsed(), clock::now_ms());
             let message =
                 format!("the broker answers at {address} in {} ms", round_trip.as_millis());
-            let settings =
-                cluster.settings(&address, RequestCode::GetBrokerConfig).await.unwrap_or_default();
+            let (finding, settings) =
+                match cluster.settings(&address, RequestCode::GetBrokerConfig).await {
+                    Ok(settings) => (Finding::ok(subject, message), settings),
+                    Err(error) => (
+                        Finding::unchecked(&format!("settings of {address}"), &error),
+                        BTreeMap::new(),
+                    ),
+                };
             let is_master = id == 0;
             let report = BrokerReport {
                 name,
@@ -370,7 +395,7 @@ async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Opti
                 received_ms,
                 round_trip,
             };
-            (Finding::ok(subject, message), Some(report))
+            (finding, Some(report))
         }
         Err(error) => {
             let message = match error.kind() {
@@ -463,7 +488,8 @@ fn is_per_broker(key: &str) -> bool {
 }
 
 fn settings_that_differ(reports: &[BrokerReport]) -> Option<Finding> {
-    let [first, rest @ ..] = reports else { return None };
+    let reports = Vec::from_iter(reports.iter().filter(|it| !it.settings.is_empty()));
+    let [first, rest @ ..] = &reports[..] else { return None };
     let keys: BTreeSet<&String> = reports.iter().flat_map(|it| it.settings.keys()).collect();
     let differ = |key: &&String| {
         !is_per_broker(key)
@@ -533,7 +559,7 @@ fn safety(info: &ClusterInfo, reports: &[BrokerReport]) -> Vec<Finding> {
             );
             findings.push(finding.coded(Code::MasterWaitsForNoSlave, json!({"broker": it.name})));
         }
-        if alone && unflushed {
+        if alone && unflushed && it.is_master {
             let message = "the broker acknowledges messages before they are on disk and has no replica, so a power failure can lose messages";
             findings.push(
                 Finding::warning(
@@ -651,7 +677,7 @@ mod tests {
         let mut two = one.clone();
         two.settings.insert("brokerName".to_owned(), "b".to_owned());
         assert_eq!(
-            settings_that_differ(&[one.clone(), two.clone()]).unwrap().severity,
+            settings_that_differ(&[one.clone(), two.clone(), broker(&[])]).unwrap().severity,
             Severity::Ok
         );
         two.settings.insert("fileReservedTime".to_owned(), "48".to_owned());

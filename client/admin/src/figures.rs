@@ -14,7 +14,6 @@ mod table;
 mod topic;
 mod volume;
 
-pub(crate) use cause::RESET_MS;
 pub use details::*;
 pub use find::MessageMatches;
 pub use group::InFlight;

@@ -13,30 +13,6 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
 
-/// The newest changes that are searched for resets.
-const CHANGES_READ_MAX: usize = 5000;
-
-/// A reset of the offsets of a group in some queues of a topic.
-#[derive(Debug)]
-pub(crate) struct Reset {
-    pub group: String,
-    pub topic: String,
-    /// The time on the broker.
-    pub time_ms: i64,
-}
-
-impl Reset {
-    fn of(change: &ChangeRecord) -> Option<Self> {
-        let is_reset = change.operation == format!("{:?}", RequestCode::InvokeBrokerToResetOffset);
-        if !is_reset || change.outcome != ChangeRecord::DONE {
-            return None;
-        }
-        let field = |name| change.object.split(' ').find_map(|it| it.strip_prefix(name));
-        let (group, topic) = (field("group=")?.to_owned(), field("topic=")?.to_owned());
-        Some(Self { group, topic, time_ms: change.time_ms })
-    }
-}
-
 impl Cluster {
     pub async fn history_at(
         &self,
@@ -55,13 +31,6 @@ impl Cluster {
     ) -> Result<Option<Vec<ChangeRecord>>, Error> {
         let body = serde_json::to_vec(request).unwrap_or_default();
         self.optional_request(address, RequestCode::ReadChanges, body).await
-    }
-
-    /// The resets of offsets on a master since `from_ms`. The list is empty if the broker does not report its changes.
-    pub(crate) async fn resets_at(&self, address: &str, from_ms: i64) -> Vec<Reset> {
-        let request = ChangesRequest { from_ms, to_ms: i64::MAX, limit: CHANGES_READ_MAX };
-        let changes = self.changes_at(address, &request).await.ok().flatten().unwrap_or_default();
-        changes.iter().filter_map(Reset::of).collect()
     }
 
     pub async fn health_at(&self, address: &str) -> Result<Option<BrokerHealth>, Error> {

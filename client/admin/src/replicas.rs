@@ -100,7 +100,10 @@ impl Admin {
         let settings: Vec<BrokerSettings> = settings.into_iter().flatten().collect();
         let names: Vec<&str> = info.broker_addr_table.keys().map(String::as_str).collect();
         // Without a controller's answer, the groups are shown as the nameserver knows them.
-        let states = sync_states(cluster, &controller_addresses(&settings), &names).await;
+        let controllers = controller_addresses(&settings);
+        let states = sync_states(cluster, &controllers, &names).await;
+        let error = states.as_ref().err().filter(|_| !controllers.is_empty());
+        let unknown = error.map(|it| format!("stopped replicas were not checked: {it}"));
         let (states, mut differences) = (states.unwrap_or_default(), differing_keys(&settings));
         for group in &mut groups {
             if let Some(state) = states.get(&group.name) {
@@ -108,6 +111,11 @@ impl Admin {
             }
             group.differences = differences.remove(&group.name).unwrap_or_default();
             group.state = group.worst_state();
+            if let Some(master) =
+                group.replicas.iter_mut().find(|it| it.master && it.problem.is_none())
+            {
+                master.problem.clone_from(&unknown);
+            }
         }
         Ok(groups)
     }

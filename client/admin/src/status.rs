@@ -14,7 +14,7 @@ use crate::servers::BrokerStatus;
 /// The number of consumer groups in a summary.
 const GROUPS_MAX: usize = 5;
 
-/// The totals leave out system topics and groups. They are absent if a broker runs RocketMQ.
+/// The totals leave out system topics and groups. They are absent if a broker runs RocketMQ, or if they cannot be read.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
@@ -50,11 +50,11 @@ impl Admin {
         let (checkup, brokers) = (Box::pin(self.checkup()), Box::pin(self.brokers()));
         let all = join5(self.figures(), checkup, brokers, self.nameservers(), self.proxy_reports());
         let (figures, checkup, brokers, nameservers, proxies) = Box::pin(all).await;
+        let is_complete = figures.as_ref().is_ok_and(|it| it.limited.is_empty());
         // A cluster without a master has no figures, and its findings say so.
         let (brokers, figures) = (brokers?, figures.unwrap_or_default());
         let topics = || figures.topics.iter().filter(|it| !it.system);
         let groups = || figures.groups.iter().filter(|it| !it.system);
-        let is_complete = figures.limited.is_empty();
         let total = |rates: Vec<f64>| {
             is_complete
                 .then(|| (rates.iter().fold(0.0, |sum, it| sum + it) * 100.0).round() / 100.0)

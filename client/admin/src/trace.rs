@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use protocol::body::{
-    FiguresPage, FiguresRequest, GroupFigures, GroupList, InFlightList, InFlightRequest,
-    MessageModel, REDRIVEN_FROM, dead_letter_index,
+    ConsumeType, FiguresPage, FiguresRequest, GroupFigures, GroupList, InFlightList,
+    InFlightRequest, MessageModel, Passage, REDRIVEN_FROM, dead_letter_index,
 };
 use protocol::header::offset::QueryConsumerOffset;
 use protocol::header::topic::QueryTopicConsumeByWho;
@@ -20,22 +20,22 @@ use crate::cluster::{Cluster, Master, body};
 use crate::dead_letters;
 use crate::error::{Error, ErrorKind};
 use crate::handle::{Admin, Partial};
-use crate::history::Reset;
 use crate::locate::{Located, PATIENCE, brokers_of};
 use crate::message::Message;
 
 /// The most groups in one trace, and the number that are read at the same time.
 pub const GROUPS_MAX: usize = 200;
 const GROUPS_IN_FLIGHT: usize = 16;
-/// The brokers' counter of the messages that a group has received from a topic.
-const DELIVERIES: &str = "GROUP_GET_NUMS";
 
-// The reasons why it is not known that a group has consumed a message.
-const DIFFERENT_FILTERS: &str = "the members have different subscriptions";
-const UNKNOWN_FILTERS: &str = "the broker does not report the subscription of each member";
-const RESET: &str = "the group's offsets were reset after the message was stored";
-const NO_DELIVERY: &str =
-    "the broker's delivery counts of the last day do not show that it was delivered";
+// The observations that explain an uncertain state.
+const DIFFERENT_FILTERS: &str = "the members have or had different subscriptions";
+const UNKNOWN_FILTER: &str = "the filter with which the group read it is unknown";
+const RESET: &str = "a reset moved the group's offset past it";
+const NO_DELIVERY: &str = "the broker has no record of its delivery";
+const UNKNOWN_RETRIES: &str = "it was delivered, but its retries could not be looked up";
+const UNCOMMITTED: &str = "it was delivered, and the committed offset has not passed it";
+const POSTPONED: &str = "the consumer changed its invisible time, to retry it or to gain time";
+const EXPIRED: &str = "its invisible time ended without an acknowledgement";
 
 /// The state of a message in a group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -81,6 +81,39 @@ pub struct GroupTrace {
     pub ahead: Option<i64>,
     pub next_attempt_ms: Option<i64>,
     pub steps: Vec<Step>,
+}
+
+impl GroupTrace {
+    fn with(self, state: Result<State, Error>) -> Self {
+        match state {
+            Ok(state) => Self { state, ..self },
+            Err(error) => Self { state: State::Unknown, detail: Some(error.to_string()), ..self },
+        }
+    }
+
+    fn because(&mut self, detail: &str, state: State) -> State {
+        self.detail = Some(detail.to_owned());
+        state
+    }
+
+    /// The state of a message that the group has moved past, by the broker's record of how it did.
+    fn passed(&mut self, passage: Option<Passage>, message: &Message) -> State {
+        let is_sql = matches!(passage, Some(Passage::Sql(_)));
+        match passage {
+            Some(Passage::All) => State::Consumed,
+            Some(Passage::Tags(filter) | Passage::Sql(filter)) => {
+                match accepts(&filter, is_sql, message) {
+                    Some(true) => self.because(&filter, State::Consumed),
+                    Some(false) => self.because(&filter, State::Filtered),
+                    None => self.because(UNKNOWN_FILTER, State::Passed),
+                }
+            }
+            Some(Passage::LongFilter) => self.because(UNKNOWN_FILTER, State::Passed),
+            Some(Passage::OtherSubscription) => self.because(DIFFERENT_FILTERS, State::Passed),
+            Some(Passage::Reset) => self.because(RESET, State::Passed),
+            None => self.because(NO_DELIVERY, State::Passed),
+        }
+    }
 }
 
 /// The group that owns a retry or dead-letter topic.
@@ -130,19 +163,32 @@ impl Admin {
             result.warnings.push(format!("only {GROUPS_MAX} of {} groups are shown", groups.len()));
         }
         let id = message.unique_id().unwrap_or_default();
-        let resets = Box::pin(cluster.resets_at(&broker.address, message.store_timestamp)).await;
-        let mut tracer =
-            Tracer { cluster: &cluster, located, resets, brokers: Vec::new(), timers: Vec::new() };
+        let mut tracer = Tracer {
+            cluster: &cluster,
+            located,
+            knows_retries: !id.is_empty(),
+            brokers: Vec::new(),
+            timers: Vec::new(),
+        };
+        // A consumer stores a retry before it moves on. Reading in the opposite order cannot mistake a failure for a success.
+        let mut reads = Vec::new();
+        for group in groups.into_iter().take(GROUPS_MAX) {
+            reads.push(tracer.of_original(group));
+        }
+        let originals: Vec<_> = stream::iter(reads).buffered(GROUPS_IN_FLIGHT).collect().await;
         let brokers = brokers_of(&cluster.route(topic).await?);
         let timers = brokers.iter().map(|it| cluster.copies(&it.address, name::TIMER_TOPIC, id));
         for (timers, broker) in join_all(timers).await.into_iter().zip(brokers.clone()) {
             match timers {
                 Err(error) if error.kind() == ErrorKind::Unreachable => {
+                    tracer.knows_retries = false;
                     result
                         .warnings
                         .push(format!("the retries on {} are unknown: {error}", broker.name));
                 }
                 timers => {
+                    tracer.knows_retries &=
+                        timers.as_ref().err().is_none_or(|it| it.kind() == ErrorKind::NotFound);
                     let located = |message| Located { broker: broker.clone(), message };
                     tracer.timers.extend(timers.unwrap_or_default().into_iter().map(located));
                     tracer.brokers.push(broker);
@@ -150,8 +196,8 @@ impl Admin {
             }
         }
         let mut traces = Vec::new();
-        for group in groups.into_iter().take(GROUPS_MAX) {
-            traces.push(tracer.trace(group));
+        for original in originals {
+            traces.push(tracer.with_copies(original));
         }
         result.value = stream::iter(traces).buffered(GROUPS_IN_FLIGHT).collect().await;
         Ok(result)
@@ -161,31 +207,39 @@ impl Admin {
 struct Tracer<'a> {
     cluster: &'a Cluster,
     located: &'a Located,
-    /// The resets on the message's broker since it was stored.
-    resets: Vec<Reset>,
+    /// Whether all retries of the message can be found.
+    knows_retries: bool,
     brokers: Vec<Master>,
     /// The copies of the message that were stored for a later delivery to any group.
     timers: Vec<Located>,
 }
 
 impl Tracer<'_> {
-    async fn trace(&self, group: String) -> GroupTrace {
+    async fn of_original(&self, group: String) -> GroupTrace {
         let mut trace = GroupTrace { group, ..GroupTrace::default() };
-        match Box::pin(self.state(&mut trace)).await {
-            Ok(state) => trace.state = state,
-            Err(error) => trace.detail = Some(error.to_string()),
-        }
-        trace
+        let state = Box::pin(self.state_of_original(&mut trace)).await;
+        trace.with(state)
     }
 
-    async fn state(&self, trace: &mut GroupTrace) -> Result<State, Error> {
+    async fn with_copies(&self, mut trace: GroupTrace) -> GroupTrace {
+        match Box::pin(self.state_of_copies(&mut trace)).await {
+            Ok(State::Consumed) if !self.knows_retries => {
+                trace.state = trace.because(UNKNOWN_RETRIES, State::Passed);
+                trace
+            }
+            state => trace.with(state),
+        }
+    }
+
+    async fn state_of_copies(&self, trace: &mut GroupTrace) -> Result<State, Error> {
         let copies = self.copies(&trace.group).await?;
+        let Some(last @ Located { broker, message }) = copies.last() else {
+            return Ok(trace.state);
+        };
+        (trace.detail, trace.ahead, trace.next_attempt_ms) = (None, None, None);
         trace.steps = copies.iter().map(|copy| step(&copy.message)).collect();
         // A delayed retry is stored again when it would outlive its log file.
         trace.steps.dedup_by_key(|step| (step.kind, step.attempt));
-        let Some(last @ Located { broker, message }) = copies.last() else {
-            return self.state_of_original(trace).await;
-        };
         Ok(match step(message).kind {
             StepKind::Dead => {
                 let (pending, _) =
@@ -199,7 +253,7 @@ impl Tracer<'_> {
                 State::Retrying
             }
             _ if self.committed(&trace.group, last).await? > Some(message.queue_offset) => {
-                State::Consumed
+                trace.passed(self.in_flight(&trace.group, last).await?.passage, message)
             }
             _ => State::Retrying,
         })
@@ -235,78 +289,60 @@ impl Tracer<'_> {
                 Err(Error::Refused { .. }) => None,
                 members => Some(members?),
             };
-        let figures = self.figures(&trace.group).await?;
-        let filter = members.as_ref().and_then(|it| it.subscription_table.get(&message.topic));
-        let filter = match filter {
-            Some(it) => Some((it.sub_string.trim().to_owned(), it.expression_type == "SQL92")),
-            None => figures.as_ref().and_then(|it| filter_of_pops(it, &message.topic)),
-        };
-        // The broker reports the filter of one member, which need not be the member that has the queue.
-        let doubt = match &figures {
-            Some(it) => it.subscriptions_differ.then_some(DIFFERENT_FILTERS),
-            None => {
-                members.as_ref().filter(|it| it.connection_set.len() > 1).map(|_| UNKNOWN_FILTERS)
-            }
-        };
-        let filter = filter.filter(|_| doubt.is_none());
-        let accepts = filter.as_ref().and_then(|(text, is_sql)| accepts(text, *is_sql, message));
-        let filter = filter.map(|(text, _)| text).filter(|it| !matches!(&**it, "" | "*"));
-        let takes_all = filter.is_none();
-        trace.detail = filter.or_else(|| doubt.map(str::to_owned));
-        if accepts == Some(false) {
-            return Ok(State::Filtered);
-        }
-        if members.is_some_and(|it| it.message_model == MessageModel::Broadcasting) {
+        if members.as_ref().is_some_and(|it| it.message_model == MessageModel::Broadcasting) {
             return Ok(State::Broadcast);
         }
-        let in_flight = self.in_flight(&trace.group).await?;
-        if let Some(popped) = in_flight.messages.first() {
+        let figures = self.figures(&trace.group).await?;
+        let differ = figures.as_ref().map(|it| it.subscriptions_differ);
+        let committed = self.committed(&trace.group, self.located).await?;
+        let record = self.in_flight(&trace.group, self.located).await?;
+        if let Some(popped) = record.messages.first() {
             let step = |at_ms| Step { at_ms, kind: StepKind::Received, attempt: popped.attempts };
             trace.steps.extend(popped.delivered_ms.map(step));
             trace.next_attempt_ms = popped.visible_ms;
-            return Ok(if popped.attempts > Some(1) { State::Retrying } else { State::InFlight });
+            // A push consumer changes the invisible time only to give a message back.
+            let pushes = members.is_some_and(|it| it.consume_type == ConsumeType::Passively);
+            return Ok(match record.postponed {
+                _ if record.expired => trace.because(EXPIRED, State::Retrying),
+                _ if popped.attempts > Some(1) => State::Retrying,
+                true if pushes => State::Retrying,
+                true => trace.because(POSTPONED, State::InFlight),
+                false => State::InFlight,
+            });
         }
-        let committed = self.committed(&trace.group, self.located).await?;
-        if in_flight.acknowledged != Some(true) && committed <= Some(message.queue_offset) {
-            trace.ahead = committed.map(|offset| message.queue_offset - offset);
-            return Ok(State::Waiting);
+        let is_past = record.acknowledged == Some(true) || committed > Some(message.queue_offset);
+        let is_pulled = record.pulled && members.is_some() && record.passage.is_some();
+        if is_past || is_pulled {
+            return Ok(match trace.passed(record.passage, message) {
+                State::Consumed if !is_past => trace.because(UNCOMMITTED, State::InFlight),
+                State::Passed if !is_past => State::InFlight,
+                // A client that pulls applies its own tags once more.
+                State::Consumed if record.pulled && differ == Some(true) => {
+                    trace.because(DIFFERENT_FILTERS, State::Passed)
+                }
+                state => state,
+            });
         }
-        if accepts.is_none() {
-            return Ok(State::Passed);
-        }
-        // Without a filter, a group that received this message has also received all that it has passed since.
-        let passed = committed.filter(|_| takes_all).map_or(1, |it| it - message.queue_offset);
-        let Some(doubt) = self.doubt_of_delivery(&trace.group, passed.max(1)).await? else {
-            return Ok(State::Consumed);
+        let filter = match members.as_ref().and_then(|it| it.subscription_table.get(&message.topic))
+        {
+            Some(it) => Some((it.sub_string.trim().to_owned(), it.expression_type == "SQL92")),
+            None => figures.as_ref().and_then(|it| filter_of_pops(it, &message.topic)),
         };
-        trace.detail = Some(doubt.to_owned());
-        Ok(State::Passed)
+        // The broker reports the filter of one member, which need not be the member that will get the message.
+        let may_differ =
+            differ.unwrap_or_else(|| members.is_some_and(|it| it.connection_set.len() > 1));
+        if let Some((text, is_sql)) = filter
+            && !may_differ
+            && accepts(&text, is_sql, message) == Some(false)
+        {
+            return Ok(trace.because(&text, State::Filtered));
+        }
+        trace.ahead = committed.map(|offset| message.queue_offset - offset);
+        Ok(State::Waiting)
     }
 
-    /// The reason why a group may have moved past the message without receiving it. If it has received the message, the
-    /// broker has delivered at least `deliveries_min` messages of the topic to it.
-    async fn doubt_of_delivery(
-        &self,
-        group: &str,
-        deliveries_min: i64,
-    ) -> Result<Option<&'static str>, Error> {
-        let Located { broker, message } = self.located;
-        if self.resets.iter().any(|it| it.group == group && it.topic == message.topic) {
-            return Ok(Some(RESET));
-        }
-        let key = format!("{}@{group}", message.topic);
-        let counts = match self.cluster.broker_stats(&broker.address, DELIVERIES, &key).await {
-            // The broker has no counter before the first delivery.
-            Err(Error::Refused { .. }) => return Ok(Some(NO_DELIVERY)),
-            counts => counts?,
-        };
-        let windows = [counts.stats_minute, counts.stats_hour, counts.stats_day];
-        let is_enough = windows.into_iter().flatten().any(|it| it.sum >= deliveries_min);
-        Ok((!is_enough).then_some(NO_DELIVERY))
-    }
-
-    async fn in_flight(&self, group: &str) -> Result<InFlightList, Error> {
-        let Located { broker, message } = self.located;
+    async fn in_flight(&self, group: &str, at: &Located) -> Result<InFlightList, Error> {
+        let Located { broker, message } = at;
         let request = InFlightRequest {
             group: group.to_owned(),
             topic: Some(message.topic.clone()),
@@ -372,4 +408,17 @@ fn accepts(filter: &str, is_sql: bool, message: &Message) -> Option<bool> {
         return Some(Sql::parse(filter).ok()?.wants(&message.encoded_properties()));
     }
     Some(crate::pull::has_tag(message, filter))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_request_leaves_the_state_unknown() {
+        let consumed = GroupTrace::default().with(Ok(State::Consumed));
+        assert_eq!(consumed.state, State::Consumed);
+        let failed = consumed.with(Err(Error::NoNameserver));
+        assert!(failed.state == State::Unknown && failed.detail.is_some(), "{failed:?}");
+    }
 }

@@ -23,6 +23,10 @@ await cluster.cli(["group", "create", "shipping", "--ordered", "true", "--retrie
 await cluster.cli(["pub", "parcels", "--order-by", "a", "--key", "parcel-7", '{"address":null}']);
 await cluster.cli(["pub", "parcels", "--order-by", "a"], "good\n".repeat(4));
 await cluster.api("POST", "/v1/groups/shipping/reset", { topic: "parcels", to: "start" });
+// This group holds a message without order, which is no reason to skip it.
+await cluster.cli(["group", "create", "labels"]);
+await cluster.api("POST", "/v1/groups/labels/reset", { topic: "parcels", to: "start" });
+await cluster.api("POST", "/v1/groups/labels/receive?topic=parcels&max=5&waitMs=5000&invisibleMs=3600000");
 let consuming = true;
 const consumer = (async () => {
   while (consuming) {
@@ -157,4 +161,12 @@ test("a stuck group shows the message that blocks it, which can be skipped", asy
   await tab.click("Skip");
   await until("an empty queue", async () => (await cluster.api("GET", "/v1/groups/shipping")).lag === 0);
   await tab.gone("A failing message blocks");
+});
+
+test("a message that is only unacknowledged is shown without the offer to skip it", async (t) => {
+  const tab = await open(t, cluster, "#/groups/labels");
+  await tab.see("The consumer may be busy with other messages");
+  await tab.see("parcel-7");
+  await tab.gone("Skip this message");
+  await tab.audit("group-unacknowledged");
 });

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use admin::Admin;
-use admin::doctor::{Finding, Remedy, Severity};
+use admin::doctor::{Finding, FindingCode as Code, Remedy, Severity};
 use remoting::clock;
+use serde_json::json;
 
 use crate::failure::{Exit, Failure};
 use crate::manage::common::Common;
@@ -41,7 +42,10 @@ pub async fn run(
             let message =
                 "this command connects with TLS, but without `--trust` accepts any server";
             let advice = "add --trust FILE, or set it in the context";
-            findings.push(Finding::warning("TLS of the command line", message, advice));
+            findings.push(
+                Finding::warning("TLS of the command line", message, advice)
+                    .coded(Code::TlsUnverified, json!({"client": "ferromq"})),
+            );
         }
         findings.extend(disk.as_deref().map(measure).transpose()?);
         findings.sort_by_key(|it| std::cmp::Reverse(it.severity));
@@ -70,14 +74,12 @@ fn command_for(remedy: &Remedy) -> String {
         Remedy::CompareSettings => "`ferromq broker config ADDRESS KEY`".to_owned(),
         Remedy::ShowSyncStateSet => "`ferromq admin getSyncStateSet`".to_owned(),
         Remedy::ResumeBroker(name) => format!("`ferromq broker resume {name}`"),
-        Remedy::DeleteGroup(name) => format!("`ferromq group delete {name}`"),
     }
 }
 
 /// Writes and syncs small blocks, as a broker with `SYNC_FLUSH` does.
 fn measure(folder: &Path) -> Result<Finding, Failure> {
     const WRITES: usize = 100;
-    const SLOW: Duration = Duration::from_millis(10);
     let with_path =
         |error: std::io::Error| Failure::Wrong(format!("{}: {error}", folder.display()));
     let path = folder.join(format!(".ferromq-doctor-{}", std::process::id()));
@@ -97,7 +99,11 @@ fn measure(folder: &Path) -> Result<Finding, Failure> {
     std::fs::remove_file(&path)?;
     written.map_err(with_path)?;
     times.sort();
-    let (median, worst) = (times[WRITES / 2], times[WRITES - 1]);
+    Ok(of_sync_times(folder, times[WRITES / 2], times[WRITES - 1]))
+}
+
+fn of_sync_times(folder: &Path, median: Duration, worst: Duration) -> Finding {
+    const SLOW: Duration = Duration::from_millis(10);
     let message = format!(
         "syncs 4 KiB in {:.1} ms (median), {:.1} ms at most",
         median.as_secs_f64() * 1e3,
@@ -106,16 +112,26 @@ fn measure(folder: &Path) -> Result<Finding, Failure> {
     let subject = format!("disk at {}", folder.display());
     let advice =
         "use a faster disk for the commit log; with SYNC_FLUSH, every send waits this long";
-    Ok(if median < SLOW {
+    if median < SLOW {
         Finding::ok(subject, message)
     } else {
-        Finding::warning(subject, message, advice)
-    })
+        let values =
+            json!({"folder": folder.display().to_string(), "syncMs": median.as_secs_f64() * 1e3});
+        Finding::warning(subject, message, advice).coded(Code::DiskSlow, values)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_slow_sync_does_not_make_a_disk_slow() {
+        let code = |ms| {
+            of_sync_times(Path::new("d"), Duration::from_millis(ms), Duration::from_secs(1)).code
+        };
+        assert_eq!([code(9), code(10)], [Code::Other, Code::DiskSlow]);
+    }
 
     #[test]
     fn a_disk_is_measured_and_left_clean() {

@@ -86,7 +86,7 @@ pub(super) fn dead_letters(
         *is_new |= letters.age_ms < NEW_DEAD_LETTER_MS;
     }
     for (bus, (count, _)) in buses.iter().filter(|(_, (_, is_new))| *is_new) {
-        let message = format!("the rules of the bus have {count} new dead letters");
+        let message = format!("the rules of the bus have {count} dead letters");
         let advice = "read the errors of the dead letters, fix the cause, and redrive them";
         let finding = Finding::warning(format!("bus {bus}"), message, advice);
         findings.push(finding.coded(Code::RuleDeadLetters, json!({"bus": bus, "count": count})));
@@ -140,6 +140,10 @@ pub fn flow_finding(flow: &Value) -> Option<Finding> {
             Finding::warning(subject, format!("has {dead} dead letters"), &advice)
                 .coded(Code::FlowDeadLetters, json!({"flow": name, "count": dead}))
         }
+        _ if status.get("deadLetters").is_some_and(Value::is_null) => {
+            Finding::unchecked(&format!("dead letters of {name}"), &"they could not be read")
+                .coded(Code::NotChecked, json!({"flow": name}))
+        }
         _ => return None,
     })
 }
@@ -154,6 +158,7 @@ mod tests {
             (json!({"state": "running", "lagSeconds": 59}), None),
             (json!({"state": "running", "lagSeconds": 61}), Some(Code::FlowBehind)),
             (json!({"state": "running", "deadLetters": 1}), Some(Code::FlowDeadLetters)),
+            (json!({"state": "running", "deadLetters": null}), Some(Code::NotChecked)),
             (json!({"state": "starting"}), Some(Code::FlowUnassigned)),
             (json!({"state": "paused"}), Some(Code::FlowPaused)),
             (json!({"state": "paused", "sourceLog": {"warning": "x"}}), Some(Code::FlowSourceLog)),

@@ -1,10 +1,11 @@
 //! The result of a check, with a code and values from which a user interface can write its own sentence.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -45,7 +46,6 @@ pub enum Remedy {
     CompareSettings,
     ShowSyncStateSet,
     ResumeBroker(String),
-    DeleteGroup(String),
 }
 
 impl Finding {
@@ -57,6 +57,14 @@ impl Finding {
         let (subject, message, advice) = (subject.into(), message.into(), advice.to_owned());
         let (code, values) = (FindingCode::Other, BTreeMap::new());
         Self { severity: Severity::Warning, subject, message, advice, remedy: None, code, values }
+    }
+
+    /// The warning that a check could not be made, so that the lack of a finding is not taken for health.
+    pub fn unchecked(subject: &str, error: &dyn Display) -> Self {
+        let advice =
+            "remove the cause of the error and check again; until then, problems can go unnoticed";
+        Self::warning(subject, format!("were not checked: {error}"), advice)
+            .coded(FindingCode::NotChecked, json!({"subject": subject, "error": error.to_string()}))
     }
 
     pub(super) fn problem(
@@ -72,7 +80,7 @@ impl Finding {
     }
 
     /// Sets the code, and adds the fields of the JSON object `values`.
-    pub(super) fn coded(mut self, code: FindingCode, values: Value) -> Self {
+    pub fn coded(mut self, code: FindingCode, values: Value) -> Self {
         if let Value::Object(values) = values {
             self.values.extend(values);
         }
@@ -131,13 +139,15 @@ pub enum FindingCode {
     /// `servers`, `file` (empty if unknown), `subject`, `expiresMs`, `days` (since then)
     CertificateExpired,
     RulesMissing,
-    /// `group`, `lag`
+    /// `group`, `lag`, and `topic` if the group has consumers of other topics
     GroupWithoutMembers,
     /// `group`, `topic`, `lag`, `waitMs`, `rateIn`, `rateOut`
     GroupFallingBehind,
     /// `group`, `topic`, `stuckQueues`, `queues`, `lag`, `waitMs`; if known, `broker`, `queue`, `offset`, `attempts`,
-    /// `stuckMs`, and `blocked` (a consumer has received that message and not acknowledged it)
+    /// `stuckMs`, and `blocked` (a consumer is known to fail or hang on that message)
     GroupStuck,
+    /// `group`, `topic`, `lag`, `waitMs`
+    GroupCannotRead,
     /// `group`, `topic`, `lag`, `waitMs`
     GroupLosingMessages,
     /// `group`
@@ -170,6 +180,12 @@ pub enum FindingCode {
     MirrorBehind,
     /// `mirror`, `error`
     MirrorWarning,
-    /// A check without its own code. `evidence` describes it.
+    /// `subject`, `error`
+    NotChecked,
+    /// `client`, which connects with TLS and accepts any server
+    TlsUnverified,
+    /// `folder`, `syncMs`; only from `ferromq doctor --disk`
+    DiskSlow,
+    /// A check that has passed. `evidence` describes it.
     Other,
 }

@@ -6,14 +6,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use protocol::body::{ClusterInfo, DeadLetterList};
 use protocol::header::dead_letter::GetDeadLetters;
+use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde_json::json;
 
-use super::finding::{Finding, FindingCode as Code, Remedy};
+use super::finding::{Finding, FindingCode as Code};
 use crate::cluster::{self, Cluster};
-use crate::figures::{CauseCode, GroupRow, GroupState, LagCause, RESET_MS, SubscriptionRow};
+use crate::error::{Error, ErrorKind};
+use crate::figures::{GroupRow, GroupState, LagCause, SubscriptionRow};
 use crate::handle::Admin;
-use crate::masters::ask_each;
+use crate::masters::{MissingBroker, ask_each};
 use crate::query::lag;
 
 /// Dead letters are reported until the newest of them is a day old.
@@ -26,10 +28,19 @@ pub(super) struct Checked {
     pub findings: Vec<Finding>,
     /// Whether there are groups through which rules read.
     pub has_readers: bool,
+    pub missing: Vec<MissingBroker>,
 }
 
 pub(super) async fn check(admin: &Admin, cluster: &Cluster, stock_time: Duration) -> Checked {
-    let Ok(figures) = admin.figures().await else { return Checked::default() };
+    let figures = match admin.figures().await {
+        Ok(figures) => figures,
+        Err(error) => {
+            return Checked {
+                findings: vec![Finding::unchecked("groups", &error)],
+                ..Checked::default()
+            };
+        }
+    };
     let has_readers = figures.groups.iter().any(|it| is_reader(&it.name));
     let groups: Vec<_> = figures.groups.iter().filter(|it| !it.system).collect();
     let mut lookups = Vec::new();
@@ -44,20 +55,31 @@ pub(super) async fn check(admin: &Admin, cluster: &Cluster, stock_time: Duration
     for group in &groups {
         findings.extend(of_group(group, causes.get(&group.name)));
     }
-    if findings.is_empty() && !groups.is_empty() && figures.limited.is_empty() {
+    let is_complete = figures.limited.is_empty() && figures.missing.is_empty();
+    if findings.is_empty() && !groups.is_empty() && is_complete {
         findings.push(Finding::ok("groups", format!("{} groups have no problem", groups.len())));
     }
     if figures.missing.is_empty() {
         let unknown: Vec<_> =
             groups.iter().filter(|it| it.lag.state == GroupState::Unknown).collect();
+        let mut failure = None;
         let checking = async {
             for group in unknown {
-                findings.extend(on_stock_brokers(cluster, &group.name).await);
+                match on_stock_brokers(cluster, &group.name).await {
+                    Ok(finding) => findings.extend(finding),
+                    // A group that has never had a consumer has no route.
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) if error.is(ReplyCode::BroadcastConsumption) => {}
+                    Err(error) => failure = Some(error.to_string()),
+                }
             }
         };
-        let _ = tokio::time::timeout(stock_time, checking).await;
+        if tokio::time::timeout(stock_time, checking).await.is_err() {
+            failure = Some("the time ran out; `ferromq doctor` checks all of them".to_owned());
+        }
+        findings.extend(failure.map(|it| Finding::unchecked("some groups", &it)));
     }
-    Checked { findings, has_readers }
+    Checked { findings, has_readers, missing: figures.missing.clone() }
 }
 
 /// The groups that begin with `EVENTBRIDGE%%` exist without any rule.
@@ -65,20 +87,34 @@ fn is_reader(group: &str) -> bool {
     group.strip_prefix("EVENTBRIDGE%").is_some_and(|bus| !bus.starts_with('%'))
 }
 
-async fn on_stock_brokers(cluster: &Cluster, group: &str) -> Option<Finding> {
-    let behind: i64 =
-        cluster.progress(group, None).await.ok()?.offset_table.values().map(lag).sum();
-    let is_idle = behind > 0 && cluster.consumer_connection(group, None).await.is_err();
-    is_idle.then(|| without_members(group, behind))
+async fn on_stock_brokers(cluster: &Cluster, group: &str) -> Result<Option<Finding>, Error> {
+    let progress = cluster.progress(group, None).await?;
+    let behind: i64 = progress.offset_table.values().map(lag).sum();
+    // RocketMQ's brokers do not know gRPC consumers, but they count their deliveries.
+    if behind <= 0 || progress.consume_tps > 0.0 {
+        return Ok(None);
+    }
+    match cluster.consumer_connection(group, None).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Ok(Some(without_members(group, behind, None)))
+        }
+        members => members.map(|_| None),
+    }
 }
 
-fn without_members(group: &str, lag: i64) -> Finding {
-    let message =
-        format!("the group has {lag} unread messages, and no consumer is connected to a broker");
-    let advice = "start the group's consumers, or delete the group if it is no longer needed; ignore this warning if the consumers use RocketMQ's own proxy";
+/// `topic` is given if the group has consumers of other topics. Nothing shows that a group is obsolete, so the advice is
+/// never to delete it.
+fn without_members(group: &str, lag: i64, topic: Option<&str>) -> Finding {
+    let mut values = json!({"group": group, "lag": lag});
+    let message = if let Some(topic) = topic {
+        values["topic"] = topic.into();
+        format!("the group has {lag} unread messages in {topic}, which none of its consumers reads")
+    } else {
+        format!("the group has {lag} unread messages, and no consumer is connected to a broker")
+    };
+    let advice = "start a consumer if the messages are needed; ignore this warning if the consumers use RocketMQ's own proxy, or run at the source of a mirror";
     Finding::warning(format!("group {group}"), message, advice)
-        .coded(Code::GroupWithoutMembers, json!({"group": group, "lag": lag}))
-        .with(Remedy::DeleteGroup(group.to_owned()))
+        .coded(Code::GroupWithoutMembers, values)
 }
 
 fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
@@ -88,14 +124,12 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
         group.subscriptions.iter().filter(|it| wanted(it)).max_by_key(|it| it.lag.wait_ms)
     };
     let values = |it: &SubscriptionRow| json!({"group": name, "topic": it.topic, "lag": it.lag.lag, "waitMs": it.lag.wait_ms});
-    if group.lag.state == GroupState::NoMembers {
-        findings.push(without_members(name, group.lag.lag.unwrap_or(0)));
+    if let Some(it) = worst(&|it| it.lag.state == GroupState::NoMembers) {
+        let (lag, topic) =
+            if group.active { (it.lag, Some(&*it.topic)) } else { (group.lag, None) };
+        findings.push(without_members(name, lag.lag.unwrap_or(0), topic));
     }
-    let follows_reset = |subscription: &SubscriptionRow| {
-        let cause = cause.filter(|it| it.topic.as_ref() == Some(&subscription.topic));
-        cause.and_then(|it| it.since_reset_ms).is_some_and(|it| it < RESET_MS)
-    };
-    if let Some(it) = worst(&|it| it.lag.state == GroupState::Stuck && !follows_reset(it)) {
+    if let Some(it) = worst(&|it| it.lag.state == GroupState::Stuck) {
         findings.push(stuck(subject(), it, cause).coded(Code::GroupStuck, values(it)));
     }
     if let Some(it) = worst(&|it| it.lag.state == GroupState::FallingBehind) {
@@ -110,6 +144,13 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
         let advice = "add consumers, or queues if each consumer already has one, or make the consumers faster";
         findings.push(
             Finding::warning(subject(), message, advice).coded(Code::GroupFallingBehind, values),
+        );
+    }
+    if let Some(it) = worst(&|it| it.unreadable && it.lag.state == GroupState::Behind) {
+        let message = format!("the group may not read {}; {}", it.topic, backlog(it));
+        let advice = "allow reading in the settings of the topic, its brokers and the group";
+        findings.push(
+            Finding::warning(subject(), message, advice).coded(Code::GroupCannotRead, values(it)),
         );
     }
     // The oldest unread message has reached nine tenths of the retention time.
@@ -157,8 +198,7 @@ fn stuck(subject: String, subscription: &SubscriptionRow, cause: Option<&LagCaus
         && let Some(queue) = cause.queue.as_ref().filter(|it| it.topic == *topic)
         && let Some(head) = &queue.head
     {
-        let is_blocked =
-            matches!(cause.code, CauseCode::FailingMessage | CauseCode::UnacknowledgedMessage);
+        let is_blocked = cause.blocks;
         if is_blocked {
             advice = "fix the consumer that fails on the blocking message, or reset the offset to skip the message";
         }
@@ -174,19 +214,22 @@ fn stuck(subject: String, subscription: &SubscriptionRow, cause: Option<&LagCaus
     Finding::problem(subject, message, advice).coded(Code::GroupStuck, values)
 }
 
-/// Returns the number of pending dead letters of each group, and a finding for each group with new ones.
+/// Returns the number of pending dead letters of each group, a finding for each group with new ones,
+/// and the brokers that did not answer.
 pub(super) async fn dead_letters(
     cluster: &Cluster,
     info: &ClusterInfo,
-) -> (BTreeMap<String, u64>, Vec<Finding>) {
+) -> (BTreeMap<String, u64>, Vec<Finding>, Vec<MissingBroker>) {
     let answers = ask_each(info, |master| async move {
-        let (_, reply) =
-            cluster.ask(&master.address, &GetDeadLetters { consumer_group: None }).await?;
-        cluster::body::<DeadLetterList>(&reply)
-    });
+        match cluster.ask(&master.address, &GetDeadLetters { consumer_group: None }).await {
+            Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => Ok(Vec::new()),
+            answer => Ok(cluster::body::<DeadLetterList>(&answer?.1)?.groups),
+        }
+    })
+    .await;
     let (mut groups, since_ms) =
         (BTreeMap::<String, (u64, bool)>::new(), clock::now_ms() - NEW_DEAD_LETTER_MS);
-    for pending in answers.await.found.into_iter().flat_map(|(_, list)| list.groups) {
+    for pending in answers.found.into_iter().flat_map(|(_, list)| list) {
         let (count, is_new) = groups.entry(pending.group).or_default();
         *count += pending.count.unsigned_abs();
         *is_new |= pending.newest_ms.is_none_or(|it| it > since_ms);
@@ -206,5 +249,9 @@ pub(super) async fn dead_letters(
             format!("groups without a new dead letter for a day still have {old} older ones");
         findings.push(Finding::ok("dead letters", message));
     }
-    (groups.into_iter().map(|(group, (count, _))| (group, count)).collect(), findings)
+    (
+        groups.into_iter().map(|(group, (count, _))| (group, count)).collect(),
+        findings,
+        answers.missing,
+    )
 }

@@ -14,10 +14,17 @@ pub(super) async fn unregistered(
     info: &ClusterInfo,
     controllers: &[String],
 ) -> Vec<Finding> {
+    if controllers.is_empty() {
+        return Vec::new();
+    }
     let running = info.broker_addr_table.values().filter(|it| !it.broker_addrs.is_empty());
     let names = Vec::from_iter(running.map(|it| it.broker_name.as_str()));
+    let states = match sync_states(cluster, controllers, &names).await {
+        Ok(states) => states,
+        Err(error) => return vec![Finding::unchecked("stopped replicas", &error)],
+    };
     let mut findings = Vec::new();
-    for (broker, state) in sync_states(cluster, controllers, &names).await.unwrap_or_default() {
+    for (broker, state) in states {
         let Some(group) = info.broker_addr_table.get(&broker) else { continue };
         for member in state.in_sync_replicas.into_iter().chain(state.not_in_sync_replicas) {
             let ReplicaIdentity { broker_id: id, broker_address: address, .. } = member;

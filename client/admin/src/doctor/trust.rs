@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::finding::Finding;
+use super::finding::{Finding, FindingCode as Code};
 
 /// A warning about the brokers, given by name and statistics, that do not verify the servers to which they connect.
 pub(super) fn of_brokers<'a>(
@@ -17,7 +17,10 @@ pub(super) fn of_brokers<'a>(
         format!("the brokers {} connect with TLS, but trust any server", names.join(", "));
     let advice = "on all servers, set `tls.client.authServer=true` and `tls.client.trustCertPath`, and do not set \
                   `tls.test.mode.enable`";
-    (!names.is_empty()).then(|| Finding::warning("TLS of brokers", message, advice))
+    (!names.is_empty()).then(|| {
+        Finding::warning("TLS of brokers", message, advice)
+            .coded(Code::TlsUnverified, json!({"client": names.join(", ")}))
+    })
 }
 
 /// A warning for each side of an item of `GET /v1/mirrors` that uses TLS without `trust`.
@@ -30,15 +33,16 @@ pub fn unverified_sides(mirror: &Value) -> Vec<Finding> {
             "connects to the site `{site}` with TLS, but without `trust` accepts any server"
         );
         let advice = format!("set `{field}.trust` to the certificates that sign those of the site");
-        Some(Finding::warning(format!("mirror {name}"), message, &advice))
+        Some(
+            Finding::warning(format!("mirror {name}"), message, &advice)
+                .coded(Code::TlsUnverified, json!({"client": name, "mirror": name})),
+        )
     };
     ["from", "to"].into_iter().filter_map(of_side).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -7,47 +7,14 @@ use super::rows::{GroupRow, GroupState, SubscriptionRow};
 
 /// The queues are uneven if one of them has more than this percentage of the lag.
 const UNEVEN_PERCENT: i64 = 80;
-/// The time that consumers which pull get to follow a reset. Those of RocketMQ 4.x wait for ten seconds, and then for
-/// their next rebalance.
-pub(crate) const RESET_MS: i64 = 60_000;
 
-/// The last reset of a group that pulls.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct LastReset {
-    pub age_ms: i64,
-    /// A consumer is known to have received the head of the cause's queue. The brokers' count of messages in flight
-    /// does not show this, because it still includes the deliveries before the reset.
-    pub is_head_received: bool,
-}
-
-/// Whether a reset can make a healthy group that pulls look like this.
-pub(super) fn may_follow_reset(code: CauseCode) -> bool {
-    use CauseCode::{InFlight, NotReceiving, SlowConsumers, UnacknowledgedMessage, UnevenQueues};
-    matches!(code, UnacknowledgedMessage | NotReceiving | InFlight | SlowConsumers | UnevenQueues)
-}
-
-/// Replaces a cause for which [`may_follow_reset`] holds, unless there is evidence for it.
-pub(super) fn after_reset(cause: LagCause, reset: LastReset) -> LagCause {
-    let is_proven = match cause.code {
-        CauseCode::UnacknowledgedMessage => reset.is_head_received,
-        _ => reset.age_ms >= RESET_MS,
-    };
-    if is_proven {
-        return cause;
-    }
-    let text = reset_text(cause.topic.as_deref().unwrap_or_default());
-    let since_reset_ms = Some(reset.age_ms);
-    LagCause { code: CauseCode::OffsetsReset, text, queue: None, since_reset_ms, ..cause }
-}
-
-fn reset_text(topic: &str) -> String {
-    format!(
-        "The offsets in {topic} were reset. Consumers of RocketMQ 4.x need about half a minute to continue from the new offsets. If the lag does not shrink then, check the consumers."
-    )
-}
-
-/// The cause of the lag in the group's worst topic.
-pub(super) fn cause(group: &GroupRow, queues: &[GroupQueue]) -> Option<LagCause> {
+/// The cause of the lag in the group's worst topic. `is_tried` tells whether a member that consumes in order reports that
+/// it works on the head of a queue.
+pub(super) fn cause(
+    group: &GroupRow,
+    queues: &[GroupQueue],
+    is_tried: &dyn Fn(&GroupQueue) -> bool,
+) -> Option<LagCause> {
     let worst = group
         .subscriptions
         .iter()
@@ -59,19 +26,28 @@ pub(super) fn cause(group: &GroupRow, queues: &[GroupQueue]) -> Option<LagCause>
             text,
             topic: None,
             queue: None,
+            blocks: false,
             since_reset_ms: None,
         });
     }
     let subscription = worst.filter(|it| it.lag.lag > Some(0))?;
     let queues: Vec<_> = queues.iter().filter(|it| it.topic == subscription.topic).collect();
-    let (code, queue) = classify(group, subscription, &queues)?;
-    let text = text(code, subscription, queue);
+    let (code, queue) = classify(group, subscription, &queues, is_tried)?;
+    let blocks = queue.filter(|it| it.stuck_ms.is_some()).is_some_and(|it| {
+        code == CauseCode::FailingMessage
+            || code == CauseCode::UnacknowledgedMessage && is_tried(it)
+    });
+    let mut text = text(code, subscription, queue);
+    if blocks {
+        text += " Skipping the message releases those behind it.";
+    }
     Some(LagCause {
         code,
         text,
         topic: Some(subscription.topic.clone()),
         queue: queue.cloned(),
-        since_reset_ms: None,
+        blocks,
+        since_reset_ms: subscription.lag.since_reset_ms.filter(|_| code == CauseCode::OffsetsReset),
     })
 }
 
@@ -79,6 +55,7 @@ fn classify<'q>(
     group: &GroupRow,
     subscription: &SubscriptionRow,
     queues: &[&'q GroupQueue],
+    is_tried: &dyn Fn(&GroupQueue) -> bool,
 ) -> Option<(CauseCode, Option<&'q GroupQueue>)> {
     let attempts = |queue: &GroupQueue| queue.head.as_ref().and_then(|it| it.attempts).unwrap_or(0);
     let queues = queues.iter().copied();
@@ -87,8 +64,11 @@ fn classify<'q>(
     let overdue = queues.clone().filter(is_overdue).max_by_key(|it| it.wait_ms);
     let largest = queues.clone().max_by_key(|it| it.lag);
     let lag = &subscription.lag;
-    // Without order, any member that pops can help with any queue.
-    let is_shared = subscription.pops && !group.ordered;
+    // Without order, any member that pops can help with any queue. Lite topics are always ordered.
+    let is_shared =
+        subscription.pops && !group.ordered && queues.clone().all(|it| it.lite_topic.is_none());
+    let repeated = queues.clone().filter(|it| attempts(it) > 1).max_by_key(|it| it.wait_ms);
+    let of_repeated = if is_shared { CauseCode::Retries } else { CauseCode::FailingMessage };
     let is_uneven = |it: &&GroupQueue| it.lag * 100 > lag.lag.unwrap_or(0) * UNEVEN_PERCENT;
     let uneven = largest.filter(is_uneven).filter(|_| lag.queues > 1 && !is_shared);
     Some(match lag.state {
@@ -96,7 +76,8 @@ fn classify<'q>(
         GroupState::NoMembers => (CauseCode::NoMembers, None),
         GroupState::Stuck => {
             let stuck = queues.filter(|it| it.stuck_ms.is_some());
-            let queue = stuck.max_by_key(|it| (attempts(it) > 1, it.in_flight > 0, it.wait_ms));
+            let queue = stuck
+                .max_by_key(|it| (attempts(it) > 1, is_tried(it), it.in_flight > 0, it.wait_ms));
             let code = match queue {
                 Some(it) if !is_shared && attempts(it) > 1 => CauseCode::FailingMessage,
                 Some(it) if !is_shared && it.in_flight > 0 => CauseCode::UnacknowledgedMessage,
@@ -107,8 +88,10 @@ fn classify<'q>(
             };
             (code, queue)
         }
-        GroupState::Retrying => {
-            (CauseCode::Retries, queues.max_by_key(|it| (attempts(it) > 1, it.wait_ms)))
+        GroupState::Retrying if is_shared || repeated.is_some() => (of_repeated, repeated),
+        GroupState::Behind if lag.since_reset_ms.is_some() => (CauseCode::OffsetsReset, None),
+        GroupState::Behind if repeated.is_some() && lag.rate_out > lag.rate_in => {
+            (of_repeated, repeated)
         }
         GroupState::CatchingUp if is_shared && lag.lag == lag.in_flight && overdue.is_some() => {
             (CauseCode::UnacknowledgedMessage, overdue)
@@ -144,35 +127,35 @@ fn text(code: CauseCode, subscription: &SubscriptionRow, queue: Option<&GroupQue
             "The group may not read {topic}. Check the access of the topic, the permission of its brokers, and the topics that are forbidden to the group."
         ),
         CauseCode::NoMembers => {
-            format!(
-                "No consumer of the group reads {topic}. Start a consumer, or delete the group if it is obsolete."
-            )
+            format!("No consumer of the group reads {topic}. Start one if the messages are needed.")
         }
         CauseCode::FailingMessage => format!(
-            "{message} has been delivered {attempts} times and blocks the messages behind it. Fix the consumer, or skip the message."
+            "{message} has been delivered {attempts} times and blocks the messages behind it. Look for its error in the consumer's log."
         ),
         CauseCode::UnacknowledgedMessage => format!(
-            "{message} was delivered and has not been acknowledged. Check whether the consumer hangs or fails on it."
+            "{message} was delivered and has not been acknowledged. Check whether the consumer is busy, hangs or fails on it."
         ),
         CauseCode::SubscriptionsDiffer => format!(
             "Members have different subscriptions, so {place} may be assigned to a member that does not read it. Give all members the same subscriptions."
         ),
         CauseCode::NotReceiving => format!(
-            "Consumers are connected, but none requests the messages in {place}. Check whether they hang or share a client id."
+            "Consumers are connected, but none receives the waiting messages in {place}. Check whether they hang, are throttled or share a client id."
         ),
         CauseCode::Retries => format!(
-            "{message} has been delivered {attempts} times and waits for its next attempt. It blocks no other message."
+            "Messages in {place} were delivered more than once and are not acknowledged. They block no other message."
         ),
         CauseCode::UnevenQueues => format!(
             "Most of the lag is in {place}, which only one consumer can read at a time. Use more distinct order keys, or speed up that consumer."
         ),
         CauseCode::SlowConsumers => format!(
-            "{topic} receives {stored:.1} messages per second for the group, which consumes {delivered:.1}. Add consumers or speed them up."
+            "In the last minute, {topic} stored {stored:.1} messages per second and delivered {delivered:.1} to the group. If the lag does not shrink, add consumers or speed them up."
         ),
         CauseCode::InFlight => format!(
             "The whole lag in {topic} counts as delivered and is not acknowledged yet. No message is known to be overdue."
         ),
-        CauseCode::OffsetsReset => reset_text(topic),
+        CauseCode::OffsetsReset => format!(
+            "The offsets in {topic} were reset. Consumers of RocketMQ 4.x need about half a minute to continue from the new offsets. If the lag does not shrink then, check the consumers."
+        ),
         CauseCode::Backlog => format!(
             "The group is working through a backlog in {topic}. It consumes {delivered:.1} messages per second while {stored:.1} arrive."
         ),
@@ -214,7 +197,7 @@ mod tests {
             (group.ordered, group.subscriptions[0].pops) = (true, true);
             queue.head = Some(UnackedMessage { attempts: Some(4), ..Default::default() });
         };
-        let cases: [(GroupState, Change, Option<Code>, Option<i32>); 12] = [
+        let cases: [(GroupState, Change, Option<Code>, Option<i32>); 13] = [
             (KeepsUp, |_, _| {}, None, None),
             (Paused, |it, _| it.paused = true, Some(Code::Paused), None),
             (KeepsUp, |it, _| it.subscriptions[0].unreadable = true, Some(Code::Unreadable), None),
@@ -228,7 +211,8 @@ mod tests {
                 Some(1),
             ),
             (Stuck, |_, _| {}, Some(Code::NotReceiving), Some(1)),
-            (Retrying, failing, Some(Code::Retries), Some(1)),
+            (Retrying, failing, Some(Code::FailingMessage), Some(1)),
+            (Retrying, |it, _| it.subscriptions[0].pops = true, Some(Code::Retries), None),
             (FallingBehind, |_, _| {}, Some(Code::UnevenQueues), Some(1)),
             (
                 FallingBehind,
@@ -241,7 +225,7 @@ mod tests {
         for (state, change, code, queue) in cases {
             let (mut group, mut queues) = lagging(state);
             change(&mut group, &mut queues[1]);
-            let found = cause(&group, &queues);
+            let found = cause(&group, &queues, &|_| false);
             let found_queue = found.as_ref().and_then(|it| Some(it.queue.as_ref()?.queue));
             assert_eq!((found.map(|it| it.code), found_queue), (code, queue), "{state:?}");
         }

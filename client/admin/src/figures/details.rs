@@ -157,8 +157,11 @@ pub struct LagCause {
     /// The topic that the cause applies to.
     pub topic: Option<String>,
     /// The queue that the cause applies to. With `failingMessage` and `unacknowledgedMessage`, its `head` is the message
-    /// at fault. To skip that message, reset this queue to `head.offset + 1`.
+    /// that is not acknowledged.
     pub queue: Option<GroupQueue>,
+    /// A consumer is known to fail or hang on the head of `queue`, and ordered delivery holds up the messages behind it.
+    /// Only then does it help to skip the message, by a reset of the queue to `head.offset + 1`.
+    pub blocks: bool,
     /// With `offsetsReset`, the time since the reset.
     pub since_reset_ms: Option<i64>,
 }
@@ -171,27 +174,27 @@ pub enum CauseCode {
     Paused,
     /// Permissions forbid reading `topic`.
     Unreadable,
-    /// No consumer is connected.
+    /// No consumer reads `topic`.
     NoMembers,
     /// The head of an ordered `queue` has failed repeatedly, and blocks the messages behind it.
     FailingMessage,
     /// A consumer has received the head of `queue` and has not acknowledged it.
     UnacknowledgedMessage,
-    /// Members have different subscriptions, so `queue` is assigned to a member that does not read it.
+    /// Members have different subscriptions, so `queue` may be assigned to a member that does not read it.
     SubscriptionsDiffer,
-    /// Consumers are connected, but none requests the messages of `queue`.
+    /// Consumers are connected, but none receives the waiting messages of `queue`.
     NotReceiving,
-    /// Messages fail and wait for their next attempt. The head of `queue` is the oldest. They block no other message.
+    /// Messages were delivered more than once. The head of `queue` is the oldest. They block no other message.
     Retries,
     /// Most of the lag is in `queue`, so more consumers would not help.
     UnevenQueues,
-    /// Messages arrive at least as fast as the consumers process them.
+    /// In the last minute, deliveries did not outpace new messages.
     SlowConsumers,
     /// The consumers are working through a backlog.
     Backlog,
     /// The whole lag counts as delivered, and no message is known to be overdue.
     InFlight,
-    /// The offsets in `topic` were reset, and the consumers may not have continued from the new ones yet.
+    /// The offsets in `topic` were reset, and the consumers have not continued from the new ones yet.
     OffsetsReset,
 }
 

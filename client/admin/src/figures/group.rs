@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::body::{
-    ConsumeStats, ConsumeType, ConsumerConnection, ConsumerRunningInfo, FiguresRequest,
-    GroupFigures, InFlightList, InFlightRequest, MessageQueue, ProcessQueueInfo, SubscriptionData,
+    ConsumeType, ConsumerConnection, ConsumerRunningInfo, FiguresRequest, GroupFigures,
+    InFlightList, InFlightRequest, MessageQueue, ProcessQueueInfo, SubscriptionData,
     SubscriptionGroupConfig,
 };
 use protocol::header::client::GetConsumerRunningInfo;
@@ -16,8 +16,8 @@ use protocol::name;
 use protocol::properties::name::SHARDING_KEY;
 use protocol::request::RequestCode;
 
-use super::cause::{LastReset, RESET_MS, after_reset, cause, may_follow_reset};
-use super::details::{GroupDetail, GroupMember, GroupQueue, LagCause, UnackedMessage};
+use super::cause::cause;
+use super::details::{GroupDetail, GroupMember, GroupQueue, UnackedMessage};
 use super::merge::{self, Source};
 use super::{stock, table};
 use crate::cluster::{BrokerQueue, Cluster, Master, body};
@@ -68,18 +68,12 @@ impl Admin {
         // A broker reports one filter for the group, and a limited broker cannot tell whether all members have it.
         let is_uniform = !row.subscriptions_differ
             && (all.connection_set.len() < 2 || found.iter().all(|(_, it)| !it.source.is_limited));
-        let (member_list, held) =
+        let (member_list, tried) =
             members(&cluster, asked_at, group, all, is_uniform, &mut queue_list).await;
         row.members = Some(i32::try_from(member_list.len()).unwrap_or(i32::MAX));
-        let mut cause = cause(&row, &queue_list);
-        let pulls = |topic: &str| row.subscriptions.iter().any(|it| it.topic == topic && !it.pops);
-        if let Some(it) = &cause
-            && may_follow_reset(it.code)
-            && it.topic.as_deref().is_some_and(pulls)
-            && let Some(reset) = Box::pin(last_reset(&cluster, &found, it, &held)).await
-        {
-            cause = cause.map(|it| after_reset(it, reset));
-        }
+        let is_tried =
+            |it: &GroupQueue| tried.contains(&MessageQueue::new(&*it.topic, &*it.broker, it.queue));
+        let mut cause = cause(&row, &queue_list, &is_tried);
         if let Some(head) = cause.as_mut().and_then(|it| it.queue.as_mut()?.head.as_mut())
             && let Some((master, _)) =
                 found.iter().find(|(it, part)| it.name == head.broker && part.source.is_limited)
@@ -163,41 +157,6 @@ async fn part(cluster: &Cluster, master: Master, group: &str) -> Result<Option<P
     Ok(Some(Part { config, source, figures, members }))
 }
 
-/// The last reset in the topic of a cause, if it is recent or the cause's queue has not moved since it.
-/// `held` has the queues whose first message a member is working on.
-async fn last_reset(
-    cluster: &Cluster,
-    parts: &[(Master, Part)],
-    cause: &LagCause,
-    held: &BTreeSet<MessageQueue>,
-) -> Option<LastReset> {
-    let (group, topic) = (&parts.first()?.1.figures.name, cause.topic.as_deref()?);
-    let queue = cause.queue.as_ref();
-    let period_ms = RESET_MS + queue.and_then(|it| it.stuck_ms).unwrap_or(0);
-    let mut requests = Vec::new();
-    for (master, part) in parts {
-        if queue.is_none_or(|it| it.broker == master.name) {
-            let now_ms = part.source.now_ms;
-            requests.push(async move {
-                let resets = cluster.resets_at(&master.address, now_ms - period_ms).await;
-                let own = resets.iter().filter(|it| it.group == *group && it.topic == topic);
-                own.map(|it| ((now_ms - it.time_ms).max(0), &master.address)).min()
-            });
-        }
-    }
-    let (age_ms, address) = join_all(requests).await.into_iter().flatten().min()?;
-    let Some(queue) = queue else { return Some(LastReset { age_ms, is_head_received: false }) };
-    let place = MessageQueue::new(topic, &*queue.broker, queue.queue);
-    // A reset clears the pull offset, and the pull that learns of the reset begins behind the earlier deliveries.
-    let is_pulled = |mut stats: ConsumeStats| {
-        let offsets = stats.offset_table.remove(&place);
-        offsets.is_some_and(|it| it.pull_offset < queue.consumed + queue.in_flight)
-    };
-    let is_head_received = held.contains(&place)
-        || cluster.consume_stats_at(address, group, Some(topic)).await.is_ok_and(is_pulled);
-    Some(LastReset { age_ms, is_head_received })
-}
-
 fn queues(master: &Master, part: &Part) -> Vec<GroupQueue> {
     let age = |time_ms: i64| (part.source.now_ms - time_ms).max(0);
     let mut queues = Vec::new();
@@ -227,7 +186,7 @@ fn queues(master: &Master, part: &Part) -> Vec<GroupQueue> {
 }
 
 /// Lists the members. Members that pull are asked, through the broker at `address`, for their queues and subscriptions.
-/// Also returns the queues whose first unacknowledged message a member has.
+/// Also returns the queues whose first unacknowledged message a member tries to consume in order.
 async fn members(
     cluster: &Cluster,
     address: Option<&str>,
@@ -260,7 +219,7 @@ async fn members(
         let assigned = info.map(|it| it.mq_table);
         let count = assigned.as_ref().map(|it| it.keys().filter(|it| !is_retry(&it.topic)).count());
         for (queue, state) in assigned.into_iter().flatten() {
-            owners.insert(queue, (member.client_id.clone(), first_held(&state)));
+            owners.insert(queue, (member.client_id.clone(), tried_offset(&state)));
         }
         members.push(GroupMember {
             client: member.client_id,
@@ -271,25 +230,30 @@ async fn members(
             subscriptions,
         });
     }
-    let mut held = BTreeSet::new();
+    let mut tried = BTreeSet::new();
     for queue in queues {
         let place = MessageQueue::new(&*queue.topic, &*queue.broker, queue.queue);
         let Some((client, first)) = owners.remove(&place) else { continue };
         queue.client.get_or_insert(client);
         if queue.head.as_ref().is_some_and(|it| Some(it.offset) == first) {
-            held.insert(place);
+            tried.insert(place);
         }
     }
     members.sort_by(|one, other| one.client.cmp(&other.client));
-    (members, held)
+    (members, tried)
 }
 
-/// The offset of the first message that a member has received from a queue and not finished.
-fn first_held(queue: &ProcessQueueInfo) -> Option<i64> {
-    // An orderly consumer keeps the messages that its listener has in the "transaction".
+/// The offset of the message on which an orderly consumer's listener hangs or keeps failing.
+fn tried_offset(queue: &ProcessQueueInfo) -> Option<i64> {
+    /// The client's default pause after a failure is one second.
+    const PAUSE_MS: i64 = 1500;
+    // The messages that the listener has are in the "transaction". Between two attempts they are in the cache, like those
+    // that only wait for a thread. The lock is renewed every 20 seconds, so it dates the last attempt on the client's clock.
     let in_listener = (queue.transaction_msg_count > 0).then_some(queue.transaction_msg_min_offset);
-    let cached = (queue.cached_msg_count > 0).then_some(queue.cached_msg_min_offset);
-    in_listener.or(cached).filter(|_| !queue.droped)
+    let is_retried = queue.cached_msg_count > 0
+        && queue.last_consume_timestamp.saturating_add(PAUSE_MS) > queue.last_lock_timestamp;
+    let cached = is_retried.then_some(queue.cached_msg_min_offset);
+    in_listener.or(cached).filter(|_| queue.locked && !queue.droped)
 }
 
 fn is_retry(topic: &str) -> bool {

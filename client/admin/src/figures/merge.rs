@@ -84,19 +84,30 @@ struct Totals {
     out_per_minute: i64,
     queues: i32,
     has_advanced: bool,
+    since_reset_ms: Option<i64>,
+    /// The broker has not applied the group's filter, so `in_per_minute` is an upper bound.
+    is_unfiltered: bool,
+    is_unreadable: bool,
 }
 
 impl Totals {
     fn add(&mut self, source: &Source, figures: &SubscriptionFigures) {
         let age = |time_ms: i64| (source.now_ms - time_ms).max(0);
         let wait_ms = figures.progress.oldest_ms.map(age);
-        let expires_in_ms = wait_ms.zip(source.retention_ms).map(|(wait, kept)| kept - wait);
+        let retention_ms = source.retention_ms.filter(|_| !figures.compacted);
+        let expires_in_ms = wait_ms.zip(retention_ms).map(|(wait, kept)| kept - wait);
         self.progress.add(&figures.progress);
         self.wait_ms = self.wait_ms.max(wait_ms);
         self.expires_in_ms = self.expires_in_ms.into_iter().chain(expires_in_ms).min();
         self.in_per_minute += figures.in_per_minute;
         self.out_per_minute += figures.out_per_minute;
         self.queues += figures.queue_count;
+        self.is_unreadable |= figures.unreadable && figures.progress.lag > 0;
+        let Progress { estimated, lag, offset_lag, reset_ms, .. } = figures.progress;
+        self.since_reset_ms = self.since_reset_ms.max(reset_ms.map(age));
+        // An estimate from a sample of the tags lies below the lag by offsets.
+        self.is_unfiltered |=
+            estimated && figures.filter.is_some() && lag as f64 * TREND_FACTOR >= offset_lag as f64;
         self.has_advanced |= figures.progress.advanced_ms.is_some_and(|it| age(it) < STUCK_MS);
     }
 
@@ -106,7 +117,10 @@ impl Totals {
     }
 
     fn is_shrinking(&self) -> bool {
-        self.out_per_minute as f64 > self.in_per_minute as f64 * TREND_FACTOR
+        // Repeated deliveries, and those before a reset, do not reduce the lag.
+        let is_progress =
+            self.since_reset_ms.is_none() && (self.has_advanced || self.progress.retrying == 0);
+        is_progress && self.out_per_minute as f64 > self.in_per_minute as f64 * TREND_FACTOR
     }
 
     fn state(&self, is_active: bool, is_system: bool) -> GroupState {
@@ -118,11 +132,14 @@ impl Totals {
             _ if stuck_queues > 0 => GroupState::Stuck,
             _ if !is_active && lag > in_flight && (is_late || !is_system) => GroupState::NoMembers,
             _ if !is_late => GroupState::KeepsUp,
+            _ if self.since_reset_ms.is_some() || self.is_unreadable => GroupState::Behind,
             _ if retrying > 0 && (lag - retrying) * 60_000 / STUCK_MS <= self.out_per_minute => {
                 GroupState::Retrying
             }
             _ if self.is_shrinking() => GroupState::CatchingUp,
-            _ if is_growing && self.has_rate_out() => GroupState::FallingBehind,
+            _ if is_growing && self.has_rate_out() && !self.is_unfiltered => {
+                GroupState::FallingBehind
+            }
             _ => GroupState::Behind,
         }
     }
@@ -148,6 +165,7 @@ impl Totals {
             queues: self.queues,
             stuck_queues: progress.stuck_queues,
             deleted_unread: progress.deleted_unread,
+            since_reset_ms: self.since_reset_ms,
         }
     }
 }
@@ -243,8 +261,19 @@ mod tests {
         use GroupState::*;
         type Change = fn(&mut GroupFigures);
         let same: Change = |_| {};
+        let by_sql: Change = |it| {
+            it.subscriptions[0].filter = Some("a > 1".into());
+            it.subscriptions[0].progress.estimated = true;
+        };
         let absent: Change = |it| (it.active, it.subscriptions[0].active) = (false, false);
-        let cases: [(GroupFigures, Change, GroupState); 11] = [
+        let cases: [(GroupFigures, Change, GroupState); 14] = [
+            (
+                part(500, 30_000, [60, 600]),
+                |it| it.subscriptions[0].progress.reset_ms = Some(1),
+                Behind,
+            ),
+            (part(500, 30_000, [60, 600]), |it| it.subscriptions[0].progress.retrying = 99, Behind),
+            (part(500, 30_000, [600, 60]), by_sql, Behind),
             (part(0, 0, [60, 60]), same, KeepsUp),
             (part(500, 19_000, [600, 60]), same, KeepsUp),
             (part(500, 30_000, [600, 60]), same, FallingBehind),

@@ -128,7 +128,7 @@ pub enum GroupState {
     SubscriptionsDiffer,
     /// The lag is shrinking.
     CatchingUp,
-    /// Messages have waited for more than 20 seconds, and the lag neither grows nor shrinks.
+    /// Messages have waited for more than 20 seconds, and the lag is not known to grow or shrink.
     Behind,
     /// The only old messages are those that the consumers have failed to process.
     Retrying,
@@ -173,6 +173,9 @@ pub struct Lag {
     pub stuck_queues: i32,
     /// The number of messages after the committed offsets that retention has deleted.
     pub deleted_unread: i64,
+    /// The time since a recent reset that the consumers have not followed yet.
+    #[serde(skip)]
+    pub since_reset_ms: Option<i64>,
 }
 
 /// A consumer group with its figures.

@@ -1,6 +1,7 @@
 //! The effect, default and description of each broker setting. A test generates `keys.tsv` from the broker's settings.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -35,12 +36,12 @@ impl Key {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        let row = include_str!("keys.tsv").lines().find_map(|line| {
-            let (key, row) = line.split_once('\t')?;
-            // Brokers also accept `x` for `isX`.
-            let is_alias = key.strip_prefix("is").is_some_and(|it| it.eq_ignore_ascii_case(name));
-            (key == name || is_alias).then_some(row)
-        })?;
+        static ROWS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
+            include_str!("keys.tsv").lines().filter_map(|it| it.split_once('\t')).collect()
+        });
+        // Brokers also accept `x` for `isX`.
+        let alias = || ROWS.range("is".."it").find(|(key, _)| key[2..].eq_ignore_ascii_case(name));
+        let row = ROWS.get(name).or_else(|| Some(alias()?.1))?;
         let mut columns = row.split('\t').map(|it| Some(it).filter(|it| !it.is_empty()));
         let effect = match columns.next()?? {
             "live" => SettingEffect::Live,

@@ -158,6 +158,8 @@ function Summary({ flow: { name, status }, rate }: { flow: Flow; rate: ReturnTyp
   const waitMs = (status?.lagSeconds ?? 0) * 1000;
   // The backlog counts only source messages. The steps below also show those that wait inside the flow.
   const waits = waitMs > 0;
+  // Some outside sources report a wait without a count.
+  const sourceWaits = status?.tasks?.some((task) => task.source && task.lagSeconds >= 1);
   return (
     <>
       <Figures
@@ -175,14 +177,14 @@ function Summary({ flow: { name, status }, rate }: { flow: Flow; rate: ReturnTyp
             plot: plot("flowWritten", "p2"),
           },
           {
-            label: shared.backlog,
+            label: t.sourceBacklog,
             value: format.compact(status?.lagMessages),
             note:
-              waitMs >= 1000 || status?.lagMessages
+              status?.lagMessages || sourceWaits
                 ? t.oldestWaits(format.duration(waitMs))
                 : waits
                   ? t.waitsInside
-                  : t.keepsUp,
+                  : status?.lagMessages === 0 && t.keepsUp,
             href: flowHref(name, "tasks"),
             plot: plot("lag", "p4"),
           },
@@ -215,7 +217,7 @@ function History({ flow }: { flow: string }) {
       <div class="halves">
         <HistoryPlot title={t.throughput} note={t.perSecond} select={{ flow }} series={rates} height={180} />
         <HistoryPlot
-          title={shared.backlog}
+          title={t.sourceBacklog}
           select={{ flow }}
           series={[{ metric: "lag", label: shared.backlog, color: "p4" }]}
           height={180}

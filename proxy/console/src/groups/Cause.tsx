@@ -12,7 +12,7 @@ import { t } from "./texts";
 type Code = Schema<"CauseCode">;
 type Head = Schema<"UnackedMessage">;
 
-/** With these causes, the oldest message of the queue is the problem. */
+/** With these causes, the page shows the oldest message of the queue. */
 const ABOUT_MESSAGE: Code[] = ["failingMessage", "unacknowledgedMessage", "retries"];
 
 const TAB: Partial<Record<Code, "members" | "queues" | "in-flight">> = {
@@ -29,6 +29,7 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
   const [skipping, setSkipping] = useState<Head>();
   const { code, queue } = cause;
   const topic = cause.topic ?? queue?.topic ?? "";
+  const figures = group.subscriptions.find((it) => it.topic === topic) ?? group;
   const head = ABOUT_MESSAGE.includes(code) ? queue?.head : undefined;
   const tone = code === "paused" || code === "offsetsReset" ? "muted" : (TONES[group.state] ?? "warn");
   const Icon = code === "paused" ? CirclePause : tone === "bad" ? CircleAlert : TriangleAlert;
@@ -36,19 +37,20 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
     topic,
     queue: queue ? t.queueName(queue.queue, queue.topic, queue.broker) : t.someQueue,
     queueLag: queue?.lag ?? 0,
-    lag: group.lag ?? 0,
+    lag: figures.lag ?? 0,
+    blocks: cause.blocks,
     attempts: head?.attempts ?? 0,
     retries: group.settings.retries,
     stuck: queue?.stuckMs == null ? "" : format.duration(queue.stuckMs),
     held: format.duration(queue?.heldMs),
     sinceReset: format.duration(cause.sinceResetMs),
     client: queue?.client ?? "",
-    rateIn: format.rate(group.rateIn),
-    rateOut: format.rate(group.rateOut),
+    rateIn: format.rate(figures.rateIn),
+    rateOut: format.rate(figures.rateOut),
   });
   const tab = TAB[code];
-  // An offset can skip a message only if no older message of its queue is unacknowledged, and not in a lite topic.
-  const skippable = head && code !== "retries" && !queue?.liteTopic;
+  // An offset cannot skip a message of a lite topic.
+  const skippable = head && cause.blocks && !queue?.liteTopic;
   return (
     <section class={classes("card cause", tone)} aria-label={t.why}>
       <Icon class="icon" aria-hidden="true" />

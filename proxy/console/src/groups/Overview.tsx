@@ -95,14 +95,8 @@ export function Overview({ group }: Props) {
 function KeyFigures({ group }: Props) {
   const { state, lag, offsetLag, waitMs, catchUpMs, rateIn, rateOut, inFlight, retrying } = group;
   const tone = TONES[state];
-  const pace =
-    catchUpMs != null
-      ? t.atCurrentRates
-      : lag == null
-        ? undefined
-        : lag > 0 && (tone || group.paused)
-          ? t.notShrinking
-          : t.noBacklog;
+  const withLag = state === "keepsUp" ? t.onlyRecent : t.notShrinking;
+  const pace = catchUpMs != null ? t.atCurrentRates : lag != null && (lag > 0 ? withLag : t.noBacklog);
   return (
     <Figures
       figures={[

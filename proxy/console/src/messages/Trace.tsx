@@ -30,7 +30,7 @@ const STATES: Record<Consumer["state"], Mark> = {
   inFlight: [CircleDashed, "muted"],
   waiting: [Clock, "muted"],
   consumed: [CircleCheck, "good"],
-  passed: [CircleCheck, "muted"],
+  passed: [CircleHelp, "muted"],
   purged: [CircleX, "muted"],
   filtered: [CircleMinus, "muted"],
   broadcast: [Radio, "muted"],

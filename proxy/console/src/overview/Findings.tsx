@@ -117,7 +117,7 @@ function FindingList({ findings, detailed }: { findings: Finding[]; detailed?: b
 /** Returns the title and the evidence. A newer server can send a code that the console does not know. */
 function sentences({ code, values, subject, evidence }: Finding): readonly [string, string] {
   const plain = (name: string) => (Array.isArray(values[name]) ? values[name].join(", ") : String(values[name] ?? ""));
-  const text = (name: string) => (name === "error" ? translated(plain(name)) : plain(name));
+  const text = (name: string) => (name === "error" || code === "notChecked" ? translated(plain(name)) : plain(name));
   const known = code === "other" ? undefined : findingTexts[code];
   return known?.(text, (name) => Number(values[name] ?? Number.NaN)) ?? [sentence(subject), sentence(evidence)];
 }

@@ -93,6 +93,8 @@ function isNew({ counts, missing }: Schema<"Overview">): boolean {
 function KeyFigures({ overview }: { overview: Schema<"Overview"> }) {
   const { history, bytesIn, bytesOut, groups } = overview;
   const slowest = groups[0]?.waitMs ? groups[0] : undefined;
+  // The rates are absent if a broker does not report the figures of its groups.
+  const isComplete = overview.missing.length === 0 && overview.messagesOut != null;
   const troubled = slowest && ["stuck", "fallingBehind", "noMembers"].includes(slowest.state);
   const total = (metric: Schema<"HistoryMetric">) =>
     history.series.find((series) => series.metric === metric)?.total ?? 0;
@@ -120,7 +122,7 @@ function KeyFigures({ overview }: { overview: Schema<"Overview"> }) {
         {
           label: t.longestWait,
           value: format.duration(slowest?.waitMs),
-          note: slowest ? t.inGroup(slowest.group) : overview.missing.length === 0 && t.noWait,
+          note: slowest ? t.inGroup(slowest.group) : isComplete && !groups.some((it) => it.lag > 0) && t.noWait,
           href: href(slowest ? ["groups", slowest.group] : ["groups"]),
           plot: spark("waitMs", troubled ? "bad" : "muted"),
         },

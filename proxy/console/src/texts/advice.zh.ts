@@ -40,7 +40,7 @@ export default new Map([
     "请启动该 Broker、开放其端口，或把 brokerIP1 设为客户端可以访问的地址。",
   ],
   [
-    "synchronize both clocks with NTP; delayed messages, retention and searches by time depend on them",
+    "synchronize both clocks with NTP; delivery times, schedules, retention and searches by time depend on them",
     "请用 NTP 同步两边的时钟。定时消息、消息过期和按时间查询都依赖时钟。",
   ],
   [
@@ -106,8 +106,16 @@ export default new Map([
   ],
   ["if the lag does not shrink, add proxies or source queues", "如果堆积没有减少，请增加 Proxy 或来源队列。"],
   [
-    "start the group's consumers, or delete the group if it is no longer needed; ignore this warning if the consumers use RocketMQ's own proxy",
-    "请启动该组的消费者；如果不再需要，请删除该组。如果消费者使用 RocketMQ 自带的 Proxy，可忽略此警告。",
+    "start a consumer if the messages are needed; ignore this warning if the consumers use RocketMQ's own proxy, or run at the source of a mirror",
+    "如果需要这些消息，请启动消费者。如果消费者使用 RocketMQ 自带的 Proxy，或运行在镜像的源端，可忽略此警告。",
+  ],
+  [
+    "allow reading in the settings of the topic, its brokers and the group",
+    "请在主题、其 Broker 和消费者组的设置中允许读取。",
+  ],
+  [
+    "remove the cause of the error and check again; until then, problems can go unnoticed",
+    "请排除错误原因后重新检查。在此之前，可能有问题未被发现。",
   ],
   [
     "add consumers, or queues if each consumer already has one, or make the consumers faster",

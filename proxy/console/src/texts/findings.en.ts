@@ -4,8 +4,8 @@ import { bytes, count, duration, plural, rate } from "../kit/format";
 /** Returns a finding's title and evidence. `v` and `n` read one of its values as text and as a number. */
 type Sentences = (v: (name: string) => string, n: (name: string) => number) => readonly [string, string];
 
-const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Record<string, Sentences> = {
-  nameserverUnreachable: (v) => [`The nameserver ${v("address")} does not answer`, v("error")],
+const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Sentences> & Record<string, Sentences> = {
+  nameserverUnreachable: (v) => [`The nameserver ${v("address")} cannot be queried`, v("error")],
   nameserversDisagree: (v) => [
     "The nameservers list different brokers",
     `${v("address")} and ${v("other")} differ in ${v("brokers")}.`,
@@ -14,7 +14,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
     v("others")
       ? [`No broker of ${v("cluster")} is registered`, `The nameservers know only brokers of ${v("others")}.`]
       : ["No broker is registered", "Clients cannot send or receive until a broker registers with the nameservers."],
-  brokerUnreachable: (v) => [`${v("broker")} does not answer`, `Error: ${v("error")}`],
+  brokerUnreachable: (v) => [`The broker ${v("address")} of ${v("broker")} cannot be queried`, `Error: ${v("error")}`],
   loopbackAddress: (v) => [
     `${v("broker")} advertises a loopback address`,
     `Clients on other machines cannot reach ${v("address")}. Set brokerIP1.`,
@@ -48,7 +48,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
   ],
   fewReplicas: (v, n) => [
     `${v("broker")} has too few replicas`,
-    `It has ${plural(n("count"), "replica")}, so a failure can interrupt it.`,
+    `It has ${plural(n("count"), "registered broker")}, so one failure can end its replication or its service.`,
   ],
   masterWaitsForNoSlave: (v) => [
     `The master of ${v("broker")} does not wait for a slave`,
@@ -73,22 +73,31 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
     "A certificate has expired",
     `${v("subject")}${v("file") && ` (${v("file")})`} is used by ${v("servers")}. Peers that verify it cannot connect.`,
   ],
-  rulesMissing: () => ["The rules and flows are missing", "The broker group that stores them is not running."],
-  groupWithoutMembers: (v, n) => [
-    `${v("group")} has no members`,
-    `It has ${plural(n("lag"), "unread message")}, and no consumer is connected.`,
-  ],
+  notChecked: (v) => [`Not checked: ${v("subject")}`, v("error")],
+  tlsUnverified: (v) => ["TLS connections accept any server", `This applies to the connections from ${v("client")}.`],
+  rulesMissing: () => ["The rules and flows are missing", "No running broker group stores them."],
+  groupWithoutMembers: (v, n) =>
+    v("topic")
+      ? [
+          `No consumer of ${v("group")} reads ${v("topic")}`,
+          `The group has ${plural(n("lag"), "unread message")} there, and consumes other topics.`,
+        ]
+      : [`${v("group")} has no members`, `It has ${plural(n("lag"), "unread message")}, and no consumer is connected.`],
   groupFallingBehind: (v, n) => [
     `${v("group")} is falling behind`,
-    `It reads ${rate(n("rateOut"))} while ${rate(n("rateIn"))} arrive in ${v("topic")}. Its lag is ${plural(n("lag"), "message")}.`,
+    `In the last minute, it read ${rate(n("rateOut"))} while ${rate(n("rateIn"))} arrived in ${v("topic")}. Its lag is ${plural(n("lag"), "message")}.`,
   ],
   groupStuck: (v, n) => [
     `${v("group")} has stopped in ${count(n("stuckQueues"))} of ${plural(n("queues"), "queue")}`,
-    n("attempts") > 1
+    v("blocked") === "true" && n("attempts") > 1
       ? `One message of ${v("topic")} has been delivered ${count(n("attempts"))} times and holds up the messages behind it.`
       : v("blocked") === "true"
         ? `One message of ${v("topic")} has held up the messages behind it for ${duration(n("stuckMs"))}.`
         : `The oldest unread message of ${v("topic")} is ${duration(n("waitMs"))} old.`,
+  ],
+  groupCannotRead: (v, n) => [
+    `${v("group")} may not read ${v("topic")}`,
+    `The settings of the topic, a broker or the group forbid it. The lag is ${plural(n("lag"), "message")}.`,
   ],
   groupLosingMessages: (v, n) => [
     `${v("group")} is about to lose unread messages`,
@@ -100,7 +109,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
   ],
   groupDeadLetters: (v, n) => [
     `${v("group")} gave up on ${plural(n("count"), "message")}`,
-    "Every attempt failed. They are kept as dead letters, which can be delivered again.",
+    "No delivery was acknowledged. They are kept as dead letters, which can be delivered again.",
   ],
   ruleDeadLetters: (v, n) => [
     `The rules of ${v("bus")} gave up on ${plural(n("count"), "event")}`,
@@ -116,7 +125,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
     `The flow ${v("flow")} is at risk at its database`,
     `It needs ${bytes(n("bytes"))} of the database's log, which can fill the disk or be deleted soon.`,
   ],
-  flowUnassigned: (v) => [`The flow ${v("flow")} is not running`, "No proxy has taken its partitions."],
+  flowUnassigned: (v) => [`The flow ${v("flow")} has not fully started`, "It has tasks that no proxy runs yet."],
   flowBehind: (v, n) => [
     `The flow ${v("flow")} is behind`,
     `Its oldest unread event has waited ${duration(n("waitMs"))}.`,
@@ -129,7 +138,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
   mirrorPaused: (v) => [`The mirror ${v("mirror")} is paused`, "It copies nothing until it is resumed."],
   mirrorUnassigned: (v) => [
     `The mirror ${v("mirror")} copies no topic yet`,
-    "No topic matches, or no proxy runs the mirror.",
+    "The mirror is starting, no topic matches, or no proxy runs it.",
   ],
   mirrorBehind: (v, n) => [
     `The mirror ${v("mirror")} is behind`,

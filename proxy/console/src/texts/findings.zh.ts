@@ -2,7 +2,7 @@ import { bytes, count, duration, rate } from "../kit/format";
 import type en from "./findings.en";
 
 const sentences: typeof en = {
-  nameserverUnreachable: (v) => [`NameServer ${v("address")} 没有响应`, `错误：${v("error")}`],
+  nameserverUnreachable: (v) => [`无法查询 NameServer ${v("address")}`, `错误：${v("error")}`],
   nameserversDisagree: (v) => [
     "各 NameServer 的 Broker 列表不一致",
     `${v("address")} 与 ${v("other")} 的差异：${v("brokers")}。`,
@@ -11,7 +11,7 @@ const sentences: typeof en = {
     v("others")
       ? [`集群 ${v("cluster")} 没有已注册的 Broker`, `NameServer 上只有 ${v("others")} 的 Broker。`]
       : ["没有已注册的 Broker", "在 Broker 注册到 NameServer 之前，客户端无法收发消息。"],
-  brokerUnreachable: (v) => [`${v("broker")} 没有响应`, `错误：${v("error")}`],
+  brokerUnreachable: (v) => [`无法查询 ${v("broker")} 的节点 ${v("address")}`, `错误：${v("error")}`],
   loopbackAddress: (v) => [
     `${v("broker")} 公布的是回环地址`,
     `其他机器上的客户端无法访问 ${v("address")}。请设置 brokerIP1。`,
@@ -37,7 +37,10 @@ const sentences: typeof en = {
         ],
   settingsDiffer: (v) => ["各 Broker 的配置不一致", `不一致的配置项：${v("keys")}。`],
   noMaster: (v) => [`${v("broker")} 没有主节点`, "在选出或启动主节点之前，它的队列不接收消息。"],
-  fewReplicas: (v, n) => [`${v("broker")} 的副本过少`, `它只有 ${count(n("count"))} 个副本，一次故障就可能中断服务。`],
+  fewReplicas: (v, n) => [
+    `${v("broker")} 的副本过少`,
+    `它只有 ${count(n("count"))} 个副本，一次故障就可能中断复制或服务。`,
+  ],
   masterWaitsForNoSlave: (v) => [`${v("broker")} 的主节点不等待从节点`, "主节点故障时，已确认的消息可能丢失。"],
   unflushedWithoutReplica: (v) => [`${v("broker")} 没有副本，且使用异步刷盘`, "断电可能导致最新的已确认消息丢失。"],
   controllerUnreachable: (v) => [`Controller ${v("address")} 没有响应`, "选举主节点需要多数 Controller 可用。"],
@@ -52,19 +55,31 @@ const sentences: typeof en = {
     "证书已过期",
     `${v("servers")} 正在使用 ${v("subject")}${v("file") && `（${v("file")}）`}。验证该证书的对端无法连接。`,
   ],
-  rulesMissing: () => ["规则和数据流缺失", "保存它们的 Broker 组没有运行。"],
-  groupWithoutMembers: (v, n) => [`${v("group")} 没有成员`, `有 ${count(n("lag"))} 条消息未消费，但没有消费者在线。`],
+  notChecked: (v) => [`未能检查：${v("subject")}`, v("error")],
+  tlsUnverified: (v) => ["TLS 连接不验证服务器", `涉及由 ${v("client")} 发起的连接。`],
+  rulesMissing: () => ["规则和数据流缺失", "运行中的 Broker 组都没有保存它们。"],
+  groupWithoutMembers: (v, n) =>
+    v("topic")
+      ? [
+          `${v("group")} 没有消费者读取主题 ${v("topic")}`,
+          `该主题有 ${count(n("lag"))} 条消息未消费，该组正在消费其他主题。`,
+        ]
+      : [`${v("group")} 没有成员`, `有 ${count(n("lag"))} 条消息未消费，但没有消费者在线。`],
   groupFallingBehind: (v, n) => [
     `${v("group")} 的消息堆积正在增加`,
-    `主题 ${v("topic")} 的流入速率为 ${rate(n("rateIn"))}，消费速率为 ${rate(n("rateOut"))}。已堆积 ${count(n("lag"))} 条，最早的消息已等待 ${duration(n("waitMs"))}。`,
+    `最近 1 分钟，主题 ${v("topic")} 的流入速率为 ${rate(n("rateIn"))}，消费速率为 ${rate(n("rateOut"))}。已堆积 ${count(n("lag"))} 条，最早的消息已等待 ${duration(n("waitMs"))}。`,
   ],
   groupStuck: (v, n) => [
     `${v("group")} 的 ${count(n("queues"))} 个队列中有 ${count(n("stuckQueues"))} 个阻塞`,
-    n("attempts") > 1
+    v("blocked") === "true" && n("attempts") > 1
       ? `主题 ${v("topic")} 的一条消息已投递 ${count(n("attempts"))} 次，阻塞了后续消息。`
       : v("blocked") === "true"
         ? `主题 ${v("topic")} 的一条消息已阻塞后续消息 ${duration(n("stuckMs"))}。`
         : `主题 ${v("topic")} 最早的未消费消息已保存 ${duration(n("waitMs"))}。`,
+  ],
+  groupCannotRead: (v, n) => [
+    `${v("group")} 无权读取主题 ${v("topic")}`,
+    `主题、Broker 或消费者组的设置禁止读取。已堆积 ${count(n("lag"))} 条消息。`,
   ],
   groupLosingMessages: (v, n) => [
     `${v("group")} 即将丢失未消费的消息`,
@@ -76,7 +91,7 @@ const sentences: typeof en = {
   ],
   groupDeadLetters: (v, n) => [
     `${v("group")} 有 ${count(n("count"))} 条死信`,
-    "这些消息的所有重试均已失败。请在排除原因后重新投递。",
+    "这些消息的所有投递均未被确认。请在排除原因后重新投递。",
   ],
   ruleDeadLetters: (v, n) => [
     `事件总线 ${v("bus")} 的规则有 ${count(n("count"))} 条死信`,
@@ -89,7 +104,7 @@ const sentences: typeof en = {
     `数据流 ${v("flow")} 的数据库日志存在风险`,
     `它还需要 ${bytes(n("bytes"))} 的数据库日志，这些日志可能占满磁盘，或即将被删除。`,
   ],
-  flowUnassigned: (v) => [`数据流 ${v("flow")} 没有运行`, "没有 Proxy 接管它的分区。"],
+  flowUnassigned: (v) => [`数据流 ${v("flow")} 尚未完全启动`, "它还有任务没有 Proxy 运行。"],
   flowBehind: (v, n) => [`数据流 ${v("flow")} 处理滞后`, `最早的未读事件已等待 ${duration(n("waitMs"))}。`],
   flowDeadLetters: (v, n) => [
     `数据流 ${v("flow")} 有 ${count(n("count"))} 条死信`,
@@ -97,7 +112,10 @@ const sentences: typeof en = {
   ],
   mirrorBlocked: (v) => [`镜像 ${v("mirror")} 已阻塞`, `错误：${v("error")}`],
   mirrorPaused: (v) => [`镜像 ${v("mirror")} 已暂停`, "恢复之前，它不会复制任何内容。"],
-  mirrorUnassigned: (v) => [`镜像 ${v("mirror")} 尚未复制任何主题`, "没有匹配的主题，或者没有 Proxy 运行该镜像。"],
+  mirrorUnassigned: (v) => [
+    `镜像 ${v("mirror")} 尚未复制任何主题`,
+    "镜像正在启动、没有匹配的主题，或者没有 Proxy 运行该镜像。",
+  ],
   mirrorBehind: (v, n) => [`镜像 ${v("mirror")} 复制滞后`, `最早的未复制消息已等待 ${duration(n("waitMs"))}。`],
   mirrorWarning: (v) => [`镜像 ${v("mirror")} 有警告`, `警告：${v("error")}`],
 };

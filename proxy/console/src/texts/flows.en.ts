@@ -17,6 +17,7 @@ export default {
 
   revision: (revision: number, time: string) => `Revision ${revision}, saved ${time}`,
   waits: "The flow is blocked:",
+  sourceBacklog: "Backlog at the source",
   oldestWaits: (time: string) => `the oldest message waits for ${time}`,
   keepsUp: "no source message waits",
   waitsInside: "messages wait only between steps",

@@ -19,6 +19,7 @@ export default {
 
   revision: (revision, time) => `版本 ${revision}，保存于 ${time}`,
   waits: "数据流受阻：",
+  sourceBacklog: "来源堆积",
   oldestWaits: (time) => `最早的消息已等待 ${time}`,
   keepsUp: "没有来源消息在等待",
   waitsInside: "只有步骤之间有消息在等待",

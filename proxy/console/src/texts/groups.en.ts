@@ -10,6 +10,8 @@ interface Evidence {
   lag: number;
   attempts: number;
   retries: number;
+  /** A consumer is known to fail or hang on the message, which holds up others. */
+  blocks: boolean;
   /** The time for which the queue has not advanced. It is empty if the queue is not stuck. */
   stuck: string;
   held: string;
@@ -30,47 +32,47 @@ const causes = {
     `The topic ${topic} cannot be read`,
     "The access setting of the topic, of the group or of a broker forbids reading. Allow reading again.",
   ],
-  noMembers: ({ lag }) => [
-    "No consumer is connected",
-    `The lag is ${messages(lag)}. Start a consumer of this group, or delete the group if it is no longer used.`,
+  noMembers: ({ topic, lag }) => [
+    `No consumer of this group reads ${topic}`,
+    `The lag in this topic is ${messages(lag)}. Start a consumer if they are needed.`,
   ],
   failingMessage: ({ queue, queueLag, attempts, retries }) => [
     `A failing message blocks ${queue}`,
-    `It has been delivered ${plural(attempts, "time")} without an acknowledgement. Delivery is ordered, so it holds up ${messages(Math.max(0, queueLag - 1))}. Fix the consumer or skip the message. The group's limit is ${plural(retries, "retry", "retries")}.`,
+    `It has been delivered ${plural(attempts, "time")} without an acknowledgement. Delivery is ordered, so it holds up ${messages(Math.max(0, queueLag - 1))}. Look for its error in the consumer's log. The group's limit is ${plural(retries, "retry", "retries")}.`,
   ],
-  unacknowledgedMessage: ({ queue, stuck, held, client }) =>
-    !stuck
+  unacknowledgedMessage: ({ queue, stuck, held, client, blocks }) =>
+    !blocks
       ? [
           `A message in ${queue} is not acknowledged`,
-          `It was last delivered ${held} ago. Check whether the consumer hangs or keeps failing, or skip the message.`,
+          `${stuck ? `It was delivered, and the committed offset has not advanced for ${stuck}` : `It was last delivered or postponed ${held} ago`}. The consumer may be busy with other messages, hang, or fail on this one. Check its log.`,
         ]
       : [
           `An unacknowledged message blocks ${queue}`,
-          `${client ? `The consumer ${client}` : "A consumer"} has received it, and the queue has not advanced for ${stuck}. Check whether the consumer hangs or keeps failing, or skip the message.`,
+          `${client ? `The consumer ${client}` : "A consumer"} reports that it works on it, and the queue has not advanced for ${stuck}. Check whether the consumer hangs or keeps failing, or skip the message.`,
         ],
   subscriptionsDiffer: ({ queue }) => [
     "The members have different subscriptions",
-    `A member that does not subscribe to the topic was assigned ${queue}. Give all members the same subscriptions, or use separate groups.`,
+    `A member that does not subscribe to the topic may have been assigned ${queue}. Give all members the same subscriptions, or use separate groups.`,
   ],
   notReceiving: ({ queue, stuck, client }) => [
-    `No consumer requests the messages of ${queue}`,
-    `Consumers are connected, but the queue has not advanced for ${stuck}. Check whether ${client ? `the consumer ${client}` : "a consumer"} is suspended or hangs.`,
+    `No consumer receives the waiting messages of ${queue}`,
+    `Consumers are connected, but the queue has not advanced for ${stuck}. Check whether ${client ? `the consumer ${client}` : "a consumer"} is suspended, is throttled or hangs.`,
   ],
   retries: () => [
-    "Messages fail and wait for their next attempt",
-    "They block no other messages. The oldest one is shown here; look for its error in the consumer's log.",
+    "Messages are delivered repeatedly without an acknowledgement",
+    "They block no other messages. Look for errors in the consumer's log, and check whether it needs more than the invisible time.",
   ],
   unevenQueues: ({ queue, queueLag, lag }) => [
     `Most of the lag is in ${queue}`,
-    `It holds ${count(queueLag)} of ${messages(lag)}, so more consumers would not help. Check for a frequent order key or one slow member.`,
+    `It holds ${count(queueLag)} of ${messages(lag)}, and only one consumer can read it at a time. Check for a frequent order key or one slow member.`,
   ],
   slowConsumers: ({ rateIn, rateOut }) => [
-    "The consumers are too slow",
-    `Messages arrive at ${rateIn} and are delivered at ${rateOut}. Add consumers, or make them faster.`,
+    "Deliveries do not outpace new messages",
+    `In the last minute, messages arrived at ${rateIn} and were delivered at ${rateOut}. If the lag does not shrink, add consumers or make them faster.`,
   ],
   backlog: ({ rateIn, rateOut }) => [
     "The consumers are working through a backlog",
-    `Messages arrive at ${rateIn} and are delivered at ${rateOut}, so the lag is shrinking.`,
+    `In the last minute, messages arrived at ${rateIn} and were delivered at ${rateOut}.`,
   ],
   inFlight: () => [
     "The whole lag is in flight",
@@ -180,11 +182,12 @@ export default {
   noWait: "no message is waiting",
   timeToCatchUp: "Time to catch up",
   atCurrentRates: "at the current rates",
-  notShrinking: "the lag is not shrinking",
+  notShrinking: "the rates give no estimate",
   noBacklog: "there is no backlog",
+  onlyRecent: "only recent messages wait",
   delivered: "Delivered",
   perSecond: "messages per second",
-  arriving: (rate: string) => `${rate} arrive`,
+  arriving: (rate: string) => `${rate} arrive; 1-minute averages`,
   awaitingAck: "delivered, not acknowledged",
   retryingCount: (n: number) => `${count(n)} delivered more than once`,
   subscriptions: "Subscriptions",
@@ -210,7 +213,7 @@ export default {
   stored: "Stored",
   visibleAgain: "Visible again",
   noneInFlight:
-    "No message is waiting for an acknowledgement. Brokers track single messages only for consumers that pop, such as gRPC and HTTP consumers.",
+    "No message is listed. Brokers track single messages only for consumers that pop, such as gRPC and HTTP consumers.",
 
   delivery: "Delivery",
   enabled: "Enabled",

@@ -75,31 +75,31 @@ export default {
   causes: {
     paused: ({ lag }) => ["消费者组已暂停", `恢复之前它不会收到消息。目前堆积 ${count(lag)} 条消息。`],
     unreadable: ({ topic }) => [`主题 ${topic} 不可读`, "主题、消费者组或 Broker 的权限设置禁止读取。请重新允许读取。"],
-    noMembers: ({ lag }) => [
-      "没有消费者在线",
-      `目前堆积 ${count(lag)} 条消息。请启动该组的消费者；如果不再使用，请删除该组。`,
+    noMembers: ({ topic, lag }) => [
+      `该组没有消费者读取主题 ${topic}`,
+      `该主题堆积 ${count(lag)} 条消息。如果需要这些消息，请启动消费者。`,
     ],
     failingMessage: ({ queue, queueLag, attempts, retries }) => [
       `一条消费失败的消息阻塞了${queue}`,
-      `该消息已投递 ${count(attempts)} 次但未被确认。由于是顺序消费，它阻塞了后面的 ${count(Math.max(0, queueLag - 1))} 条消息。请修复消费者或跳过该消息。该组最多重试 ${count(retries)} 次。`,
+      `该消息已投递 ${count(attempts)} 次但未被确认。由于是顺序消费，它阻塞了后面的 ${count(Math.max(0, queueLag - 1))} 条消息。请在消费者日志中查找其错误。该组最多重试 ${count(retries)} 次。`,
     ],
-    unacknowledgedMessage: ({ queue, stuck, held, client }) =>
-      !stuck
+    unacknowledgedMessage: ({ queue, stuck, held, client, blocks }) =>
+      !blocks
         ? [
             `${queue} 中有一条消息未被确认`,
-            `它最近一次投递是在 ${held}前。请检查消费者是否卡住或持续失败，或跳过该消息。`,
+            `${stuck ? `它已被投递，但消费位点已有 ${stuck}没有推进` : `它最近一次投递或延期是在 ${held}前`}。消费者可能正忙于其他消息、已卡住，或处理该消息失败。请查看其日志。`,
           ]
         : [
             `一条未确认的消息阻塞了${queue}`,
-            `消费者${client && ` ${client} `}已收到该消息，但队列已有 ${stuck}没有推进。请检查消费者是否卡住或持续失败，或跳过该消息。`,
+            `消费者${client && ` ${client} `}报告正在处理该消息，但队列已有 ${stuck}没有推进。请检查消费者是否卡住或持续失败，或跳过该消息。`,
           ],
     subscriptionsDiffer: ({ queue }) => [
       "成员的订阅关系不一致",
-      `${queue} 被分配给了未订阅该主题的成员。请让所有成员使用相同的订阅，或使用不同的消费者组。`,
+      `${queue} 可能被分配给了未订阅该主题的成员。请让所有成员使用相同的订阅，或使用不同的消费者组。`,
     ],
     notReceiving: ({ queue, stuck, client }) => [
-      `没有消费者拉取${queue} 的消息`,
-      `消费者在线，但队列已有 ${stuck}没有推进。请检查消费者${client && ` ${client} `}是否被挂起或卡住。`,
+      `没有消费者接收${queue} 中等待的消息`,
+      `消费者在线，但队列已有 ${stuck}没有推进。请检查消费者${client && ` ${client} `}是否被挂起、被限流或卡住。`,
     ],
     inFlight: () => ["堆积的消息都在处理中", "这些消息计为已投递但尚未确认。目前没有发现超时的消息。"],
     offsetsReset: ({ topic, sinceReset }) => [
@@ -107,20 +107,20 @@ export default {
       "RocketMQ 4.x 的消费者大约需要半分钟才会从新位点继续消费。如果之后堆积仍未减少，请检查消费者。",
     ],
     retries: () => [
-      "有消息消费失败，正在等待重试",
-      "它们不会阻塞其他消息。这里显示最早的一条，请在消费者日志中查找其错误。",
+      "有消息被反复投递但未被确认",
+      "它们不会阻塞其他消息。请在消费者日志中查找错误，并检查处理时间是否超过不可见时间。",
     ],
     unevenQueues: ({ queue, queueLag, lag }) => [
       `大部分堆积集中在${queue}`,
-      `${count(lag)} 条堆积中有 ${count(queueLag)} 条在该队列，增加消费者没有帮助。请检查是否存在热点顺序键或个别缓慢的成员。`,
+      `${count(lag)} 条堆积中有 ${count(queueLag)} 条在该队列，而它同一时间只能由一个消费者读取。请检查是否存在热点顺序键或个别缓慢的成员。`,
     ],
     slowConsumers: ({ rateIn, rateOut }) => [
-      "消费速度不足",
-      `消息以 ${rateIn} 到达，以 ${rateOut} 投递。请增加消费者或提高其处理速度。`,
+      "投递速度没有超过新消息的到达速度",
+      `最近 1 分钟，消息以 ${rateIn} 到达，以 ${rateOut} 投递。如果堆积没有减少，请增加消费者或提高其处理速度。`,
     ],
     backlog: ({ rateIn, rateOut }) => [
       "消费者正在处理积压的消息",
-      `消息以 ${rateIn} 到达，以 ${rateOut} 投递，堆积正在减少。`,
+      `最近 1 分钟，消息以 ${rateIn} 到达，以 ${rateOut} 投递。`,
     ],
   },
   queueName: (queue, topic, broker) => `主题 ${topic} 在 ${broker} 上的队列 ${queue}`,
@@ -149,11 +149,12 @@ export default {
   noWait: "没有等待消费的消息",
   timeToCatchUp: "预计追平时间",
   atCurrentRates: "按当前速率",
-  notShrinking: "堆积没有减少",
+  notShrinking: "无法根据速率估算",
+  onlyRecent: "只有新消息在等待",
   noBacklog: "没有积压",
   delivered: "投递速率",
   perSecond: "每秒消息数",
-  arriving: (rate) => `到达速率 ${rate}`,
+  arriving: (rate) => `到达 ${rate}；1 分钟均值`,
   awaitingAck: "已投递，尚未确认",
   retryingCount: (n) => `${count(n)} 条已重复投递`,
   subscriptions: "订阅关系",
@@ -178,7 +179,7 @@ export default {
   attempts: "尝试次数",
   stored: "存储时间",
   visibleAgain: "再次可见",
-  noneInFlight: "没有等待确认的消息。Broker 只为 Pop 消费者（例如 gRPC 和 HTTP 消费者）跟踪单条消息。",
+  noneInFlight: "没有可列出的消息。Broker 只为 Pop 消费者（例如 gRPC 和 HTTP 消费者）跟踪单条消息。",
 
   delivery: "投递",
   enabled: "已启用",

@@ -1,8 +1,8 @@
 import { plural } from "../kit/format";
 
 export default {
-  messagesIn: "Messages in",
-  messagesOut: "Messages out",
+  messagesIn: "Messages in, last minute",
+  messagesOut: "Messages out, last minute",
   longestWait: "Longest wait",
   eventsDelivered: "Events delivered",
   into: (bytes: string, topics: number) => `${bytes}/s into ${plural(topics, "topic")}`,

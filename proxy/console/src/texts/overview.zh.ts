@@ -2,8 +2,8 @@ import { count } from "../kit/format";
 import type en from "./overview.en";
 
 export default {
-  messagesIn: "消息流入",
-  messagesOut: "消息流出",
+  messagesIn: "消息流入（最近 1 分钟）",
+  messagesOut: "消息流出（最近 1 分钟）",
   longestWait: "最长等待",
   eventsDelivered: "事件投递成功率",
   into: (bytes, topics) => `${bytes}/秒，写入 ${count(topics)} 个主题`,

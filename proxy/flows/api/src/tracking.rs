@@ -1,6 +1,7 @@
 //! The history of a stored message in flows, and their dead letters, for the message browser.
 
 use bytes::Bytes;
+use events::rule::Start;
 use flow::SourceKind;
 use flow::api::DeadLetter;
 use flow_runner::Error;
@@ -20,7 +21,7 @@ pub enum FlowTrace {
     /// The flow must first read this many messages of the queue, if that is known.
     Waiting(Option<i64>),
     Processed,
-    /// The flow has read the message, but has too many dead letters to tell whether it is one of them.
+    /// The flow is past the message, but may have started after it, or has too many dead letters to look for it.
     Read,
     Dead(Box<DeadLetter>),
 }
@@ -91,9 +92,14 @@ impl Flows {
         let (position, listed) =
             (format!("{topic}/{broker}/{queue_id}/{queue_offset}"), letters.len());
         let dead = letters.into_iter().find(|it| it.failure.position.as_ref() == Some(&position));
+        let start_ms = match flow.identity.reset_to.unwrap_or_else(|| flow.plan.source().start) {
+            Start::Earliest => 0,
+            Start::Latest => flow.identity.started_ms,
+            Start::Timestamp(at_ms) => at_ms,
+        };
         Ok(Some(match dead {
             Some(letter) => FlowTrace::Dead(Box::new(letter)),
-            None if total > listed as u64 => FlowTrace::Read,
+            None if total > listed as u64 || record.store_timestamp < start_ms => FlowTrace::Read,
             None => FlowTrace::Processed,
         }))
     }

@@ -51,17 +51,17 @@ fn of_list(
     check: fn(&Value) -> Option<Finding>,
 ) -> Vec<Finding> {
     let advice = "start a proxy, or add --proxy HOST:PORT with the address of one";
+    let unchecked =
+        |error: &str| Finding { advice: advice.to_owned(), ..Finding::unchecked(kind, &error) };
     let Some(proxy) = proxy else {
-        return Vec::from_iter(
-            is_expected.then(|| Finding::warning(kind, "were not checked", advice)),
-        );
+        return Vec::from_iter(is_expected.then(|| unchecked("no proxy is known")));
     };
     let items = match proxy.get(&format!("/v1/{kind}")) {
         Ok(mut response) => response[kind].take(),
         // Older proxies do not have this route.
         Err(error) if has_status(&error, &[404]) || !is_expected => Value::Null,
         Err(error) => {
-            return vec![Finding::warning(kind, format!("were not checked: {error}"), advice)];
+            return vec![unchecked(&error.to_string())];
         }
     };
     let items =

@@ -14,20 +14,32 @@ const LISTED_MAX: usize = 1000;
 
 pub(crate) async fn list(state: Arc<State>, call: Call) -> api::Result<Json<Findings>> {
     let (checkup, flows, mirrors) = tokio::join!(state.checkup(), state.flows(), state.mirrors());
-    let flows = flows.unwrap_or_default();
-    Ok(Json(visible(&state, &call.caller, &*checkup?, &flows, &mirrors, LISTED_MAX)))
+    Ok(Json(visible(
+        &state,
+        &call.caller,
+        &*checkup?,
+        flows.as_deref(),
+        mirrors.as_deref(),
+        LISTED_MAX,
+    )))
 }
 
 pub(crate) fn visible(
     state: &State,
     caller: &Caller,
     (checkup, checked_at): &(Checkup, i64),
-    flows: &[Value],
-    mirrors: &[Value],
+    flows: Option<&Vec<Value>>,
+    mirrors: Option<&Vec<Value>>,
     limit: usize,
 ) -> Findings {
-    let of_flows: Vec<_> = flows.iter().filter_map(flow_finding).collect();
-    let of_mirrors: Vec<_> = mirrors.iter().filter_map(mirror_finding).collect();
+    let check =
+        |kind, items: Option<&Vec<Value>>, of: fn(&Value) -> Option<doctor::Finding>| match items {
+            Some(items) => items.iter().filter_map(of).collect(),
+            None if state.events.is_none() => Vec::new(),
+            None => vec![doctor::Finding::unchecked(kind, &"their status was not read in time")],
+        };
+    let of_flows = check("flows", flows, flow_finding);
+    let of_mirrors = check("mirrors", mirrors, mirror_finding);
     let all = checkup.findings.iter().chain(&of_flows).chain(&of_mirrors);
     let shown = all.filter(|it| may_see(caller, &state.context.cluster, it) && !is_expected(it));
     let (passed, mut found): (Vec<_>, Vec<_>) =

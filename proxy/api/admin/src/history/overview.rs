@@ -41,7 +41,8 @@ pub(crate) async fn show(
     );
     let (Traffic { figures, history, groups, bytes_out }, checkup) = (traffic?, checkup?);
     let flow_list = flows.as_deref().map_or(&[][..], Vec::as_slice);
-    let findings = findings::visible(&state, caller, &checkup, flow_list, &mirrors, FINDINGS);
+    let findings =
+        findings::visible(&state, caller, &checkup, flows.as_deref(), mirrors.as_deref(), FINDINGS);
     let topics: Vec<_> = figures
         .topics
         .iter()

@@ -88,10 +88,10 @@ impl State {
         self.flows.get(FLOWS_WAIT_MAX, || events.flows()).await
     }
 
-    /// The mirrors with their status. The list is empty if the event bridge is off, or if it could not be read in time.
-    pub(crate) async fn mirrors(&self) -> Arc<Vec<Value>> {
-        let Some(events) = self.events.clone() else { return Arc::default() };
-        self.mirrors.get(MIRRORS_WAIT_MAX, || events.mirrors()).await.unwrap_or_default()
+    /// The mirrors with their status. They are absent if the event bridge is off, or if they could not be read in time.
+    pub(crate) async fn mirrors(&self) -> Option<Arc<Vec<Value>>> {
+        let events = self.events.clone()?;
+        self.mirrors.get(MIRRORS_WAIT_MAX, || events.mirrors()).await
     }
 
     /// A recent reply of a broker to the same request. Open consoles send the same requests until the next sample.

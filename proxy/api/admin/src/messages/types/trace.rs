@@ -63,7 +63,7 @@ pub(crate) struct TraceConsumer {
     pub(crate) ahead: Option<i64>,
     /// The time of the next attempt.
     pub(crate) next_attempt_ms: Option<i64>,
-    /// The filter of a group, the reason why a rule does not match, or the last error.
+    /// The filter of a group or the observation behind its state, the reason why a rule does not match, or the last error.
     pub(crate) detail: Option<String>,
 }
 
@@ -76,8 +76,7 @@ pub(crate) enum TraceState {
     InFlight,
     /// The group has consumed the message, the target has accepted it, or the flow has processed it.
     Consumed,
-    /// The consumer's offset is past the message, but it may have skipped it. For example, the filter of a group
-    /// without members is unknown.
+    /// The consumer's offset is past the message, but it may have skipped it. For a group, `detail` has the reason.
     Passed,
     /// The consumer's filter or pattern excludes the message.
     Filtered,
