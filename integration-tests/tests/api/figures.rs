@@ -5,5 +5,5 @@ mod diagnoses;
 mod groups;
 mod hazards;
 mod neighbours;
-mod shop;
+pub(crate) mod shop;
 mod topics;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 mod client;
+mod diagnoses;
 mod document;
 mod figures;
 mod history;

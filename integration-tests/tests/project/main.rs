@@ -6,6 +6,7 @@ mod architecture;
 mod builds;
 mod commands;
 mod deploy;
+mod diagnoses;
 mod documents;
 mod inventory;
 mod modules;

@@ -5,6 +5,7 @@ use integration_tests::cluster::{self, wait_until};
 use integration_tests::stock::free_port;
 use integration_tests::wire::Wire;
 use protocol::header::pop::PopMessage;
+use protocol::header::pull::PullMessage;
 use serde_json::{Value, json};
 
 use super::hazards::run;
@@ -16,12 +17,18 @@ fn pull(wire: &mut Wire, group: &str, offset: i64) {
     wire.call(ask::request(&ask::pull(&(group.into(), "orders".into(), 0), offset))).unwrap();
 }
 
+/// Pulls from the start without a filter, as push consumers do. The broker applies the group's.
+fn pull_as_group(wire: &mut Wire, group: &str) {
+    let pull = ask::pull(&(group.into(), "orders".into(), 0), 0);
+    wire.call(ask::request(&PullMessage { sys_flag: 0, ..pull })).unwrap();
+}
+
 fn reset(shop: &Shop, group: &str, to: &str) {
     shop.change("POST", &format!("groups/{group}/reset"), json!({"topic": "orders", "to": to}));
 }
 
 #[test]
-fn a_message_is_consumed_only_if_nothing_suggests_that_it_was_skipped() {
+fn a_message_is_consumed_only_if_the_broker_has_delivered_it() {
     let shop = Shop::start(&["a"], &[]);
     let (mut wire, mut members) = (shop.wire(0), Vec::new());
     for (group, tags) in [
@@ -36,7 +43,7 @@ fn a_message_is_consumed_only_if_nothing_suggests_that_it_was_skipped() {
     }
     send(&mut wire, "orders", 0, "sms", "first");
     for group in ["agreeing", "differing", "reset"] {
-        pull(&mut wire, group, 0);
+        pull_as_group(&mut wire, group);
     }
     for group in ["agreeing", "differing", "late"] {
         commit(&mut wire, group, 0, 1);
@@ -60,6 +67,9 @@ fn a_message_is_consumed_only_if_nothing_suggests_that_it_was_skipped() {
         assert_eq!(found["state"], state);
         assert_eq!(found["memberList"][0]["subscriptions"], filters);
     }
+    drop(members);
+    shop.wait_for("groups/differing", json!({"members": 0}));
+    assert_eq!(shop.get("topics/orders/messages/ID-first/trace")["consumers"], trace["consumers"]);
 }
 
 #[test]
@@ -94,7 +104,7 @@ fn after_a_reset_only_a_message_that_was_delivered_again_blocks_a_queue() {
     }
     assert_has(
         &shop.get("groups/books"),
-        json!({"cause": {"code": "offsetsReset", "queue": null}}),
+        json!({"state": "behind", "inFlight": 0, "cause": {"code": "offsetsReset", "queue": null}}),
     );
     let findings = String::from_utf8(run(&shop, "doctor").stdout).unwrap();
     assert!(findings.contains("group hanging") && !findings.contains("group books"), "{findings}");
@@ -110,6 +120,36 @@ fn after_a_reset_only_a_message_that_was_delivered_again_blocks_a_queue() {
     });
     assert_ne!(popping["cause"]["code"], "unacknowledgedMessage");
     shop.wait_for("groups/popping", blocked);
+}
+
+#[test]
+fn a_message_whose_invisible_time_has_ended_is_not_in_flight() {
+    let shop = Shop::start(&["a"], &[]);
+    let mut wire = shop.wire(0);
+    send(&mut wire, "orders", 0, "paid", "one");
+    for (group, invisible_time) in [("crashed", 1), ("working", 600_000)] {
+        shop.change("PUT", &format!("groups/{group}"), json!({}));
+        let pop = PopMessage { invisible_time, ..PopMessage::plain(group, "orders") };
+        wait_until("the message", || wire.call(ask::request(&pop)).unwrap().code == 0);
+    }
+    let consumers = json!([{"state": "retrying", "attempts": 1}, {"state": "inFlight"}]);
+    shop.wait_for("topics/orders/messages/ID-one/trace", json!({"consumers": consumers}));
+}
+
+#[test]
+fn retention_does_not_threaten_a_compacted_topic() {
+    let shop = Shop::start(&["a"], &[]);
+    let mut wire = shop.wire(0);
+    shop.change("PUT", "topics/prices", json!({"compacted": true, "queues": 1}));
+    for topic in ["orders", "prices"] {
+        shop.change("PUT", &format!("groups/{topic}"), json!({}));
+        send(&mut wire, topic, 0, "paid", "one");
+        wire.ask(&ask::update_offset(&(topic.into(), topic.into(), 0), 0)).unwrap();
+        let group = wait_until("the age of the lag", || {
+            Some(shop.get(&format!("groups/{topic}"))).filter(|it| it["waitMs"].is_i64())
+        });
+        assert_eq!(group["expiresInMs"].is_null(), topic == "prices", "{group}");
+    }
 }
 
 #[test]

@@ -153,7 +153,7 @@ pub(super) fn commit(wire: &mut Wire, group: &str, queue: i32, offset: i64) {
 }
 
 /// Whether `found` has the fields of `expected`, at any depth. Arrays must have the same length.
-fn contains(found: &Value, expected: &Value) -> bool {
+pub(crate) fn contains(found: &Value, expected: &Value) -> bool {
     match (found, expected) {
         (Value::Object(found), Value::Object(expected)) => expected
             .iter()
@@ -167,6 +167,6 @@ fn contains(found: &Value, expected: &Value) -> bool {
 }
 
 #[track_caller]
-pub(super) fn assert_has(found: &Value, expected: Value) {
+pub(crate) fn assert_has(found: &Value, expected: Value) {
     assert!(contains(found, &expected), "expected {expected}\nfound {found}");
 }

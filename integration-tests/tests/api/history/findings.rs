@@ -162,3 +162,34 @@ fn a_flow_without_a_proxy_or_with_a_failing_target_is_a_finding() {
     status.store(200, Ordering::Relaxed);
     site.healthy();
 }
+
+#[test]
+#[ignore = "needs two minutes"]
+fn findings_about_mirrors_come_and_go() {
+    let data = tempfile::tempdir().unwrap();
+    let [mut source, target] =
+        ["a", "b"].map(|it| Standalone::start(&data.path().join(it), &SETTINGS).unwrap());
+    let (site, mut wire) = (Site::of(&target), Site::of(&source).wire());
+    let from = json!({"site": "a", "nameserver": source.nameserver.to_string()});
+    let save = |topics: &[&str], bandwidth: &str| {
+        let mirror = json!({"name": "m", "from": from, "to": {"site": "b"}, "topics": topics, "bandwidth": bandwidth});
+        site.send("PUT", "mirrors/m", &mirror);
+    };
+    save(&["order*"], "1KiB");
+    site.finding("mirrorUnassigned", "m");
+    wire.ask(&ask::topic("orders", 1)).unwrap();
+    site.healthy();
+    site.send("POST", "mirrors/m/pause", &Value::Null);
+    site.finding("mirrorPaused", "m");
+    for _ in 0..40 {
+        queues::send(&mut wire, "orders", 0, &vec!["x".repeat(1000); 100]).unwrap();
+    }
+    site.send("POST", "mirrors/m/resume", &Value::Null);
+    site.finding("mirrorBehind", "m");
+    save(&["order*", "invoices"], "100MiB");
+    site.finding("mirrorWarning", "m");
+    wire.ask(&ask::topic("invoices", 1)).unwrap();
+    site.healthy();
+    source.process.kill();
+    site.finding("mirrorBlocked", "m");
+}

@@ -42,6 +42,7 @@ fn findings_about_servers_come_and_go() {
     let differing = site.finding("settingsDiffer", "settings");
     assert!(differing["values"]["keys"].as_str().unwrap().contains("fileReservedTime"));
     assert_eq!(site.finding("brokerDrained", "a")["action"]["command"], "ferromq broker resume a");
+    site.wait_for("overview", |it| it["brokers"][0]["state"] == "drained");
     site.set("brokerPermission=6\nfileReservedTime=72");
     signal(&slave, Signal::STOP);
     // The master stores the message, and then waits for the slave in vain.
@@ -59,6 +60,7 @@ fn findings_about_servers_come_and_go() {
 
     master.kill();
     site.finding("noMaster", "a");
+    site.wait_for("overview", |it| it["brokers"][1]["state"] == "outOfSync");
     assert_eq!(site.get("history")["missing"][0]["broker"], "a");
     let (mut master, _) =
         start("master", &[("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "1")]);
@@ -89,6 +91,9 @@ fn findings_about_nameservers_come_and_go() {
     let (mut broker, at) = start(&one.to_string());
     let site = Site { api: Api::new(address), broker: at };
     site.finding("nameserversDisagree", "nameservers");
+    let doctor = cluster::ferromq().args(["doctor", "-n", &format!("{other};{one}")]).output();
+    let printed = String::from_utf8(doctor.unwrap().stdout).unwrap();
+    assert!(printed.contains("disagree") && !printed.contains("no broker is"), "{printed}");
     broker.kill();
     let _broker = start(&both);
     site.healthy();
@@ -151,6 +156,8 @@ fn a_controller_that_does_not_answer_is_a_finding() {
     assert_eq!(site.finding("fewReplicas", "group")["values"]["count"], 1);
     signal(&host, Signal::STOP);
     site.finding("controllerUnreachable", &controller);
+    site.finding("notChecked", "stopped replicas");
+    site.wait_for("brokers", |it| it.to_string().contains("replicas were not checked"));
     signal(&host, Signal::CONT);
     site.wait_for("findings", |it| it["total"] == 1 && it["items"][0]["code"] == "fewReplicas");
 }

@@ -58,6 +58,21 @@ fn the_timeline_follows_a_message_through_its_groups() {
 }
 
 #[test]
+fn a_flow_has_not_processed_the_messages_before_its_start() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, api) = start(data.path(), &[]);
+    run(server.nameserver, "topic create orders --queues 1", "");
+    let early = send(&api, "orders", [json!({"body": "{}"})]).remove(0);
+    assert_eq!(trace(&api, &early)["consumers"], json!([]));
+    let source = json!({"type": "rocketmq", "config": {"topic": "orders", "start": "latest"}});
+    let flow = json!({"name": "f", "source": source, "targets": [{"name": "t", "type": "stdout"}]});
+    api.send("PUT", "/v1/flows/f", &flow).ok();
+    let late = send(&api, "orders", [json!({"body": "{}"})]).remove(0);
+    wait_until("the later message", || states(&api, &late) == "f=consumed");
+    wait_until("the earlier message", || states(&api, &early) == "f=passed");
+}
+
+#[test]
 fn rules_and_flows_appear_in_the_timeline_and_among_the_dead_letters() {
     let data = tempfile::tempdir().unwrap();
     let (mut server, api) = start(data.path(), &[]);
