@@ -1,6 +1,7 @@
 //! Changes the fields of valid JSON text while copying it. Values that do not change keep their bytes.
 
 use std::fmt::Debug;
+use std::ops::Range;
 
 use crate::print::write_text;
 use crate::scan;
@@ -44,7 +45,20 @@ pub fn apply(
 ) -> Result<bool, EditError> {
     out.clear();
     out.reserve(json.len() + 64);
-    let mut writer = Writer { change, out, bytes_max, is_changed: false };
+    let mut writer = Writer { change, out, bytes_max, is_deep: false, is_changed: false };
+    writer.value(json, keys).map(|()| writer.is_changed)
+}
+
+/// Like [`apply`], but the last key is found at any depth below the others. An insertion only updates.
+pub fn apply_at_any_depth(
+    json: &str,
+    keys: &[String],
+    change: Change<'_>,
+    bytes_max: usize,
+    out: &mut String,
+) -> Result<bool, EditError> {
+    out.clear();
+    let mut writer = Writer { change, out, bytes_max, is_deep: true, is_changed: false };
     writer.value(json, keys).map(|()| writer.is_changed)
 }
 
@@ -60,6 +74,7 @@ struct Writer<'a> {
     change: Change<'a>,
     out: &'a mut String,
     bytes_max: usize,
+    is_deep: bool,
     is_changed: bool,
 }
 
@@ -67,6 +82,7 @@ impl Writer<'_> {
     fn value(&mut self, json: &str, keys: &[String]) -> Result<(), EditError> {
         match (keys.split_first(), self.change) {
             (None, Change::Insert(value) | Change::Update(value)) => self.out.push_str(value),
+            (Some((key, [])), _) if self.is_deep => _ = self.descend(json, 0, key)?,
             (Some((key, rest)), _) if json.starts_with('{') => self.object(json, key, rest)?,
             // These two cases do not recurse into arrays, because each level would scan its contents again.
             (Some(_), _) if json.starts_with('[') => {
@@ -137,10 +153,76 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Copies the value at `start` in one pass, and changes each field with this key in it. Returns the end of the value.
+    fn descend(&mut self, json: &str, start: usize, key: &str) -> Result<usize, EditError> {
+        let bytes = json.as_bytes();
+        let Some(&bracket @ (b'{' | b'[')) = bytes.get(start) else {
+            let end = scan::value_end(bytes, start);
+            self.out.push_str(&json[start..end]);
+            return Ok(end);
+        };
+        self.out.push(bracket.into());
+        // The places in the output of the fields that a renamed field replaces.
+        let (mut replaced, mut is_found) = (Vec::new(), false);
+        let mut at = scan::next_token(bytes, start + 1);
+        while !matches!(bytes.get(at), None | Some(b'}' | b']')) {
+            let (written, mut name) = (self.out.len(), None);
+            if bracket == b'{' {
+                let end = scan::value_end(bytes, at);
+                (name, at) = (Some(&json[at..end]), scan::next_token(bytes, end));
+            }
+            let has_key = |key: &str| name.and_then(scan::string).is_some_and(|it| it == key);
+            let change = has_key(key).then_some(self.change);
+            is_found |= change.is_some();
+            match (change, name) {
+                (Some(Change::Delete), _) | (_, None) => {}
+                (Some(Change::Rename(to)), _) => {
+                    write_text(to, self.out);
+                    self.out.push(':');
+                }
+                (_, Some(name)) => self.out.extend([name, ":"]),
+            }
+            let end = match change {
+                None | Some(Change::Rename(_)) => self.descend(json, at, key)?,
+                Some(Change::Delete) => scan::value_end(bytes, at),
+                Some(_) => {
+                    let end = scan::value_end(bytes, at);
+                    self.value(&json[at..end], &[]).map(|()| end)?
+                }
+            };
+            if self.out.len() > self.bytes_max {
+                return Err(EditError::TooLong(self.bytes_max));
+            }
+            self.out.extend((self.out.len() > written).then_some(','));
+            if change.is_none() && matches!(self.change, Change::Rename(to) if has_key(to)) {
+                replaced.push(written..self.out.len());
+            }
+            at = scan::next_token(bytes, end);
+        }
+        if is_found {
+            self.is_changed = true;
+            remove_ranges(self.out, &replaced);
+        }
+        self.out.truncate(self.out.trim_end_matches(',').len());
+        self.out.push(if bracket == b'{' { '}' } else { ']' });
+        Ok(at + 1)
+    }
+
     fn member(&mut self, key: &str, value: &str, rest: &[String]) -> Result<(), EditError> {
         scan::separate(self.out);
         write_text(key, self.out);
         self.out.push(':');
         self.value(value, rest)
     }
+}
+
+/// Removes ascending ranges from a text.
+fn remove_ranges(text: &mut String, ranges: &[Range<usize>]) {
+    let Some(&Range { start: base, .. }) = ranges.first() else { return };
+    let (tail, mut from) = (text.split_off(base), 0);
+    for range in ranges {
+        text.push_str(&tail[from..range.start - base]);
+        from = range.end - base;
+    }
+    text.push_str(&tail[from..]);
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use json::edit::{self, Change, Convert, mask};
-use json::path::Path;
+use json::path::{Path, Selector, Step};
 use json::{Exact, scan};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -15,7 +15,7 @@ use crate::event::{DataForm, Event};
 pub const EDITS_MAX: usize = 100;
 
 /// One change to an event. A path consists only of keys, as in `$.data.customer.card`. If it leads through an array,
-/// the change applies to each element.
+/// the change applies to each element. A last key after `..`, as in `$..email`, is found at any depth.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
 pub enum Edit {
@@ -79,6 +79,8 @@ struct Compiled {
     edit: Edit,
     /// The attribute or `data`, followed by the keys of a field.
     keys: Vec<String>,
+    /// The last key is found at any depth.
+    is_deep: bool,
     /// The value to insert or update, as JSON.
     value: String,
 }
@@ -93,9 +95,19 @@ impl Edits {
         for edit in edits {
             let text = edit.path();
             let path = Path::parse(text)?;
-            let keys = path
-                .keys()
-                .ok_or_else(|| wrong(text, "the path must consist only of object keys"))?;
+            let (mut keys, is_deep) = keys_of(&path).ok_or_else(|| {
+                wrong(text, "the path must consist only of object keys, and only the last one may follow `..`")
+            })?;
+            if is_deep && matches!(edit, Edit::Insert { .. }) {
+                return Err(wrong(text, "an insertion cannot use `..`; use `update`"));
+            }
+            // `$..email` covers the data and an extension, but `$..id` must not change the identity of the event.
+            if let (true, &[name]) = (is_deep, &keys[..]) {
+                let (edit, value) = (edit.clone(), String::new());
+                let of_extension = Compiled { edit, keys: vec![name.to_owned()], is_deep, value };
+                read.extend((name != "data").then_some(of_extension));
+                keys.insert(0, "data");
+            }
             match (&keys[..], edit) {
                 ([], _) => {
                     return Err(wrong(
@@ -122,7 +134,7 @@ impl Edits {
                 _ => String::new(),
             };
             let keys = keys.into_iter().map(Into::into).collect();
-            read.push(Compiled { edit: edit.clone(), keys, value });
+            read.push(Compiled { edit: edit.clone(), keys, is_deep, value });
         }
         Ok(Self(read))
     }
@@ -133,8 +145,11 @@ impl Edits {
             return Ok(Cow::Borrowed(event));
         }
         let mut changed = event.clone();
-        for Compiled { edit, keys, .. } in self.0.iter().filter(|it| it.keys[0] != "data") {
-            attribute(&mut changed, &keys[0], edit)?;
+        for Compiled { edit, keys, is_deep, .. } in self.0.iter().filter(|it| it.keys[0] != "data")
+        {
+            if !is_deep || changed.extensions.iter().any(|(name, _)| *name == keys[0]) {
+                attribute(&mut changed, &keys[0], edit)?;
+            }
         }
         self.change_data(event, &mut changed)?;
         changed.check()?;
@@ -164,7 +179,7 @@ impl Edits {
             DataForm::Bytes(_) | DataForm::None => String::new(),
         };
         let (bytes_max, mut next) = (data.len() + OUTPUT_BYTES_MAX, String::new());
-        for Compiled { edit, keys, value } in edits {
+        for Compiled { edit, keys, is_deep, value } in edits {
             let change = match edit {
                 Edit::Delete { .. } if keys.len() == 1 => {
                     data.clear();
@@ -178,7 +193,8 @@ impl Edits {
                 Edit::Mask { keep, .. } => Change::Convert(&Mask { keep: *keep }),
             };
             let old = if data.is_empty() { "{}" } else { &data };
-            edit::apply(old, &keys[1..], change, bytes_max, &mut next)
+            let apply = if *is_deep { edit::apply_at_any_depth } else { edit::apply };
+            apply(old, &keys[1..], change, bytes_max, &mut next)
                 .map_err(|_| TransformError::TooLong)?;
             std::mem::swap(&mut data, &mut next);
         }
@@ -201,6 +217,15 @@ impl Edit {
             | Self::Mask { path, .. } => path,
         }
     }
+}
+
+/// The keys of a path, and whether the last one follows `..`. Returns `None` if the path has any other step.
+fn keys_of(path: &Path) -> Option<(Vec<&str>, bool)> {
+    let [parents @ .., Step { deep: true, selectors }] = path.steps() else {
+        return path.keys().map(|keys| (keys, false));
+    };
+    let [Selector::Key(last)] = &selectors[..] else { return None };
+    Some((parents.iter().map(Step::key).chain([Some(&**last)]).collect::<Option<_>>()?, true))
 }
 
 fn attribute(event: &mut Event, name: &str, edit: &Edit) -> Result<(), TransformError> {

@@ -184,6 +184,38 @@ fn edits_handle_duplicate_keys_text_and_absent_data() {
 }
 
 #[test]
+fn the_last_key_of_an_edit_is_found_at_any_depth() {
+    let parse = |edit: &str| Edits::parse(&[serde_json::from_str(&format!("{{{edit}}}")).unwrap()]);
+    let mut before = Event::new("1", "/s", "t");
+    before.data = Some(
+        r#"{"id":"a,","b":[[{"c":1.10,"\u0069d":{"id":2},"c":3}],"id",{}],"d":{"c":[]}}"#.into(),
+    );
+    #[rustfmt::skip]
+    let cases = [
+        (r#""op":"mask","path":"$..id""#, r#"{"id":"**","b":[[{"c":1.10,"\u0069d":{"id":"*"},"c":3}],"id",{}],"d":{"c":[]}}"#),
+        (r#""op":"delete","path":"$..id""#, r#"{"b":[[{"c":1.10,"c":3}],"id",{}],"d":{"c":[]}}"#),
+        (r#""op":"rename","path":"$.data..id","to":"c""#, r#"{"c":"a,","b":[[{"c":{"c":2}}],"id",{}],"d":{"c":[]}}"#),
+        (r#""op":"update","path":"$.data.b..id","value":0"#, r#"{"id":"a,","b":[[{"c":1.10,"\u0069d":0,"c":3}],"id",{}],"d":{"c":[]}}"#),
+    ];
+    for (edit, data) in cases {
+        let after = Event { data: Some(data.into()), ..before.clone() };
+        assert_eq!(*parse(edit).unwrap().apply(&before).unwrap(), after, "{edit}");
+    }
+    let mask = parse(r#""op":"mask","path":"$..email""#).unwrap();
+    before.set("email", "a@b").unwrap();
+    assert_eq!(mask.apply(&before).unwrap().attribute("email"), Some("***"));
+    before.data = Some(r#"{"email":"a@b""#.into());
+    assert!(mask.apply(&before).is_err(), "malformed data must not pass");
+    for edit in [
+        r#""op":"insert","path":"$..a","value":1"#,
+        r#""op":"mask","path":"$..a.b""#,
+        r#""op":"mask","path":"$..*""#,
+    ] {
+        assert!(parse(edit).is_err(), "{edit}");
+    }
+}
+
+#[test]
 fn the_content_type_decides_the_encoding_in_both_dialects() {
     const FORM: &str = "application/x-www-form-urlencoded";
     let mut event = Event::new("1", "/s", "t");
