@@ -1,4 +1,4 @@
-# The rule and the flow of the demo shop. The demo applies this file each time it starts.
+# The rule, the flow and the catalogue of the demo shop. The demo applies this file each time it starts.
 buses:
   - name: orders
 rules:
@@ -25,3 +25,133 @@ flows:
           fields: {orders: count, revenue: {sum: $.data.total}}
     targets:
       - {name: report, type: rocketmq, config: {topic: sales-by-country}}
+teams:
+  - {name: sales, contact: sales@example.com}
+  - {name: finance, contact: finance@example.com}
+  - {name: logistics, contact: logistics@example.com}
+  - {name: marketing, contact: marketing@example.com}
+services:
+  - name: storefront
+    owner: sales
+    description: Shows the products and takes orders.
+    addresses: [127.0.0.1]
+    sends:
+      - {channel: "bus:orders"}
+      - {channel: "topic:payments"}
+      - {channel: "topic:notifications"}
+      - {channel: "topic:reminders"}
+      - {channel: "topic:page-views"}
+      - {channel: "topic:catalog-changes"}
+  - name: accounting
+    owner: finance
+    description: Writes invoices and checks payments.
+    groups: [billing, fraud-check]
+    receives: [{channel: "bus:orders"}, {channel: "topic:payments"}]
+  - name: warehouse
+    owner: logistics
+    description: Packs and ships orders.
+    groups: [shipping]
+    receives: [{channel: "bus:orders"}]
+  - name: mail
+    owner: marketing
+    description: Sends confirmations and reminders.
+    groups: [mailer, reminder-sender]
+    receives: [{channel: "topic:notifications"}, {channel: "topic:reminders"}]
+  - name: reports
+    owner: marketing
+    description: Reports visits and revenue.
+    groups: [analytics, sales-report]
+    receives: [{channel: "topic:page-views"}, {channel: "topic:sales-by-country"}]
+  - name: search
+    owner: sales
+    description: Indexes the products.
+    groups: [search-index]
+    receives: [{channel: "topic:catalog-changes"}]
+  - {name: crm, owner: sales, description: Follows up on large orders., addresses: ["http://CRM_ADDRESS/orders"]}
+channels:
+  - {channel: "bus:orders", owner: sales, description: The orders of each customer in sequence.}
+  - {channel: "topic:payments", owner: finance, description: Payments that the bank has confirmed.}
+  - {channel: "topic:notifications", owner: marketing, description: Mail that waits to be sent.}
+  - {channel: "topic:reminders", owner: marketing, description: Mail that is due some time after an order.}
+  - {channel: "topic:page-views", owner: marketing, description: Visits to the pages of products.}
+  - {channel: "topic:catalog-changes", owner: sales, description: Changes of products.}
+  - {channel: "topic:sales-by-country", owner: finance, description: The results of the flow sales-by-country.}
+  - {channel: "topic:returns", owner: logistics, description: Reserved for returned parcels.}
+types:
+  - channel: "bus:orders"
+    type: web
+    summary: A customer has ordered on the website.
+    schema:
+      type: object
+      properties:
+        orderId: {type: string}
+        customer: {type: string}
+        total: {type: number}
+        items: {type: array, items: {type: object, properties: {sku: {type: string}, name: {type: string}, quantity: {type: integer}}}}
+        address: {type: object, properties: {country: {type: string}, city: {type: string}, postcode: {type: [string, "null"]}}}
+  - channel: "bus:orders"
+    type: app
+    summary: A customer has ordered in the app.
+    schema:
+      type: object
+      properties:
+        orderId: {type: string}
+        customer: {type: string}
+        total: {type: number}
+        items: {type: array, items: {type: object, properties: {sku: {type: string}, name: {type: string}, quantity: {type: integer}}}}
+        address: {type: object, properties: {country: {type: string}, city: {type: string}, postcode: {type: [string, "null"]}}}
+  - channel: "topic:payments"
+    type: card
+    summary: An order was paid by card.
+    schema:
+      type: object
+      properties:
+        orderId: {type: string}
+        amount: {type: number}
+        startedMs: {type: integer}
+  - channel: "topic:notifications"
+    type: confirmation
+    summary: A customer needs the confirmation of an order.
+    schema:
+      type: object
+      properties:
+        to: {type: string, x-sensitive: true}
+        orderId: {type: string}
+        queuedMs: {type: integer}
+  - channel: "topic:reminders"
+    type: ask-for-review
+    summary: It is time to ask a customer for a review.
+    schema:
+      type: object
+      properties:
+        orderId: {type: string}
+        customer: {type: string}
+  - channel: "topic:page-views"
+    type: view
+    summary: A visitor has opened the page of a product.
+    schema:
+      type: object
+      properties:
+        path: {type: string}
+        visitor: {type: integer}
+        ms: {type: integer}
+  - channel: "topic:catalog-changes"
+    type: price
+    summary: The price of a product has changed.
+    schema:
+      type: object
+      properties:
+        sku: {type: string}
+        price: {type: number}
+  - channel: "topic:sales-by-country"
+    type: ferromq.window
+    summary: The orders and the revenue of one country in ten seconds.
+    schema:
+      type: object
+      properties:
+        key: {type: string}
+        start: {type: string}
+        end: {type: string}
+        closedBy: {type: string}
+        orders: {type: integer}
+        revenue: {type: number}

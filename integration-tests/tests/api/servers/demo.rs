@@ -58,6 +58,16 @@ fn the_shop_shows_each_of_its_faults_and_opens_again_on_its_data() {
     for count in ["topics", "groups", "rules", "flows", "deadLetters", "delayed"] {
         assert!(is_positive(&overview["counts"][count]), "{count}: {}", overview["counts"]);
     }
+    wait_until("a catalogue without findings", || {
+        http.try_get("catalog/findings").is_some_and(|it| it["total"] == 0)
+    });
+    let types = http.get("catalog/types");
+    let is_described = |it: &&Value| it["owner"].is_string() && it["summary"].is_string();
+    assert_eq!(
+        types["items"].as_array().unwrap().iter().filter(is_described).count(),
+        8,
+        "{types}"
+    );
     server.process.terminate().unwrap();
     assert!(server.process.ended().unwrap().success(), "{}", server.process.said());
     open();

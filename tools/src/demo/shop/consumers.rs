@@ -32,13 +32,14 @@ const fn group(name: &'static str, topic: &'static str, members: usize) -> Group
     Group { name, topic, retries: 16, members, work: Duration::ZERO, fails: |_| false }
 }
 
-pub(super) const GROUPS: [Group; 7] = [
+pub(super) const GROUPS: [Group; 8] = [
     group("billing", "orders", 2),
     Group { retries: 10_000, fails: lacks_postcode, ..group("shipping", "orders", 2) },
     group("fraud-check", "payments", 1),
     Group { retries: 1, fails: is_mailbox_full, ..group("mailer", "notifications", 1) },
     group("reminder-sender", "reminders", 1),
     group("analytics", "page-views", 3),
+    group("sales-report", "sales-by-country", 1),
     Group { work: Duration::from_millis(60), ..group("search-index", "catalog-changes", 1) },
 ];
 

@@ -125,7 +125,7 @@ async fn view_pages(producer: &Producer, count: u64) -> Result<(), Error> {
     let view = |seed| {
         let path = format!("/products/{}", PRODUCTS[pick(seed, "page", PRODUCTS.len())].0);
         let body = json!({"path": path, "visitor": pick(seed, "visitor", 5000), "ms": 20 + pick(seed, "ms", 200)});
-        Message::builder("page-views", body.to_string()).build()
+        Message::builder("page-views", body.to_string()).tag("view").build()
     };
     let views = (count * VIEWS_PER_ORDER..(count + 1) * VIEWS_PER_ORDER).map(view);
     producer.send_batch(&views.collect::<Result<Vec<_>, _>>()?).await.map(drop)
