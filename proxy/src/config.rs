@@ -86,6 +86,7 @@ pub struct Config {
     pub http_hosts: http::Hosts,
     /// Whether the client ports serve the web console.
     pub console: bool,
+    pub console_links: crate::console_links::ConsoleLinks,
     /// Whether changes from the console are refused.
     pub console_read_only: bool,
     pub single_sign_on: Option<api::oidc::Settings>,
@@ -165,6 +166,7 @@ impl Default for Config {
             http_api: None,
             http_hosts: http::Hosts::default(),
             console: true,
+            console_links: Default::default(),
             console_read_only: false,
             single_sign_on: None,
             event_bridge: true,
@@ -395,6 +397,7 @@ impl Values {
             http_api: http_api.transpose()?,
             http_hosts,
             console: self.get("enableConsole", d.console)?,
+            console_links: self.get("consoleLinks", d.console_links)?,
             console_read_only: self.get("consoleReadOnly", d.console_read_only)?,
             history: self.get("enableHistory", d.history)?,
             event_bridge: self.get("enableEventBridge", d.event_bridge)?,

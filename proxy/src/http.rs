@@ -73,6 +73,7 @@ fn table(
         .merge(flows.as_ref().map(flow_api::routes).unwrap_or_default())
         .merge(events.map(|it| mirror_api::routes(&it.mirrors)).unwrap_or_default())
         .merge(sql_api::routes(context, bridge.clone()))
+        .merge(crate::console_links::routes(&proxy.config.console_links))
         .merge(catalog_api::routes(catalogs))
         .merge(messages::routes(context, bridge, flows))
 }

@@ -9,6 +9,7 @@ mod codec;
 pub mod config;
 mod connectors;
 mod console;
+mod console_links;
 mod gather;
 pub mod grpc;
 pub mod half_messages;

@@ -17,6 +17,8 @@ static KEYS: &[Setting] = &[
         .help("Milliseconds of inactivity after which a client is considered disconnected"),
     Setting::new("defaultInvisibleTimeMills", Long, "60000")
         .help("The invisible time in milliseconds of a message whose receipt handle the proxy renews"),
+    Setting::new("consoleLinks", Text, "")
+        .help("The consoles of other clusters to which the web console links, as `NAME=URL` separated by commas"),
     Setting::new("consoleReadOnly", Flag, "false")
         .help("Whether the proxy refuses all changes from the web console, for every user"),
     Setting::new("enableBatchAck", Flag, "false")
