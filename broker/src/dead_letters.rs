@@ -3,6 +3,8 @@
 //! A dead letter stays in the log. It is pending until the state records it as settled. The copies of a redrive and that
 //! record are one atomic append, so a repeated request sends nothing.
 
+pub mod buses;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,6 +16,7 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::dead_letter::{GetDeadLetters, SettleDeadLetters, SettleDeadLettersReply};
 use protocol::json::{self, Dialect};
+use protocol::offsets::Offsets;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
@@ -24,12 +27,10 @@ use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::{not_pushed, unreadable};
 use crate::lite::Rules;
-use crate::state::dead_letters::Offsets;
+use crate::state::dead_letters::RANGES_MAX;
 use crate::state::events::Event;
 use crate::transaction::copy;
 
-/// The number of separate ranges of settled dead letters that a group may have.
-const RANGES_MAX: usize = 10_000;
 /// One request redrives this many messages or bytes, and at least one message.
 const MESSAGES_MAX: usize = 1024;
 const BYTES_MAX: usize = 512 * 1024;

@@ -6,6 +6,7 @@ mod messages;
 mod offsets;
 mod pull_filters;
 mod queue;
+mod size;
 pub mod tag_lag;
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,12 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
         (Some(parent), Some(selection)) => {
             topics::add_lite_topics(broker, parent, &request.from, selection, &mut page);
         }
-        (Some(topic), None) => page.rows = row(topic).into_iter().collect(),
+        (Some(topic), None) => {
+            page.rows = row(topic).into_iter().collect();
+            let local_ms = broker.store.retention().reserved_ms;
+            page.tiered_retention_ms =
+                broker.store.tiered_retention_ms(topic).map(|it| it.max(local_ms));
+        }
         (None, _) => {
             let mut names =
                 broker.state.topics.names.page(Start::Name(&request.from), PAGE_ROWS + 1);
@@ -50,6 +56,7 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
             let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
             let range = in_page(&request.from, page.next.as_deref());
             memory::prune(&mut broker.figures.last_stored.lock(), range, is_gone);
+            memory::prune(&mut broker.figures.sizes.lock(), range, is_gone);
             omit_unchanged(&broker.figures.topics, &request, &mut page, |row| &row.name);
         }
     }

@@ -6,6 +6,7 @@
 pub mod memory;
 mod observe;
 mod plot;
+mod presence;
 mod proxies;
 mod recorder;
 pub mod requests;
@@ -65,6 +66,11 @@ fn step(broker: &Broker, observer: &mut Observer, end_ms: i64, is_last: bool) {
     let history = &broker.history;
     let mut rows = observe::counts(broker);
     history.take_proxy_counts(&mut rows);
+    history
+        .presence
+        .take_losses(clock::instant())
+        .into_iter()
+        .for_each(|it| history.changes.add(it));
     let is_enabled = broker.config.load().history;
     if is_enabled {
         observer.add_lags(broker, &mut rows);

@@ -330,6 +330,10 @@ pub const TABLE: &[Request] = &[
     // Dead letters
     group(GET, Code::GetDeadLetters, Blocking(dead_letters::list)),
     group(UPDATE, Code::SettleDeadLetters, BlockingCommitted(dead_letters::settle)).writes(),
+    topic(SUB_OR_GET, Code::GetSettled, Blocking(dead_letters::buses::list)),
+    topic(UPDATE, Code::MarkSettled, BlockingCommitted(dead_letters::buses::mark))
+        .writes()
+        .routine(),
     // Draining, adding and retiring broker groups
     cluster(GET, Code::GetGroupStatus, AtOnce(scaling::status)),
     cluster(GET, Code::GetDependents, Blocking(scaling::dependents::list)).master_only(),

@@ -7,6 +7,7 @@ use std::time::Instant;
 use auth::Principal;
 use protocol::frame::Command;
 use protocol::header::send::Send;
+use protocol::header::topic::PurgeTopic;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
 use remoting::audit;
@@ -248,7 +249,12 @@ impl Session {
         let authenticates = self.guard.authenticates;
         let certified = if authenticates { self.certified(request) } else { None };
         let request = certified.as_ref().unwrap_or(request);
-        if !row.is_some_and(Request::is_audited) {
+        // The plan of a purge must not look like a purge in the list of changes.
+        let is_plan = || {
+            request.code == RequestCode::PurgeTopic.to_wire()
+                && request.fields.read::<PurgeTopic>().is_ok_and(|it| it.dry_run)
+        };
+        if !row.is_some_and(Request::is_audited) || is_plan() {
             return self.serve_row(request, row, to, out);
         }
         let entry = audit::Entry::of(request, self.peer.remote.ip()).logged(authenticates);

@@ -19,6 +19,7 @@ pub mod language;
 pub mod light;
 pub mod message;
 pub mod mirrors;
+pub mod offsets;
 pub mod paging;
 pub mod perm;
 pub mod proxy_header;

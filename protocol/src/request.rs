@@ -264,6 +264,8 @@ requests! {
     300048  PurgeTopic:                        PurgeTopic                       => PurgeTopicReply,           Broker;
     300049  GetTopicSize:                      GetTopicSize                     => GetTopicSizeReply,         Broker;
     300050  ListClients:                       Empty                            => Empty,                     Broker;
+    300053  GetSettled:                        GetSettled                       => Empty,                     Broker;
+    300054  MarkSettled:                       MarkSettled                      => Empty,                     Broker;
     300055  DeleteSubscription:                DeleteSubscription               => Empty,                     Broker;
     300056  GetPopState:                       GetPopState                      => Empty,                     Broker;
     300057  MergePopState:                     MergePopState                    => MergePopStateReply,        Broker;

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::Failed;
+use backend::{Backend, Failed};
 use flow_api::Flows;
 use futures_util::future::{BoxFuture, join_all};
 use mirror_api::Mirrors;
 use protocol::body::history::{
-    GrpcClient, ProxyReport, ProxyUpdate, SAMPLE_MS, SeriesKey, SeriesKind,
+    ChangeRecord, GrpcClient, ProxyReport, ProxyUpdate, SAMPLE_MS, SeriesKey, SeriesKind,
 };
 use protocol::frame::Command;
 use protocol::grpc::settings::PubSub;
@@ -108,6 +108,7 @@ pub(crate) async fn run(
         unsupported,
         turn: 0,
     };
+    reporter.record(ChangeRecord::PROXY_START, reporter.proxy.started_ms);
     let reporting = async {
         loop {
             let pause_ms = PERIOD_MS - (clock::now_ms() + PERIOD_MS / 2).rem_euclid(PERIOD_MS);
@@ -121,10 +122,19 @@ pub(crate) async fn run(
         }
     };
     shutdown.run_until_cancelled(Box::pin(reporting)).await;
+    reporter.record(ChangeRecord::PROXY_STOP, clock::now_ms());
     let _ = tokio::time::timeout(TIMEOUT / 4, Box::pin(reporter.send_history(true))).await;
+    let _ = tokio::time::timeout(TIMEOUT / 4, Box::pin(reporter.send_to_all(true))).await;
 }
 
 impl Reporter {
+    /// Records the start or the end of this proxy, unless it shares the process of its broker, which records its own start.
+    fn record(&self, operation: &str, time_ms: i64) {
+        if matches!(*self.proxy.backend, Backend::Cluster(_)) {
+            self.proxy.changes.add(ChangeRecord::of_proxy(operation, &self.report, time_ms));
+        }
+    }
+
     /// Sends the report to all masters if it has changed or is due.
     async fn send_report(&mut self, reads_events: bool) {
         let is_due = self.reported.is_none_or(|it| it.elapsed() >= REPEAT);
@@ -146,11 +156,15 @@ impl Reporter {
         let differences = self.proxy.broker_clocks.differences(clock::instant());
         has_changed |= !differences.keys().eq(self.report.clock_differences.keys());
         self.report.clock_differences = differences;
-        if !is_due && !has_changed {
-            return;
+        if is_due || has_changed {
+            self.send_to_all(false).await;
         }
+    }
+
+    async fn send_to_all(&mut self, is_last: bool) {
         self.reported = Some(clock::instant());
-        let update = ProxyUpdate { report: Some(self.report.clone()), ..ProxyUpdate::default() };
+        let update =
+            ProxyUpdate { report: Some(self.report.clone()), is_last, ..ProxyUpdate::default() };
         let (brokers, body) =
             (self.brokers().await, serde_json::to_vec(&update).unwrap_or_default());
         let sends: Vec<_> =

@@ -107,6 +107,11 @@ impl Store {
         self.core.tier.is_some()
     }
 
+    /// How long the object store keeps the messages of a topic.
+    pub fn tiered_retention_ms(&self, topic: &str) -> Option<i64> {
+        self.core.tier.as_ref().map(|tier| tier.reserved_ms(topic))
+    }
+
     /// The maximum size of a record.
     pub fn record_bytes_max(&self) -> usize {
         self.core.config.message_bytes_max.min(self.core.group_bytes_max)

@@ -17,18 +17,33 @@ const PLACES: i64 = 16;
 pub fn size(context: &Context<'_>) -> Outcome {
     let (broker, request) = (context.broker, context.header::<GetTopicSize>()?);
     let (topic, store) = (broker.topic(&request.topic)?, &broker.store);
-    let counted = |(_, queue)| (queue, store.backlog(queue, [0])[0].messages);
-    let queues: Vec<_> = store.queues_of(&topic.name).into_iter().map(counted).collect();
-    let step = queues.iter().map(|(_, messages)| messages).sum::<i64>() / ENTRIES_MAX + 1;
+    let queues = Vec::from_iter(store.queues_of(&topic.name).into_iter().map(|(_, queue)| queue));
+    let mut reply = measure(store, &queues, ENTRIES_MAX).map_err(unreadable)?;
     // A compacted topic also has messages whose log files are deleted.
-    let mut reply = GetTopicSizeReply { bytes: 0, estimated: topic.is_compacted };
+    reply.estimated |= topic.is_compacted;
+    Ok(Command::reply(&reply))
+}
+
+/// The size of the messages in some queues, from about `entries_max` of their entries.
+pub fn measure(
+    store: &Store,
+    queues: &[QueueRef],
+    entries_max: i64,
+) -> io::Result<GetTopicSizeReply> {
+    let queues = Vec::from_iter(queues.iter().map(|it| (*it, store.backlog(*it, [0])[0].messages)));
+    let step = queues.iter().map(|(_, messages)| messages).sum::<i64>() / entries_max + 1;
+    let mut reply = GetTopicSizeReply { bytes: 0, estimated: false };
     for (queue, messages) in queues.into_iter().filter(|(_, messages)| *messages > 0) {
-        let (entries, bytes) = sample(store, queue, messages / step + 1).map_err(unreadable)?;
-        reply.bytes +=
-            (i128::from(bytes) * i128::from(messages) / i128::from(entries.max(1))) as i64;
+        let (entries, bytes) = sample(store, queue, messages / step + 1)?;
+        reply.bytes += scaled(bytes, messages, entries);
         reply.estimated |= entries != messages;
     }
-    Ok(Command::reply(&reply))
+    Ok(reply)
+}
+
+/// The size of `messages` messages, if `sampled` messages have `bytes`.
+pub fn scaled(bytes: i64, messages: i64, sampled: i64) -> i64 {
+    (i128::from(bytes) * i128::from(messages) / i128::from(sampled.max(1))) as i64
 }
 
 /// Reads about `wanted` entries of a queue. Returns their number and the size of their messages.

@@ -19,6 +19,7 @@ use super::{Pending, UNSAVED_MAX, entry, wait_until};
 use crate::broker::Broker;
 use crate::error::{not_pushed, topic_missing, unreadable};
 use crate::monitoring::metrics::traffic::MessageType;
+use crate::monitoring::stats::{counted_as, kind};
 use crate::moved::outbox;
 use crate::state::events::Event;
 use crate::transaction::copy;
@@ -396,7 +397,8 @@ fn count(broker: &Broker, entry: &Entry, record: &Record<'_>) {
     }
     let topic = properties::get_str(properties, property::REAL_TOPIC);
     if let Some(topic) = topic.and_then(|topic| broker.state.topics.get(topic)) {
-        topic.traffic.waits(entry.due_ms - record.born_timestamp);
+        broker.stats.counter(kind::TOPIC_DELAYED_NUMS, counted_as(&topic.name)).add(1);
+        topic.traffic.waits(record.store_timestamp, entry.due_ms - record.born_timestamp);
     }
 }
 
@@ -417,7 +419,10 @@ fn push(broker: &Broker, batch: &mut Batch, record: &Record<'_>) -> Result<(), R
     let message = NewMessage { properties: &[&properties], ..copy(broker, record) };
     let bytes_before = batch.bytes();
     outbox::push(broker, batch, &topic, topic.queue_for_deferred(queue_id, &properties), &message)?;
-    topic.traffic.add(MessageType::Delay, (batch.bytes() - bytes_before) as u64);
+    let bytes = (batch.bytes() - bytes_before) as u64;
+    topic.put.add(1);
+    topic.put_bytes.add(bytes);
+    topic.traffic.add(MessageType::Delay, bytes);
     topic.traffic.delivered();
     Ok(())
 }

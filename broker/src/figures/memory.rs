@@ -24,7 +24,20 @@ pub struct Memory {
     pub(super) groups: Mutex<Changes>,
     /// For each topic, the sum of its queues' ends and the store time of its newest message.
     pub(super) last_stored: Mutex<BTreeMap<Arc<str>, (i64, i64)>>,
+    pub(super) sizes: Mutex<BTreeMap<Arc<str>, SizeSample>>,
     pub(super) progress: Mutex<BTreeMap<Arc<str>, GroupMemory>>,
+}
+
+/// The size of a topic when it was last measured.
+#[derive(Debug, Clone)]
+pub(super) struct SizeSample {
+    /// Distinguishes the topic from an earlier one with its name.
+    pub life: Arc<()>,
+    /// The sum of the ends of its queues.
+    pub end: i64,
+    pub messages: i64,
+    pub bytes: i64,
+    pub estimated: bool,
 }
 
 /// The digest of each row, and the value of the counter when the row last changed.

@@ -1,15 +1,16 @@
 //! The figures of one topic, and the list of its lite topics.
 
 use protocol::attributes::MESSAGE_TYPE;
-use protocol::body::{FiguresPage, LISTED_MAX, LiteTopicSelection, TopicFigures};
+use protocol::body::{DelayedFigures, FiguresPage, LISTED_MAX, LiteTopicSelection, TopicFigures};
 use protocol::light;
 use store::QueueRef;
 
 use super::memory::Budget;
+use super::size;
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
 use crate::lite::expiry;
-use crate::monitoring::stats::Counter;
+use crate::monitoring::stats::{Counter, kind};
 use crate::state::topics::Topic;
 
 pub(super) fn figures(
@@ -22,16 +23,29 @@ pub(super) fn figures(
     let queues = broker.store.queues_of(name);
     let kind = topic.config.attributes.get(MESSAGE_TYPE).filter(|kind| *kind != "NORMAL");
     let readable = queues.iter().filter(|(id, _)| *id < topic.queue_count());
+    let readable = Vec::from_iter(readable.map(|(_, queue)| *queue));
+    let last_stored_ms = last_stored_ms(broker, &topic, &queues, budget);
+    let size = size::of(broker, &topic, &readable, budget);
+    let delayed = topic.traffic.last_delayed_ms().map(|last_sent_ms| {
+        let sent = broker.stats.find(kind::TOPIC_DELAYED_NUMS, name);
+        Box::new(DelayedFigures {
+            per_minute: sent.map_or(0, |it| per_minute(&it, now_ms)),
+            last_sent_ms,
+        })
+    });
     Some(TopicFigures {
         name: name.to_owned(),
         kind: kind.map(|kind| kind.as_str().into()),
         compacted: topic.is_compacted,
         perm: topic.config.perm,
         queues: topic.config.write_queue_nums,
-        messages: readable.map(|(_, queue)| messages(broker, &topic, *queue)).sum(),
+        messages: readable.iter().map(|queue| messages(broker, &topic, *queue)).sum(),
         per_minute: per_minute(&topic.put, now_ms),
         bytes_per_minute: per_minute(&topic.put_bytes, now_ms),
-        last_stored_ms: last_stored_ms(broker, &topic, &queues, budget),
+        last_stored_ms,
+        bytes: size.map(|(bytes, _)| bytes),
+        bytes_estimated: size.is_some_and(|(_, estimated)| estimated),
+        delayed,
     })
 }
 

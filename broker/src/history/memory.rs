@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use protocol::body::history::{ChangeRecord, SeriesKey};
 use remoting::audit::PendingChanges;
 
+use super::presence::Presence;
 use super::proxies::Proxies;
 use super::recorder::Recorder;
 use super::sample::{self, Figures, Rows};
@@ -21,6 +22,7 @@ pub struct History {
     /// The start of this master, until it is written.
     pub(super) start: Mutex<Option<ChangeRecord>>,
     pub(super) proxies: Proxies,
+    pub(super) presence: Presence,
     proxy_counts: Mutex<Rows>,
 }
 
@@ -31,6 +33,7 @@ impl History {
             changes: Arc::default(),
             start: Mutex::default(),
             proxies: Proxies::default(),
+            presence: Presence::default(),
             proxy_counts: Mutex::default(),
         }
     }

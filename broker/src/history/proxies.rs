@@ -11,7 +11,7 @@ use remoting::peer::Peer;
 /// The total size of the reports that a broker keeps.
 pub(super) const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// A proxy that has missed three reports is no longer listed.
-const EXPIRY: Duration = Duration::from_secs(35);
+pub(super) const EXPIRY: Duration = Duration::from_secs(35);
 
 #[derive(Debug, Default)]
 pub(super) struct Proxies(Mutex<BTreeMap<(String, Vec<String>), Entry>>);

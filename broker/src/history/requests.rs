@@ -147,9 +147,12 @@ fn bus_dead_letters(broker: &Broker) -> Vec<UnhandledDeadLetters> {
         for (queue_id, queue) in store.queues_of(&topic) {
             let handled =
                 groups.iter().filter_map(|it| offsets.committed(it, &topic, queue_id)).max();
-            let [backlog] = store.backlog(queue, [handled.unwrap_or(0)]);
-            if backlog.messages > 0 {
-                count += backlog.messages.cast_unsigned();
+            let settled = crate::dead_letters::buses::settled(broker, &topic, queue_id);
+            let gaps = settled.gaps(handled.unwrap_or(0)..store.max_offset(queue));
+            let counts = gaps.into_iter().map(|it| store.backlog(queue, [it.start, it.end]));
+            let pending: i64 = counts.map(|[all, later]| all.messages - later.messages).sum();
+            if pending > 0 {
+                count += pending.cast_unsigned();
                 newest_ms =
                     newest_ms.max(store.latest_store_time(queue).ok().flatten().unwrap_or(0));
             }
@@ -167,10 +170,13 @@ fn bus_dead_letters(broker: &Broker) -> Vec<UnhandledDeadLetters> {
 
 /// Code 300063.
 pub fn report_proxy(context: &Context<'_>) -> Outcome {
-    let ProxyUpdate { report, counts, changes } = context.body()?;
+    let ProxyUpdate { report, counts, changes, is_last } = context.body()?;
     let history = &context.broker.history;
     if context.broker.follows {
         return Err(Refusal::new(ReplyCode::ServiceNotAvailable, "a slave records no history"));
+    }
+    if let Some(report) = &report {
+        history.presence.note(report, is_last, clock::instant(), clock::now_ms());
     }
     if let Some(report) = report.map(|it| with_host(context, it))
         && !history.proxies.replace(

@@ -48,14 +48,17 @@ pub fn counted_as(name: &str) -> &str {
 pub mod kind {
     pub const TOPIC_PUT_NUMS: &str = "TOPIC_PUT_NUMS";
     pub const TOPIC_PUT_SIZE: &str = "TOPIC_PUT_SIZE";
+    /// Delayed messages when they are sent. RocketMQ does not have this counter.
+    pub const TOPIC_DELAYED_NUMS: &str = "TOPIC_DELAYED_NUMS";
     pub const GROUP_GET_NUMS: &str = "GROUP_GET_NUMS";
     pub const GROUP_GET_SIZE: &str = "GROUP_GET_SIZE";
     pub const SEND_BACK_PUT_NUMS: &str = "SNDBCK_PUT_NUMS";
     pub const BROKER_PUT_NUMS: &str = "BROKER_PUT_NUMS";
     pub const BROKER_GET_NUMS: &str = "BROKER_GET_NUMS";
-    pub const ALL: [&str; 7] = [
+    pub const ALL: [&str; 8] = [
         TOPIC_PUT_NUMS,
         TOPIC_PUT_SIZE,
+        TOPIC_DELAYED_NUMS,
         GROUP_GET_NUMS,
         GROUP_GET_SIZE,
         SEND_BACK_PUT_NUMS,

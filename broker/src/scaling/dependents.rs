@@ -41,7 +41,15 @@ pub fn list(context: &Context<'_>) -> Outcome {
         if let Some(group) = name.strip_prefix(name::DEAD_LETTER_PREFIX) {
             all.dead_letters.extend(pending_dead_letters(broker, name, group)?);
         } else if name.starts_with(flows::DEAD_PREFIX) || name.starts_with(EVENT_DEAD_PREFIX) {
-            all.dead_letters.extend(stored(broker, &topic));
+            for range in stored(broker, &topic) {
+                let settled = dead_letters::buses::settled(broker, name, range.queue_id);
+                let gaps = settled.gaps(range.start..range.end).into_iter();
+                all.dead_letters.extend(gaps.map(|it| StoredRange {
+                    start: it.start,
+                    end: it.end,
+                    ..range.clone()
+                }));
+            }
         } else if !consumed.contains(name) && !topics::is_system(&config, name) && has_data(&topic)
         {
             all.unconsumed.extend(unconsumed(broker, &topic));

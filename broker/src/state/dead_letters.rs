@@ -1,46 +1,21 @@
-//! The dead letters of each group that are settled, which means redriven or purged.
+//! The dead letters of each group and bus that are settled, which means redriven or purged.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use parking_lot::{Mutex, RwLock};
+use protocol::internal::EVENT_DEAD_PREFIX;
 use protocol::name;
+use protocol::offsets::Offsets;
 
 use super::events::Event;
 
-/// A set of queue offsets, stored as ranges that neither overlap nor touch.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Offsets(BTreeMap<i64, i64>);
+/// The number of separate ranges of settled dead letters that a group or a bus may have.
+pub const RANGES_MAX: usize = 10_000;
 
-impl Offsets {
-    pub fn insert(&mut self, Range { mut start, mut end }: Range<i64>) {
-        if start >= end {
-            return;
-        }
-        while let Some((&first, &last)) = self.0.range(..=end).next_back()
-            && last >= start
-        {
-            self.0.remove(&first);
-            (start, end) = (start.min(first), end.max(last));
-        }
-        self.0.insert(start, end);
-    }
-
-    pub fn ranges(&self) -> impl ExactSizeIterator<Item = Range<i64>> + '_ {
-        self.0.iter().map(|(start, end)| *start..*end)
-    }
-
-    /// The parts of `range` that are not in the set.
-    pub fn gaps(&self, Range { mut start, end }: Range<i64>) -> Vec<Range<i64>> {
-        let first = self.0.range(..=start).next_back().map_or(start, |(first, _)| *first);
-        let mut gaps = Vec::new();
-        for (&first, &last) in self.0.range(first..).take_while(|(first, _)| **first < end) {
-            gaps.extend((start < first).then_some(start..first));
-            start = start.max(last);
-        }
-        gaps.extend((start < end).then_some(start..end));
-        gaps
-    }
+/// The name that stands in place of a group for the dead-letter topic of a bus. No group has a colon in its name.
+pub fn key_of_topic(topic: &str) -> String {
+    format!("topic:{topic}")
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +50,8 @@ impl Settled {
             self.offsets.lock().remove(group);
         } else if let Some(group) = topic.strip_prefix(name::RETRY_PREFIX) {
             self.redriven.write().remove(group);
+        } else if topic.starts_with(EVENT_DEAD_PREFIX) {
+            self.offsets.lock().remove(&key_of_topic(topic));
         }
     }
 
@@ -86,22 +63,5 @@ impl Settled {
             events.extend(settled.ranges().map(event));
         }
         events
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_merge_and_their_gaps_are_the_other_offsets() {
-        let mut set = Offsets::default();
-        for range in [5..7, 1..2, 9..9, 12..14, 7..8, 20..30, 13..21] {
-            set.insert(range);
-        }
-        assert_eq!(Vec::from_iter(set.ranges()), [1..2, 5..8, 12..30]);
-        assert_eq!(set.gaps(0..40), [0..1, 2..5, 8..12, 30..40]);
-        assert_eq!(set.gaps(6..13).pop(), Some(8..12));
-        assert!(set.gaps(12..30).is_empty() && set.gaps(3..3).is_empty());
     }
 }

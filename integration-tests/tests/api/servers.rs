@@ -5,5 +5,8 @@ mod curl;
 mod demo;
 mod messaging;
 mod pending;
+mod proxies;
+mod settled;
 mod site;
+mod topics;
 mod users;

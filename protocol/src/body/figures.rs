@@ -65,6 +65,8 @@ pub struct FiguresPage<T> {
     pub now_ms: i64,
     /// How long the broker keeps messages. It is absent if an object store keeps them longer.
     pub retention_ms: Option<i64>,
+    /// If one topic is selected and the broker has an object store, how long its messages can be read.
+    pub tiered_retention_ms: Option<i64>,
 }
 
 /// A digest of a set of names that does not depend on their order.
@@ -95,6 +97,22 @@ pub struct TopicFigures {
     pub bytes_per_minute: i64,
     /// The store time of the newest message; 0 if there is none or it has not been read yet.
     pub last_stored_ms: i64,
+    /// The size of the messages that can be read. It is absent if it has not been read yet.
+    pub bytes: Option<i64>,
+    /// `bytes` is extrapolated from a sample.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub bytes_estimated: bool,
+    /// Absent if the topic has been sent no delayed message since the broker started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delayed: Option<Box<DelayedFigures>>,
+}
+
+/// The delayed messages that were sent to a topic. The topic stores them only when they are due.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DelayedFigures {
+    pub per_minute: i64,
+    pub last_sent_ms: i64,
 }
 
 /// The figures of a consumer group on one broker.

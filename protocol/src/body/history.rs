@@ -93,12 +93,12 @@ pub struct ChangesRequest {
     pub limit: usize,
 }
 
-/// An administrative request, an election or the start of a master. The reply to `ReadChanges` lists them, newest first.
+/// An administrative request, an election, or the start or end of a server. The reply to `ReadChanges` lists them, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ChangeRecord {
     pub time_ms: i64,
-    /// The name of a request, [`Self::ELECTION`] or [`Self::START`].
+    /// The name of a request, or one of the constants of this type.
     pub operation: String,
     pub object: String,
     pub user: String,
@@ -111,9 +111,25 @@ pub struct ChangeRecord {
 impl ChangeRecord {
     pub const ELECTION: &str = "MasterElected";
     pub const START: &str = "MasterStarted";
+    pub const PROXY_START: &str = "ProxyStarted";
+    pub const PROXY_STOP: &str = "ProxyStopped";
+    /// The reports of a proxy have ended without notice. The time is that of its last report.
+    pub const PROXY_LOSS: &str = "ProxyLost";
     /// The outcome of a successful change.
     pub const DONE: &str = "done";
     pub const DENIED: &str = "denied";
+
+    pub fn of_proxy(operation: &str, report: &ProxyReport, time_ms: i64) -> Self {
+        let object = format!("proxy={} address={}", report.id, report.addresses.join(","));
+        let (operation, outcome) = (operation.to_owned(), Self::DONE.to_owned());
+        Self {
+            time_ms,
+            operation,
+            object: object.chars().take(512).collect(),
+            outcome,
+            ..Self::default()
+        }
+    }
 }
 
 /// The body of `ReportProxy`.
@@ -122,6 +138,8 @@ impl ChangeRecord {
 pub struct ProxyUpdate {
     /// The current state. Every master gets it.
     pub report: Option<ProxyReport>,
+    /// The proxy is shutting down, so no further report follows.
+    pub is_last: bool,
     /// The counts and changes since the last update. Only one master gets them.
     pub counts: Vec<(SeriesKey, [u64; 3])>,
     pub changes: Vec<ChangeRecord>,

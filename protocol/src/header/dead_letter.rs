@@ -1,4 +1,4 @@
-//! Headers of the requests about the dead letters of consumer groups. These requests are FerroMQ extensions.
+//! Headers of the requests about the dead letters of consumer groups and buses. These requests are FerroMQ extensions.
 
 use crate::header;
 
@@ -25,5 +25,22 @@ header! {
         pub skipped: i64 = 0,
         /// The request was too large for one append, and must be repeated for the offsets from this one on.
         pub next_offset: Option<i64>,
+    }
+}
+
+header! {
+    /// Requests the offsets that [`MarkSettled`] has recorded for a queue.
+    pub struct GetSettled {
+        pub topic: String,
+        pub queue_id: i32,
+    }
+}
+
+header! {
+    /// Records that a proxy has redriven or purged the dead letters of a bus at the offsets in the body.
+    pub struct MarkSettled {
+        pub topic: String,
+        pub queue_id: i32,
+        pub dry_run: bool = false,
     }
 }

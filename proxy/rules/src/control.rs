@@ -4,6 +4,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod references;
 mod rules;
 pub(crate) mod schemas;
+pub(crate) mod settled;
 pub(crate) mod subjects;
 pub(crate) mod trace;
 pub(crate) mod trial;

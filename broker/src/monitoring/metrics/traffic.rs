@@ -1,6 +1,7 @@
 //! Counts each topic's incoming messages by type and size, and the outcomes of its transactions.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use telemetry::{Counter, Histogram};
 
@@ -43,6 +44,7 @@ pub(super) struct Delayed {
     pub(super) came: Counter,
     pub(super) delivered: Counter,
     pub(super) waits: Histogram,
+    last_sent_ms: AtomicI64,
 }
 
 #[derive(Debug)]
@@ -98,15 +100,22 @@ impl Traffic {
                 came: Counter::new(),
                 delivered: Counter::new(),
                 waits: Histogram::of(&names::DELAY),
+                last_sent_ms: AtomicI64::new(0),
             })
         })
     }
 
     /// A message has begun to wait for its time, so long from when it was sent.
-    pub fn waits(&self, wait_ms: i64) {
+    pub fn waits(&self, stored_ms: i64, wait_ms: i64) {
         let delayed = self.delayed();
         delayed.came.add(1);
+        delayed.last_sent_ms.store(stored_ms, Ordering::Relaxed);
         delayed.waits.observe(u64::try_from(wait_ms / 1000).unwrap_or(0));
+    }
+
+    /// When the last delayed message was sent, if one was since the broker started.
+    pub fn last_delayed_ms(&self) -> Option<i64> {
+        Some(self.delayed.get()?.last_sent_ms.load(Ordering::Relaxed)).filter(|it| *it > 0)
     }
 
     /// The time of a message has come.

@@ -19,6 +19,8 @@ pub struct TopicDetail {
     pub row: TopicRow,
     /// The shortest time for which the brokers keep messages. It is absent if it is unknown.
     pub retention_ms: Option<i64>,
+    /// A broker moves the older messages to an object store. `retentionMs` includes their time there.
+    pub tiered: bool,
     /// The settings on each broker group that has the topic.
     pub brokers: Vec<TopicSettings>,
     pub queue_list: Vec<TopicQueue>,

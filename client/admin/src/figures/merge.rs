@@ -48,6 +48,9 @@ pub(super) fn topic(info: &ClusterInfo, parts: &[(&Source, &TopicFigures)]) -> T
         it.messages == 0 || (1..source.now_ms - UNUSED_MS).contains(&it.last_stored_ms)
     };
     let system = is_system_topic(info, &first.name);
+    let delayed = parts.iter().filter_map(|it| it.1.delayed.as_deref());
+    let last_delayed_ms = delayed.clone().map(|it| it.last_sent_ms).max();
+    let awaits_messages = last_delayed_ms.is_some_and(|it| it >= source.now_ms - UNUSED_MS);
     TopicRow {
         name: first.name.clone(),
         kind: TopicKind::of(first.kind.as_deref()),
@@ -56,13 +59,17 @@ pub(super) fn topic(info: &ClusterInfo, parts: &[(&Source, &TopicFigures)]) -> T
         access: Access::of(parts.iter().fold(0, |perm, it| perm | it.1.perm)),
         queues: parts.iter().map(|it| it.1.queues).sum(),
         messages: sum(|it| it.messages),
+        bytes: parts.iter().map(|it| it.1.bytes).sum(),
+        bytes_estimated: parts.iter().any(|it| it.1.bytes_estimated),
         rate: sum(|it| it.per_minute).map(per_second),
         bytes_rate: sum(|it| it.bytes_per_minute).filter(|_| has_bytes).map(per_second),
         last_stored_ms: parts.iter().map(|it| it.1.last_stored_ms).max().and_then(known_time),
+        delayed_rate: last_delayed_ms.map(|_| per_second(delayed.map(|it| it.per_minute).sum())),
+        last_delayed_ms,
         groups: is_known.then_some(0),
         stuck_groups: 0,
         wait_ms: None,
-        unused: is_known && !system && parts.iter().all(is_old),
+        unused: is_known && !system && !awaits_messages && parts.iter().all(is_old),
     }
 }
 

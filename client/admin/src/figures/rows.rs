@@ -94,11 +94,19 @@ pub struct TopicRow {
     pub queues: i32,
     /// The number of stored messages. For a compacted topic, this includes replaced messages.
     pub messages: Option<i64>,
+    /// The size of the stored messages with their headers and properties, on one replica.
+    pub bytes: Option<i64>,
+    /// `bytes` is extrapolated from a sample of the messages.
+    pub bytes_estimated: bool,
     /// Messages stored per second.
     pub rate: Option<f64>,
     /// Bytes stored per second.
     pub bytes_rate: Option<f64>,
     pub last_stored_ms: Option<i64>,
+    /// Delayed messages sent per second. They count in `rate` when they become due.
+    pub delayed_rate: Option<f64>,
+    /// When the last delayed message was sent, if one was since the brokers started.
+    pub last_delayed_ms: Option<i64>,
     /// The number of groups that consume the topic, including those of rules and flows.
     pub groups: Option<u32>,
     /// The number of those groups that are stuck in this topic.

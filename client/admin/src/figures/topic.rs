@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::body::{
     ClusterInfo, FiguresRequest, GroupFigures, GroupList, LiteTopicSelection, ProducerTableInfo,
     TopicConfig, TopicFigures, TopicStatsTable,
 };
-use protocol::header::topic::QueryTopicConsumeByWho;
+use protocol::header::topic::{GetTopicSize, QueryTopicConsumeByWho};
 use protocol::language::version;
 use protocol::properties::name::{BORN_HOST, PRODUCER_GROUP};
 use protocol::request::RequestCode;
@@ -31,6 +32,8 @@ const CONCURRENT_GROUPS: usize = 8;
 /// Producers are taken from this many of the newest messages, in this many queues of each broker.
 const SAMPLED_MESSAGES: i32 = 32;
 const SAMPLED_QUEUES: usize = 8;
+/// A slow object store leaves the size unknown, and does not delay the other details for long.
+const SIZE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A page of lite topics, sorted by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,6 +54,7 @@ struct Part {
     source: Source,
     figures: TopicFigures,
     groups: Vec<GroupFigures>,
+    tiered_retention_ms: Option<i64>,
 }
 
 impl Admin {
@@ -141,7 +145,12 @@ pub(super) async fn detail(
     for group in &group_list {
         group.subscriptions.iter().for_each(|it| merge::add_group(&mut row, group, it));
     }
-    let retention_ms = parts.iter().map(|(source, _)| source.retention_ms).min().flatten();
+    let retention_ms = found
+        .iter()
+        .map(|(_, it)| it.tiered_retention_ms.or(it.source.retention_ms))
+        .min()
+        .flatten();
+    let tiered = found.iter().any(|(_, it)| it.tiered_retention_ms.is_some());
     let (mut brokers, mut queue_list, mut limited) = (Vec::new(), Vec::new(), Vec::new());
     for (master, Part { config, stats, source, .. }) in found {
         queue_list.extend(stats.offset_table.iter().map(|(queue, offsets)| TopicQueue {
@@ -162,7 +171,7 @@ pub(super) async fn detail(
         });
     }
     queue_list.sort_by(|one, other| (&one.broker, one.queue).cmp(&(&other.broker, other.queue)));
-    Ok(TopicDetail { row, retention_ms, brokers, queue_list, group_list, missing, limited })
+    Ok(TopicDetail { row, retention_ms, tiered, brokers, queue_list, group_list, missing, limited })
 }
 
 async fn part(
@@ -178,9 +187,24 @@ async fn part(
     let Some(mut page) = table::page::<TopicFigures>(cluster, address, &request).await? else {
         let groups = Box::pin(stock_groups(cluster, address, topic, with_settings)).await?;
         let (source, figures) = (stock::source(), stock::topic(&config, &stats));
-        return Ok(Some(Part { config, stats, source, figures, groups }));
+        return Ok(Some(Part {
+            config,
+            stats,
+            source,
+            figures,
+            groups,
+            tiered_retention_ms: None,
+        }));
     };
-    let Some(figures) = page.rows.pop() else { return Ok(None) };
+    let Some(mut figures) = page.rows.pop() else { return Ok(None) };
+    // The figures have no size if it needs a read from the object store.
+    if figures.bytes.is_none() && !figures.compacted {
+        let (brief, request) =
+            (cluster.with_timeout(SIZE_TIMEOUT), GetTopicSize { topic: topic.to_owned() });
+        if let Ok((size, _)) = brief.ask(address, &request).await {
+            (figures.bytes, figures.bytes_estimated) = (Some(size.bytes), size.estimated);
+        }
+    }
     let (mut source, mut groups) = (table::source(&page), Vec::new());
     while let Some(page) = table::page::<GroupFigures>(cluster, address, &request).await? {
         source = table::source(&page);
@@ -188,7 +212,14 @@ async fn part(
         let Some(next) = page.next else { break };
         request.from = next;
     }
-    Ok(Some(Part { config, stats, source, figures, groups }))
+    Ok(Some(Part {
+        config,
+        stats,
+        source,
+        figures,
+        groups,
+        tiered_retention_ms: page.tiered_retention_ms,
+    }))
 }
 
 async fn stock_groups(

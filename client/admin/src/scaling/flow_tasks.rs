@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::flows::{self, KEY_QUEUES};
+use protocol::offsets::Offsets;
 use protocol::perm;
 use protocol::reply::ReplyCode;
 use remoting::clock;
@@ -254,6 +255,13 @@ pub(super) async fn position(
         .and_then(|it| it["offset"].as_i64())
         .unwrap_or(0)
         .max(0))
+}
+
+/// The dead letters after the position of a redrive that a selection has redriven or purged.
+pub(super) async fn settled(home: &Group, topic: &str, key: &str) -> Result<Offsets, Error> {
+    let (_, value) = checkpoint(home, topic, key).await?;
+    let settled = serde_json::from_value::<Option<Offsets>>(value["work"]["settled"].clone());
+    Ok(settled.map_err(|it| Error::unreadable(&home.address, it))?.unwrap_or_default())
 }
 
 /// The offset and the value of a checkpoint. A missing one is an empty object.

@@ -379,6 +379,11 @@ async fn move_work(
             let key = format!("{}/redrive/{}", flow.identity.id, source.name);
             let queue = format!("{}/{}/0", range.topic, source.name);
             start = start.max(flow_tasks::position(source, &topic, &key, &queue).await?);
+            for settled in flow_tasks::settled(source, &topic, &key).await?.ranges() {
+                let end = settled.start.min(range.end);
+                ranges.extend((start < end).then(|| StoredRange { start, end, ..range.clone() }));
+                start = start.max(settled.end);
+            }
         }
         ranges.push(StoredRange { start, ..range.clone() });
     }

@@ -38,6 +38,7 @@ const CASES: [(Step, &[Case]); 7] = [
         ("topic update STATE --access read", "PUT topics/STATE", r#"{"access": "read"}"#, "systemObject"),
         ("topic delete %DLQ%billing", "DELETE topics/%25DLQ%25billing", "null", "discardsGroupMessages"),
         ("topic update shop --access write", "PUT topics/shop", r#"{"access": "write"}"#, "hidesMessages hidesArchivedEvents"),
+        ("topic purge shop", "POST topics/shop/purge", "null", "emptiesArchives"),
         ("topic delete shop", "DELETE topics/shop", "null", "emptiesArchives"),
         ("group update FLOW_GROUP_once --enabled false", "POST groups/FLOW_GROUP_once/pause", "null", "systemObject"),
         ("group delete FLOW_GROUP_once", "DELETE groups/FLOW_GROUP_once", "null", "systemObject"),

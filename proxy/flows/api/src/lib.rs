@@ -19,6 +19,7 @@ mod standby;
 mod tracking;
 
 pub use flow::api::DeadLetter;
+pub use flow_runner::Settlement;
 pub use metrics::METRICS;
 pub use resource::{FlowReferences, resource};
 pub use routes::routes;

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use events::rule::Start;
 use flow::SourceKind;
-use flow::api::DeadLetter;
-use flow_runner::Error;
+use flow::api::{DeadLetter, FlowRedrive};
+use flow_runner::{Error, Settlement};
 use protocol::flows::{DEAD_PREFIX, dead_letter_topic};
 use protocol::record::Record;
 
+use crate::problem::refusal;
 use crate::service::Flows;
 
 /// The number of a flow's dead letters among which a trace looks for a message.
@@ -102,6 +103,19 @@ impl Flows {
             None if total > listed as u64 || record.store_timestamp < start_ms => FlowTrace::Read,
             None => FlowTrace::Processed,
         }))
+    }
+
+    /// Redrives or purges dead letters of a flow. A dry run of a redrive names the data that it would overwrite.
+    pub async fn settle(&self, name: &str, request: Settlement) -> api::Result<FlowRedrive> {
+        let (entry, names_losses) = (self.catalog.entry(name)?, request.dry_run && !request.purges);
+        let mut result = self.runner.settle(entry.flow()?, request).await.map_err(refusal)?;
+        if names_losses && result.redriven > 0 {
+            let targets = entry.flow()?.plan.targets().iter().map(|it| &it.target);
+            let loss = |name| format!("any newer changes of the same rows in the target `{name}`");
+            result.losses =
+                targets.filter(|it| flow::is_copy(it)).map(|it| loss(&it.name)).collect();
+        }
+        Ok(result)
     }
 
     /// The oldest dead letters of a flow that have not been redriven, and the number of all of these. `None` if the flow

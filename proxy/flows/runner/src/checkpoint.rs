@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use flow::api::Counts;
 use flow_state::Progress;
 use mirror::mark::{self, Mark};
+use protocol::offsets::Offsets;
 use protocol::record::Record;
 use serde::{Deserialize, Serialize};
 
@@ -104,6 +105,9 @@ pub(crate) struct Work {
     pub(crate) handover: Option<Handover>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inherited: Option<Inherited>,
+    /// The dead letters after the position of a redrive that a selection has redriven or purged.
+    #[serde(skip_serializing_if = "Offsets::is_empty")]
+    pub(crate) settled: Offsets,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -1,17 +1,20 @@
-//! Lists and redrives the dead letters of a flow.
+//! Lists, redrives and purges the dead letters of a flow.
 //!
 //! Each broker has one queue of dead letters. A redrive is a task that reads this queue, so its position separates the dead
-//! letters that have been redriven from the others.
+//! letters that have been redriven from the others. Its checkpoint also lists the later ones that a selection has settled.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backend::PullResult;
 use flow::api::{Counts, DeadLetter, FlowRedrive};
+use protocol::offsets::Offsets;
 use worker::{Error, offsets, topics};
 
 use crate::journal::Halt;
 use crate::log::BrokerLog;
+use crate::settlement::Settlement;
 use crate::shared::Instance;
 use crate::store::Task;
 use crate::topology::{Kind, Spec, Topology};
@@ -21,10 +24,10 @@ use crate::{draft, names, task};
 const LISTED_BYTES_MAX: usize = 16 << 20;
 const REDRIVE_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// The dead letters of one broker that have not been redriven.
+/// The selected dead letters of one broker that have not been redriven.
 struct Pending {
     task: Task,
-    offsets: std::ops::Range<i64>,
+    offsets: Offsets,
     letters: u64,
     /// The counts of the earlier redrives.
     counts: Counts,
@@ -35,16 +38,22 @@ pub(crate) async fn list(
     count: usize,
 ) -> Result<(Vec<DeadLetter>, u64), Error> {
     let (mut letters, mut total) = (Vec::new(), 0);
-    for Pending { task, mut offsets, letters: pending, .. } in pending(instance).await? {
+    for Pending { task, offsets, letters: pending, .. } in
+        pending(instance, &Settlement::default()).await?
+    {
         total += pending;
-        let (queue, wanted, mut bytes) = (&task.spec.inputs[0], letters.len() + count, 0);
-        while !offsets.is_empty() && letters.len() < wanted && bytes < LISTED_BYTES_MAX {
+        let (queue, wanted) = (&task.spec.inputs[0], letters.len() + count);
+        let (mut next, mut bytes) = (0, 0);
+        while letters.len() < wanted
+            && bytes < LISTED_BYTES_MAX
+            && let Some(first) = offsets.first_from(next)
+        {
             let batch = (wanted - letters.len()).min(32) as i32;
-            let pulled =
-                task.cluster().pull(queue, offsets.start, batch, None, Duration::ZERO).await?;
+            let pulled = task.cluster().pull(queue, first, batch, None, Duration::ZERO).await?;
             let PullResult::Found { records, next_offset } = pulled else { break };
-            (offsets.start, bytes) = (next_offset, bytes + records.len());
-            letters.extend(topics::decode(&records).map(|record| DeadLetter {
+            (next, bytes) = (next_offset, bytes + records.len());
+            let found = topics::decode(&records).filter(|it| offsets.contains(it.queue_offset));
+            letters.extend(found.map(|record| DeadLetter {
                 id: format!("{}/{}", queue.broker, record.queue_offset),
                 stored_ms: record.store_timestamp,
                 failure: draft::failure_of(record.properties).unwrap_or_default(),
@@ -63,14 +72,22 @@ pub(crate) async fn list(
     Ok((letters, total))
 }
 
-/// Processes the current dead letters again. Those that fail again become new dead letters.
-pub(crate) async fn redrive(instance: &Arc<Instance>) -> Result<FlowRedrive, Error> {
+/// Purges the selected dead letters, or processes them again. Those that fail again become new dead letters.
+pub(crate) async fn settle(
+    instance: &Arc<Instance>,
+    request: Settlement,
+) -> Result<FlowRedrive, Error> {
     let mut total = FlowRedrive::default();
-    if instance.flow.plan.stages() > 1 {
+    let request = instance.settlement.get_or_init(|| request);
+    let selected = pending(instance, request).await?;
+    if request.dry_run {
+        return Ok(FlowRedrive { redriven: selected.iter().map(|it| it.letters).sum(), ..total });
+    }
+    if instance.flow.plan.stages() > 1 && !request.purges {
         let watermarks = Box::pin(watermarks(instance)).await?;
         instance.watermarks.get_or_init(|| watermarks);
     }
-    for Pending { task, letters, counts, .. } in pending(instance).await? {
+    for Pending { task, letters, counts, .. } in selected {
         let outcome = tokio::time::timeout(REDRIVE_TIMEOUT, Box::pin(task::run_once(&task))).await;
         let reason = match outcome {
             Ok(Ok(())) => {
@@ -84,8 +101,9 @@ pub(crate) async fn redrive(instance: &Arc<Instance>) -> Result<FlowRedrive, Err
             Ok(Err(Halt::Fenced)) => "another redrive of this flow has started".to_owned(),
             Err(_) => format!("the time limit of {} seconds is over", REDRIVE_TIMEOUT.as_secs()),
         };
+        let change = if request.purges { "purge" } else { "redrive" };
         return Err(Error::Unavailable(format!(
-            "the redrive is incomplete: {reason}; run it again to continue with the remaining dead letters"
+            "the {change} is incomplete: {reason}; run it again to continue with the remaining dead letters"
         )));
     }
     Ok(total)
@@ -104,7 +122,7 @@ async fn watermarks(instance: &Arc<Instance>) -> Result<Vec<i64>, Error> {
     Ok(watermarks)
 }
 
-async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
+async fn pending(instance: &Arc<Instance>, request: &Settlement) -> Result<Vec<Pending>, Error> {
     let (flow, brokers) = (&instance.flow, &instance.shared.brokers);
     let (topic, topology) =
         (names::dead_letter_topic(flow.plan.name()), Topology::discover(instance).await);
@@ -113,9 +131,16 @@ async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
     }
     let mut found = Vec::new();
     for (broker, is_capable) in topology.brokers() {
+        let selected = request.on(broker);
+        let Some(last) = selected.ranges().last() else { continue };
+        if request.only.is_some() && !is_capable {
+            return Err(Error::Invalid(format!(
+                "a selection of dead letters needs a current FerroMQ broker, which {broker} is not; select all dead letters"
+            )));
+        }
         let queue = worker::Queue { topic: topic.clone(), broker: broker.clone(), id: 0 };
         let end = match offsets::max(&brokers.backend, &queue).await {
-            Ok(end) if end > 0 => end,
+            Ok(end) if end > 0 => end.min(last.end),
             Err(failed) if !failed.has_code(protocol::reply::ReplyCode::TopicNotExist) => {
                 return Err(failed.into());
             }
@@ -125,9 +150,20 @@ async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
         let stored = task.stored().await?.unwrap_or_default();
         let redriven = stored.work.positions.first().map_or(0, |position| position.offset);
         let start = redriven.max(offsets::min(&brokers.backend, &queue).await?);
-        let letters = offsets::count(&brokers.backend, &queue, start..end).await?.unsigned_abs();
+        let within =
+            |it: Range<i64>| stored.work.settled.gaps(it.start.max(start)..it.end.min(end));
+        let offsets: Offsets = selected.ranges().flat_map(within).collect();
+        // Only a restored queue has offsets without messages.
+        let is_dense = offsets::count(&brokers.backend, &queue, start..end).await? == end - start;
+        let mut letters = 0;
+        for range in Vec::from_iter(offsets.ranges()) {
+            letters += match is_dense {
+                true => range.end.abs_diff(range.start),
+                false => offsets::count(&brokers.backend, &queue, range).await?.unsigned_abs(),
+            };
+        }
         if letters > 0 {
-            found.push(Pending { task, offsets: start..end, letters, counts: stored.work.counts });
+            found.push(Pending { task, offsets, letters, counts: stored.work.counts });
         }
     }
     Ok(found)

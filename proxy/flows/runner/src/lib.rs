@@ -45,6 +45,7 @@ mod schemas;
 mod send;
 mod senders;
 mod services;
+mod settlement;
 mod shared;
 mod shuffle;
 mod snapshots;
@@ -68,5 +69,6 @@ pub use host::{BusMessage, Flow, Host, Identity, Lineage, Settings, Skip, is_ins
 pub use names::{consumer_group, dead_letter_topic};
 pub use report::{Metrics, Status};
 pub use runner::Runner;
+pub use settlement::Settlement;
 pub use standby::{Namesake, Snapshot, Translation};
 pub use worker::Error;

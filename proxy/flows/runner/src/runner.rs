@@ -30,6 +30,7 @@ use crate::log::BrokerLog;
 use crate::lookup::Tables;
 use crate::meter::FlowMeter;
 use crate::report::{Metrics, Status};
+use crate::settlement::Settlement;
 use crate::shared::{Instance, Shared};
 use crate::source::{Cluster, Source};
 use crate::standby::{Namesake, Snapshot, Translation, install, snapshot};
@@ -421,7 +422,12 @@ impl Runner {
 
     /// Gives each dead letter to the step or the target that has failed.
     pub async fn redrive(&self, flow: &Flow) -> Result<FlowRedrive, Error> {
-        Box::pin(dead_letters::redrive(&self.instance(flow))).await
+        self.settle(flow, Settlement::default()).await
+    }
+
+    /// Redrives or purges the selected dead letters.
+    pub async fn settle(&self, flow: &Flow, request: Settlement) -> Result<FlowRedrive, Error> {
+        Box::pin(dead_letters::settle(&self.instance(flow), request)).await
     }
 
     /// Describes up to `count` keys of the state that begin with `prefix`. Each is a JSON object, with its step's number.

@@ -21,6 +21,7 @@ use crate::lookup::Tables;
 use crate::meter::FlowMeter;
 use crate::names;
 use crate::outside::Outside;
+use crate::settlement::Settlement;
 use crate::source::{Cluster, Source};
 use crate::threads::Threads;
 
@@ -58,6 +59,8 @@ pub(crate) struct Instance {
     pub(crate) clocks: Clocks,
     /// In a redrive, the watermark of each stateful step.
     pub(crate) watermarks: OnceLock<Vec<i64>>,
+    /// In a redrive or a purge, its request.
+    pub(crate) settlement: OnceLock<Settlement>,
 }
 
 impl Instance {
@@ -76,6 +79,7 @@ impl Instance {
             new_queues: Notify::new(),
             clocks: Clocks::default(),
             watermarks: OnceLock::new(),
+            settlement: OnceLock::new(),
         })
     }
 

@@ -15,6 +15,7 @@ use flow::{Input, Output, Stage};
 use flow_state::Progress;
 use mirror::mark::{self, Mark};
 use parking_lot::Mutex;
+use protocol::offsets::Offsets;
 use registry::name::Owner;
 use remoting::clock;
 use worker::Queue;
@@ -103,7 +104,12 @@ enum Role {
     /// The number of the source queue.
     Source(u32),
     Keyed(Box<Keyed>),
-    Redrive,
+    Redrive {
+        selected: Offsets,
+        purges: bool,
+        /// The offset of the first dead letter that stays pending. The committed position does not pass it.
+        kept: Option<i64>,
+    },
 }
 
 struct Reporter {
@@ -142,7 +148,11 @@ impl Steps {
             Kind::Source { .. } => {
                 (Role::Source(names::queue_number(queue)), 0, Some(names::queue_name(queue)))
             }
-            _ => (Role::Redrive, 0, None),
+            _ => {
+                let request = instance.settlement.get_or_init(Default::default);
+                let (selected, purges) = (request.on(&spec.home), request.purges);
+                (Role::Redrive { selected, purges, kept: None }, 0, None)
+            }
         };
         let mut stage = restore(&instance, number, &state)?;
         meter.set_state_bytes(stage.state().map_or(0, |state| state.state_bytes() as u64));
@@ -268,7 +278,7 @@ impl Steps {
         let outcome = match self.role {
             Role::Keyed(_) => return self.shuffled(&bytes).await.map(|()| true),
             Role::Source(queue) => self.source(queue, &bytes).await,
-            Role::Redrive => Box::pin(self.redrive(&bytes)).await,
+            Role::Redrive { .. } => Box::pin(self.settle(&bytes)).await,
         };
         // A message that fails is read again, so it does not count yet.
         let entered = self.stage.take_entered();
@@ -386,6 +396,22 @@ impl Steps {
         let time_ms = self.stage.process(input, &self.services, &mut self.outputs).await;
         *self.current.lock() = None;
         time_ms
+    }
+
+    /// Redrives or purges a dead letter if it is pending and selected.
+    async fn settle(&mut self, bytes: &Bytes) -> worker::Result<()> {
+        let offset = input::record(bytes).queue_offset;
+        match &mut self.role {
+            _ if self.cursor.work.settled.contains(offset) => {}
+            Role::Redrive { selected, kept, .. } if !selected.contains(offset) => {
+                kept.get_or_insert(offset);
+                return Ok(());
+            }
+            Role::Redrive { purges: true, .. } => {}
+            _ => self.redrive(bytes).await?,
+        }
+        self.cursor.work.settled.insert(offset..offset + 1);
+        Ok(())
     }
 
     /// Gives a dead letter to the step or the target that has failed.
@@ -542,7 +568,15 @@ impl Steps {
         work.tally.clone_from(&self.emitter.tally);
         self.emitter.record_written(&mut work.written);
         let (Role::Keyed(keyed), Some(state)) = (&self.role, self.stage.state()) else {
-            return self.cursor.flush(StateWrite::Changes(Bytes::new()), drafts);
+            let mut batch = self.cursor.flush(StateWrite::Changes(Bytes::new()), drafts);
+            if let Role::Redrive { kept, .. } = self.role {
+                let position = &mut batch.work.positions[0];
+                if let Some(offset) = kept {
+                    (position.offset, position.last) = (offset, None);
+                }
+                batch.work.settled.remove_before(position.offset);
+            }
+            return batch;
         };
         work.progress = Some(Progress::of_stage(keyed.target_ms));
         work.senders = keyed.senders.to_store();

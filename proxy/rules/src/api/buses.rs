@@ -135,6 +135,8 @@ async fn dead(bridge: Arc<Bridge>, request: Request) -> Answer<EventDeadLetterLi
 async fn redrive(bridge: Arc<Bridge>, request: Request) -> Answer<RedrivenEvents> {
     let (bus, rule, target) =
         (request.param("bus"), request.query("rule"), request.query("target"));
-    let redriving = dead_letters::redrive(&bridge.buses, bus, rule, target, is_dry_run(&request));
+    let dry_run = is_dry_run(&request);
+    let settlement = dead_letters::Settlement { rule, target, dry_run, ..Default::default() };
+    let redriving = dead_letters::settle(&bridge.buses, bus, &settlement);
     Ok(Json(RedrivenEvents { redriven: redriving.await? }))
 }

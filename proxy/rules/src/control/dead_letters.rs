@@ -1,4 +1,4 @@
-//! Lists dead letters and redrives them, which means that their delivery is tried again.
+//! Lists, purges and redrives dead letters. A redrive means that their delivery is tried again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::Result;
 use bytes::Bytes;
 use protocol::header::pull::PullMessage;
+use protocol::offsets::Offsets;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 use remoting::clock;
@@ -14,6 +15,7 @@ use serde::Serialize;
 use worker::offsets;
 use worker::topics::{self, Queue};
 
+use super::settled;
 use crate::bus::Buses;
 use crate::bus::decoder::Decoder;
 use crate::bus::past::{Selection, queues_of};
@@ -21,7 +23,7 @@ use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
 use crate::delivery::stored::{STATUS, StoredDelivery, WHY};
 use crate::names::{GROUP, QUEUES, RETRY_TOPIC, dead_letter_topic};
-use backend::{Entry, Failed, PullResult};
+use backend::{Entry, PullResult};
 
 /// The number of dead letters that one step of a redrive reads.
 const BATCH: i32 = 32;
@@ -76,56 +78,69 @@ pub(crate) async fn list(
     buses.select(&queues_of(&buses.backend, &dead_letter_topic(bus)).await?, selection, pick).await
 }
 
-/// Retries the dead letters that have not been redriven yet, optionally only those of one rule or target. Returns their
-/// number. A dry run only counts them.
-pub(crate) async fn redrive(
-    buses: &Buses,
-    bus: &str,
-    rule: Option<&str>,
-    target: Option<&str>,
-    dry_run: bool,
-) -> Result<usize> {
+/// A redrive or a purge of the pending dead letters of a bus.
+#[derive(Debug, Default)]
+pub struct Settlement<'a> {
+    pub rule: Option<&'a str>,
+    pub target: Option<&'a str>,
+    /// The offsets of the selected dead letters. `None` selects all.
+    pub only: Option<BTreeMap<Queue, Offsets>>,
+    pub purges: bool,
+    pub dry_run: bool,
+}
+
+/// Returns the number of redriven or purged dead letters. A dry run only counts them.
+pub(crate) async fn settle(buses: &Buses, bus: &str, request: &Settlement<'_>) -> Result<usize> {
     buses.configuration.bus(bus)?;
     // Read all end offsets first, so that an event that fails again is not redriven twice by this request.
     let mut queues = Vec::new();
-    for queue in queues_of(&buses.backend, &dead_letter_topic(bus)).await? {
-        let end = offsets::max(&buses.backend, &queue).await?;
-        queues.push(Redrive { buses, rule, target, dry_run, queue, end, done: BTreeMap::new() });
+    match &request.only {
+        Some(only) => queues.extend(only.iter().map(|(queue, it)| (queue.clone(), it.clone()))),
+        None => {
+            for queue in queues_of(&buses.backend, &dead_letter_topic(bus)).await? {
+                let end = offsets::max(&buses.backend, &queue).await?;
+                queues.push((queue, std::iter::once(0..end).collect::<Offsets>()));
+            }
+        }
     }
-    let _turn = if dry_run { None } else { buses.redrives.acquire().await.ok() };
+    let _turn = if request.dry_run { None } else { buses.redrives.acquire().await.ok() };
     let mut count = 0;
-    for queue in queues {
-        count += queue.run().await?;
+    for (queue, selected) in queues {
+        if request.only.is_some() {
+            // A copy must not be sent if the broker cannot record it.
+            settled::add(&buses.backend, &queue, &selected, true).await?;
+        }
+        let before = settled::read(&buses.backend, &queue).await?;
+        let selected = selected.ranges().flat_map(|it| before.gaps(it)).collect();
+        count += Redrive { buses, request, queue, selected, done: BTreeMap::new() }.run().await?;
     }
     Ok(count)
 }
 
-/// A request to retry (redrive) the dead letters of one queue.
+/// The part of a request that concerns one queue.
 struct Redrive<'a> {
     buses: &'a Buses,
-    rule: Option<&'a str>,
-    target: Option<&'a str>,
-    dry_run: bool,
+    request: &'a Settlement<'a>,
     queue: Queue,
-    end: i64,
+    selected: Offsets,
     /// The offset that earlier redrives reached, by the consumer group of each target.
     done: BTreeMap<String, i64>,
 }
 
 impl Redrive<'_> {
-    async fn run(mut self) -> Result<usize, Failed> {
+    async fn run(mut self) -> Result<usize> {
         let backend = &self.buses.backend;
         let (mut next, mut count) = (offsets::min(backend, &self.queue).await?, 0);
-        while next < self.end {
+        while let Some(first) = self.selected.first_from(next) {
             let Queue { topic, broker, id } = &self.queue;
-            let request = PullMessage::everything(GROUP, topic, *id, next, BATCH);
+            let request = PullMessage::everything(GROUP, topic, *id, first, BATCH);
             next = match topics::pull(backend, broker, request, Duration::ZERO).await? {
                 PullResult::Found { records, next_offset } => {
                     count += self.send(&records).await?;
                     next_offset
                 }
                 PullResult::Nothing { next_offset } | PullResult::Moved { next_offset }
-                    if next_offset > next =>
+                    if next_offset > first =>
                 {
                     next_offset
                 }
@@ -137,9 +152,10 @@ impl Redrive<'_> {
 
     /// Copies the selected records to the retry topic and commits the progress, so that an interrupted request can be
     /// repeated.
-    async fn send(&mut self, records: &Bytes) -> Result<usize, Failed> {
+    async fn send(&mut self, records: &Bytes) -> Result<usize> {
         let backend = &self.buses.backend;
         let (mut rest, mut messages, mut reached) = (&records[..], Vec::new(), BTreeMap::new());
+        let mut handled = Offsets::default();
         while let Ok((record, bytes)) = Record::decode(rest) {
             rest = &rest[bytes..];
             let Some(delivery) =
@@ -152,7 +168,8 @@ impl Redrive<'_> {
                 let done = offsets::committed(backend, &group, &self.queue).await?;
                 self.done.insert(group.clone(), done.unwrap_or(0));
             }
-            if (self.done[&group]..self.end).contains(&record.queue_offset)
+            if self.done[&group] <= record.queue_offset
+                && self.selected.contains(record.queue_offset)
                 && let Ok(event) = read_event(&self.queue.topic, &record, records)
             {
                 let fresh = StoredDelivery {
@@ -164,16 +181,23 @@ impl Redrive<'_> {
                 let (mut stored, body) = fresh.message(&event);
                 properties::append(&mut stored, name::UNIQ_KEY, self.buses.message_id().as_bytes());
                 messages.push((None, Entry { body, properties: stored, reconsume_times: 0 }));
+                handled.insert(record.queue_offset..record.queue_offset + 1);
                 reached.insert(group, record.queue_offset + 1);
             }
         }
         let count = messages.len();
-        if self.dry_run {
+        if self.request.dry_run || count == 0 {
             return Ok(count);
         }
-        let route = topics::ensure(backend, RETRY_TOPIC, QUEUES).await?;
-        for outcome in topics::store(backend, RETRY_TOPIC, &route, messages).await {
-            outcome?;
+        if !self.request.purges {
+            let route = topics::ensure(backend, RETRY_TOPIC, QUEUES).await?;
+            for outcome in topics::store(backend, RETRY_TOPIC, &route, messages).await {
+                outcome?;
+            }
+        }
+        // A consumer offset would also cover the dead letters between the selected ones.
+        if self.request.only.is_some() {
+            return settled::add(backend, &self.queue, &handled, false).await.map(|()| count);
         }
         for (group, position) in reached {
             offsets::commit(backend, &group, &self.queue, position).await?;
@@ -182,8 +206,8 @@ impl Redrive<'_> {
     }
 
     fn selects(&self, delivery: &StoredDelivery) -> bool {
-        self.rule.is_none_or(|rule| delivery.rule == rule)
-            && self.target.is_none_or(|target| delivery.target == target)
+        self.request.rule.is_none_or(|rule| delivery.rule == rule)
+            && self.request.target.is_none_or(|target| delivery.target == target)
     }
 }
 

@@ -18,9 +18,11 @@ use remoting::clock;
 use worker::{Queue, offsets, topics};
 
 use crate::bridge::Bridge;
+use crate::bus::Buses;
 use crate::bus::past::queues_of;
 use crate::bus::stored::read_event;
-use crate::control::dead_letters::redriven;
+use crate::control::dead_letters::{Settlement, redriven, settle};
+use crate::control::settled;
 use crate::delivery::stored::{StoredDelivery, WHY};
 use crate::names::{GROUP, dead_letter_topic};
 
@@ -56,7 +58,7 @@ pub struct RuleDeadLetter {
 
 #[derive(Debug)]
 pub struct DeadLetterIndex {
-    backend: Arc<Backend>,
+    buses: Arc<Buses>,
     queues: Mutex<HashMap<Queue, OfQueue>>,
 }
 
@@ -79,20 +81,20 @@ struct OfTarget {
 
 impl DeadLetterIndex {
     pub fn new(bridge: &Bridge) -> Self {
-        Self { backend: bridge.buses.backend.clone(), queues: Mutex::default() }
+        Self { buses: bridge.buses.clone(), queues: Mutex::default() }
     }
 
     /// The pending dead letters of a bus by target, and whether the list is complete.
     pub async fn of_bus(&self, bus: &str) -> Result<(Vec<TargetDeadLetters>, bool), Failed> {
         let (mut targets, mut is_complete) = (BTreeMap::<_, TargetDeadLetters>::new(), true);
         let deadline = clock::instant() + READ_TIME_MAX;
-        for queue in queues_of(&self.backend, &dead_letter_topic(bus)).await? {
+        for queue in queues_of(&self.buses.backend, &dead_letter_topic(bus)).await? {
             // A request takes the index out while it reads, so that a frozen broker does not delay other buses.
             let known = self.queues.lock().remove(&queue);
             let used = clock::instant();
             let mut index =
                 known.unwrap_or_else(|| OfQueue { used, next: 0, targets: BTreeMap::new() });
-            is_complete &= index.update(&self.backend, &queue, deadline).await?;
+            is_complete &= index.update(&self.buses.backend, &queue, deadline).await?;
             let shared = Arc::new(queue.clone());
             for (name, of_target) in &index.targets {
                 let all = targets.entry(name.clone()).or_default();
@@ -114,10 +116,16 @@ impl DeadLetterIndex {
         Ok((targets.into_iter().map(named).collect(), is_complete))
     }
 
+    /// Redrives or purges dead letters of a bus, and returns their number.
+    pub async fn settle(&self, bus: &str, request: &Settlement<'_>) -> api::Result<usize> {
+        Box::pin(settle(&self.buses, bus, request)).await
+    }
+
     /// Reads one dead letter; `None` if it has expired.
     pub async fn read(&self, queue: &Queue, offset: i64) -> Result<Option<RuleDeadLetter>, Failed> {
         let request = PullMessage::everything(GROUP, &queue.topic, queue.id, offset, 1);
-        let pulled = topics::pull(&self.backend, &queue.broker, request, Duration::ZERO).await?;
+        let pulled =
+            topics::pull(&self.buses.backend, &queue.broker, request, Duration::ZERO).await?;
         let PullResult::Found { records, .. } = pulled else { return Ok(None) };
         let record = topics::decode(&records).find(|record| record.queue_offset == offset);
         Ok(record.and_then(|record| {
@@ -174,11 +182,14 @@ impl OfQueue {
                 break;
             }
         }
+        if self.targets.is_empty() {
+            return Ok(self.next >= max);
+        }
+        let settled = settled::read(backend, queue).await?;
         for target in self.targets.values_mut() {
             let first =
                 offsets::committed(backend, &target.group, queue).await?.unwrap_or(0).max(min);
-            let settled = target.letters.partition_point(|(offset, ..)| *offset < first);
-            target.letters.drain(..settled);
+            target.letters.retain(|(offset, ..)| *offset >= first && !settled.contains(*offset));
         }
         self.targets.retain(|_, target| !target.letters.is_empty());
         Ok(self.next >= max)

@@ -1,9 +1,10 @@
-//! `ferromq topic describe` and `ferromq topic purge`.
+//! `ferromq topic list --size`, `describe` and `purge`.
 
 use std::time::Duration;
 
 use admin::Admin;
 use admin::hazard::listed;
+use admin::topics::TopicSummary;
 use admin::topics::contents::TopicDescription;
 use serde_json::json;
 
@@ -11,6 +12,19 @@ use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::terminal::{notice, report};
 use crate::time;
+
+pub(super) async fn with_sizes(admin: &Admin, topics: &[TopicSummary]) -> Result<Output, Failure> {
+    let (figures, mut rows) = (admin.figures().await?, Vec::new());
+    for topic in topics {
+        let (mut row, found) = (json!(topic), figures.topic(&topic.name));
+        row["messages"] = json!(found.and_then(|it| it.messages));
+        row["bytes"] = json!(found.and_then(|it| it.bytes));
+        row["estimated"] = json!(found.is_some_and(|it| it.bytes_estimated));
+        rows.push(row);
+    }
+    let columns = "name kind queues access messages bytes estimated | brokers";
+    Ok(Output::partial(columns, &rows, &figures.missing))
+}
 
 pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Output, Failure> {
     let answers = admin.describe_topic(topic).await?;
@@ -21,8 +35,8 @@ pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Output, Failu
         row["retention"] = json!(retention(found));
         rows.push(row);
     }
-    let columns = "broker kind queues access messages bytes retention lastStored attributes \
-                   | readQueues compacted estimated retentionMs tieredRetentionMs";
+    let columns = "broker kind queues access messages bytes retention lastStored attributes estimated \
+                   | readQueues compacted retentionMs tieredRetentionMs";
     Ok(Output::partial(columns, &rows, &answers.missing))
 }
 

@@ -20,6 +20,9 @@ pub enum Command {
         /// Include system, retry and dead-letter topics
         #[arg(short, long)]
         all: bool,
+        /// Add the number of messages and their size in bytes
+        #[arg(long)]
+        size: bool,
     },
     /// Show the offsets and the number of messages in each queue of a topic
     Show(TopicName),
@@ -120,9 +123,12 @@ pub async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let execute = async |admin: &Admin| match &command {
-        Command::List { all } => {
+        Command::List { all, size } => {
             let mut topics = if *all { admin.all_topics().await? } else { admin.topics().await? };
             topics.retain(|it| *all || common.lists(&it.name));
+            if *size {
+                return contents::with_sizes(admin, &topics).await;
+            }
             Ok(Output::table("name kind queues access | brokers", &topics))
         }
         Command::Show(TopicName { topic }) => Ok(Output::table(

@@ -19,7 +19,7 @@ use protocol::reply::ReplyCode;
 
 use crate::cluster::guard::{ForceQuery, guard, unavailable, warnings};
 use crate::cluster::types::{
-    GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted,
+    GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted, TopicPurged,
 };
 
 type Attributes = BTreeMap<String, String>;
@@ -32,6 +32,10 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     routes.put(topic, "Create or change a topic", On(Kind::Topic, SAVE), put_topic).dry_run();
     routes
         .delete(topic, "Delete a topic and its messages", On(Kind::Topic, DELETE), delete_topic)
+        .dry_run();
+    let summary = "Remove all messages of a topic, and keep the topic and its groups";
+    routes
+        .post("/v1/topics/{topic}/purge", summary, On(Kind::Topic, DELETE), purge_topic)
         .dry_run();
     routes
         .put(group, "Create or change a consumer group", On(Kind::Group, SAVE), put_group)
@@ -114,6 +118,26 @@ async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<J
         brokers: detail.brokers.into_iter().map(|it| it.broker).collect(),
         hazards,
     }))
+}
+
+async fn purge_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<TopicPurged>> {
+    let (admin, name, dry_run) = (context.admin()?, call.param("topic").to_owned(), call.dry_run);
+    let plan = Box::pin(admin.plan_purge_topic(&name)).await.map_err(|error| {
+        match error.is(ReplyCode::IllegalOperation) {
+            true => Error::conflict(error.to_string()),
+            false => Error::from(error),
+        }
+    })?;
+    let hazards = guard(&call.caller, &plan.hazards, call.query.force || dry_run)?;
+    let (mut messages, mut unread) = (plan.messages, plan.unread.clone());
+    if !dry_run {
+        let outcome;
+        (messages, outcome) = plan.apply().await;
+        finish(admin, outcome)?;
+    }
+    let group_count = unread.len();
+    unread.retain(|group, _| call.caller.may(Kind::Group, group, LIST));
+    Ok(Json(TopicPurged { name, dry_run, messages, group_count, unread, hazards }))
 }
 
 async fn put_group(

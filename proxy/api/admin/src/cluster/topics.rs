@@ -7,12 +7,14 @@ use admin::topics::TopicQueue;
 use api::Permission::{AnyUser, On};
 use api::{Call, Context, Error, GET, Json, Kind, LIST, ListQuery, Page, Result, Routes, Sort};
 use protocol::body::LiteTopicSelection;
+use protocol::wildcard;
 use remoting::clock;
 
 use crate::cluster::lists::{missing, on_blocking_thread, page_by, require_support};
 use crate::cluster::types::{TopicFilter, VolumeQuery};
 use crate::cluster::{groups, visible};
 
+const PATTERN_BYTES_MAX: usize = 256;
 const VOLUME_PERIOD_MS: i64 = 3_600_000;
 const VOLUME_BUCKETS: u32 = 60;
 
@@ -37,20 +39,21 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     routes.get("/v1/topics/{topic}/volume", "Count a topic's messages over time", get(), volume);
 }
 
-fn sorts<'r>() -> [Sort<&'r TopicRow>; 7] {
+fn sorts<'r>() -> [Sort<&'r TopicRow>; 8] {
     [
         ("kind", |it| it.kind.attribute().into()),
         ("queues", |it| it.queues.into()),
         ("messages", |it| it.messages.into()),
-        ("rate", |it| it.rate.into()),
-        ("lastStoredMs", |it| it.last_stored_ms.into()),
+        ("bytes", |it| it.bytes.into()),
+        ("rate", |it| it.rate.map(|rate| rate.max(it.delayed_rate.unwrap_or(0.0))).into()),
+        ("lastStoredMs", |it| it.last_stored_ms.max(it.last_delayed_ms).into()),
         ("groups", |it| it.groups.into()),
         ("waitMs", |it| it.wait_ms.into()),
     ]
 }
 
 async fn list(context: Arc<Context>, call: Call<TopicFilter>) -> Result<Json<Page<TopicRow>>> {
-    let (admin, Call { query, caller, .. }) = (context.admin()?, call);
+    let (admin, Call { mut query, caller, .. }) = (context.admin()?, call);
     let figures = admin.figures().await?;
     if query.unused {
         require_support(
@@ -60,12 +63,20 @@ async fn list(context: Arc<Context>, call: Call<TopicFilter>) -> Result<Json<Pag
             &mut Vec::new(),
         )?;
     }
+    let pattern = query.list.q.take_if(|it| it.contains('*')).map(|it| it.trim().to_lowercase());
+    if pattern.as_ref().is_some_and(|it| it.len() > PATTERN_BYTES_MAX) {
+        let message = format!("a pattern in `q` must have at most {PATTERN_BYTES_MAX} bytes");
+        return Err(Error::invalid_parameter("q", message));
+    }
     let all = figures.clone();
     let mut page = on_blocking_thread(move || {
         let rows = all.topics.iter().filter(|it| {
             (query.system || !it.system)
                 && (it.unused || !query.unused)
                 && query.kind.is_none_or(|kind| kind == it.kind)
+                && pattern
+                    .as_ref()
+                    .is_none_or(|pattern| wildcard::matches(pattern, &it.name.to_lowercase()))
                 && caller.may(Kind::Topic, &it.name, LIST)
         });
         Ok(query.list.page(rows.collect(), |it| &it.name, &sorts())?.map(TopicRow::clone))

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 /// The query of `GET /v1/topics`.
 ///
-/// The sort keys are `name`, `kind`, `queues`, `messages`, `rate`, `lastStoredMs`, `groups` and `waitMs`.
+/// The sort keys are `name`, `kind`, `queues`, `messages`, `bytes`, `rate`, `lastStoredMs`, `groups` and `waitMs`.
+/// If `q` has a `*`, which stands for any text, it must match the whole name.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct TopicFilter {
@@ -105,6 +106,22 @@ pub(crate) struct TopicDeleted {
     pub group_count: usize,
     pub groups: Vec<String>,
     pub brokers: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
+}
+
+/// The answer to `POST /v1/topics/{topic}/purge`.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TopicPurged {
+    pub name: String,
+    pub dry_run: bool,
+    /// The number of messages that are removed.
+    pub messages: i64,
+    /// The number of groups that have not consumed all of these messages.
+    pub group_count: usize,
+    /// For each of those groups that the user may see, the number of removed messages after its committed offsets.
+    pub unread: BTreeMap<String, i64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hazards: Vec<Hazard>,
 }

@@ -86,6 +86,7 @@ pub(crate) async fn marks(
     let is_mark = |change: &Change| match change.kind {
         _ if change.outcome != ChangeRecord::DONE => false,
         ChangeKind::Election | ChangeKind::Start => true,
+        ChangeKind::ProxyStart | ChangeKind::ProxyStop | ChangeKind::ProxyLoss => false,
         ChangeKind::Request if resources.is_empty() => change.operation == "UpdateBrokerConfig",
         ChangeKind::Request => named(change).iter().any(|it| resources.contains(it)),
     };
@@ -133,6 +134,9 @@ fn merge(mut records: Vec<ChangeRecord>) -> Vec<Change> {
         let kind = match operation.as_str() {
             ChangeRecord::ELECTION => ChangeKind::Election,
             ChangeRecord::START => ChangeKind::Start,
+            ChangeRecord::PROXY_START => ChangeKind::ProxyStart,
+            ChangeRecord::PROXY_STOP => ChangeKind::ProxyStop,
+            ChangeRecord::PROXY_LOSS => ChangeKind::ProxyLoss,
             _ => ChangeKind::Request,
         };
         let recent = changes
@@ -172,8 +176,12 @@ fn named(change: &Change) -> Vec<(Kind, String)> {
         ["topics", name, ..] => Some((Kind::Topic, decoded(name))),
         ["groups", name, ..] => Some((Kind::Group, decoded(name))),
         ["buses", bus, "rules", rule, ..] => Some((Kind::Rule, format!("{bus}/{rule}"))),
-        ["buses", name, ..] => Some((Kind::Bus, name.to_owned())),
-        ["flows", name, ..] => Some((Kind::Flow, name.to_owned())),
+        ["buses", name, ..] | ["dead-letters", "rules", name, ..] => {
+            Some((Kind::Bus, name.to_owned()))
+        }
+        ["flows", name, ..] | ["dead-letters", "flows", name, ..] => {
+            Some((Kind::Flow, name.to_owned()))
+        }
         ["mirrors", name, ..] => Some((Kind::Mirror, name.to_owned())),
         ["connections", name, ..] => Some((Kind::Connection, name.to_owned())),
         ["destinations" | "api-destinations", name, ..] => {

@@ -168,6 +168,9 @@ pub(crate) enum ChangeKind {
     Request,
     Election,
     Start,
+    ProxyStart,
+    ProxyStop,
+    ProxyLoss,
 }
 
 /// The answer of `GET /v1/findings`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::{Call, Deleted, Error, Json, Result};
 use events::rule::Start;
 use flow::api::{FlowLosses, FlowRedrive, FlowSummary};
+use flow_runner::Settlement;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,6 @@ use super::reports::{Answer, summary};
 use super::request;
 use crate::control::Rewind;
 use crate::control::save::{Options, Outcome};
-use crate::problem::refusal;
 use crate::service::Flows;
 
 #[derive(Deserialize, JsonSchema)]
@@ -130,25 +130,6 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
 }
 
 pub(super) async fn redrive(flows: Arc<Flows>, call: Call) -> Answer<FlowRedrive> {
-    let entry = flows.catalog.entry(call.param("flow"))?;
-    if !call.dry_run {
-        return Ok(Json(flows.runner.redrive(entry.flow()?).await.map_err(refusal)?));
-    }
-    let redriven = flows.runner.dead_letters(entry.flow()?, 1).await.map_err(refusal)?.1;
-    let at_risk = copies(&entry.flow()?.plan).filter(|_| redriven > 0);
-    let loss = |target| format!("any newer changes of the same rows in the target `{target}`");
-    Ok(Json(FlowRedrive {
-        redriven,
-        losses: at_risk.map(loss).collect(),
-        ..FlowRedrive::default()
-    }))
-}
-
-/// The names of the targets that apply change events to a copy of a table.
-fn copies(plan: &flow::Plan) -> impl Iterator<Item = &str> {
-    plan.targets()
-        .iter()
-        .map(|it| &it.target)
-        .filter(|it| flow::is_copy(it))
-        .map(|it| it.name.as_str())
+    let request = Settlement { dry_run: call.dry_run, ..Settlement::default() };
+    flows.settle(call.param("flow"), request).await.map(Json)
 }

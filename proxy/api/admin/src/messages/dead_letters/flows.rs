@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use admin::locate::PATIENCE;
+use admin::locate::{PATIENCE, Position};
 use api::{Call, Caller, Error, Json, Kind, Lines, Result, SUBSCRIBE, VIEW};
-use flow_api::{DeadLetter, Flows};
+use flow_api::{DeadLetter, Flows, Settlement};
 use futures_util::future::join_all;
 use futures_util::stream;
+use protocol::offsets::Offsets;
 use remoting::blocking::spawn_blocking;
 
 use super::item::{self, Sources};
-use super::selection::{EventSelection, export_limit};
+use super::selection::{EventSelection, export_limit, query_of};
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{
-    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSource,
+    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection, DeadLetterSource,
+    SettledEvents,
 };
 use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES};
@@ -72,10 +74,10 @@ pub(crate) async fn list(
     let skipped =
         after.parse().ok().filter(|it| *it < LISTED_MAX).ok_or_else(item::invalid_cursor)?;
     let end = LISTED_MAX.min(skipped + view::limit(query.limit)?);
-    let (letters, total) = selected(&state, &call, end + 1).await?;
+    let (letters, total, searched) = selected(&state, call.param("flow"), query, end + 1).await?;
     let next = (letters.len() > end && end < LISTED_MAX).then(|| end.to_string());
     let items = letters.into_iter().take(end).skip(skipped).map(|it| of_letter(it, PREVIEW_BYTES));
-    Ok(Json(DeadLetterPage { total, next, items: items.collect(), missing: Vec::new() }))
+    Ok(Json(DeadLetterPage { total, searched, next, items: items.collect(), missing: Vec::new() }))
 }
 
 pub(crate) async fn export(
@@ -83,13 +85,15 @@ pub(crate) async fn export(
     call: Call<DeadLetterQuery>,
 ) -> Result<Lines<DeadLetterItem>> {
     let (limit, slot) = (export_limit(&call.query)?, state.transfers.take().await?);
-    let (letters, total) = selected(&state, &call, LISTED_MAX).await?;
+    let (letters, total, searched) =
+        selected(&state, call.param("flow"), &call.query, LISTED_MAX).await?;
     let count = letters.len();
     let cut = (count < limit && (count as i64) < total).then(|| {
         Err(Error::unavailable(format!(
             "only the oldest {count} of {total} dead letters can be read"
         )))
     });
+    let cut = searched.filter(|_| count < limit).map(|it| Err(item::partly_searched(it))).or(cut);
     let items = letters.into_iter().take(limit).map(move |it| {
         let _held = &slot;
         Ok(of_letter(it, usize::MAX))
@@ -98,28 +102,64 @@ pub(crate) async fn export(
     Ok(Lines::new(stream::iter(items.chain(cut))).saved_as(file_name))
 }
 
-/// At least the first `count` selected dead letters, as far as they can be listed, and the number of all of them.
+pub(crate) async fn settle(
+    state: Arc<State>,
+    call: Call<(), DeadLetterSelection>,
+    purges: bool,
+) -> Result<Json<SettledEvents>> {
+    let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
+    let (name, query) = (call.param("flow"), query_of(&call.body)?);
+    let (mut only, mut searched) = (None, None);
+    if !EventSelection::new(&query)?.is_all() {
+        // The count would reveal the contents.
+        if query.q.is_some() {
+            call.caller.require(Kind::Flow, name, SUBSCRIBE)?;
+        }
+        let letters;
+        (letters, _, searched) = selected(&state, name, &query, LISTED_MAX).await?;
+        let offsets = only.insert(BTreeMap::<String, Offsets>::new());
+        for Position { broker, offset, .. } in letters.iter().map(|it| position(&it.id)) {
+            offsets.entry(broker.to_owned()).or_default().insert(offset..offset + 1);
+        }
+    }
+    let done = flows.settle(name, Settlement { only, purges, dry_run: call.dry_run }).await?;
+    let (count, failed, late) = (done.redriven, done.failed, done.late);
+    Ok(Json(SettledEvents { count, failed, late, losses: done.losses, searched }))
+}
+
+/// At least the first `count` selected dead letters, as far as they can be listed; the number of all of them; and the
+/// number of the searched ones unless these are all.
 async fn selected(
     state: &State,
-    call: &Call<DeadLetterQuery>,
+    name: &str,
+    query: &DeadLetterQuery,
     count: usize,
-) -> Result<(Vec<DeadLetter>, i64)> {
-    let (flows, name) =
-        (state.flows.as_deref().ok_or_else(item::bridge_is_off)?, call.param("flow"));
-    let selection = EventSelection::new(&call.query)?;
+) -> Result<(Vec<DeadLetter>, i64, Option<usize>)> {
+    let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
+    let selection = EventSelection::new(query)?;
     if selection.is_all() {
-        return oldest(flows, name, count).await.map(|(all, total)| (all, total.cast_signed()));
+        return oldest(flows, name, count)
+            .await
+            .map(|(all, total)| (all, total.cast_signed(), None));
     }
-    let (mut letters, _) = oldest(flows, name, LISTED_MAX).await?;
+    let (mut letters, pending) = oldest(flows, name, LISTED_MAX).await?;
+    let searched = Some(letters.len()).filter(|it| (*it as u64) < pending && query.id.is_empty());
     let select = move || {
-        letters.retain(|DeadLetter { stored_ms, failure, event, .. }| {
+        letters.retain(|DeadLetter { id, stored_ms, failure, event }| {
             selection.includes(*stored_ms, topic_of(failure.position.as_deref()))
+                && selection.has_position(|| position(id).to_string())
                 && selection.matches(event, &failure.reason)
         });
         let total = letters.len() as i64;
-        (letters, total)
+        (letters, total, searched)
     };
     spawn_blocking(select).await.map_err(|error| Error::unavailable(error.to_string()))
+}
+
+/// The id of a dead letter is `BROKER/OFFSET`.
+fn position(id: &str) -> Position<'_> {
+    let (broker, offset) = id.rsplit_once('/').unwrap_or_default();
+    Position { broker, queue: 0, offset: offset.parse().unwrap_or(-1) }
 }
 
 /// The topic in the position of a source message.
@@ -132,9 +172,6 @@ fn of_letter(
     bytes_max: usize,
 ) -> DeadLetterItem {
     let topic = topic_of(failure.position.as_deref()).map(str::to_owned);
-    let position = id
-        .rsplit_once('/')
-        .map_or_else(|| id.clone(), |(broker, offset)| format!("{broker}:0:{offset}"));
     let stage = match (failure.step, failure.target.or(failure.topic)) {
         (Some(step), _) => format!("{step} ({})", failure.kind),
         (None, Some(target)) => target,
@@ -144,6 +181,6 @@ fn of_letter(
         topic,
         reason: Some(failure.reason),
         stage: Some(stage),
-        ..item::of_event(position, stored_ms, &event, bytes_max)
+        ..item::of_event(position(&id).to_string(), stored_ms, &event, bytes_max)
     }
 }

@@ -14,7 +14,7 @@ use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use remoting::blocking::spawn_blocking;
 
-use super::selection::{export_limit, limited};
+use super::selection::{export_limit, limited, refuse_empty_fields};
 use crate::cluster::guard::guard;
 use crate::messages::filter::Filter;
 use crate::messages::state::{State, require_readable};
@@ -61,6 +61,7 @@ pub(crate) async fn list(
         items: page.letters.iter().map(|letter| item(letter, &call.caller)).collect(),
         next: page.next,
         total: page.total,
+        searched: None,
         missing: view::missing(page.missing),
     }))
 }
@@ -181,14 +182,7 @@ async fn settle(
     redrive: bool,
 ) -> Result<Json<DeadLetterChange>> {
     let (admin, group) = (state.context.admin()?, call.param("group"));
-    // A script with an unset variable would otherwise change all dead letters.
-    for (field, value) in [("topic", &call.body.topic), ("q", &call.body.q)] {
-        if value.as_ref().is_some_and(|it| it.trim().is_empty()) {
-            let message =
-                format!("the field `{field}` is empty; omit it to select all dead letters");
-            return Err(Error::invalid(message).code("invalidBody").with("field", field));
-        }
-    }
+    refuse_empty_fields(&call.body)?;
     let selection = selection(state, &call.caller, group, call.body.clone()).await?;
     let planning =
         async { Ok(Box::pin(admin.plan_dead_letters(group, &selection, redrive)).await?) };

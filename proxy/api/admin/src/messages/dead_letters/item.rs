@@ -47,6 +47,11 @@ pub(super) fn most_frequent(counts: BTreeMap<String, i64>) -> Vec<DeadLetterReas
     reasons
 }
 
+/// The error that ends an incomplete export.
+pub(super) fn partly_searched(count: usize) -> api::Error {
+    api::Error::unavailable(format!("only the oldest {count} dead letters were searched"))
+}
+
 pub(super) fn invalid_cursor() -> api::Error {
     api::Error::invalid_parameter(
         "after",

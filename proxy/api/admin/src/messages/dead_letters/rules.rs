@@ -1,18 +1,21 @@
 //! The dead letters of the targets of event rules.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin::locate::{PATIENCE, Position};
 use api::{Call, Caller, Error, Json, Kind, Lines, READ, Result, VIEW};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rules::{DeadLetterIndex, Queue, RuleDeadLetter, TargetDeadLetters};
+use protocol::offsets::Offsets;
+use rules::{DeadLetterIndex, Queue, RuleDeadLetter, Settlement, TargetDeadLetters};
 
 use super::item::{self, Sources};
-use super::selection::{EventSelection, export_limit, limited};
+use super::selection::{EventSelection, export_limit, limited, query_of};
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{
-    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSource,
+    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection, DeadLetterSource,
+    SettledEvents, TargetQuery,
 };
 use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES};
@@ -73,7 +76,7 @@ pub(crate) async fn list(
     call: Call<DeadLetterQuery>,
 ) -> Result<Json<DeadLetterPage>> {
     let (query, limit) = (&call.query, view::limit(call.query.limit)?);
-    let (topic, mut letters) = selected(&state, &call).await?;
+    let (topic, mut letters, searched) = selected(&state, &call, query).await?;
     let total = letters.len() as i64;
     if let Some(after) = query.after.as_deref().filter(|it| !it.is_empty()) {
         let (after_ms, at) = after.split_once(',').ok_or_else(item::invalid_cursor)?;
@@ -91,7 +94,7 @@ pub(crate) async fn list(
             read(&state, place).await?.map(|it| of_letter(&topic, place, it, PREVIEW_BYTES)),
         );
     }
-    Ok(Json(DeadLetterPage { items, next, total, missing: Vec::new() }))
+    Ok(Json(DeadLetterPage { items, next, total, searched, missing: Vec::new() }))
 }
 
 pub(crate) async fn export(
@@ -99,7 +102,8 @@ pub(crate) async fn export(
     call: Call<DeadLetterQuery>,
 ) -> Result<Lines<DeadLetterItem>> {
     let (limit, slot) = (export_limit(&call.query)?, state.transfers.take().await?);
-    let (topic, letters) = selected(&state, &call).await?;
+    let (topic, letters, searched) = selected(&state, &call, &call.query).await?;
+    let cut = searched.filter(|_| letters.len() < limit).map(|it| Err(item::partly_searched(it)));
     let shared = Arc::new((state, topic, slot));
     let items = stream::iter(letters).take(limit).map(Ok).try_filter_map(move |place: Place| {
         let shared = shared.clone();
@@ -108,24 +112,59 @@ pub(crate) async fn export(
             Ok::<_, Error>(letter.map(|it| of_letter(&shared.1, &place, it, usize::MAX)))
         }
     });
-    Ok(Lines::new(items).saved_as(format!("{}-dead-letters.jsonl", call.param("rule"))))
+    Ok(Lines::new(items.chain(stream::iter(cut)))
+        .saved_as(format!("{}-dead-letters.jsonl", call.param("rule"))))
 }
 
-/// The topic of the bus, and the selected dead letters from the oldest to the newest.
-async fn selected(state: &State, call: &Call<DeadLetterQuery>) -> Result<(String, Vec<Place>)> {
+pub(crate) async fn settle(
+    state: Arc<State>,
+    call: Call<TargetQuery, DeadLetterSelection>,
+    purges: bool,
+) -> Result<Json<SettledEvents>> {
+    let (_, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
+    let (bus, rule, target) =
+        (call.param("bus"), Some(call.param("rule")), call.query.target.as_deref());
+    let query = DeadLetterQuery { target: call.query.target.clone(), ..query_of(&call.body)? };
+    let (mut only, mut searched) = (None, None);
+    if !EventSelection::new(&query)?.is_all() {
+        // The count would reveal the contents.
+        if query.q.is_some() {
+            call.caller.require(Kind::Bus, bus, READ)?;
+        }
+        let letters;
+        (_, letters, searched) = selected(&state, &call, &query).await?;
+        let offsets = only.insert(BTreeMap::<Queue, Offsets>::new());
+        for (_, queue, offset) in letters {
+            offsets.entry(Queue::clone(&queue)).or_default().insert(offset..offset + 1);
+        }
+    }
+    let request = Settlement { rule, target, only, purges, dry_run: call.dry_run };
+    let count = index.settle(bus, &request).await? as u64;
+    Ok(Json(SettledEvents { count, searched, ..SettledEvents::default() }))
+}
+
+/// The topic of the bus, the selected dead letters from the oldest to the newest, and the number of the searched ones
+/// unless these are all.
+async fn selected<Q: Sync, B: Sync>(
+    state: &State,
+    call: &Call<Q, B>,
+    query: &DeadLetterQuery,
+) -> Result<(String, Vec<Place>, Option<usize>)> {
     let (bridge, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
-    let (bus, query, selection) =
-        (call.param("bus"), &call.query, EventSelection::new(&call.query)?);
+    let (bus, selection) = (call.param("bus"), EventSelection::new(query)?);
     let topic = bridge.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
-    let (mut targets, _) = of_bus(index, bus).await.map_err(Error::unavailable)?;
+    let (mut targets, is_complete) = of_bus(index, bus).await.map_err(Error::unavailable)?;
     targets.retain(|it| {
         it.rule == call.param("rule") && query.target.as_ref().is_none_or(|name| *name == it.target)
     });
     let mut letters: Vec<Place> = targets.into_iter().flat_map(|it| it.letters).collect();
-    letters.retain(|(died_ms, ..)| selection.includes(*died_ms, Some(&topic)));
+    let searched = (!is_complete && query.id.is_empty()).then_some(letters.len());
+    letters.retain(|it| {
+        selection.includes(it.0, Some(&topic)) && selection.has_position(|| position(it))
+    });
     letters.sort_unstable();
     if !selection.has_terms() {
-        return Ok((topic, letters));
+        return Ok((topic, letters, searched));
     }
     let search = async {
         let mut matching = Vec::new();
@@ -137,7 +176,7 @@ async fn selected(state: &State, call: &Call<DeadLetterQuery>) -> Result<(String
         }
         Ok(matching)
     };
-    Ok((topic, limited(state, true, search).await?))
+    Ok((topic, limited(state, true, search).await?, searched))
 }
 
 /// `None` if the dead letter has expired.

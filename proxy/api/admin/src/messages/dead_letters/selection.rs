@@ -1,8 +1,11 @@
 //! Selects dead letters by the topic, the period and the search in a request.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use admin::dead_letters::IDS_MAX;
+use admin::locate::Position;
 use api::{Error, Result};
 use events::event::Event;
 use protocol::properties::{self, name};
@@ -10,7 +13,7 @@ use protocol::record::Record;
 
 use crate::messages::filter::Filter;
 use crate::messages::state::State;
-use crate::messages::types::dead_letters::DeadLetterQuery;
+use crate::messages::types::dead_letters::{DeadLetterQuery, DeadLetterSelection};
 
 /// The time in which a request must have read all dead letters that it filters.
 const FILTER_TIME_MAX: Duration = Duration::from_secs(20);
@@ -41,9 +44,45 @@ pub(super) fn export_limit(query: &DeadLetterQuery) -> Result<usize> {
     }
 }
 
+/// Without this check, a script with an unset variable would change all dead letters.
+pub(super) fn refuse_empty_fields(body: &DeadLetterSelection) -> Result<()> {
+    for (field, value) in [("topic", &body.topic), ("q", &body.q)] {
+        if value.as_ref().is_some_and(|it| it.trim().is_empty()) {
+            return Err(invalid_field(field, "is empty"));
+        }
+    }
+    Ok(())
+}
+
+fn invalid_field(field: &'static str, problem: &str) -> Error {
+    let message = format!("the field `{field}` {problem}; omit it to select all dead letters");
+    Error::invalid(message).code("invalidBody").with("field", field)
+}
+
+/// The query that lists the dead letters which a redrive or a purge selects.
+pub(super) fn query_of(body: &DeadLetterSelection) -> Result<DeadLetterQuery> {
+    refuse_empty_fields(body)?;
+    let DeadLetterSelection { ids, from_ms, to_ms, topic, q } = body.clone();
+    if ids.as_ref().is_some_and(|ids| !(1..=IDS_MAX).contains(&ids.len())) {
+        return Err(invalid_field("ids", &format!("must have 1 to {IDS_MAX} entries")));
+    }
+    if from_ms.zip(to_ms).is_some_and(|(from, to)| from > to) {
+        return Err(Error::invalid("`fromMs` must not be later than `toMs`"));
+    }
+    Ok(DeadLetterQuery {
+        id: ids.unwrap_or_default(),
+        from_ms,
+        to_ms,
+        topic,
+        q,
+        ..Default::default()
+    })
+}
+
 /// The conditions for the dead letters of a rule or a flow.
 #[derive(Debug)]
 pub(super) struct EventSelection {
+    positions: BTreeSet<String>,
     from_ms: i64,
     to_ms: i64,
     topic: Option<String>,
@@ -52,11 +91,12 @@ pub(super) struct EventSelection {
 
 impl EventSelection {
     pub(super) fn new(query: &DeadLetterQuery) -> Result<Self> {
-        if !query.id.is_empty() {
-            let reason = "only the dead letters of a group can be selected with `id`; use q=id:ID";
+        if query.id.iter().any(|id| Position::parse(id).is_none()) {
+            let reason = "the dead letters of a rule or a flow are selected by their `position`; for the id of an event, use q=id:ID";
             return Err(Error::invalid_parameter("id", reason));
         }
         Ok(Self {
+            positions: query.id.iter().cloned().collect(),
             from_ms: query.from_ms.unwrap_or(i64::MIN),
             to_ms: query.to_ms.unwrap_or(i64::MAX),
             topic: query.topic.clone().filter(|it| !it.is_empty()),
@@ -67,11 +107,16 @@ impl EventSelection {
     pub(super) fn is_all(&self) -> bool {
         (self.from_ms, self.to_ms) == (i64::MIN, i64::MAX)
             && self.topic.is_none()
+            && self.positions.is_empty()
             && !self.has_terms()
     }
 
     pub(super) fn has_terms(&self) -> bool {
         !self.filter.is_empty()
+    }
+
+    pub(super) fn has_position(&self, position: impl FnOnce() -> String) -> bool {
+        self.positions.is_empty() || self.positions.contains(&position())
     }
 
     pub(super) fn includes(&self, died_ms: i64, topic: Option<&str>) -> bool {

@@ -71,7 +71,7 @@ pub(crate) struct DeadLetterQuery {
     pub(crate) topic: Option<String>,
     /// Terms that must all match, as in a search for messages. For a rule or a flow, text also matches the reason.
     pub(crate) q: Option<String>,
-    /// Lists only the dead letter of a group that has this position or message id. It can be repeated.
+    /// Lists only the dead letter that has this position, or for a group this message id. It can be repeated.
     #[serde(default)]
     pub(crate) id: Vec<String>,
     /// The number of items: for a list 50 by default and at most 1,000; for an export unlimited by default.
@@ -87,6 +87,9 @@ pub(crate) struct DeadLetterPage {
     pub(crate) items: Vec<DeadLetterItem>,
     pub(crate) next: Option<String>,
     pub(crate) total: i64,
+    /// Present if the filter was applied to only this many of the oldest dead letters of a rule or a flow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) searched: Option<usize>,
     /// The brokers that did not answer.
     pub(crate) missing: Vec<api::Missing>,
 }
@@ -94,7 +97,7 @@ pub(crate) struct DeadLetterPage {
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct DeadLetterItem {
-    /// `BROKER:QUEUE:OFFSET` in the dead-letter topic. It selects a group's dead letter for a redrive or a purge.
+    /// `BROKER:QUEUE:OFFSET` in the dead-letter topic. It selects the dead letter for a redrive or a purge.
     pub(crate) position: String,
     /// The id of the message or event.
     pub(crate) id: String,
@@ -121,11 +124,11 @@ pub(crate) struct DeadLetterItem {
     pub(crate) body_base64: Option<String>,
 }
 
-/// The body of `POST /v1/groups/{group}/redrive` and `…/purge-dead-letters`. `{}` selects all dead letters.
+/// The body of a redrive or a purge. `{}` selects all dead letters.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct DeadLetterSelection {
-    /// The positions or message ids of at most 1,000 dead letters.
+    /// The positions of at most 1,000 dead letters. For a group, they can also be message ids.
     pub(crate) ids: Option<Vec<String>>,
     /// The earliest time at which a message became a dead letter, in milliseconds since 1970.
     pub(crate) from_ms: Option<i64>,
@@ -148,4 +151,27 @@ pub(crate) struct DeadLetterChange {
     pub(crate) warnings: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) hazards: Vec<admin::hazard::Hazard>,
+}
+
+/// The query of a redrive or a purge for a rule.
+#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
+pub(crate) struct TargetQuery {
+    /// Selects only the dead letters of this target.
+    pub(crate) target: Option<String>,
+}
+
+/// The result of a redrive or a purge for a rule or a flow.
+#[derive(Debug, Clone, Default, Serialize, JsonSchema)]
+pub(crate) struct SettledEvents {
+    /// The number of dead letters that were redriven or purged, or that a dry run selects.
+    pub(crate) count: u64,
+    /// The number of events that a flow has stored as dead letters again. A rule delivers later, so it reports 0.
+    pub(crate) failed: u64,
+    /// The number of those that are late for their stateful step.
+    pub(crate) late: u64,
+    /// In a dry run, the data that the redriven events would overwrite.
+    pub(crate) losses: Vec<String>,
+    /// Present if the filter was applied to only this many of the oldest dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) searched: Option<usize>,
 }

@@ -1,0 +1,51 @@
+//! The size of a topic for the list of all topics. It is measured only after a change, and only on the local disk.
+
+use std::sync::Arc;
+
+use store::QueueRef;
+
+use super::memory::{Budget, SizeSample};
+use crate::admin::size::{measure, scaled};
+use crate::broker::Broker;
+use crate::state::topics::Topic;
+
+/// The number of queue entries that one measurement reads. The size of a larger topic is estimated.
+const ENTRIES_MAX: i64 = 4096;
+/// An estimate is only scaled until one in this many messages has been added or removed.
+const CHANGE_DIVISOR: i64 = 16;
+
+/// The size of the messages in these queues, and whether it is an estimate.
+pub(super) fn of(
+    broker: &Broker,
+    topic: &Topic,
+    queues: &[QueueRef],
+    budget: &Budget,
+) -> Option<(i64, bool)> {
+    let store = &broker.store;
+    let count = |queues: &[QueueRef]| -> i64 {
+        queues.iter().map(|it| store.backlog(*it, [0])[0].messages).sum()
+    };
+    let end: i64 = queues.iter().map(|it| store.max_offset(*it)).sum();
+    let messages = count(queues);
+    if messages == 0 {
+        // A compacted topic keeps messages whose log files are deleted.
+        return (end == 0 || !topic.is_compacted).then_some((0, false));
+    }
+    let mut known = broker.figures.sizes.lock().get(&topic.name).cloned();
+    known.take_if(|it| !Arc::ptr_eq(&it.life, &topic.life));
+    let change = |it: &SizeSample| (end - it.end).abs().max((messages - it.messages).abs());
+    let tolerance = if messages < ENTRIES_MAX { 0 } else { messages / CHANGE_DIVISOR };
+    if known.as_ref().is_none_or(|it| change(it) > tolerance) && budget.allows(known.is_none()) {
+        let mut local = queues.to_vec();
+        local.retain(|it| store.local_min_offset(*it) < store.max_offset(*it));
+        if let measured @ 1.. = count(&local)
+            && let Ok(size) = measure(store, &local, ENTRIES_MAX)
+        {
+            let bytes = scaled(size.bytes, messages, measured);
+            let estimated = size.estimated || measured != messages || topic.is_compacted;
+            let sample = SizeSample { life: topic.life.clone(), end, messages, bytes, estimated };
+            broker.figures.sizes.lock().insert(topic.name.clone(), known.insert(sample).clone());
+        }
+    }
+    known.map(|it| (scaled(it.bytes, messages, it.messages), it.estimated || change(&it) > 0))
+}
