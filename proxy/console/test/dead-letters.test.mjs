@@ -182,3 +182,44 @@ test("dead letters are filtered by topic, time and text, and the selection is ex
   await tab.click("Clear the filter");
   await rows(4);
 });
+
+test("selected dead letters of a rule and a flow are redriven and discarded", async (t) => {
+  await cluster.api("PUT", "/v1/buses/cards", {});
+  await cluster.api("PUT", "/v1/topics/masked", { queues: 1 });
+  const save = async (edits) => {
+    const targets = [{ name: "out", type: "rocketmq", config: { topic: "masked" }, edits }];
+    await cluster.api("PUT", "/v1/buses/cards/rules/hide", { targets });
+    await cluster.api("PUT", "/v1/flows/cover", {
+      source: { type: "bus", config: { bus: "cards", start: "earliest" } },
+      targets,
+    });
+  };
+  await save([{ op: "mask", path: "$.data.card" }]);
+  await cluster.cli(["pub", "cards"], "amber\nblue\ncyan\ngreen\n");
+  await Promise.all([dies("hide", 4), dies("cover", 4)]);
+  await save(undefined);
+  for (const [kind, name] of Object.entries({ rule: "hide", flow: "cover" })) {
+    const tab = await open(
+      t,
+      cluster,
+      `#/dead-letters?kind=${kind}&name=${kind === "rule" ? "cards/" : ""}${name}&match=blue`,
+    );
+    await tab.click("Redrive matching");
+    await tab.see("Redrives 1 dead letter.");
+    await tab.click("Redrive");
+    await tab.click("Clear the filter");
+    await tab.click(tab.page.getByRole("row", { name: "cyan" }).getByRole("checkbox"));
+    await tab.audit(`dead-letters-selected-of-${kind}`);
+    await tab.click("Discard 1 selected");
+    await tab.see("Discards 1 dead letter.");
+    assert.equal(JSON.parse(await cluster.shell(await tab.command())).count, 1);
+    await tab.click("Cancel");
+    await tab.page.reload();
+    await tab.click("Discard all");
+    await tab.see("Discards 2 dead letters.");
+    await tab.fill(`Type ${name} to confirm`, name);
+    await tab.click("Discard");
+    await dies(name, undefined);
+  }
+  await until("the results", async () => (await cluster.cli(["sub", "masked", "--no-follow"])) === "blue\nblue\n");
+});

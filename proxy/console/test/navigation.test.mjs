@@ -11,7 +11,7 @@ await once(receiver.listen(0, "127.0.0.1"), "listening");
 after(() => receiver.close().closeAllConnections());
 const url = `http://127.0.0.1:${receiver.address().port}/`;
 
-const cluster = await startCluster();
+const cluster = await startCluster({ proxy: { consoleLinks: `上海 <b>=${url}console/,Staging=${url}staging/` } });
 const { api } = cluster;
 await api("PUT", "/v1/buses/acme-shop", { topic: "sales", description: "Orders and refunds" });
 await api("PUT", "/v1/connections/acme-key", { auth: { type: "bearer", token: "secret" } });
@@ -145,6 +145,13 @@ test("a bus has figures, and a connector names its users and starts a flow", asy
   await tab.audit("connectors");
   await tab.click("New flow");
   await tab.page.getByRole("button", { name: "PostgreSQL", pressed: true }).waitFor();
+});
+
+test("the side bar links to the consoles of other clusters", async (t) => {
+  const tab = await open(t, cluster, "#/topics");
+  await tab.click("Other clusters");
+  assert.equal(await tab.control("上海 <b>").getAttribute("href"), `${url}console/`);
+  await tab.audit("other-clusters");
 });
 
 test("a change through the API is one row, and a similar change through another client is another", async (t) => {

@@ -177,11 +177,47 @@ test("a pattern selects topics, which are downloaded, closed and deleted togethe
   assert.deepEqual((await names()).filter((name) => name.includes("tmp-")).sort(), ["my-tmp-c", "tmp-kept"]);
 });
 
-test("a pattern matches whole names, and a spreadsheet reads every name as text", async () => {
-  const { matches } = await importSource("topics/pattern.ts");
-  const matching = (pattern) => ["a", "aa", "ab", "a|b", "Bab"].filter((name) => matches(pattern, name));
-  assert.deepEqual(["a*a", "*ab", "a*|*", "*.*"].map(matching), [["aa"], ["ab", "Bab"], ["a|b"], []]);
+test("topics show their size and are purged, and the loss of archived events needs consent", async (t) => {
+  for (const name of ["log-a", "log-b", "log-kept"]) await cluster.api("PUT", `/v1/topics/${name}`, { queues: 1 });
+  await cluster.api("PUT", "/v1/buses/log-kept", {});
+  await cluster.api("PUT", "/v1/archives/logs", { bus: "log-kept", retentionDays: 1 });
+  for (const name of ["log-a", "log-b", "log-kept"]) await cluster.cli(["pub", name, "x".repeat(2100)]);
+  await cluster.api("PUT", "/v1/groups/auditor", {});
+  await cluster.api("POST", "/v1/groups/auditor/reset", { topic: "log-a", to: "start" });
+  const tab = await open(t, cluster, "#/topics?q=log-*");
+  await tab.page.getByRole("row", { name: /log-a.* 2\.\d+\sKi?B/i }).waitFor();
+  await tab.click("Select log-a");
+  await tab.click("Select all 3");
+  await tab.see("3 selected");
+  await tab.click("Purge");
+  await tab.see("Not yet consumed by 1 group: auditor (1)");
+  await tab.audit("topics-purge");
+  await tab.click("Leave out");
+  await tab.fill("Type 2 to confirm", "2");
+  await tab.enter();
+  await tab.see("Purged 2 topics.");
+  await tab.page.getByRole("row", { name: /log-a.* 0\sB/ }).waitFor();
 
+  await tab.click("log-kept");
+  const confirm = async (item, action) => {
+    await tab.click("More actions");
+    await tab.click(item);
+    await tab.see("empty the archive “logs”");
+    await tab.fill("Type log-kept to confirm", "log-kept");
+    assert.equal(await tab.control(action).getAttribute("aria-disabled"), "true");
+    await tab.click("I accept these consequences");
+    await tab.audit(`topic-${action.toLowerCase()}-archived`);
+    await tab.click(action);
+  };
+  await confirm("Purge messages", "Purge");
+  await tab.see("Removed 1 message from log-kept.");
+  await tab.see("All messages of this topic have expired or were purged.");
+  await cluster.cli(["pub", "log-kept", "again"]);
+  await confirm("Delete topic", "Delete");
+  await tab.see("The topic log-kept was deleted.");
+});
+
+test("a spreadsheet reads every name as text", async () => {
   const { topicsCsv } = await importSource("topics/csv.ts");
   const cell = (name) => topicsCsv([{ name }])[1].split(",")[0];
   for (const name of ["-1", "-cmd|calc", "007", "1e5", "2024-01", "MAR-1", "1-Mar", "50%", "true"])

@@ -11,6 +11,7 @@ const SAME_CHANGE_MS = 2000;
 const CAUSES: [http: RegExp, remoting: RegExp][] = [
   [/^PUT \/v1\/topics\/([^/]+)$/, /^Update(Static)?Topic/],
   [/^DELETE \/v1\/topics\/([^/]+)$/, /^DeleteTopic/],
+  [/^POST \/v1\/topics\/([^/]+)\/purge$/, /^PurgeTopic$/],
   [/^(?:PUT|POST) \/v1\/groups\/([^/]+)(?:\/pause|\/resume)?$/, /^UpdateSubscriptionGroup/],
   [/^DELETE \/v1\/groups\/([^/]+)$/, /^DeleteSubscriptionGroup/],
   [/^POST \/v1\/groups\/([^/]+)\/reset$/, /^(InvokeBrokerToResetOffset|UpdateConsumerOffset)$/],

@@ -55,7 +55,11 @@ export default function Changes() {
             optional: true,
             cell: ({ servers }) => <span translate={false}>{servers.join(", ")}</span>,
           },
-          { title: t.result, cell: ({ outcome }) => <Outcome outcome={outcome} /> },
+          {
+            title: t.result,
+            cell: ({ kind, outcome }) =>
+              kind === "proxyLoss" ? <Badge tone="bad">{t.lost}</Badge> : <Outcome outcome={outcome} />,
+          },
         ]}
         empty={<Empty icon={History}>{t.noChanges}</Empty>}
       />

@@ -1,49 +1,47 @@
 // Redrives or purges dead letters, after showing how many.
 
-import { ActionDialog, curl, ferromq, type Permission, post, type Schema, toast } from "../kit";
+import { ActionDialog, curl, ferromq, type Permission, type RequestOptions, type Schema, send, toast } from "../kit";
 import { reportText } from "../texts/reports";
-import type { Consumer } from "./consumer";
-import type { Selection } from "./selection";
+import { type Consumer, listRequest } from "./consumer";
+import { isAll, type Selection } from "./selection";
 import { t } from "./texts";
 
 interface Props {
   consumer: Consumer;
   verb: "redrive" | "purge";
-  /** The dead letters of a rule or a flow can only be redriven all together. */
   selection: Selection;
   needs: Permission;
   onDone: () => void;
   onClose: () => void;
 }
 
-type Change = Pick<Schema<"DeadLetterChange">, "count" | "warnings"> & { failed?: number; late?: number };
+type Change = Pick<Schema<"DeadLetterChange">, "count" | "warnings"> & Partial<Schema<"SettledEvents">>;
 
-const ROUTES = { redrive: "/v1/groups/{group}/redrive", purge: "/v1/groups/{group}/purge-dead-letters" } as const;
-
-async function run(
-  { consumer: { kind, name, bus, target }, verb, selection }: Props,
-  dryRun?: boolean,
-): Promise<Change> {
-  if (kind === "group") {
-    return post(ROUTES[verb], { path: { group: name }, query: { dryRun }, body: selection });
-  }
-  if (kind === "flow") {
-    const answer = await post("/v1/flows/{flow}/redrive", { path: { flow: name }, query: { dryRun } });
-    return { ...answer, count: answer.redriven, warnings: answer.losses?.length ? [t.overwritesChanges] : [] };
-  }
-  const { redriven } = await post("/v1/buses/{bus}/redrive", {
-    path: { bus: bus ?? "" },
-    query: { rule: name, target: target ?? undefined, dryRun },
-  });
-  return { count: redriven, warnings: [] };
+function request({ consumer, verb, selection }: Props): [string, RequestOptions] {
+  const [list, options] = listRequest(consumer, {});
+  const ofGroup = `/v1/groups/{name}/${verb === "purge" ? "purge-dead-letters" : verb}`;
+  return [consumer.kind === "group" ? ofGroup : `${list}/${verb}`, { ...options, body: selection }];
 }
 
-function command({ consumer: { kind, name, bus, target }, verb, selection }: Props): string {
-  if (kind === "flow") return ferromq("flow redrive", [name]);
-  if (kind === "rule") return ferromq("event redrive", [], { bus, rule: name, target });
+async function run(props: Props, dryRun?: boolean): Promise<Change> {
+  const [route, options] = request(props);
+  const answer = await (await send("POST", route, { ...options, query: { ...options.query, dryRun } })).json();
+  const { warnings = [], losses, searched } = answer as Partial<Change>;
+  if (losses?.length) warnings.push(t.overwritesChanges);
+  if (searched != null) warnings.push(t.partlySearched(searched));
+  return { ...answer, warnings };
+}
+
+function command(props: Props): string {
+  const { verb, selection } = props;
+  const { kind, name, bus, target } = props.consumer;
+  if (verb === "redrive" && isAll(selection)) {
+    if (kind === "flow") return ferromq("flow redrive", [name]);
+    if (kind === "rule") return ferromq("event redrive", [], { bus, rule: name, target });
+  }
   const { ids, topic, q, fromMs, toMs } = selection;
-  // The command line searches only for plain text.
-  if (q) return curl("POST", ROUTES[verb], { path: { group: name }, body: selection });
+  // The command line selects only the dead letters of groups, and searches only for plain text.
+  if (q || kind !== "group") return curl("POST", ...request(props));
   const [since, until] = [fromMs, toMs].map((ms) => (ms === undefined ? ms : new Date(ms).toISOString()));
   return ferromq(verb === "purge" ? "group purge-dead" : "group redrive", [name], { id: ids, topic, since, until });
 }

@@ -75,18 +75,10 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
       <Button compact icon={Download} onClick={begin("export")}>
         {t.export}
       </Button>
-      {isGroup && (
-        <Button compact icon={Trash2} needs={needs} onClick={begin("purge")}>
-          {t.purgeSome[extent](ticked.size)}
-        </Button>
-      )}
-      <Button
-        compact
-        icon={RotateCw}
-        needs={needs}
-        disabled={filtered && !isGroup && t.onlyAll}
-        onClick={begin("redrive")}
-      >
+      <Button compact icon={Trash2} needs={needs} onClick={begin("purge")}>
+        {t.purgeSome[extent](ticked.size)}
+      </Button>
+      <Button compact icon={RotateCw} needs={needs} onClick={begin("redrive")}>
         {t.redriveSome[extent](ticked.size)}
       </Button>
     </>
@@ -146,6 +138,7 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
   return (
     <Split panel={panel}>
       <MissingBrokers missing={list.data?.missing} />
+      {list.data?.searched != null && <Notice tone="warn">{t.partlySearched(list.data.searched)}</Notice>}
       <Card
         class="dead-letters roomy"
         title={title}
@@ -165,7 +158,7 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
                 rowHref={(letter) => hrefWith({ ...(named && paramsOf(consumer)), letter: letter.position })}
                 current={open?.position}
                 selected={ticked}
-                onSelect={isGroup ? setTicked : undefined}
+                onSelect={setTicked}
               />
             ) : filtered && !list.previous ? (
               <Empty icon={SearchX} action={<Button onClick={() => setFilter(NO_FILTER)}>{t.clearFilter}</Button>}>
@@ -208,12 +201,12 @@ function LetterPanel({
   onRedrive: () => void;
 }) {
   const close = () => setParams({ letter: null });
+  const redrive = (
+    <Button compact needs={needs} onClick={onRedrive}>
+      {t.redrive}
+    </Button>
+  );
   if (consumer.kind === "group") {
-    const redrive = (
-      <Button compact needs={needs} onClick={onRedrive}>
-        {t.redrive}
-      </Button>
-    );
     return (
       <MessagePanel topic={`%DLQ%${consumer.name}`} id={letter.position} onClose={close}>
         <Notice tone="warn" action={redrive}>
@@ -234,7 +227,7 @@ function LetterPanel({
   return (
     <Panel title={letter.id} onClose={close} footer={footer}>
       <section class="stack">
-        <Notice tone="warn">
+        <Notice tone="warn" action={redrive}>
           <span translate={false}>{translated(letter.reason ?? format.UNKNOWN)}</span>
         </Notice>
         <Facts

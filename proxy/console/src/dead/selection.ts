@@ -5,7 +5,7 @@ import { range } from "../messages/scope";
 
 /** The dead letters to which a request applies. An empty selection stands for all. */
 export interface Selection {
-  /** The positions of dead letters of a group. */
+  /** The positions of dead letters. */
   ids?: string[];
   topic?: string;
   q?: string;

@@ -87,6 +87,7 @@ export function Edits({ label, ofRule, empty }: { label: string; ofRule?: boolea
       blank={{ op: "mask", path: "", texts: {} }}
       onChange={setRows}
       error={bound.error}
+      hint={ofRule ? t.anyDepth : undefined}
       cells={(row, change, number) => (
         <>
           <Select

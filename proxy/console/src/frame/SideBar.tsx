@@ -6,6 +6,7 @@ import { Button, classes, format, href, route, type Schema, session, useGet } fr
 import { overviewCounts } from "../overview/counts";
 import { openSearch } from "../search/Search";
 import { t } from "../texts";
+import { Clusters } from "./Clusters";
 import { type PageEntry, pages } from "./pages";
 import { signInPrompt, signOut } from "./SignIn";
 import { Switches } from "./Switches";
@@ -48,6 +49,7 @@ export function SideBar({ current, onSkip }: { current: string; onSkip: () => vo
             <p class="muted small clip">{session.value?.cluster}</p>
           </div>
         </a>
+        <Clusters />
         <Button class="narrow-only" icon={Search} label={t.search} onClick={openSearch} />
         <Button
           class="narrow-only"

@@ -74,6 +74,8 @@ export interface MenuItem extends Pick<ButtonProps, "icon" | "href" | "onClick" 
 /** A button that opens a list of actions. Without children it shows three dots. */
 export function Menu(props: {
   items: (MenuItem | false | null | undefined)[];
+  /** The name of a button without children. */
+  label?: string;
   icon?: LucideIcon;
   children?: ComponentChildren;
 }) {
@@ -103,7 +105,8 @@ export function Menu(props: {
       <button
         type="button"
         class={classes("button", !props.children && "square")}
-        aria-label={props.children ? undefined : t.more}
+        aria-label={props.children ? undefined : (props.label ?? t.more)}
+        title={props.label}
         popovertarget={id}
         onClick={place}
       >

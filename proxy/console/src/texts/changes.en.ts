@@ -1,10 +1,16 @@
 export default {
-  note: "Administrative changes, elections of masters, and starts of brokers.",
+  note: "Administrative changes, elections of masters, starts of servers, and stopped or lost proxies.",
   toBrokers: (count: number) => `Requests to brokers (${count})`,
   filterChanges: "Filter by user, operation or object",
   time: (zone: string) => `Time (${zone})`,
   change: "Change",
-  kinds: { election: "New master", start: "Server started" },
+  kinds: {
+    election: "New master",
+    start: "Server started",
+    proxyStart: "Proxy started",
+    proxyStop: "Proxy stopped",
+    proxyLoss: "Last report of a proxy",
+  },
   user: "User",
   from: "From",
   server: "Server",
@@ -12,6 +18,7 @@ export default {
   done: "Done",
   denied: "Denied",
   failed: "Failed",
+  lost: "Contact lost",
   unknown: "Unknown",
   noChanges:
     "Administrative changes, elections and restarts appear here. This list needs FerroMQ brokers with enableHistory=true.",

@@ -68,7 +68,8 @@ export default {
     matching: () => "Redrive matching",
     chosen: (count: number) => `Redrive ${count} selected`,
   },
-  onlyAll: "The dead letters of a rule or a flow can be redriven only all together. Clear the filter first.",
+  partlySearched: (count: number) =>
+    `Only the oldest ${format.plural(count, "dead letter")} could be searched. Later ones are not included.`,
   redriveTitle: (name: string) => `Redrive dead letters of ${name}`,
   redriveNotes: {
     group: "Only this group receives the messages again. Other groups do not see them a second time.",

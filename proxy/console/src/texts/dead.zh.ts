@@ -67,7 +67,7 @@ export default {
     matching: () => "重新投递匹配项",
     chosen: (count) => `重新投递所选的 ${count} 条`,
   },
-  onlyAll: "规则或数据流的死信只能全部一起重新投递。请先清除过滤条件。",
+  partlySearched: (count) => `只搜索了最早的 ${format.count(count)} 条死信，不包括之后的死信。`,
   redriveTitle: (name) => `重新投递 ${name} 的死信`,
   redriveNotes: {
     group: "只有该消费者组会再次收到这些消息，其他消费者组不会重复收到。",

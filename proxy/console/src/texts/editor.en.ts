@@ -99,6 +99,7 @@ export default {
   expression: "Expression",
 
   operation: "Operation",
+  anyDepth: "A path such as $..email finds the field at any depth.",
   editOps: {
     mask: "Mask",
     delete: "Delete",

@@ -100,6 +100,7 @@ export default {
   expression: "表达式",
 
   operation: "操作",
+  anyDepth: "$..email 这样的路径可匹配任意层级的字段。",
   editOps: {
     mask: "掩码",
     delete: "删除",

@@ -7,6 +7,8 @@ export default {
   queue: "Queue",
   queues: "Queues",
   messages: "Messages",
+  size: "Size",
+  sizeEstimated: "estimated from a sample of the messages",
   rate: "Rate",
   lastHour: "Last hour",
   lastMessage: "Last message",
@@ -43,7 +45,6 @@ export default {
 
   filter: "Filter by name, or by a pattern such as test-*",
   noPatternMatch: (pattern: string) => `No name matches “${pattern}”. A pattern must match the whole name.`,
-  patternCut: (n: number) => `Only ${count(n)} topics were compared with the pattern. Make the pattern more specific.`,
   downloadCsv: "Download CSV",
   allKinds: "All types",
   onlyUnused: "Only unused",
@@ -68,6 +69,8 @@ export default {
   },
   stores: (n: number) => plural(n, "message"),
   receives: (rate: string) => `${rate} per second`,
+  receivesDelayed: (sent: string, stored: string) => `${sent} sent with a delay and ${stored} stored per second`,
+  alsoDelayed: (rate: string) => `${rate} are sent with a delay`,
   keptFor: (time: string) => `kept for ${time}`,
   ofBus: "bus",
   ownedBy: "owned by",
@@ -77,6 +80,8 @@ export default {
   createFlow: "Create a flow",
   reserved: "This topic belongs to the brokers, the event bridge or a flow, so it cannot be changed here.",
   notWritable: "This topic does not accept messages. Change its access in the settings.",
+  noDueMessages: "This topic stores no messages. Delayed messages appear here when they are due.",
+  noMoreMessages: "All messages of this topic have expired or were purged.",
   noMessages: "This topic has no messages yet.",
 
   noGroups: "No group consumes this topic. A group appears here when it starts to read.",
@@ -112,7 +117,8 @@ export default {
   access: "Access",
   retention: "Retention",
   retentionSource: "The broker setting fileReservedTime applies to all topics.",
-  tieredRetention: "With tiered storage, the attribute reserve.time sets it for this topic.",
+  tieredRetention:
+    "With tiered storage, the attribute reserve.time sets it, or else the broker setting tieredStoreFileReservedTime.",
   compactedHint: "The last message of each key is kept.",
   onBrokers: "On each broker",
   writeQueues: "Write queues",
@@ -166,6 +172,19 @@ export default {
   addAttribute: "Add an attribute",
   changesOn: (brokers: string) => `Changes the topic on ${brokers}.`,
   affectsClients: "This change affects the topic’s clients.",
+
+  purge: "Purge messages",
+  purgeAction: "Purge",
+  purgeTitle: (name: string) => `Purge the topic ${name}`,
+  purgeSeveral: (n: number) => `Purge ${plural(n, "topic")}`,
+  purgeNote:
+    "A purge keeps the settings, the groups, and the delayed messages that are not due. Disk space is freed only when retention deletes the log files.",
+  purges: (n: number) => `Removes ${plural(n, "message")}. This cannot be undone.`,
+  purgesLater: "Messages have arrived in the last five minutes. Any that arrive before you confirm are removed too.",
+  unreadBy: (n: number, groups: string) => `Not yet consumed by ${plural(n, "group")}: ${groups}`,
+  purged: (n: number, name: string) => `Removed ${plural(n, "message")} from ${name}.`,
+  purgedSeveral: (n: number) => `Purged ${plural(n, "topic")}.`,
+  acceptHazards: "I accept these consequences",
 
   delete: "Delete topic",
   stillReceives: (age: string) =>

@@ -8,6 +8,8 @@ export default {
   queue: "队列",
   queues: "队列数",
   messages: "消息数",
+  size: "大小",
+  sizeEstimated: "根据消息抽样估算",
   rate: "速率",
   lastHour: "最近 1 小时",
   lastMessage: "最近一条消息",
@@ -44,7 +46,6 @@ export default {
 
   filter: "按名称或模式（如 test-*）过滤",
   noPatternMatch: (pattern) => `没有名称匹配“${pattern}”。模式必须匹配完整的名称。`,
-  patternCut: (n) => `只有 ${count(n)} 个主题与模式进行了比较。请使用更具体的模式。`,
   downloadCsv: "下载 CSV",
   allKinds: "所有类型",
   onlyUnused: "仅闲置主题",
@@ -69,6 +70,8 @@ export default {
   },
   stores: (n) => `${count(n)} 条消息`,
   receives: (rate) => `每秒 ${rate} 条`,
+  receivesDelayed: (sent, stored) => `每秒发送 ${sent} 条定时消息，写入 ${stored} 条`,
+  alsoDelayed: (rate) => `定时消息的发送速率为 ${rate}`,
   keptFor: (time) => `保留 ${time}`,
   ofBus: "事件总线",
   ownedBy: "负责团队",
@@ -78,6 +81,8 @@ export default {
   createFlow: "创建数据流",
   reserved: "该主题属于 Broker、事件总线或数据流，不能在这里修改。",
   notWritable: "该主题不接受消息。请在设置中修改其读写权限。",
+  noDueMessages: "该主题没有存储消息。定时消息到期后会显示在这里。",
+  noMoreMessages: "该主题的所有消息均已过期或被清空。",
   noMessages: "该主题还没有消息。",
 
   noGroups: "没有消费者组消费该主题。消费者组开始消费后会显示在这里。",
@@ -113,7 +118,8 @@ export default {
   access: "读写权限",
   retention: "保留时长",
   retentionSource: "由 Broker 配置 fileReservedTime 决定，适用于所有主题。",
-  tieredRetention: "启用分级存储时，由属性 reserve.time 为该主题单独设置。",
+  tieredRetention:
+    "启用分级存储时，由属性 reserve.time 决定；未设置时由 Broker 配置 tieredStoreFileReservedTime 决定。",
   compactedHint: "保留每个消息键的最后一条消息。",
   onBrokers: "各 Broker 上的设置",
   writeQueues: "写队列数",
@@ -166,6 +172,18 @@ export default {
   addAttribute: "添加属性",
   changesOn: (brokers) => `将修改 ${brokers} 上的主题。`,
   affectsClients: "此修改会影响该主题的客户端。",
+
+  purge: "清空消息",
+  purgeAction: "清空",
+  purgeTitle: (name) => `清空主题 ${name}`,
+  purgeSeveral: (n) => `清空 ${count(n)} 个主题`,
+  purgeNote: "清空会保留配置、消费者组和尚未到期的定时消息。磁盘空间要等日志文件过期删除后才会释放。",
+  purges: (n) => `将移除 ${count(n)} 条消息。此操作无法撤销。`,
+  purgesLater: "最近五分钟内有消息到达。在你确认之前到达的消息也会被移除。",
+  unreadBy: (n, groups) => `${count(n)} 个消费者组尚未消费：${groups}`,
+  purged: (n, name) => `已从 ${name} 移除 ${count(n)} 条消息。`,
+  purgedSeveral: (n) => `已清空 ${count(n)} 个主题。`,
+  acceptHazards: "我接受这些后果",
 
   delete: "删除主题",
   stillReceives: (age) =>

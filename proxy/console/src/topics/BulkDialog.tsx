@@ -1,4 +1,4 @@
-// Deletes several topics, or changes their access, after a dry run for each.
+// Deletes or purges several topics, or changes their access, after a dry run for each.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { Name } from "../groups/cells";
@@ -12,13 +12,15 @@ import {
   Field,
   ferromq,
   Notice,
+  post,
   put,
   type Schema,
   Select,
   toast,
 } from "../kit";
 import { reportText } from "../texts/reports";
-import { isReceiving, planDeletion } from "./deletion";
+import { isReceiving, planDeletion, planPurge } from "./deletion";
+import { unreadText } from "./PurgeTopic";
 import { t } from "./texts";
 
 /** Each topic needs its own dry run, and all must end within the time limit of a query. */
@@ -85,6 +87,40 @@ export function BulkDelete(props: Props) {
       change={(topic) => del("/v1/topics/{topic}", { path: { topic } })}
       done={t.deletedSeveral}
     />
+  );
+}
+
+export function BulkPurge(props: Props) {
+  const plan = async (name: string, signal: AbortSignal) => {
+    const { plan, topic } = await planPurge(name, signal);
+    const { obstacle, warnings = [] } = judged(plan.hazards);
+    return {
+      obstacle,
+      warnings: [unreadText(plan), ...warnings],
+      messages: plan.messages,
+      receives: isReceiving(topic),
+    };
+  };
+  const summary = (plans: Plan[]) => (
+    <>
+      <b>{t.purges(plans.reduce((sum, { messages = 0 }) => sum + messages, 0))}</b>
+      {plans.some(({ receives }) => receives) && <Notice tone="warn">{t.purgesLater}</Notice>}
+    </>
+  );
+  return (
+    <BulkDialog
+      {...props}
+      title={t.purgeSeveral(props.names.length)}
+      action={t.purgeAction}
+      confirmName={String(props.names.length)}
+      command={(name) => ferromq("topic purge", [name])}
+      plan={plan}
+      summary={summary}
+      change={(topic) => post("/v1/topics/{topic}/purge", { path: { topic } })}
+      done={t.purgedSeveral}
+    >
+      <p>{t.purgeNote}</p>
+    </BulkDialog>
   );
 }
 
@@ -187,13 +223,15 @@ function BulkDialog(
   );
 }
 
-function PlanLine({ name, obstacle, warnings = [], messages, groups = 0, receives }: Plan) {
+function PlanLine({ name, obstacle, warnings = [], messages, groups, receives }: Plan) {
   return (
     <li>
       <div class="row wrap">
         <Name>{name}</Name>
         {receives && <Badge tone="warn">{t.receiving}</Badge>}
-        {messages !== undefined && <span class="muted end">{t.contents(messages, groups)}</span>}
+        {messages !== undefined && (
+          <span class="muted end">{groups === undefined ? t.stores(messages) : t.contents(messages, groups)}</span>
+        )}
       </div>
       {[obstacle, ...warnings].filter(Boolean).map((text) => (
         <p key={text} class="small warn" translate={false}>

@@ -2,12 +2,15 @@
 import { groupLabel, isPrivateCopy } from "../groups/owner";
 import { ActionDialog, del, ferromq, format, go, href, Notice, type Schema, toast } from "../kit";
 import { isReceiving, planDeletion } from "./deletion";
+import { lastReceivedMs } from "./figures";
+import { useHazards } from "./hazards";
 import { t } from "./texts";
 
 const NAMES_MAX = 10;
 
 export function DeleteTopic({ name, onClose }: { name: string; onClose: () => void }) {
   const path = { topic: name };
+  const hazards = useHazards();
   return (
     <ActionDialog
       title={t.deleteTitle(name)}
@@ -22,11 +25,15 @@ export function DeleteTopic({ name, onClose }: { name: string; onClose: () => vo
             <div>
               <Loss {...plan} />
             </div>
-            {isReceiving(topic) && <Notice tone="warn">{t.stillReceives(format.relative(topic.lastStoredMs))}</Notice>}
+            {isReceiving(topic) && (
+              <Notice tone="warn">{t.stillReceives(format.relative(lastReceivedMs(topic)))}</Notice>
+            )}
+            {hazards.show({ plan })}
           </div>
         ),
+        refuses: hazards.refuses,
       }}
-      run={() => del("/v1/topics/{topic}", { path })}
+      run={() => del("/v1/topics/{topic}", { path, query: { force: hazards.force } })}
       onDone={() => {
         toast(t.deleted(name));
         go(href(["topics"]), { replace: true });

@@ -24,7 +24,7 @@ import { t } from "./texts";
 export const KINDS = ["normal", "fifo", "delay", "transaction", "priority", "lite", "mixed"] as const;
 const ACCESSES = ["read-write", "read", "write", "none"] as const;
 /** The hours for which tiered storage keeps the messages. Other brokers ignore it. */
-export const RETENTION = "reserve.time";
+const RETENTION = "reserve.time";
 /** The attributes that have a field of their own. */
 const OWN_FIELDS = ["message.type", "cleanup.policy"];
 const NAME_BYTES_MAX = 127;

@@ -1,6 +1,6 @@
 // The list of topics with their figures.
 import "./topics.css";
-import { CircleCheck, Download, Layers, Plus, Trash2, X } from "lucide-preact";
+import { CircleCheck, Download, Eraser, Layers, Plus, Trash2, X } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import { download } from "../body/download";
 import { count, Name, wait } from "../groups/cells";
@@ -13,9 +13,9 @@ import {
   ErrorNote,
   Freshness,
   format,
+  get,
   href,
   ListCard,
-  Notice,
   Page,
   param,
   Select,
@@ -27,18 +27,23 @@ import {
   useGet,
   usePagedList,
 } from "../kit";
-import { BulkAccess, BulkDelete, SELECTED_MAX } from "./BulkDialog";
+import { BulkAccess, BulkDelete, BulkPurge, SELECTED_MAX } from "./BulkDialog";
 import { topicsCsv } from "./csv";
-import { allTopics, COMPARED_MAX, type Filter, type Topic, topicPage } from "./find";
+import { lastReceivedMs, receivedRate, sizeText } from "./figures";
+import { allTopics, type Filter, type Topic } from "./find";
 import { KINDS, TopicDialog } from "./TopicDialog";
 import { t } from "./texts";
 
 export function TopicList() {
   const kind = KINDS.find((it) => it === param("kind"));
   const filter = { system: param("system") ? true : undefined, unused: param("unused") ? true : undefined, kind };
-  const list = usePagedList(["topics", filter], (page, signal) => topicPage({ ...page, ...filter }, signal), {
-    sort: "name",
-  });
+  const list = usePagedList(
+    ["topics", filter],
+    (page, signal) => get("/v1/topics", { query: { ...page, ...filter }, signal }),
+    {
+      sort: "name",
+    },
+  );
   const [creating, setCreating] = useState(false);
   const search = { ...filter, q: list.q || undefined };
   // The selection lasts across pages, but not across filters, which would hide selected topics.
@@ -94,7 +99,6 @@ export function TopicList() {
       }
     >
       <ErrorNote error={exporting.error} />
-      {list.data?.isCut && <Notice tone="warn">{t.patternCut(COMPARED_MAX)}</Notice>}
       <ListCard<Topic>
         list={list}
         label={common.pages.topics}
@@ -122,7 +126,24 @@ export function TopicList() {
           { title: t.kind, sort: "kind", class: "muted", optional: true, cell: (it) => t.kinds[it.kind] },
           { title: t.queues, sort: "queues", number: true, optional: true, cell: (it) => format.count(it.queues) },
           { title: t.messages, sort: "messages", number: true, cell: (it) => count(it.messages) },
-          { title: t.rate, sort: "rate", number: true, optional: true, cell: (it) => count(it.rate, format.rate) },
+          {
+            title: t.size,
+            sort: "bytes",
+            number: true,
+            optional: true,
+            cell: (it) => (
+              <span title={it.bytesEstimated ? t.sizeEstimated : t.asStored}>
+                {count(it.bytes, () => sizeText(it))}
+              </span>
+            ),
+          },
+          {
+            title: t.rate,
+            sort: "rate",
+            number: true,
+            optional: true,
+            cell: (it) => count(receivedRate(it), format.rate),
+          },
           {
             title: t.lastHour,
             optional: true,
@@ -134,7 +155,7 @@ export function TopicList() {
             number: true,
             class: "muted",
             optional: true,
-            cell: (it) => <Time relative ms={it.lastStoredMs} />,
+            cell: (it) => <Time relative ms={lastReceivedMs(it)} />,
           },
           { title: t.groups, sort: "groups", number: true, optional: true, cell: (it) => count(it.groups) },
           { title: t.longestWait, sort: "waitMs", number: true, optional: true, cell: (it) => wait(it.waitMs) },
@@ -156,7 +177,7 @@ export function TopicList() {
 
 /** Saves all topics that match the filters, or only the selected ones. */
 async function downloadCsv(search: Filter, only?: ReadonlySet<string>) {
-  const { items, missing } = await allTopics(search, Number.POSITIVE_INFINITY);
+  const { items, missing } = await allTopics(search);
   if (missing.length > 0)
     toast(common.missing(format.list([...new Set(missing.map((it) => it.broker))])), { tone: "warn" });
   download(topicsCsv(items.filter(({ name }) => only?.has(name) ?? true)), "topics.csv");
@@ -169,9 +190,9 @@ function Selection(props: {
   total: number;
 }) {
   const { selected, onChange, search, total } = props;
-  const [dialog, setDialog] = useState<"delete" | "access">();
+  const [dialog, setDialog] = useState<"delete" | "purge" | "access">();
   const selectAll = useAction(async () => {
-    const { items } = await allTopics(search, COMPARED_MAX);
+    const { items } = await allTopics(search);
     onChange(new Set(items.map(({ name }) => name)));
   });
   const exporting = useAction(() => downloadCsv(search, selected));
@@ -197,6 +218,9 @@ function Selection(props: {
         <Button compact needs={["Update", "Topic"]} disabled={tooMany} onClick={() => setDialog("access")}>
           {t.changeAccess}
         </Button>
+        <Button compact icon={Eraser} needs={["Delete", "Topic"]} disabled={tooMany} onClick={() => setDialog("purge")}>
+          {t.purgeAction}
+        </Button>
         <Button
           compact
           icon={Trash2}
@@ -209,6 +233,7 @@ function Selection(props: {
         <Button kind="quiet" icon={X} label={t.clearSelection} onClick={() => onChange(new Set())} />
       </fieldset>
       {dialog === "delete" && <BulkDelete {...bulk} />}
+      {dialog === "purge" && <BulkPurge {...bulk} />}
       {dialog === "access" && <BulkAccess {...bulk} />}
     </>
   );

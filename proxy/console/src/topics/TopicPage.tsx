@@ -1,5 +1,5 @@
 // One topic: its heading, actions and tabs.
-import { Database, Inbox, Layers, Pencil, Send, Trash2, Upload, Workflow } from "lucide-preact";
+import { Database, Eraser, Inbox, Layers, Pencil, Send, Trash2, Upload, Workflow } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { type Entry, findEntry } from "../catalog/find";
 import { teamHref } from "../catalog/links";
@@ -34,6 +34,8 @@ import { SendDialog } from "../messages/SendDialog";
 import { resourceHref } from "../resources/links";
 import { sqlHref } from "../sql/link";
 import { DeleteTopic } from "./DeleteTopic";
+import { sizeText } from "./figures";
+import { PurgeTopic } from "./PurgeTopic";
 import { TopicDialog } from "./TopicDialog";
 import { Marks } from "./TopicList";
 import { Groups, LiteTopics, Queues, readersOf, Settings, Traffic } from "./tabs";
@@ -63,7 +65,7 @@ const PUB_FLAGS: Record<string, Record<string, string>> = {
 
 export function TopicPage({ name, ...props }: { name: string; tab: string }) {
   const query = useGet("/v1/topics/{topic}", { path: { topic: name } });
-  const [dialog, setDialog] = useState<"send" | "edit" | "create" | "delete" | File>();
+  const [dialog, setDialog] = useState<"send" | "edit" | "create" | "purge" | "delete" | File>();
   const [revision, setRevision] = useState(0);
   const tab = TABS.find((it) => it === props.tab) ?? "messages";
   const topic = query.data;
@@ -119,6 +121,13 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
             onClick: () => setDialog("edit"),
           },
           {
+            label: t.purge,
+            icon: Eraser,
+            needs: ["Delete", resource],
+            disabled: reserved,
+            onClick: () => setDialog("purge"),
+          },
+          {
             label: t.delete,
             icon: Trash2,
             needs: ["Delete", resource],
@@ -138,7 +147,11 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
   const pubFlags = { ...PUB_FLAGS[topic?.kind ?? "normal"], key: topic?.compacted ? "key-1" : null };
   const empty = (
     <Empty icon={Inbox} action={send()} command={ferromq("pub", [name, "hello"], pubFlags)}>
-      {t.noMessages}
+      {topic?.lastDelayedMs
+        ? t.noDueMessages
+        : topic?.queueList.some(({ end }) => end > 0)
+          ? t.noMoreMessages
+          : t.noMessages}
     </Empty>
   );
   return (
@@ -174,6 +187,7 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
       )}
       {dialog === "send" && <SendDialog topic={name} onClose={close} onSent={sent} />}
       {dialog === "edit" && topic && <TopicDialog name={name} topic={topic} onClose={close} />}
+      {dialog === "purge" && <PurgeTopic name={name} onDone={sent} onClose={close} />}
       {dialog === "delete" && <DeleteTopic name={name} onClose={close} />}
       {dialog instanceof File && <ImportDialog topic={name} file={dialog} onClose={close} onSent={sent} />}
     </Page>
@@ -186,7 +200,7 @@ function LazyCatalogTab(props: { topic: string; tab: string; entry: Query<Entry>
 }
 
 function Summary({ topic, entry }: { topic?: Schema<"TopicDetail">; entry?: Entry }) {
-  const { messages, rate, retentionMs, compacted } = topic ?? {};
+  const { messages, rate, delayedRate, retentionMs, compacted } = topic ?? {};
   const [bus, owner] = [entry?.channel.match(/^bus:(.*)/)?.[1], entry?.row?.declaration?.owner];
   const link = (label: string, to: string, text: string) => (
     <>
@@ -198,7 +212,11 @@ function Summary({ topic, entry }: { topic?: Schema<"TopicDetail">; entry?: Entr
   );
   const parts = [
     messages != null && t.stores(messages),
-    rate != null && t.receives(format.compact(rate)),
+    topic?.bytes && sizeText(topic),
+    rate != null &&
+      (delayedRate
+        ? t.receivesDelayed(format.compact(delayedRate), format.compact(rate))
+        : t.receives(format.compact(rate))),
     retentionMs != null && !compacted && t.keptFor(format.duration(retentionMs)),
     bus && link(t.ofBus, resourceHref("buses", { name: bus }), bus),
     owner && link(t.ownedBy, teamHref(owner), owner),

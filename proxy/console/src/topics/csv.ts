@@ -14,6 +14,8 @@ export function topicsCsv(topics: readonly Topic[]): string[] {
       NOT_TEXT.test(topic.name) ? `'${topic.name}` : topic.name,
       ...FIELDS.map((field) => String(topic[field] ?? "")),
       topic.lastStoredMs == null ? "" : new Date(topic.lastStoredMs).toISOString(),
+      String(topic.bytes ?? ""),
+      String(topic.bytesEstimated),
     ]);
-  return [csvLine(["name", ...FIELDS, "lastStored"]), ...topics.map(line)];
+  return [csvLine(["name", ...FIELDS, "lastStored", "bytes", "bytesEstimated"]), ...topics.map(line)];
 }

@@ -28,7 +28,7 @@ import {
 } from "../kit";
 import { LITE_TOPIC } from "../messages/message";
 import { termValue } from "../messages/terms";
-import { RETENTION } from "./TopicDialog";
+import { sizeText } from "./figures";
 import { t } from "./texts";
 
 type Props = { topic: Schema<"TopicDetail"> };
@@ -132,7 +132,11 @@ export function Traffic({ topic }: Props) {
     <>
       <Figures
         figures={[
-          { label: t.messagesIn, value: format.rate(rate), note: t.lastMinute },
+          {
+            label: t.messagesIn,
+            value: format.rate(rate),
+            note: topic.delayedRate ? t.alsoDelayed(format.rate(topic.delayedRate)) : t.lastMinute,
+          },
           { label: t.bytesIn, value: format.bytes(bytesRate), note: t.perSecond },
           {
             label: t.averageSize,
@@ -224,12 +228,11 @@ function Producers({ topic }: { topic: string }) {
   );
 }
 
-function Retention({ topic: { retentionMs, brokers } }: Props) {
-  const hours = Number(brokers[0]?.attributes[RETENTION]);
+function Retention({ topic: { retentionMs, tiered } }: Props) {
   return (
     <>
-      {format.duration(retentionMs ?? (hours >= 0 ? hours * 3_600_000 : null))}{" "}
-      <span class="muted">· {retentionMs == null ? t.tieredRetention : t.retentionSource}</span>
+      {format.duration(retentionMs)}{" "}
+      <span class="muted">· {tiered || retentionMs == null ? t.tieredRetention : t.retentionSource}</span>
     </>
   );
 }
@@ -258,6 +261,12 @@ export function Settings(
               </>,
             ],
             [t.queues, format.count(topic.queues)],
+            [
+              t.size,
+              <>
+                {sizeText(topic)} <span class="muted">· {topic.bytesEstimated ? t.sizeEstimated : t.asStored}</span>
+              </>,
+            ],
             [t.access, t.accesses[topic.access]],
             [t.retention, topic.compacted ? t.compactedHint : <Retention topic={topic} />],
           ]}
