@@ -60,8 +60,10 @@ pub(super) async fn check(admin: &Admin, cluster: &Cluster, stock_time: Duration
         findings.push(Finding::ok("groups", format!("{} groups have no problem", groups.len())));
     }
     if figures.missing.is_empty() {
-        let unknown: Vec<_> =
-            groups.iter().filter(|it| it.lag.state == GroupState::Unknown).collect();
+        let unknown: Vec<_> = groups
+            .iter()
+            .filter(|it| it.lag.state == GroupState::Unknown && it.members.is_none())
+            .collect();
         let mut failure = None;
         let checking = async {
             for group in unknown {

@@ -234,8 +234,10 @@ async fn members(
     for queue in queues {
         let place = MessageQueue::new(&*queue.topic, &*queue.broker, queue.queue);
         let Some((client, first)) = owners.remove(&place) else { continue };
+        // Only an orderly consumer has the broker's lock. Others report their queues as locked too.
+        let is_orderly = queue.client.as_ref() == Some(&client);
         queue.client.get_or_insert(client);
-        if queue.head.as_ref().is_some_and(|it| Some(it.offset) == first) {
+        if is_orderly && queue.head.as_ref().is_some_and(|it| Some(it.offset) == first) {
             tried.insert(place);
         }
     }
@@ -253,7 +255,7 @@ fn tried_offset(queue: &ProcessQueueInfo) -> Option<i64> {
     let is_retried = queue.cached_msg_count > 0
         && queue.last_consume_timestamp.saturating_add(PAUSE_MS) > queue.last_lock_timestamp;
     let cached = is_retried.then_some(queue.cached_msg_min_offset);
-    in_listener.or(cached).filter(|_| queue.locked && !queue.droped)
+    in_listener.or(cached).filter(|_| !queue.droped)
 }
 
 fn is_retry(topic: &str) -> bool {

@@ -209,8 +209,13 @@ pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
         state => state,
     };
     let finish = |(topic, (subscription, totals)): (&str, (SubscriptionRow, Totals))| {
-        let state =
-            fixed_state.unwrap_or_else(|| checked(totals.state(subscription.active, system)));
+        let state = fixed_state.unwrap_or_else(|| {
+            match checked(totals.state(subscription.active, system)) {
+                // Members that have no position may never have asked for a message.
+                GroupState::KeepsUp if totals.queues == 0 => GroupState::Unknown,
+                state => state,
+            }
+        });
         let retry = name::retry_group(topic) == Some(&row.name);
         SubscriptionRow { topic: topic.to_owned(), retry, lag: totals.lag(state), ..subscription }
     };
@@ -218,7 +223,11 @@ pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
     row.active = any(|it| it.active);
     let without_topics = checked(Totals::default().state(row.active, system));
     let states = row.subscriptions.iter().map(|it| it.lag.state);
-    row.lag = all.lag(fixed_state.unwrap_or_else(|| states.fold(without_topics, Ord::max)));
+    let state = match states.max() {
+        Some(GroupState::Unknown) => GroupState::Unknown,
+        worst => worst.unwrap_or_default().max(without_topics),
+    };
+    row.lag = all.lag(fixed_state.unwrap_or(state));
     row.members = parts.iter().map(|it| it.1.members).max();
     row.dead_letters = Some(parts.iter().map(|it| it.1.dead_letters).sum());
     row.last_dead_letter_ms = parts.iter().filter_map(|it| it.1.last_dead_letter_ms).max();
@@ -252,6 +261,7 @@ mod tests {
             active: true,
             progress: Progress { lag, oldest_ms, ..Progress::default() },
             in_per_minute: stored,
+            queue_count: 1,
             out_per_minute: delivered,
             ..SubscriptionFigures::default()
         };

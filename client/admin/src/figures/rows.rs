@@ -123,7 +123,7 @@ pub struct TopicRow {
 )]
 #[serde(rename_all = "camelCase")]
 pub enum GroupState {
-    /// The brokers have not reported the group's figures.
+    /// The brokers have not reported the group's figures, or its members have no offsets.
     #[default]
     Unknown,
     /// The group has no consumers and no lag.

@@ -96,6 +96,11 @@ pub(super) fn a_paused_or_forbidden_group_is_not_stuck(scene: &Scene<'_>) {
 }
 
 pub(super) fn a_suspended_consumer_receives_nothing(scene: &Scene<'_>) {
+    scene.change("PUT", "groups/@-new", json!({}));
+    scene.run("start @-new one suspended @ *");
+    eventually(json!({"members": 1, "state": "unknown"}), || {
+        scene.change("GET", "groups/@-new", Value::Null)
+    });
     scene.start("suspended");
     scene.becomes_healthy();
     let id = scene.send(0, "good", 1);
