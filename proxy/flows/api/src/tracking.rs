@@ -110,10 +110,8 @@ impl Flows {
         let (entry, names_losses) = (self.catalog.entry(name)?, request.dry_run && !request.purges);
         let mut result = self.runner.settle(entry.flow()?, request).await.map_err(refusal)?;
         if names_losses && result.redriven > 0 {
-            let targets = entry.flow()?.plan.targets().iter().map(|it| &it.target);
             let loss = |name| format!("any newer changes of the same rows in the target `{name}`");
-            result.losses =
-                targets.filter(|it| flow::is_copy(it)).map(|it| loss(&it.name)).collect();
+            result.losses = copies(&entry.flow()?.plan).map(loss).collect();
         }
         Ok(result)
     }
@@ -131,4 +129,10 @@ impl Flows {
             Err(reason) => Err(Error::Unavailable(reason)),
         })
     }
+}
+
+/// The names of the targets that apply change events to a copy of a table.
+pub(crate) fn copies(plan: &flow::Plan) -> impl Iterator<Item = &str> {
+    let targets = plan.targets().iter().map(|it| &it.target);
+    targets.filter(|it| flow::is_copy(it)).map(|it| it.name.as_str())
 }
