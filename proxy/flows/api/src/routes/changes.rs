@@ -120,8 +120,9 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
     if call.dry_run {
         let mut losses = flows.control.losses_of_reset(name).await?;
         let entry = flows.catalog.entry(name)?;
-        let copies = copies(&entry.flow()?.plan).filter(|_| !matches!(to, Rewind::Current));
-        losses.extend(copies.map(|target| {
+        let targets = entry.flow()?.plan.targets().iter().map(|it| &it.target);
+        let copies = targets.filter(|it| flow::is_copy(it) && !matches!(to, Rewind::Current));
+        losses.extend(copies.map(|it| &it.name).map(|target| {
             format!("the deletions that the target `{target}` has not received (see `ferromq flow snapshot --help` for removing these rows)")
         }));
         return Ok(Json(FlowReset::DryRun(FlowLosses { losses })));
