@@ -233,6 +233,7 @@ impl Catalog {
 
 impl Catalog {
     /// A forwarded event keeps its `source`, although that producer never wrote to the second channel.
+    /// The results of a flow have the flow as their source, which is no further producer either.
     fn mark_forwarded(&mut self) {
         let mut found = Vec::new();
         for (from, entry) in &self.channels {
@@ -255,6 +256,9 @@ impl Catalog {
                     let known = first_ms.entry(&producer.name).or_insert(i64::MAX);
                     *known = producer.traffic.first_ms.min(*known);
                 }
+                let flows = consumers.iter().filter(|it| it.kind == ConsumerKind::Flow);
+                let own = Vec::from_iter(flows.map(|it| format!("/flows/{}", it.name)));
+                first_ms.extend(own.iter().map(|it| (it.as_str(), i64::MIN)));
                 for it in written.types.values() {
                     for (at, Producer { kind, name, traffic, .. }) in
                         it.producers.iter().enumerate()

@@ -1,6 +1,7 @@
 # The rule, the flow and the catalogue of the demo shop. The demo applies this file each time it starts.
 buses:
   - name: orders
+    description: The orders of the shop.
 rules:
   - bus: orders
     name: large-orders
@@ -83,10 +84,11 @@ types:
     summary: A customer has ordered on the website.
     schema:
       type: object
+      required: [orderId]
       properties:
-        orderId: {type: string}
-        customer: {type: string}
-        total: {type: number}
+        orderId: {type: string, description: The number of the order.}
+        customer: {type: string, description: The account of the customer.}
+        total: {type: number, description: The price of all items.}
         items: {type: array, items: {type: object, properties: {sku: {type: string}, name: {type: string}, quantity: {type: integer}}}}
         address: {type: object, properties: {country: {type: string}, city: {type: string}, postcode: {type: [string, "null"]}}}
   - channel: "bus:orders"
@@ -94,10 +96,11 @@ types:
     summary: A customer has ordered in the app.
     schema:
       type: object
+      required: [orderId]
       properties:
-        orderId: {type: string}
-        customer: {type: string}
-        total: {type: number}
+        orderId: {type: string, description: The number of the order.}
+        customer: {type: string, description: The account of the customer.}
+        total: {type: number, description: The price of all items.}
         items: {type: array, items: {type: object, properties: {sku: {type: string}, name: {type: string}, quantity: {type: integer}}}}
         address: {type: object, properties: {country: {type: string}, city: {type: string}, postcode: {type: [string, "null"]}}}
   - channel: "topic:payments"
@@ -105,53 +108,59 @@ types:
     summary: An order was paid by card.
     schema:
       type: object
+      required: [orderId]
       properties:
-        orderId: {type: string}
-        amount: {type: number}
-        startedMs: {type: integer}
+        orderId: {type: string, description: The number of the order.}
+        amount: {type: number, description: The sum that was charged.}
+        startedMs: {type: integer, description: When the payment began.}
   - channel: "topic:notifications"
     type: confirmation
     summary: A customer needs the confirmation of an order.
     schema:
       type: object
+      required: [to]
       properties:
         to: {type: string, x-sensitive: true}
-        orderId: {type: string}
-        queuedMs: {type: integer}
+        orderId: {type: string, description: The number of the order.}
+        queuedMs: {type: integer, description: When the mail was written.}
   - channel: "topic:reminders"
     type: ask-for-review
     summary: It is time to ask a customer for a review.
     schema:
       type: object
+      required: [orderId]
       properties:
-        orderId: {type: string}
-        customer: {type: string}
+        orderId: {type: string, description: The number of the order.}
+        customer: {type: string, description: The account of the customer.}
   - channel: "topic:page-views"
     type: view
     summary: A visitor has opened the page of a product.
     schema:
       type: object
+      required: [path]
       properties:
-        path: {type: string}
-        visitor: {type: integer}
-        ms: {type: integer}
+        path: {type: string, description: The address of the page.}
+        visitor: {type: integer, description: An anonymous number.}
+        ms: {type: integer, description: The time to load the page.}
   - channel: "topic:catalog-changes"
     type: price
     summary: The price of a product has changed.
     schema:
       type: object
+      required: [sku]
       properties:
-        sku: {type: string}
-        price: {type: number}
+        sku: {type: string, description: The article number.}
+        price: {type: number, description: The new price.}
   - channel: "topic:sales-by-country"
     type: ferromq.window
     summary: The orders and the revenue of one country in ten seconds.
     schema:
       type: object
+      required: [key]
       properties:
-        key: {type: string}
+        key: {type: string, description: The country.}
         start: {type: string}
         end: {type: string}
         closedBy: {type: string}
-        orders: {type: integer}
-        revenue: {type: number}
+        orders: {type: integer, description: The number of orders.}
+        revenue: {type: number, description: The sum of their totals.}
