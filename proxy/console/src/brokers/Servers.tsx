@@ -35,7 +35,7 @@ export function Servers() {
                   { title: t.grpcClients, number: true, optional: true, cell: ({ clients }) => format.count(clients) },
                   { title: t.version, class: "muted", optional: true, cell: ({ version }) => version },
                   {
-                    title: t.started,
+                    title: t.proxyStarted,
                     class: "muted",
                     optional: true,
                     cell: ({ startedMs }) => format.relative(startedMs),

@@ -78,11 +78,12 @@ export function Settings({ name, differences }: { name: string; differences: num
           { title: t.key, class: "mono", cell: ({ key }) => key },
           {
             title: t.value,
-            class: "mono fill",
+            class: list.data?.items.some(({ description }) => description) ? "mono short" : "mono fill",
             cell: ({ value }) => value || <span class="muted">{format.UNKNOWN}</span>,
           },
           list.data?.items.some(({ effect }) => effect) && {
             title: t.effect,
+            optional: !list.data.items.some(({ effect }) => effect === "none"),
             class: "muted",
             cell: ({ effect }) =>
               effect === "none" ? (

@@ -21,7 +21,7 @@ function BrokerList() {
       ? format.count(replicas.length)
       : t.inSyncOf(replicas.filter(({ inSync }) => inSync).length, replicas.length);
   return (
-    <Page title={common.pages.brokers} actions={<Freshness query={list} />}>
+    <Page title={common.pages.brokers} note={t.listNote} actions={<Freshness query={list} />}>
       <ListCard<Group>
         list={list}
         label={common.pages.brokers}

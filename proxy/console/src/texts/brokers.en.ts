@@ -30,6 +30,8 @@ export default {
   behind: "Behind",
   protocolVersion: "RocketMQ version",
   version: "Version",
+  proxyStarted: "Started",
+  listNote: "The rates in this list include the messages of system topics, rules and flows.",
   started: "Start or role change",
   running: "Running",
   inSync: "In sync",

@@ -32,6 +32,8 @@ export default {
   behind: "落后",
   protocolVersion: "RocketMQ 版本",
   version: "版本",
+  proxyStarted: "启动时间",
+  listNote: "此列表中的速率包括系统主题、规则和数据流的消息。",
   started: "启动或角色切换时间",
   running: "运行中",
   inSync: "已同步",

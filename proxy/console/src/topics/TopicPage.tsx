@@ -149,7 +149,7 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
     <Empty icon={Inbox} action={send()} command={ferromq("pub", [name, "hello"], pubFlags)}>
       {topic?.lastDelayedMs
         ? t.noDueMessages
-        : topic?.queueList.some(({ end }) => end > 0)
+        : topic?.messages === 0 && topic.queueList.some(({ end }) => end > 0)
           ? t.noMoreMessages
           : t.noMessages}
     </Empty>

@@ -281,8 +281,8 @@ export function Settings(
           columns={[
             { title: t.broker, cell: (it) => <Name>{it.broker}</Name> },
             { title: t.writeQueues, number: true, cell: (it) => format.count(it.writeQueues) },
-            { title: t.readQueues, number: true, cell: (it) => format.count(it.readQueues) },
-            { title: t.access, cell: (it) => t.accesses[it.access] },
+            { title: t.readQueues, number: true, optional: true, cell: (it) => format.count(it.readQueues) },
+            { title: t.access, optional: true, cell: (it) => t.accesses[it.access] },
             { title: t.attributes, class: "fill lines", cell: (it) => <Attributes attributes={it.attributes} /> },
           ]}
         />
