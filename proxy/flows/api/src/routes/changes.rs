@@ -14,7 +14,6 @@ use super::request;
 use crate::control::Rewind;
 use crate::control::save::{Options, Outcome};
 use crate::service::Flows;
-use crate::tracking::copies;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
