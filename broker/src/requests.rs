@@ -21,7 +21,9 @@ use crate::answer::{
 use crate::backup;
 use crate::broker::Broker;
 use crate::consume::clients;
-use crate::consume::{assignment, find, offsets as consume_offsets, pull, send_back};
+use crate::consume::{
+    assignment, find, group_offsets, offsets as consume_offsets, pull, read_queues, send_back,
+};
 use crate::dead_letters;
 use crate::delay::requests as timers;
 use crate::discovery::requests as discovery;
@@ -276,6 +278,14 @@ pub const TABLE: &[Request] = &[
     topic(SUB_OR_GET, Code::GetMinOffset, Own(consume_offsets::min)).slave_read(),
     topic(SUB_OR_GET, Code::SearchOffsetByTimestamp, Blocking(consume_offsets::search)),
     topic(SUB_OR_GET, Code::GetEarliestMsgStoretime, Blocking(consume_offsets::earliest)),
+    // The Kafka protocol. Proxies check the permissions of its clients.
+    topic(SUB, Code::ReadQueues, Own(read_queues::read))
+        .master_only()
+        .not_on_fast_port()
+        .names(Body(resources::read_queues)),
+    cluster(UPDATE, Code::GroupOffsets, Committed(group_offsets::serve))
+        .writes_progress()
+        .routine(),
     // Consuming by popping
     consume(Code::PopMessage, Own(pop::pop)).writes_progress().not_on_fast_port(),
     consume(Code::PeekMessage, Own(pop::peek)).not_on_fast_port(),

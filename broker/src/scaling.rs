@@ -4,7 +4,7 @@ pub mod dependents;
 pub mod import;
 pub mod mirrors;
 
-use protocol::body::scaling::{GroupStatus, Phase, ScalingChange, StoredRange};
+use protocol::body::scaling::{FirstOffsets, GroupStatus, Phase, ScalingChange, StoredRange};
 use protocol::name;
 use protocol::reply::Refusal;
 use remoting::clock;
@@ -42,7 +42,9 @@ pub fn change(context: &Context<'_>) -> Outcome {
         name::check_topic(&first.topic).map_err(invalid)?;
         name::check_group(&first.group).map_err(invalid)?;
         for (queue_id, offset) in (0..QUEUES_MAX).zip(first.offsets) {
-            if broker.state.offsets.committed(&first.group, &first.topic, queue_id).is_none() {
+            if offset != FirstOffsets::NONE
+                && broker.state.offsets.committed(&first.group, &first.topic, queue_id).is_none()
+            {
                 let (group, topic) = (first.group.clone(), first.topic.clone());
                 events.push(Event::Offset { group, topic, queue_id, offset: offset.max(0) });
             }

@@ -47,9 +47,34 @@ pub const RESERVE_TIME: &str = "reserve.time";
 /// The name of the mirror that keeps a topic read-only. Brokers then accept only copies for the topic.
 pub const MIRROR_READ_ONLY: &str = "mirror.read.only";
 
+/// The id that a topic gets when a Kafka client first uses it.
+pub const KAFKA_ID: &str = "kafka.id";
+/// The Kafka name of a topic whose stored name is shortened.
+pub const KAFKA_NAME: &str = "kafka.name";
+/// With `murmur2`, a key of a compacted topic has the queue that Kafka's Java producer chooses, and a Kafka record or a
+/// copy stays in the queue that it names.
+pub const KEY_PARTITIONER: &str = "key.partitioner";
+/// The age up to which Kafka clients also read the replaced values of a compacted topic. At least one hour applies.
+pub const COMPACTION_LAG_MS: &str = "compaction.lag.ms";
+/// The age after which a value of a compacted topic is deleted with its log file.
+pub const COMPACTION_RETENTION_MS: &str = "compaction.retention.ms";
+/// With `true`, all messages that are not purged are written again before their log file is deleted.
+pub const RETENTION_UNLIMITED: &str = "retention.unlimited";
+
+/// The value of a numeric attribute.
+pub fn number(attributes: &BTreeMap<String, String>, name: &str) -> Option<i64> {
+    attributes.get(name)?.parse().ok()
+}
+
+/// Whether a topic keeps all its messages until they are purged.
+pub fn is_unlimited(attributes: &BTreeMap<String, String>) -> bool {
+    attributes.get(RETENTION_UNLIMITED).is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        && !is_compacted(attributes)
+}
+
 /// The retention that a topic sets for itself with [`RESERVE_TIME`]. A negative value selects that of the broker.
 pub fn reserved_ms(attributes: &BTreeMap<String, String>) -> Option<i64> {
-    let hours: i64 = attributes.get(RESERVE_TIME)?.parse().ok()?;
+    let hours = number(attributes, RESERVE_TIME)?;
     (hours >= 0).then(|| hours.saturating_mul(3_600_000))
 }
 
@@ -60,7 +85,7 @@ pub fn is_compacted(attributes: &BTreeMap<String, String>) -> bool {
 }
 
 /// Attributes of topics.
-pub static TOPIC: [Attribute; 6] = [
+pub static TOPIC: [Attribute; 12] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
     fixed(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
     attribute(
@@ -79,6 +104,12 @@ pub static TOPIC: [Attribute; 6] = [
     attribute(RESERVE_TIME, Values::Range(-1, i64::MAX)),
     attribute("lite.topic.expiration", Values::Range(-1, 43_200)),
     attribute(MIRROR_READ_ONLY, Values::Text),
+    attribute(KAFKA_ID, Values::Text),
+    attribute(KAFKA_NAME, Values::Text),
+    fixed(KEY_PARTITIONER, Values::OneOf(&["murmur2"])),
+    attribute(COMPACTION_LAG_MS, Values::Range(0, i64::MAX)),
+    attribute(COMPACTION_RETENTION_MS, Values::Range(0, i64::MAX)),
+    attribute(RETENTION_UNLIMITED, Values::Flag),
 ];
 
 /// Attributes of groups.

@@ -1,6 +1,7 @@
 //! The topics and groups that belong to brokers and proxies. Clusters store these names, so they must not change.
 
 use crate::flows::is_of_flows;
+use crate::kafka::is_of_kafka;
 use crate::mirrors::is_of_mirrors;
 use crate::name::{self, EVENT_BRIDGE_GROUP, EVENT_RULES_TOPIC};
 
@@ -23,7 +24,7 @@ enum Names {
 }
 
 /// All internal topics, with their contents.
-const TOPICS: [(Names, &str); 13] = [
+const TOPICS: [(Names, &str); 14] = [
     (Names::Prefix(name::DEAD_LETTER_PREFIX), "the dead letters of a group"),
     (Names::Prefix(name::RETRY_PREFIX), "the messages that a group has yet to retry"),
     (Names::Matching(name::is_system_topic), BROKER_DATA),
@@ -37,6 +38,7 @@ const TOPICS: [(Names, &str); 13] = [
     (Names::Prefix(ARCHIVE_CHECKPOINT_PREFIX), "the checkpoints of an archive"),
     (Names::Matching(is_of_flows), "checkpoints, state or dead letters of flows"),
     (Names::Matching(is_of_mirrors), "checkpoints or held messages of mirrors"),
+    (Names::Matching(is_of_kafka), "the partition tables, groups or producers of Kafka clients"),
 ];
 
 /// Describes the contents of an internal topic; `None` for a topic of a user.
@@ -54,10 +56,11 @@ pub fn is_group(group: &str) -> bool {
     name::is_system_group(group)
         || group == EVENT_BRIDGE_GROUP
         || is_of_mirrors(group)
+        || group == crate::kafka::GROUP
         || PREFIXES.iter().any(|prefix| group.starts_with(prefix))
 }
 
-/// Whether a topic or group has a name that is reserved for the event bridge, flows or mirrors.
+/// Whether a topic or group has a name that is reserved for the event bridge, flows, mirrors or the Kafka protocol.
 #[inline]
 pub fn is_of_proxies(name: &str) -> bool {
     match name.as_bytes().first() {
@@ -65,9 +68,16 @@ pub fn is_of_proxies(name: &str) -> bool {
             .strip_prefix(EVENT_BRIDGE_GROUP)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '%'])),
         Some(b'F') => is_of_flows(name),
+        Some(b'K') => is_of_kafka(name),
         Some(b'M') => is_of_mirrors(name),
         _ => false,
     }
+}
+
+/// Whether a topic holds configuration of the proxies, which is flushed before the response in either flush mode.
+#[inline]
+pub fn is_configuration(topic: &str) -> bool {
+    matches!(topic, EVENT_RULES_TOPIC | crate::kafka::CONFIG_TOPIC)
 }
 
 /// Whether a topic holds the retries or the dead letters of a consumer group.

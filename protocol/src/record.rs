@@ -193,6 +193,11 @@ impl<'a> Record<'a> {
         Ok((record, total))
     }
 
+    /// Whether the message deletes its key, if its topic is compacted.
+    pub fn is_tombstone(&self) -> bool {
+        crate::kafka::is_tombstone(self.body, self.properties)
+    }
+
     /// Compares the body with its checksum. An empty body has none that stock would compare.
     pub fn check_body(&self) -> Result<(), RecordError> {
         let actual = body_crc(self.body);

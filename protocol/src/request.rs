@@ -290,6 +290,9 @@ requests! {
     300140  GetKnownGroups:                    Empty                            => Empty,                     Broker;
     300141  ShareKnownGroups:                  Empty                            => Empty,                     Broker;
     300142  UpdateKnownGroups:                 Empty                            => Empty,                     Broker;
+    300160  ReadQueues:                        Empty                            => Empty,                     Broker;
+    300161  GroupOffsets:                      Empty                            => Empty,                     Broker;
+    300162  Coordinate:                        Empty                            => Empty,                     Broker;
 }
 
 impl RequestCode {

@@ -56,6 +56,7 @@ fn add(group: &mut ConsumerConnection, id: &str, client: &Client) {
     group.connection_set.push(Connection {
         client_addr: client.remote.clone(),
         client_id: shortened(id, CLIENT_ID_BYTES_MAX).to_owned(),
+        kafka_partitions: None,
         language: language(&client.language).name().to_owned(),
         // RocketMQ's proxy also shows its own release if it does not know the client's.
         version: version::ordinal(&client.version).unwrap_or(version::OURS),

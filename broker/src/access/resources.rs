@@ -12,6 +12,7 @@ use protocol::body::{
 };
 use protocol::frame::Command;
 use protocol::json;
+use protocol::read_queues::ReadQueues;
 use protocol::reply::{Refusal, ReplyCode};
 use serde::Deserialize;
 
@@ -117,8 +118,8 @@ pub fn group_append(request: &Command<'_>, any: &[Action], check: &mut Check<'_>
     topics.into_iter().try_for_each(|topic| on_topic(check, topic, any))
 }
 
-/// The handler requires a message for a topic of mirrors. That topic also needs `Update`, because `Pub` for all topics is
-/// a common permission of producers, which must not store copies.
+/// The handler requires a super user, or a message for a topic of mirrors. That topic also needs `Update`, because
+/// `Pub` for all topics is a common permission of producers, which must not store copies.
 pub fn copies(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {
     let all = protocol::copies::decode(&request.body).map_err(|it| illegal(it.to_string()))?;
     let topics: BTreeSet<&str> = all.iter().map(|copy| copy.message.topic).collect();
@@ -129,6 +130,12 @@ pub fn copies(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> C
         }
     }
     Ok(())
+}
+
+pub fn read_queues(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {
+    let read = ReadQueues::decode(&request.body).ok_or_else(|| invalid(ReadQueues::MALFORMED))?;
+    let mut runs = read.queues.chunk_by(|a, b| a.topic == b.topic);
+    runs.try_for_each(|run| on_topic(check, &run[0].topic, any))
 }
 
 /// A mirror may register positions in the topics that it may read.

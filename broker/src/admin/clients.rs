@@ -92,6 +92,7 @@ fn connection(member: &Member) -> Connection {
     Connection {
         client_addr: member.peer.remote.to_string(),
         client_id: member.client_id.clone(),
+        kafka_partitions: None,
         language: member.language.name().to_owned(),
         version: member.version,
     }

@@ -3,20 +3,29 @@
 use std::collections::BTreeMap;
 
 use protocol::frame::Command;
-use protocol::header::topic::{PurgeTopic, PurgeTopicReply};
+use protocol::header::topic::{KEEP_OFFSETS, PurgeTopic, PurgeTopicReply};
+use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
 use tracing::info;
 
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
+use crate::moved::progress::Progress;
+use crate::moved::{peers, reads, sync};
 use crate::state::events::Event;
 use crate::state::topics::{self, Topic};
 
 pub fn purge(context: &Context<'_>) -> Outcome {
     let (broker, request) = (context.broker, context.header::<PurgeTopic>()?);
     let (ends, topic) = (context.body::<BTreeMap<i32, i64>>()?, &request.topic);
+    let keeps_offsets = context.request.fields.get(KEEP_OFFSETS) == Some("true");
+    if keeps_offsets && !reads::is_forwarded(context.request) {
+        purge_earlier_segments(broker, &request, &ends)?;
+    }
     let _deciding = broker.deciding.lock();
-    check(broker, &*broker.topic(topic)?)?;
+    let known = broker.topic(topic)?;
+    check(broker, &known)?;
     let (store, groups) = (&broker.store, broker.state.offsets.groups_of(topic));
     let (mut events, mut messages) = (Vec::new(), 0);
     for (queue_id, queue) in store.queues_of(topic) {
@@ -27,12 +36,13 @@ pub fn purge(context: &Context<'_>) -> Outcome {
         }
         let [all, kept] = store.backlog(queue, [0, offset]);
         messages += all.messages - kept.messages;
+        let readable = Readable::of(broker, &known, queue);
+        messages += readable.count_kept(0) - readable.count_kept(offset);
         // Groups move first, so that the purge is not reported as a loss of unread messages by retention.
-        for group in &groups {
-            let committed = broker.state.offsets.committed(group, topic, queue_id);
-            if committed.is_some_and(|committed| committed < offset) {
-                let (group, topic) = (group.clone(), topic.clone());
-                events.push(Event::Offset { group, topic, queue_id, offset });
+        for group in groups.iter().filter(|_| !keeps_offsets) {
+            let progress = Progress { broker, topic: &known, queue_id, group };
+            if progress.committed().is_some_and(|committed| committed < offset) {
+                events.extend(progress.events(offset));
             }
         }
         events.push(Event::Purged { topic: topic.clone(), queue_id, offset });
@@ -44,6 +54,25 @@ pub fn purge(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&PurgeTopicReply { messages }))
 }
 
+/// Passes the purge of moved queues on to the broker groups that store their earlier messages. It blocks.
+fn purge_earlier_segments(
+    broker: &Broker,
+    request: &PurgeTopic,
+    ends: &BTreeMap<i32, i64>,
+) -> Result<(), Refusal> {
+    let topic = broker.topic(&request.topic)?;
+    for (queue_id, end) in ends {
+        topic.check_leads(*queue_id)?;
+        for earlier in sync::earlier_brokers(&topic, *queue_id).into_keys() {
+            let body = json::write(&BTreeMap::from([(queue_id, end)]), Dialect::Standard);
+            let mut command = reads::forwarded(request).with_body(body);
+            command.fields = command.fields.with(KEEP_OFFSETS, "true");
+            tokio::runtime::Handle::current().block_on(peers::ask(broker, earlier, command))?;
+        }
+    }
+    Ok(())
+}
+
 fn check(broker: &Broker, topic: &Topic) -> Result<(), Refusal> {
     let reason = if topics::is_system(&broker.config.load(), &topic.name) {
         "it is a system topic"
@@ -51,8 +80,6 @@ fn check(broker: &Broker, topic: &Topic) -> Result<(), Refusal> {
         "it is compacted; delete its keys, or delete the topic and create it again"
     } else if topic.is_lite() || broker.state.topics.made(&topic.name).is_none() {
         "it has lite topics or light queues; delete the topic and create it again"
-    } else if topic.mapping.is_some() {
-        "it is a static topic; reset the offsets of its groups to the end instead"
     } else {
         return Ok(());
     };

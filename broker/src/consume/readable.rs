@@ -6,24 +6,32 @@ use protocol::record::Record;
 use store::{Access, Boundary, Filter, Limits, QueueRef, Read, Status};
 
 use crate::broker::Broker;
+use crate::state::compaction::View;
 use crate::state::topics::Topic;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Readable<'b> {
     broker: &'b Broker,
     queue: QueueRef,
-    is_compacted: bool,
+    /// `None` if the queue has only the messages of its log files.
+    view: Option<View>,
 }
 
 impl<'b> Readable<'b> {
     pub fn new(broker: &'b Broker, queue: QueueRef) -> Self {
         let topic = broker.state.topics.made(broker.store.queue_name(queue).0);
-        Self { broker, queue, is_compacted: topic.is_some_and(|topic| topic.is_compacted) }
+        topic.map_or(Self { broker, queue, view: None }, |topic| Self::of(broker, &topic, queue))
     }
 
     /// The same for who has the topic of the queue at hand.
     pub fn of(broker: &'b Broker, topic: &Topic, queue: QueueRef) -> Self {
-        Self { broker, queue, is_compacted: topic.is_compacted }
+        let view = if topic.is_compacted { View::NEWEST } else { View::Unlimited };
+        Self { broker, queue, view: topic.outlives_log().then_some(view) }
+    }
+
+    /// The view of a compacted queue that also has the replaced messages from this store time on.
+    pub fn with_replaced(self, all_since_ms: i64) -> Self {
+        Self { view: Some(View::Compacted { all_since_ms }), ..self }
     }
 
     pub fn read(
@@ -34,8 +42,15 @@ impl<'b> Readable<'b> {
         filter: impl Filter,
     ) -> io::Result<Read> {
         let Broker { store, state, .. } = self.broker;
-        if self.is_compacted {
-            return state.compaction.read(store, self.queue, offset, limits, access, filter);
+        if let Some(view) = self.view {
+            return state.compaction.read(
+                store,
+                (self.queue, view),
+                offset,
+                limits,
+                access,
+                filter,
+            );
         }
         let read = store.read(self.queue, offset, limits, access, filter)?;
         if let Some(offset) = read.ahead
@@ -49,17 +64,25 @@ impl<'b> Readable<'b> {
 
     pub fn min_offset(self) -> i64 {
         let Broker { store, state, .. } = self.broker;
-        if self.is_compacted {
-            return state.compaction.min_offset(store, self.queue);
+        if let Some(view) = self.view {
+            return state.compaction.min_offset(store, self.queue, view);
         }
         store.min_offset(self.queue)
+    }
+
+    /// With unlimited retention, the number of offsets from `from` on that have outlived their log files.
+    pub fn count_kept(self, from: i64) -> i64 {
+        if self.view != Some(View::Unlimited) {
+            return 0;
+        }
+        (self.broker.store.min_offset(self.queue) - self.min_offset().max(from)).max(0)
     }
 
     /// Reads the disk.
     pub fn offset_by_time(self, time_ms: i64, boundary: Boundary) -> io::Result<i64> {
         let store = &self.broker.store;
         let offset = store.offset_by_time(self.queue, time_ms, boundary)?;
-        if !self.is_compacted || offset > store.min_offset(self.queue) {
+        if self.view.is_none() || offset > store.min_offset(self.queue) {
             return Ok(offset);
         }
         // Among the messages that outlived their log files.

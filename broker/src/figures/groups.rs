@@ -15,6 +15,7 @@ use super::queue::{Consumers, Position};
 use super::topics::{last_stored_ms, per_minute};
 use crate::broker::Broker;
 use crate::consume::filter::Tags;
+use crate::consume::readable::Readable;
 use crate::lite::Rules;
 use crate::monitoring::stats::kind;
 use crate::state::groups::FORBIDDEN_READ;
@@ -273,6 +274,12 @@ impl Group<'_> {
             // The queue has only the newest messages; the last message of each older key is kept elsewhere.
             figures.progress.estimated |= figures.progress.deleted_unread > 0;
             figures.progress.deleted_unread = 0;
+        } else if topic.is_unlimited {
+            let readable = Readable::of(self.broker, topic, queue);
+            let kept = readable.count_kept(figures.committed);
+            figures.start = readable.min_offset();
+            figures.progress.lag += kept;
+            figures.progress.deleted_unread = (figures.progress.deleted_unread - kept).max(0);
         }
         figures
     }

@@ -115,7 +115,7 @@ fn import_queue(store: &Store, host: SocketAddr, folder: &Path) -> Result<(u64, 
     let (queue, mut batch, mut kept) = (store.queue(TOPIC, 0)?, Batch::new(), 0);
     each_record(folder, |record, bytes| {
         let is_last = last.get(key_of(record)) == Some(&record.queue_offset);
-        if has_expired(record) && is_last && !record.body.is_empty() {
+        if has_expired(record) && is_last && !record.is_tombstone() {
             let now_ms = clock::now_ms();
             batch.clear();
             store.push(&mut batch, queue, &NewMessage::plain(host, now_ms, bytes))?;

@@ -113,7 +113,7 @@ fn moved_queues(broker: &Broker) -> HashMap<QueueRef, i64> {
 /// A compacted topic keeps its messages when their log file is deleted, and the broker holds what it needs of its own.
 fn is_watched(broker: &Broker, topic: &str) -> bool {
     !name::is_system_topic(topic)
-        && broker.state.topics.made(topic).is_none_or(|it| !it.is_compacted)
+        && broker.state.topics.made(topic).is_none_or(|it| !it.outlives_log())
 }
 
 /// Reports the gap that a pull has met, before the group commits an offset after it.

@@ -15,6 +15,7 @@ use store::Boundary;
 
 use super::peers::{self, unavailable};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::error::unreadable;
 use crate::state::segments::{self, Segment};
 use crate::state::topics::Topic;
@@ -30,7 +31,7 @@ pub(crate) fn is_forwarded(request: &Command<'_>) -> bool {
     request.fields.get(OWN_SEGMENTS) == Some("true")
 }
 
-fn forwarded<R: Request>(header: &R) -> Command<'static> {
+pub(crate) fn forwarded<R: Request>(header: &R) -> Command<'static> {
     let mut request = Command::request(R::CODE.to_wire(), header);
     request.fields = Fields::of(header).with(OWN_SEGMENTS, "true");
     request
@@ -154,7 +155,8 @@ impl<'a> WholeQueue<'a> {
         }
         let found = self.first_match(|segment| {
             if self.topic.is_own(segment) {
-                let found = self.broker.store.offset_by_time(self.local()?, time_ms, boundary);
+                let found = Readable::of(self.broker, self.topic, self.local()?)
+                    .offset_by_time(time_ms, boundary);
                 return found.map_err(unreadable);
             }
             let request = SearchOffset {
@@ -173,7 +175,7 @@ impl<'a> WholeQueue<'a> {
     fn oldest(self) -> Result<(Segment<'a>, i64), Refusal> {
         self.first_match(|segment| {
             if self.topic.is_own(segment) {
-                return Ok(self.broker.store.min_offset(self.local()?));
+                return Ok(Readable::of(self.broker, self.topic, self.local()?).min_offset());
             }
             let (topic, queue_id) = (self.topic.name.to_string(), self.queue_id);
             Ok(self.ask(segment, &GetMinOffset { topic, queue_id })?.offset)

@@ -23,6 +23,7 @@ use crate::access::requests::takes_super;
 use crate::admin::body;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::consume::subscribed;
 use crate::error::{failed, invalid};
 use crate::state::events::Event;
@@ -85,7 +86,7 @@ pub fn receive(context: &Context<'_>) -> Outcome {
         Some((group, offset))
     };
     let popped = broker.state.pops.groups_of(topic).into_iter().filter_map(with_offset).collect();
-    body(&Reply { min_offset: broker.store.min_offset(queue), popped })
+    body(&Reply { min_offset: Readable::new(broker, queue).min_offset(), popped })
 }
 
 /// On the leader, puts a group at an offset on all brokers of a moved queue. It blocks.
@@ -260,7 +261,10 @@ fn remove_expired(
     let expired = |queue_id: i32| {
         let is_expired = |segment: &segments::Segment<'_>| {
             let min = if topic.is_own(segment) {
-                broker.store.find_queue(&topic.name, queue_id).map(|it| broker.store.min_offset(it))
+                broker
+                    .store
+                    .find_queue(&topic.name, queue_id)
+                    .map(|it| Readable::new(broker, it).min_offset())
             } else {
                 mins.get(&(queue_id, segment.broker.to_owned())).copied()
             };

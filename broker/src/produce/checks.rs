@@ -3,7 +3,7 @@
 use protocol::attributes::MIRROR_READ_ONLY;
 use protocol::body::scaling::Phase;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{flows, mirrors, name, perm};
+use protocol::{flows, kafka, mirrors, name, perm};
 use remoting::clock;
 
 use super::destination::pick_queue;
@@ -62,6 +62,7 @@ pub(super) fn is_open_for(broker: &Broker, topic: &str) -> Result<(), Refusal> {
         || topic.starts_with("EVENTBRIDGE_") && phase < Phase::Retired
         || flows::is_of_flows(topic)
         || mirrors::is_of_mirrors(topic)
+        || kafka::is_of_kafka(topic)
         // The queues of a static topic are moved, and this broker forwards their messages.
         || broker.state.topics.made(topic).is_some_and(|it| it.mapping.is_some())
     {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use protocol::attributes::KEY_PARTITIONER;
 use protocol::copies::CopyEntry;
 use protocol::mirrors::is_of_mirrors;
 use protocol::name;
@@ -69,6 +70,9 @@ pub(super) fn push(
     let message = &copy.message;
     check(config, topic, copy)?;
     let by_key = if topic.is_compacted { destination::queue_of(topic, props)? } else { None };
+    // Kafka's producers choose the partition, and not all of them use Java's hash.
+    let by_key = by_key
+        .filter(|_| message.queue_id < 0 || !topic.config.attributes.contains_key(KEY_PARTITIONER));
     let named = || checks::queue_id(topic, message.queue_id, defaults.opaque);
     let queue_id = by_key.map_or_else(named, Ok)?;
     topic.check_leads(queue_id)?;

@@ -14,7 +14,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::sys_flag;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
-use protocol::{name, perm};
+use protocol::{internal, kafka, name, perm};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Outbox, shown};
@@ -25,6 +25,7 @@ use super::read_key::queue_of_key;
 use super::send::{Suffix, blank_message, count};
 use super::{checks, copy, destination};
 use crate::access::quotas;
+use crate::access::requests::takes_super;
 use crate::answer::{Context, committed, later};
 use crate::broker::Broker;
 use crate::config::Config;
@@ -129,10 +130,16 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     let config = broker.config.load();
     checks::accepts_sends(&config)?;
     let (messages, copies) = decode(broker, context.request)?;
+    let is_of_mirror = is_of_mirror(context, &copies)?;
     let condition = condition(broker, &header)?;
     quotas::group_may_pass(broker, context.principal, &messages)?;
-    let encoder =
-        Encoder { context, config: &config, header: &header, suffix: Suffix::new(&config) };
+    let encoder = Encoder {
+        context,
+        config: &config,
+        header: &header,
+        suffix: Suffix::new(&config),
+        is_of_mirror,
+    };
     let (mut batch, pushed) = encoder.encode(&messages, &copies)?;
     let key_index = pushed.iter().rposition(|message| message.has_key);
     if condition.is_some() && key_index.is_none() {
@@ -171,7 +178,7 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     Ok(Stored {
         reply: Command::reply(&AppendGroupReply { key_offset }).with_body(body),
         end: appended.end,
-        flushes: messages.iter().any(|message| message.topic == name::EVENT_RULES_TOPIC),
+        flushes: messages.iter().any(|message| internal::is_configuration(message.topic)),
         traced: traces::sent(broker, begun, &batch),
     })
 }
@@ -217,12 +224,21 @@ fn decode<'a>(
         return Ok((messages, Vec::new()));
     }
     let copies = copies::decode(&request.body).map_err(|it| illegal(it.to_string()))?;
+    Ok((copies.iter().map(|copy| copy.message).collect(), copies))
+}
+
+/// Whether a mirror sent the copies. The only other sender is a proxy with Kafka records.
+fn is_of_mirror(context: &Context<'_>, copies: &[CopyEntry<'_>]) -> Result<bool, Refusal> {
+    let Some(CopyEntry { message: last, .. }) = copies.last() else { return Ok(false) };
     // The permission to update that topic separates mirrors from producers, which must not forge a born host.
-    if !copies.iter().any(|copy| is_of_mirrors(copy.message.topic)) {
+    if copies.iter().any(|copy| is_of_mirrors(copy.message.topic)) {
+        return Ok(true);
+    }
+    if !kafka::is_of_kafka(last.topic) && !properties::contains(last.properties, kafka::PROPERTY) {
         let remark = "a group of copies must contain a message for an internal topic of mirrors";
         return Err(illegal(remark.to_owned()));
     }
-    Ok((copies.iter().map(|copy| copy.message).collect(), copies))
+    takes_super(context, "only a super user can store Kafka records").map(|()| false)
 }
 
 fn condition(broker: &Broker, header: &AppendGroup) -> Result<Option<Condition>, Refusal> {
@@ -249,6 +265,7 @@ struct Encoder<'a> {
     config: &'a Config,
     header: &'a AppendGroup,
     suffix: Suffix,
+    is_of_mirror: bool,
 }
 
 impl Encoder<'_> {
@@ -285,7 +302,7 @@ impl Encoder<'_> {
         let found = self.context.broker.state.topics.made(topic);
         let found = found.ok_or_else(|| topic_missing(topic))?;
         checks::may_send_to(self.config, &found)?;
-        if !is_copy {
+        if !self.is_of_mirror {
             checks::is_not_standby(&found)?;
         }
         // For a send, the route keeps clients away from a read-only topic.
@@ -354,6 +371,13 @@ impl Encoder<'_> {
         let props = SendProperties::of(entry.message.properties);
         let copy::Added { waits_in, queue_id, kind } =
             copy::push(broker, self.config, batch, topic, entry, &props, defaults)?;
+        let named = entry.message.queue_id;
+        if named != queue_id && !self.is_of_mirror && !kafka::is_of_kafka(&topic.name) {
+            return Err(illegal(format!(
+                "the key belongs to queue {queue_id} of the compacted topic {}, not to queue {named}",
+                topic.name
+            )));
+        }
         let has_key = self.has_key(&entry.message, &props, waits_in.is_some())?;
         Ok(Pushed {
             topic: waits_in.unwrap_or_else(|| topic.clone()),

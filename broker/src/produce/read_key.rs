@@ -37,7 +37,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
                 Refusal::new(refusal.code, remark)
             })?;
         }
-        Ok(if record.body.is_empty() { reply } else { reply.with_body(found.to_vec()) })
+        Ok(if record.is_tombstone() { reply } else { reply.with_body(found.to_vec()) })
     });
 }
 

@@ -329,7 +329,7 @@ impl SendBatch {
             self.types.add(send.topic, props.labels, producer, queue_id, request.body.len());
         }
         let of = to.message_type(&props);
-        self.flushes |= *last.topic.name == *name::EVENT_RULES_TOPIC;
+        self.flushes |= last.topic.is_configuration;
         last.add_one(to.other.as_deref(), of, self.batch.bytes() - bytes_before);
         self.pending.push(Pending {
             to: ReplyTo::new(request),
@@ -383,7 +383,7 @@ impl SendBatch {
                 self.types.add(send.topic, props.labels, producer, *queue_id, entry.body.len());
             }
         }
-        self.flushes |= *topic.name == *name::EVENT_RULES_TOPIC;
+        self.flushes |= topic.is_configuration;
         let in_order = outer.in_order || messages[0].props.in_order;
         let of = if in_order { MessageType::Fifo } else { MessageType::Normal };
         last.add(messages.len(), of, self.batch.bytes() - bytes_before);

@@ -14,6 +14,7 @@ use remoting::clock;
 use crate::admin::body;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::state::topics::{self, Topic};
 use crate::{dead_letters, figures};
 
@@ -112,7 +113,7 @@ fn messages(broker: &Broker, topic: &Topic) -> i64 {
 fn count(broker: &Broker, range: &StoredRange) -> i64 {
     let Some(queue) = broker.store.find_queue(&range.topic, range.queue_id) else { return 0 };
     let [all, later] = broker.store.backlog(queue, [range.start, range.end]);
-    all.messages - later.messages
+    all.messages - later.messages + Readable::new(broker, queue).count_kept(range.start)
 }
 
 pub(super) fn released_timers(broker: &Broker) -> StoredRange {
@@ -178,6 +179,7 @@ fn is_bookmark(group: &str) -> bool {
     group.starts_with("EVENTBRIDGE%%REDRIVEN%")
         || group.starts_with("FLOW_REDRIVE_")
         || protocol::mirrors::is_of_mirrors(group)
+        || group == protocol::kafka::GROUP
         || group.strip_prefix("FLOW_GROUP_").is_some_and(is_private)
 }
 
@@ -185,6 +187,7 @@ fn is_bookmark(group: &str) -> bool {
 fn has_data(topic: &Topic) -> bool {
     let is_internal = matches!(&*topic.name, EVENT_HEARTBEAT_TOPIC | EVENT_HISTORY_TOPIC)
         || flows::is_of_flows(&topic.name)
+        || protocol::kafka::is_of_kafka(&topic.name)
         || protocol::mirrors::is_of_mirrors(&topic.name);
     !is_internal && !topic.is_compacted && topic.mapping.is_none()
 }
@@ -196,7 +199,7 @@ fn stored(broker: &Broker, topic: &Topic) -> Vec<StoredRange> {
     let ranges = readable.map(|(queue_id, queue)| StoredRange {
         topic: topic.name.to_string(),
         queue_id,
-        start: store.min_offset(queue),
+        start: store.min_offset(queue) - Readable::of(broker, topic, queue).count_kept(0),
         end: store.max_offset(queue),
     });
     ranges.filter(|it| it.start < it.end).collect()

@@ -1,7 +1,8 @@
 //! The keys of compacted topics: only the last message of each key is valid, and it is kept forever.
 //!
 //! Messages are stored as always. Which of them is the last of its key is found by reading the queue; when the log file
-//! of one is deleted, it is written again, as it was, into a queue of the broker's own.
+//! of one is deleted, it is written again, as it was, into a queue of the broker's own. A topic with unlimited retention
+//! keeps all its messages in the same way.
 
 pub mod keys;
 
@@ -25,6 +26,8 @@ use crate::error::unreadable;
 
 /// Where messages are kept whose log file was deleted.
 pub const TOPIC: &str = "rmq_sys_ferromq_compacted";
+/// The flag of a record in [`TOPIC`] whose message is kept whatever its key is.
+pub(crate) const WITHOUT_KEY: i32 = 1;
 /// A thread that serves connections reads at most this many messages to load the keys for a group append.
 const INLINE_MESSAGES_MAX: i64 = 4096;
 /// Messages and bytes that are read, or kept, together.
@@ -36,6 +39,27 @@ pub struct Compaction {
     pub(crate) queues: Mutex<HashMap<QueueRef, Arc<Mutex<Keys>>>>,
     /// What lies behind this is looked through before it is deleted.
     pub(crate) hold: Hold,
+}
+
+/// The messages that a read returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum View {
+    /// All messages of a topic with unlimited retention.
+    Unlimited,
+    /// The last message of each key, and all messages that were stored at or after this time.
+    Compacted { all_since_ms: i64 },
+}
+
+impl View {
+    pub const NEWEST: Self = Self::Compacted { all_since_ms: i64::MAX };
+
+    /// The offset before which only kept messages are read.
+    fn log_start(self, store: &Store, queue: QueueRef) -> i64 {
+        match self {
+            Self::Unlimited => store.min_offset(queue),
+            Self::Compacted { .. } => store.local_min_offset(queue),
+        }
+    }
 }
 
 /// A message that is stored only if its key is as its producer thinks.
@@ -78,8 +102,11 @@ impl Compaction {
                 return Ok(());
             }
         }
-        let tombstone = record.body.is_empty();
-        self.keys(queue).lock().keep(offset, key_of(&record), tombstone, location);
+        if kept.flag == WITHOUT_KEY {
+            self.keys(queue).lock().keep_without_key(offset, location);
+        } else {
+            self.keys(queue).lock().keep(offset, key_of(&record), record.is_tombstone(), location);
+        }
         Ok(())
     }
 
@@ -95,33 +122,36 @@ impl Compaction {
     }
 
     /// The first offset a consumer can read.
-    pub fn min_offset(&self, store: &Store, queue: QueueRef) -> i64 {
-        let first = self.keys(queue).lock().kept(0).next();
-        let min = store.local_min_offset(queue);
+    pub fn min_offset(&self, store: &Store, queue: QueueRef, view: View) -> i64 {
+        let min = view.log_start(store, queue);
+        let first = self.keys(queue).lock().kept(store.purged(queue)).next();
         first.map_or(min, |(offset, _)| offset.min(min))
     }
 
-    /// As [`Store::read`], for the last message of each key only.
+    /// As [`Store::read`], including the kept messages.
     pub fn read(
         &self,
         store: &Store,
-        queue: QueueRef,
+        (queue, view): (QueueRef, View),
         offset: i64,
         limits: Limits,
         access: Access,
         mut filter: impl Filter,
     ) -> io::Result<Read> {
         let keys = self.keys(queue);
-        if access == Access::Blocking {
+        if access == Access::Blocking && view != View::Unlimited {
             catch_up(store, queue, &keys, || true)?;
         }
         let mut keys = keys.lock();
-        let min = store.local_min_offset(queue);
+        let min = view.log_start(store, queue);
         let max = store.max_offset(queue);
         let cold = Read {
             status: Status::Cold,
             next_offset: offset,
-            min_offset: keys.kept(0).next().map_or(min, |(first, _)| first.min(min)),
+            min_offset: keys
+                .kept(store.purged(queue))
+                .next()
+                .map_or(min, |(first, _)| first.min(min)),
             max_offset: max,
             slices: smallvec![],
             entries: Vec::new(),
@@ -129,10 +159,13 @@ impl Compaction {
             is_remote: false,
             ahead: None,
         };
-        if !follow(store, queue, &mut keys, access)? {
+        if view != View::Unlimited && !follow(store, queue, &mut keys, access)? {
             return Ok(cold);
         }
         let min_offset = cold.min_offset;
+        if view == View::Unlimited && offset < min_offset {
+            return Ok(Read { status: Status::BelowMin, next_offset: min_offset, ..cold });
+        }
         if offset < min {
             let kept = read_kept(store, &keys, offset, min, limits, access, &mut filter, cold)?;
             if kept.status != Status::NoMatch {
@@ -140,7 +173,16 @@ impl Compaction {
             }
         }
         let from = if offset < min { min } else { offset };
-        let read = store.read(queue, from, limits, access, Newest { filter, keys: &keys })?;
+        let read = if let View::Compacted { all_since_ms } = view {
+            store.read(queue, from, limits, access, Newest { filter, keys: &keys, all_since_ms })?
+        } else {
+            drop(keys);
+            store.read(queue, from, limits, access, filter)?
+        };
+        // The log file was deleted during the read, so the next read finds its messages among the kept ones.
+        if read.status == Status::BelowMin && view.log_start(store, queue) > min {
+            return Ok(Read { status: Status::NoMatch, next_offset: from, min_offset, ..read });
+        }
         Ok(Read { min_offset, ..read })
     }
 
@@ -251,7 +293,7 @@ fn follow_appended(
             Err(ReadError::Io(error)) => return Err(error),
         };
         let record = Record::decode(&bytes).ok();
-        keys.saw_unconfirmed(record.map(|(record, _)| (key_of(&record), record.body.is_empty())));
+        keys.saw_unconfirmed(record.map(|(record, _)| (key_of(&record), record.is_tombstone())));
     }
     Ok(Some(keys.unconfirmed_next()))
 }
@@ -287,7 +329,7 @@ fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> i
         Status::Found | Status::NoMatch | Status::BelowMin => {
             for (offset, bytes) in read.records() {
                 if let Ok((record, _)) = Record::decode(bytes) {
-                    keys.saw(offset, key_of(&record), record.body.is_empty());
+                    keys.saw(offset, key_of(&record), record.is_tombstone());
                 }
             }
             keys.skip_to(read.next_offset);
@@ -344,6 +386,7 @@ fn read_kept(
 struct Newest<'k, F> {
     filter: F,
     keys: &'k Keys,
+    all_since_ms: i64,
 }
 
 impl<F: Filter> Filter for Newest<'_, F> {
@@ -358,8 +401,12 @@ impl<F: Filter> Filter for Newest<'_, F> {
     fn by_record(&mut self, bytes: &[u8]) -> bool {
         // A message that was appended after the keys were read is newer than all that they know.
         let is_newest = Record::decode(bytes).is_ok_and(|(record, _)| {
-            record.queue_offset >= self.keys.next()
-                || self.keys.is_last(key_of(&record), record.queue_offset)
+            // A retirement marks the end of a queue with such a record.
+            let is_filler = record.body.is_empty() && record.properties.is_empty();
+            !is_filler
+                && (record.queue_offset >= self.keys.next()
+                    || record.store_timestamp >= self.all_since_ms
+                    || self.keys.is_last(key_of(&record), record.queue_offset))
         });
         is_newest && (!self.filter.wants_records() || self.filter.by_record(bytes))
     }
@@ -411,7 +458,7 @@ mod tests {
         assert!(follow(store, queue, &mut keys, Access::Blocking).unwrap());
         write(&broker, queue, "a", b"3");
         write(&broker, queue, "b", b"4");
-        let newest = Newest { filter: store::All, keys: &keys };
+        let newest = Newest { filter: store::All, keys: &keys, all_since_ms: i64::MAX };
         let read = store.read(queue, 0, LIMITS, Access::Blocking, newest).unwrap();
         assert_eq!(Vec::from_iter(read.entries.iter().map(|it| it.queue_offset)), [1, 2, 3]);
     }
@@ -428,10 +475,9 @@ mod tests {
     fn read(broker: &Broker, queue: QueueRef) -> Vec<(i64, String)> {
         let (mut next, mut all) = (0, Vec::new());
         loop {
-            let compaction = &broker.state.compaction;
             let limits = Limits { messages: 2, bytes: 1 << 20, scan: 1000 };
-            let read = compaction
-                .read(&broker.store, queue, next, limits, Access::Blocking, store::All)
+            let read = Readable::new(broker, queue)
+                .read(next, limits, Access::Blocking, store::All)
                 .unwrap();
             for (offset, bytes) in read.records() {
                 let (record, _) = Record::decode(bytes).unwrap();
@@ -484,6 +530,63 @@ mod tests {
         assert_eq!(popped.collect::<Vec<_>>(), [2, 5]);
     }
 
+    /// Deletes all log files that exist now.
+    fn roll(broker: &Broker) {
+        let (filler, end) = (broker.queue("filler", 0).unwrap(), broker.store.appended_position());
+        while broker.store.min_position() < end {
+            (0..80).for_each(|_| write(broker, filler, "x", &[0; 30_000]));
+            delete_expired(broker);
+        }
+    }
+
+    fn set(broker: &Broker, attribute: &str, value: &str) {
+        let mut config = broker.topic("t").unwrap().config.clone();
+        config.attributes.insert(attribute.into(), value.into());
+        broker.record(&[Event::Topic(config)]).unwrap();
+    }
+
+    #[test]
+    fn unlimited_retention_keeps_every_message_that_is_not_purged() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        broker.record(&[Event::Topic(plain("t", 1, 6))]).unwrap();
+        let (queue, filler) = (broker.queue("t", 0).unwrap(), broker.queue("filler", 0).unwrap());
+        let all = [0, 1, 2].map(|it| (it, it.to_string()));
+        all.iter().for_each(|it| write(&broker, queue, "same", it.1.as_bytes()));
+        (0..80).for_each(|_| write(&broker, filler, "x", &[0; 30_000]));
+        step(&broker).unwrap();
+        set(&broker, "retention.unlimited", "true");
+        step(&broker).unwrap();
+        roll(&broker);
+        assert_eq!((broker.store.min_offset(queue), read(&broker, queue)), (3, all.to_vec()));
+        broker.record(&[Event::Purged { topic: "t".into(), queue_id: 0, offset: 1 }]).unwrap();
+        assert_eq!(read(&broker, queue), all[1..]);
+        drop(broker);
+        let broker = blank(dir.path());
+        let queue = broker.queue("t", 0).unwrap();
+        roll(&broker);
+        assert_eq!(read(&broker, queue), all[1..]);
+        assert_eq!(broker.state.compaction.keys(queue).lock().kept(0).count(), 2);
+    }
+
+    #[test]
+    fn an_expired_value_frees_its_key_and_no_older_value_returns() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let queue = topic(&broker);
+        set(&broker, "compaction.retention.ms", "3600000");
+        write(&broker, queue, "k", b"old");
+        roll(&broker);
+        assert_eq!(read(&broker, queue), [(0, "old".to_owned())]);
+        write(&broker, queue, "k", b"new");
+        set(&broker, "compaction.retention.ms", "0");
+        roll(&broker);
+        assert!(broker.state.compaction.keys(queue).lock().is_empty());
+        drop(broker);
+        let broker = blank(dir.path());
+        assert_eq!(read(&broker, broker.queue("t", 0).unwrap()), []);
+    }
+
     #[test]
     fn a_tombstone_is_read_for_as_long_as_its_log_file_is_there() {
         let dir = tempfile::tempdir().unwrap();
@@ -491,7 +594,13 @@ mod tests {
         let queue = topic(&broker);
         write(&broker, queue, "k", b"1");
         write(&broker, queue, "k", b"");
-        crate::compaction::keep(&broker, queue, broker.store.appended_position()).unwrap();
+        crate::compaction::keep(
+            &broker,
+            &broker.topic("t").unwrap(),
+            queue,
+            broker.store.appended_position(),
+        )
+        .unwrap();
         assert_eq!(read(&broker, queue), [(1, String::new())]);
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use protocol::attributes::{MESSAGE_TYPE, QUEUE_TYPE};
+use protocol::attributes::{self, MESSAGE_TYPE, QUEUE_TYPE};
 use protocol::body::{DataVersion, LogicQueueMappingItem, TopicConfig, TopicQueueMappingDetail};
 use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
@@ -38,6 +38,10 @@ pub struct Topic {
     pub traffic: Arc<Traffic>,
     /// Of each key only the last message counts.
     pub is_compacted: bool,
+    /// Its messages are kept until they are purged.
+    pub is_unlimited: bool,
+    /// See [`protocol::internal::is_configuration`].
+    pub is_configuration: bool,
     /// A message's priority is its queue.
     pub by_priority: bool,
     /// Of a static topic: which of its queues this broker holds.
@@ -63,6 +67,8 @@ impl Topic {
             put_bytes: stats.counter(kind::TOPIC_PUT_SIZE, &name),
             traffic: stats.traffic(&name),
             is_compacted: config.is_compacted(),
+            is_unlimited: attributes::is_unlimited(&config.attributes),
+            is_configuration: protocol::internal::is_configuration(&name),
             by_priority: is(&config, MESSAGE_TYPE, "PRIORITY"),
             mapping,
             queues: std::iter::repeat_with(OnceLock::new).take(count as usize).collect(),
@@ -174,7 +180,7 @@ impl Topic {
 
     /// The queue of a key in a compacted topic.
     pub fn queue_of_key(&self, key: &[u8]) -> Option<i32> {
-        self.queue_for(crc32fast::hash(key))
+        self.queue_for(protocol::kafka::key_hash(&self.config.attributes, key))
     }
 
     /// The queue for a delayed or transactional message that was sent to `queue_id`. The topic may have changed since
@@ -202,6 +208,11 @@ impl Topic {
         };
         let turn = (number as usize).checked_rem(mapping.led_queues().count())?;
         mapping.led_queues().nth(turn).map(|(queue_id, _)| queue_id)
+    }
+
+    /// Whether messages are written again before their log file is deleted.
+    pub fn outlives_log(&self) -> bool {
+        self.is_compacted || self.is_unlimited
     }
 
     /// Its messages are those of the lite topics below it.
@@ -246,7 +257,7 @@ fn is(config: &TopicConfig, attribute: &str, value: &str) -> bool {
 #[derive(Debug, Default)]
 pub struct Topics {
     by_name: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
-    /// The compacted, lite and static topics again, so that their background tasks need not visit all topics.
+    /// The compacted, unlimited, lite and static topics again, so that their background tasks need not visit all topics.
     special: Mutex<HashMap<Arc<str>, Arc<Topic>>>,
     pub names: Names,
     /// What every light queue is taken for, where there are some.
@@ -308,6 +319,8 @@ impl Topics {
                 put_bytes: put_bytes.clone(),
                 traffic: traffic.clone(),
                 is_compacted: false,
+                is_unlimited: false,
+                is_configuration: false,
                 by_priority: false,
                 mapping: None,
                 queues: [OnceLock::new()].into(),
@@ -352,7 +365,7 @@ impl Topics {
         self.by_name.read().values().cloned().collect()
     }
 
-    /// The compacted, lite and static topics, in no order.
+    /// The compacted, unlimited, lite and static topics, in no order.
     pub fn special(&self) -> Vec<Arc<Topic>> {
         self.special.lock().values().cloned().collect()
     }
@@ -387,7 +400,7 @@ impl Topics {
         let topic = Arc::new(Topic::new(config, life, mapping, stats));
         let name = topic.name.clone();
         // Compaction must know a topic before a producer can find it.
-        if topic.is_compacted || topic.is_lite() || topic.mapping.is_some() {
+        if topic.outlives_log() || topic.is_lite() || topic.mapping.is_some() {
             self.special.lock().insert(name.clone(), topic.clone());
         } else {
             self.special.lock().remove(&name);

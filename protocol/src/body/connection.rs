@@ -12,6 +12,9 @@ use super::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 pub struct Connection {
     pub client_addr: String,
     pub client_id: String,
+    /// Only a Kafka member has this field of FerroMQ: its assigned partitions, by the stored name of the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_partitions: Option<BTreeMap<String, Vec<i32>>>,
     /// The name of its language code.
     pub language: String,
     pub version: i32,
@@ -29,6 +32,10 @@ pub struct ConsumerConnection {
 }
 
 impl ConsumerConnection {
+    pub fn has_kafka_members(&self) -> bool {
+        self.connection_set.iter().any(|it| it.kafka_partitions.is_some())
+    }
+
     /// Combines several lists of one group's members. Returns `None` if there are no members.
     ///
     /// A client id that an earlier list contains is skipped, and the earlier list decides a topic's subscription. Within

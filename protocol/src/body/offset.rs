@@ -50,6 +50,48 @@ pub struct QueueTimeSpan {
     pub min_time_stamp_str: Option<String>,
 }
 
+/// Reads, commits or removes the offsets of one group in many queues (300161). The response has an [`OffsetResult`] for
+/// each queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GroupOffsets {
+    pub group: String,
+    pub action: OffsetAction,
+    pub queues: Vec<OffsetEntry>,
+}
+
+impl GroupOffsets {
+    /// The maximum number of queues in a request.
+    pub const QUEUES_MAX: usize = 1000;
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum OffsetAction {
+    #[default]
+    Read,
+    Commit,
+    Remove,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct OffsetEntry {
+    pub topic: String,
+    pub queue_id: i32,
+    /// Only a commit uses it.
+    pub offset: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct OffsetResult {
+    /// A response code.
+    pub code: i32,
+    /// The committed offset before the request.
+    pub offset: Option<i64>,
+}
+
 /// The answer to 303.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -98,6 +98,11 @@ pub struct FirstOffsets {
     pub offsets: Vec<i64>,
 }
 
+impl FirstOffsets {
+    /// Leaves a queue without an offset.
+    pub const NONE: i64 = i64::MIN;
+}
+
 /// The messages of a queue from `start` to before `end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

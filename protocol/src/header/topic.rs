@@ -2,6 +2,10 @@
 
 use crate::{header, name};
 
+/// A field of FerroMQ beside two requests. In [`PurgeTopic`], `true` leaves the committed offsets of groups as they are,
+/// and the broker must lead each queue. In `ImportRecords`, it stores each record at its own queue offset.
+pub const KEEP_OFFSETS: &str = "keepOffsets";
+
 header! {
     pub struct CreateTopic {
         pub topic: String,

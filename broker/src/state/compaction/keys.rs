@@ -132,6 +132,32 @@ impl Keys {
         }
     }
 
+    /// Like [`Keys::keep`], in a topic that keeps all messages whatever their keys are.
+    pub fn keep_without_key(&mut self, offset: i64, location: Location) {
+        self.kept.insert(offset, location);
+    }
+
+    /// Forgets the kept messages before this offset.
+    pub fn purge(&mut self, offset: i64) {
+        self.kept = self.kept.split_off(&offset);
+    }
+
+    /// The offset after the last kept message.
+    pub fn kept_end(&self) -> i64 {
+        self.kept.last_key_value().map_or(0, |(offset, _)| offset + 1)
+    }
+
+    /// Forgets a key whose last message is deleted with the log before `up_to`. Returns false if a value was kept after
+    /// that position, because a start would take that value for the last one.
+    pub fn expire(&mut self, key: &[u8], up_to: u64) -> bool {
+        let Some(last) = self.last.get(key).filter(|it| it.value_at < Some(up_to)) else {
+            return false;
+        };
+        self.kept.remove(&last.offset);
+        self.last.remove(key);
+        true
+    }
+
     /// Whether the message at this offset is the last one of its key.
     pub fn is_last(&self, key: &[u8], offset: i64) -> bool {
         self.last.get(key).is_some_and(|last| last.offset == offset)

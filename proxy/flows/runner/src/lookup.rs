@@ -156,7 +156,7 @@ impl Values {
                 self.bytes -= key.len() + old.len() + kind.len() + ENTRY_OVERHEAD;
             }
             let body = source::body(&record, records)?;
-            if !body.is_empty() {
+            if !protocol::kafka::is_plain_tombstone(&body, record.properties) {
                 let kind = registry::type_of_message(record.properties);
                 self.bytes += key.len() + body.len() + kind.len() + ENTRY_OVERHEAD;
                 // A slice would keep the whole response in memory.

@@ -317,7 +317,7 @@ fn decode(record: &Record<'_>, bytes: &Bytes) -> Result<Event, String> {
         properties::append(stored.to_mut(), name::UNIQ_KEY, id.as_bytes());
     }
     let (body, key) = (body(record, bytes)?, properties::get_str(&stored, name::KEYS));
-    let is_deletion = body.is_empty() && key.is_some();
+    let is_deletion = protocol::kafka::is_plain_tombstone(&body, &stored) && key.is_some();
     let mut event = match Event::from_message(record.topic, &stored, body) {
         Ok(event) => event,
         Err(_) if is_deletion => crate::draft::raw_event(record.topic, &stored, Bytes::new()),

@@ -134,7 +134,7 @@ async fn of_topic(context: &Context, topic: &Topic) -> worker::Result<Option<Str
     let (mut keys, mut bytes) = (BTreeSet::new(), 0);
     let mut add = |key: &str, record: &Record<'_>| {
         let is_copy = Mark::of(record).is_some_and(|it| it.from.site == context.source.name());
-        if !is_copy || record.body.is_empty() {
+        if !is_copy || record.is_tombstone() {
             keys.remove(key);
         } else if bytes < KEYS_BYTES_MAX && keys.insert(key.to_owned()) {
             bytes += key.len() + KEY_OVERHEAD_BYTES;

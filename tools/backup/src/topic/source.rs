@@ -168,7 +168,7 @@ impl<'a> Source<'a> {
                         offset: record.queue_offset,
                         position: position(stored),
                         is_preserved: inner.is_some(),
-                        is_tombstone: record.body.is_empty(),
+                        is_tombstone: record.is_tombstone(),
                     };
                     keys.insert(key, newest);
                 }

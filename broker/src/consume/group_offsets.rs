@@ -1,0 +1,91 @@
+//! Code 300161: reads, commits or removes the offsets of a Kafka group in many queues.
+
+use std::collections::BTreeMap;
+
+use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult};
+use protocol::reply::{Refusal, ReplyCode};
+use protocol::{name, perm};
+
+use super::offsets::write_pending;
+use super::subscribed;
+use crate::access::requests::takes_super;
+use crate::admin::body;
+use crate::answer::{Context, Outcome};
+use crate::error::invalid;
+use crate::moved::progress::Progress;
+use crate::state::events::Event;
+
+pub fn serve(context: &Context<'_>) -> Outcome {
+    takes_super(context, "only a super user can act for a Kafka group")?;
+    let (broker, GroupOffsets { group, action, queues }) = (context.broker, context.body()?);
+    name::check_group(&group).map_err(invalid)?;
+    if queues.len() > GroupOffsets::QUEUES_MAX {
+        let max = GroupOffsets::QUEUES_MAX;
+        return Err(invalid(format_args!("the request has more than {max} queues; split it")));
+    }
+    if action == OffsetAction::Commit {
+        broker.group(&group)?;
+        write_pending(broker)?;
+    }
+    let (mut events, mut remaining) = (Vec::new(), BTreeMap::new());
+    let mut apply = |OffsetEntry { topic: name, queue_id, offset }| {
+        let topic = broker.topic(&name)?;
+        let progress = Progress { broker, topic: &topic, queue_id, group: &group };
+        check(progress)?;
+        let before = progress.whole();
+        match action {
+            OffsetAction::Read => {}
+            OffsetAction::Commit if offset < 0 => return Err(invalid("the offset is negative")),
+            OffsetAction::Commit => events.extend(commit(progress, before, offset)),
+            OffsetAction::Remove if broker.state.pops.find(&group, &name).is_some() => {
+                return Err(Refusal::new(ReplyCode::IllegalOperation, "the group pops the topic"));
+            }
+            OffsetAction::Remove => {
+                let all = || broker.state.offsets.of_topic(&group, &topic.name);
+                remaining.entry(name).or_insert_with(all).remove(&queue_id);
+            }
+        }
+        Ok(before)
+    };
+    let result = |entry| match apply(entry) {
+        Ok(offset) => OffsetResult { code: 0, offset },
+        Err(refusal) => OffsetResult { code: refusal.code.to_wire(), offset: None },
+    };
+    let results: Vec<_> = queues.into_iter().map(result).collect();
+    // The log can only remove a whole topic, so the same append sets the other offsets again.
+    for (topic, offsets) in remaining {
+        events.push(Event::OffsetsRemoved { group: group.clone(), topic: Some(topic.clone()) });
+        for (queue_id, offset) in offsets {
+            events.push(Event::Offset {
+                group: group.clone(),
+                topic: topic.clone(),
+                queue_id,
+                offset,
+            });
+        }
+    }
+    if !events.is_empty() {
+        broker.record(&events)?;
+    }
+    body(&results)
+}
+
+fn check(Progress { topic, queue_id, .. }: Progress<'_>) -> Result<(), Refusal> {
+    // A retirement copies the offsets of a compacted topic while the topic is unreadable.
+    if topic.is_compacted && !perm::may_read(topic.config.perm) {
+        return Err(Refusal::new(ReplyCode::NotLeaderForQueue, "the topic is not readable"));
+    }
+    topic.check_leads(queue_id)
+}
+
+fn commit(progress: Progress<'_>, before: Option<i64>, offset: i64) -> Vec<Event> {
+    let Progress { broker, topic, queue_id, group } = progress;
+    subscribed::note(broker, group, &topic.name);
+    // A pull would end a pending reset, but a Fetch names no group. For the same reason, deliveries are counted here.
+    broker.state.offsets.take_reset(group, &topic.name, queue_id);
+    let end = broker.store.find_queue(&topic.name, queue_id).map(|it| broker.store.max_offset(it));
+    if let Some(count @ 1..) = before.zip(end).map(|(before, end)| offset.min(end) - before) {
+        broker.stats.given(group, &topic.name, count as usize, 0);
+    }
+    if before == Some(offset) { Vec::new() } else { progress.events(offset) }
+}

@@ -1,0 +1,166 @@
+//! The names, marks and hashes that brokers, proxies and tools share for the Kafka protocol. Clusters store them, so
+//! they must not change.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::name::{GROUP_BYTES_MAX, TOPIC_BYTES_MAX};
+use crate::{attributes, flows, hex, properties};
+
+/// The compacted topic with the state of groups. The master that has it is the coordinator.
+pub const COORDINATOR_TOPIC: &str = "KAFKA_COORDINATOR";
+/// The topic for the partition tables and the settings of topics.
+pub const CONFIG_TOPIC: &str = "KAFKA_METADATA";
+/// The topic that exists on the broker groups that do not have [`CONFIG_TOPIC`].
+pub const MARKER_TOPIC: &str = "KAFKA_METADATA_ELSEWHERE";
+pub const PROBE_PREFIX: &str = "KAFKA_METADATA_PROBE";
+/// The topic and the consumer group through which proxies find each other.
+pub const PULSE_TOPIC: &str = "KAFKA_PULSE";
+pub const GROUP: &str = "KAFKA_WORKERS";
+pub const PRODUCERS_PREFIX: &str = "KAFKA_PRODUCERS_";
+
+/// The property of each message that was a Kafka record.
+pub const PROPERTY: &str = "KAFKA";
+/// The first byte of [`PROPERTY`] if the record's value is null.
+pub const NULL_MARK: u8 = b'n';
+/// The body of a null or empty value: the zlib form of no bytes. Some RocketMQ clients cannot read an empty body.
+pub const EMPTY_BODY: &[u8] = b"\x78\x9c\x03\0\0\0\0\x01";
+/// The prefix of `KEYS` for a key that is not plain text. Standard Base64 with padding follows.
+pub const BINARY_KEY_PREFIX: &str = "base64:";
+
+/// The value of the key `topic/STORED_NAME` in [`CONFIG_TOPIC`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicRecord {
+    /// 32 hexadecimal digits, which are also the topic's attribute `kafka.id`.
+    pub id: String,
+    /// The Kafka name.
+    pub name: String,
+    pub settings: BTreeMap<String, String>,
+    /// The broker group and the queue of each partition. The list only grows.
+    pub partitions: Vec<(String, i32)>,
+}
+
+/// The compacted topic with the state of the idempotent producers on one broker group.
+pub fn producers_topic(broker: &str) -> String {
+    flows::fit(format!("{PRODUCERS_PREFIX}{broker}"), TOPIC_BYTES_MAX)
+}
+
+/// Whether the Kafka protocol manages a topic or group. Other names that begin with `KAFKA_` belong to users.
+pub fn is_of_kafka(name: &str) -> bool {
+    matches!(name, COORDINATOR_TOPIC | CONFIG_TOPIC | MARKER_TOPIC | PULSE_TOPIC | GROUP)
+        || name.starts_with(PROBE_PREFIX)
+        || name.starts_with(PRODUCERS_PREFIX)
+}
+
+/// The name under which a Kafka topic is stored.
+pub fn stored_topic(name: &str) -> String {
+    stored(name, TOPIC_BYTES_MAX)
+}
+
+/// The name under which a Kafka group is stored.
+pub fn stored_group(name: &str) -> String {
+    stored(name, GROUP_BYTES_MAX)
+}
+
+fn stored(name: &str, bytes_max: usize) -> String {
+    let is_allowed = |it: &char| it.is_ascii_alphanumeric() || matches!(it, '_' | '-' | '.');
+    let mut clean = name.chars().filter(is_allowed).collect::<String>().replace('.', "%");
+    if clean.len() == name.len() && (1..=bytes_max).contains(&name.len()) {
+        return clean;
+    }
+    clean.truncate(bytes_max - 17);
+    format!("{clean}_{}", hex::lower(&Sha256::digest(name)[..8]))
+}
+
+/// The Kafka name of a stored topic or group, unless that name was shortened.
+pub fn kafka_name(stored: &str) -> String {
+    stored.replace(['%', '|'], ".")
+}
+
+/// Whether a message deletes its key in a compacted topic. `body` is the stored body, before decompression.
+///
+/// The mark alone is not enough, because an application may copy the properties to a message with another body.
+#[inline]
+pub fn is_tombstone(body: &[u8], properties: &[u8]) -> bool {
+    body.is_empty() || body.starts_with(EMPTY_BODY) && mark(properties) == Some(NULL_MARK)
+}
+
+/// Like [`is_tombstone`], for a decompressed body. An empty Kafka value does not delete its key.
+pub fn is_plain_tombstone(body: &[u8], properties: &[u8]) -> bool {
+    body.is_empty() && mark(properties).is_none_or(|it| it == NULL_MARK)
+}
+
+fn mark(properties: &[u8]) -> Option<u8> {
+    properties::get(properties, PROPERTY)?.first().copied()
+}
+
+/// The hash of `KEYS` in a compacted topic. Its remainder by the number of queues is the key's queue.
+pub fn key_hash(attributes: &BTreeMap<String, String>, keys: &[u8]) -> u32 {
+    if !attributes.contains_key(attributes::KEY_PARTITIONER) {
+        return crc32fast::hash(keys);
+    }
+    let encoded = keys.strip_prefix(BINARY_KEY_PREFIX.as_bytes());
+    let binary = encoded.and_then(|it| STANDARD.decode(it).ok());
+    (murmur2(binary.as_deref().unwrap_or(keys)) & i32::MAX).cast_unsigned()
+}
+
+/// Chooses the partition of a key as Kafka's Java producer does.
+pub fn partition_of(key: &[u8], partitions: i32) -> i32 {
+    (murmur2(key) & i32::MAX) % partitions
+}
+
+fn murmur2(bytes: &[u8]) -> i32 {
+    const MULTIPLIER: u32 = 0x5bd1_e995;
+    let (words, tail) = bytes.as_chunks::<4>();
+    let mut hash = 0x9747_b28c ^ bytes.len() as u32;
+    for word in words {
+        let mixed = u32::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
+        hash = hash.wrapping_mul(MULTIPLIER) ^ (mixed ^ (mixed >> 24)).wrapping_mul(MULTIPLIER);
+    }
+    if !tail.is_empty() {
+        let word = tail.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte));
+        hash = (hash ^ word).wrapping_mul(MULTIPLIER);
+    }
+    hash = (hash ^ (hash >> 13)).wrapping_mul(MULTIPLIER);
+    (hash ^ (hash >> 15)) as i32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_have_the_hashes_of_the_java_client() {
+        for (key, hash) in [
+            ("21", -973_932_308),
+            ("abc", 479_470_107),
+            ("foobar", -790_332_482),
+            ("a-little-bit-long-string", -985_981_536),
+        ] {
+            assert_eq!(murmur2(key.as_bytes()), hash, "{key}");
+        }
+    }
+
+    #[test]
+    fn different_names_are_stored_under_different_valid_names() {
+        assert_eq!(stored_topic("db.public.orders"), "db%public%orders");
+        assert_eq!(kafka_name("db%public|orders"), "db.public.orders");
+        let names = ["a.b", "a%b", "a b", "ab", "", "ü", &"x".repeat(121), &"x".repeat(122)];
+        let stored = std::collections::BTreeSet::from(names.map(stored_group));
+        assert_eq!(stored.len(), names.len());
+        assert!(stored.iter().all(|it| crate::name::check_group(it).is_ok()), "{stored:?}");
+    }
+
+    #[test]
+    fn only_a_null_value_deletes_a_key() {
+        let (null, other) = (b"KAFKA\x01n\x02", b"KAFKA\x01e\x02");
+        assert!(is_tombstone(b"", b"") && is_tombstone(EMPTY_BODY, null));
+        assert!(!is_tombstone(EMPTY_BODY, other) && !is_tombstone(b"value", null));
+        assert!(is_plain_tombstone(b"", null) && !is_plain_tombstone(b"", other));
+    }
+}
