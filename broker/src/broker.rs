@@ -38,6 +38,7 @@ use crate::discovery::memory::Discovery;
 use crate::error::{failed, invalid, refused, topic_missing, unwritten};
 use crate::figures::memory::Memory;
 use crate::history::memory::History;
+use crate::kafka_groups::table::Table;
 use crate::lite::{Lite, light_queues};
 use crate::monitoring::deleted_unread::counts::Counts;
 use crate::monitoring::stats::Stats;
@@ -77,6 +78,8 @@ pub struct Broker {
     pub transactions: Transactions,
     pub clients: Clients,
     pub grpc_consumers: GrpcConsumers,
+    /// The Kafka groups, while this broker is their coordinator.
+    pub(crate) kafka_groups: Mutex<Option<Table>>,
     pub waiting_pulls: Arc<WaitingPulls>,
     pub cold_reads: Mutex<Meters>,
     pub flush_waiters: PerThread<FlushWaiters>,
@@ -158,6 +161,7 @@ impl Broker {
             state,
             clients: Clients::default(),
             grpc_consumers: GrpcConsumers::default(),
+            kafka_groups: Mutex::default(),
             waiting_pulls: Arc::default(),
             cold_reads: Mutex::default(),
             flush_waiters: PerThread::default(),

@@ -15,6 +15,7 @@ mod discovery;
 pub mod error;
 pub mod figures;
 pub mod history;
+mod kafka_groups;
 mod known_groups;
 pub mod lite;
 pub mod migration;

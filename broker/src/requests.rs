@@ -29,6 +29,7 @@ use crate::delay::requests as timers;
 use crate::discovery::requests as discovery;
 use crate::figures;
 use crate::history::requests as history;
+use crate::kafka_groups;
 use crate::known_groups;
 use crate::lite;
 use crate::moved::{handover, outbox, sync};
@@ -285,6 +286,10 @@ pub const TABLE: &[Request] = &[
         .names(Body(resources::read_queues)),
     cluster(UPDATE, Code::GroupOffsets, Committed(group_offsets::serve))
         .writes_progress()
+        .routine(),
+    cluster(UPDATE, Code::Coordinate, Own(kafka_groups::serve))
+        .writes_progress()
+        .not_on_fast_port()
         .routine(),
     // Consuming by popping
     consume(Code::PopMessage, Own(pop::pop)).writes_progress().not_on_fast_port(),

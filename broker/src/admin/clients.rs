@@ -40,7 +40,7 @@ use crate::consume::subscribed;
 use crate::error::unreadable;
 use crate::error::{failed, invalid};
 use crate::state::clients::Member;
-use crate::state::grpc_consumers::{REPORT_BYTES_MAX, Report};
+use crate::state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, REPORT_BYTES_MAX, Report};
 
 /// How long a client may think about what an operator asks.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +71,13 @@ pub fn report_grpc_consumers(context: &Context<'_>) -> Outcome {
     name::check_group(&group).map_err(invalid)?;
     let bytes = group.len() + context.request.body.len();
     let report = Report { members: context.body()?, bytes, received_ms: clock::now_ms() };
-    if !context.broker.grpc_consumers.replace(context.peer.id, group, report) {
+    if report.members.has_kafka_members() {
+        // The heartbeat of a RocketMQ consumer also creates its group.
+        context.broker.group(&group)?;
+    }
+    let sender =
+        context.request.fields.get(FROM_COORDINATOR).map_or(context.peer.id, |_| COORDINATOR);
+    if !context.broker.grpc_consumers.replace(sender, group, report) {
         let remark = format!("the reports of gRPC consumers exceed {REPORT_BYTES_MAX} bytes");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
     }

@@ -30,6 +30,12 @@ use crate::state::topics::Topic;
 pub fn reset(context: &Context<'_>) -> Outcome {
     let request: ResetOffset = context.header()?;
     name::check_group(&request.group).map_err(invalid)?;
+    let reports = context.broker.grpc_consumers.of_group(&request.group);
+    if let Some(reason) =
+        reports.iter().find_map(|it| it.reset_obstacle(&request.group, &request.topic))
+    {
+        return Err(Refusal::new(ReplyCode::IllegalOperation, reason));
+    }
     if context.broker.config.load().server_side_reset {
         here(context.broker, &request)
     } else {

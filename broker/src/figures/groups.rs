@@ -51,6 +51,9 @@ pub(super) struct Members {
     joined_ms: i64,
     /// The group has a remoting member that has subscriptions.
     is_remoting: bool,
+    is_kafka: bool,
+    /// The Kafka member that has each partition of a topic.
+    owners: BTreeMap<String, BTreeMap<i32, String>>,
 }
 
 /// The state of a group in one topic or lite topic.
@@ -135,6 +138,13 @@ pub(super) fn members(broker: &Broker, group: &str) -> Members {
         all.subscriptions = direct.subscriptions;
     }
     for report in broker.grpc_consumers.of_group(group) {
+        all.is_kafka |= report.has_kafka_members();
+        for member in &report.connection_set {
+            for (topic, partitions) in member.kafka_partitions.iter().flatten() {
+                let owned = partitions.iter().map(|it| (*it, member.client_id.clone()));
+                all.owners.entry(topic.clone()).or_default().extend(owned);
+            }
+        }
         ids.extend(report.connection_set.into_iter().map(|it| it.client_id));
         for (topic, subscription) in report.subscription_table {
             all.subscriptions.entry(topic).or_insert(subscription);
@@ -209,7 +219,8 @@ impl Group<'_> {
         if self.members.broadcasting || !has_position {
             return;
         }
-        let is_able = is_active && !self.paused && !figures.unreadable;
+        // Brokers see only the commits of Kafka members, which may be minutes apart, so no queue counts as stuck.
+        let is_able = is_active && !self.members.is_kafka && !self.paused && !figures.unreadable;
         let since_ms = self.members.joined_ms.max(self.memory.paused_ms).max(broker.started_ms);
         let consumers = Consumers {
             broker,
@@ -229,6 +240,12 @@ impl Group<'_> {
             if self.selection.with_queues {
                 let place = MessageQueue::new(&*topic.name, &*broker.config.load().name, queue_id);
                 queue.client = broker.state.locks.holder(self.name, &place, now_ms);
+                // In other topics, only the proxies know the queue of a partition.
+                if let Some(owners) = self.members.owners.get(&*topic.name)
+                    && (topic.mapping.is_some() || topic.is_compacted)
+                {
+                    queue.client = owners.get(&queue_id).cloned();
+                }
                 queue.lite_topic = lite.map(|(_, name)| name.to_owned());
                 figures.queues.push(queue);
             }

@@ -43,8 +43,10 @@ pub fn export(config: Config, store: &Arc<Store>) -> Result<Vec<String>> {
         |name: &str| store.queues_of(name).iter().any(|it| store.max_offset(it.1) > 0);
     let compacted = topics.values().filter(|it| it.is_compacted() && has_messages(&it.topic_name));
     let compacted = compacted.map(|it| it.topic_name.clone()).collect();
+    let unlimited = topics.values().filter(|it| protocol::attributes::is_unlimited(&it.attributes));
+    let unlimited = unlimited.map(|it| it.topic_name.clone()).collect();
     let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
-    Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted))
+    Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted, unlimited))
 }
 
 /// The files the stock broker is configured to have.
@@ -59,7 +61,11 @@ fn stock_files(config: &Config) -> StockFiles {
     )
 }
 
-fn warnings(exported: Exported, compacted: BTreeSet<String>) -> Vec<String> {
+fn warnings(
+    exported: Exported,
+    compacted: BTreeSet<String>,
+    unlimited: BTreeSet<String>,
+) -> Vec<String> {
     let repeated = exported.repeated.iter().map(|(topic, count)| format!("{topic} ({count})"));
     let differences = [
         (
@@ -76,6 +82,10 @@ fn warnings(exported: Exported, compacted: BTreeSet<String>) -> Vec<String> {
             "With enableCompaction=true, RocketMQ does not deliver the messages that FerroMQ stored in compacted \
              topics; send them again, or set enableCompaction=false",
             compacted,
+        ),
+        (
+            "RocketMQ has no unlimited retention, and does not deliver messages that are older than its first log file",
+            unlimited,
         ),
     ];
     let warning = |(text, topics): (&str, BTreeSet<String>)| {

@@ -3,6 +3,7 @@
 
 use protocol::body::scaling::{ImportCursor, RELEASED_TIMERS_TOPIC};
 use protocol::header::scaling::ImportRecords;
+use protocol::header::topic::KEEP_OFFSETS;
 use protocol::name;
 use protocol::record::Record;
 use protocol::reply::Refusal;
@@ -13,7 +14,7 @@ use crate::access::requests::takes_super;
 use crate::admin::body;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::error::{invalid, not_pushed};
+use crate::error::{invalid, not_pushed, unwritten};
 use crate::state::events::Event;
 use crate::transaction::copy;
 
@@ -30,6 +31,7 @@ pub fn records(context: &Context<'_>) -> Outcome {
     let first = ImportCursor { source, retirement, topic, queue_id, ..ImportCursor::default() };
     let mut cursor = broker.state.scaling.cursor(first);
     let (mut batch, mut rest) = (Batch::with_limit(BATCH_BYTES_MAX), &context.request.body[..]);
+    let keeps_offsets = context.request.fields.get(KEEP_OFFSETS) == Some("true");
     while !rest.is_empty() {
         let (record, bytes) = Record::decode(rest).map_err(invalid)?;
         record.check_body().map_err(invalid)?;
@@ -38,6 +40,13 @@ pub fn records(context: &Context<'_>) -> Outcome {
         // After a failover that lost the end of the source's log, newer records reuse its positions.
         if record.physical_offset < cursor.position && record.store_timestamp <= cursor.stored_ms {
             continue;
+        }
+        if keeps_offsets && (batch.is_empty() || record.queue_offset > cursor.offset) {
+            let mut before_gap = std::mem::replace(&mut batch, Batch::with_limit(BATCH_BYTES_MAX));
+            if !before_gap.is_empty() {
+                broker.append_with(&mut before_gap, &[Event::Imported(cursor.clone())])?;
+            }
+            broker.store.unseal_at(queue, record.queue_offset).map_err(unwritten)?;
         }
         let message = NewMessage { properties: &[record.properties], ..copy(broker, &record) };
         broker.store.push(&mut batch, queue, &message).map_err(not_pushed)?;

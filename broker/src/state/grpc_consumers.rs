@@ -1,4 +1,5 @@
-//! The gRPC consumers that proxies report. They are only shown to tools, and take no part in rebalancing.
+//! The gRPC consumers that proxies report, and the Kafka members that their coordinator reports. They are only shown to
+//! tools, and take no part in rebalancing.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,6 +8,11 @@ use protocol::body::{ConsumerConnection, SubscriptionData};
 
 /// The total size of all reports that a broker keeps.
 pub const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The field that marks a report of Kafka members.
+pub const FROM_COORDINATOR: &str = "kafka";
+/// The id under which such reports are kept. They outlive their connection, as the members do.
+pub const COORDINATOR: u64 = u64::MAX;
 
 /// The latest report of each proxy for each group.
 #[derive(Debug, Default)]

@@ -20,6 +20,16 @@ pub struct Connection {
     pub version: i32,
 }
 
+impl Connection {
+    /// The language and the release that FerroMQ's tools show.
+    pub fn software(&self) -> (String, String) {
+        match self.kafka_partitions {
+            Some(_) => ("KAFKA".to_owned(), String::new()),
+            None => (self.language.clone(), crate::language::version::describe(self.version)),
+        }
+    }
+}
+
 /// The members of a consumer group and what they subscribe to (203).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -32,6 +42,13 @@ pub struct ConsumerConnection {
 }
 
 impl ConsumerConnection {
+    /// The reason why the group cannot be reset in a topic, if there is one.
+    pub fn reset_obstacle(&self, group: &str, topic: &str) -> Option<String> {
+        (self.has_kafka_members() && self.subscription_table.contains_key(topic)).then(|| format!(
+            "Kafka consumers of the group `{group}` read `{topic}`, and would overwrite the new offsets; stop them, or pause the group, and reset it then"
+        ))
+    }
+
     pub fn has_kafka_members(&self) -> bool {
         self.connection_set.iter().any(|it| it.kafka_partitions.is_some())
     }

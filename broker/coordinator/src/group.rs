@@ -1,0 +1,390 @@
+//! The members, generations and assignments of one group.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::consumer;
+use crate::messages::{
+    Blob, Description, Error, Join, MemberDescription, Profile, Reply, Request, Sender, State,
+    encode,
+};
+use crate::notes::Notes;
+
+/// The session timeouts that Kafka allows by default.
+const SESSION_MS: RangeInclusive<i32> = 6000..=1_800_000;
+/// An empty group waits this long after each new member, so that members which start together need one rebalance.
+const FIRST_DELAY_MS: i64 = 1000;
+const MEMBERS_MAX: usize = 10_000;
+const PROTOCOLS_MAX: usize = 32;
+/// The limit for the JSON of all members. The stored group is one message.
+const BYTES_MAX: usize = 4_000_000;
+
+/// A group. Its JSON is the stored form, so the names of the fields must not change.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Group {
+    name: String,
+    state: State,
+    generation: i32,
+    protocol_type: String,
+    protocol: String,
+    leader: String,
+    members: BTreeMap<String, Member>,
+    #[serde(skip)]
+    pub notes: Notes,
+    /// The driver must store the group before it sends a reply, and then clears this flag.
+    #[serde(skip)]
+    pub is_unsaved: bool,
+    /// Grows whenever a waiting request may get another reply.
+    #[serde(skip)]
+    pub version: u64,
+    /// The ids that new members have been told to join with, and the times at which they expire.
+    #[serde(skip)]
+    offered: BTreeMap<String, i64>,
+    /// The earliest and the latest end of the current phase of a rebalance.
+    #[serde(skip)]
+    not_before_ms: i64,
+    #[serde(skip)]
+    deadline_ms: i64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Member {
+    profile: Profile,
+    assignment: Blob,
+    #[serde(skip)]
+    heard_ms: i64,
+    /// It has joined the rebalance that is being prepared.
+    #[serde(skip)]
+    has_joined: bool,
+    /// The stored size without the assignment.
+    #[serde(skip)]
+    bytes: usize,
+}
+
+fn stored_bytes(id: &str, profile: &Profile) -> usize {
+    encode(&(id, profile)).len() + 32
+}
+
+fn base64_bytes(blob: &Blob) -> usize {
+    blob.0.len().div_ceil(3) * 4
+}
+
+fn metadata<'p>(profile: &'p Profile, protocol: &str) -> Option<&'p Blob> {
+    profile.protocols.iter().find(|it| it.0 == protocol).map(|it| &it.1)
+}
+
+impl Group {
+    pub fn new(name: String) -> Self {
+        Self { name, is_unsaved: true, ..Self::default() }
+    }
+
+    /// Continues a stored group. Each member gets a full session timeout.
+    pub fn restore(stored: &[u8], now_ms: i64) -> serde_json::Result<Self> {
+        let mut group: Self = serde_json::from_slice(stored)?;
+        for (id, member) in &mut group.members {
+            (member.heard_ms, member.bytes) = (now_ms, stored_bytes(id, &member.profile));
+        }
+        if !matches!(group.state, State::Empty | State::Stable) {
+            group.enter(State::PreparingRebalance, now_ms);
+        }
+        Ok(group)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub fn handle(&mut self, request: &Request, now_ms: i64) -> Result<Reply, Error> {
+        match request {
+            Request::Join(join) => self.join(join, now_ms),
+            Request::Sync { sender, assignments } => self.sync(sender, assignments, now_ms),
+            Request::Heartbeat(sender) => {
+                self.hear(sender, State::PreparingRebalance, now_ms).map(|()| Reply::Done)
+            }
+            Request::Leave(senders) => Ok(Reply::Left(self.leave(senders, now_ms))),
+            Request::Commit { sender, notes } => {
+                // Tools, and consumers that assign partitions themselves, have no generation.
+                if sender.generation >= 0 || !self.is_empty() {
+                    self.hear(sender, State::CompletingRebalance, now_ms)?;
+                }
+                notes.iter().try_for_each(|it| self.notes.set(it)).map(|()| Reply::Done)
+            }
+            Request::Notes => Ok(Reply::Notes(self.notes.all.values().cloned().collect())),
+            Request::Describe => Ok(Reply::Described(self.describe(true))),
+        }
+    }
+
+    /// Removes silent members, and ends a phase of a rebalance that is due.
+    pub fn tick(&mut self, now_ms: i64) {
+        self.offered.retain(|_, expiry_ms| now_ms < *expiry_ms);
+        let (count, is_late) = (self.members.len(), now_ms >= self.deadline_ms);
+        self.members.retain(|id, it| {
+            let is_awaited = match self.state {
+                // A static member keeps its place until its session ends.
+                State::PreparingRebalance => !it.has_joined && it.profile.instance.is_none(),
+                State::CompletingRebalance => *id == self.leader,
+                State::Empty | State::Stable => false,
+            };
+            now_ms - it.heard_ms < i64::from(it.profile.session_ms) && !(is_late && is_awaited)
+        });
+        if self.members.len() < count {
+            self.rebalance(now_ms);
+        }
+        self.complete_join(now_ms);
+    }
+
+    /// Removes all members.
+    pub fn evict(&mut self, now_ms: i64) {
+        if !std::mem::take(&mut self.members).is_empty() {
+            self.rebalance(now_ms);
+        }
+    }
+
+    pub fn describe(&self, with_members: bool) -> Description {
+        let member = |(id, Member { profile, assignment, .. }): (&String, &Member)| {
+            let preferred = profile.protocols.first().map(|it| &it.1);
+            MemberDescription {
+                id: id.clone(),
+                instance: profile.instance.clone(),
+                client: profile.client.clone(),
+                host: profile.host.clone(),
+                metadata: metadata(profile, &self.protocol)
+                    .or(preferred)
+                    .cloned()
+                    .unwrap_or_default(),
+                assignment: assignment.clone(),
+            }
+        };
+        Description {
+            name: self.name.clone(),
+            state: self.state,
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            members: self.members.iter().take_while(|_| with_members).map(member).collect(),
+        }
+    }
+
+    fn join(&mut self, join: &Join, now_ms: i64) -> Result<Reply, Error> {
+        let (profile, is_new) = (&join.profile, join.member.is_empty());
+        let id = if is_new { &join.new_id } else { &join.member };
+        if !is_new && (profile.instance.is_some() || self.offered.remove(id).is_none()) {
+            self.member(id, profile.instance.as_deref())?;
+        }
+        // A static member that has restarted takes the place of its earlier id.
+        let replaced = self.holder(profile.instance.as_deref().filter(|_| is_new)).cloned();
+        let (old_id, bytes) = (replaced.as_ref().unwrap_or(id), stored_bytes(id, profile));
+        let old = self.members.get(old_id).map(|it| &it.profile);
+        if is_new || old != Some(profile) || join.protocol_type != self.protocol_type {
+            self.admit(join, old_id, bytes)?;
+        }
+        if is_new && join.confirms_id && profile.instance.is_none() {
+            self.offered.insert(id.clone(), now_ms + i64::from(profile.session_ms));
+            return Err(Error::MemberIdRequired(id.clone()));
+        }
+        let continues = old.is_some_and(|old| self.continues(join, old));
+        if old.is_none() && (self.is_empty() || now_ms < self.not_before_ms) {
+            self.not_before_ms = now_ms + FIRST_DELAY_MS;
+        }
+        let old = self.members.remove(old_id).unwrap_or_default();
+        let member = Member { profile: profile.clone(), heard_ms: now_ms, bytes, ..old };
+        self.members.insert(id.clone(), member);
+        self.protocol_type.clone_from(&join.protocol_type);
+        if !continues {
+            self.rebalance(now_ms);
+            self.member(id, None)?.has_joined = true;
+            self.complete_join(now_ms);
+        }
+        // The reply still names a replaced leader, so that the member computes no assignment that would be ignored.
+        let reply = match self.state {
+            State::PreparingRebalance => {
+                Reply::Waiting { member: id.clone(), generation: self.generation }
+            }
+            _ => Reply::Joined { member: id.clone(), group: self.describe(self.leader == *id) },
+        };
+        if let Some(replaced) = replaced {
+            (self.is_unsaved, self.version) = (true, self.version + 1);
+            if self.leader == replaced {
+                self.leader.clone_from(id);
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Checks a join against the limits, and against all members but `old_id`.
+    fn admit(
+        &self,
+        Join { profile, protocol_type, .. }: &Join,
+        old_id: &str,
+        bytes: usize,
+    ) -> Result<(), Error> {
+        if !SESSION_MS.contains(&profile.session_ms) {
+            return Err(Error::InvalidSessionTimeout);
+        }
+        let others = || self.members.iter().filter(|it| it.0 != old_id).map(|it| it.1);
+        let is_shared = |name: &str| others().all(|it| metadata(&it.profile, name).is_some());
+        if protocol_type.is_empty()
+            || !self.is_empty() && *protocol_type != self.protocol_type
+            || profile.protocols.len() > PROTOCOLS_MAX
+            || !profile.protocols.iter().any(|it| is_shared(&it.0))
+        {
+            return Err(Error::InconsistentProtocol);
+        }
+        let assigned = self.members.values().map(|it| base64_bytes(&it.assignment));
+        let total: usize = others().map(|it| it.bytes).chain(assigned).sum();
+        if others().count() + self.offered.len() >= MEMBERS_MAX || total + bytes > BYTES_MAX {
+            return Err(Error::GroupTooLarge);
+        }
+        Ok(())
+    }
+
+    /// Whether the join of a known member is answered with the current generation.
+    fn continues(&self, join: &Join, old: &Profile) -> bool {
+        if join.member.is_empty() {
+            // The metadata of a restarted consumer differs anyway, because it no longer lists owned partitions.
+            let is_consumer = self.protocol_type == consumer::PROTOCOL_TYPE;
+            let topics = |profile| {
+                metadata(profile, &self.protocol)
+                    .map(|it| consumer::topics(&it.0).filter(|_| is_consumer))
+            };
+            return self.state == State::Stable && topics(old) == topics(&join.profile);
+        }
+        let has_waited = join.waited_in.is_some_and(|it| it < self.generation);
+        old.protocols == join.profile.protocols
+            && match self.state {
+                State::CompletingRebalance => true,
+                // The leader joins again when it sees new partitions.
+                State::Stable => has_waited || join.member != self.leader,
+                State::Empty | State::PreparingRebalance => false,
+            }
+    }
+
+    fn sync(
+        &mut self,
+        sender: &Sender,
+        assignments: &[(String, Blob)],
+        now_ms: i64,
+    ) -> Result<Reply, Error> {
+        self.hear(sender, State::PreparingRebalance, now_ms)?;
+        if self.state == State::CompletingRebalance {
+            if sender.member != self.leader {
+                return Ok(Reply::Waiting {
+                    member: sender.member.clone(),
+                    generation: self.generation,
+                });
+            }
+            let assigned = assignments.iter().map(|it| base64_bytes(&it.1));
+            if self.members.values().map(|it| it.bytes).chain(assigned).sum::<usize>() > BYTES_MAX {
+                return Err(Error::GroupTooLarge);
+            }
+            let mut assignments: BTreeMap<_, _> = assignments.iter().cloned().collect();
+            for (id, member) in &mut self.members {
+                member.assignment = assignments.remove(id).unwrap_or_default();
+            }
+            self.enter(State::Stable, now_ms);
+        }
+        let assignment = self.member(&sender.member, None)?.assignment.clone();
+        Ok(Reply::Synced { assignment, group: self.describe(false) })
+    }
+
+    fn leave(&mut self, senders: &[Sender], now_ms: i64) -> Vec<Result<(), Error>> {
+        let count = self.members.len();
+        let holder =
+            |(id, it): (&String, &Member)| Some((it.profile.instance.clone()?, id.clone()));
+        let holders: BTreeMap<_, _> = self.members.iter().filter_map(holder).collect();
+        let leave = |Sender { member, instance, .. }: &Sender| {
+            let id = instance
+                .as_ref()
+                .map_or(Some(member), |it| holders.get(it))
+                .ok_or(Error::UnknownMember)?;
+            // A tool names only the instance.
+            if id != member && !member.is_empty() {
+                return Err(Error::FencedInstance);
+            }
+            let was_known = self.members.remove(id).is_some() || self.offered.remove(id).is_some();
+            was_known.then_some(()).ok_or(Error::UnknownMember)
+        };
+        let results = senders.iter().map(leave).collect();
+        if self.members.len() < count {
+            self.rebalance(now_ms);
+            self.complete_join(now_ms);
+        }
+        results
+    }
+
+    /// Renews the session of a member of the current generation. The request is refused in the state `refused_in`.
+    fn hear(&mut self, sender: &Sender, refused_in: State, now_ms: i64) -> Result<(), Error> {
+        let generation = self.generation;
+        let member = self.member(&sender.member, sender.instance.as_deref())?;
+        if sender.generation != generation {
+            return Err(Error::IllegalGeneration);
+        }
+        member.heard_ms = now_ms;
+        if self.state == refused_in { Err(Error::RebalanceInProgress) } else { Ok(()) }
+    }
+
+    fn member(&mut self, id: &str, instance: Option<&str>) -> Result<&mut Member, Error> {
+        let own = self.members.get(id).and_then(|it| it.profile.instance.as_deref());
+        if instance.is_some() && own != instance {
+            return Err(self
+                .holder(instance)
+                .map_or(Error::UnknownMember, |_| Error::FencedInstance));
+        }
+        self.members.get_mut(id).ok_or(Error::UnknownMember)
+    }
+
+    /// The id of the member that has an instance id.
+    fn holder(&self, instance: Option<&str>) -> Option<&String> {
+        let instance = Some(instance?);
+        self.members.iter().find(|it| it.1.profile.instance.as_deref() == instance).map(|it| it.0)
+    }
+
+    fn rebalance(&mut self, now_ms: i64) {
+        if self.is_empty() {
+            (self.protocol, self.leader) = Default::default();
+            self.enter(State::Empty, now_ms);
+        } else if self.state != State::PreparingRebalance {
+            self.enter(State::PreparingRebalance, now_ms);
+        }
+    }
+
+    /// Begins the next generation if no member is awaited any longer.
+    fn complete_join(&mut self, now_ms: i64) {
+        let is_late = now_ms >= self.deadline_ms;
+        let is_ready = |it: &Member| it.has_joined || is_late && it.profile.instance.is_some();
+        if self.state != State::PreparingRebalance
+            || now_ms < self.not_before_ms && !is_late
+            || !self.members.values().all(is_ready)
+        {
+            return;
+        }
+        let joined = self.members.iter().filter(|it| it.1.has_joined);
+        let Some((id, leader)) = joined.min_by_key(|it| *it.0 != self.leader) else { return };
+        // Each member votes for its first protocol among those that all members have.
+        let profiles = || self.members.values().map(|it| &it.profile);
+        let mut shared: Vec<&String> = leader.profile.protocols.iter().map(|it| &it.0).collect();
+        shared.retain(|name| profiles().all(|it| metadata(it, name).is_some()));
+        let votes =
+            profiles().filter_map(|it| it.protocols.iter().find(|it| shared.contains(&&it.0)));
+        let votes: Vec<&String> = votes.map(|it| &it.0).collect();
+        let winner = shared
+            .into_iter()
+            .rev()
+            .max_by_key(|name| votes.iter().filter(|it| *it == name).count());
+        (self.protocol, self.leader) = (winner.cloned().unwrap_or_default(), id.clone());
+        self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.enter(State::CompletingRebalance, now_ms);
+    }
+
+    fn enter(&mut self, state: State, now_ms: i64) {
+        let timeout_ms = self.members.values().map(|it| it.profile.rebalance_ms).max();
+        self.deadline_ms = now_ms + i64::from(timeout_ms.unwrap_or(0));
+        self.members.values_mut().for_each(|it| it.has_joined = false);
+        self.is_unsaved |= matches!(state, State::Empty | State::Stable);
+        (self.state, self.version) = (state, self.version + 1);
+    }
+}

@@ -1,0 +1,190 @@
+//! The requests that proxies send to the coordinator, and its responses. They travel as JSON.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// The longest time for which the coordinator holds a request. It is well below the shortest session timeout.
+pub const POLL_MS: u64 = 2000;
+
+/// The body of a request. The body of its response is a `Result<Reply, Error>`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Call {
+    /// Lists a page of the groups whose stored names follow this one.
+    List { after: String },
+    /// A request for the group with this Kafka name.
+    Group(String, Box<Request>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    Join(Join),
+    /// Only the leader sends assignments, by member id.
+    Sync {
+        sender: Sender,
+        assignments: Vec<(String, Blob)>,
+    },
+    Heartbeat(Sender),
+    Leave(Vec<Sender>),
+    /// Checks that the sender may commit, and stores the notes. An empty text removes a note.
+    Commit {
+        sender: Sender,
+        notes: Vec<Note>,
+    },
+    Notes,
+    Describe,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sender {
+    pub member: String,
+    /// The `group.instance.id` of a static member.
+    pub instance: Option<String>,
+    pub generation: i32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Join {
+    /// It is empty for a new member, which gets `new_id`.
+    pub member: String,
+    pub new_id: String,
+    /// The client understands [`Error::MemberIdRequired`].
+    pub confirms_id: bool,
+    pub protocol_type: String,
+    pub profile: Profile,
+    /// The request repeats a join that had to wait in this generation.
+    pub waited_in: Option<i32>,
+}
+
+/// The data with which a member joins.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Profile {
+    pub instance: Option<String>,
+    pub client: String,
+    pub host: String,
+    pub session_ms: i32,
+    pub rebalance_ms: i32,
+    /// The name and the metadata of each protocol, in the order of preference.
+    pub protocols: Vec<(String, Blob)>,
+}
+
+/// The metadata text of a committed offset.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    /// The stored name.
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    pub text: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    Done,
+    /// See [`Request::repeats_after`].
+    Waiting {
+        member: String,
+        generation: i32,
+    },
+    /// Only the leader gets the members of the group.
+    Joined {
+        member: String,
+        group: Description,
+    },
+    Synced {
+        assignment: Blob,
+        group: Description,
+    },
+    Left(Vec<Result<(), Error>>),
+    Notes(Vec<Note>),
+    Described(Description),
+    /// The page is empty after the last group.
+    Listed(Vec<Description>),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    pub name: String,
+    pub state: State,
+    pub generation: i32,
+    pub protocol_type: String,
+    pub protocol: String,
+    pub leader: String,
+    pub members: Vec<MemberDescription>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberDescription {
+    pub id: String,
+    pub instance: Option<String>,
+    pub client: String,
+    pub host: String,
+    pub metadata: Blob,
+    pub assignment: Blob,
+}
+
+/// The variants have the names that Kafka's tools show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    #[default]
+    Empty,
+    /// The group waits for its members to join again.
+    PreparingRebalance,
+    /// The group waits for the leader's assignment.
+    CompletingRebalance,
+    Stable,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Error {
+    UnknownGroup,
+    UnknownMember,
+    /// The client must join again with this id.
+    MemberIdRequired(String),
+    /// Another member has taken over the instance id.
+    FencedInstance,
+    IllegalGeneration,
+    RebalanceInProgress,
+    InconsistentProtocol,
+    InvalidSessionTimeout,
+    GroupTooLarge,
+    NotesTooLarge,
+    /// An operator has paused the group.
+    Paused,
+}
+
+impl Request {
+    /// Returns whether the request must be sent again after this reply, and prepares it for that.
+    pub fn repeats_after(&mut self, reply: &Result<Reply, Error>) -> bool {
+        let Ok(Reply::Waiting { member, generation }) = reply else { return false };
+        if let Self::Join(join) = self {
+            (join.member, join.waited_in) = (member.clone(), Some(*generation));
+        }
+        true
+    }
+}
+
+/// Bytes that only clients interpret. Their JSON form is Base64.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Blob(pub Vec<u8>);
+
+impl Serialize for Blob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        STANDARD
+            .decode(String::deserialize(deserializer)?)
+            .map(Self)
+            .map_err(serde::de::Error::custom)
+    }
+}
+
+/// The JSON form of one of this crate's types.
+pub fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the keys of all maps are text")
+}

@@ -1,0 +1,210 @@
+//! Coordinates Kafka groups while this master has the writable topic `KAFKA_COORDINATOR`. The crate `coordinator` has
+//! the rules.
+
+mod report;
+mod stored;
+pub(crate) mod table;
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::{Call, Error, Group, POLL_MS, Reply, Request};
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::kafka::{self, COORDINATOR_TOPIC};
+use protocol::perm;
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
+use remoting::outbox::Outbox;
+use tokio::sync::watch;
+use tracing::{debug, info, warn};
+
+use crate::access::requests::takes_super;
+use crate::answer::{Context, committed, later, until_kept};
+use crate::broker::Broker;
+use crate::error::{defect, invalid};
+use stored::now_ms;
+use table::{Entry, Table};
+
+/// How often timeouts are checked and changes are reported.
+const PERIOD: Duration = Duration::from_millis(250);
+/// The number of groups in one page of a listing.
+const PAGE_GROUPS: usize = 200;
+
+/// Code 300162.
+pub(crate) fn serve(context: &Context<'_>, out: &mut Outbox) {
+    let allowed = takes_super(context, "only a super user can act for a Kafka group");
+    let call =
+        allowed.and_then(|()| serde_json::from_slice(&context.request.body).map_err(invalid));
+    let broker = context.broker.clone();
+    later(&Context { to: context.to.polling(), ..*context }, out, async move {
+        let reply = match call? {
+            Call::List { after } => {
+                Ok(with_table(&broker, |table| Ok(list(&broker, table, after)))?)
+            }
+            Call::Group(name, request) => answer(&broker, &name, request).await?,
+        };
+        Ok(Command::reply(&Empty {}).with_body(coordinator::encode(&reply)))
+    });
+}
+
+fn list(broker: &Broker, table: &Table, after: String) -> Reply {
+    let rest = table.range((Bound::Excluded(after), Bound::Unbounded));
+    let existing = rest.filter(|(name, _)| broker.state.groups.get(name).is_some());
+    Reply::Listed(existing.take(PAGE_GROUPS).map(|(_, it)| it.group.describe(false)).collect())
+}
+
+async fn answer(
+    broker: &Broker,
+    name: &str,
+    mut request: Box<Request>,
+) -> Result<Result<Reply, Error>, Refusal> {
+    let mut time_up = std::pin::pin!(tokio::time::sleep(Duration::from_millis(POLL_MS)));
+    loop {
+        let Step { reply, changes, awaited_end } = step(broker, name, &request)?;
+        if let Some(committed) = awaited_end.and_then(|end| committed(broker, end, false)) {
+            until_kept(committed, true).await?;
+        }
+        let Some(mut changes) = changes.filter(|_| request.repeats_after(&reply)) else {
+            return Ok(reply);
+        };
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = &mut time_up => return Ok(reply),
+        }
+    }
+}
+
+struct Step {
+    reply: Result<Reply, Error>,
+    changes: Option<watch::Receiver<u64>>,
+    /// The reply waits until the log is committed up to here, so that a failover cannot contradict it.
+    awaited_end: Option<u64>,
+}
+
+fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal> {
+    let (key, creates) =
+        (kafka::stored_group(name), matches!(request, Request::Join(_) | Request::Commit { .. }));
+    let config = if creates { Some(broker.group(&key)?) } else { broker.state.groups.get(&key) };
+    let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
+    with_table(broker, |table| {
+        match (request, config) {
+            (Request::Describe, None) => return plain(Err(Error::UnknownGroup)),
+            (Request::Join(_), Some(it)) if !it.consume_enable => return plain(Err(Error::Paused)),
+            _ => {}
+        }
+        let new = || Entry { group: Group::new(name.to_owned()), ..Entry::default() };
+        if !creates && !table.contains_key(&key) {
+            return plain(new().group.handle(request, 0));
+        }
+        let entry = table.entry(key.clone()).or_insert_with(new);
+        let (reply, before) = (entry.group.handle(request, now_ms(broker)), entry.end);
+        stored::save(broker, &key, entry)?;
+        if let Ok(Reply::Synced { group, .. }) = &reply
+            && entry.end > before
+        {
+            info!(group = key, generation = group.generation, "a Kafka group has rebalanced");
+        }
+        let waits = entry.end > before || matches!(reply, Ok(Reply::Synced { .. }));
+        Ok(Step {
+            reply,
+            changes: Some(entry.version.subscribe()),
+            awaited_end: waits.then_some(entry.end),
+        })
+    })
+}
+
+/// Identifies the current life of the coordinator's topic. A retirement makes it read-only before its last copy.
+fn term(broker: &Broker) -> Option<Arc<()>> {
+    let topic = broker.state.topics.made(COORDINATOR_TOPIC)?;
+    let serves =
+        topic.is_compacted && perm::may_write(topic.config.perm) && !broker.shutdown.is_cancelled();
+    serves.then(|| topic.life.clone())
+}
+
+fn with_table<T>(
+    broker: &Broker,
+    work: impl FnOnce(&mut Table) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    match (&mut *broker.kafka_groups.lock(), term(broker)) {
+        (_, None) => Err(Refusal::new(
+            ReplyCode::NotLeaderForQueue,
+            "this broker does not coordinate Kafka groups",
+        )),
+        (None, _) => Err(Refusal::new(
+            ReplyCode::SystemBusy,
+            "the broker is loading the Kafka groups; try again",
+        )),
+        (Some(table), _) => work(table),
+    }
+}
+
+/// Does the background work of a master, until its role ends.
+pub(crate) async fn run(broker: Arc<Broker>) {
+    let mut changes = broker.state.topic_changes.subscribe();
+    let work = async {
+        loop {
+            if let Some(life) = term(&broker) {
+                let reports = async {
+                    loop {
+                        tokio::time::sleep(PERIOD).await;
+                        report::round(&broker).await;
+                    }
+                };
+                tokio::select! {
+                    () = coordinate(&broker, life) => *broker.kafka_groups.lock() = None,
+                    () = reports => {}
+                }
+            } else if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    broker.shutdown.run_until_cancelled(work).await;
+    *broker.kafka_groups.lock() = None;
+}
+
+async fn coordinate(broker: &Arc<Broker>, life: Arc<()>) {
+    let mut has_failed = false;
+    while term(broker).is_some_and(|it| Arc::ptr_eq(&it, &life)) {
+        let shared = broker.clone();
+        let outcome = spawn_blocking(move || tick(&shared)).await.unwrap_or_else(|_| Err(defect()));
+        if !std::mem::replace(&mut has_failed, outcome.is_err())
+            && let Err(error) = outcome
+        {
+            warn!(%error, "cannot coordinate Kafka groups");
+        }
+        tokio::time::sleep(PERIOD).await;
+    }
+}
+
+/// Loads the groups if necessary, applies their timeouts, and follows their settings. It blocks.
+fn tick(broker: &Broker) -> Result<(), Refusal> {
+    if broker.kafka_groups.lock().is_none() {
+        let table = stored::load(broker)?;
+        debug!(groups = table.as_ref().map(Table::len), "loading the Kafka groups");
+        *broker.kafka_groups.lock() = table;
+        return Ok(());
+    }
+    with_table(broker, |table| {
+        let (now_ms, mut outcome) = (now_ms(broker), Ok(()));
+        table.retain(|name, entry| {
+            match broker.state.groups.get(name) {
+                None if entry.group.is_empty() && entry.reported == entry.group.version => {
+                    return stored::delete(broker, name, &entry.group).is_err();
+                }
+                // A Fetch names no group, so members stop reading only if they lose their partitions.
+                config if config.as_ref().is_none_or(|it| !it.consume_enable) => {
+                    entry.group.evict(now_ms)
+                }
+                _ => entry.group.tick(now_ms),
+            }
+            if let Err(error) = stored::save(broker, name, entry) {
+                outcome = Err(error);
+            }
+            true
+        });
+        outcome
+    })
+}

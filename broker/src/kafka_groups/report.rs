@@ -1,0 +1,91 @@
+//! Tells every broker group the members of Kafka groups, as proxies do for gRPC consumers. Figures, resets and
+//! retirements then count them.
+
+use coordinator::{Description, consumer};
+use futures_util::future::join_all;
+use protocol::body::{Connection, ConsumeType, ConsumerConnection, SubscriptionData};
+use protocol::frame::Command;
+use protocol::header::client::ReportGrpcConsumers;
+use protocol::json::{self, Dialect};
+use protocol::kafka;
+use protocol::language::version;
+use protocol::request::Request as _;
+use remoting::clock;
+use tracing::debug;
+
+use super::stored::now_ms;
+use crate::broker::Broker;
+use crate::moved::peers;
+use crate::state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, Report};
+
+/// An unchanged report is repeated after this time, for masters that are new.
+const REPEAT_MS: i64 = 5000;
+
+pub(super) async fn round(broker: &Broker) {
+    let (now_ms, mut due) = (now_ms(broker), Vec::new());
+    for (name, it) in broker.kafka_groups.lock().iter_mut().flatten() {
+        if it.reported != it.group.version || !it.group.is_empty() && now_ms >= it.report_due_ms {
+            (it.reported, it.report_due_ms) = (it.group.version, now_ms + REPEAT_MS);
+            due.push((name.clone(), it.group.describe(true)));
+        }
+    }
+    let mut requests = Vec::new();
+    for (name, group) in due {
+        let (members, header) =
+            (members(broker, group), ReportGrpcConsumers { consumer_group: name.clone() });
+        let body = json::write(&members, Dialect::Standard);
+        let report = Report { members, bytes: body.len(), received_ms: clock::now_ms() };
+        broker.grpc_consumers.replace(COORDINATOR, name, report);
+        let mut request =
+            Command::request(ReportGrpcConsumers::CODE.to_wire(), &header).with_body(body);
+        request.fields = request.fields.with(FROM_COORDINATOR, "true");
+        requests.push(request);
+    }
+    let (config, mut others) =
+        (broker.config.load_full(), broker.state.scaling.known_groups().groups);
+    others
+        .retain(|name, it| *name != config.name && it.cluster == config.cluster && !it.has_left());
+    join_all(others.into_keys().map(|other| send(broker, other, &requests))).await;
+}
+
+async fn send(broker: &Broker, other: String, requests: &[Command<'static>]) {
+    for request in requests {
+        if let Err(error) = peers::call(broker, &other, request.clone()).await {
+            debug!(other, %error, "cannot report the members of Kafka groups");
+            return;
+        }
+    }
+}
+
+fn members(broker: &Broker, group: Description) -> ConsumerConnection {
+    let stored = |name: &str| {
+        let (usual, of_bus) = (kafka::stored_topic(name), name.replace('.', "|"));
+        let exists = |topic: &str| broker.state.topics.made(topic).is_some();
+        if exists(&of_bus) && !exists(&usual) { of_bus } else { usual }
+    };
+    let is_consumer = group.protocol_type == consumer::PROTOCOL_TYPE;
+    let mut all = ConsumerConnection { consume_type: ConsumeType::Actively, ..Default::default() };
+    for member in group.members {
+        let topics = consumer::topics(&member.metadata.0).filter(|_| is_consumer);
+        for topic in topics.into_iter().flatten().map(stored) {
+            let data = SubscriptionData {
+                topic: topic.clone(),
+                sub_string: "*".to_owned(),
+                ..Default::default()
+            };
+            all.subscription_table.insert(topic, data);
+        }
+        let assigned = consumer::partitions(&member.assignment.0).filter(|_| is_consumer);
+        all.connection_set.push(Connection {
+            client_addr: member.host,
+            client_id: member.id,
+            kafka_partitions: Some(
+                assigned.into_iter().flatten().map(|it| (stored(it.0), it.1)).collect(),
+            ),
+            // RocketMQ's tools know no other value for such a client.
+            language: "OTHER".to_owned(),
+            version: version::OURS,
+        });
+    }
+    all
+}

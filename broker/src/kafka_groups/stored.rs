@@ -1,0 +1,104 @@
+//! The groups in the coordinator's topic: the key `group/GROUP` has a group, and `note/GROUP/TOPIC/PARTITION` a note.
+
+use coordinator::{Group, Note, encode};
+use protocol::kafka::COORDINATOR_TOPIC;
+use protocol::properties::{self, name::KEYS};
+use protocol::record::Record;
+use protocol::reply::Refusal;
+use remoting::clock;
+use store::{Access, Batch, NewMessage};
+
+use super::table::{Entry, Table};
+use crate::broker::Broker;
+use crate::consume::readable::Readable;
+use crate::error::{not_pushed, unreadable};
+use crate::state::compaction::LIMITS;
+
+/// The limit of one append, which has room for a group with all its notes.
+const BATCH_BYTES_MAX: usize = 32 << 20;
+
+/// Reads all groups. Returns `None` while the replicas have not confirmed the last of them. It blocks.
+pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
+    let queue = broker.queue(COORDINATOR_TOPIC, 0)?;
+    if broker.store.max_offset(queue) < broker.store.next_offset(queue) {
+        return Ok(None);
+    }
+    let (mut table, mut notes, mut next) = (Table::new(), Vec::new(), 0);
+    loop {
+        let read = Readable::new(broker, queue).read(next, LIMITS, Access::Blocking, store::All);
+        let read = read.map_err(unreadable)?;
+        // A deleted or damaged group is left out. Its members join again, and its offsets are elsewhere.
+        for (record, _) in read.records().filter_map(|it| Record::decode(it.1).ok()) {
+            let mut key =
+                properties::get_str(record.properties, KEYS).unwrap_or_default().split('/');
+            let (kind, name) = (key.next(), key.next().unwrap_or_default().to_owned());
+            if kind == Some("group")
+                && let Ok(group) = Group::restore(record.body, now_ms(broker))
+            {
+                table.insert(name, Entry { group, ..Entry::default() });
+            } else if kind == Some("note")
+                && let Ok(note) = serde_json::from_slice::<Note>(record.body)
+            {
+                notes.push((name, note));
+            }
+        }
+        if read.next_offset >= read.max_offset {
+            break;
+        }
+        next = read.next_offset;
+    }
+    for (name, note) in notes {
+        if let Some(Entry { group, .. }) = table.get_mut(&name)
+            && group.notes.set(&note).is_ok()
+        {
+            group.notes.unsaved.clear();
+        }
+    }
+    Ok(Some(table))
+}
+
+/// The time of groups. Sessions must not end because the system clock is set.
+pub(super) fn now_ms(broker: &Broker) -> i64 {
+    broker.running().as_millis() as i64
+}
+
+/// Appends the changes of a group, and wakes its waiting requests. After an error, the next call tries again.
+pub(super) fn save(broker: &Broker, name: &str, entry: &mut Entry) -> Result<(), Refusal> {
+    let Entry { group, version, end, .. } = entry;
+    if group.is_unsaved || !group.notes.unsaved.is_empty() {
+        let note = |key| (key, group.notes.all.get(key).map(encode).unwrap_or_default());
+        let notes = group.notes.unsaved.iter().map(note).collect();
+        *end = append(broker, name, group.is_unsaved.then(|| encode(group)), notes)?;
+        (group.is_unsaved, group.notes.unsaved) = Default::default();
+    }
+    version.send_if_modified(|it| std::mem::replace(it, group.version) != group.version);
+    Ok(())
+}
+
+pub(super) fn delete(broker: &Broker, name: &str, group: &Group) -> Result<(), Refusal> {
+    let notes = group.notes.all.keys().chain(&group.notes.unsaved).map(|key| (key, Vec::new()));
+    append(broker, name, Some(Vec::new()), notes.collect()).map(drop)
+}
+
+fn append(
+    broker: &Broker,
+    name: &str,
+    group: Option<Vec<u8>>,
+    notes: Vec<(&String, Vec<u8>)>,
+) -> Result<u64, Refusal> {
+    let (queue, mut batch) =
+        (broker.queue(COORDINATOR_TOPIC, 0)?, Batch::with_limit(BATCH_BYTES_MAX));
+    let notes = notes.into_iter().map(|(key, body)| (format!("note/{name}/{key}"), body));
+    for (key, body) in group.map(|it| (format!("group/{name}"), it)).into_iter().chain(notes) {
+        let (keys, plain) = (
+            properties::encode([(KEYS, &*key)]),
+            NewMessage::plain(broker.store_host, clock::now_ms(), &body),
+        );
+        broker
+            .store
+            .push(&mut batch, queue, &NewMessage { properties: &[&keys], ..plain })
+            .map_err(not_pushed)?;
+    }
+    // Consumers must be able to join while the disk is full.
+    Ok(broker.append_own(&mut batch)?.end)
+}

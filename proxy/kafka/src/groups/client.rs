@@ -1,0 +1,113 @@
+//! Finds the broker that coordinates groups, and sends requests to it.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use auth::{Action, Kind};
+use backend::{Backend, Failed};
+use coordinator::{Call, Error, POLL_MS, Reply, Request};
+use kafka_protocol::ResponseError;
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::topic::CreateTopic;
+use protocol::internal;
+use protocol::kafka::{COORDINATOR_TOPIC, stored_group};
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+use tracing::debug;
+use worker::topics;
+
+use crate::context::Context;
+use crate::error::Refusal;
+
+const NAME_BYTES_MAX: usize = 1024;
+/// The coordinator may also wait for its replicas.
+const TIMEOUT: Duration = Duration::from_millis(POLL_MS + 5000);
+/// How often, and after which pause, a request is repeated while the coordinator loads its groups.
+const LOAD_RETRIES: (usize, Duration) = (20, Duration::from_millis(50));
+
+/// Checks the name of a group and the permission for one of `actions`. Returns the stored name.
+pub(super) async fn permit(context: &Context, group: &str, actions: &'static [Action]) -> Result<String, Refusal> {
+    let stored = stored_group(group);
+    if !(1..=NAME_BYTES_MAX).contains(&group.len()) || stored.starts_with('%') || internal::is_group(&stored) {
+        let message = format!("group.id must have 1 to {NAME_BYTES_MAX} bytes, and must not begin with a dot or name a system group");
+        return Err(Refusal::new(ResponseError::InvalidGroupId, message));
+    }
+    context.authorize(Kind::Group, &stored, actions).await?;
+    Ok(stored)
+}
+
+/// Sends a request for a group until the reply is final.
+pub(super) async fn ask(context: &Context, group: &str, mut request: Request) -> Result<Reply, Refusal> {
+    loop {
+        let reply = call(context, &Call::Group(group.to_owned(), Box::new(request.clone()))).await?;
+        if !request.repeats_after(&reply) {
+            return reply.map_err(refusal);
+        }
+    }
+}
+
+pub(super) async fn call(context: &Context, call: &Call) -> Result<Result<Reply, Error>, Refusal> {
+    let backend = &context.server.backend;
+    match Box::pin(send(backend, call)).await {
+        Ok(reply) => serde_json::from_slice(&reply.body).map_err(unavailable),
+        // The broker creates no groups automatically.
+        Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
+            Err(Refusal::new(ResponseError::GroupAuthorizationFailed, failed.to_string()))
+        }
+        Err(failed) => {
+            backend.refresh_route(COORDINATOR_TOPIC).await;
+            Err(unavailable(failed))
+        }
+    }
+}
+
+async fn send(backend: &Backend, call: &Call) -> Result<Command<'static>, Failed> {
+    let (broker, mut retries) = (find(backend).await?, 0..LOAD_RETRIES.0);
+    loop {
+        let command = Command::request(RequestCode::Coordinate.to_wire(), &Empty {}).with_body(coordinator::encode(call));
+        let reply = backend.poll(&broker, command, TIMEOUT).await?;
+        if reply.code != ReplyCode::SystemBusy.to_wire() || retries.next().is_none() {
+            return remoting::pool::successful(reply);
+        }
+        tokio::time::sleep(LOAD_RETRIES.1).await;
+    }
+}
+
+/// The coordinator's broker group. While that group is down, the others refuse to create its compacted topic.
+async fn find(backend: &Backend) -> Result<String, Failed> {
+    if let Some(route) = backend.route(COORDINATOR_TOPIC).await? {
+        return Ok(route.readable_first().next().ok_or_else(topics::no_broker)?.broker.clone());
+    }
+    let brokers = backend.own_brokers().await?;
+    let drained = topics::drained(backend, &brokers).await;
+    let broker = brokers.iter().min_by_key(|it| (drained.contains(it), *it)).ok_or_else(topics::no_broker)?;
+    // A broker that cannot coordinate does not know the second attribute, and refuses the topic.
+    let attributes = Some("+cleanup.policy=COMPACTION,+compaction.lag.ms=0".to_owned());
+    topics::create_on(backend, broker, &CreateTopic { attributes, ..CreateTopic::plain(COORDINATOR_TOPIC, 1) }).await?;
+    backend.refresh_route(COORDINATOR_TOPIC).await;
+    Ok(broker.clone())
+}
+
+/// The error after which a client repeats its request and remains a member.
+pub(super) fn unavailable(reason: impl Display) -> Refusal {
+    debug!(%reason, "a request of a Kafka group has failed");
+    Refusal::new(ResponseError::CoordinatorNotAvailable, reason.to_string())
+}
+
+pub(super) fn refusal(error: Error) -> Refusal {
+    let code = match error {
+        Error::UnknownGroup => ResponseError::GroupIdNotFound,
+        Error::UnknownMember => ResponseError::UnknownMemberId,
+        Error::MemberIdRequired(_) => ResponseError::MemberIdRequired,
+        Error::FencedInstance => ResponseError::FencedInstanceId,
+        Error::IllegalGeneration => ResponseError::IllegalGeneration,
+        Error::RebalanceInProgress => ResponseError::RebalanceInProgress,
+        Error::InconsistentProtocol => ResponseError::InconsistentGroupProtocol,
+        Error::InvalidSessionTimeout => ResponseError::InvalidSessionTimeout,
+        Error::GroupTooLarge => ResponseError::GroupMaxSizeReached,
+        Error::NotesTooLarge => ResponseError::InvalidCommitOffsetSize,
+        Error::Paused => ResponseError::CoordinatorLoadInProgress,
+    };
+    Refusal::new(code, code.to_string())
+}

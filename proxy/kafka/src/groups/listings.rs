@@ -1,0 +1,128 @@
+//! ListGroups, DescribeGroups and DeleteGroups.
+
+use std::collections::BTreeSet;
+
+use auth::Action;
+use coordinator::{Call, Description, MemberDescription, Reply, Request, State};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::{DeleteGroupsResponse, DescribeGroupsResponse, ListGroupsResponse};
+use kafka_wire::Reader;
+use protocol::kafka::stored_group;
+
+use super::client::{ask, call, permit, unavailable};
+use crate::context::{Context, Decode};
+use crate::error::{Refusal, text};
+
+pub(super) const READ: &[Action] = &[Action::Sub, Action::Get];
+
+/// The states to list, in lower case. An empty set selects all.
+pub(crate) struct States(BTreeSet<String>);
+pub(crate) struct Names(Vec<String>);
+
+impl Decode for States {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let states = if version >= 4 { reader.array(Reader::string)? } else { Vec::new() };
+        Ok(Self(states.iter().map(|it| it.to_lowercase()).collect()))
+    }
+}
+
+impl Decode for Names {
+    fn decode(reader: &mut Reader, _version: i16) -> kafka_wire::Result<Self> {
+        // A repeated name must not multiply the size of the response.
+        let (mut names, mut seen) = (reader.array(Reader::string)?, BTreeSet::new());
+        names.retain(|it| seen.insert(it.clone()));
+        Ok(Self(names))
+    }
+}
+
+pub(crate) async fn list(context: &Context, States(states): States) -> ListGroupsResponse {
+    let (mut response, mut after) = (ListGroupsResponse::default(), String::new());
+    loop {
+        let page = match call(context, &Call::List { after }).await {
+            Ok(Ok(Reply::Listed(page))) => page,
+            failed => return ListGroupsResponse::default().with_error_code(context.code(&failed)),
+        };
+        let Some(last) = page.last() else { return response };
+        after = stored_group(&last.name);
+        for Description { name, state, protocol_type, .. } in page {
+            let state = format!("{state:?}");
+            // Clients ask every node, and join the answers.
+            if context.coordinates(&name)
+                && (states.is_empty() || states.contains(&state.to_lowercase()))
+                && permit(context, &name, READ).await.is_ok()
+            {
+                let listed = ListedGroup::default().with_group_id(text(name).into());
+                response.groups.push(listed.with_protocol_type(text(protocol_type)).with_group_state(text(state)));
+            }
+        }
+    }
+}
+
+pub(super) async fn description(context: &Context, group: &str, actions: &'static [Action]) -> Result<Description, Refusal> {
+    permit(context, group, actions).await?;
+    match ask(context, group, Request::Describe).await? {
+        Reply::Described(description) => Ok(description),
+        _ => Err(unavailable("the coordinator has sent an unexpected reply")),
+    }
+}
+
+pub(crate) async fn describe(context: &Context, Names(names): Names) -> DescribeGroupsResponse {
+    let mut response = DescribeGroupsResponse::default();
+    for name in names {
+        let described = match description(context, &name, READ).await {
+            Ok(group) => described(group),
+            Err(it) if it.code == ResponseError::GroupIdNotFound => DescribedGroup::default().with_group_state(text("Dead")),
+            failed => DescribedGroup::default().with_error_code(context.code(&failed)),
+        };
+        response.groups.push(described.with_group_id(text(name).into()));
+    }
+    response
+}
+
+fn described(group: Description) -> DescribedGroup {
+    let member = |it: MemberDescription| {
+        let assignment = if group.state == State::Stable { it.assignment.0 } else { Vec::new() };
+        DescribedGroupMember::default()
+            .with_member_id(text(it.id))
+            .with_group_instance_id(it.instance.map(text))
+            .with_client_id(text(it.client))
+            .with_client_host(text(format!("/{}", it.host)))
+            .with_member_metadata(it.metadata.0.into())
+            .with_member_assignment(assignment.into())
+    };
+    DescribedGroup::default()
+        .with_group_state(text(format!("{:?}", group.state)))
+        .with_protocol_type(text(group.protocol_type))
+        .with_protocol_data(text(group.protocol))
+        .with_members(group.members.into_iter().map(member).collect())
+}
+
+pub(crate) async fn delete(context: &Context, Names(names): Names) -> DeleteGroupsResponse {
+    let mut response = DeleteGroupsResponse::default();
+    for name in names {
+        let result = Box::pin(delete_one(context, &name)).await;
+        context.audit("DeleteGroups", &format!("group={}", stored_group(&name)), &result);
+        let row = DeletableGroupResult::default().with_group_id(text(name).into());
+        response.results.push(row.with_error_code(context.code(&result)));
+    }
+    response
+}
+
+/// Deletes a group on the brokers. The coordinator then forgets it.
+async fn delete_one(context: &Context, group: &str) -> Result<(), Refusal> {
+    let (admin, stored) = (&context.server.admin, stored_group(group));
+    let members = description(context, group, &[Action::Delete]).await?.members;
+    let connected = admin.group_members(&stored).await.map_err(unavailable)?;
+    // Brokers may still list a Kafka member that has just left.
+    if !members.is_empty() || connected.iter().any(|it| it.language != "KAFKA") {
+        return Err(Refusal::new(ResponseError::NonEmptyGroup, "the group has members"));
+    }
+    let plan = admin.plan_delete_group(&stored).await.map_err(unavailable)?;
+    if let Some(hazard) = plan.hazards.first() {
+        return Err(unavailable(format_args!("the deletion would {}", hazard.summary().effect)));
+    }
+    plan.apply().await.into_result().map_err(unavailable)
+}

@@ -1,0 +1,129 @@
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
+
+use auth::Action;
+use coordinator::{Blob, Join, MemberDescription, Profile, Reply, Request, Sender};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
+use kafka_protocol::messages::leave_group_response::MemberResponse;
+use kafka_protocol::messages::{HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse};
+use kafka_wire::Reader;
+
+use super::client::{ask, permit, refusal};
+use crate::context::{Context, Decode};
+use crate::error::{Refusal, text};
+
+/// A member id begins with at most this much of the instance id or the client id.
+const PREFIX_CHARS_MAX: usize = 200;
+
+pub(crate) struct JoinGroup(String, Join);
+pub(crate) struct SyncGroup(String, Request);
+pub(crate) struct Heartbeat(String, Sender);
+pub(crate) struct LeaveGroup(String, Vec<Sender>);
+
+impl Decode for JoinGroup {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let (group, session_ms) = (reader.string()?, reader.i32()?);
+        let rebalance_ms = if version >= 1 { reader.i32()? } else { -1 };
+        let rebalance_ms = if rebalance_ms > 0 { rebalance_ms } else { session_ms };
+        let Sender { member, instance, .. } = identity(reader, version >= 5)?;
+        let (protocol_type, protocols) = (reader.string()?, reader.structs(named_blob)?);
+        let profile = Profile { instance, session_ms, rebalance_ms, protocols, ..Profile::default() };
+        Ok(Self(group, Join { member, confirms_id: version >= 4, protocol_type, profile, ..Join::default() }))
+    }
+}
+
+impl Decode for SyncGroup {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let Heartbeat(group, sender) = Heartbeat::decode(reader, version)?;
+        if version >= 5 {
+            let _protocol_type_and_name = (reader.nullable_string()?, reader.nullable_string()?);
+        }
+        Ok(Self(group, Request::Sync { sender, assignments: reader.structs(named_blob)? }))
+    }
+}
+
+impl Decode for Heartbeat {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self(reader.string()?, sender(reader, version >= 3)?))
+    }
+}
+
+impl Decode for LeaveGroup {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let group = reader.string()?;
+        let members = match version {
+            ..3 => vec![identity(reader, false)?],
+            _ => reader.structs(|it| identity(it, true))?,
+        };
+        Ok(Self(group, members))
+    }
+}
+
+pub(super) fn sender(reader: &mut Reader, has_instance: bool) -> kafka_wire::Result<Sender> {
+    let generation = reader.i32()?;
+    Ok(Sender { generation, ..identity(reader, has_instance)? })
+}
+
+fn identity(reader: &mut Reader, has_instance: bool) -> kafka_wire::Result<Sender> {
+    let member = reader.string()?;
+    let instance = if has_instance { reader.nullable_string()? } else { None };
+    Ok(Sender { member, instance: instance.filter(|it| !it.is_empty()), generation: -1 })
+}
+
+fn named_blob(reader: &mut Reader) -> kafka_wire::Result<(String, Blob)> {
+    Ok((reader.string()?, Blob(reader.blob()?.to_vec())))
+}
+
+async fn as_member(context: &Context, group: &str, request: Request) -> Result<Reply, Refusal> {
+    permit(context, group, &[Action::Sub]).await?;
+    ask(context, group, request).await
+}
+
+pub(crate) async fn join(context: &Context, JoinGroup(group, mut join): JoinGroup) -> JoinGroupResponse {
+    let prefix = join.profile.instance.as_ref().unwrap_or(&context.client_id);
+    join.new_id = format!("{prefix:.PREFIX_CHARS_MAX$}-{:032x}", rand::random::<u128>());
+    (join.profile.client, join.profile.host) = (context.client_id.clone(), context.remote.ip().to_string());
+    let (old_id, new_id) = (join.member.clone(), join.new_id.clone());
+    let reply = as_member(context, &group, Request::Join(join)).await;
+    let response = JoinGroupResponse::default().with_error_code(context.code(&reply));
+    let Ok(Reply::Joined { member, group }) = reply else {
+        let is_offer = response.error_code == ResponseError::MemberIdRequired.code();
+        return response.with_member_id(text(if is_offer { new_id } else { old_id }));
+    };
+    let listed = |it: MemberDescription| {
+        JoinGroupResponseMember::default().with_member_id(text(it.id)).with_group_instance_id(it.instance.map(text)).with_metadata(it.metadata.0.into())
+    };
+    response
+        .with_generation_id(group.generation)
+        .with_protocol_type(Some(text(group.protocol_type)))
+        .with_protocol_name(Some(text(group.protocol)))
+        .with_leader(text(group.leader))
+        .with_member_id(text(member))
+        .with_members(group.members.into_iter().map(listed).collect())
+}
+
+pub(crate) async fn sync(context: &Context, SyncGroup(group, request): SyncGroup) -> SyncGroupResponse {
+    let reply = as_member(context, &group, request).await;
+    let response = SyncGroupResponse::default().with_error_code(context.code(&reply));
+    let Ok(Reply::Synced { assignment, group }) = reply else { return response };
+    response.with_protocol_type(Some(text(group.protocol_type))).with_protocol_name(Some(text(group.protocol))).with_assignment(assignment.0.into())
+}
+
+pub(crate) async fn heartbeat(context: &Context, Heartbeat(group, sender): Heartbeat) -> HeartbeatResponse {
+    let reply = as_member(context, &group, Request::Heartbeat(sender)).await;
+    HeartbeatResponse::default().with_error_code(context.code(&reply))
+}
+
+pub(crate) async fn leave(context: &Context, LeaveGroup(group, members): LeaveGroup) -> LeaveGroupResponse {
+    let reply = as_member(context, &group, Request::Leave(members.clone())).await;
+    let response = LeaveGroupResponse::default().with_error_code(context.code(&reply));
+    let Ok(Reply::Left(results)) = reply else { return response };
+    let mut codes = results.into_iter().map(|it| context.code(&it.map_err(refusal)));
+    if context.version < 3 {
+        return response.with_error_code(codes.next().unwrap_or(0));
+    }
+    let member = |(it, code): (Sender, i16)| {
+        MemberResponse::default().with_member_id(text(it.member)).with_group_instance_id(it.instance.map(text)).with_error_code(code)
+    };
+    response.with_members(members.into_iter().zip(codes).map(member).collect())
+}

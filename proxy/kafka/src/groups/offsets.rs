@@ -1,0 +1,166 @@
+//! OffsetCommit, OffsetFetch and OffsetDelete.
+
+use std::collections::{BTreeSet, HashMap};
+
+use auth::Action;
+use coordinator::{Note, Reply, Request, Sender, consumer};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+use kafka_protocol::messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic};
+use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
+use kafka_wire::Reader;
+use protocol::body::OffsetAction;
+use protocol::kafka::stored_group;
+
+use super::client::{ask, permit};
+use super::listings::{READ, description};
+use super::members::sender;
+use super::queues::{self, RETRY, Slot, Topics, slots};
+use crate::context::{Context, Decode};
+use crate::error::{Refusal, text};
+
+/// The default of Kafka's `offset.metadata.max.bytes`.
+const METADATA_BYTES_MAX: usize = 4096;
+
+pub(crate) struct OffsetCommit(String, Sender, Topics);
+/// Without topics, it asks for all offsets of the group.
+pub(crate) struct OffsetFetch(String, Option<Topics>);
+pub(crate) struct OffsetDelete(String, Topics);
+
+impl Decode for OffsetCommit {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let (group, sender) = (reader.string()?, sender(reader, version >= 7)?);
+        if version <= 4 {
+            let _retention_ms = reader.i64()?;
+        }
+        let slot = |reader: &mut Reader| {
+            let (partition, offset) = (reader.i32()?, reader.i64()?);
+            if version >= 6 {
+                let _leader_epoch = reader.i32()?;
+            }
+            Ok(Slot { offset, metadata: reader.nullable_string()?.unwrap_or_default(), ..Slot::new(partition) })
+        };
+        Ok(Self(group, sender, reader.structs(|it| Ok((it.string()?, it.structs(slot)?)))?))
+    }
+}
+
+impl Decode for OffsetFetch {
+    fn decode(reader: &mut Reader, _version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self(reader.string()?, reader.nullable_structs(partitions)?))
+    }
+}
+
+impl Decode for OffsetDelete {
+    fn decode(reader: &mut Reader, _version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self(reader.string()?, reader.structs(partitions)?))
+    }
+}
+
+fn partitions(reader: &mut Reader) -> kafka_wire::Result<(String, Vec<Slot>)> {
+    Ok((reader.string()?, reader.array(|it| it.i32().map(Slot::new))?))
+}
+
+pub(crate) async fn commit_offsets(context: &Context, OffsetCommit(group, sender, mut topics): OffsetCommit) -> OffsetCommitResponse {
+    let outcome = commit(context, &group, sender, &mut topics).await;
+    let partition = |it: Slot| {
+        let code = context.code(&outcome.clone().and(it.queue));
+        OffsetCommitResponsePartition::default().with_partition_index(it.partition).with_error_code(code)
+    };
+    let topics = topics.into_iter().map(|(name, slots)| {
+        OffsetCommitResponseTopic::default().with_name(text(name).into()).with_partitions(slots.into_iter().map(partition).collect())
+    });
+    OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+async fn commit(context: &Context, group: &str, sender: Sender, topics: &mut Topics) -> Result<(), Refusal> {
+    let stored = permit(context, group, &[Action::Sub]).await?;
+    queues::locate(context, topics, &[Action::Sub]).await;
+    let mut notes = Vec::new();
+    for slot in slots(topics) {
+        if slot.metadata.len() > METADATA_BYTES_MAX {
+            let message = format!("the metadata has more than {METADATA_BYTES_MAX} bytes");
+            slot.queue = Err(Refusal::new(ResponseError::OffsetMetadataTooLarge, message));
+        } else if slot.offset < 0 {
+            slot.queue = Err(Refusal::new(ResponseError::OffsetOutOfRange, "the offset is negative"));
+        } else if let Ok(Some(queue)) = &slot.queue {
+            let (topic, text) = (queue.topic.clone(), std::mem::take(&mut slot.metadata));
+            notes.push(Note { topic, partition: slot.partition, offset: slot.offset, text });
+        }
+    }
+    ask(context, group, Request::Commit { sender, notes }).await?;
+    queues::apply(context, &stored, OffsetAction::Commit, topics).await;
+    Ok(())
+}
+
+pub(crate) async fn fetch_offsets(context: &Context, OffsetFetch(group, topics): OffsetFetch) -> OffsetFetchResponse {
+    let (wants_all, mut topics) = (topics.is_none(), topics.unwrap_or_default());
+    let outcome = fetch(context, &group, wants_all, &mut topics).await;
+    if outcome.is_err() && context.version >= 2 {
+        return OffsetFetchResponse::default().with_error_code(context.code(&outcome));
+    }
+    let partition = |it: Slot| {
+        OffsetFetchResponsePartition::default()
+            .with_partition_index(it.partition)
+            .with_committed_offset(if outcome.is_ok() { it.offset } else { -1 })
+            .with_metadata(Some(text(it.metadata)))
+            .with_error_code(context.code(&outcome.clone().and(it.queue)))
+    };
+    let topics = topics.into_iter().map(|(name, mut slots)| {
+        slots.retain(|it| !wants_all || it.offset >= 0);
+        OffsetFetchResponseTopic::default().with_name(text(name).into()).with_partitions(slots.into_iter().map(partition).collect())
+    });
+    OffsetFetchResponse::default().with_topics(topics.collect())
+}
+
+async fn fetch(context: &Context, group: &str, wants_all: bool, topics: &mut Topics) -> Result<(), Refusal> {
+    let stored = permit(context, group, READ).await?;
+    if wants_all {
+        *topics = Box::pin(queues::consumed(context, &stored, READ)).await?;
+    }
+    queues::locate(context, topics, READ).await;
+    queues::apply(context, &stored, OffsetAction::Read, topics).await;
+    // A note applies only while its offset is the committed one.
+    let mut texts = HashMap::new();
+    if let Reply::Notes(notes) = ask(context, group, Request::Notes).await? {
+        texts.extend(notes.into_iter().map(|it| ((it.topic, it.partition, it.offset), it.text)));
+    }
+    for slot in slots(topics) {
+        match &slot.queue {
+            Ok(Some(queue)) => {
+                slot.metadata = texts.remove(&(queue.topic.clone(), slot.partition, slot.offset)).unwrap_or_default();
+            }
+            // With -1, the consumer would start at its `auto.offset.reset`.
+            Err(refusal) if refusal.code == RETRY => return Err(refusal.clone()),
+            Err(it) if it.code == ResponseError::UnknownTopicOrPartition => slot.queue = Ok(None),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn delete_offsets(context: &Context, OffsetDelete(group, mut topics): OffsetDelete) -> OffsetDeleteResponse {
+    let outcome = delete(context, &group, &mut topics).await;
+    context.audit("OffsetDelete", &format!("group={}", stored_group(&group)), &outcome);
+    let partition = |it: Slot| {
+        OffsetDeleteResponsePartition::default().with_partition_index(it.partition).with_error_code(context.code(&it.queue))
+    };
+    let topics = topics.into_iter().filter(|_| outcome.is_ok()).map(|(name, slots)| {
+        OffsetDeleteResponseTopic::default().with_name(text(name).into()).with_partitions(slots.into_iter().map(partition).collect())
+    });
+    OffsetDeleteResponse::default().with_error_code(context.code(&outcome)).with_topics(topics.collect())
+}
+
+async fn delete(context: &Context, group: &str, topics: &mut Topics) -> Result<(), Refusal> {
+    let (known, mut subscribed) = (description(context, group, &[Action::Delete]).await?, BTreeSet::new());
+    for member in &known.members {
+        let names = consumer::topics(&member.metadata.0).filter(|_| known.protocol_type == consumer::PROTOCOL_TYPE);
+        subscribed.extend(names.ok_or_else(|| Refusal::new(ResponseError::NonEmptyGroup, "the group has members"))?);
+    }
+    queues::locate(context, topics, READ).await;
+    for slot in topics.iter_mut().filter(|it| subscribed.contains(&*it.0)).flat_map(|it| &mut it.1) {
+        slot.queue = Err(Refusal::new(ResponseError::GroupSubscribedToTopic, "members read the topic"));
+    }
+    queues::apply(context, &stored_group(group), OffsetAction::Remove, topics).await;
+    Ok(())
+}

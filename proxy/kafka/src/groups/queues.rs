@@ -1,0 +1,131 @@
+//! Reads, commits and removes a group's offsets on the brokers of their queues.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use auth::Action;
+use backend::Failed;
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult, TopicList};
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::topic::QueryTopicsByConsumer;
+use protocol::json::{self, Dialect};
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+use worker::Queue;
+
+use super::client::unavailable;
+use crate::context::Context;
+use crate::error::Refusal;
+
+/// The error of a partition whose broker cannot answer. Clients repeat offset requests only after errors of a coordinator.
+pub(super) const RETRY: ResponseError = ResponseError::CoordinatorLoadInProgress;
+
+/// The partitions of a request, under the Kafka names of their topics.
+pub(super) type Topics = Vec<(String, Vec<Slot>)>;
+
+/// A partition on its way from the request to the response.
+pub(super) struct Slot {
+    pub(super) partition: i32,
+    /// -1 stands for no offset.
+    pub(super) offset: i64,
+    pub(super) metadata: String,
+    /// The queue, or the error for this partition. A partition whose queue was removed has no offset.
+    pub(super) queue: Result<Option<Queue>, Refusal>,
+}
+
+impl Slot {
+    pub(super) fn new(partition: i32) -> Self {
+        Self { partition, offset: -1, metadata: String::new(), queue: Ok(None) }
+    }
+}
+
+pub(super) fn slots(topics: &mut Topics) -> impl Iterator<Item = &mut Slot> {
+    topics.iter_mut().flat_map(|it| &mut it.1)
+}
+
+fn retry(reason: impl Display) -> Refusal {
+    Refusal { code: RETRY, ..unavailable(reason) }
+}
+
+/// Finds the queue of each partition, and checks the permission for its topic.
+pub(super) async fn locate(context: &Context, topics: &mut Topics, actions: &'static [Action]) {
+    for (name, slots) in topics {
+        let topic = context.topic(name, actions).await;
+        for slot in slots {
+            let queue = topic.clone().and_then(|it| it.queue(slot.partition).cloned());
+            slot.queue = queue.map(Some).or_else(|refusal| match refusal.code {
+                ResponseError::PolicyViolation => Ok(None),
+                ResponseError::InvalidTopicException => Err(Refusal { code: ResponseError::UnknownTopicOrPartition, ..refusal }),
+                ResponseError::UnknownTopicOrPartition | ResponseError::TopicAuthorizationFailed => Err(refusal),
+                _ => Err(retry(refusal.message)),
+            });
+        }
+    }
+}
+
+/// All partitions of the permitted topics in which a group has offsets.
+pub(super) async fn consumed(context: &Context, group: &str, actions: &'static [Action]) -> Result<Topics, Refusal> {
+    let (server, mut names, mut topics) = (&context.server, BTreeSet::new(), Topics::new());
+    if let Some(missing) = server.admin.cluster().missing_groups_if_known().await.pop() {
+        return Err(retry(missing.error));
+    }
+    let request = QueryTopicsByConsumer { group: group.to_owned() };
+    for broker in server.backend.own_brokers().await.map_err(retry)? {
+        let (_, reply) = server.backend.ask(&broker, &request, Vec::new()).await.map_err(retry)?;
+        names.extend(json::read::<TopicList>(&reply.body).map_err(retry)?.topic_list);
+    }
+    for stored in names {
+        let Some(name) = server.topics.kafka_name(&stored) else { continue };
+        match context.topic(&name, actions).await {
+            Ok(it) => topics.push((name, (0..it.partitions.len() as i32).map(Slot::new).collect())),
+            Err(it) if it.code == ResponseError::LeaderNotAvailable => return Err(retry(it.message)),
+            Err(_) => {}
+        }
+    }
+    Ok(topics)
+}
+
+/// Applies an action to each partition that has a queue, and stores the outcome in its slot.
+pub(super) async fn apply(context: &Context, group: &str, action: OffsetAction, topics: &mut Topics) {
+    let mut by_broker = BTreeMap::<String, Vec<(OffsetEntry, &mut Slot)>>::new();
+    for slot in slots(topics) {
+        if let Ok(Some(Queue { topic, broker, id })) = slot.queue.clone() {
+            by_broker.entry(broker).or_default().push((OffsetEntry { topic, queue_id: id, offset: slot.offset }, slot));
+        }
+    }
+    let mut calls = Vec::new();
+    for (broker, entries) in &mut by_broker {
+        for entries in entries.chunks_mut(GroupOffsets::QUEUES_MAX) {
+            let queues = entries.iter().map(|it| it.0.clone()).collect();
+            calls.push(apply_at(context, broker, GroupOffsets { group: group.to_owned(), action, queues }, entries));
+        }
+    }
+    join_all(calls).await;
+}
+
+async fn apply_at(context: &Context, broker: &str, request: GroupOffsets, entries: &mut [(OffsetEntry, &mut Slot)]) {
+    let command = Command::request(RequestCode::GroupOffsets.to_wire(), &Empty {});
+    let reply = context.server.backend.command(broker, command.with_body(json::write(&request, Dialect::Standard))).await;
+    let results = reply.and_then(|it| json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string())));
+    let mut doubted = BTreeSet::new();
+    for (at, (entry, slot)) in entries.iter_mut().enumerate() {
+        slot.queue = Err(match results.as_ref().map(|it| it.get(at)) {
+            Ok(Some(OffsetResult { code: 0, offset })) => {
+                slot.offset = offset.unwrap_or(-1);
+                continue;
+            }
+            Ok(Some(it)) if it.code == ReplyCode::IllegalOperation.to_wire() => {
+                Refusal::new(ResponseError::GroupSubscribedToTopic, "the group pops the topic")
+            }
+            Ok(_) => retry(format_args!("the queue is not on {broker}")),
+            Err(failed) => retry(failed),
+        });
+        doubted.insert(entry.topic.clone());
+    }
+    for topic in doubted {
+        context.server.backend.refresh_route(&topic).await;
+    }
+}
