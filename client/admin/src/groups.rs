@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 
 use protocol::body::SubscriptionGroupConfig;
 use protocol::header::group::DeleteSubscriptionGroup;
-use protocol::language::version;
 use protocol::name;
 use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
@@ -73,6 +72,8 @@ pub struct Member {
     pub version: String,
     /// The subscriptions of the group, each as `topic:expression`.
     pub subscriptions: Vec<String>,
+    /// The assignment of a Kafka member, each partition as `topic:number`.
+    pub partitions: Vec<String>,
 }
 
 /// The settings of a group to create or change. `None` keeps the current value, or selects the default for a new group.
@@ -138,12 +139,20 @@ impl Admin {
         let subscriptions = connection.subscription_table.values();
         let subscriptions: Vec<_> =
             subscriptions.map(|it| format!("{}:{}", it.topic, it.sub_string)).collect();
-        let members = connection.connection_set.into_iter().map(|it| Member {
-            client: it.client_id,
-            address: it.client_addr,
-            language: it.language,
-            version: version::describe(it.version),
-            subscriptions: subscriptions.clone(),
+        let members = connection.connection_set.into_iter().map(|it| {
+            let (language, version) = it.software();
+            let assigned = it.kafka_partitions.iter().flatten();
+            let partitions = assigned
+                .flat_map(|(topic, all)| all.iter().map(move |it| format!("{topic}:{it}")))
+                .collect();
+            Member {
+                client: it.client_id,
+                address: it.client_addr,
+                language,
+                version,
+                subscriptions: subscriptions.clone(),
+                partitions,
+            }
         });
         Ok(members.collect())
     }

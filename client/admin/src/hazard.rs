@@ -52,6 +52,16 @@ pub enum Hazard {
     ReroutedOrderKeys {
         topics: Vec<String>,
     },
+    /// Kafka clients have used these ordinary topics, which have queues on a retiring group.
+    ClosedPartitions {
+        broker: String,
+        topics: Vec<String>,
+    },
+    /// These topics have unlimited retention, and messages on a retiring group.
+    AbandonedRecords {
+        broker: String,
+        topics: Vec<String>,
+    },
     /// No other broker group has these topics.
     StoppedSends {
         broker: String,
@@ -197,6 +207,10 @@ impl Hazard {
             Self::MovedOtherKeys { topics } => ("mayMoveOrderKeys", Warning,
                 format!("change the queues of {}, so that any order keys move to other queues", listed(topics, ", "))),
             Self::ReroutedOrderKeys { topics } => ("reroutesOrderKeys", Warning, keys(topics)),
+            Self::ClosedPartitions { broker, topics } => ("closesPartitions", Confirmation,
+                format!("leave the Kafka partitions on {broker} empty and unwritable in {}; first move their Kafka clients to a static topic, whose partitions can move", listed(topics, ", "))),
+            Self::AbandonedRecords { broker, topics } => ("abandonsRecords", Confirmation,
+                format!("leave messages with unlimited retention behind on {broker}, in {}; first copy them to a topic on another group", listed(topics, ", "))),
             Self::StoppedSends { broker, topics } => ("stopsSends", Warning,
                 format!("make sends fail for the topics that exist only on {broker}: {}", listed(topics, ", "))),
             Self::InternalObject { kind, name, contents } => ("systemObject", Repair,

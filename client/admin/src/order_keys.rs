@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::attributes::MESSAGE_TYPE;
 use protocol::attributes::is_compacted;
+use protocol::attributes::{KAFKA_ID, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::{internal, perm};
 
@@ -61,8 +61,11 @@ pub(crate) fn moved_keys(ordered: Vec<String>, others: Vec<String>) -> Vec<Hazar
     ordered.into_iter().chain(others).collect()
 }
 
+/// Kafka's clients rely on the order of keys in every topic.
 pub(crate) fn is_declared_ordered(topic: &TopicConfig) -> bool {
-    topic.order || topic.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO" || it == "LITE")
+    topic.order
+        || topic.attributes.contains_key(KAFKA_ID) && !topic.is_compacted()
+        || topic.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO" || it == "LITE")
 }
 
 impl Admin {

@@ -183,6 +183,10 @@ impl Admin {
                 skipped.push(master.name);
                 continue;
             }
+            let members = cluster.consumer_connection(group, Some(&master.address)).await;
+            if let Some(reason) = members.ok().and_then(|it| it.reset_obstacle(group, topic)) {
+                return Err(Error::Invalid(reason));
+            }
             let before = committed(cluster, &master.address, group, topic).await?;
             let stats = cluster.topic_stats_at(&master.address, topic).await.unwrap_or_default();
             for (queue, after) in moves {

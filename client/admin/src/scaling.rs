@@ -9,6 +9,7 @@ mod flow_tasks;
 pub(crate) mod flows;
 mod followers;
 pub(crate) mod group;
+mod kafka;
 mod left_behind;
 mod mirror_queues;
 mod mirror_readers;

@@ -212,6 +212,8 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Partial<Setup>, Error> {
         for (name, mut config) in cluster.user_topics(&address, false).await?.topic_config_table {
             // This attribute is the state of a mirror, which sets and removes it.
             config.attributes.remove(protocol::attributes::MIRROR_READ_ONLY);
+            // A topic that is created from the export must get an id of its own.
+            config.attributes.remove(protocol::attributes::KAFKA_ID);
             // Each broker and cluster has an internal topic with its own name.
             if name != broker && !info.cluster_addr_table.contains_key(&name) {
                 export.value.topics.entry(name).or_insert_with(|| Topic::from(&config));

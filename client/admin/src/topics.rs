@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub mod contents;
 mod copies;
+mod partitions;
 pub mod receivers;
 pub(crate) mod review;
 pub mod waiting;
@@ -18,7 +19,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::absent::Object;
-use crate::cluster::{Master, Outcome};
+use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
@@ -57,6 +58,18 @@ pub struct TopicQueue {
     pub end: i64,
     pub messages: i64,
     pub last_stored_ms: Option<i64>,
+    /// The topic's name and the queue's partition for Kafka clients. They are absent until such a client uses the topic.
+    pub kafka_name: Option<String>,
+    pub partition: Option<i32>,
+}
+
+/// Sets the Kafka name and the partitions. They stay absent if the partition table cannot be read.
+pub(crate) async fn add_partitions(cluster: &Cluster, topic: &str, queues: &mut [TopicQueue]) {
+    let Some(table) = Box::pin(partitions::Table::read(cluster, topic)).await else { return };
+    for it in queues {
+        (it.kafka_name, it.partition) =
+            (Some(table.name.clone()), table.partition(&it.broker, it.queue));
+    }
 }
 
 /// A group that consumes a topic.
@@ -115,8 +128,12 @@ impl Admin {
             end: offsets.max_offset,
             messages: message_count(&offsets),
             last_stored_ms: known_time(offsets.last_update_timestamp),
+            kafka_name: None,
+            partition: None,
         });
-        Ok(queues.collect())
+        let mut queues: Vec<_> = queues.collect();
+        add_partitions(&self.cluster, topic, &mut queues).await;
+        Ok(queues)
     }
 
     /// The groups that consume a topic, with their lag.

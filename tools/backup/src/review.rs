@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use protocol::attributes::is_compacted;
+use protocol::attributes::{is_compacted, is_unlimited};
 use protocol::internal::{self, RULES_MARKER_TOPIC};
 use protocol::name::{self, EVENT_RULES_TOPIC};
 use protocol::properties::{self, name as property};
@@ -238,7 +238,10 @@ impl Review {
 /// Whether the messages of a topic are gone with their log files.
 fn expires(name: &str, topic: &Topic) -> bool {
     !name::is_system_topic(name)
-        && topic.config.as_ref().is_some_and(|it| !is_compacted(&it.attributes))
+        && topic
+            .config
+            .as_ref()
+            .is_some_and(|it| !is_compacted(&it.attributes) && !is_unlimited(&it.attributes))
 }
 
 fn add(counts: &mut Counts, name: &str, messages: u64) {

@@ -11,7 +11,6 @@ use protocol::body::{
     SubscriptionGroupConfig,
 };
 use protocol::header::client::GetConsumerRunningInfo;
-use protocol::language::version;
 use protocol::name;
 use protocol::properties::name::SHARDING_KEY;
 use protocol::request::RequestCode;
@@ -262,12 +261,14 @@ async fn members(
         for (queue, state) in assigned.into_iter().flatten() {
             owners.insert(queue, (member.client_id.clone(), first_held(&state)));
         }
+        let (language, version) = member.software();
+        let partitions = member.kafka_partitions.map(|it| it.values().map(Vec::len).sum());
         members.push(GroupMember {
             client: member.client_id,
             address: member.client_addr,
-            language: member.language,
-            version: version::describe(member.version),
-            queues: count,
+            language,
+            version,
+            queues: count.or(partitions),
             subscriptions,
         });
     }

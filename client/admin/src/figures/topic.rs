@@ -151,6 +151,8 @@ pub(super) async fn detail(
             end: offsets.max_offset,
             messages: message_count(offsets),
             last_stored_ms: known_time(offsets.last_update_timestamp),
+            kafka_name: None,
+            partition: None,
         }));
         limited.extend(source.is_limited.then(|| master.name.clone()));
         brokers.push(TopicSettings {
@@ -162,6 +164,11 @@ pub(super) async fn detail(
         });
     }
     queue_list.sort_by(|one, other| (&one.broker, one.queue).cmp(&(&other.broker, other.queue)));
+    if missing.is_empty()
+        && brokers.iter().any(|it| it.attributes.contains_key(protocol::attributes::KAFKA_ID))
+    {
+        crate::topics::add_partitions(cluster, topic, &mut queue_list).await;
+    }
     Ok(TopicDetail { row, retention_ms, brokers, queue_list, group_list, missing, limited })
 }
 

@@ -14,6 +14,7 @@ use protocol::perm;
 
 use super::copy::Mover;
 use super::group::{Group, records};
+use super::kafka;
 use crate::error::Error;
 use crate::hidden::open_transactions;
 
@@ -84,16 +85,21 @@ async fn switch<'t>(
     }
     copy(mover, &ready).await?;
     let mut copies = BTreeMap::new();
-    for topic in &ready {
+    for topic in ready.iter().filter(|it| !kafka::is_used(it)) {
         copies.insert(&topic.topic_name, offsets_of(source, topic).await?);
     }
     set(source, &ready, |_| 0).await?;
     let mut offsets = source.offsets().await?;
-    if copies.keys().any(|topic| offsets.contains_key(*topic)) {
+    if ready.iter().any(|it| offsets.contains_key(&it.topic_name)) {
         tokio::time::sleep(COMMIT_PAUSE).await;
         offsets = source.offsets().await?;
     }
     let mut first_offsets = Vec::new();
+    for topic in ready.iter().filter(|it| kafka::is_used(it)) {
+        for group in offsets.remove(&topic.topic_name).unwrap_or_default().into_keys() {
+            first_offsets.push(kafka::offsets(source, topic, group).await?);
+        }
+    }
     for (topic, queues) in copies {
         for (group, committed) in offsets.remove(topic).unwrap_or_default() {
             let mut offsets = Vec::new();
@@ -116,6 +122,10 @@ async fn switch<'t>(
 async fn copy(mover: &Mover, topics: &[&TopicConfig]) -> Result<(), Error> {
     for topic in topics {
         for queue in (0..topic.read_queue_nums).map(|id| (topic.topic_name.as_str(), id)) {
+            if kafka::is_used(topic) {
+                Box::pin(kafka::copy(mover, queue)).await?;
+                continue;
+            }
             let mut offset = mover.import(queue, Vec::new()).await?.offset;
             while let Some(records) = mover.source.read(queue, "*", &mut offset).await? {
                 mover.import(queue, records).await?;

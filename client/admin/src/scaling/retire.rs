@@ -16,8 +16,8 @@ use super::mirrors::{self, Survey};
 use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
 use super::{
-    Progress, absent, archives, compacted, followers, left_behind, mirror_state, relocations,
-    static_topics,
+    Progress, absent, archives, compacted, followers, kafka, left_behind, mirror_state,
+    relocations, static_topics,
 };
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -107,11 +107,13 @@ impl Admin {
             }),
         };
         let (broker, target) = (broker.to_owned(), target.map_err(Error::Invalid)?.clone());
+        let mut hazards = Vec::new();
         if earlier.is_none() {
             let [from, to] = [&broker, &target].map(|it| Group::of(&cluster, &info, it));
-            Box::pin(mirrors::refuse_users(&info, (&from?, &to?))).await?;
+            let (from, to) = (from?, to?);
+            Box::pin(mirrors::refuse_users(&info, (&from, &to))).await?;
+            hazards = Box::pin(kafka::hazards(&from, &to)).await?;
         }
-        let mut hazards = Vec::new();
         // The start of a retirement and its cancellation change the queues that producers use.
         if options.cancel == earlier.is_some() {
             hazards.extend(self.rerouted_keys(&broker).await);

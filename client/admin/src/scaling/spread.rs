@@ -61,7 +61,10 @@ impl Spread {
                 }
                 // Proxies read the rules from one broker, even if that broker could not compact their topic.
                 if config.is_compacted() || topic == name::EVENT_RULES_TOPIC {
-                    if !flows::is_of_flows(&topic) {
+                    // The state of Kafka producers belongs to the queues of its own group.
+                    if !flows::is_of_flows(&topic)
+                        && !topic.starts_with(protocol::kafka::PRODUCERS_PREFIX)
+                    {
                         it.compacted.insert(topic, config);
                     }
                 } else if !has_topics.contains_key(&topic)

@@ -72,6 +72,8 @@ export function Queues({ topic }: Props) {
   const share = (messages: number) => (total > 0 ? messages / total : null);
   // A queue with more than twice its even share is marked.
   const hot = (messages: number) => total >= 1000 && messages * topic.queueList.length > total * 2;
+  const kafkaName = topic.queueList[0]?.kafkaName;
+  const partition = (it: { partition?: number | null }) => <Name>{`${kafkaName} / ${it.partition ?? "–"}`}</Name>;
   return (
     <LocalList
       label={t.queues}
@@ -82,6 +84,7 @@ export function Queues({ topic }: Props) {
       keys={{ name: (it) => `${it.broker} ${it.queue}`, messages: (it) => it.messages, last: (it) => it.lastStoredMs }}
       columns={[
         { title: t.queue, sort: "name", cell: (it) => <Name>{`${it.broker} / ${it.queue}`}</Name> },
+        ...(kafkaName ? [{ title: "Kafka", cell: partition }] : []),
         { title: t.firstOffset, number: true, optional: true, cell: (it) => count(it.start) },
         { title: t.nextOffset, number: true, cell: (it) => count(it.end) },
         { title: t.messages, sort: "messages", number: true, cell: (it) => count(it.messages) },

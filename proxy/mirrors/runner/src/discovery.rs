@@ -349,6 +349,7 @@ impl Discovery {
             stored.map_err(|message| failure(ProblemKind::Target, message))?;
         }
         let warning = Box::pin(counts::warning(context, &found, &map)).await;
+        let warning = warning.or_else(|| counts::partition_warning(&found, &map));
         warning.map_or(Ok(()), |message| Err(failure(ProblemKind::Warning, message)))
     }
 }

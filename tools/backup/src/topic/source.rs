@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use protocol::attributes::is_compacted;
+use protocol::attributes::{is_compacted, is_unlimited};
 use protocol::body::TopicConfig;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -120,6 +120,28 @@ impl<'a> Source<'a> {
         if self.is_compacted() {
             return self.each_value(see);
         }
+        if !is_unlimited(&self.config.attributes) {
+            return self.each_original(see);
+        }
+        // The messages that have outlived their log files come before the first original of their queue.
+        let (mut firsts, mut kept) = (HashMap::new(), std::collections::BTreeMap::new());
+        self.each_original(&mut |record| {
+            firsts.entry(record.queue_id).or_insert(record.queue_offset);
+            Ok(())
+        })?;
+        self.image.each_record(|piece| self.has_messages(piece), &mut |stored| {
+            if let Some(it) = preserved(stored).filter(|it| self.is_readable(it))
+                && firsts.get(&it.queue_id).is_none_or(|first| it.queue_offset < *first)
+            {
+                kept.insert((it.queue_id, it.queue_offset), position(stored));
+            }
+            Ok(())
+        })?;
+        self.each_at(kept.into_values(), see)?;
+        self.each_original(see)
+    }
+
+    fn each_original(&self, see: Visitor<'_>) -> Result<(), Error> {
         let mut reader = self.image.reader();
         self.image.each_run(&mut |file, run| {
             let is_wanted = *run.topic == *self.config.topic_name
@@ -182,9 +204,13 @@ impl<'a> Source<'a> {
             true => (false, *queue_id, it.offset.cast_unsigned()),
             false => (true, 0, it.position),
         });
+        self.each_at(live.into_iter().map(|(_, newest)| newest.position), see)
+    }
+
+    fn each_at(&self, positions: impl Iterator<Item = u64>, see: Visitor<'_>) -> Result<(), Error> {
         let mut reader = self.image.reader();
-        for (_, newest) in live {
-            let bytes = self.image.log_from(&mut reader, newest.position)?;
+        for position in positions {
+            let bytes = self.image.log_from(&mut reader, position)?;
             let (stored, _) = Record::decode(&bytes).map_err(std::io::Error::other)?;
             see(preserved(&stored).as_ref().unwrap_or(&stored))?;
         }

@@ -7,7 +7,7 @@ use admin::cluster::{Master, body};
 use admin::query::message_count;
 use admin::topics::TopicSpec;
 use admin::topics::receivers::Receivers;
-use protocol::attributes::{MIRROR_READ_ONLY, QUEUE_TYPE};
+use protocol::attributes::{KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER, MIRROR_READ_ONLY, QUEUE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::reply::ReplyCode;
@@ -138,6 +138,12 @@ impl<'a> Target<'a> {
     ) -> Result<(), Error> {
         let (name, mut config) = (&options.target, source.config.clone());
         config.attributes.remove(MIRROR_READ_ONLY);
+        config.attributes.retain(|key, _| key != KAFKA_NAME || *name == source.config.topic_name);
+        if config.attributes.remove(KAFKA_ID).is_some() {
+            self.differences.insert(
+                "Kafka clients see a new topic with other offsets, so offsets that they have stored themselves do not apply".to_owned(),
+            );
+        }
         if let Some(mapping) = &source.state.mapping {
             (config.read_queue_nums, config.write_queue_nums) =
                 (mapping.total_queues, mapping.total_queues);
@@ -159,13 +165,17 @@ impl<'a> Target<'a> {
         if let Some(existing) = existing {
             let layout = |it: &TopicConfig| {
                 (
-                    it.is_compacted().then_some((it.read_queue_nums, it.write_queue_nums)),
+                    it.is_compacted().then_some((
+                        it.read_queue_nums,
+                        it.write_queue_nums,
+                        it.attributes.contains_key(KEY_PARTITIONER),
+                    )),
                     it.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == "BatchCQ"),
                 )
             };
             if layout(existing) != layout(&config) {
                 return Err(Error::Invalid(format!(
-                    "the topic `{name}` differs from that of the backup in cleanup.policy, in queue.type, or in the \
+                    "the topic `{name}` differs from that of the backup in cleanup.policy, in queue.type, in key.partitioner, or in the \
                      number of its compacted queues; delete it, or choose another name with --as"
                 )));
             }

@@ -93,10 +93,7 @@ pub async fn run(
             groups.retain(|it| *all || common.lists(&it.name));
             Ok(dead_letters::with_counts(admin, &groups).await)
         }
-        Command::Show(GroupName { group }) => Ok(Output::table(
-            "name enabled ordered retries broadcast | retryQueues timeoutMinutes attributes",
-            &[admin.group(group).await?],
-        )),
+        Command::Show(GroupName { group }) => show(admin, group).await,
         Command::Lag { name, topic } => Ok(Output::table(
             "topic broker queue consumed end lag behindSeconds | client lastConsumed deletedUnread",
             &admin.group_lag(&name.group, topic.as_deref()).await?,
@@ -117,12 +114,30 @@ pub async fn run(
     common.run(out, execute).await
 }
 
+async fn show(admin: &Admin, group: &str) -> Result<Output, Failure> {
+    let mut row = serde_json::json!(admin.group(group).await?);
+    let mut members = admin.group_members(group).await.unwrap_or_default();
+    members.retain(|it| it.language == "KAFKA");
+    let columns = match members.is_empty() {
+        true => "name enabled ordered retries broadcast | retryQueues timeoutMinutes attributes",
+        false => {
+            "name enabled ordered retries broadcast kafkaMembers | retryQueues timeoutMinutes attributes"
+        }
+    };
+    row["kafkaMembers"] = members.into_iter().map(|it| it.client).collect();
+    Ok(Output::table(columns, &[row]))
+}
+
 async fn members(admin: &Admin, group: &str) -> Result<Output, Failure> {
     let members = admin.group_members(group).await?;
     if members.is_empty() {
         return Err(Failure::NotFound(format!("no member of `{group}` is connected")));
     }
-    Ok(Output::table("client address language version | subscriptions", &members))
+    let columns = match members.iter().any(|it| !it.partitions.is_empty()) {
+        true => "client address language version partitions | subscriptions",
+        false => "client address language version | subscriptions",
+    };
+    Ok(Output::table(columns, &members))
 }
 
 async fn save(common: &Common, plan: GroupPlan, verb: &str) -> Result<Output, Failure> {

@@ -125,10 +125,7 @@ pub async fn run(
             topics.retain(|it| *all || common.lists(&it.name));
             Ok(Output::table("name kind queues access | brokers", &topics))
         }
-        Command::Show(TopicName { topic }) => Ok(Output::table(
-            "broker queue start end messages lastStored",
-            &admin.topic(topic).await?,
-        )),
+        Command::Show(TopicName { topic }) => show(admin, topic).await,
         Command::Groups(TopicName { topic }) => Ok(Output::table(
             "group members lag lastConsumed",
             &admin.topic_consumers(topic).await?,
@@ -151,6 +148,15 @@ pub async fn run(
         Command::Delete(TopicName { topic }) => delete(admin, &common, topic).await,
     };
     common.run(out, execute).await
+}
+
+async fn show(admin: &Admin, topic: &str) -> Result<Output, Failure> {
+    let queues = admin.topic(topic).await?;
+    let columns = match queues.iter().any(|it| it.kafka_name.is_some()) {
+        true => "broker queue start end messages lastStored kafkaName partition",
+        false => "broker queue start end messages lastStored",
+    };
+    Ok(Output::table(columns, &queues))
 }
 
 async fn save(

@@ -199,6 +199,11 @@ impl Found {
         places
     }
 
+    /// Whether Kafka clients have used the topic.
+    pub(super) fn is_of_kafka(&self) -> bool {
+        self.holders.values().any(|it| it.attributes.contains_key(protocol::attributes::KAFKA_ID))
+    }
+
     /// The queues that can receive copies, in the order of producers.
     pub(super) fn writable(&self) -> Vec<Place> {
         self.logical.clone().unwrap_or_else(|| map::places(&self.writable_layout()))

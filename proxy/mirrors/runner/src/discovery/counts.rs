@@ -64,6 +64,18 @@ pub(super) async fn warning(context: &Context, found: &Found, map: &QueueMap) ->
     (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
+/// Each cluster numbers the Kafka partitions of a topic in the order in which it has seen their queues. The numbers are
+/// known to agree only if they are the queue ids at both sites.
+pub(super) fn partition_warning(found: &Found, map: &QueueMap) -> Option<String> {
+    let agrees =
+        (0..).zip(&map.pairs).all(|(number, (from, to))| from.1 == number && to.1 == number);
+    (found.is_of_kafka() && !agrees).then(|| format!(
+        "the Kafka partitions of `{}` may have other numbers at the target; compare `ferromq topic show` at both sites \
+         before you switch its Kafka clients",
+        map.source
+    ))
+}
+
 async fn uncopied(context: &Context, map: &QueueMap, place: &Place) -> worker::Result<i64> {
     let site = &context.source;
     let describe = |failed: Failed| site.describe(&failed);

@@ -62,7 +62,8 @@ pub(super) async fn prepare(
     layout.extend(missing);
     let lacking = more.saturating_sub(map.unused(&map::places(&layout)).len());
     if lacking > 0 {
-        layout = map::grown(topic, &layout, lacking, &allowed(topic, &model, &found, brokers));
+        layout =
+            map::grown(topic, &layout, lacking, &allowed(topic, &model, (source, &found), brokers));
     }
     let unused = map.unused(&map::places(&layout));
     if unused.len() < more {
@@ -79,7 +80,7 @@ pub(super) async fn prepare(
 fn allowed(
     topic: &str,
     model: &TopicConfig,
-    found: &Found,
+    (source, found): (&Found, &Found),
     mut brokers: Vec<String>,
 ) -> Vec<String> {
     // The permission of an existing topic is the operator's choice.
@@ -88,8 +89,8 @@ fn allowed(
     if is_closed {
         return Vec::new();
     }
-    // A compacted topic must be on one broker.
-    if model.is_compacted() {
+    // A compacted topic must be on one broker. There, the queues of a Kafka topic also keep their partition numbers.
+    if model.is_compacted() || source.is_static() && source.is_of_kafka() {
         let rank = |it: &String| {
             (found.holders.contains_key(it), flows::hash(&[topic.as_bytes(), it.as_bytes()]))
         };
@@ -172,6 +173,12 @@ async fn update(
             Err(Failed::Refused { remark, .. }) if remark.contains("MIXED message type") => {
                 let mut others = model.attributes.clone();
                 others.remove(MESSAGE_TYPE);
+                site.ask(broker, &CreateTopic { attributes: changes(&others), ..request }).await?
+            }
+            // RocketMQ and earlier releases do not know these attributes. The others change the contents of the topic.
+            Err(Failed::Refused { remark, .. }) if remark.contains("unsupported key: kafka.") => {
+                let mut others = model.attributes.clone();
+                others.retain(|name, _| !name.starts_with("kafka."));
                 site.ask(broker, &CreateTopic { attributes: changes(&others), ..request }).await?
             }
             outcome => outcome?,

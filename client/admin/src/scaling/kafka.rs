@@ -1,0 +1,152 @@
+//! The topics of Kafka clients in a retirement. These clients keep offsets in their memory and in their own
+//! checkpoints, so a compacted topic moves with its offsets unchanged.
+
+use std::net::SocketAddr;
+
+use protocol::attributes::{KAFKA_ID, KEY_PARTITIONER, is_unlimited};
+use protocol::body::TopicConfig;
+use protocol::body::scaling::{FirstOffsets, ImportCursor};
+use protocol::fields::Fields;
+use protocol::header::offset::QueryConsumerOffset;
+use protocol::header::scaling::ImportRecords;
+use protocol::header::topic::KEEP_OFFSETS;
+use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
+use protocol::record::Record;
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+
+use super::copy::Mover;
+use super::group::Group;
+use crate::cluster::body;
+use crate::error::Error;
+use crate::hazard::Hazard;
+
+const READ_BYTES: u32 = 256 << 10;
+
+pub(super) fn is_used(topic: &TopicConfig) -> bool {
+    [KAFKA_ID, KEY_PARTITIONER].iter().any(|it| topic.attributes.contains_key(*it))
+}
+
+/// The effects of a group's retirement that Kafka clients do not expect. Fails if the target cannot serve them.
+pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard>, Error> {
+    let (all, broker) = (source.topics().await?, || source.name.clone());
+    if all.topic_config_table.values().any(is_used) {
+        let probe = ReadQueues { wait_ms: 0, bytes_max: 0, queues: Vec::new() }.command();
+        let reply = target
+            .cluster
+            .plain(&target.address, RequestCode::ReadQueues, probe.body.to_vec())
+            .await;
+        reply.map_err(|it| it.with_upgrade_advice("receive the topics of Kafka clients"))?;
+    }
+    let (mut closed, mut unlimited) = (Vec::new(), Vec::new());
+    for (topic, config) in all.topic_config_table {
+        if is_unlimited(&config.attributes) {
+            let queues = source.cluster.topic_stats_at(&source.address, &topic).await?.offset_table;
+            unlimited.extend(
+                queues.values().any(|it| it.min_offset < it.max_offset).then(|| topic.clone()),
+            );
+        }
+        if is_used(&config)
+            && !config.is_compacted()
+            && !all.topic_queue_mapping_detail_map.contains_key(&topic)
+        {
+            closed.push(topic);
+        }
+    }
+    let closed =
+        Hazard::if_any(closed, |topics| Hazard::ClosedPartitions { broker: broker(), topics });
+    let unlimited =
+        Hazard::if_any(unlimited, |topics| Hazard::AbandonedRecords { broker: broker(), topics });
+    Ok(closed.into_iter().chain(unlimited).collect())
+}
+
+/// Copies the rest of a compacted queue as Kafka clients read it, which includes recently replaced values.
+pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error> {
+    let Group { cluster, address, name } = &mover.source;
+    let mut cursor = mover.import(queue, Vec::new()).await?;
+    // The first response sets the end, so that a fast producer cannot keep the copy running.
+    let (mut offset, mut end) = (cursor.offset, i64::MAX);
+    while offset < end {
+        let read = QueueRead {
+            topic: queue.0.to_owned(),
+            queue_id: queue.1,
+            offset,
+            bytes_max: READ_BYTES,
+        };
+        let request =
+            ReadQueues { wait_ms: 0, bytes_max: READ_BYTES, queues: vec![read] }.command();
+        let reply = cluster.plain(address, RequestCode::ReadQueues, request.body.to_vec()).await?;
+        let result = QueueResult::decode_all(&reply.body, 1).and_then(|mut it| it.pop());
+        let Some(result) = result.filter(|it| it.code == ReplyCode::Success) else {
+            let reason =
+                format!("it cannot read queue {} of `{}` at offset {offset}", queue.1, queue.0);
+            return Err(Error::BrokerUnavailable { broker: name.clone(), reason });
+        };
+        cursor = import(mover, cursor, result.records.to_vec()).await?;
+        (offset, end) = (result.next_offset, end.min(result.max_offset));
+    }
+    if cursor.offset < end {
+        let filler = filler(&cursor, end - 1)?;
+        import(mover, cursor, filler).await?;
+    }
+    Ok(())
+}
+
+async fn import(
+    mover: &Mover,
+    cursor: ImportCursor,
+    records: Vec<u8>,
+) -> Result<ImportCursor, Error> {
+    let ImportCursor { source, retirement, topic, queue_id, .. } = cursor;
+    let fields = Fields::of(&ImportRecords { source, retirement, topic, queue_id })
+        .with(KEEP_OFFSETS, "true");
+    let Group { cluster, address, .. } = &mover.target;
+    body(&cluster.with_fields(address, RequestCode::ImportRecords, fields, records).await?)
+}
+
+/// A record without key and body, which readers skip. It puts the end of a queue into the log if the last messages of
+/// the queue have expired.
+fn filler(cursor: &ImportCursor, queue_offset: i64) -> Result<Vec<u8>, Error> {
+    let (host, mut bytes) = (SocketAddr::from(([0, 0, 0, 0], 0)), Vec::new());
+    let record = Record {
+        body_crc: 0,
+        queue_id: cursor.queue_id,
+        flag: 0,
+        queue_offset,
+        physical_offset: cursor.position,
+        sys_flag: 0,
+        born_timestamp: cursor.stored_ms,
+        born_host: host,
+        store_timestamp: cursor.stored_ms,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body: &[],
+        topic: &cursor.topic,
+        properties: &[],
+    };
+    record.encode_into(&mut bytes).map_err(|error| Error::Invalid(error.to_string()))?;
+    Ok(bytes)
+}
+
+/// The exact offsets of a group. A queue without one must not get 0, which would override `auto.offset.reset`.
+pub(super) async fn offsets(
+    source: &Group,
+    config: &TopicConfig,
+    group: String,
+) -> Result<FirstOffsets, Error> {
+    let (topic, mut offsets) = (config.topic_name.clone(), Vec::new());
+    for queue_id in 0..config.read_queue_nums {
+        let request = QueryConsumerOffset {
+            consumer_group: group.clone(),
+            topic: topic.clone(),
+            queue_id,
+            set_zero_if_not_found: Some(false),
+        };
+        offsets.push(match source.cluster.ask(&source.address, &request).await {
+            Err(error) if error.is(ReplyCode::QueryNotFound) => FirstOffsets::NONE,
+            reply => reply?.0.offset,
+        });
+    }
+    Ok(FirstOffsets { group, topic, offsets })
+}
