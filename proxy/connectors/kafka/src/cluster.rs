@@ -11,15 +11,14 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use kafka_wire::sasl::Mechanism;
 use parking_lot::Mutex;
 use remoting::clock;
 use tokio::sync::Semaphore;
 
 use crate::connection::{Connection, Security};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, malformed};
 use crate::responses::{Api, Metadata, Node};
-use crate::sasl::Mechanism;
-use crate::wire::malformed;
 
 pub(crate) const CREDENTIALS: &[AuthKind] =
     &[AuthKind::Basic, AuthKind::Certificate, AuthKind::None];

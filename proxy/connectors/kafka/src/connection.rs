@@ -10,13 +10,13 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::{Encodable as _, StrBytes};
+use kafka_wire::sasl::{self, Mechanism, Scram};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::error::{Error, Result};
 use crate::responses::{self, Api, Node};
-use crate::sasl::{self, Mechanism, Scram};
 
 /// The size limit of a response. It is Kafka's default limit for a request.
 const FRAME_BYTES_MAX: usize = 100 << 20;
@@ -101,7 +101,7 @@ impl Connection {
         let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
         let answer = answer.map_err(|error| self.failure(R::KEY, &error))?;
         self.used = clock::instant();
-        responses::read::<R>(answer, version, self.correlation)
+        Ok(responses::read::<R>(answer, version, self.correlation)?)
     }
 
     fn failure(&self, request: ApiKey, error: &std::io::Error) -> Error {

@@ -68,6 +68,22 @@ impl Error {
     }
 }
 
+pub(crate) fn malformed() -> Error {
+    Error::new("the server has sent data that does not follow Kafka's protocol")
+}
+
+impl From<kafka_wire::Error> for Error {
+    fn from(error: kafka_wire::Error) -> Self {
+        match error {
+            kafka_wire::Error::Malformed => malformed(),
+            kafka_wire::Error::OldFormat(_) => {
+                Self::new(format!("{error}; set `start` to a later time"))
+            }
+            _ => Self::new(error),
+        }
+    }
+}
+
 impl From<SinkError> for Error {
     fn from(error: SinkError) -> Self {
         Self::new(error.message)

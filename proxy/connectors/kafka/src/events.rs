@@ -5,9 +5,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use events::event::message::PARTITION_KEY;
 use events::event::{ATTRIBUTE_BYTES_MAX, Event};
+use kafka_wire::batch::{Header, Record};
 use serde_json::{Value, json};
-
-use crate::batch::{Header, Record};
 
 pub(crate) const RECORD_TYPE: &str = "kafka.record";
 /// Is `true` if the record's value is null.

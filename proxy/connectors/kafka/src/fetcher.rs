@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_wire::batch::Batch;
 use parking_lot::Mutex;
 use remoting::clock;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::batch::Batch;
 use crate::cluster::{Cluster, Topic, topic_name};
 use crate::error::{Error, Result};
 use crate::position::Position;

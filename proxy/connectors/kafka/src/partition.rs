@@ -7,13 +7,13 @@ use std::time::Duration;
 use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet};
 use events::event::Event;
 use kafka_protocol::error::ResponseError;
+use kafka_wire::batch::{Batch, Record};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use tokio::sync::watch;
 
-use crate::batch::{Batch, Record};
 use crate::cluster::{Cluster, PAUSES, Topic};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, malformed};
 use crate::events::Origin;
 use crate::fetcher::{Fetcher, Lane};
 use crate::offsets::{self, EARLIEST, LATEST};
@@ -21,7 +21,6 @@ use crate::position::Position;
 use crate::responses::Fetched;
 use crate::serdes::Deserializer;
 use crate::start::{Place, Start};
-use crate::wire::malformed;
 
 /// A partition without records for this long moves to the idle lane.
 const ACTIVE_TIME: Duration = Duration::from_secs(3);
@@ -351,13 +350,13 @@ pub(crate) fn committed_batches(fetched: Fetched, position: &mut Position) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::Codec;
+    use kafka_wire::codec::Codec;
 
     #[test]
     fn a_control_batch_that_decompresses_to_a_large_size_is_refused() {
         for (bytes, is_accepted) in [(6, true), (1 << 20, false)] {
             let marker = Record { value: Some(vec![0; bytes].into()), ..Record::default() };
-            let mut batch = crate::batch::encode(&[marker], Codec::Zstd).unwrap().to_vec();
+            let mut batch = kafka_wire::batch::encode(&[marker], Codec::Zstd).unwrap().to_vec();
             batch[22] |= 0x20;
             let checksum = crc32c::crc32c(&batch[21..]);
             batch[17..21].copy_from_slice(&checksum.to_be_bytes());

@@ -8,14 +8,13 @@ use connector::SinkError;
 use futures_util::future::join_all;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_wire::batch::{self, Record};
+use kafka_wire::codec::Codec;
 use remoting::blocking::spawn_blocking;
 
-use crate::batch::{self, Record};
 use crate::cluster::{Cluster, PAUSES, Topic, topic_name};
-use crate::codec::Codec;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, malformed};
 use crate::responses::Node;
-use crate::wire::malformed;
 
 /// The size of a record batch before compression. It is below Kafka's default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 1_000_000;
@@ -179,8 +178,12 @@ async fn send(
     batches: Vec<Vec<Record>>,
     codec: Codec,
 ) -> Result<Vec<Result<()>>> {
-    let encode =
-        move || batches.iter().map(|it| batch::encode(it, codec)).collect::<Result<Vec<Bytes>>>();
+    let encode = move || {
+        batches
+            .iter()
+            .map(|it| batch::encode(it, codec))
+            .collect::<kafka_wire::Result<Vec<Bytes>>>()
+    };
     let encoded = match codec {
         Codec::None => encode()?,
         _ => spawn_blocking(encode).await.map_err(Error::new)??,

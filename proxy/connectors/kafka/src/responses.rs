@@ -12,9 +12,7 @@ use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
-
-use crate::error::{Error, Result};
-use crate::wire::{Reader, malformed};
+use kafka_wire::{Error, Reader, Result};
 
 /// The limit of a name in DNS. Each partition holds a copy of its leader's address.
 const HOST_BYTES_MAX: usize = 255;
@@ -226,7 +224,7 @@ impl Api for ListOffsetsRequest {
             it.skip(if version >= 4 { 4 } else { 0 })?;
             Ok(Outcome { code, offset, ..Outcome::default() })
         })?
-        .ok_or_else(malformed)
+        .ok_or(Error::Malformed)
     }
 }
 
@@ -255,7 +253,7 @@ impl Api for OffsetFetchRequest {
             Ok(Outcome { offset, message: it.text()?, code: it.i16()? })
         })?;
         match reader.i16()? {
-            0 => outcome.ok_or_else(malformed),
+            0 => outcome.ok_or(Error::Malformed),
             code => Ok(Outcome { code, ..Outcome::default() }),
         }
     }
@@ -268,7 +266,7 @@ impl Api for OffsetCommitRequest {
 
     fn read(reader: &mut Reader, _: i16) -> Result<i16> {
         reader.skip(4)?;
-        only_partition(reader, Reader::i16)?.ok_or_else(malformed)
+        only_partition(reader, Reader::i16)?.ok_or(Error::Malformed)
     }
 }
 
@@ -277,7 +275,7 @@ pub(crate) fn read<R: Api>(frame: Bytes, version: i16, correlation: i32) -> Resu
     let is_flexible = R::header_version(version) >= 2;
     let mut reader = Reader::new(frame, is_flexible);
     if reader.i32()? != correlation {
-        return Err(malformed());
+        return Err(Error::Malformed);
     }
     reader.tags()?;
     R::read(&mut reader, version)
@@ -286,7 +284,7 @@ pub(crate) fn read<R: Api>(frame: Bytes, version: i16, correlation: i32) -> Resu
 fn node(reader: &mut Reader) -> Result<Node> {
     let host = reader.text()?;
     if host.len() > HOST_BYTES_MAX {
-        return Err(Error::new(format!(
+        return Err(Error::Other(format!(
             "a broker announces a host name of {} bytes, and the limit is {HOST_BYTES_MAX}; check its \
              `advertised.listeners`",
             host.len()
@@ -319,6 +317,6 @@ mod tests {
             node(&mut Reader::new(parts.concat().into(), false))
         };
         assert_eq!(announce(255).unwrap().port, 9092);
-        assert!(announce(256).unwrap_err().message.contains("the limit is 255"));
+        assert!(announce(256).unwrap_err().to_string().contains("the limit is 255"));
     }
 }

@@ -13,14 +13,14 @@ use connector::{
     Sink, SinkError, ValueKind,
 };
 use futures_util::future::BoxFuture;
+use kafka_wire::batch::{Header, Record};
+use kafka_wire::codec::Codec;
+use protocol::kafka::partition_of;
 use remoting::clock;
 
-use crate::batch::{Header, Record};
 use crate::cluster::{self, Cluster, Operation, PAUSES, Topic, check_topic};
-use crate::codec::Codec;
 use crate::error::Error;
 use crate::events;
-use crate::partitioner::partition_of;
 use crate::producer::{Queue, produce};
 use crate::registry;
 use crate::serdes::Serializer;

@@ -4,7 +4,7 @@ use bytes::{BufMut as _, Bytes};
 
 use crate::codec::Codec;
 use crate::error::{Error, Result};
-use crate::wire::{Reader, malformed, put_field, put_varint};
+use crate::reader::{Reader, put_field, put_varint};
 
 /// The size limit of one batch after decompression.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
@@ -22,37 +22,46 @@ const LOG_APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 
-pub(crate) type Header = (Bytes, Option<Bytes>);
+pub type Header = (Bytes, Option<Bytes>);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Record {
-    pub(crate) offset: i64,
+pub struct Record {
+    pub offset: i64,
     /// Negative if the record has no time.
-    pub(crate) time_ms: i64,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) value: Option<Bytes>,
-    pub(crate) headers: Vec<Header>,
+    pub time_ms: i64,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<Header>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Batch {
-    pub(crate) base_offset: i64,
+pub struct Batch {
+    pub base_offset: i64,
     /// The offset behind the batch. Compaction keeps it even if it removes the last record.
-    pub(crate) next_offset: i64,
-    pub(crate) leader_epoch: i32,
-    pub(crate) producer: i64,
+    pub next_offset: i64,
+    pub leader_epoch: i32,
+    pub producer: i64,
+    pub producer_epoch: i16,
+    pub base_sequence: i32,
     attributes: i16,
     base_time_ms: i64,
     max_time_ms: i64,
-    count: i32,
+    pub count: i32,
     records: Bytes,
 }
 
 /// The records of a batch that have not been decoded yet.
 #[derive(Debug)]
-pub(crate) struct Records {
+pub struct Records {
     batch: Batch,
     reader: Reader,
+}
+
+impl Records {
+    /// Whether all bytes of the batch have been decoded.
+    pub fn is_exhausted(&self) -> bool {
+        self.reader.is_empty()
+    }
 }
 
 impl Iterator for Records {
@@ -68,7 +77,7 @@ impl Iterator for Records {
 
 impl Record {
     /// An upper bound of the encoded size.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|(name, value)| 10 + name.len() + length(value));
         36 + length(&self.key) + length(&self.value) + headers.sum::<usize>()
@@ -77,38 +86,34 @@ impl Record {
 
 impl Batch {
     /// The size of the first batch, if it is complete. A broker cuts the last batch of a response at the size limit.
-    pub(crate) fn whole_length(bytes: &[u8]) -> Option<usize> {
+    pub fn whole_length(bytes: &[u8]) -> Option<usize> {
         let length = u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?) as usize + PREFIX_BYTES;
         (length <= bytes.len()).then_some(length)
     }
 
     /// Removes the first complete batch from `bytes`, and verifies its checksum.
-    pub(crate) fn split(bytes: &mut Bytes) -> Result<Option<Self>> {
+    pub fn split(bytes: &mut Bytes) -> Result<Option<Self>> {
         let Some(length) = Self::whole_length(bytes) else { return Ok(None) };
         let whole = bytes.split_to(length);
         let mut reader = Reader::new(whole.clone(), false);
         let (base_offset, _length, leader_epoch) = (reader.i64()?, reader.i32()?, reader.i32()?);
         if reader.take(1)?[0] != 2 {
-            return Err(Error::new(format!(
-                "the record at offset {base_offset} has a format from before Kafka 0.11, which is not supported; \
-                 set `start` to a later time"
-            )));
+            return Err(Error::OldFormat(base_offset));
         }
         if reader.i32()? as u32 != crc32c::crc32c(&whole[CHECKED_FROM..]) {
-            return Err(Error::new(format!(
-                "the record batch at offset {base_offset} has a wrong checksum"
-            )));
+            return Err(Error::Checksum(base_offset));
         }
         let (attributes, last_delta) = (reader.i16()?, reader.i32()?);
         let (base_time_ms, max_time_ms, producer) = (reader.i64()?, reader.i64()?, reader.i64()?);
-        reader.skip(6)?;
         Ok(Some(Self {
             base_offset,
             next_offset: base_offset
                 .checked_add(i64::from(last_delta) + 1)
-                .ok_or_else(malformed)?,
+                .ok_or(Error::Malformed)?,
             leader_epoch,
             producer,
+            producer_epoch: reader.i16()?,
+            base_sequence: reader.i32()?,
             attributes,
             base_time_ms,
             max_time_ms,
@@ -117,12 +122,12 @@ impl Batch {
         }))
     }
 
-    pub(crate) fn is_transactional(&self) -> bool {
+    pub fn is_transactional(&self) -> bool {
         self.attributes & TRANSACTIONAL != 0
     }
 
     /// Whether the batch holds the marker that ends a transaction, instead of data.
-    pub(crate) fn is_control(&self) -> bool {
+    pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }
 
@@ -131,30 +136,32 @@ impl Batch {
     }
 
     /// Decompresses the batch. The records are decoded one by one.
-    pub(crate) fn records(self) -> Result<Records> {
+    pub fn records(self) -> Result<Records> {
         self.records_within(DECOMPRESSED_BYTES_MAX)
     }
 
     /// Like [`Self::records`], but returns `None` instead of an error or of work that would block the thread.
-    pub(crate) fn small_records(&self) -> Option<Records> {
+    pub fn small_records(&self) -> Option<Records> {
         if self.is_compressed() && self.records.len() > SMALL_BYTES_MAX / 4 {
             return None;
         }
         self.clone().records_within(SMALL_BYTES_MAX).ok()
     }
 
-    fn records_within(self, bytes_max: usize) -> Result<Records> {
+    /// Like [`Self::records`], with another limit for the decompressed size.
+    pub fn records_within(self, bytes_max: usize) -> Result<Records> {
         let mut bytes = self.records.clone();
         if self.is_compressed() {
             let codec = Codec::ALL.get((self.attributes & CODEC_BITS) as usize);
             let codec = codec.ok_or_else(|| Error::new("it has an unknown compression codec"))?;
-            bytes = codec.decompress(bytes, bytes_max).map_err(Error::new)?;
+            let plain = codec.decompress(bytes, bytes_max);
+            bytes = plain.map_err(|error| error.downcast().unwrap_or_else(Error::new))?;
         }
         Ok(Records { batch: self, reader: Reader::new(bytes, false) })
     }
 
     fn record(&self, reader: &mut Reader) -> Result<Record> {
-        let mut reader = Reader::new(reader.field()?.ok_or_else(malformed)?, false);
+        let mut reader = Reader::new(reader.field()?.ok_or(Error::Malformed)?, false);
         reader.skip(1)?;
         let created_ms = self.base_time_ms.saturating_add(reader.varint()?);
         let time_ms =
@@ -162,7 +169,7 @@ impl Batch {
         let offset = self.base_offset.saturating_add(reader.varint()?);
         let (key, value, count) = (reader.field()?, reader.field()?, reader.varint()?);
         if !(self.base_offset..self.next_offset).contains(&offset) {
-            return Err(malformed());
+            return Err(Error::Malformed);
         }
         if count > HEADERS_MAX {
             return Err(Error::new(format!("a record has more than {HEADERS_MAX} headers")));
@@ -174,44 +181,101 @@ impl Batch {
 }
 
 /// Encodes one or more records as a batch without a producer id. Their offsets are ignored.
-pub(crate) fn encode(records: &[Record], codec: Codec) -> Result<Bytes> {
-    let base_time_ms = records.first().map_or(-1, |record| record.time_ms);
-    let (mut body, mut one) =
-        (Vec::with_capacity(records.iter().map(Record::bytes).sum()), Vec::new());
-    for (index, record) in records.iter().enumerate() {
-        one.clear();
-        one.put_u8(0);
-        put_varint(&mut one, record.time_ms.saturating_sub(base_time_ms));
-        put_varint(&mut one, index as i64);
-        put_field(&mut one, record.key.as_deref());
-        put_field(&mut one, record.value.as_deref());
-        put_varint(&mut one, record.headers.len() as i64);
-        for (name, value) in &record.headers {
-            put_field(&mut one, Some(name));
-            put_field(&mut one, value.as_deref());
-        }
-        put_field(&mut body, Some(&one));
+pub fn encode(records: &[Record], codec: Codec) -> Result<Bytes> {
+    let mut builder = Builder::new(0, records.iter().map(Record::bytes).sum());
+    for (offset, record) in (0..).zip(records) {
+        builder.push(offset, record);
     }
-    let body = codec
-        .compress(body)
-        .map_err(|error| Error::new(format!("cannot compress records: {error}")))?;
-    let mut out = Vec::with_capacity(HEADER_BYTES + body.len());
-    out.put_i64(0);
-    out.put_i32((HEADER_BYTES - PREFIX_BYTES + body.len()) as i32);
-    out.put_i32(-1);
-    out.put_u8(2);
-    out.put_u32(0);
-    out.put_i16(codec as i16);
-    out.put_i32(records.len() as i32 - 1);
-    out.put_i64(base_time_ms);
-    out.put_i64(records.iter().map(|record| record.time_ms).max().unwrap_or(-1));
-    // The producer's id, its epoch and the sequence number are all -1.
-    out.put_bytes(0xff, 14);
-    out.put_i32(records.len() as i32);
-    out.extend_from_slice(&body);
-    let checksum = crc32c::crc32c(&out[CHECKED_FROM..]);
-    out[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_be_bytes());
-    Ok(out.into())
+    builder.finish(records.len() as i64, codec).map(Bytes::from)
+}
+
+/// Encodes a batch without a producer id, record by record.
+#[derive(Debug)]
+pub struct Builder {
+    /// Marks the time as that of the server. Readers then give the latest time to all records of the batch.
+    pub has_append_time: bool,
+    base_offset: i64,
+    /// The first and the latest time.
+    times_ms: Option<(i64, i64)>,
+    count: i32,
+    /// Room for the header, and the records.
+    out: Vec<u8>,
+}
+
+impl Builder {
+    pub fn new(base_offset: i64, capacity: usize) -> Self {
+        let mut out = Vec::with_capacity(HEADER_BYTES + capacity);
+        out.resize(HEADER_BYTES, 0);
+        Self { has_append_time: false, base_offset, times_ms: None, count: 0, out }
+    }
+
+    /// The size before compression.
+    pub fn bytes(&self) -> usize {
+        self.out.len()
+    }
+
+    /// The highest offset at which this batch can end.
+    pub fn end_max(&self) -> i64 {
+        self.base_offset.saturating_add(i32::MAX.into())
+    }
+
+    /// Whether the batch can represent the offset and the time of this record.
+    pub fn accepts(&self, record: &Record) -> bool {
+        record.offset < self.end_max()
+            && (!self.has_append_time || self.times_ms.is_none_or(|it| it.0 == record.time_ms))
+    }
+
+    pub fn push(&mut self, offset: i64, record: &Record) {
+        let (first_ms, latest_ms) = self.times_ms.get_or_insert((record.time_ms, record.time_ms));
+        *latest_ms = record.time_ms.max(*latest_ms);
+        let (time, delta) = (record.time_ms.saturating_sub(*first_ms), offset - self.base_offset);
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let headers = record.headers.iter().flat_map(|it| [Some(&it.0[..]), it.1.as_deref()]);
+        let numbers = [time, delta, record.headers.len() as i64];
+        let fields = headers.clone().chain([key, value]);
+        let fields = fields.map(|it| it.map_or(1, |it| varint_bytes(it.len() as i64) + it.len()));
+        let out = &mut self.out;
+        put_varint(out, 1 + fields.chain(numbers.map(varint_bytes)).sum::<usize>() as i64);
+        out.put_u8(0);
+        put_varint(out, time);
+        put_varint(out, delta);
+        put_field(out, key);
+        put_field(out, value);
+        put_varint(out, record.headers.len() as i64);
+        headers.for_each(|field| put_field(out, field));
+        self.count += 1;
+    }
+
+    /// Ends the batch before `next_offset`, where a reader continues even if the batch has no records.
+    pub fn finish(self, next_offset: i64, codec: Codec) -> Result<Vec<u8>> {
+        let last_delta = next_offset.min(self.end_max()) - self.base_offset - 1;
+        let (mut out, codec) = (self.out, if self.count == 0 { Codec::None } else { codec });
+        if codec != Codec::None {
+            let body = codec.compress(out.split_off(HEADER_BYTES));
+            out.extend(body.map_err(|it| Error::new(format!("cannot compress records: {it}")))?);
+        }
+        let ((first_ms, latest_ms), length) = (self.times_ms.unwrap_or((-1, -1)), out.len());
+        let mut header = &mut out[..HEADER_BYTES];
+        header.put_i64(self.base_offset);
+        header.put_i32((length - PREFIX_BYTES) as i32);
+        header.put_i32(-1);
+        header.put_u8(2);
+        header.put_u32(0);
+        header.put_i16(codec as i16 | if self.has_append_time { LOG_APPEND_TIME } else { 0 });
+        header.put_i32(last_delta as i32);
+        header.put_i64(first_ms);
+        header.put_i64(latest_ms);
+        // The producer's id, its epoch and the sequence number are all -1.
+        header.put_bytes(0xff, 14);
+        header.put_i32(self.count);
+        let checksum = crc32c::crc32c(&out[CHECKED_FROM..]);
+        out[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_be_bytes());
+        Ok(out)
+    }
+}
+
+fn varint_bytes(value: i64) -> usize {
+    (((value << 1) ^ (value >> 63)) as u64 | 1).ilog2() as usize / 7 + 1
 }
 
 #[cfg(test)]

@@ -5,13 +5,15 @@ use std::io::{self, Read, Write as _};
 use bytes::Bytes;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
+use crate::error::Error;
+
 /// The framing of the Java library snappy-java: a magic number and two versions. Other clients write one raw block.
 const XERIAL: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 
 /// The values are those in the attributes of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Codec {
+pub enum Codec {
     None = 0,
     Gzip = 1,
     Snappy = 2,
@@ -20,14 +22,14 @@ pub(crate) enum Codec {
 }
 
 impl Codec {
-    pub(crate) const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
-    pub(crate) const NAMES: &[&str] = &["none", "gzip", "snappy", "lz4", "zstd"];
+    pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+    pub const NAMES: &[&str] = &["none", "gzip", "snappy", "lz4", "zstd"];
 
-    pub(crate) fn named(name: Option<&str>) -> Self {
+    pub fn named(name: Option<&str>) -> Self {
         Self::NAMES.iter().position(|it| Some(*it) == name).map_or(Self::None, |it| Self::ALL[it])
     }
 
-    pub(crate) fn compress(self, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+    pub fn compress(self, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
         match self {
             Self::None => Ok(bytes),
             Self::Gzip => {
@@ -59,7 +61,7 @@ impl Codec {
     }
 
     /// Fails if the result would have more than `limit` bytes.
-    pub(crate) fn decompress(self, bytes: Bytes, limit: usize) -> io::Result<Bytes> {
+    pub fn decompress(self, bytes: Bytes, limit: usize) -> io::Result<Bytes> {
         let out = match self {
             Self::None => return Ok(bytes),
             Self::Gzip => read_within(flate2::bufread::MultiGzDecoder::new(&bytes[..]), limit),
@@ -72,7 +74,7 @@ impl Codec {
 }
 
 fn too_large(limit: usize) -> io::Error {
-    io::Error::other(format!("it has more than {limit} bytes after decompression"))
+    io::Error::other(Error::TooLarge(limit))
 }
 
 fn read_within(decoder: impl Read, limit: usize) -> io::Result<Vec<u8>> {

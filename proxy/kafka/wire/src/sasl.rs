@@ -1,4 +1,4 @@
-//! The SASL mechanisms, and the client's side of SCRAM (RFC 5802), without I/O.
+//! The SASL mechanisms, and the arithmetic of SCRAM (RFC 5802), without I/O.
 
 use std::num::NonZeroU32;
 
@@ -13,21 +13,22 @@ use crate::error::{Error, Result};
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=100_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mechanism {
+pub enum Mechanism {
     Plain,
     ScramSha256,
     ScramSha512,
 }
 
 impl Mechanism {
-    pub(crate) const CHOICES: &[&str] = &["plain", "scram-sha-256", "scram-sha-512"];
+    pub const ALL: [Self; 3] = [Self::Plain, Self::ScramSha256, Self::ScramSha512];
+    pub const CHOICES: &[&str] = &["plain", "scram-sha-256", "scram-sha-512"];
 
-    pub(crate) fn of(choice: Option<&str>) -> Self {
+    pub fn of(choice: Option<&str>) -> Self {
         let is_chosen = |it: &Self| choice.is_some_and(|name| name.eq_ignore_ascii_case(it.name()));
         [Self::ScramSha256, Self::ScramSha512].into_iter().find(is_chosen).unwrap_or(Self::Plain)
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
             Self::ScramSha256 => "SCRAM-SHA-256",
@@ -36,15 +37,54 @@ impl Mechanism {
     }
 }
 
-pub(crate) struct Scram {
-    hmac: hmac::Algorithm,
-    derivation: pbkdf2::Algorithm,
+/// The keys that both sides of SCRAM derive from a password.
+#[derive(Clone)]
+pub struct ScramKeys {
+    client: hmac::Tag,
+    stored: hmac::Key,
+    server: hmac::Key,
+}
+
+impl std::fmt::Debug for ScramKeys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ScramKeys").finish_non_exhaustive()
+    }
+}
+
+impl ScramKeys {
+    /// Like Kafka, this does not normalize the password.
+    pub fn derive(mechanism: Mechanism, password: &str, salt: &[u8], rounds: NonZeroU32) -> Self {
+        let (hmac, derivation) = match mechanism {
+            Mechanism::ScramSha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
+            _ => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
+        };
+        let (hash, key) = (hmac.digest_algorithm(), |bytes: &[u8]| hmac::Key::new(hmac, bytes));
+        let mut salted = vec![0; hash.output_len()];
+        pbkdf2::derive(derivation, rounds, salt, password.as_bytes(), &mut salted);
+        let client = hmac::sign(&key(&salted), b"Client Key");
+        let server = key(hmac::sign(&key(&salted), b"Server Key").as_ref());
+        Self { client, stored: key(digest::digest(hash, client.as_ref()).as_ref()), server }
+    }
+
+    /// The proofs of the client and of the server for an exchange, in Base64.
+    pub fn proofs(&self, transcript: &str) -> (String, String) {
+        let signature = hmac::sign(&self.stored, transcript.as_bytes());
+        let proof: Vec<u8> =
+            self.client.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
+        (BASE64.encode(proof), BASE64.encode(hmac::sign(&self.server, transcript.as_bytes())))
+    }
+}
+
+/// The client's side of an exchange.
+#[derive(Debug)]
+pub struct Scram {
+    mechanism: Mechanism,
     nonce: String,
     /// The first message without its header.
     first: String,
 }
 
-pub(crate) fn nonce() -> Result<String> {
+pub fn nonce() -> Result<String> {
     let mut bytes = [0; 24];
     SystemRandom::new().fill(&mut bytes).map_err(|_| Error::new("cannot get random numbers"))?;
     Ok(BASE64.encode(bytes))
@@ -52,23 +92,17 @@ pub(crate) fn nonce() -> Result<String> {
 
 impl Scram {
     /// Returns `None` if the mechanism is not SCRAM.
-    pub(crate) fn new(mechanism: Mechanism, user: &str, nonce: &str) -> Option<Self> {
-        let (hmac, derivation) = match mechanism {
-            Mechanism::Plain => return None,
-            Mechanism::ScramSha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
-            Mechanism::ScramSha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
-        };
+    pub fn new(mechanism: Mechanism, user: &str, nonce: &str) -> Option<Self> {
         let first = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
-        Some(Self { hmac, derivation, nonce: nonce.to_owned(), first })
+        (mechanism != Mechanism::Plain).then(|| Self { mechanism, nonce: nonce.to_owned(), first })
     }
 
-    pub(crate) fn first_message(&self) -> String {
+    pub fn first_message(&self) -> String {
         format!("n,,{}", self.first)
     }
 
-    /// Returns the final message, and the answer by which the server proves that it knows the password. Like Kafka, this
-    /// does not normalize the password.
-    pub(crate) fn answer(&self, password: &str, challenge: &str) -> Result<(String, String)> {
+    /// Returns the final message, and the answer by which the server proves that it knows the password.
+    pub fn answer(&self, password: &str, challenge: &str) -> Result<(String, String)> {
         let field = |name| challenge.split(',').find_map(|it| it.strip_prefix(name));
         let nonce = field("r=").filter(|nonce| nonce.starts_with(&self.nonce));
         let salt = field("s=").and_then(|salt| BASE64.decode(salt).ok());
@@ -81,19 +115,10 @@ impl Scram {
                 ITERATIONS.end()
             )));
         };
-        let hash = self.hmac.digest_algorithm();
-        let mut salted = vec![0; hash.output_len()];
-        pbkdf2::derive(self.derivation, iterations, &salt, password.as_bytes(), &mut salted);
-        let sign =
-            |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(self.hmac, key), text.as_bytes());
+        let keys = ScramKeys::derive(self.mechanism, password, &salt, iterations);
         let last = format!("c=biws,r={nonce}");
-        let transcript = format!("{},{challenge},{last}", self.first);
-        let key = sign(&salted, "Client Key");
-        let signature = sign(digest::digest(hash, key.as_ref()).as_ref(), &transcript);
-        let proof: Vec<u8> =
-            key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
-        let expected = sign(sign(&salted, "Server Key").as_ref(), &transcript);
-        Ok((format!("{last},p={}", BASE64.encode(proof)), format!("v={}", BASE64.encode(expected))))
+        let (proof, expected) = keys.proofs(&format!("{},{challenge},{last}", self.first));
+        Ok((format!("{last},p={proof}"), format!("v={expected}")))
     }
 }
 

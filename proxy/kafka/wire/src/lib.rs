@@ -1,0 +1,10 @@
+//! The parts of Kafka's protocol that the server and the connector share. This crate does no I/O.
+
+pub mod batch;
+pub mod codec;
+mod error;
+mod reader;
+pub mod sasl;
+
+pub use error::{Error, Result};
+pub use reader::{Reader, put_field, put_varint};
