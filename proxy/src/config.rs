@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::topics::QUEUES;
 use auth::quota::{Quotas, WrongQuota};
 use events::address::{IpNet, parse_network};
 use remoting::http;
@@ -31,6 +32,10 @@ pub struct Config {
     pub cluster: String,
     pub name: String,
     pub listeners: Vec<Listener>,
+    /// The address that Kafka clients get from listeners without their own `advertise`.
+    pub kafka_advertise: Option<String>,
+    /// The number of partitions of a topic that a Kafka client creates without giving one.
+    pub kafka_partitions: i32,
     pub nameservers: Vec<String>,
     pub body_bytes_max: usize,
     pub refuse_empty_bodies: bool,
@@ -126,6 +131,8 @@ impl Default for Config {
             cluster: "DefaultCluster".to_owned(),
             name: remoting::process::host_name(),
             listeners: Vec::new(),
+            kafka_advertise: None,
+            kafka_partitions: 1,
             nameservers: Vec::new(),
             body_bytes_max: 4 * 1024 * 1024,
             refuse_empty_bodies: true,
@@ -259,7 +266,7 @@ impl Config {
         let without_effect = known(&values)?;
         let values = Values(values);
         values.check_unsupported(&access)?;
-        let config = values.config()?;
+        let config = values.with_kafka(values.config()?)?;
         Ok((Config { tls, access, quotas, ..config }, without_effect))
     }
 }
@@ -333,7 +340,7 @@ impl Values {
         Ok(())
     }
 
-    fn config(self) -> Result<Config, ConfigError> {
+    fn config(&self) -> Result<Config, ConfigError> {
         let d = Config::default();
         let nameservers = self.text("namesrvAddr").unwrap_or_default().split(';').map(str::trim);
         let listeners = self.listeners()?;
@@ -402,8 +409,35 @@ impl Values {
             event_key_file: self.text("eventKeyFile").map(PathBuf::from),
             flows: self.flows(&d.flows)?,
             runs_mirrors: self.get("enableMirrors", d.runs_mirrors)?,
-            change_log_level: None,
+            ..Config::default()
         })
+    }
+
+    fn with_kafka(&self, mut config: Config) -> Result<Config, ConfigError> {
+        let refuse =
+            |key, reason: &str| Err(unusable(key, self.text(key).unwrap_or_default(), &reason));
+        config.kafka_partitions = self.get("kafka.partitions", config.kafka_partitions)?;
+        if !QUEUES.contains(&config.kafka_partitions.into()) {
+            return refuse("kafka.partitions", &format!("it must be 1 to {}", QUEUES.end()));
+        }
+        let advertise = self.text("kafka.advertise").map(str::to_owned);
+        let is_address =
+            |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
+        if advertise.as_ref().is_some_and(|it| !it.rsplit_once(':').is_some_and(is_address)) {
+            return refuse("kafka.advertise", "it must have the form host:port");
+        }
+        if self.text("kafka.port").is_none() {
+            return Ok(Config { kafka_advertise: advertise, ..config });
+        }
+        let address = self.get("bindAddress", IpAddr::V4(Ipv4Addr::LOCALHOST))?;
+        let bind = SocketAddr::new(address, self.get("kafka.port", 0)?);
+        config.listeners.push(Listener {
+            name: "kafka".to_owned(),
+            bind,
+            advertise,
+            optional: false,
+        });
+        Ok(config)
     }
 
     fn flows(&self, default: &flow_api::Settings) -> Result<flow_api::Settings, ConfigError> {

@@ -13,6 +13,7 @@ mod gather;
 pub mod grpc;
 pub mod half_messages;
 mod http;
+mod kafka_host;
 mod known_groups;
 pub mod listener;
 pub mod lite;

@@ -1,4 +1,4 @@
-//! Accepts connections, and detects from their first bytes TLS or plaintext, and gRPC, remoting or HTTP.
+//! Accepts connections, and detects from their first bytes TLS or plaintext, and gRPC, remoting, Kafka or HTTP.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -64,7 +64,11 @@ pub struct Listener {
     socket: TcpListener,
     pub address: SocketAddr,
     advertise: Option<Endpoints>,
+    kafka: Option<Kafka>,
 }
+
+/// The server of the Kafka protocol, and the name of a listener in it.
+type Kafka = (Arc<kafka::Server>, Arc<str>);
 
 impl Listener {
     /// Listens on `address`; the error names it.
@@ -76,7 +80,11 @@ impl Listener {
         socket.set_nonblocking(true)?;
         let socket = TcpListener::from_std(socket)?;
         let address = socket.local_addr()?;
-        Ok(Self { socket, address, advertise })
+        Ok(Self { socket, address, advertise, kafka: None })
+    }
+
+    pub(crate) fn with_kafka(self, server: Option<Arc<kafka::Server>>, name: String) -> Self {
+        Self { kafka: server.map(|it| (it, name.into())), ..self }
     }
 
     /// Serves until `shutdown`, then lets what is in flight end.
@@ -89,7 +97,7 @@ impl Listener {
         routes: ClientRoutes,
         shutdown: Shutdown,
     ) {
-        let service = Services::new(&proxy, self.address.ip(), routes);
+        let service = Services::new(&proxy, self.address.ip(), routes, self.kafka);
         let tasks = TaskTracker::new();
         loop {
             let accepted = tokio::select! {
@@ -191,16 +199,7 @@ async fn serve_one(
     }
     service.routes.is_encrypted = matches!(opened.stream, detect::Stream::Tls(_));
     if opened.protocol == Protocol::Remoting {
-        let between = (connection.remote, connection.local);
-        let serving = server::serve_stream(
-            opened.stream,
-            opened.head,
-            between,
-            opened.certified,
-            remoting_service,
-            shutdown,
-        );
-        Box::pin(serving).await;
+        Box::pin(serve_frames(opened, connection, service, remoting_service, shutdown)).await;
         return Ok(());
     }
     let drain_max = remoting_service.proxy.config.drain_max;
@@ -214,6 +213,30 @@ async fn serve_one(
     let service = Services { certified: opened.certified.clone(), ..service };
     let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
     serve_http(stream, Arc::new(connection), service, shutdown, drain_max).await
+}
+
+/// Serves the remoting protocol or Kafka's. The frames of both begin with their length.
+async fn serve_frames(
+    mut opened: detect::Opened,
+    Connection { remote, local, .. }: Connection,
+    Services { kafka, proxy, reading, .. }: Services,
+    remoting: &Arc<RemotingService>,
+    shutdown: Shutdown,
+) {
+    let recognizing = kafka::recognize(&mut opened.stream, &mut opened.head);
+    let Some(is_kafka) = shutdown.run_until_cancelled(recognizing).await else { return };
+    let Some((server, listener)) = kafka.filter(|_| is_kafka) else {
+        let (detect::Opened { stream, head, certified, .. }, between) = (opened, (remote, local));
+        Box::pin(server::serve_stream(stream, head, between, certified, remoting, shutdown)).await;
+        return;
+    };
+    let mut peer = kafka::Peer { remote, local, listener: listener.to_string(), credentials: None };
+    if let Some(user) = &opened.certified {
+        peer.credentials = access::credentials_of(&proxy, user).await;
+    }
+    let (stream, share) = (Watched::new(opened.into_io(), |io| io.stream.tcp()), reading.share());
+    let reserve = Box::new(move |bytes| share.set(bytes).is_ok());
+    kafka::serve(server, stream, peer, reserve, shutdown).await;
 }
 
 async fn serve_http(
@@ -288,12 +311,18 @@ struct Services {
     listener: IpAddr,
     /// Whatever is not gRPC.
     routes: ClientRoutes,
+    kafka: Option<Kafka>,
     /// The user whom the certificate of the connection names.
     certified: Option<Arc<str>>,
 }
 
 impl Services {
-    fn new(proxy: &Arc<Proxy>, listener: IpAddr, routes: ClientRoutes) -> Self {
+    fn new(
+        proxy: &Arc<Proxy>,
+        listener: IpAddr,
+        routes: ClientRoutes,
+        kafka: Option<Kafka>,
+    ) -> Self {
         let limit = proxy.config.request_bytes_max;
         let messaging = |limit| {
             MessagingServiceServer::new(Messaging(proxy.clone()))
@@ -309,6 +338,7 @@ impl Services {
             reflection: Arc::default(),
             listener,
             routes,
+            kafka,
             certified: None,
         }
     }

@@ -42,6 +42,9 @@ pub const FLOWS: &[Metric] = flow_api::METRICS;
 /// The metrics of mirrors.
 pub const MIRRORS: &[Metric] = mirror_api::METRICS;
 
+/// The metrics of the Kafka protocol.
+pub const KAFKA: &[Metric] = kafka::METRICS;
+
 /// The metrics of one proxy.
 #[derive(Clone, Debug)]
 pub struct Metrics {
@@ -50,6 +53,7 @@ pub struct Metrics {
     pub(crate) events: Option<Arc<Bridge>>,
     pub(crate) flows: Option<Arc<flow_api::Flows>>,
     pub(crate) mirrors: Option<Arc<mirror_api::Mirrors>>,
+    pub(crate) kafka: Option<Arc<kafka::Server>>,
 }
 
 impl Metrics {
@@ -77,6 +81,7 @@ impl Metrics {
         page.declare(MIRRORS);
         write(&self.proxy, page);
         self.events.iter().for_each(|events| events.write_metrics(page));
+        self.kafka.iter().for_each(|kafka| kafka.write_metrics(page));
         self.flows.iter().for_each(|flows| flows.write_metrics(page));
         self.mirrors.iter().for_each(|mirrors| mirrors.write_metrics(page));
     }

@@ -29,6 +29,7 @@ use crate::broker_requests::{self, NOTICES_MAX, Notice};
 use crate::config::Config;
 use crate::grpc::query_route::endpoints_of;
 use crate::http::{self, Routes};
+use crate::kafka_host;
 use crate::listener::Listener;
 use crate::metrics::Metrics;
 use crate::proxy::Proxy;
@@ -162,11 +163,12 @@ fn serve(
     }
     let bridge = proxy.config.event_bridge.then(|| bridge_of(&proxy, remote)).transpose()?;
     let events = bridge.map(|bridge| events_of(&proxy, bridge));
-    let metrics = metrics_of(&proxy, events.as_deref());
+    let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
+    let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
     let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
     let routes = Routes::new(&proxy, &health, cluster, events.as_ref(), &catalogs)?;
     let (mut addresses, mut urls) = (Vec::new(), Vec::new());
-    for listener in &proxy.config.listeners {
+    for (index, listener) in proxy.config.listeners.iter().enumerate() {
         let advertise = listener.advertise.as_deref().map(advertised).transpose()?;
         let remoting_service = RemotingService {
             proxy: proxy.clone(),
@@ -180,7 +182,7 @@ fn serve(
                 warn!(%error, "remoting clients are served only on the gRPC port");
                 continue;
             }
-            bound => bound?,
+            bound => bound?.with_kafka(kafka.clone(), kafka_host::listener_name(index, listener)),
         };
         addresses.push(listener.address);
         urls.push(url_of(&proxy.config, &named.unwrap_or_else(|| listener.address.to_string())));
@@ -227,6 +229,17 @@ fn bridge_of(proxy: &Proxy, remote: Option<admin::Admin>) -> anyhow::Result<Arc<
     Ok(proxy.bridge.get_or_init(|| bridge).clone())
 }
 
+/// The Kafka protocol needs nameservers, which a broker in this process may lack.
+fn kafka_of(
+    proxy: &Arc<Proxy>,
+    context: &api::Context,
+    serving: &mut JoinSet<()>,
+) -> Option<Arc<kafka::Server>> {
+    let server = kafka_host::server(proxy, &context.cluster, context.admin.as_ref().ok()?.clone());
+    serving.spawn(server.clone().run(proxy.ending.clone()));
+    Some(server)
+}
+
 fn extensions() -> Vec<Box<dyn rules::Extension>> {
     vec![Box::new(FlowReferences), Box::new(MirrorReferences), Box::<CatalogExtension>::default()]
 }
@@ -245,6 +258,7 @@ fn metrics_of(proxy: &Arc<Proxy>, events: Option<&Events>) -> Metrics {
         events: events.map(|it| it.bridge.clone()),
         flows: events.map(|it| it.flows.clone()),
         mirrors: events.map(|it| it.mirrors.clone()),
+        kafka: None,
     }
 }
 

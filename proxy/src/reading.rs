@@ -67,7 +67,7 @@ impl Reading {
 
 impl Share {
     /// Has so many bytes from here on, if there is room.
-    fn set(&self, bytes: usize) -> Result<(), Status> {
+    pub(crate) fn set(&self, bytes: usize) -> Result<(), Status> {
         let had = self.bytes.load(Ordering::Relaxed);
         if bytes == had {
             return Ok(());

@@ -23,6 +23,9 @@ pub(crate) struct Standalone {
     /// Port for gRPC clients, unless the configuration file sets it [default: 8081]
     #[arg(long)]
     pub(crate) proxy_port: Option<u16>,
+    /// Additional port for Kafka clients, such as 9092; the other client ports serve them too.
+    #[arg(long)]
+    pub(crate) kafka_port: Option<u16>,
     /// Configuration file of the proxy, in the format of RocketMQ's rmq-proxy.json.
     #[arg(long)]
     pub(crate) proxy_config: Option<PathBuf>,
@@ -39,6 +42,7 @@ impl Default for Standalone {
             nameserver_port: None,
             broker_port: None,
             proxy_port: None,
+            kafka_port: None,
             proxy_config: None,
             settings: Vec::new(),
         }
@@ -109,6 +113,9 @@ pub(crate) struct ProxyRole {
     /// Port for gRPC clients, unless the configuration file sets it [default: 8081]
     #[arg(long)]
     pub(crate) port: Option<u16>,
+    /// Additional port for Kafka clients, such as 9092; the other client ports serve them too.
+    #[arg(long)]
+    pub(crate) kafka_port: Option<u16>,
     /// Set a configuration key; this overrides the file.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) settings: Vec<String>,

@@ -241,6 +241,7 @@ pub(crate) fn all_metrics() -> impl Iterator<Item = &'static telemetry::Metric> 
         proxy::metrics::EVENTS,
         proxy::metrics::FLOWS,
         proxy::metrics::MIRRORS,
+        proxy::metrics::KAFKA,
         controller::metrics::METRICS,
         nameserver::metrics::METRICS,
     ];

@@ -235,6 +235,7 @@ fn proxy_of(
     if let Some(port) = args.proxy_port {
         over.push(("grpcServerPort".to_owned(), port.to_string()));
     }
+    over.extend(args.kafka_port.map(|port| ("kafka.port".to_owned(), port.to_string())));
     if args.proxy_port == Some(0) {
         // Whoever takes any port does not want the well-known one beside it.
         over.push(("remotingListenPort".to_owned(), "0".to_owned()));
@@ -544,6 +545,7 @@ pub(crate) async fn proxy(args: ProxyRole) -> Result<()> {
     if let Some(port) = args.port {
         over.push(("grpcServerPort".to_owned(), port.to_string()));
     }
+    over.extend(args.kafka_port.map(|port| ("kafka.port".to_owned(), port.to_string())));
     let file = Given::load_alone(args.config.as_deref(), "proxy")?;
     serve_proxy(&file, over, shutdown, || {}).await
 }

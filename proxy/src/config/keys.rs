@@ -61,6 +61,12 @@ static KEYS: &[Setting] = &[
         .help("The port for probes and metrics, or `off`; the default is 5558"),
     Setting::new(http::API_KEY, Flag, "")
         .help("Whether the metrics port also serves the HTTP API; by default it does so only on addresses that accept clients"),
+    Setting::new("kafka.advertise", Text, "")
+        .help("The `host:port` to which Kafka clients connect after their first request; with kafka.port, it applies only to that port"),
+    Setting::new("kafka.partitions", Int, "1")
+        .help("The number of partitions of a topic that a Kafka client creates without giving one"),
+    Setting::new("kafka.port", Int, "")
+        .help("An additional client port, usually 9092; every client port serves Kafka's protocol"),
     Setting::new("listeners", Text, "")
         .help("A JSON array of listeners with `name`, `bind` and `advertise`; it replaces the keys for ports and addresses"),
     Setting::new("longPollingReserveTimeInMillis", Long, "100")

@@ -1,0 +1,225 @@
+//! CreateTopics, DeleteTopics, CreatePartitions and DeleteRecords.
+
+use std::sync::Arc;
+
+use auth::{Action, Kind};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
+use kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::{
+    CreatePartitionsResponse, CreateTopicsResponse, DeleteRecordsResponse, DeleteTopicsResponse,
+};
+use kafka_wire::Reader;
+use protocol::frame::Command;
+use protocol::header::topic::PurgeTopic;
+use protocol::kafka::stored_topic;
+use protocol::request::Request as _;
+
+use crate::configs::{self, limited};
+use crate::context::{ByTopic, Context, Decode, by_topic};
+use crate::error::{Refusal, message, text};
+use crate::settings::{Defaults, Settings};
+use crate::topics::{Topic, names};
+use crate::{list_offsets, topic_changes};
+
+pub(crate) struct CreateTopics {
+    /// The name, the number of partitions or -1, and the settings of each topic.
+    topics: Vec<(String, i32, Settings)>,
+    dry_run: bool,
+}
+
+impl Decode for CreateTopics {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        let topics = reader.structs(|it| {
+            let (name, count, _replicas) = (it.string()?, it.i32()?, it.i16()?);
+            let assigned = it.structs(|it| it.skip(4).and_then(|()| it.array(Reader::i32)))?.len();
+            let settings = it.structs(|it| Ok((it.string()?, it.string()?.trim().to_owned())))?;
+            Ok((
+                name,
+                if assigned > 0 { assigned as i32 } else { count },
+                Settings::from_iter(settings),
+            ))
+        })?;
+        let (_timeout_ms, dry_run) = (reader.i32()?, reader.bool()?);
+        Ok(Self { topics: limited(topics)?, dry_run })
+    }
+}
+
+pub(crate) async fn create_topics(
+    context: &Context,
+    request: CreateTopics,
+) -> CreateTopicsResponse {
+    let (server, mut response) = (&context.server, CreateTopicsResponse::default());
+    let defaults = Defaults::read(server).await;
+    for (name, count, settings) in request.topics {
+        let count = if count == -1 { server.config.partitions } else { count };
+        let creating = async {
+            context.authorize(Kind::Topic, &names::stored(&name)?.0, &[Action::Create]).await?;
+            let defaults = defaults.as_ref().map_err(Refusal::clone)?;
+            topic_changes::create(server, defaults, &name, count, &settings, request.dry_run)
+                .await?;
+            Ok(configs::of_topic(defaults, &settings, &Settings::new()))
+        };
+        let created = creating.await;
+        if !request.dry_run {
+            context.audit("CreateTopics", &object(&name), &created);
+        }
+        let mut result = CreatableTopicResult::default()
+            .with_name(text(name).into())
+            .with_error_code(context.code(&created))
+            .with_error_message(message(&created));
+        if let Ok(entries) = created {
+            let entries = entries.into_iter().map(|it| {
+                let entry = CreatableTopicConfigs::default().with_name(it.name);
+                entry.with_value(it.value).with_config_source(it.config_source)
+            });
+            result.configs = Some(entries.collect());
+            (result.num_partitions, result.replication_factor) = (count, 1);
+        }
+        response.topics.push(result);
+    }
+    response
+}
+
+pub(crate) struct DeleteTopics(Vec<String>);
+
+impl Decode for DeleteTopics {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        limited(reader.array(Reader::string)?).map(Self)
+    }
+}
+
+pub(crate) async fn delete_topics(
+    context: &Context,
+    request: DeleteTopics,
+) -> DeleteTopicsResponse {
+    let mut response = DeleteTopicsResponse::default();
+    for name in request.0 {
+        let deleted = match changeable(context, &name, Action::Delete).await {
+            Ok(topic) => topic_changes::delete(&context.server, &topic).await,
+            Err(refusal) => Err(refusal),
+        };
+        context.audit("DeleteTopics", &object(&name), &deleted);
+        let result = DeletableTopicResult::default().with_name(Some(text(name).into()));
+        let result = result.with_error_code(context.code(&deleted));
+        response.responses.push(result.with_error_message(message(&deleted)));
+    }
+    response
+}
+
+pub(crate) struct CreatePartitions {
+    topics: Vec<(String, i32)>,
+    dry_run: bool,
+}
+
+impl Decode for CreatePartitions {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        let topics = reader.structs(|it| {
+            let topic = (it.string()?, it.i32()?);
+            it.structs(|assignment| assignment.array(Reader::i32)).map(|_| topic)
+        })?;
+        let (_timeout_ms, dry_run) = (reader.i32()?, reader.bool()?);
+        Ok(Self { topics: limited(topics)?, dry_run })
+    }
+}
+
+pub(crate) async fn create_partitions(
+    context: &Context,
+    CreatePartitions { topics, dry_run }: CreatePartitions,
+) -> CreatePartitionsResponse {
+    let mut response = CreatePartitionsResponse::default();
+    for (name, count) in topics {
+        let grown = match changeable(context, &name, Action::Update).await {
+            Ok(topic) => topic_changes::grow(&context.server, &topic, count, dry_run).await,
+            Err(refusal) => Err(refusal),
+        };
+        if !dry_run {
+            context.audit("CreatePartitions", &format!("{} count={count}", object(&name)), &grown);
+        }
+        let result = CreatePartitionsTopicResult::default().with_name(text(name).into());
+        let result = result.with_error_code(context.code(&grown));
+        response.results.push(result.with_error_message(message(&grown)));
+    }
+    response
+}
+
+/// The partitions, each with its new first offset, or -1 for its end.
+pub(crate) struct DeleteRecords(ByTopic<(i32, i64)>);
+
+impl Decode for DeleteRecords {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        limited(by_topic(reader, |it| Ok((it.i32()?, it.i64()?)))?).map(Self)
+    }
+}
+
+pub(crate) async fn delete_records(
+    context: &Context,
+    request: DeleteRecords,
+) -> DeleteRecordsResponse {
+    let mut response = DeleteRecordsResponse::default();
+    for (name, partitions) in request.0 {
+        let (topic, mut outcome) = (Box::pin(purgeable(context, &name)).await, Ok(0));
+        let mut result = DeleteRecordsTopicResult::default().with_name(text(&name).into());
+        for (partition, offset) in partitions {
+            let start = match &topic {
+                Ok(topic) => purge(context, topic, partition, offset).await,
+                Err(refusal) => Err(refusal.clone()),
+            };
+            let answer = DeleteRecordsPartitionResult::default().with_partition_index(partition);
+            let answer = answer.with_low_watermark(*start.as_ref().unwrap_or(&-1));
+            result.partitions.push(answer.with_error_code(context.code(&start)));
+            outcome = outcome.and(start);
+        }
+        context.audit("DeleteRecords", &object(&name), &outcome);
+        response.topics.push(result);
+    }
+    response
+}
+
+async fn purgeable(context: &Context, name: &str) -> Result<Arc<Topic>, Refusal> {
+    let topic = changeable(context, name, Action::Delete).await?;
+    if topic.config.is_compacted() {
+        let message = "the records of a compacted topic are deleted with null values";
+        return Err(Refusal::new(ResponseError::PolicyViolation, message));
+    }
+    let plan = Box::pin(context.server.admin.plan_purge_topic(&topic.name)).await?;
+    topic_changes::check_hazards(&plan.hazards, &format!("ferromq topic purge {}", topic.name))?;
+    Ok(topic)
+}
+
+/// Returns the new first offset.
+async fn purge(
+    context: &Context,
+    topic: &Topic,
+    partition: i32,
+    offset: i64,
+) -> Result<i64, Refusal> {
+    let (server, queue) = (&context.server, topic.queue(partition)?);
+    let end = list_offsets::read(server, queue, 0, 0).await?.end;
+    let offset = if offset == -1 { end } else { offset };
+    if !(0..=end).contains(&offset) {
+        let message = format!("the partition ends at offset {end}");
+        return Err(Refusal::new(ResponseError::OffsetOutOfRange, message));
+    }
+    let header = PurgeTopic { topic: topic.name.clone(), dry_run: false };
+    let ends = format!(r#"{{"{}":{offset}}}"#, queue.id).into_bytes();
+    let mut command = Command::request(PurgeTopic::CODE.to_wire(), &header).with_body(ends);
+    command.fields = command.fields.with("keepOffsets", "true");
+    server.backend.command(&queue.broker, command).await?;
+    Ok(list_offsets::read(server, queue, 0, 0).await?.start)
+}
+
+async fn changeable(context: &Context, name: &str, action: Action) -> Result<Arc<Topic>, Refusal> {
+    names::check_writable(name)?;
+    context.current_topic(name, &[action]).await
+}
+
+fn object(name: &str) -> String {
+    format!("topic={}", stored_topic(name))
+}

@@ -1,0 +1,216 @@
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
+
+use auth::{Action, Kind};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult as Entry, DescribeConfigsResult,
+};
+use kafka_protocol::messages::{
+    AlterConfigsResponse, DescribeConfigsResponse, IncrementalAlterConfigsResponse,
+    alter_configs_response, incremental_alter_configs_response,
+};
+use kafka_wire::Reader;
+use protocol::kafka::stored_topic;
+
+use crate::context::{Context, DESCRIBE, Decode, concurrently};
+use crate::error::{Refusal, message, text};
+use crate::settings::{self, Defaults, KEYS, POLICY, Settings, Values};
+use crate::topic_changes;
+use crate::topics::names;
+
+/// The limit for the topics in a request of administration.
+const RESOURCES_MAX: usize = 10_000;
+/// The types of resources.
+const TOPIC: i8 = 2;
+const NODE: i8 = 4;
+/// The sources of values.
+const FROM_TOPIC: i8 = 1;
+const FROM_DEFAULT: i8 = 5;
+/// The operations on a setting.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+pub(crate) fn limited<T>(resources: Vec<T>) -> kafka_wire::Result<Vec<T>> {
+    match resources.len() {
+        0..=RESOURCES_MAX => Ok(resources),
+        _ => Err(kafka_wire::Error::TooManyElements(RESOURCES_MAX)),
+    }
+}
+
+/// The type and name of each resource, with the wanted keys. No keys stand for all.
+pub(crate) struct Describe(Vec<(i8, String, Vec<String>)>);
+
+impl Decode for Describe {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        let resources =
+            reader.structs(|it| Ok((it.i8()?, it.string()?, it.array(Reader::string)?)));
+        limited(resources?).map(Self)
+    }
+}
+
+pub(crate) async fn describe(context: &Context, request: Describe) -> DescribeConfigsResponse {
+    let defaults = &Defaults::read(&context.server).await;
+    let results = concurrently(request.0, |(kind, name, keys)| async move {
+        let found = match defaults {
+            Ok(defaults) => entries(context, defaults, kind, &name).await,
+            Err(refusal) => Err(refusal.clone()),
+        };
+        let is_wanted = |it: &Entry| keys.is_empty() || keys.iter().any(|key| *key == *it.name);
+        DescribeConfigsResult::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(name))
+            .with_error_code(context.code(&found))
+            .with_error_message(message(&found))
+            .with_configs(found.into_iter().flatten().filter(is_wanted).collect())
+    });
+    DescribeConfigsResponse::default().with_results(results.await)
+}
+
+async fn entries(
+    context: &Context,
+    defaults: &Defaults,
+    kind: i8,
+    name: &str,
+) -> Result<Vec<Entry>, Refusal> {
+    if kind == TOPIC {
+        let topic = context.current_topic(name, DESCRIBE).await?;
+        if topic.config.attributes.is_empty() {
+            // The attributes are unknown while none of its brokers is available.
+            topic.queue(0)?;
+        }
+        return Ok(of_topic(defaults, &settings::given(&topic), &topic.config.attributes));
+    }
+    let config = &context.server.config;
+    context.authorize(Kind::Cluster, &config.cluster, &[Action::Get]).await?;
+    if kind != NODE {
+        return Err(Refusal::new(
+            ResponseError::InvalidRequest,
+            "only topics and brokers have settings",
+        ));
+    }
+    let (of, number) = (|key| defaults.of(key, &Settings::new()), Values::From(0));
+    let all = [
+        ("auto.create.topics.enable", Values::Flag, defaults.creates_topics.to_string()),
+        ("default.replication.factor", number, "1".to_owned()),
+        ("delete.topic.enable", Values::Flag, "true".to_owned()),
+        ("log.cleanup.policy", Values::List, of(POLICY)),
+        ("log.message.timestamp.type", Values::OneOf(&[]), of("message.timestamp.type")),
+        ("log.retention.ms", number, of("retention.ms")),
+        ("message.max.bytes", number, of("max.message.bytes")),
+        ("min.insync.replicas", number, of("min.insync.replicas")),
+        ("num.partitions", number, config.partitions.to_string()),
+    ];
+    let all =
+        all.map(|(key, values, it)| entry(key, values, it, FROM_DEFAULT).with_read_only(true));
+    // An empty name asks for the settings that were changed for all nodes.
+    Ok(if name.is_empty() { Vec::new() } else { all.into() })
+}
+
+pub(crate) fn of_topic(defaults: &Defaults, given: &Settings, attributes: &Settings) -> Vec<Entry> {
+    let entries = KEYS.iter().map(|&(key, values, _)| match given.get(key) {
+        Some(value) => entry(key, values, value.clone(), FROM_TOPIC),
+        None => entry(key, values, defaults.of(key, attributes), FROM_DEFAULT),
+    });
+    entries.collect()
+}
+
+fn entry(key: &'static str, values: Values, value: String, source: i8) -> Entry {
+    let entry = Entry::default().with_name(key.into()).with_value(Some(text(value)));
+    entry.with_config_source(source).with_config_type(values.code()).with_documentation(None)
+}
+
+/// A key, an operation and a value.
+type Edit = (String, i8, Option<String>);
+
+/// A request that is not incremental resets the settings that it does not name.
+pub(crate) struct Alter<const IS_INCREMENTAL: bool> {
+    resources: Vec<(i8, String, Vec<Edit>)>,
+    dry_run: bool,
+}
+
+impl<const IS_INCREMENTAL: bool> Decode for Alter<IS_INCREMENTAL> {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        let edit = |it: &mut Reader| {
+            Ok((it.string()?, if IS_INCREMENTAL { it.i8()? } else { SET }, it.nullable_string()?))
+        };
+        let resources = reader.structs(|it| Ok((it.i8()?, it.string()?, it.structs(edit)?)))?;
+        Ok(Self { resources: limited(resources)?, dry_run: reader.bool()? })
+    }
+}
+
+pub(crate) async fn replace(context: &Context, request: Alter<false>) -> AlterConfigsResponse {
+    let mut response = AlterConfigsResponse::default();
+    for resource in request.resources {
+        let changed = change(context, &resource, false, request.dry_run).await;
+        let result = alter_configs_response::AlterConfigsResourceResponse::default();
+        let result = result.with_resource_type(resource.0).with_resource_name(text(resource.1));
+        let result = result.with_error_code(context.code(&changed));
+        response.responses.push(result.with_error_message(message(&changed)));
+    }
+    response
+}
+
+pub(crate) async fn alter(
+    context: &Context,
+    request: Alter<true>,
+) -> IncrementalAlterConfigsResponse {
+    let mut response = IncrementalAlterConfigsResponse::default();
+    for resource in request.resources {
+        let changed = change(context, &resource, true, request.dry_run).await;
+        let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default();
+        let result = result.with_resource_type(resource.0).with_resource_name(text(resource.1));
+        let result = result.with_error_code(context.code(&changed));
+        response.responses.push(result.with_error_message(message(&changed)));
+    }
+    response
+}
+
+async fn change(
+    context: &Context,
+    (kind, name, edits): &(i8, String, Vec<Edit>),
+    is_incremental: bool,
+    dry_run: bool,
+) -> Result<(), Refusal> {
+    if *kind != TOPIC {
+        let message = "Kafka clients can change only topics; use `ferromq broker` for brokers";
+        return Err(Refusal::new(ResponseError::InvalidRequest, message));
+    }
+    names::check_writable(name)?;
+    let edit =
+        |old| edits.iter().try_fold(if is_incremental { old } else { Settings::new() }, apply);
+    let changed = match context.current_topic(name, &[Action::Update]).await {
+        Ok(topic) => topic_changes::configure(&context.server, &topic, &edit, dry_run).await,
+        Err(refusal) => Err(refusal),
+    };
+    if !dry_run {
+        let keys = Vec::from_iter(edits.iter().map(|it| it.0.as_str())).join(",");
+        context.audit(
+            "AlterConfigs",
+            &format!("topic={} keys={keys}", stored_topic(name)),
+            &changed,
+        );
+    }
+    changed
+}
+
+fn apply(mut all: Settings, (key, operation, value): &Edit) -> Result<Settings, Refusal> {
+    let old = all.remove(key);
+    let new = match (*operation, value, Values::of(key)?) {
+        (DELETE, ..) | (SET, None, _) => return Ok(all),
+        (SET, Some(value), _) => value.trim().to_owned(),
+        (APPEND | SUBTRACT, Some(value), Values::List) => {
+            settings::check(key, value)?;
+            let old = old.as_deref().unwrap_or(if key == POLICY { "delete" } else { "" });
+            let named = Vec::from_iter(settings::items(value));
+            let kept = settings::items(old).filter(|it| !it.is_empty() && !named.contains(it));
+            let added = named.iter().copied().filter(|_| *operation == APPEND);
+            Vec::from_iter(kept.chain(added)).join(",")
+        }
+        _ => return Err(settings::invalid(format!("this operation does not apply to `{key}`"))),
+    };
+    settings::check(key, &new)?;
+    all.insert(key.clone(), new);
+    Ok(all)
+}

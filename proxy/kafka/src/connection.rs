@@ -1,0 +1,271 @@
+//! Recognizes a Kafka client, and serves the requests of its connection one at a time.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI16};
+use std::time::Duration;
+
+use auth::{Access, Asks, Credentials, Principal};
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use kafka_protocol::messages::ApiKey;
+use parking_lot::Mutex;
+use remoting::clock;
+use remoting::detect::{Prefixed, Stream};
+use remoting::process::Shutdown;
+use remoting::socket::Watched;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+use tracing::{debug, warn};
+
+use crate::apis::Request;
+use crate::context::Context;
+use crate::sasl;
+use crate::server::Server;
+use crate::session::{Login, Session, Stage};
+
+const REQUEST_BYTES_MAX: usize = 16 << 20;
+/// The limit of a request before authentication.
+const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
+/// Java closes its own idle connections after nine minutes.
+const IDLE_MAX: Duration = Duration::from_secs(600);
+/// The time limit for the rest of a request, and for writing a response.
+const TRANSFER_MAX: Duration = Duration::from_secs(120);
+const RECOGNITION_MAX: Duration = Duration::from_secs(10);
+/// The time that a request gets when the proxy stops.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
+const READ_BYTES: usize = 32 << 10;
+
+type Io = Watched<Prefixed<Stream>>;
+/// Sets the connection's share of the proxy's memory for requests. Returns false if there is no room.
+type Reserve = Box<dyn Fn(usize) -> bool + Send + Sync>;
+
+#[derive(Debug)]
+pub struct Peer {
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
+    /// The name of the listener.
+    pub listener: String,
+    /// The user that the client's certificate names.
+    pub credentials: Option<Credentials>,
+}
+
+/// Reads into `head` until it shows whether the first frame is one of Kafka or of RocketMQ's remoting protocol.
+pub async fn recognize(stream: &mut Stream, head: &mut Vec<u8>) -> bool {
+    loop {
+        if let Some(is_kafka) = is_kafka(head) {
+            return is_kafka;
+        }
+        if !matches!(timeout(RECOGNITION_MAX, stream.read_buf(head)).await, Ok(Ok(1..))) {
+            return false;
+        }
+    }
+}
+
+/// Where Kafka has a request's key and version, remoting has the format and the length of its header.
+fn is_kafka(head: &[u8]) -> Option<bool> {
+    let length = u32::from_be_bytes(*head.first_chunk()?);
+    if !(10..=REQUEST_BYTES_MAX).contains(&(length as usize)) || *head.get(4)? != 0 {
+        return Some(false);
+    }
+    let [key, high, version, next] = *head[5..].first_chunk()?;
+    let is_json = next == b'{' && u32::from_be_bytes([0, key, high, version]) < length;
+    Some(!is_json && high == 0 && (key != 0 || version < 20))
+}
+
+/// Serves a connection until it closes, or until `shutdown`.
+pub fn serve(
+    server: Arc<Server>,
+    stream: Io,
+    peer: Peer,
+    reserve: Reserve,
+    shutdown: Shutdown,
+) -> BoxFuture<'static, ()> {
+    let Peer { remote, local, listener, credentials } = peer;
+    let session = Arc::new(Session {
+        node: server.nodes.own(&listener, local),
+        listener,
+        login: Mutex::new(Login { credentials, ..Login::default() }),
+        reads: Mutex::default(),
+    });
+    server.metrics.connections.add(1);
+    let input = BytesMut::new();
+    let mut connection = Connection { server, session, remote, stream, input, reserve, shutdown };
+    Box::pin(async move {
+        let shutdown = connection.shutdown.clone();
+        let drained = async {
+            shutdown.cancelled().await;
+            tokio::time::sleep(DRAIN_MAX).await;
+        };
+        tokio::select! {
+            () = drained => {}
+            ended = connection.run() => match ended {
+                Err(error) if error.kind() == io::ErrorKind::Other => {
+                    warn!(%remote, %error, "closing the connection of a Kafka client");
+                }
+                ended => debug!(%remote, ?ended, "a Kafka connection has ended"),
+            }
+        }
+    })
+}
+
+struct Connection {
+    server: Arc<Server>,
+    session: Arc<Session>,
+    remote: SocketAddr,
+    stream: Io,
+    input: BytesMut,
+    reserve: Reserve,
+    shutdown: Shutdown,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.server.metrics.connections.add(-1);
+    }
+}
+
+impl Connection {
+    async fn run(&mut self) -> io::Result<()> {
+        let shutdown = self.shutdown.clone();
+        while let Some(frame) = shutdown.run_until_cancelled(self.read_frame()).await {
+            let is_bare = self.session.login.lock().is_bare;
+            let response = if is_bare {
+                let answer = sasl::step(&self.context(0, String::new()), &frame?).await;
+                let answer = answer.map_err(|_| io::ErrorKind::PermissionDenied)?;
+                [&(answer.len() as u32).to_be_bytes(), answer.as_bytes()].concat()
+            } else {
+                self.answer(Request::read(frame?).map_err(io::Error::other)?).await?
+            };
+            (self.reserve)(0);
+            let writing = async {
+                self.stream.write_all(&response).await?;
+                self.stream.flush().await
+            };
+            timeout(TRANSFER_MAX, writing).await??;
+            if matches!(self.session.login.lock().stage, Stage::Failed) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_frame(&mut self) -> io::Result<Bytes> {
+        timeout(IDLE_MAX, self.fill(4)).await??;
+        let (length, backend) = (self.input.get_u32() as usize, &self.server.backend);
+        let is_open = backend.asks() == Asks::Nothing || backend.is_permissive();
+        let (max, remedy) = match is_open || self.session.login.lock().credentials.is_some() {
+            true => (REQUEST_BYTES_MAX, "lower `max.request.size`"),
+            false => (ANONYMOUS_BYTES_MAX, "authenticate first"),
+        };
+        if length > max {
+            let reason =
+                format!("the request has {length} bytes, and the limit is {max}; {remedy}");
+            return Err(io::Error::other(reason));
+        }
+        timeout(TRANSFER_MAX, self.fill(length)).await??;
+        let frame = self.input.split_to(length).freeze();
+        if length > 4 * READ_BYTES {
+            // An idle connection must not keep the buffer of its largest request.
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        Ok(frame)
+    }
+
+    /// Reads until the input has `length` bytes. The buffer grows only with the bytes that arrive.
+    async fn fill(&mut self, length: usize) -> io::Result<()> {
+        while self.input.len() < length {
+            let have = self.input.len();
+            if have == self.input.capacity() {
+                self.input.reserve((length - have).min(have).max(READ_BYTES));
+            }
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            if self.input.len() > READ_BYTES && !(self.reserve)(self.input.len()) {
+                return Err(io::Error::other("the proxy's memory for requests is used up"));
+            }
+        }
+        Ok(())
+    }
+
+    fn context(&self, version: i16, client_id: String) -> Context {
+        let (server, session) = (self.server.clone(), self.session.clone());
+        let (error, is_silent) = (AtomicI16::new(0), AtomicBool::new(false));
+        let remote = self.remote;
+        Context { server, session, remote, version, client_id, caller: None, error, is_silent }
+    }
+
+    async fn answer(&mut self, request: Request) -> io::Result<Vec<u8>> {
+        use ApiKey::{ApiVersions, Fetch, JoinGroup, SaslAuthenticate, SaslHandshake, SyncGroup};
+        if let Some(response) = request.downgrade() {
+            return response.map_err(io::Error::other);
+        }
+        let Request { api, version, correlation, client_id, body } = request;
+        let (mut context, started) = (self.context(version, client_id), clock::instant());
+        if !matches!(api.key, ApiVersions | SaslHandshake | SaslAuthenticate) {
+            context.caller = identify(&context, api.name).await?;
+        }
+        // Other requests change data, so they continue even if the client has left.
+        let is_poll = matches!(api.key, Fetch | JoinGroup | SyncGroup);
+        let shutdown = self.shutdown.clone();
+        let response = tokio::select! {
+            biased;
+            response = (api.serve)(&context, body, correlation) => response,
+            Err(error) = self.fill(READ_BYTES), if is_poll => return Err(error),
+            () = shutdown.cancelled(), if is_poll => return Err(io::ErrorKind::Interrupted.into()),
+        };
+        let response = response.map_err(|it| io::Error::other(format!("{}: {it}", api.name)))?;
+        let error = context.error.into_inner();
+        self.server.metrics.observe(api.name, error, started.elapsed());
+        match (context.is_silent.into_inner(), error) {
+            (false, _) => Ok(response),
+            (true, 0) => Ok(Vec::new()),
+            (true, _) => Err(io::Error::other(format!("{} failed with code {error}", api.name))),
+        }
+    }
+}
+
+/// Finds the caller of a request, or fails if the connection may not be served.
+async fn identify(context: &Context, request: &str) -> io::Result<Option<(String, Principal)>> {
+    let backend = &context.server.backend;
+    if backend.asks() == Asks::Nothing {
+        return Ok(None);
+    }
+    let credentials = context.session.login.lock().credentials.clone();
+    let Some(Credentials { access_key, secret }) = credentials else {
+        if !backend.is_permissive() {
+            return Err(io::Error::other(
+                "the client has not authenticated; configure SASL for it",
+            ));
+        }
+        context.server.host.count_unsigned(context.remote.ip(), request);
+        return Ok(None);
+    };
+    let found = backend.user(&access_key, |it: &Access| it.log_in(&access_key, &secret)).await;
+    Ok(Some((access_key, found.map_err(io::Error::other)?.map_err(io::Error::other)?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_nine_bytes_tell_kafka_from_remoting() {
+        let cases: [(&[u8], Option<bool>); 9] = [
+            (b"\0\0\0\x24\0\x12\0\x03\0", Some(true)),
+            (b"\0\0\0\x24\0\x12\0\x03{", Some(true)),
+            (b"\0\0\x40\0\0\0\0\x09\0", Some(true)),
+            (b"\0\0\0\x70\0\0\0\x6c{", Some(false)),
+            (b"\0\0\0\x70\0\0\0\x6c ", Some(false)),
+            (b"\0\x02\0\0\0\x01\0\x04{", Some(false)),
+            (b"\0\0\0\x70\x01", Some(false)),
+            (b"\x7f\0\0\0", Some(false)),
+            (b"\0\0\0\x24\0\x12\0\x03", None),
+        ];
+        for (head, expected) in cases {
+            assert_eq!(is_kafka(head), expected, "{head:?}");
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::Action;
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::FetchResponse;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_wire::Reader;
+use kafka_wire::batch::Builder;
+use kafka_wire::codec::Codec;
+use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
+use protocol::record::Record as Stored;
+use remoting::blocking::spawn_blocking;
+use tracing::warn;
+
+use crate::context::{ByTopic, Context, Decode, by_topic, with_topics};
+use crate::error::{Refusal, text};
+use crate::reads::Slice;
+use crate::records;
+use crate::topics::Topic;
+
+const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+/// More stored bytes than these are converted in the blocking pool.
+const INLINE_BYTES_MAX: usize = 128 << 10;
+/// Some clients repeat a failed fetch at once.
+const FAILURE_PAUSE: Duration = Duration::from_millis(20);
+
+pub(crate) struct Fetch {
+    wait_ms: u32,
+    bytes_max: u32,
+    session: i32,
+    topics: ByTopic<Position>,
+}
+
+#[derive(Clone, Copy)]
+struct Position {
+    partition: i32,
+    offset: i64,
+    bytes_max: u32,
+}
+
+type Part = (Position, Result<(Arc<Topic>, Slice), Refusal>);
+
+impl Decode for Fetch {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let since = |first, bytes| if version >= first { bytes } else { 0 };
+        let limit = |bytes: i32| bytes.clamp(1, RESPONSE_BYTES_MAX) as u32;
+        let (_replica, wait_ms, bytes_min) = (reader.i32()?, reader.i32()?, reader.i32()?);
+        let (bytes_max, _isolation) = (limit(reader.i32()?), reader.i8()?);
+        let session = if version >= 7 { reader.i32()? } else { 0 };
+        // The skipped fields are epochs, and the first offset of a follower.
+        reader.skip(since(7, 4))?;
+        let topics = by_topic(reader, |it| {
+            let (partition, (), offset) = (it.i32()?, it.skip(since(9, 4))?, it.i64()?);
+            it.skip(since(12, 4) + since(5, 8))?;
+            Ok(Position { partition, offset, bytes_max: limit(it.i32()?) })
+        })?;
+        let wait_ms = if bytes_min > 0 { wait_ms.clamp(0, WAIT_MAX_MS as i32) as u32 } else { 0 };
+        Ok(Self { wait_ms, bytes_max, session, topics })
+    }
+}
+
+pub(crate) async fn fetch(context: &Context, request: Fetch) -> FetchResponse {
+    if request.session != 0 {
+        return FetchResponse::default()
+            .with_error_code(ResponseError::FetchSessionIdNotFound.code());
+    }
+    let parts = read(context, &request).await;
+    let bytes: usize = parts.iter().flat_map(|it| &it.1).map(|it| it.1.records.len()).sum();
+    if bytes == 0 && parts.iter().any(|it| it.1.is_err()) {
+        tokio::time::sleep(FAILURE_PAUSE).await;
+    }
+    let (bytes_max, version) = (request.bytes_max as usize, context.version);
+    let work = move || encode_all(parts, bytes_max, version);
+    let encoded = match bytes {
+        0..INLINE_BYTES_MAX => work(),
+        _ => spawn_blocking(work).await.unwrap_or_default(),
+    };
+    let mut answers = encoded.into_iter().map(|(partition, slice)| {
+        let slice = slice.map_err(Refusal::for_partition);
+        let data = PartitionData::default().with_error_code(context.code(&slice));
+        let Slice { start, end, records, .. } = slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1));
+        data.with_partition_index(partition)
+            .with_log_start_offset(start)
+            .with_high_watermark(end)
+            .with_last_stable_offset(end)
+            .with_records(Some(records))
+    });
+    let topics = request.topics.into_iter().map(|(name, parts)| {
+        let topic = FetchableTopicResponse::default().with_topic(text(name).into());
+        topic.with_partitions(answers.by_ref().take(parts.len()).collect())
+    });
+    FetchResponse::default().with_responses(topics.collect())
+}
+
+async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
+    let (server, &Fetch { wait_ms, bytes_max, .. }) = (&context.server, request);
+    let (mut parts, mut requests) = (Vec::<Part>::new(), BTreeMap::new());
+    let mut indexes = BTreeMap::<String, Vec<usize>>::new();
+    for (topic, at) in with_topics(context, &request.topics, &[Action::Sub]).await {
+        let planned = topic.and_then(|topic| {
+            if topic.is_removed(at.partition) {
+                return Ok((topic, Slice::empty(at.offset, at.offset, at.offset)));
+            }
+            let queue = topic.queue(at.partition)?;
+            server.outages.check(&queue.broker)?;
+            if at.offset < 0 {
+                return Err(Refusal::new(
+                    ResponseError::OffsetOutOfRange,
+                    "the offset is negative",
+                ));
+            }
+            let new = || ReadQueues { wait_ms, bytes_max, queues: Vec::new() };
+            requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {
+                topic: queue.topic.clone(),
+                queue_id: queue.id,
+                offset: at.offset,
+                bytes_max: at.bytes_max,
+            });
+            indexes.entry(queue.broker.clone()).or_default().push(parts.len());
+            // The response must have every partition, also those whose broker group is still waiting.
+            Ok((topic, Slice::empty(-1, -1, at.offset)))
+        });
+        parts.push((*at, planned));
+    }
+    if requests.is_empty() && parts.iter().all(|it| it.1.is_ok()) {
+        tokio::time::sleep(Duration::from_millis(wait_ms.into())).await;
+    }
+    let mut open = std::mem::take(&mut *context.session.reads.lock());
+    for (broker, slices) in open.first((&server.backend, &server.outages), requests).await {
+        for (index, slice) in indexes[&broker].iter().zip(slices) {
+            let Ok((topic, _)) = &parts[*index].1 else { continue };
+            let slice = slice.inspect_err(|_| server.topics.doubt(&topic.kafka_name));
+            parts[*index].1 = slice.map(|it| (topic.clone(), it));
+        }
+    }
+    *context.session.reads.lock() = open;
+    parts
+}
+
+/// Replaces the stored messages of each slice by record batches.
+fn encode_all(
+    parts: Vec<Part>,
+    bytes_max: usize,
+    version: i16,
+) -> Vec<(i32, Result<Slice, Refusal>)> {
+    let mut used = 0;
+    let mut convert = |at: Position, (topic, slice): (Arc<Topic>, Slice)| {
+        let room = bytes_max.saturating_sub(used).min(at.bytes_max as usize);
+        if slice.next <= at.offset || room == 0 {
+            return Ok(Slice { records: Bytes::new(), ..slice });
+        }
+        let codec = match Codec::named(topic.setting("compression.type")) {
+            Codec::Zstd if version < 10 => Codec::None,
+            codec => codec,
+        };
+        let (records, bytes) = encode(&topic, at.offset, &slice, (room, used == 0), codec)
+            .inspect_err(|it| {
+                warn!(
+                    topic = topic.name,
+                    at.partition,
+                    at.offset,
+                    reason = it.message,
+                    "cannot convert a message for a Kafka client"
+                );
+            })?;
+        used += bytes;
+        Ok(Slice { records, ..slice })
+    };
+    parts.into_iter().map(|(at, it)| (at.partition, it.and_then(|it| convert(at, it)))).collect()
+}
+
+/// Encodes the messages that fit into `room`, and at least one if this is the first partition with records. Also returns
+/// the size before compression.
+fn encode(
+    topic: &Topic,
+    from: i64,
+    slice: &Slice,
+    (room, is_first): (usize, bool),
+    codec: Codec,
+) -> Result<(Bytes, usize), Refusal> {
+    let corrupt = |reason: String| Refusal::new(ResponseError::CorruptMessage, reason);
+    let buffer = worker::unpack(slice.records.clone(), from).map_err(corrupt)?;
+    let (has_append_time, is_compacted) = (topic.has_append_time(), topic.config.is_compacted());
+    let begin = |offset, capacity| {
+        let mut builder = Builder::new(offset, capacity);
+        builder.has_append_time = has_append_time;
+        builder
+    };
+    let (mut builder, mut out, mut done) = (begin(from, buffer.len().min(room)), Vec::new(), 0);
+    let (mut rest, mut next, mut is_empty) = (&buffer[..], slice.next, true);
+    while !rest.is_empty() {
+        let (stored, size) = Stored::decode(rest).map_err(|it| corrupt(it.to_string()))?;
+        rest = &rest[size..];
+        let mut record = match records::to_record(&buffer, &stored, is_compacted) {
+            Ok(it) if done + builder.bytes() + it.bytes() <= room || is_first && is_empty => it,
+            Err(error) if stored.queue_offset == from => return Err(corrupt(error.to_string())),
+            _ => {
+                next = stored.queue_offset;
+                break;
+            }
+        };
+        if has_append_time {
+            record.time_ms = stored.store_timestamp;
+        }
+        if !builder.accepts(&record) {
+            done += builder.bytes();
+            let full = std::mem::replace(&mut builder, begin(record.offset, 0));
+            out.extend(full.finish(record.offset, codec)?);
+        }
+        builder.push(record.offset, &record);
+        is_empty = false;
+    }
+    if next <= from {
+        return Ok((Bytes::new(), 0));
+    }
+    // A batch without records takes the consumer over a gap.
+    let (bytes, last) = (done + builder.bytes(), builder.finish(next, codec)?);
+    Ok((if out.is_empty() { last } else { [out, last].concat() }.into(), bytes))
+}

@@ -1,0 +1,47 @@
+//! The entry points of the fuzz targets. Each function returns whether the input was decoded.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use bytes::Bytes;
+use kafka_wire::batch::{Batch, Record};
+use protocol::record::Record as Stored;
+
+use crate::apis::Request;
+use crate::records::{to_message, to_record};
+
+/// Decodes a request without its length.
+pub fn request(frame: &[u8]) -> bool {
+    let request = Request::read(Bytes::copy_from_slice(frame));
+    request.is_ok_and(|mut it| (it.api.check)(&mut it.body, it.version))
+}
+
+/// Converts the records of a batch to messages, and asserts that they come back unchanged.
+pub fn batch(bytes: &[u8]) -> bool {
+    let Ok(Some(batch)) = Batch::split(&mut Bytes::copy_from_slice(bytes)) else { return false };
+    batch.small_records().is_some_and(|mut all| all.all(|it| it.map(round_trip).is_ok()))
+}
+
+fn round_trip(record: Record) {
+    let (mut buffer, host) = (Vec::new(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+    let message = to_message(record.clone(), true, &mut buffer);
+    let buffer = Bytes::from([&buffer[..], &message.body].concat());
+    let (properties, body) = buffer.split_at(message.properties.end);
+    let stored = Stored {
+        body_crc: 0,
+        queue_id: 0,
+        flag: 0,
+        queue_offset: record.offset,
+        physical_offset: 0,
+        sys_flag: message.sys_flag,
+        born_timestamp: message.born_ms,
+        born_host: host,
+        store_timestamp: 0,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body,
+        topic: "",
+        properties,
+    };
+    assert_eq!(to_record(&buffer, &stored, false), Ok(record));
+}

@@ -1,0 +1,116 @@
+//! ListOffsets: the first offset of a partition, its end, or the offset for a time.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ListOffsetsResponse;
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_wire::Reader;
+use protocol::read_queues::{QueueRead, ReadQueues};
+use worker::Queue;
+
+use crate::context::{ByTopic, Context, DESCRIBE, Decode, by_topic, concurrently, with_topics};
+use crate::error::{Refusal, text};
+use crate::reads::{self, Slice};
+use crate::records;
+use crate::server::Server;
+use crate::topics::Topic;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// Brokers index the store time. A search begins this much earlier, for producers whose clocks are ahead.
+const CLOCK_LEAD_MS: i64 = 10_000;
+const SCAN_BYTES_MAX: usize = 64 << 20;
+const SCAN_STEP_BYTES: u32 = 512 << 10;
+
+/// The partitions, each with a time.
+pub(crate) struct ListOffsets(ByTopic<(i32, i64)>);
+
+impl Decode for ListOffsets {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        // The skipped fields are the replica, the isolation level and the leader epoch.
+        reader.skip(if version >= 2 { 5 } else { 4 })?;
+        let topics = by_topic(reader, |it| {
+            let (partition, ()) = (it.i32()?, it.skip(if version >= 4 { 4 } else { 0 })?);
+            Ok((partition, it.i64()?))
+        });
+        topics.map(Self)
+    }
+}
+
+pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsetsResponse {
+    let (server, parts) = (&context.server, with_topics(context, &request.0, DESCRIBE).await);
+    let answers = concurrently(parts, |(topic, &(partition, time_ms))| async move {
+        let found = match topic {
+            Ok(topic) => {
+                let found = find(server, &topic, partition, time_ms).await;
+                found.inspect_err(|_| server.topics.doubt(&topic.kafka_name))
+            }
+            Err(refusal) => Err(refusal),
+        };
+        let found = found.map_err(Refusal::for_partition);
+        let answer = ListOffsetsPartitionResponse::default().with_error_code(context.code(&found));
+        let (offset, time_ms) = found.unwrap_or((-1, -1));
+        answer.with_partition_index(partition).with_offset(offset).with_timestamp(time_ms)
+    });
+    let mut answers = answers.await.into_iter();
+    let topics = request.0.iter().map(|(name, parts)| {
+        let topic = ListOffsetsTopicResponse::default().with_name(text(name).into());
+        topic.with_partitions(answers.by_ref().take(parts.len()).collect())
+    });
+    ListOffsetsResponse::default().with_topics(topics.collect())
+}
+
+/// Returns an offset and the time of its record. Either is -1 if there is none.
+async fn find(
+    server: &Server,
+    topic: &Topic,
+    partition: i32,
+    time_ms: i64,
+) -> Result<(i64, i64), Refusal> {
+    if topic.is_removed(partition) {
+        return Ok((if time_ms < 0 { 0 } else { -1 }, -1));
+    }
+    let queue = topic.queue(partition)?;
+    let Slice { start, end, .. } = read(server, queue, 0, 0).await?;
+    match time_ms {
+        LATEST => return Ok((end, -1)),
+        EARLIEST => return Ok((start, -1)),
+        ..0 => return Err(Refusal::new(ResponseError::UnsupportedVersion, "the time is negative")),
+        _ => {}
+    }
+    let near = worker::offsets::at_time(&server.backend, queue, (time_ms - CLOCK_LEAD_MS).max(0));
+    let (mut offset, mut scanned) = (Box::pin(near).await?.max(start), 0);
+    while offset < end {
+        // Retention may have removed the offset meanwhile, and then the client must ask again.
+        let slice = read(server, queue, offset, SCAN_STEP_BYTES).await;
+        let Slice { records, next, .. } = slice.map_err(|it| Refusal::unavailable(it.message))?;
+        if next <= offset {
+            return Err(Refusal::unavailable(format!("the offset {offset} cannot be read yet")));
+        }
+        let records = worker::unpack(records, offset).map_err(Refusal::unavailable)?;
+        for it in worker::topics::decode(&records) {
+            let own_ms =
+                if topic.has_append_time() { it.store_timestamp } else { records::time_ms(&it) };
+            // At the limit, an early offset repeats records, whereas a late one would skip some.
+            if own_ms >= time_ms || scanned >= SCAN_BYTES_MAX {
+                return Ok((it.queue_offset, own_ms.max(0)));
+            }
+        }
+        (offset, scanned) = (next, scanned + records.len());
+    }
+    Ok((-1, -1))
+}
+
+/// Reads one queue without waiting. With a limit of 0 bytes, the result has only the first and the end offset.
+pub(crate) async fn read(
+    server: &Server,
+    queue: &Queue,
+    offset: i64,
+    bytes_max: u32,
+) -> Result<Slice, Refusal> {
+    let queues =
+        vec![QueueRead { topic: queue.topic.clone(), queue_id: queue.id, offset, bytes_max }];
+    let request = ReadQueues { wait_ms: 0, bytes_max, queues };
+    reads::read((&server.backend, &server.outages), &queue.broker, &request).await.swap_remove(0)
+}

@@ -1,0 +1,267 @@
+//! Metadata, DescribeCluster and FindCoordinator.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use auth::{Action, Kind};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{
+    DescribeClusterResponse, FindCoordinatorResponse, MetadataResponse,
+};
+use kafka_wire::Reader;
+use protocol::attributes::KAFKA_ID;
+use protocol::kafka::{stored_group, stored_topic};
+
+use crate::context::{Context, DESCRIBE, Decode, concurrently};
+use crate::error::{Refusal, message, text};
+use crate::nodes::{self, Node};
+use crate::settings::{Defaults, Settings};
+use crate::topic_changes;
+use crate::topics::table::{Partition, State};
+use crate::topics::{Topic, names};
+
+/// The numbers of Kafka's operations, with the actions that permit them.
+const TOPIC_OPERATIONS: &[(i32, &[Action])] = &[
+    (3, &[Action::Sub]),
+    (4, &[Action::Pub]),
+    (5, &[Action::Create]),
+    (6, &[Action::Delete]),
+    (7, &[Action::Update]),
+    (8, DESCRIBE),
+    (10, DESCRIBE),
+    (11, &[Action::Update]),
+];
+const CLUSTER_OPERATIONS: &[(i32, &[Action])] =
+    &[(5, &[Action::Create]), (8, &[Action::Get]), (10, &[Action::Get])];
+
+type Found = Result<Arc<Topic>, Refusal>;
+
+pub(crate) struct Metadata {
+    /// The name of each topic, or else its id; `None` for all topics.
+    topics: Option<BTreeSet<Result<String, u128>>>,
+    may_create: bool,
+    with_cluster_operations: bool,
+    with_topic_operations: bool,
+}
+
+impl Decode for Metadata {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let topics = reader.nullable_structs(|it| {
+            let id = if version >= 10 { it.uuid()? } else { 0 };
+            Ok(it.nullable_string()?.filter(|name| !name.is_empty() || id == 0).ok_or(id))
+        })?;
+        Ok(Self {
+            topics: topics.filter(|it| version > 0 || !it.is_empty()).map(BTreeSet::from_iter),
+            may_create: version < 4 || reader.bool()?,
+            with_cluster_operations: (8..=10).contains(&version) && reader.bool()?,
+            with_topic_operations: version >= 8 && reader.bool()?,
+        })
+    }
+}
+
+pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataResponse {
+    let (nodes, cluster) = (context.nodes(), &context.server.config.cluster);
+    let mut response = MetadataResponse::default();
+    let found = match request.topics {
+        Some(topics) => named(context, topics, request.may_create).await,
+        None => {
+            let listed = Box::pin(list(context)).await;
+            if context.code(&listed) != 0 {
+                // The response has no error code, and an empty list would say that all topics were deleted.
+                context.omit_response();
+            }
+            listed.unwrap_or_default()
+        }
+    };
+    for (name, topic) in found {
+        let id = name.as_ref().err().or_else(|| topic.as_ref().ok().map(|it| &it.id));
+        let mut entry = MetadataResponseTopic::default().with_error_code(context.code(&topic));
+        entry.topic_id = format!("{:032x}", id.unwrap_or(&0)).parse().unwrap_or_default();
+        entry.name = Some(text(name.unwrap_or_default()).into());
+        if let Ok(topic) = topic {
+            let partitions = (0..).zip(&topic.partitions);
+            entry.partitions = partitions.map(|it| partition(context, &nodes, it)).collect();
+            if request.with_topic_operations {
+                entry.topic_authorized_operations =
+                    operations(context, Kind::Topic, &topic.name).await;
+            }
+        }
+        response.topics.push(entry);
+    }
+    if request.with_cluster_operations {
+        response.cluster_authorized_operations = operations(context, Kind::Cluster, cluster).await;
+    }
+    let broker = |it: &Node| {
+        let broker = MetadataResponseBroker::default().with_node_id(it.id.into());
+        broker.with_host(text(&it.host)).with_port(it.port)
+    };
+    response
+        .with_brokers(nodes.iter().map(broker).collect())
+        .with_cluster_id(Some(text(cluster)))
+        .with_controller_id(nodes[0].id.into())
+}
+
+async fn named(
+    context: &Context,
+    topics: BTreeSet<Result<String, u128>>,
+    may_create: bool,
+) -> Vec<(Result<String, u128>, Found)> {
+    let mut names = HashMap::new();
+    if topics.iter().any(Result::is_err) && context.server.topics.recorded().await.is_ok() {
+        names.extend(context.server.topics.records().into_iter().map(|it| (it.id, it.name)));
+    }
+    let names = &names;
+    let find = |wanted: Result<String, u128>| async move {
+        let id = match wanted {
+            Ok(name) => return (Ok(name.clone()), find(context, &name, may_create).await),
+            Err(id) => id,
+        };
+        if let Some(name) = names.get(&format!("{id:032x}"))
+            && let Ok(topic) = context.current_topic(name, DESCRIBE).await
+            && topic.id == id
+        {
+            return (Ok(name.clone()), Ok(topic));
+        }
+        (Err(id), Err(Refusal::new(ResponseError::UnknownTopicId, "no topic has this id")))
+    };
+    concurrently(topics, find).await
+}
+
+async fn find(context: &Context, name: &str, may_create: bool) -> Found {
+    let (server, found) = (&context.server, context.current_topic(name, DESCRIBE).await);
+    let is_missing = matches!(&found, Err(it) if it.code == ResponseError::UnknownTopicOrPartition);
+    if !is_missing || !may_create || names::is_read_only(name) {
+        return found;
+    }
+    // As in RocketMQ, the permission to send is enough for an automatic creation.
+    let stored = stored_topic(name);
+    if context.authorize(Kind::Topic, &stored, &[Action::Create, Action::Pub]).await.is_err() {
+        return found;
+    }
+    let defaults = Defaults::read(server).await?;
+    if !defaults.creates_topics {
+        return found;
+    }
+    let (partitions, settings) = (server.config.partitions, Settings::new());
+    match topic_changes::create(server, &defaults, name, partitions, &settings, false).await {
+        Err(it) if it.code == ResponseError::TopicAlreadyExists => {}
+        created => {
+            context.audit("CreateTopics", &format!("topic={stored}"), &created);
+            created?;
+        }
+    }
+    context.topic(name, DESCRIBE).await
+}
+
+async fn list(context: &Context) -> Result<Vec<(Result<String, u128>, Found)>, Refusal> {
+    let topics = &context.server.topics;
+    let mut all = concurrently(topics.list().await?, |(name, config)| async move {
+        let found = match config {
+            None => context.current_topic(&name, DESCRIBE).await,
+            Some(it) if it.attributes.contains_key(KAFKA_ID) => {
+                context.topic(&name, DESCRIBE).await
+            }
+            Some(it) => match context.authorize(Kind::Topic, &it.topic_name, DESCRIBE).await {
+                Ok(()) => topics.preview(it).await,
+                Err(refusal) => Err(refusal),
+            },
+        };
+        (Ok(name), found)
+    })
+    .await;
+    all.retain(|(_, it)| !matches!(it, Err(it) if it.code != ResponseError::LeaderNotAvailable));
+    Ok(all)
+}
+
+fn partition(
+    context: &Context,
+    nodes: &[Node],
+    (index, Partition { queue, state }): (i32, &Partition),
+) -> MetadataResponsePartition {
+    let node = nodes::choose(nodes, &queue.topic, index).id.into();
+    let entry = MetadataResponsePartition::default().with_partition_index(index);
+    let entry = entry.with_replica_nodes(vec![node]);
+    if *state == State::Offline || context.server.outages.check(&queue.broker).is_err() {
+        let code = ResponseError::LeaderNotAvailable.code();
+        return entry.with_error_code(code).with_leader_id((-1).into());
+    }
+    entry.with_leader_id(node).with_isr_nodes(vec![node])
+}
+
+/// A bit for each operation that the caller may do.
+async fn operations(context: &Context, kind: Kind, name: &str) -> i32 {
+    let mut bits = 0;
+    for (bit, any) in if kind == Kind::Topic { TOPIC_OPERATIONS } else { CLUSTER_OPERATIONS } {
+        bits |= i32::from(context.authorize(kind, name, any).await.is_ok()) << bit;
+    }
+    bits
+}
+
+pub(crate) struct DescribeCluster {
+    with_operations: bool,
+    is_for_brokers: bool,
+}
+
+impl Decode for DescribeCluster {
+    fn decode(it: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self { with_operations: it.bool()?, is_for_brokers: version == 0 || it.i8()? == 1 })
+    }
+}
+
+pub(crate) async fn describe_cluster(
+    context: &Context,
+    request: DescribeCluster,
+) -> DescribeClusterResponse {
+    let (nodes, cluster) = (context.nodes(), &context.server.config.cluster);
+    let mut response = DescribeClusterResponse::default();
+    if !request.is_for_brokers {
+        return response.with_error_code(ResponseError::MismatchedEndpointType.code());
+    }
+    if request.with_operations {
+        response.cluster_authorized_operations = operations(context, Kind::Cluster, cluster).await;
+    }
+    let broker = |it: &Node| {
+        let broker = DescribeClusterBroker::default().with_broker_id(it.id.into());
+        broker.with_host(text(&it.host)).with_port(it.port)
+    };
+    response
+        .with_brokers(nodes.iter().map(broker).collect())
+        .with_cluster_id(text(cluster))
+        .with_controller_id(nodes[0].id.into())
+}
+
+pub(crate) struct FindCoordinator {
+    key: String,
+    is_group: bool,
+}
+
+impl Decode for FindCoordinator {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self { key: reader.string()?, is_group: version == 0 || reader.i8()? == 0 })
+    }
+}
+
+pub(crate) async fn find_coordinator(
+    context: &Context,
+    FindCoordinator { key, is_group }: FindCoordinator,
+) -> FindCoordinatorResponse {
+    let any = [Action::Sub, Action::Get, Action::Delete];
+    let permitted = match is_group {
+        true => context.authorize(Kind::Group, &stored_group(&key), &any).await,
+        false => Err(Refusal::no_transactions()),
+    };
+    let node = match permitted {
+        Ok(()) => context.coordinator(&key),
+        Err(_) => Node { id: -1, host: String::new(), port: -1 },
+    };
+    FindCoordinatorResponse::default()
+        .with_error_code(context.code(&permitted))
+        .with_error_message(message(&permitted))
+        .with_node_id(node.id.into())
+        .with_host(text(node.host))
+        .with_port(node.port)
+}

@@ -1,0 +1,212 @@
+//! Idempotent producers: their ids, and appends that are conditional on their stored state.
+
+mod state;
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+
+use backend::append::{AppendError, Appended, Condition, CopyEntry, GroupEntry};
+use backend::{Backend, Failed};
+use parking_lot::Mutex;
+use protocol::attributes::COMPACTION_RETENTION_MS;
+use protocol::header::query::ViewMessage;
+use protocol::header::send::ReadKey;
+use protocol::header::topic::CreateTopic;
+use protocol::kafka::producers_topic;
+use protocol::properties::{self, name};
+use protocol::record::Record;
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use worker::topics::{create_on, unavailable};
+use worker::{ConfigStore, PutError, Queue};
+
+use crate::topics::Topic;
+use crate::topics::table::PRODUCER_EXPIRY_MS;
+use state::State;
+pub(crate) use state::{Sequence, Verdict};
+
+/// An id has the minute of its creation above these bits, and a counter in them.
+const COUNTER_BITS: u32 = 36;
+const BLOCK_IDS: i64 = 1 << 16;
+const COUNTER_KEY: &str = "producers";
+/// The allowance for differences between the clocks of servers.
+const SKEW_MS: i64 = 600_000;
+/// Appends to one queue of a compacted topic are serialized.
+const STATE_QUEUES: i32 = 8;
+const CACHED_MAX: usize = 100_000;
+const ATTEMPTS_MAX: usize = 5;
+
+#[derive(Debug)]
+pub(crate) struct Producers {
+    backend: Arc<Backend>,
+    store: Arc<ConfigStore>,
+    /// The counters that this proxy has reserved.
+    block: tokio::sync::Mutex<Range<i64>>,
+    /// The last confirmed write of each key on each broker group.
+    cache: Mutex<HashMap<(String, String), Row>>,
+}
+
+#[derive(Debug, Default)]
+struct Row {
+    /// The offset that the next write of the key expects.
+    offset: Option<i64>,
+    state: State,
+}
+
+impl Producers {
+    pub(crate) fn new(backend: Arc<Backend>, store: Arc<ConfigStore>) -> Self {
+        Self { backend, store, block: tokio::sync::Mutex::default(), cache: Mutex::default() }
+    }
+
+    pub(crate) async fn new_id(&self) -> Result<i64, PutError> {
+        let mut block = self.block.lock().await;
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(counter) = block.next() {
+                let minute = clock::now_ms() / 60_000;
+                return Ok((minute << COUNTER_BITS) | (counter & ((1 << COUNTER_BITS) - 1)));
+            }
+            self.store.read_all().await?;
+            let stored = self.store.get(COUNTER_KEY);
+            // A failover can lose a reservation. The random gap makes it unlikely that its block is used twice.
+            let gap = rand::random_range(0..1024) * BLOCK_IDS;
+            let start = stored.as_ref().and_then(|it| it.value.as_i64()).unwrap_or(0) + gap;
+            let end = serde_json::Value::from(start + BLOCK_IDS).into();
+            match self.store.put(COUNTER_KEY, Some(end), stored.map(|it| it.revision)).await {
+                Ok(_) => *block = start..start + BLOCK_IDS,
+                Err(PutError::Conflict) => {}
+                Err(failed) => return Err(failed),
+            }
+        }
+        Err(PutError::Conflict)
+    }
+
+    /// Stores a batch unless its sequence number forbids that. The result is never [`Verdict::Append`].
+    pub(crate) async fn append(
+        &self,
+        (topic, partition, queue): (&Topic, i32, &Queue),
+        batch: Sequence,
+        copies: &[CopyEntry<'_>],
+    ) -> Result<Verdict, AppendError> {
+        let key = format!("{}/{}/{partition}", batch.producer, topic.name);
+        let (slot, id) = ((queue.broker.clone(), key), topic.id as u64);
+        // Only an append proves that the cache is current, so all other verdicts need the stored state.
+        let mut cached = self.cache.lock().remove(&slot);
+        cached.take_if(|it| it.state.judge(id, batch, true) != Verdict::Append);
+        for _ in 0..ATTEMPTS_MAX {
+            let (mut row, is_complete) = match cached.take() {
+                Some(row) => (row, true),
+                None => Box::pin(self.load(topic, queue, batch.producer, &slot.1)).await?,
+            };
+            match row.state.judge(id, batch, is_complete) {
+                Verdict::Append => row.state.push(id, batch),
+                verdict => return Ok(verdict),
+            }
+            let appended = match self.write(&queue.broker, &slot.1, &row, copies).await {
+                Err(AppendError::Conflict(_)) => continue,
+                appended => appended?,
+            };
+            let offset = appended.messages[1].queue_offset;
+            row.state.batches.last_mut().expect("a batch was pushed").2 = offset;
+            let mut cache = self.cache.lock();
+            if cache.len() >= CACHED_MAX {
+                cache.clear();
+            }
+            cache.insert(slot, Row { offset: appended.key_offset, ..row });
+            return Ok(Verdict::Stored(offset));
+        }
+        Err(AppendError::Conflict("other connections use the same producer id".to_owned()))
+    }
+
+    /// Reads the newest state, also from the groups that had the partition before. Returns whether it is complete.
+    async fn load(
+        &self,
+        topic: &Topic,
+        queue: &Queue,
+        producer: i64,
+        key: &str,
+    ) -> Result<(Row, bool), AppendError> {
+        let mut row = self.read(&queue.broker, key, queue).await?;
+        if row.offset.is_some() && row.state.moved.is_none() {
+            return Ok((row, true));
+        }
+        let born_ms = (producer >> COUNTER_BITS) * 60_000 - SKEW_MS;
+        let recent = topic.former.iter().filter(|(_, at_ms)| *at_ms > born_ms);
+        let mut groups = BTreeSet::from_iter(recent.map(|(group, _)| group.clone()));
+        let has_lost = groups.remove(&None);
+        groups.extend(row.state.moved.clone().filter(|_| !has_lost).map(Some));
+        groups.remove(&Some(queue.broker.clone()));
+        for group in groups.into_iter().flatten() {
+            // This failure says nothing about the partition's own group.
+            let failed =
+                |it: AppendError| unavailable(&format!("{group} has the producer's state: {it}"));
+            let mut other = self.read(&group, key, queue).await.map_err(|it| failed(it.into()))?;
+            if other.offset.is_some() && other.state.moved.is_none() {
+                // The mark invalidates all cached copies, in case the partition returns to that group.
+                other.state.moved = Some(queue.broker.clone());
+                self.write(&group, key, &other, &[]).await.map_err(failed)?;
+            }
+            if other.state.serial > row.state.serial {
+                row.state = other.state;
+            }
+        }
+        let has_expired = row.state.serial == 0 && clock::now_ms() - born_ms > PRODUCER_EXPIRY_MS;
+        Ok((row, !has_lost && !has_expired))
+    }
+
+    async fn read(&self, broker: &str, key: &str, queue: &Queue) -> Result<Row, Failed> {
+        let topic = producers_topic(broker);
+        let request = ReadKey { broker_name: Some(broker.into()), topic, key: key.into() };
+        let reply = match self.backend.ask(broker, &request, Vec::new()).await {
+            Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => {
+                if broker == queue.broker {
+                    create_on(&self.backend, broker, &state_topic(&request.topic)).await?;
+                }
+                return Ok(Row::default());
+            }
+            reply => reply?.1,
+        };
+        let Ok((record, size)) = Record::decode(&reply.body) else { return Ok(Row::default()) };
+        let state = serde_json::from_slice::<State>(record.body);
+        let mut state = state.map_err(|it| Failed::Unreadable(it.to_string()))?;
+        if let Some((_, _, offset @ -1)) = state.batches.last_mut() {
+            // The batch follows its state in the log, unless compaction has rewritten the state.
+            let next = ViewMessage { topic: None, offset: record.physical_offset + size as i64 };
+            if let Ok((_, reply)) = self.backend.ask(broker, &next, Vec::new()).await
+                && let Ok((first, _)) = Record::decode(&reply.body)
+                && (first.topic, first.store_timestamp) == (&queue.topic, record.store_timestamp)
+            {
+                *offset = first.queue_offset;
+            }
+        }
+        Ok(Row { offset: Some(record.queue_offset), state })
+    }
+
+    async fn write(
+        &self,
+        broker: &str,
+        key: &str,
+        row: &Row,
+        copies: &[CopyEntry<'_>],
+    ) -> Result<Appended, AppendError> {
+        let (topic, value) = (producers_topic(broker), row.state.encode());
+        let keys = properties::encode([(name::KEYS, key)]);
+        let all = [&[GroupEntry::plain(&topic, -1, &value, &keys).into()], copies].concat();
+        let condition = Condition { topic: &topic, key, expected: row.offset };
+        confirmed(self.backend.append_copies(broker, Some(condition), &all).await?)
+    }
+}
+
+fn state_topic(name: &str) -> CreateTopic {
+    let attributes =
+        format!("+cleanup.policy=COMPACTION,+{COMPACTION_RETENTION_MS}={PRODUCER_EXPIRY_MS}");
+    CreateTopic { attributes: Some(attributes), ..CreateTopic::plain(name, STATE_QUEUES) }
+}
+
+/// Fails if a failover can still remove the append.
+pub(crate) fn confirmed(appended: Appended) -> Result<Appended, AppendError> {
+    match appended.code {
+        0 => Ok(appended),
+        _ => Err(AppendError::Unknown(unavailable("the flush or replication was not confirmed"))),
+    }
+}

@@ -1,0 +1,105 @@
+//! The stored state of an idempotent producer in one partition, and the rules for its sequence numbers.
+
+use serde::{Deserialize, Serialize};
+
+/// A client has at most this many unanswered batches for a partition.
+const BATCHES_KEPT: usize = 5;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct State {
+    /// The low 64 bits of the topic's id.
+    pub(super) topic: u64,
+    pub(super) epoch: i16,
+    /// Counts the appends, so that the newest of the states on several broker groups is known.
+    pub(super) serial: u64,
+    /// The first sequence number, the count and the first offset of each batch. The last offset is stored as -1.
+    pub(super) batches: Vec<(i32, i32, i64)>,
+    /// The broker group that has taken over this state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) moved: Option<String>,
+}
+
+/// The numbers in the header of a batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sequence {
+    pub(crate) producer: i64,
+    pub(crate) epoch: i16,
+    pub(crate) first: i32,
+    pub(crate) count: i32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Append,
+    /// The batch is stored at this offset, which is -1 if it is no longer known.
+    Stored(i64),
+    OldEpoch,
+    OutOfOrder,
+}
+
+impl State {
+    /// `is_complete` says that no newer state can have expired or been lost.
+    pub(super) fn judge(&self, topic: u64, batch: Sequence, is_complete: bool) -> Verdict {
+        let expected = match self.batches.last() {
+            Some(_) if self.topic != topic => return Verdict::Append,
+            Some(_) if batch.epoch < self.epoch => return Verdict::OldEpoch,
+            Some((first, count, _)) if batch.epoch == self.epoch => {
+                let same =
+                    self.batches.iter().find(|it| (it.0, it.1) == (batch.first, batch.count));
+                if let Some((_, _, offset)) = same {
+                    return Verdict::Stored(*offset);
+                }
+                first.wrapping_add(*count) & i32::MAX
+            }
+            // Otherwise a second batch could overtake a failed first one, which would then be refused.
+            _ => 0,
+        };
+        if batch.first == expected || !is_complete { Verdict::Append } else { Verdict::OutOfOrder }
+    }
+
+    pub(super) fn push(&mut self, topic: u64, batch: Sequence) {
+        if (self.topic, self.epoch) != (topic, batch.epoch) {
+            self.batches.clear();
+        }
+        self.batches.push((batch.first, batch.count, -1));
+        self.batches.drain(..self.batches.len().saturating_sub(BATCHES_KEPT));
+        (self.topic, self.epoch, self.moved) = (topic, batch.epoch, None);
+        self.serial += 1;
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a state has no map")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_next_batch_is_appended() {
+        use Verdict::{Append, OldEpoch, OutOfOrder, Stored};
+        let of = |batches| State { topic: 1, epoch: 3, batches, ..State::default() };
+        let (none, two) = (State::default(), of(vec![(0, 2, 70), (2, 2, 90)]));
+        let wrapping = of(vec![(i32::MAX, 2, 0)]);
+        for (state, topic, epoch, first, is_complete, verdict) in [
+            (&none, 1, 0, 0, true, Append),
+            (&none, 1, 0, 2, true, OutOfOrder),
+            (&none, 1, 0, 2, false, Append),
+            (&two, 1, 3, 4, true, Append),
+            (&two, 1, 3, 0, true, Stored(70)),
+            (&two, 1, 3, 2, false, Stored(90)),
+            (&two, 1, 3, 1, true, OutOfOrder),
+            (&two, 1, 3, 6, true, OutOfOrder),
+            (&two, 1, 2, 4, true, OldEpoch),
+            (&two, 1, 4, 0, true, Append),
+            (&two, 1, 4, 4, true, OutOfOrder),
+            (&two, 2, 3, 2, true, Append),
+            (&wrapping, 1, 3, 1, true, Append),
+        ] {
+            let batch = Sequence { producer: 0, epoch, first, count: 2 };
+            assert_eq!(state.judge(topic, batch, is_complete), verdict, "{state:?} {batch:?}");
+        }
+    }
+}

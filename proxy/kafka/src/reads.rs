@@ -1,0 +1,119 @@
+//! Reads many queues with one request to each broker group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use backend::{Backend, Failed};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kafka_protocol::error::ResponseError;
+use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use remoting::pool::successful;
+
+use crate::error::Refusal;
+use crate::outages::Outages;
+
+/// The time that a broker gets in addition to the wait. It may have to read from an object store.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this pause between two fetches, the end of a queue from an earlier read is no longer reported.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+
+/// The result for one queue.
+#[derive(Debug, Clone)]
+pub(crate) struct Slice {
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+    /// The offset behind `records`.
+    pub(crate) next: i64,
+    pub(crate) records: Bytes,
+}
+
+pub(crate) type Slices = Vec<Result<Slice, Refusal>>;
+
+impl Slice {
+    pub(crate) fn empty(start: i64, end: i64, next: i64) -> Self {
+        Self { start, end, next, records: Bytes::new() }
+    }
+}
+
+/// Returns one result for each queue of the request.
+pub(crate) fn read(
+    (backend, outages): (&Arc<Backend>, &Arc<Outages>),
+    broker: &str,
+    request: &ReadQueues,
+) -> BoxFuture<'static, Slices> {
+    let (backend, outages, broker) = (backend.clone(), outages.clone(), broker.to_owned());
+    let (command, count) = (request.command(), request.queues.len());
+    let timeout = Duration::from_millis(request.wait_ms.into()) + READ_TIMEOUT;
+    let reading = async move {
+        outages.check(&broker)?;
+        let reply = backend.poll(&broker, command, timeout).await;
+        let reply = successful(reply.inspect_err(|it| outages.report(&broker, it))?)?;
+        let body = Bytes::from(reply.body.into_owned());
+        let results = QueueResult::decode_all(&body, count);
+        let results = results.ok_or_else(|| Failed::Unreadable("it lacks queues".to_owned()))?;
+        Ok(results.iter().map(|it| slice(&body, it)).collect())
+    };
+    Box::pin(async move { reading.await.unwrap_or_else(|it: Refusal| vec![Err(it); count]) })
+}
+
+fn slice(body: &Bytes, result: &QueueResult<'_>) -> Result<Slice, Refusal> {
+    let QueueResult { code, min_offset: start, max_offset: end, next_offset: next, records } =
+        *result;
+    match code {
+        ReplyCode::Success => Ok(Slice { start, end, next, records: body.slice_ref(records) }),
+        ReplyCode::PullOffsetMoved => {
+            let message = format!("the partition has the offsets from {start} to {end}");
+            Err(Refusal::new(ResponseError::OffsetOutOfRange, message))
+        }
+        _ => Err(Refusal::unavailable(String::from_utf8_lossy(records))),
+    }
+}
+
+/// The reads of a connection that were still waiting when its last fetch ended, by broker group.
+#[derive(Default)]
+pub(crate) struct OpenReads {
+    reads: BTreeMap<String, (Vec<QueueRead>, BoxFuture<'static, Slices>)>,
+    left_at: Option<Instant>,
+}
+
+impl OpenReads {
+    /// Waits until a group has answered, and returns the answers so far.
+    pub(crate) async fn first(
+        &mut self,
+        brokers: (&Arc<Backend>, &Arc<Outages>),
+        requests: BTreeMap<String, ReadQueues>,
+    ) -> BTreeMap<String, Slices> {
+        let is_stale = self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER);
+        self.reads.retain(|broker, it| requests.get(broker).is_some_and(|new| new.queues == it.0));
+        let stale = Vec::from_iter(self.reads.keys().filter(|_| is_stale).cloned());
+        for (broker, request) in requests {
+            self.reads.entry(broker).or_insert_with_key(|broker| {
+                let reading = read(brokers, broker, &request);
+                (request.queues, reading)
+            });
+        }
+        let (mut answers, count) = (BTreeMap::new(), self.reads.len());
+        std::future::poll_fn(|task| {
+            self.reads.retain(|broker, (queues, reading)| {
+                let Poll::Ready(slices) = reading.as_mut().poll(task) else { return true };
+                let mut pairs = slices.iter().zip(queues);
+                let is_idle =
+                    pairs.all(|(it, read)| it.as_ref().is_ok_and(|it| it.next == read.offset));
+                if !is_idle || !stale.contains(broker) {
+                    answers.insert(broker.clone(), slices);
+                }
+                false
+            });
+            // A group whose wait has ended is not watched any more, so the fetch must not wait for the others.
+            if count > 0 && self.reads.len() == count { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+        self.left_at = Some(clock::instant());
+        answers
+    }
+}

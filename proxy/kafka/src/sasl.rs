@@ -1,0 +1,160 @@
+//! SaslHandshake and SaslAuthenticate: PLAIN and SCRAM (RFC 5802), with the users of the cluster.
+
+use std::time::Duration;
+
+use auth::{Access, Asks, Credentials, Secret};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use kafka_wire::Reader;
+use kafka_wire::sasl::{self, Mechanism};
+use tracing::warn;
+
+use crate::context::{Context, Decode};
+use crate::error::{Refusal, message, text};
+use crate::session::{Challenge, SCRAM_ROUNDS, Stage};
+
+/// Slows down the guessing of passwords.
+const FAILURE_DELAY: Duration = Duration::from_millis(100);
+
+pub(crate) struct Handshake(String);
+
+impl Decode for Handshake {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        reader.string().map(Self)
+    }
+}
+
+pub(crate) struct Token(Bytes);
+
+impl Decode for Token {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        reader.blob().map(Self)
+    }
+}
+
+pub(crate) async fn handshake(context: &Context, request: Handshake) -> SaslHandshakeResponse {
+    // With SCRAM, the server must prove that it knows the password, which needs users.
+    let has_users = context.server.backend.asks() != Asks::Nothing;
+    let offered: &[Mechanism] = if has_users { &Mechanism::ALL } else { &[Mechanism::Plain] };
+    let mut login = context.session.login.lock();
+    let chosen = match (&login.stage, offered.iter().find(|it| it.name() == request.0)) {
+        (Stage::Start, Some(mechanism)) => Ok(*mechanism),
+        (Stage::Start, None) => {
+            Err(Refusal::new(ResponseError::UnsupportedSaslMechanism, "unknown SASL mechanism"))
+        }
+        _ => Err(out_of_order()),
+    };
+    let code = context.code(&chosen);
+    login.stage = chosen.map_or(Stage::Failed, Stage::Chosen);
+    login.is_bare = context.version == 0;
+    let names = offered.iter().map(|it| text(it.name())).collect();
+    SaslHandshakeResponse::default().with_error_code(code).with_mechanisms(names)
+}
+
+pub(crate) async fn authenticate(context: &Context, token: Token) -> SaslAuthenticateResponse {
+    let answer = step(context, &token.0).await;
+    if answer.as_ref().is_err_and(|it| it.code == ResponseError::LeaderNotAvailable) {
+        // Clients take any error here as final, but they connect again after a lost connection.
+        context.omit_response();
+    }
+    SaslAuthenticateResponse::default()
+        .with_error_code(context.code(&answer))
+        .with_error_message(message(&answer))
+        .with_auth_bytes(answer.unwrap_or_default().into())
+}
+
+/// Answers one message of the exchange.
+pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refusal> {
+    let stage = std::mem::replace(&mut context.session.login.lock().stage, Stage::Failed);
+    let token = std::str::from_utf8(token).map_err(|_| malformed())?;
+    let outcome = match stage {
+        Stage::Chosen(Mechanism::Plain) => {
+            plain(context, token).await.map(|it| (it, String::new()))
+        }
+        Stage::Chosen(mechanism) => {
+            let (state, answer) = challenge(context, mechanism, token).ok_or_else(malformed)?;
+            context.session.login.lock().stage = Stage::Challenged(state);
+            return Ok(answer);
+        }
+        Stage::Challenged(state) => verify(context, &state, token).await,
+        _ => Err(out_of_order()),
+    };
+    if let Err(refusal) = &outcome {
+        warn!(remote = %context.remote, reason = refusal.message, "cannot authenticate a Kafka client");
+        tokio::time::sleep(FAILURE_DELAY).await;
+    }
+    let ((credentials, answer), mut login) = (outcome?, context.session.login.lock());
+    (login.stage, login.is_bare, login.credentials) = (Stage::Complete, false, credentials);
+    Ok(answer)
+}
+
+/// Returns `None` if the client is served without a user.
+async fn plain(context: &Context, token: &str) -> Result<Option<Credentials>, Refusal> {
+    let parts: Vec<_> = token.splitn(3, '\0').collect();
+    let [acting_as, user, password] = parts[..] else { return Err(malformed()) };
+    let (backend, given) = (&context.server.backend, Credentials::new(user, password));
+    if backend.asks() == Asks::Nothing {
+        return Ok(None);
+    }
+    let check = |it: &Access| (it.knows(user), it.log_in(user, &given.secret).is_ok());
+    match backend.user(user, check).await {
+        Ok((_, true)) if acting_as.is_empty() || acting_as == user => Ok(Some(given)),
+        Ok((false, _)) | Err(_) if backend.is_permissive() => Ok(None),
+        Ok(_) => Err(wrong(user)),
+        Err(failed) => Err(failed.into()),
+    }
+}
+
+fn challenge(context: &Context, mechanism: Mechanism, token: &str) -> Option<(Challenge, String)> {
+    let (acting_as, first) = token.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+    let name = field(first, "n=")?;
+    if !acting_as.is_empty() && acting_as.strip_prefix("a=") != Some(name) {
+        return None;
+    }
+    let user = name.replace("=2C", ",").replace("=3D", "=");
+    let nonce = format!("{}{}", field(first, "r=")?, sasl::nonce().ok()?);
+    let salt = BASE64.encode(context.server.scram_keys.salt(&user));
+    let answer = format!("r={nonce},s={salt},i={SCRAM_ROUNDS}");
+    Some((Challenge { mechanism, user, nonce, transcript: format!("{first},{answer}") }, answer))
+}
+
+async fn verify(
+    context: &Context,
+    state: &Challenge,
+    token: &str,
+) -> Result<(Option<Credentials>, String), Refusal> {
+    let (server, user) = (&context.server, &state.user);
+    let (last, proof) = token.rsplit_once(",p=").ok_or_else(malformed)?;
+    // Before version 2.6.1, librdkafka repeats its own part of the nonce.
+    field(last, "r=").filter(|it| it.ends_with(&state.nonce)).ok_or_else(malformed)?;
+    let enabled = |access: &Access| {
+        access.credentials_of(user).filter(|it| access.log_in(user, &it.secret).is_ok())
+    };
+    let secret = server.backend.user(user, enabled).await?.ok_or_else(|| wrong(user))?.secret;
+    let keys = server.scram_keys.get(state, &secret).await.ok_or_else(|| wrong(user))?;
+    let (expected, own) = keys.proofs(&format!("{},{last}", state.transcript));
+    if !Secret::new(expected).is_same(&Secret::new(proof)) {
+        return Err(wrong(user));
+    }
+    Ok((Some(Credentials { access_key: user.clone(), secret }), format!("v={own}")))
+}
+
+fn field<'a>(message: &'a str, prefix: &str) -> Option<&'a str> {
+    message.split(',').find_map(|it| it.strip_prefix(prefix))
+}
+
+fn wrong(user: &str) -> Refusal {
+    let message = format!("the user `{user:.100}` is unknown or disabled, or has another password");
+    Refusal::new(ResponseError::SaslAuthenticationFailed, message)
+}
+
+fn malformed() -> Refusal {
+    Refusal::new(ResponseError::SaslAuthenticationFailed, "the SASL message is malformed")
+}
+
+fn out_of_order() -> Refusal {
+    Refusal::new(ResponseError::IllegalSaslState, "a connection has exactly one SASL handshake")
+}

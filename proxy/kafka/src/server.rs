@@ -1,0 +1,104 @@
+//! The state that all connections of a proxy share.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use admin::Admin;
+use backend::append::CopyEntry;
+use backend::{Backend, Failed};
+use futures_util::future::BoxFuture;
+use protocol::kafka::{CONFIG_TOPIC, GROUP};
+use remoting::audit::PendingChanges;
+use remoting::process::Shutdown;
+use telemetry::Page;
+use tokio::sync::Semaphore;
+use worker::{ConfigNames, ConfigStore};
+
+use crate::metrics::Metrics;
+use crate::nodes::Nodes;
+use crate::outages::Outages;
+use crate::producers::Producers;
+use crate::session::KeyCache;
+use crate::topics::Topics;
+
+const STORE: ConfigNames = ConfigNames {
+    topic: CONFIG_TOPIC,
+    marker_topic: "KAFKA_METADATA_ELSEWHERE",
+    probe_prefix: "KAFKA_METADATA_PROBE",
+    group: GROUP,
+};
+/// The number of large batches that may be in memory after their decompression.
+const LARGE_BATCHES_MAX: usize = 32;
+
+#[derive(Debug)]
+pub struct Config {
+    pub cluster: String,
+    /// The number of partitions of a new topic, unless the client gives one.
+    pub partitions: i32,
+    pub body_bytes_max: usize,
+    /// The advertised `host:port` of each listener that has one, by the listener's name.
+    pub advertised: BTreeMap<String, String>,
+    pub changes: Arc<PendingChanges>,
+}
+
+/// The checks and counters that the proxy applies to clients of all protocols.
+pub trait Host: std::fmt::Debug + Send + Sync {
+    /// Fails with `MessageIllegal` if a message violates an enforced schema. Other failures are temporary.
+    fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>>;
+    /// Charges a user's quota. Returns false if the user must wait.
+    fn charge(&self, user: &str, messages: u64, bytes: u64) -> bool;
+    /// Counts a request that was served without authentication in the permissive mode.
+    fn count_unsigned(&self, source: IpAddr, request: &str);
+}
+
+#[derive(Debug)]
+pub struct Server {
+    pub(crate) config: Config,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) backend: Arc<Backend>,
+    pub(crate) admin: Admin,
+    pub(crate) store: Arc<ConfigStore>,
+    pub(crate) topics: Topics,
+    pub(crate) nodes: Nodes,
+    pub(crate) outages: Arc<Outages>,
+    pub(crate) producers: Producers,
+    pub(crate) scram_keys: KeyCache,
+    pub(crate) large_batches: Semaphore,
+    pub(crate) metrics: Metrics,
+}
+
+impl Server {
+    pub fn new(
+        config: Config,
+        host: Arc<dyn Host>,
+        backend: Arc<Backend>,
+        admin: Admin,
+    ) -> Arc<Self> {
+        let store = Arc::new(ConfigStore::new(backend.clone(), STORE));
+        let outages = Outages::new(backend.clone());
+        Arc::new(Self {
+            topics: Topics::new(admin.cluster().clone(), store.clone(), outages.clone()),
+            nodes: Nodes::new(config.advertised.clone()),
+            producers: Producers::new(backend.clone(), store.clone()),
+            scram_keys: KeyCache::new(),
+            large_batches: Semaphore::new(LARGE_BATCHES_MAX),
+            metrics: Metrics::default(),
+            config,
+            host,
+            backend,
+            admin,
+            store,
+            outages,
+        })
+    }
+
+    /// Exchanges the advertised addresses with the other proxies until `shutdown`.
+    pub fn run(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(async move { self.nodes.exchange(&self.backend, &self.store, shutdown).await })
+    }
+
+    pub fn write_metrics(&self, page: &mut Page) {
+        self.metrics.write(page);
+    }
+}

@@ -1,0 +1,301 @@
+//! Creates, grows, changes and deletes topics on the brokers, together with their records.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use admin::cluster::Master;
+use admin::hazard::{Hazard, Severity};
+use admin::static_topics::mappings::Mappings;
+use admin::topics::QUEUES;
+use admin::update::put_topic;
+use futures_util::future::BoxFuture;
+use kafka_protocol::error::ResponseError;
+use protocol::attributes::{CLEANUP_POLICY, KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER};
+use protocol::body::TopicConfig;
+use protocol::internal;
+use protocol::kafka::{TopicRecord, kafka_name};
+use remoting::clock;
+use worker::PutError;
+
+use crate::error::Refusal;
+use crate::server::Server;
+use crate::settings::{self, Defaults, Settings, has_policy};
+use crate::topics::loader::require_masters;
+use crate::topics::table::State;
+use crate::topics::{Topic, names};
+
+/// The time after which the lease of a failed proxy ends. A change may take half of it.
+const LEASE: Duration = Duration::from_secs(60);
+/// How long a request waits for the lease, and for the nameservers to show its change.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(25);
+
+type Change<'a> = BoxFuture<'a, Result<(), Refusal>>;
+
+pub(crate) async fn create(
+    server: &Server,
+    defaults: &Defaults,
+    name: &str,
+    partitions: i32,
+    settings: &Settings,
+    dry_run: bool,
+) -> Result<(), Refusal> {
+    names::check_writable(name)?;
+    check_count(partitions)?;
+    let (stored, loader) = (&names::stored(name)?.0, &server.topics.loader);
+    let id = rand::random::<u128>();
+    let mut attributes = defaults.attributes(settings, &Settings::new())?;
+    let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
+    set(KAFKA_ID, &format!("{id:032x}"));
+    set(KEY_PARTITIONER, "murmur2");
+    if has_policy(settings, "compact") {
+        set(CLEANUP_POLICY, "COMPACTION");
+    }
+    if kafka_name(stored) != name {
+        set(KAFKA_NAME, name);
+    }
+    let change = async move {
+        if loader.load(name).await?.is_some() {
+            let message = format!("Topic '{name}' already exists.");
+            return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
+        }
+        require_masters(&loader.groups().await?)?;
+        let home = emptiest(server, stored).await?;
+        if dry_run {
+            return Ok(());
+        }
+        let record = TopicRecord {
+            id: format!("{id:032x}"),
+            name: name.to_owned(),
+            settings: settings.clone(),
+            partitions: (0..partitions).map(|queue| (home.name.clone(), queue)).collect(),
+            ..TopicRecord::default()
+        };
+        loader.save(stored, Some(&record), loader.record(stored).1).await?;
+        let mut config =
+            TopicConfig { topic_name: stored.clone(), attributes, ..TopicConfig::default() };
+        if config.is_compacted() {
+            // A retirement moves a compacted topic as a whole, which it cannot do with a static one.
+            (config.read_queue_nums, config.write_queue_nums) = (partitions, partitions);
+            config.attributes = edits(&Settings::new(), &config.attributes);
+            put_topic(server.admin.cluster(), &home.address, &config).await?;
+        } else {
+            let mut mappings = Mappings::read(server.admin.cluster(), stored).await?;
+            mappings.layout.template = config;
+            add_queues(mappings, partitions, BTreeSet::from([home.name])).await?;
+        }
+        settle(server, name, |it| it.is_some_and(|it| it.id == id && is_online(it))).await
+    };
+    exclusively(server, stored, dry_run, Box::pin(change)).await
+}
+
+/// The master in service with the fewest queues. Fails if any master has a topic with this name.
+async fn emptiest(server: &Server, stored: &str) -> Result<Master, Refusal> {
+    let (cluster, mut ranked) = (server.admin.cluster(), Vec::new());
+    for master in cluster.masters().await? {
+        let topics = cluster.topic_configs(&master.address).await?.topic_config_table;
+        if topics.contains_key(stored) {
+            let message = format!("{} already has a topic `{stored}`", master.name);
+            return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
+        }
+        // Each group has a topic with its own name, which is read-only while the group is drained.
+        let own = server.topics.loader.route(&master.name).await?;
+        let is_drained = !own.brokers.is_empty() && own.writable.is_empty();
+        let of_users = topics.values().filter(|it| internal::contents(&it.topic_name).is_none());
+        let queues: i64 = of_users.map(|it| i64::from(it.write_queue_nums)).sum();
+        ranked.push(((is_drained, queues), master));
+    }
+    let first = ranked.into_iter().min_by_key(|it| it.0);
+    first.map(|it| it.1).ok_or_else(|| Refusal::unavailable("no broker group has a master"))
+}
+
+async fn add_queues(
+    mut mappings: Mappings,
+    count: i32,
+    homes: BTreeSet<String>,
+) -> Result<(), Refusal> {
+    mappings.layout.grow(count, &homes).map_err(invalid_count)?;
+    mappings.layout.next_epoch(clock::now_ms());
+    Ok(mappings.write_all().await?)
+}
+
+pub(crate) async fn grow(
+    server: &Server,
+    topic: &Topic,
+    count: i32,
+    dry_run: bool,
+) -> Result<(), Refusal> {
+    let Topic { name, kafka_name, partitions, .. } = topic;
+    check_count(count)?;
+    if count as usize <= partitions.len() {
+        let present = partitions.len();
+        return Err(invalid_count(format!(
+            "the topic has {present} partitions; the count must be higher"
+        )));
+    }
+    let change = async move {
+        require_masters(&server.topics.loader.groups().await?)?;
+        if topic.config.is_compacted() {
+            return Err(forbidden(
+                "the partitions of a compacted topic cannot change; create a new topic",
+            ));
+        }
+        if !topic.is_static {
+            return Err(forbidden(format!(
+                "the topic has queues on each broker group; add some with `ferromq topic update {name} --queues N`"
+            )));
+        }
+        let mappings = Mappings::read(server.admin.cluster(), name).await?;
+        if !mappings.layout.moving().is_empty() {
+            return Err(Refusal::new(ResponseError::ReassignmentInProgress, "a queue is moving"));
+        }
+        if dry_run {
+            return Ok(());
+        }
+        let homes = mappings.layout.homes().map(|(_, home)| home.to_owned()).collect();
+        add_queues(mappings, count, homes).await?;
+        let has_grown = |it: &Topic| it.partitions.len() >= count as usize && is_online(it);
+        settle(server, kafka_name, |it| it.is_some_and(has_grown)).await
+    };
+    exclusively(server, name, dry_run, Box::pin(change)).await
+}
+
+/// Replaces the settings of a topic by the result of `edit`, which gets the current ones.
+pub(crate) async fn configure(
+    server: &Server,
+    Topic { name: stored, kafka_name: name, .. }: &Topic,
+    edit: &(dyn Fn(Settings) -> Result<Settings, Refusal> + Sync),
+    dry_run: bool,
+) -> Result<(), Refusal> {
+    let loader = &server.topics.loader;
+    let change = async move {
+        require_masters(&loader.groups().await?)?;
+        let topic = loader.load(name).await?.ok_or_else(|| Refusal::unknown_topic(name))?;
+        let (settings, defaults) = (edit(settings::given(&topic))?, Defaults::read(server).await?);
+        if has_policy(&settings, "compact") != topic.config.is_compacted() {
+            return Err(settings::invalid(
+                "`cleanup.policy` cannot gain or lose `compact`; create a new topic",
+            ));
+        }
+        for found in loader.configs(stored, &loader.route(stored).await?).await {
+            let Some((address, config)) = found? else { continue };
+            let wanted = defaults.attributes(&settings, &config.attributes)?;
+            let attributes = edits(&config.attributes, &wanted);
+            if !attributes.is_empty() && !dry_run {
+                put_topic(server.admin.cluster(), &address, &TopicConfig { attributes, ..config })
+                    .await?;
+            }
+        }
+        if dry_run {
+            return Ok(());
+        }
+        let (record, revision) = loader.record(stored);
+        let record =
+            TopicRecord { settings, ..record.ok_or_else(|| Refusal::unknown_topic(name))? };
+        loader.save(stored, Some(&record), revision).await?;
+        settle(server, name, |it| it.is_some_and(|it| it.settings == record.settings)).await
+    };
+    exclusively(server, stored, dry_run, Box::pin(change)).await
+}
+
+pub(crate) async fn delete(server: &Server, topic: &Topic) -> Result<(), Refusal> {
+    let (stored, loader) = (&topic.name, &server.topics.loader);
+    let change = async move {
+        require_masters(&loader.groups().await?)?;
+        let plan = server.admin.plan_delete_topic(stored).await?;
+        check_hazards(&plan.hazards, &format!("ferromq topic delete {stored}"))?;
+        plan.apply().await.into_result()?;
+        loader.save(stored, None, loader.record(stored).1).await?;
+        settle(server, &topic.kafka_name, |it| it.is_none_or(|it| it.id != topic.id)).await
+    };
+    exclusively(server, stored, false, Box::pin(change)).await
+}
+
+/// Kafka's requests cannot confirm a hazard, so the user must repeat such a change with `command`.
+pub(crate) fn check_hazards(hazards: &[Hazard], command: &str) -> Result<(), Refusal> {
+    match hazards.iter().map(Hazard::summary).find(|it| it.severity != Severity::Warning) {
+        None => Ok(()),
+        Some(it) if it.severity == Severity::Incomplete => Err(Refusal::unavailable(it.effect)),
+        Some(it) => Err(forbidden(format!("this change needs `{command}`: {}", it.effect))),
+    }
+}
+
+/// Runs a change under a lease. Otherwise two proxies could create one topic on different broker groups.
+async fn exclusively(
+    server: &Server,
+    stored: &str,
+    dry_run: bool,
+    change: Change<'_>,
+) -> Result<(), Refusal> {
+    if dry_run {
+        return change.await;
+    }
+    let (store, key, started) = (&server.store, format!("lease/{stored}"), clock::instant());
+    let revision = loop {
+        Box::pin(store.read_all()).await?;
+        let (held, now_ms) = (store.get(&key), clock::now_ms());
+        if held.as_ref().and_then(|it| it.value.as_i64()).is_none_or(|end_ms| end_ms < now_ms) {
+            let end = serde_json::Value::from(now_ms + LEASE.as_millis() as i64).into();
+            match Box::pin(store.put(&key, Some(end), held.map(|it| it.revision))).await {
+                Err(PutError::Conflict) => {}
+                revision => break revision?,
+            }
+        }
+        if started.elapsed() > WAIT_MAX {
+            return Err(Refusal::unavailable("another request is changing the topic; try again"));
+        }
+        tokio::time::sleep(PAUSE).await;
+    };
+    let outcome = tokio::time::timeout(LEASE / 2, change).await;
+    // A lease that cannot be released expires.
+    let _ = Box::pin(store.put(&key, None, Some(revision))).await;
+    outcome.unwrap_or_else(|_| Err(timed_out()))
+}
+
+/// Waits until lookups show a change.
+async fn settle(
+    server: &Server,
+    name: &str,
+    is_done: impl Fn(Option<&Topic>) -> bool,
+) -> Result<(), Refusal> {
+    let started = clock::instant();
+    while started.elapsed() < WAIT_MAX {
+        server.topics.doubt(name);
+        if is_done(server.topics.get(name).await.as_deref().ok()) {
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(timed_out())
+}
+
+fn is_online(topic: &Topic) -> bool {
+    topic.partitions.iter().all(|it| it.state == State::Online)
+}
+
+/// The difference between two sets of attributes, in the form of a request.
+fn edits(old: &Settings, new: &Settings) -> Settings {
+    let removed = old.keys().filter(|key| !new.contains_key(*key));
+    let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
+    let changed = changed.map(|(key, value)| (format!("+{key}"), value.clone()));
+    removed.map(|key| (format!("-{key}"), String::new())).chain(changed).collect()
+}
+
+fn check_count(partitions: i32) -> Result<(), Refusal> {
+    if QUEUES.contains(&partitions.into()) {
+        return Ok(());
+    }
+    Err(invalid_count(format!("a topic must have 1 to {} partitions", QUEUES.end())))
+}
+
+fn invalid_count(message: String) -> Refusal {
+    Refusal::new(ResponseError::InvalidPartitions, message)
+}
+
+fn forbidden(message: impl ToString) -> Refusal {
+    Refusal::new(ResponseError::PolicyViolation, message)
+}
+
+fn timed_out() -> Refusal {
+    Refusal::new(ResponseError::RequestTimedOut, "the brokers have not confirmed the change yet")
+}

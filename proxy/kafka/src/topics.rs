@@ -1,0 +1,117 @@
+//! The cache of topics with their partition tables, and the list of all topics.
+
+pub(crate) mod loader;
+pub(crate) mod names;
+pub(crate) mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin::cluster::Cluster;
+use admin::query::is_internal;
+use protocol::attributes::KAFKA_NAME;
+use protocol::body::TopicConfig;
+use protocol::kafka::TopicRecord;
+use remoting::cache::{Cache, Fetch, Rules};
+use tracing::warn;
+use worker::ConfigStore;
+
+use crate::error::Refusal;
+use crate::outages::Outages;
+use loader::{KEY_PREFIX, Loader, is_lite};
+pub(crate) use table::Topic;
+
+const CACHE_RULES: Rules =
+    Rules { refresh: Duration::from_secs(2), expire: Duration::from_secs(10), entries_max: 20_000 };
+
+#[derive(Debug)]
+pub(crate) struct Topics {
+    pub(crate) loader: Arc<Loader>,
+    /// The keys are Kafka names. A missing topic is a value, so that it replaces a deleted one at once.
+    cache: Arc<Cache<Option<Arc<Topic>>>>,
+}
+
+impl Topics {
+    pub(crate) fn new(cluster: Cluster, store: Arc<ConfigStore>, outages: Arc<Outages>) -> Self {
+        Self {
+            loader: Arc::new(Loader { cluster, store, outages }),
+            cache: Cache::new(CACHE_RULES),
+        }
+    }
+
+    pub(crate) async fn get(&self, name: &str) -> Result<Arc<Topic>, Refusal> {
+        let fetch = || -> Fetch<_> {
+            let (loader, name) = (self.loader.clone(), name.to_owned());
+            Box::pin(async move {
+                let topic = loader.load(&name).await.map_err(|it| {
+                    warn!(topic = name, reason = it.message, "cannot look up a Kafka topic");
+                    worker::topics::unavailable(&it.message)
+                })?;
+                Ok(Some(topic.map(Arc::new)))
+            })
+        };
+        let found = self.cache.get(name, fetch).await?.and_then(|it| (*it).clone());
+        found.ok_or_else(|| {
+            self.doubt(name);
+            Refusal::unknown_topic(name)
+        })
+    }
+
+    /// Makes the next lookup read the topic again.
+    pub(crate) fn doubt(&self, name: &str) {
+        self.cache.doubt(name);
+    }
+
+    pub(crate) fn kafka_name(&self, stored: &str) -> Option<String> {
+        names::of_stored(stored, self.loader.record(stored).0.map(|it| it.name).as_ref())
+    }
+
+    /// The Kafka names of the topics that have a record. Some of them may have been deleted.
+    pub(crate) async fn recorded(&self) -> Result<Vec<String>, Refusal> {
+        Box::pin(self.loader.store.read_all()).await?;
+        Ok(self.records().into_iter().map(|it| it.name).collect())
+    }
+
+    /// The local copy of all records.
+    pub(crate) fn records(&self) -> Vec<TopicRecord> {
+        self.loader.store.under(KEY_PREFIX).iter().filter_map(|it| it.read().ok()).collect()
+    }
+
+    /// The names for a listing, each with its configuration if a master has answered for it.
+    pub(crate) async fn list(&self) -> Result<BTreeMap<String, Option<TopicConfig>>, Refusal> {
+        let Loader { cluster, outages, .. } = &*self.loader;
+        let known = |_| self.records().into_iter().map(|it| it.name).collect();
+        let recorded = self.recorded().await.unwrap_or_else(known);
+        let mut all = BTreeMap::from_iter(recorded.into_iter().map(|it| (it, None)));
+        let info = cluster.info().await?;
+        for master in cluster.masters().await? {
+            if outages.check(&master.name).is_err() {
+                continue;
+            }
+            let table = cluster.topic_configs(&master.address).await.inspect_err(|error| {
+                if let admin::Error::Call(error) = error {
+                    outages.report(&master.name, &error.clone().into());
+                }
+            });
+            for (stored, config) in table?.topic_config_table {
+                let name = names::of_stored(&stored, config.attributes.get(KAFKA_NAME));
+                if let Some(name) =
+                    name.filter(|_| !is_internal(&info, &stored) && !is_lite(&config))
+                {
+                    all.entry(name).or_default().get_or_insert(config);
+                }
+            }
+        }
+        all.retain(|name, _| !names::is_read_only(name));
+        Ok(all)
+    }
+
+    /// A topic as it would be after its first use. This stores nothing.
+    pub(crate) async fn preview(&self, config: TopicConfig) -> Result<Arc<Topic>, Refusal> {
+        let (route, mut record) =
+            (self.loader.route(&config.topic_name).await?, TopicRecord::default());
+        table::follow(&mut record, &route, config.is_compacted(), 0);
+        Ok(Arc::new(Topic::new(record, config, &route, &BTreeMap::new())))
+    }
+}

@@ -1,0 +1,211 @@
+//! Reads a topic from the nameservers and brokers, and keeps its stored record up to date.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin::cluster::Cluster;
+use admin::query::is_internal;
+use admin::update::put_topic;
+use backend::Failed;
+use backend::route::Route;
+use json::Exact;
+use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
+use protocol::body::TopicConfig;
+use protocol::hex;
+use protocol::kafka::TopicRecord;
+use remoting::clock;
+use ring::digest::{SHA256, digest};
+use worker::{ConfigStore, PutError};
+
+use super::names;
+use super::table::{Groups, State, Topic, follow};
+use crate::error::Refusal;
+use crate::outages::Outages;
+
+pub(super) const KEY_PREFIX: &str = "topic/";
+/// How long the lookup of a known topic waits for the broker that has the records.
+const STORE_WAIT: Duration = Duration::from_secs(1);
+const ATTEMPTS_MAX: usize = 5;
+
+#[derive(Debug)]
+pub(crate) struct Loader {
+    pub(super) cluster: Cluster,
+    pub(super) store: Arc<ConfigStore>,
+    pub(super) outages: Arc<Outages>,
+}
+
+impl Loader {
+    /// The local copy of a topic's record, with its revision.
+    pub(crate) fn record(&self, stored: &str) -> (Option<TopicRecord>, Option<i64>) {
+        let entry = self.store.get(&format!("{KEY_PREFIX}{stored}"));
+        (entry.as_ref().and_then(|it| it.value.read().ok()), entry.map(|it| it.revision))
+    }
+
+    pub(crate) async fn save(
+        &self,
+        stored: &str,
+        record: Option<&TopicRecord>,
+        revision: Option<i64>,
+    ) -> Result<i64, PutError> {
+        let value = record.map(|it| Exact::of(it).expect("a record has only strings as keys"));
+        Box::pin(self.store.put(&format!("{KEY_PREFIX}{stored}"), value, revision)).await
+    }
+
+    /// Returns `None` if the topic does not exist, or if Kafka's clients cannot use it.
+    pub(crate) async fn load(&self, name: &str) -> Result<Option<Topic>, Refusal> {
+        let (first, other) = names::stored(name)?;
+        for stored in [Some(first), other].into_iter().flatten() {
+            for attempt in 1.. {
+                match Box::pin(self.load_stored(&stored)).await? {
+                    Loaded::Topic(topic) => return Ok(Some(*topic)),
+                    Loaded::Missing => break,
+                    Loaded::Conflict if attempt < ATTEMPTS_MAX => {}
+                    Loaded::Conflict => return Err(PutError::Conflict.into()),
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn load_stored(&self, stored: &str) -> Result<Loaded, Refusal> {
+        if self.record(stored).0.is_some() {
+            // The local copy is enough while that broker is down, because every change is conditional.
+            let _ = tokio::time::timeout(STORE_WAIT, self.store.read_all()).await;
+        } else {
+            self.store.read_all().await?;
+        }
+        let ((old, revision), mut route) = (self.record(stored), self.route(stored).await?);
+        let lacks = |(group, _): &(String, i32)| route.holder(group).is_none();
+        let mut groups = Groups::new();
+        if old.as_ref().is_none_or(|it| it.partitions.iter().any(lacks) || !it.former.is_empty()) {
+            groups = self.groups().await?;
+            // A group that has registered meanwhile must not look as if it had lost the topic.
+            route = self.route(stored).await?;
+        }
+        let configs = self.configs(stored, &route).await;
+        let found = Vec::from_iter(configs.iter().flatten().flatten());
+        let failure = configs.iter().find_map(|it| it.as_ref().err().cloned());
+        let Some((_, config)) = found.first() else {
+            failure.map_or(Ok(()), Err)?;
+            return self.without_brokers(stored, old, &groups).await;
+        };
+        let has_id = |id| found.iter().any(|it| it.1.attributes.get(KAFKA_ID) == Some(id));
+        let mut record = match &old {
+            Some(old) if has_id(&old.id) => old.clone(),
+            _ if is_lite(config) => return Ok(Loaded::Missing),
+            _ if !stored.starts_with('%') && is_internal(&self.cluster.info().await?, stored) => {
+                return Ok(Loaded::Missing);
+            }
+            _ => {
+                failure.map_or(Ok(()), Err)?;
+                require_masters(&self.groups().await?)?;
+                new_record(config, old.as_ref())
+            }
+        };
+        for (address, config) in &found {
+            if config.attributes.get(KAFKA_ID) != Some(&record.id) {
+                let attributes = BTreeMap::from([(format!("+{KAFKA_ID}"), record.id.clone())]);
+                let marked = TopicConfig { attributes, ..config.clone() };
+                put_topic(&self.cluster, address, &marked).await?;
+            }
+        }
+        follow(&mut record, &route, config.is_compacted(), clock::now_ms());
+        if old.as_ref() != Some(&record) {
+            match self.save(stored, Some(&record), revision).await {
+                Err(PutError::Conflict) => return Ok(Loaded::Conflict),
+                saved => saved?,
+            };
+            if groups.is_empty() {
+                groups = self.groups().await?;
+            }
+        }
+        Ok(Loaded::Topic(Box::new(Topic::new(record, config.clone(), &route, &groups))))
+    }
+
+    /// A topic that no master has was deleted, unless its broker group is down.
+    async fn without_brokers(
+        &self,
+        stored: &str,
+        record: Option<TopicRecord>,
+        groups: &Groups,
+    ) -> Result<Loaded, Refusal> {
+        let Some(record) = record else {
+            if !self.store.exists().await? {
+                require_masters(groups)?;
+            }
+            return Ok(Loaded::Missing);
+        };
+        let config = TopicConfig { topic_name: stored.to_owned(), ..TopicConfig::default() };
+        let topic = Topic::new(record, config, &Route::default(), groups);
+        let is_down = topic.partitions.iter().any(|it| it.state == State::Offline);
+        Ok(if is_down { Loaded::Topic(Box::new(topic)) } else { Loaded::Missing })
+    }
+
+    /// The current route. The proxy's cache of routes keeps a deleted topic for a minute.
+    pub(crate) async fn route(&self, stored: &str) -> Result<Route, Refusal> {
+        Ok(Route::new(&self.cluster.route_if_any(stored).await?.unwrap_or_default()))
+    }
+
+    pub(crate) async fn groups(&self) -> Result<Groups, Refusal> {
+        let all = Box::pin(self.cluster.known_info()).await?.broker_addr_table;
+        if all.is_empty() {
+            return Err(Refusal::unavailable("no broker has registered with the nameservers"));
+        }
+        Ok(all.into_iter().map(|(name, it)| (name, it.broker_addrs.contains_key(&0))).collect())
+    }
+
+    /// The address of each master in a route, with its configuration of the topic.
+    pub(crate) async fn configs(
+        &self,
+        stored: &str,
+        route: &Route,
+    ) -> Vec<Result<Option<(String, TopicConfig)>, Refusal>> {
+        let (holders, mut configs) = (Vec::from_iter(route.readable_first()), Vec::new());
+        for holder in holders {
+            if let Err(refusal) = self.outages.check(&holder.broker) {
+                configs.push(Err(refusal));
+                continue;
+            }
+            let config = self.cluster.topic_config(&holder.address, stored).await;
+            if let Err(admin::Error::Call(error)) = &config {
+                self.outages.report(&holder.broker, &Failed::Call(error.clone()));
+            }
+            let config = config.map(|it| Some((holder.address.clone(), it?)));
+            configs.push(config.map_err(Refusal::from));
+        }
+        configs
+    }
+}
+
+enum Loaded {
+    Topic(Box<Topic>),
+    Missing,
+    /// Another proxy has changed the record.
+    Conflict,
+}
+
+/// The record for a topic that a Kafka client has not used before.
+fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicRecord {
+    let (stored, attributes) = (&config.topic_name, &config.attributes);
+    // Attributes cannot be set conditionally, so proxies that race must arrive at the same id.
+    let seed = format!("{stored}/{}", previous.map_or("", |it| &it.id));
+    let derived = hex::lower(&digest(&SHA256, seed.as_bytes()).as_ref()[..16]);
+    TopicRecord {
+        id: attributes.get(KAFKA_ID).cloned().unwrap_or(derived),
+        name: names::of_stored(stored, attributes.get(KAFKA_NAME)).unwrap_or_default(),
+        ..TopicRecord::default()
+    }
+}
+
+/// A group without a master may have the topic, or queues of it.
+pub(crate) fn require_masters(groups: &Groups) -> Result<(), Refusal> {
+    let Some((group, _)) = groups.iter().find(|it| !it.1) else { return Ok(()) };
+    Err(Refusal::unavailable(format!(
+        "the broker group {group} has no master; start it, or run `ferromq broker forget {group}` if it is lost"
+    )))
+}
+
+pub(super) fn is_lite(config: &TopicConfig) -> bool {
+    config.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "LITE")
+}

@@ -1,0 +1,145 @@
+//! A topic with its partitions, and the rules by which its partition table follows the route. It does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use backend::route::Route;
+use kafka_protocol::error::ResponseError;
+use protocol::body::TopicConfig;
+use protocol::kafka::TopicRecord;
+use worker::Queue;
+
+use crate::error::Refusal;
+
+/// How long a broker keeps the state of an idle producer.
+pub(crate) const PRODUCER_EXPIRY_MS: i64 = 86_400_000;
+
+#[derive(Debug)]
+pub(crate) struct Topic {
+    /// The stored name.
+    pub(crate) name: String,
+    pub(crate) kafka_name: String,
+    pub(crate) id: u128,
+    pub(crate) partitions: Vec<Partition>,
+    pub(crate) settings: BTreeMap<String, String>,
+    /// The configuration on one of its brokers.
+    pub(crate) config: TopicConfig,
+    pub(crate) is_static: bool,
+    /// The broker groups that have recently lost a partition, with the time. A group that has left has no name.
+    pub(crate) former: Vec<(Option<String>, i64)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Partition {
+    pub(crate) queue: Queue,
+    pub(crate) state: State,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    Online,
+    /// Its broker group has no master, or the queue is moving.
+    Offline,
+    /// An operator has removed the queue. The partition stays, so that the others keep their numbers.
+    Removed,
+}
+
+/// Whether each broker group of the cluster has a master.
+pub(crate) type Groups = BTreeMap<String, bool>;
+
+impl Topic {
+    pub(crate) fn new(
+        record: TopicRecord,
+        config: TopicConfig,
+        route: &Route,
+        groups: &Groups,
+    ) -> Self {
+        let (name, is_static) = (config.topic_name.clone(), !route.leaders.is_empty());
+        let partition = |(broker, id): (String, i32)| {
+            let state = match route.holder(&broker) {
+                Some(_) if route.leader(id) == Some(&broker) => State::Online,
+                _ if is_static => State::Offline,
+                Some(holder) if id < holder.read_queues => State::Online,
+                _ if config.is_compacted() || groups.get(&broker) == Some(&false) => State::Offline,
+                _ => State::Removed,
+            };
+            Partition { queue: Queue { topic: name.clone(), broker, id }, state }
+        };
+        let former = |(group, at_ms)| (Some(group).filter(|it| groups.contains_key(it)), at_ms);
+        Self {
+            partitions: record.partitions.into_iter().map(partition).collect(),
+            former: record.former.into_iter().map(former).collect(),
+            id: u128::from_str_radix(&record.id, 16).unwrap_or(0),
+            kafka_name: record.name,
+            settings: record.settings,
+            name,
+            config,
+            is_static,
+        }
+    }
+
+    /// The queue of a partition that is online.
+    pub(crate) fn queue(&self, partition: i32) -> Result<&Queue, Refusal> {
+        let name = &self.kafka_name;
+        let Some(Partition { queue, state }) = self.partitions.get(partition as usize) else {
+            let message = format!("the topic `{name}` has no partition {partition}");
+            return Err(Refusal::new(ResponseError::UnknownTopicOrPartition, message));
+        };
+        let Queue { broker, id, .. } = queue;
+        match state {
+            State::Online => Ok(queue),
+            State::Offline => {
+                Err(Refusal::unavailable(format!("queue {id} on {broker} has no master")))
+            }
+            State::Removed => Err(Refusal::new(
+                ResponseError::PolicyViolation,
+                format!(
+                    "partition {partition} was queue {id} on {broker}, which was removed; restore it with `ferromq \
+                     topic update`, or use other partitions"
+                ),
+            )),
+        }
+    }
+
+    pub(crate) fn is_removed(&self, partition: i32) -> bool {
+        self.partitions.get(partition as usize).is_some_and(|it| it.state == State::Removed)
+    }
+
+    pub(crate) fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(String::as_str)
+    }
+
+    pub(crate) fn has_append_time(&self) -> bool {
+        self.setting("message.timestamp.type") == Some("LogAppendTime")
+    }
+}
+
+/// Adds new queues to a table, and follows those that have moved. No partition ever changes its number.
+pub(crate) fn follow(record: &mut TopicRecord, route: &Route, is_compacted: bool, now_ms: i64) {
+    record.former.retain(|_, at_ms| now_ms - *at_ms < PRODUCER_EXPIRY_MS);
+    let leaders = match route.readable_first().next() {
+        _ if !route.leaders.is_empty() => route.leaders.clone(),
+        Some(it) if is_compacted => {
+            vec![it.readable.then(|| it.broker.clone()); it.read_queues as usize]
+        }
+        _ => {
+            let known = BTreeSet::from_iter(record.partitions.clone());
+            // A retiring group still has the queues whose partitions have moved away.
+            let is_open = |it: &&backend::route::Holder| it.writable || known.is_empty();
+            for holder in route.brokers.iter().filter(is_open) {
+                let queues = (0..holder.read_queues).map(|id| (holder.broker.clone(), id));
+                record.partitions.extend(queues.filter(|it| !known.contains(it)));
+            }
+            return;
+        }
+    };
+    for (id, leader) in (0..).zip(leaders) {
+        match (record.partitions.get_mut(id as usize), leader) {
+            (None, leader) => record.partitions.push((leader.unwrap_or_default(), id)),
+            (Some((group, _)), Some(leader)) if *group != leader => {
+                let previous = std::mem::replace(group, leader);
+                record.former.extend((!previous.is_empty()).then_some((previous, now_ms)));
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Connects the server of the Kafka protocol to the proxy's schemas, quotas and counters.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use admin::Admin;
+use backend::append::CopyEntry;
+use backend::{Failed, refused};
+use futures_util::future::BoxFuture;
+use protocol::kafka::is_tombstone;
+use protocol::reply::ReplyCode;
+use rules::Rejection;
+
+use crate::config::Listener;
+use crate::grpc::access;
+use crate::proxy::Proxy;
+
+pub(crate) fn server(proxy: &Arc<Proxy>, cluster: &str, admin: Admin) -> Arc<kafka::Server> {
+    let config = &proxy.config;
+    let advertised = |(index, it): (usize, &Listener)| {
+        let address = it.advertise.as_ref().or(config.kafka_advertise.as_ref())?;
+        Some((listener_name(index, it), address.clone()))
+    };
+    let config = kafka::Config {
+        cluster: cluster.to_owned(),
+        partitions: config.kafka_partitions,
+        body_bytes_max: config.body_bytes_max,
+        advertised: config.listeners.iter().enumerate().filter_map(advertised).collect(),
+        changes: proxy.changes.clone(),
+    };
+    kafka::Server::new(config, proxy.clone(), proxy.backend.clone(), admin)
+}
+
+/// The name by which proxies match their listeners.
+pub(crate) fn listener_name(index: usize, listener: &Listener) -> String {
+    if listener.name.is_empty() { index.to_string() } else { listener.name.clone() }
+}
+
+impl kafka::Host for Proxy {
+    fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>> {
+        Box::pin(async move {
+            let Some(mut check) = self.send_check() else { return Ok(()) };
+            for (index, CopyEntry { message: it, .. }) in all.iter().enumerate() {
+                // A null value has no schema.
+                if is_tombstone(it.body, it.properties) {
+                    continue;
+                }
+                let checked = check.message(it.topic, it.sys_flag, it.properties, it.body).await;
+                checked.map_err(|rejection| match rejection {
+                    Rejection::Unavailable(failed) => failed,
+                    _ => refused(ReplyCode::MessageIllegal, format!("record {index}: {rejection}")),
+                })?;
+            }
+            Ok(())
+        })
+    }
+
+    fn charge(&self, user: &str, messages: u64, bytes: u64) -> bool {
+        access::count_sent(self, user, messages, bytes).is_ok()
+    }
+
+    fn count_unsigned(&self, source: IpAddr, request: &str) {
+        self.stats.unsigned.served(source, "", &request);
+    }
+}
