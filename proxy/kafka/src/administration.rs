@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 use kafka_wire::Reader;
 use protocol::frame::Command;
-use protocol::header::topic::PurgeTopic;
+use protocol::header::topic::{KEEP_OFFSETS, PurgeTopic};
 use protocol::kafka::stored_topic;
 use protocol::request::Request as _;
 
@@ -210,7 +210,7 @@ async fn purge(
     let header = PurgeTopic { topic: topic.name.clone(), dry_run: false };
     let ends = format!(r#"{{"{}":{offset}}}"#, queue.id).into_bytes();
     let mut command = Command::request(PurgeTopic::CODE.to_wire(), &header).with_body(ends);
-    command.fields = command.fields.with("keepOffsets", "true");
+    command.fields = command.fields.with(KEEP_OFFSETS, "true");
     server.backend.command(&queue.broker, command).await?;
     Ok(list_offsets::read(server, queue, 0, 0).await?.start)
 }

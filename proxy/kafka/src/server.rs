@@ -8,7 +8,7 @@ use admin::Admin;
 use backend::append::CopyEntry;
 use backend::{Backend, Failed};
 use futures_util::future::BoxFuture;
-use protocol::kafka::{CONFIG_TOPIC, GROUP};
+use protocol::kafka::{CONFIG_TOPIC, GROUP, MARKER_TOPIC, PROBE_PREFIX};
 use remoting::audit::PendingChanges;
 use remoting::process::Shutdown;
 use telemetry::Page;
@@ -24,8 +24,8 @@ use crate::topics::Topics;
 
 const STORE: ConfigNames = ConfigNames {
     topic: CONFIG_TOPIC,
-    marker_topic: "KAFKA_METADATA_ELSEWHERE",
-    probe_prefix: "KAFKA_METADATA_PROBE",
+    marker_topic: MARKER_TOPIC,
+    probe_prefix: PROBE_PREFIX,
     group: GROUP,
 };
 /// The number of large batches that may be in memory after their decompression.
