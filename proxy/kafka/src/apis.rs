@@ -11,7 +11,7 @@ use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use kafka_wire::{Error, Reader, Result};
 
 use crate::context::{Context, Decode};
-use crate::{administration, configs, fetch, list_offsets, metadata, produce, sasl};
+use crate::{administration, configs, fetch, groups, list_offsets, metadata, produce, sasl};
 
 /// The limit for the topics, partitions and other elements of all arrays in a request.
 const ELEMENTS_MAX: usize = 100_000;
@@ -47,6 +47,16 @@ apis! {
     ListOffsets 1..=6 => list_offsets::list,
     Metadata 0..=12 => metadata::metadata,
     FindCoordinator 0..=3 => metadata::find_coordinator,
+    OffsetCommit 2..=8 => groups::commit_offsets,
+    OffsetFetch 1..=7 => groups::fetch_offsets,
+    OffsetDelete 0..=0 => groups::delete_offsets,
+    JoinGroup 0..=7 => groups::join,
+    SyncGroup 0..=5 => groups::sync,
+    Heartbeat 0..=4 => groups::heartbeat,
+    LeaveGroup 0..=4 => groups::leave,
+    DescribeGroups 0..=5 => groups::describe,
+    ListGroups 0..=4 => groups::list,
+    DeleteGroups 0..=2 => groups::delete,
     SaslHandshake 0..=1 => sasl::handshake,
     ApiVersions 0..=4 => versions,
     CreateTopics 2..=5 => administration::create_topics,

@@ -10,6 +10,7 @@ mod context;
 mod error;
 mod fetch;
 pub mod fuzz;
+mod groups;
 mod list_offsets;
 mod metadata;
 mod metrics;

@@ -53,7 +53,11 @@ fn retry(reason: impl Display) -> Refusal {
 /// Finds the queue of each partition, and checks the permission for its topic.
 pub(super) async fn locate(context: &Context, topics: &mut Topics, actions: &'static [Action]) {
     for (name, slots) in topics {
-        let topic = context.topic(name, actions).await;
+        let mut topic = context.topic(name, actions).await;
+        // Another proxy may have added the partition, and may already have committed an offset for it.
+        if topic.as_ref().is_ok_and(|it| slots.iter().any(|slot| slot.partition as usize >= it.partitions.len())) {
+            topic = context.current_topic(name, actions).await;
+        }
         for slot in slots {
             let queue = topic.clone().and_then(|it| it.queue(slot.partition).cloned());
             slot.queue = queue.map(Some).or_else(|refusal| match refusal.code {
@@ -104,14 +108,18 @@ pub(super) async fn apply(context: &Context, group: &str, action: OffsetAction, 
         }
     }
     join_all(calls).await;
+    for (name, slots) in topics {
+        if slots.iter().any(|it| it.queue.as_ref().is_err_and(|it| it.code == RETRY)) {
+            context.server.topics.doubt(name);
+        }
+    }
 }
 
 async fn apply_at(context: &Context, broker: &str, request: GroupOffsets, entries: &mut [(OffsetEntry, &mut Slot)]) {
     let command = Command::request(RequestCode::GroupOffsets.to_wire(), &Empty {});
     let reply = context.server.backend.command(broker, command.with_body(json::write(&request, Dialect::Standard))).await;
     let results = reply.and_then(|it| json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string())));
-    let mut doubted = BTreeSet::new();
-    for (at, (entry, slot)) in entries.iter_mut().enumerate() {
+    for (at, (_, slot)) in entries.iter_mut().enumerate() {
         slot.queue = Err(match results.as_ref().map(|it| it.get(at)) {
             Ok(Some(OffsetResult { code: 0, offset })) => {
                 slot.offset = offset.unwrap_or(-1);
@@ -123,9 +131,5 @@ async fn apply_at(context: &Context, broker: &str, request: GroupOffsets, entrie
             Ok(_) => retry(format_args!("the queue is not on {broker}")),
             Err(failed) => retry(failed),
         });
-        doubted.insert(entry.topic.clone());
-    }
-    for topic in doubted {
-        context.server.backend.refresh_route(&topic).await;
     }
 }
