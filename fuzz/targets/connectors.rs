@@ -3,6 +3,7 @@
 use super::{Target, check_json, parts};
 
 pub(super) const TARGETS: &[(&str, Target)] = &[
+    ("kafka_request", kafka::fuzz::request),
     ("kafka_response", kafka_response),
     ("kafka_batch", kafka_batch),
     ("amqp", connector_queues::amqp::fuzz),
@@ -31,6 +32,7 @@ fn kafka_batch(input: &[u8]) -> bool {
     let mut batch = input.to_vec();
     batch[8..12].copy_from_slice(&(input.len() as u32 - 12).to_be_bytes());
     batch[17..21].copy_from_slice(&crc32c::crc32c(checked).to_be_bytes());
+    kafka::fuzz::batch(&batch);
     connector_kafka::fuzz::batches(&batch)
 }
 

@@ -1,4 +1,4 @@
-//! The seeds for Kafka: each kind of response, and a record batch for each codec.
+//! The seeds for Kafka: each kind of request and response, and a record batch for each codec.
 
 use std::io::Write as _;
 
@@ -67,6 +67,12 @@ const RESPONSES: [(u8, u8, &str); 14] = [
     (9, 5, "00000000 00000001 0001 74 00000001 00000000 0000000000000009 00000005 0000 0000 0000"),
     (8, 7, "00000000 00000001 0001 74 00000001 00000000 0000"),
 ];
+
+/// Requests that real clients have sent.
+pub(crate) fn requests() -> Vec<Vec<u8>> {
+    let lines = include_str!("../kafka/requests.hex").lines();
+    lines.filter(|it| !it.starts_with('#')).map(hex).collect()
+}
 
 pub(crate) fn responses() -> Vec<Vec<u8>> {
     let seed =

@@ -50,6 +50,7 @@ struct Plan {
 
 fn plan(name: &str) -> Plan {
     let (seeds, cost, bytes_per_byte, base_bytes) = match name {
+        "kafka_request" => (kafka::requests(), 2, 128, 64 * KIB),
         "kafka_response" => (kafka::responses(), 2, 64, 64 * KIB),
         // The limit after decompression is 64 MiB. A buffer that grows exists twice for a moment.
         "kafka_batch" => (kafka::batches(), 8, 64, 256 * MIB),

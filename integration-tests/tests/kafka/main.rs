@@ -1,0 +1,11 @@
+//! The Kafka protocol of the proxy, against real processes.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod access;
+mod client;
+mod clients;
+mod faults;
+mod limits;
+mod records;
+mod setup;
+mod topics;

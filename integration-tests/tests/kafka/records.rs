@@ -1,0 +1,138 @@
+//! Records come back unchanged, and are ordinary messages for everything else.
+
+use bytes::Bytes;
+use integration_tests::cluster::wait_until;
+use integration_tests::scrape;
+use kafka_protocol::error::ResponseError::*;
+use kafka_protocol::messages::FetchRequest;
+use kafka_wire::batch::{self, Record};
+use kafka_wire::codec::Codec;
+use protocol::properties::RESERVED;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use remoting::clock;
+
+use crate::client::{decode, fetch_request, plain, produce_request, record, retry};
+use crate::setup::Site;
+
+fn field(random: &mut StdRng) -> Option<Bytes> {
+    const TEXTS: &str = "|a|a|3|true| a|a b|grüße|a\u{1}b\u{2}|base64:YQ==|sha256:00|TAGS|KAFKA|KAFKA_HEADERS|\
+                         __SHARDINGKEY|__LITE_TOPIC|INNER_MULTI_DISPATCH|EXPECTED_KEY_OFFSET";
+    Some(match random.random_range(0..40) {
+        0..4 => return None,
+        4 => vec![b'x'; random.random_range(8190..8195)].into(),
+        5 => vec![random.random::<u8>(); random.random_range(8000..40_000)].into(),
+        6 => protocol::kafka::EMPTY_BODY.into(),
+        7..12 => Bytes::from(*RESERVED.choose(random).unwrap()),
+        12..20 => (0..random.random_range(1..20)).map(|_| random.random::<u8>()).collect(),
+        _ => Bytes::from(*Vec::from_iter(TEXTS.split('|')).choose(random).unwrap()),
+    })
+}
+
+fn random_record(random: &mut StdRng, offset: i64) -> Record {
+    let time_ms = *[-1, 0, 1, 1_790_000_000_000, 1 << 60].choose(random).unwrap();
+    let (key, value, count) = (field(random), field(random), random.random_range(0..6));
+    let headers = (0..count).map(|_| (field(random).unwrap_or_default(), field(random))).collect();
+    Record { offset, time_ms, key, value, headers }
+}
+
+#[test]
+fn random_records_return_byte_for_byte_with_every_codec() {
+    let seed =
+        std::env::var("FERROMQ_SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
+    println!("FERROMQ_SEED={seed}");
+    let (site, mut random) = (Site::standalone(&[]), StdRng::seed_from_u64(seed));
+    let mut client = site.client();
+    retry(|| client.create("plain", 1, &[]));
+    client.create("packed", 1, &[("compression.type", "lz4")]).unwrap();
+    client.create("compacted", 1, &[("cleanup.policy", "compact")]).unwrap();
+    site.shell.ok("topic create ordered --kind fifo --queues 1", "");
+    for topic in ["plain", "packed", "compacted", "ordered"] {
+        let mut sent = Vec::from_iter((0..300).map(|offset| random_record(&mut random, offset)));
+        for record in sent.iter_mut().filter(|_| topic == "compacted") {
+            record.key.get_or_insert_default();
+        }
+        for (part, codec) in sent.chunks(60).zip(Codec::ALL) {
+            let batch = batch::encode(part, codec).unwrap();
+            assert_eq!(retry(|| client.produce(topic, 0, batch.clone())), part[0].offset);
+        }
+        let read = client.read(topic, 0, 7).unwrap();
+        assert_eq!(read.len(), 293, "{topic}");
+        read.iter().zip(&sent[7..]).for_each(|(read, sent)| assert_eq!(read, sent, "{topic}"));
+    }
+}
+
+#[test]
+fn each_protocol_reads_the_messages_of_the_other() {
+    let site = Site::standalone(&[]);
+    let (mut client, shell) = (site.client(), site.shell);
+    retry(|| client.create("shop.orders", 1, &[]));
+    let tag = (Bytes::from("TAGS"), Some(Bytes::from("paid")));
+    let tagged = Record { headers: vec![tag.clone()], ..record("hat") };
+    client.produce("shop.orders", 0, plain(&[tagged, record("coat")])).unwrap();
+    assert_eq!(shell.ok("sub shop%orders --from start --no-follow -t paid", ""), "hat\n");
+
+    shell.ok("pub shop%orders -t paid -k order-7 shoe", "");
+    let read = &client.read("shop.orders", 0, 2).unwrap()[0];
+    assert_eq!((&read.key, &read.value), (&Some("order-7".into()), &Some("shoe".into())));
+    assert_eq!((read.headers.len(), &read.headers[0]), (2, &tag), "{read:?}");
+    assert_eq!(read.headers[1].0, "UNIQ_KEY");
+
+    let metrics = scrape::get(scrape::port(&site.process).unwrap(), "/metrics").unwrap();
+    let value = |parts: &[&str]| scrape::value(&metrics, parts);
+    assert_eq!(value(&["ferromq_kafka_request_time_microseconds_count", "\"Produce\""]), Some(1.0));
+    assert_eq!(value(&["rocketmq_messages_in_total", "shop%orders"]), Some(3.0));
+}
+
+#[test]
+fn a_fetch_waits_for_the_first_record_and_keeps_to_its_limit() {
+    let site = Site::standalone(&[]);
+    let (mut reader, mut writer) = (site.client(), site.client());
+    retry(|| writer.create("t", 2, &[]));
+    let request = fetch_request("t", &[(0, 0), (1, 0)]).with_max_wait_ms(30_000).with_max_bytes(1);
+    reader.send(12, &request);
+    // Without acknowledgements, a client may leave at once.
+    writer.send(9, &produce_request("t", 1, plain(&[record(1), record(2)])).with_acks(0));
+    drop(writer);
+    let parts = &reader.receive::<FetchRequest>(12).responses[0].partitions;
+    assert_eq!((decode(&parts[1]), parts[1].high_watermark), ((vec![record(1)], Some(1)), 2));
+    assert_eq!(reader.read("t", 1, 3), Err(OffsetOutOfRange));
+    assert_eq!(reader.read("t", 2, 0), Err(UnknownTopicOrPartition));
+}
+
+#[test]
+fn a_time_finds_the_first_record_that_is_not_earlier() {
+    let (site, now_ms) = (Site::standalone(&[]), clock::now_ms());
+    let mut client = site.client();
+    retry(|| client.create("own", 1, &[]));
+    client.create("server", 1, &[("message.timestamp.type", "LogAppendTime")]).unwrap();
+    let batch = plain(&[100, 300, 200, now_ms].map(|time_ms| Record { time_ms, ..record("x") }));
+    for topic in ["own", "server", "server"] {
+        client.produce(topic, 0, batch.clone()).unwrap();
+    }
+    for (time_ms, offset) in
+        [(-2, 0), (-1, 4), (0, 0), (200, 1), (now_ms, 3), (now_ms + 1, -1), (1 << 60, -1)]
+    {
+        assert_eq!(client.offset("own", 0, time_ms), Ok(offset), "{time_ms}");
+    }
+    let read = client.read("server", 0, 0).unwrap();
+    assert_eq!(read.iter().filter(|it| it.time_ms >= now_ms).count(), 8);
+    assert_eq!(client.offset("server", 0, 200), Ok(0));
+}
+
+#[test]
+fn an_enforced_schema_refuses_the_whole_batch() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("numbers", 1, &[]));
+    site.shell.apply(
+        r#"{"subjects": [{"name": "numbers-value", "format": "json", "schema": {"type": "integer"}, "enforce": "reject"}]}"#,
+    );
+    let mixed = plain(&[record(1), record("\"two\"")]);
+    wait_until("the refusal", || client.produce("numbers", 0, mixed.clone()) == Err(InvalidRecord));
+    let end = client.offset("numbers", 0, -1);
+    assert_eq!(client.produce("numbers", 0, mixed), Err(InvalidRecord));
+    let valid = plain(&[record(1), Record { value: None, ..record(1) }]);
+    assert_eq!(client.produce("numbers", 0, valid), end);
+}

@@ -1,0 +1,67 @@
+//! The servers of a test.
+
+use std::net::SocketAddr;
+
+use integration_tests::cluster::{self, Process, wait_until};
+use integration_tests::demo::master_address_of;
+use integration_tests::shell::{self, Shell};
+use tempfile::TempDir;
+
+use crate::client::Client;
+
+pub(crate) struct Site {
+    pub(crate) shell: Shell,
+    pub(crate) proxies: Vec<(Process, SocketAddr)>,
+    /// The masters of `broker-0`, `broker-1` and so on.
+    pub(crate) brokers: Vec<Process>,
+    /// The standalone server, or the nameserver.
+    pub(crate) process: Process,
+    pub(crate) data: TempDir,
+}
+
+impl Site {
+    pub(crate) fn standalone(settings: &[(&str, &str)]) -> Self {
+        let ((server, data), shell) = shell::start(settings);
+        Self { shell, proxies: Vec::new(), brokers: Vec::new(), process: server.process, data }
+    }
+
+    pub(crate) fn cluster(groups: usize, proxies: usize) -> Self {
+        let data = tempfile::tempdir().unwrap();
+        let (process, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+        let shell = Shell { nameserver, proxy: nameserver, user: None };
+        let mut site = Self { shell, proxies: Vec::new(), brokers: Vec::new(), process, data };
+        site.brokers = (0..groups).map(|number| site.start_broker(number)).collect();
+        site.proxies = (0..proxies).map(|_| cluster::proxy(nameserver, &[]).unwrap()).collect();
+        site.shell.proxy = site.proxies[0].1;
+        site
+    }
+
+    /// Starts a broker, or starts it again on its data.
+    pub(crate) fn start_broker(&self, number: usize) -> Process {
+        let (name, nameserver) = (format!("broker-{number}"), self.shell.nameserver);
+        let (data, settings) = (self.data.path().join(&name), [("brokerName", name.as_str())]);
+        let (process, at) = cluster::broker(&data, &nameserver.to_string(), &settings).unwrap();
+        let is_listed =
+            || master_address_of(nameserver, &name).is_ok_and(|it| it.port() == at.port());
+        wait_until("the registration", is_listed);
+        process
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        Client::connect(self.shell.proxy)
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let proxies = self.proxies.iter_mut().map(|it| &mut it.0);
+            for process in proxies.chain(&mut self.brokers).chain([&mut self.process]) {
+                #[expect(clippy::print_stderr, reason = "the logs explain a failed test")]
+                {
+                    eprintln!("{}", process.condition());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Names, partition tables, addresses and the administration of topics.
+
+use integration_tests::cluster::{self, wait_until};
+use kafka_protocol::error::ResponseError::*;
+use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
+
+use crate::client::{Client, numbered, plain, record, retry, text};
+use crate::setup::Site;
+
+#[test]
+fn every_version_serves_the_whole_life_of_a_topic() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    for version in 0..=12 {
+        println!("version {version}");
+        client.version = version;
+        retry(|| client.create("a.b", 2, &[("segment.ms", "5")]));
+        assert_eq!(client.create("a.b", 2, &[]), Err(TopicAlreadyExists));
+        assert_eq!([2, 3].map(|it| client.grow("a.b", it)), [Err(InvalidPartitions), Ok(())]);
+        assert_eq!(client.leaders("a.b"), Ok(vec![true; 3]));
+        let id = client.producer_id().unwrap();
+        assert_eq!(
+            [0, 1, 0].map(|it| client.produce("a.b", 0, numbered(id, it))),
+            [0, 1, 0].map(Ok)
+        );
+        assert_eq!(client.values("a.b", 0), ["0", "1"]);
+        assert_eq!([3, 1].map(|it| client.purge("a.b", it)), [Err(OffsetOutOfRange), Ok(1)]);
+        assert_eq!(
+            (client.offset("a.b", 0, -2), client.read("a.b", 0, 0)),
+            (Ok(1), Err(OffsetOutOfRange))
+        );
+        client.set("a.b", "retention.ms", "-1").unwrap();
+        let keys = ["segment.ms", "retention.ms"];
+        assert_eq!(keys.map(|it| client.setting(2, "a.b", it).unwrap()), ["5", "-1"]);
+        client.reset_settings("a.b").unwrap();
+        assert_eq!(
+            keys.map(|it| client.setting(2, "a.b", it).unwrap()),
+            ["604800000", "259200000"]
+        );
+        let node = client.ask(1, &DescribeClusterRequest::default()).brokers.remove(0);
+        let found = client.ask(3, &FindCoordinatorRequest::default().with_key(text("g")));
+        assert_eq!((found.node_id, found.port), (node.broker_id, site.shell.proxy.port().into()));
+        assert_eq!([(); 2].map(|()| client.delete("a.b")), [Ok(()), Err(UnknownTopicOrPartition)]);
+    }
+}
+
+#[test]
+fn only_the_topics_of_users_are_visible_and_a_listing_stores_nothing() {
+    let site = Site::standalone(&[("kafka.partitions", "3")]);
+    let (mut client, long) = (site.client(), "x".repeat(249));
+    for line in ["bus|one", "shop%two", "chats --kind lite", "%DLQ%billing --yes --queues 1"] {
+        site.shell.ok(&format!("topic create {line}"), "");
+    }
+    assert_eq!(client.list(), ["bus.one", "shop.two"]);
+    assert!(!site.shell.ok("topic list --all", "").contains("KAFKA"));
+    assert_eq!(client.leaders("bus.one"), Ok(vec![true; 8]));
+    assert_eq!(client.read(".DLQ.billing", 0, 0), Ok(Vec::new()));
+    assert_eq!(client.produce(".DLQ.billing", 0, plain(&[record(1)])), Err(PolicyViolation));
+    for name in ["", "a b", "a%b", ".RETRY.g", "KAFKA_METADATA", "TBW102", &"x".repeat(250)] {
+        assert_eq!(client.create(name, 1, &[]), Err(InvalidTopicException), "{name}");
+    }
+    for name in ["chats", "DefaultCluster", &long] {
+        assert_eq!(client.leaders(name), Err(UnknownTopicOrPartition), "{name}");
+    }
+    client.version = 3;
+    assert_eq!(client.leaders(&long), Ok(vec![true; 3]));
+    assert_eq!(client.list(), ["bus.one", "shop.two", &long]);
+}
+
+#[test]
+fn a_setting_that_cannot_be_honoured_is_refused() {
+    let site = Site::standalone(&[("autoCreateTopicEnable", "false")]);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[]));
+    let wrong = [
+        ("retention.ms", "604800000"),
+        ("retention.ms", "x"),
+        ("colour", "red"),
+        ("cleanup.policy", "no"),
+    ];
+    for (key, value) in wrong {
+        assert_eq!(client.create("new", 1, &[(key, value)]), Err(InvalidConfig), "{key}");
+        assert_eq!(client.set("t", key, value), Err(InvalidConfig), "{key}");
+    }
+    assert_eq!(client.set("t", "cleanup.policy", "compact"), Err(InvalidConfig));
+    assert_eq!([0, 16_385].map(|it| client.create("new", it, &[])), [Err(InvalidPartitions); 2]);
+    client.version = 3;
+    assert_eq!(client.leaders("new"), Err(UnknownTopicOrPartition));
+}
+
+#[test]
+fn partitions_keep_their_numbers_when_queues_are_added_and_removed() {
+    let site = Site::cluster(2, 2);
+    let ([mut one, mut two], shell) =
+        ([0, 1].map(|it| Client::connect(site.proxies[it].1)), site.shell);
+    shell.ok("topic create t --queues 1", "");
+    wait_until("two partitions", || one.leaders("t") == Ok(vec![true; 2]));
+    one.produce("t", 1, plain(&[record("second")])).unwrap();
+    shell.ok("topic update t --queues 2 --yes", "");
+    wait_until("four partitions", || two.leaders("t") == Ok(vec![true; 4]));
+    assert_eq!(two.values("t", 1), ["second"]);
+
+    shell.ok("topic update t --queues 1 --yes", "");
+    assert_eq!(two.leaders("t"), Ok(vec![true; 4]));
+    wait_until("the refusal", || two.produce("t", 3, plain(&[record(1)])) == Err(PolicyViolation));
+    assert_eq!(two.read("t", 3, 0), Ok(Vec::new()));
+
+    shell.ok("topic delete t --yes", "");
+    shell.ok("topic create t --queues 1", "");
+    wait_until("a new table", || one.leaders("t") == Ok(vec![true; 2]));
+}
+
+#[test]
+fn of_simultaneous_creations_through_two_proxies_one_succeeds() {
+    let site = Site::cluster(2, 2);
+    let results = std::thread::scope(|scope| {
+        let threads = [0, 1, 0, 1].map(|it| {
+            let mut client = Client::connect(site.proxies[it].1);
+            let create = move || {
+                Some(client.create("t", 3, &[])).filter(|it| *it != Err(LeaderNotAvailable))
+            };
+            scope.spawn(|| wait_until("an answer", create))
+        });
+        threads.map(|it| it.join().unwrap())
+    });
+    assert_eq!(
+        Vec::from_iter(results.into_iter().filter_map(Result::err)),
+        [TopicAlreadyExists; 3]
+    );
+    assert_eq!(site.client().leaders("t"), Ok(vec![true; 3]));
+}
+
+#[test]
+fn the_nodes_are_the_distinct_addresses_of_the_live_proxies() {
+    let site = Site::cluster(1, 1);
+    retry(|| site.client().create("t", 1, &[]));
+    let start = |it| cluster::proxy(site.shell.nameserver, &[("kafka.advertise", it)]).unwrap();
+    let mut proxies = ["a.invalid:1", "a.invalid:1", "b.invalid:2"].map(start);
+    let mut client = Client::connect(proxies[0].1);
+    let mut ports = || {
+        let nodes = client.call(1, &DescribeClusterRequest::default()).brokers;
+        nodes.iter().map(|it| it.port).sum::<i32>()
+    };
+    wait_until("both nodes", || ports() == 3);
+    proxies[2].0.kill();
+    wait_until("one node", || ports() == 1);
+}
