@@ -29,8 +29,10 @@ services:
   # Clients outside Docker come in here: it tells them the address that they dialled.
   proxy:
     image: ferromq:0.1.0
-    command: [proxy, -n, "nameserver:9876", --set, bindAddress=0.0.0.0]
-    ports: ["8080:8080", "8081:8081"]
+    command: [proxy, -n, "nameserver:9876", --set, bindAddress=0.0.0.0, --kafka-port, "9092"]
+    # A Kafka request has no host name, so clients on other machines need this machine's name here. Other containers use proxy:8081.
+    environment: {FERROMQ_PROXY__KAFKA_ADVERTISE: "127.0.0.1:9092"}
+    ports: ["8080:8080", "8081:8081", "9092:9092"]
     env_file: *secret
     volumes: ["${FERROMQ_SECRETS:-secrets}${FERROMQ_SECRETS:+/files}:/run/secrets/ferromq:ro"]
     depends_on: {nameserver: {condition: service_started}}

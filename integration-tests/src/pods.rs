@@ -227,6 +227,11 @@ impl Pod {
         self.start_program(cluster::ferromq())
     }
 
+    /// Removes an environment variable, for a release that does not know it.
+    pub fn unset(&mut self, name: &str) {
+        self.environment.retain(|it| it.0 != name);
+    }
+
     /// Starts it as with another image.
     pub fn start_program(&mut self, mut command: Command) -> Result<()> {
         if self.home.join("hosts").exists() {

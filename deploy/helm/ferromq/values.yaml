@@ -38,5 +38,7 @@ proxy:
   # Above 0, proxies are also added while a flow lags by more than this many seconds. Needs `replicasMax` and a metrics adapter.
   flowLagSeconds: 0
   serviceType: ClusterIP
+  # The `host:port` to which Kafka clients connect. Clients outside the cluster need the address of the load balancer.
+  kafkaAdvertise: "proxy.$(POD_NAMESPACE).svc:9092"
   cpu: 250m
   memory: 256Mi

@@ -5,7 +5,7 @@ spec:
   # Clients outside the cluster need it as type LoadBalancer: a proxy tells them the address that they dialled.
   type: ClusterIP
   selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
-  ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}]
+  ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}, {name: kafka, port: 9092, targetPort: 8081}]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -50,6 +50,10 @@ spec:
           image: ferromq:0.1.0
           args: [proxy, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
+          env:
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            # A Kafka request has no host name, so clients outside the cluster need the load balancer's address here.
+            - {name: FERROMQ_PROXY__KAFKA_ADVERTISE, value: "proxy.$(POD_NAMESPACE).svc:9092"}
           ports:
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}

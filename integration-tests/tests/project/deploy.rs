@@ -192,6 +192,7 @@ fn upgrade(pods: &mut [&mut Pod]) {
     for program in before.as_deref().into_iter().chain([now.get_program()]) {
         for pod in pods.iter_mut().rev() {
             pod.stop().unwrap();
+            pod.unset("FERROMQ_PROXY__KAFKA_ADVERTISE");
             pod.start_program(Command::new(program)).unwrap();
             pod.until("startupProbe").unwrap();
             pod.until("readinessProbe").unwrap();

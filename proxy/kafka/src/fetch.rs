@@ -1,10 +1,10 @@
 //! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::Action;
+use auth::{Action, Kind};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
@@ -12,6 +12,7 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use kafka_wire::Reader;
 use kafka_wire::batch::Builder;
 use kafka_wire::codec::Codec;
+use protocol::properties::{self, name::RETRY_TOPIC};
 use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
 use protocol::record::Record as Stored;
 use remoting::blocking::spawn_blocking;
@@ -21,7 +22,7 @@ use crate::context::{ByTopic, Context, Decode, by_topic, with_topics};
 use crate::error::{Refusal, text};
 use crate::reads::Slice;
 use crate::records;
-use crate::topics::Topic;
+use crate::topics::{Topic, names};
 
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 /// More stored bytes than these are converted in the blocking pool.
@@ -134,12 +135,27 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
     for (broker, slices) in open.first((&server.backend, &server.outages), requests).await {
         for (index, slice) in indexes[&broker].iter().zip(slices) {
             let Ok((topic, _)) = &parts[*index].1 else { continue };
-            let slice = slice.inspect_err(|_| server.topics.doubt(&topic.kafka_name));
+            let slice = match slice {
+                Ok(it) if names::is_read_only(&topic.kafka_name) => check_origins(context, it).await,
+                slice => slice.inspect_err(|_| server.topics.doubt(&topic.kafka_name)),
+            };
             parts[*index].1 = slice.map(|it| (topic.clone(), it));
         }
     }
     *context.session.reads.lock() = open;
     parts
+}
+
+/// A dead letter is a copy, so reading it also needs the permission for its original topic.
+async fn check_origins(context: &Context, slice: Slice) -> Result<Slice, Refusal> {
+    let mut origins = BTreeSet::new();
+    for stored in worker::topics::decode(&slice.records) {
+        origins.extend(properties::get_str(stored.properties, RETRY_TOPIC).map(str::to_owned));
+    }
+    for topic in origins {
+        context.authorize(Kind::Topic, &topic, &[Action::Sub]).await?;
+    }
+    Ok(slice)
 }
 
 /// Replaces the stored messages of each slice by record batches.

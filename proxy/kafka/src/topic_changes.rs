@@ -60,6 +60,7 @@ pub(crate) async fn create(
             return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
         }
         require_masters(&loader.groups().await?)?;
+        loader.check_owner(stored).await?;
         let home = emptiest(server, stored).await?;
         if dry_run {
             return Ok(());

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use admin::cluster::Cluster;
 use admin::query::is_internal;
+use admin::scope::Scope;
 use admin::update::put_topic;
 use backend::Failed;
 use backend::route::Route;
 use json::Exact;
+use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::hex;
@@ -75,13 +77,12 @@ impl Loader {
         } else {
             self.store.read_all().await?;
         }
-        let ((old, revision), mut route) = (self.record(stored), self.route(stored).await?);
+        let ((old, revision), route) = (self.record(stored), self.route(stored).await?);
         let lacks = |(group, _): &(String, i32)| route.holder(group).is_none();
         let mut groups = Groups::new();
         if old.as_ref().is_none_or(|it| it.partitions.iter().any(lacks) || !it.former.is_empty()) {
             groups = self.groups().await?;
-            // A group that has registered meanwhile must not look as if it had lost the topic.
-            route = self.route(stored).await?;
+            Box::pin(self.confirm_losses(stored, old.as_ref(), &route, &mut groups)).await?;
         }
         let configs = self.configs(stored, &route).await;
         let found = Vec::from_iter(configs.iter().flatten().flatten());
@@ -100,6 +101,7 @@ impl Loader {
             _ => {
                 failure.map_or(Ok(()), Err)?;
                 require_masters(&self.groups().await?)?;
+                self.check_owner(stored).await?;
                 new_record(config, old.as_ref())
             }
         };
@@ -121,6 +123,35 @@ impl Loader {
             }
         }
         Ok(Loaded::Topic(Box::new(Topic::new(record, config.clone(), &route, &groups))))
+    }
+
+    /// A route can lag behind a broker that starts. A group therefore counts as down, unless it says that it lacks the topic.
+    async fn confirm_losses(&self, stored: &str, record: Option<&TopicRecord>, route: &Route, groups: &mut Groups) -> Result<(), Refusal> {
+        let Some(record) = record else { return Ok(()) };
+        for (name, group) in self.cluster.info().await?.broker_addr_table {
+            if route.holder(&name).is_none()
+                && record.partitions.iter().any(|it| it.0 == name)
+                && let Some(master) = group.broker_addrs.get(&0)
+            {
+                let config = self.cluster.topic_config(master, stored).await;
+                groups.insert(name, matches!(config, Ok(None)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Clusters that share nameservers also share the records, so one must not replace the record of another.
+    pub(crate) async fn check_owner(&self, stored: &str) -> Result<(), Refusal> {
+        let Some(record) = self.record(stored).0 else { return Ok(()) };
+        let (own, all) = (self.groups().await?, self.cluster.with_scope(Scope::All));
+        for (name, group) in Box::pin(all.known_info()).await?.broker_addr_table {
+            if !own.contains_key(&name) && record.partitions.iter().any(|it| it.0 == name) {
+                let cluster = group.cluster;
+                let message = format!("Kafka clients use this name in the cluster `{cluster}`; choose another");
+                return Err(Refusal::new(ResponseError::PolicyViolation, message));
+            }
+        }
+        Ok(())
     }
 
     /// A topic that no master has was deleted, unless its broker group is down.

@@ -123,9 +123,7 @@ pub(crate) fn follow(record: &mut TopicRecord, route: &Route, is_compacted: bool
         }
         _ => {
             let known = BTreeSet::from_iter(record.partitions.clone());
-            // A retiring group still has the queues whose partitions have moved away.
-            let is_open = |it: &&backend::route::Holder| it.writable || known.is_empty();
-            for holder in route.brokers.iter().filter(is_open) {
+            for holder in &route.brokers {
                 let queues = (0..holder.read_queues).map(|id| (holder.broker.clone(), id));
                 record.partitions.extend(queues.filter(|it| !known.contains(it)));
             }
