@@ -43,6 +43,8 @@ pub struct TopicRecord {
     pub settings: BTreeMap<String, String>,
     /// The broker group and the queue of each partition. The list only grows.
     pub partitions: Vec<(String, i32)>,
+    /// The broker groups that have recently lost a partition, each with the time in milliseconds.
+    pub former: BTreeMap<String, i64>,
 }
 
 /// The compacted topic with the state of the idempotent producers on one broker group.
