@@ -180,7 +180,7 @@ fn simulate(seed: u64) {
     let (mut random, mut group, mut stored) =
         (StdRng::seed_from_u64(seed), Group::new("g".into()), Vec::new());
     let client = |at: u64| Client {
-        sender: sender("", (at < seed % 5).then_some(&at.to_string()), 0),
+        sender: sender("", (at < seed % 5).then(|| at.to_string()).as_deref(), 0),
         is_cooperative: seed.is_multiple_of(2),
         ..Client::default()
     };
@@ -235,7 +235,10 @@ fn simulate(seed: u64) {
                 }
             }
         }
-        assert!(settled.is_none() || owners.len() == PARTITIONS.into(), "seed {seed}: {group:?}");
+        assert!(
+            settled.is_none() || owners.len() == usize::from(PARTITIONS),
+            "seed {seed}: {group:?}"
+        );
     }
 }
 

@@ -5,12 +5,12 @@ use std::io::Write as _;
 use integration_tests::cluster::wait_until;
 use integration_tests::demo::master_address;
 use integration_tests::wire::Wire;
-use protocol::frame::Command;
-use protocol::header::send::Send;
-use protocol::request::RequestCode;
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::*;
 use kafka_wire::sasl::{Mechanism, Scram};
+use protocol::frame::Command;
+use protocol::header::send::Send;
+use protocol::request::RequestCode;
 
 use crate::client::{Answer, Client, answer, plain, produce_request, record, retry, text};
 use crate::setup::Site;
@@ -72,12 +72,18 @@ fn every_request_needs_its_permission() {
 #[test]
 fn a_dead_letter_also_needs_the_permission_for_its_original_topic() {
     let site = secured(&[("auth.mode", "permissive")]);
-    for line in ["topic create %DLQ%g --yes --queues 1", "user create ann", "user allow ann Topic:%DLQ%g -a Sub"] {
+    for line in [
+        "topic create %DLQ%g --yes --queues 1",
+        "user create ann",
+        "user allow ann Topic:%DLQ%g -a Sub",
+    ] {
         site.shell.ok(line, "secret");
     }
     let mut wire = Wire::connect(master_address(site.shell.nameserver).unwrap()).unwrap();
-    let send = Send { properties: Some("RETRY_TOPIC\u{1}pay\u{2}"), ..Send::plain("p", "%DLQ%g", 0) };
-    let request = Command::request(RequestCode::SendMessage.to_wire(), &send).with_body(b"x".to_vec());
+    let send =
+        Send { properties: Some("RETRY_TOPIC\u{1}pay\u{2}"), ..Send::plain("p", "%DLQ%g", 0) };
+    let request =
+        Command::request(RequestCode::SendMessage.to_wire(), &send).with_body(b"x".to_vec());
     assert_eq!(wire.call(request).unwrap().code, 0);
     let mut client = signed_in(&site, "ann");
     assert_eq!(client.read(".DLQ.g", 0, 0), Err(TopicAuthorizationFailed));

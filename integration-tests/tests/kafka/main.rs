@@ -2,9 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod access;
+mod changes;
 mod client;
 mod clients;
 mod faults;
+mod groups;
 mod limits;
 mod records;
 mod setup;

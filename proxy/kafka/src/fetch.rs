@@ -136,7 +136,9 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
         for (index, slice) in indexes[&broker].iter().zip(slices) {
             let Ok((topic, _)) = &parts[*index].1 else { continue };
             let slice = match slice {
-                Ok(it) if names::is_read_only(&topic.kafka_name) => check_origins(context, it).await,
+                Ok(it) if names::is_read_only(&topic.kafka_name) => {
+                    check_origins(context, it).await
+                }
                 slice => slice.inspect_err(|_| server.topics.doubt(&topic.kafka_name)),
             };
             parts[*index].1 = slice.map(|it| (topic.clone(), it));

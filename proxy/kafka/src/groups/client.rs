@@ -27,10 +27,19 @@ const TIMEOUT: Duration = Duration::from_millis(POLL_MS + 5000);
 const LOAD_RETRIES: (usize, Duration) = (20, Duration::from_millis(50));
 
 /// Checks the name of a group and the permission for one of `actions`. Returns the stored name.
-pub(super) async fn permit(context: &Context, group: &str, actions: &'static [Action]) -> Result<String, Refusal> {
+pub(super) async fn permit(
+    context: &Context,
+    group: &str,
+    actions: &'static [Action],
+) -> Result<String, Refusal> {
     let stored = stored_group(group);
-    if !(1..=NAME_BYTES_MAX).contains(&group.len()) || stored.starts_with('%') || internal::is_group(&stored) {
-        let message = format!("group.id must have 1 to {NAME_BYTES_MAX} bytes, and must not begin with a dot or name a system group");
+    if !(1..=NAME_BYTES_MAX).contains(&group.len())
+        || stored.starts_with('%')
+        || internal::is_group(&stored)
+    {
+        let message = format!(
+            "group.id must have 1 to {NAME_BYTES_MAX} bytes, and must not begin with a dot or name a system group"
+        );
         return Err(Refusal::new(ResponseError::InvalidGroupId, message));
     }
     context.authorize(Kind::Group, &stored, actions).await?;
@@ -38,9 +47,14 @@ pub(super) async fn permit(context: &Context, group: &str, actions: &'static [Ac
 }
 
 /// Sends a request for a group until the reply is final.
-pub(super) async fn ask(context: &Context, group: &str, mut request: Request) -> Result<Reply, Refusal> {
+pub(super) async fn ask(
+    context: &Context,
+    group: &str,
+    mut request: Request,
+) -> Result<Reply, Refusal> {
     loop {
-        let reply = call(context, &Call::Group(group.to_owned(), Box::new(request.clone()))).await?;
+        let reply =
+            call(context, &Call::Group(group.to_owned(), Box::new(request.clone()))).await?;
         if !request.repeats_after(&reply) {
             return reply.map_err(refusal);
         }
@@ -65,7 +79,8 @@ pub(super) async fn call(context: &Context, call: &Call) -> Result<Result<Reply,
 async fn send(backend: &Backend, call: &Call) -> Result<Command<'static>, Failed> {
     let (broker, mut retries) = (find(backend).await?, 0..LOAD_RETRIES.0);
     loop {
-        let command = Command::request(RequestCode::Coordinate.to_wire(), &Empty {}).with_body(coordinator::encode(call));
+        let command = Command::request(RequestCode::Coordinate.to_wire(), &Empty {})
+            .with_body(coordinator::encode(call));
         let reply = backend.poll(&broker, command, TIMEOUT).await?;
         if reply.code != ReplyCode::SystemBusy.to_wire() || retries.next().is_none() {
             return remoting::pool::successful(reply);
@@ -81,10 +96,18 @@ async fn find(backend: &Backend) -> Result<String, Failed> {
     }
     let brokers = backend.own_brokers().await?;
     let drained = topics::drained(backend, &brokers).await;
-    let broker = brokers.iter().min_by_key(|it| (drained.contains(it), *it)).ok_or_else(topics::no_broker)?;
+    let broker = brokers
+        .iter()
+        .min_by_key(|it| (drained.contains(it), *it))
+        .ok_or_else(topics::no_broker)?;
     // A broker that cannot coordinate does not know the second attribute, and refuses the topic.
     let attributes = Some("+cleanup.policy=COMPACTION,+compaction.lag.ms=0".to_owned());
-    topics::create_on(backend, broker, &CreateTopic { attributes, ..CreateTopic::plain(COORDINATOR_TOPIC, 1) }).await?;
+    topics::create_on(
+        backend,
+        broker,
+        &CreateTopic { attributes, ..CreateTopic::plain(COORDINATOR_TOPIC, 1) },
+    )
+    .await?;
     backend.refresh_route(COORDINATOR_TOPIC).await;
     Ok(broker.clone())
 }

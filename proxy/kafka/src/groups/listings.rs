@@ -55,13 +55,19 @@ pub(crate) async fn list(context: &Context, States(states): States) -> ListGroup
                 && permit(context, &name, READ).await.is_ok()
             {
                 let listed = ListedGroup::default().with_group_id(text(name).into());
-                response.groups.push(listed.with_protocol_type(text(protocol_type)).with_group_state(text(state)));
+                response.groups.push(
+                    listed.with_protocol_type(text(protocol_type)).with_group_state(text(state)),
+                );
             }
         }
     }
 }
 
-pub(super) async fn description(context: &Context, group: &str, actions: &'static [Action]) -> Result<Description, Refusal> {
+pub(super) async fn description(
+    context: &Context,
+    group: &str,
+    actions: &'static [Action],
+) -> Result<Description, Refusal> {
     permit(context, group, actions).await?;
     match ask(context, group, Request::Describe).await? {
         Reply::Described(description) => Ok(description),
@@ -74,7 +80,9 @@ pub(crate) async fn describe(context: &Context, Names(names): Names) -> Describe
     for name in names {
         let described = match description(context, &name, READ).await {
             Ok(group) => described(group),
-            Err(it) if it.code == ResponseError::GroupIdNotFound => DescribedGroup::default().with_group_state(text("Dead")),
+            Err(it) if it.code == ResponseError::GroupIdNotFound => {
+                DescribedGroup::default().with_group_state(text("Dead"))
+            }
             failed => DescribedGroup::default().with_error_code(context.code(&failed)),
         };
         response.groups.push(described.with_group_id(text(name).into()));

@@ -5,7 +5,9 @@ use coordinator::{Blob, Join, MemberDescription, Profile, Reply, Request, Sender
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
-use kafka_protocol::messages::{HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse};
+use kafka_protocol::messages::{
+    HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
+};
 use kafka_wire::Reader;
 
 use super::client::{ask, permit, refusal};
@@ -27,8 +29,12 @@ impl Decode for JoinGroup {
         let rebalance_ms = if rebalance_ms > 0 { rebalance_ms } else { session_ms };
         let Sender { member, instance, .. } = identity(reader, version >= 5)?;
         let (protocol_type, protocols) = (reader.string()?, reader.structs(named_blob)?);
-        let profile = Profile { instance, session_ms, rebalance_ms, protocols, ..Profile::default() };
-        Ok(Self(group, Join { member, confirms_id: version >= 4, protocol_type, profile, ..Join::default() }))
+        let profile =
+            Profile { instance, session_ms, rebalance_ms, protocols, ..Profile::default() };
+        Ok(Self(
+            group,
+            Join { member, confirms_id: version >= 4, protocol_type, profile, ..Join::default() },
+        ))
     }
 }
 
@@ -79,10 +85,14 @@ async fn as_member(context: &Context, group: &str, request: Request) -> Result<R
     ask(context, group, request).await
 }
 
-pub(crate) async fn join(context: &Context, JoinGroup(group, mut join): JoinGroup) -> JoinGroupResponse {
+pub(crate) async fn join(
+    context: &Context,
+    JoinGroup(group, mut join): JoinGroup,
+) -> JoinGroupResponse {
     let prefix = join.profile.instance.as_ref().unwrap_or(&context.client_id);
     join.new_id = format!("{prefix:.PREFIX_CHARS_MAX$}-{:032x}", rand::random::<u128>());
-    (join.profile.client, join.profile.host) = (context.client_id.clone(), context.remote.ip().to_string());
+    (join.profile.client, join.profile.host) =
+        (context.client_id.clone(), context.remote.ip().to_string());
     let (old_id, new_id) = (join.member.clone(), join.new_id.clone());
     let reply = as_member(context, &group, Request::Join(join)).await;
     let response = JoinGroupResponse::default().with_error_code(context.code(&reply));
@@ -91,7 +101,10 @@ pub(crate) async fn join(context: &Context, JoinGroup(group, mut join): JoinGrou
         return response.with_member_id(text(if is_offer { new_id } else { old_id }));
     };
     let listed = |it: MemberDescription| {
-        JoinGroupResponseMember::default().with_member_id(text(it.id)).with_group_instance_id(it.instance.map(text)).with_metadata(it.metadata.0.into())
+        JoinGroupResponseMember::default()
+            .with_member_id(text(it.id))
+            .with_group_instance_id(it.instance.map(text))
+            .with_metadata(it.metadata.0.into())
     };
     response
         .with_generation_id(group.generation)
@@ -102,19 +115,31 @@ pub(crate) async fn join(context: &Context, JoinGroup(group, mut join): JoinGrou
         .with_members(group.members.into_iter().map(listed).collect())
 }
 
-pub(crate) async fn sync(context: &Context, SyncGroup(group, request): SyncGroup) -> SyncGroupResponse {
+pub(crate) async fn sync(
+    context: &Context,
+    SyncGroup(group, request): SyncGroup,
+) -> SyncGroupResponse {
     let reply = as_member(context, &group, request).await;
     let response = SyncGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Synced { assignment, group }) = reply else { return response };
-    response.with_protocol_type(Some(text(group.protocol_type))).with_protocol_name(Some(text(group.protocol))).with_assignment(assignment.0.into())
+    response
+        .with_protocol_type(Some(text(group.protocol_type)))
+        .with_protocol_name(Some(text(group.protocol)))
+        .with_assignment(assignment.0.into())
 }
 
-pub(crate) async fn heartbeat(context: &Context, Heartbeat(group, sender): Heartbeat) -> HeartbeatResponse {
+pub(crate) async fn heartbeat(
+    context: &Context,
+    Heartbeat(group, sender): Heartbeat,
+) -> HeartbeatResponse {
     let reply = as_member(context, &group, Request::Heartbeat(sender)).await;
     HeartbeatResponse::default().with_error_code(context.code(&reply))
 }
 
-pub(crate) async fn leave(context: &Context, LeaveGroup(group, members): LeaveGroup) -> LeaveGroupResponse {
+pub(crate) async fn leave(
+    context: &Context,
+    LeaveGroup(group, members): LeaveGroup,
+) -> LeaveGroupResponse {
     let reply = as_member(context, &group, Request::Leave(members.clone())).await;
     let response = LeaveGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Left(results)) = reply else { return response };
@@ -123,7 +148,10 @@ pub(crate) async fn leave(context: &Context, LeaveGroup(group, members): LeaveGr
         return response.with_error_code(codes.next().unwrap_or(0));
     }
     let member = |(it, code): (Sender, i16)| {
-        MemberResponse::default().with_member_id(text(it.member)).with_group_instance_id(it.instance.map(text)).with_error_code(code)
+        MemberResponse::default()
+            .with_member_id(text(it.member))
+            .with_group_instance_id(it.instance.map(text))
+            .with_error_code(code)
     };
     response.with_members(members.into_iter().zip(codes).map(member).collect())
 }

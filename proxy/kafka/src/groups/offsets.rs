@@ -5,9 +5,15 @@ use std::collections::{BTreeSet, HashMap};
 use auth::Action;
 use coordinator::{Note, Reply, Request, Sender, consumer};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
-use kafka_protocol::messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic};
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+};
 use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
 use kafka_wire::Reader;
 use protocol::body::OffsetAction;
@@ -39,7 +45,11 @@ impl Decode for OffsetCommit {
             if version >= 6 {
                 let _leader_epoch = reader.i32()?;
             }
-            Ok(Slot { offset, metadata: reader.nullable_string()?.unwrap_or_default(), ..Slot::new(partition) })
+            Ok(Slot {
+                offset,
+                metadata: reader.nullable_string()?.unwrap_or_default(),
+                ..Slot::new(partition)
+            })
         };
         Ok(Self(group, sender, reader.structs(|it| Ok((it.string()?, it.structs(slot)?)))?))
     }
@@ -61,19 +71,31 @@ fn partitions(reader: &mut Reader) -> kafka_wire::Result<(String, Vec<Slot>)> {
     Ok((reader.string()?, reader.array(|it| it.i32().map(Slot::new))?))
 }
 
-pub(crate) async fn commit_offsets(context: &Context, OffsetCommit(group, sender, mut topics): OffsetCommit) -> OffsetCommitResponse {
+pub(crate) async fn commit_offsets(
+    context: &Context,
+    OffsetCommit(group, sender, mut topics): OffsetCommit,
+) -> OffsetCommitResponse {
     let outcome = commit(context, &group, sender, &mut topics).await;
     let partition = |it: Slot| {
         let code = context.code(&outcome.clone().and(it.queue));
-        OffsetCommitResponsePartition::default().with_partition_index(it.partition).with_error_code(code)
+        OffsetCommitResponsePartition::default()
+            .with_partition_index(it.partition)
+            .with_error_code(code)
     };
     let topics = topics.into_iter().map(|(name, slots)| {
-        OffsetCommitResponseTopic::default().with_name(text(name).into()).with_partitions(slots.into_iter().map(partition).collect())
+        OffsetCommitResponseTopic::default()
+            .with_name(text(name).into())
+            .with_partitions(slots.into_iter().map(partition).collect())
     });
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-async fn commit(context: &Context, group: &str, sender: Sender, topics: &mut Topics) -> Result<(), Refusal> {
+async fn commit(
+    context: &Context,
+    group: &str,
+    sender: Sender,
+    topics: &mut Topics,
+) -> Result<(), Refusal> {
     let stored = permit(context, group, &[Action::Sub]).await?;
     queues::locate(context, topics, &[Action::Sub]).await;
     let mut notes = Vec::new();
@@ -82,7 +104,8 @@ async fn commit(context: &Context, group: &str, sender: Sender, topics: &mut Top
             let message = format!("the metadata has more than {METADATA_BYTES_MAX} bytes");
             slot.queue = Err(Refusal::new(ResponseError::OffsetMetadataTooLarge, message));
         } else if slot.offset < 0 {
-            slot.queue = Err(Refusal::new(ResponseError::OffsetOutOfRange, "the offset is negative"));
+            slot.queue =
+                Err(Refusal::new(ResponseError::OffsetOutOfRange, "the offset is negative"));
         } else if let Ok(Some(queue)) = &slot.queue {
             let (topic, text) = (queue.topic.clone(), std::mem::take(&mut slot.metadata));
             notes.push(Note { topic, partition: slot.partition, offset: slot.offset, text });
@@ -93,7 +116,10 @@ async fn commit(context: &Context, group: &str, sender: Sender, topics: &mut Top
     Ok(())
 }
 
-pub(crate) async fn fetch_offsets(context: &Context, OffsetFetch(group, topics): OffsetFetch) -> OffsetFetchResponse {
+pub(crate) async fn fetch_offsets(
+    context: &Context,
+    OffsetFetch(group, topics): OffsetFetch,
+) -> OffsetFetchResponse {
     let (wants_all, mut topics) = (topics.is_none(), topics.unwrap_or_default());
     let outcome = fetch(context, &group, wants_all, &mut topics).await;
     if outcome.is_err() && context.version >= 2 {
@@ -108,12 +134,19 @@ pub(crate) async fn fetch_offsets(context: &Context, OffsetFetch(group, topics):
     };
     let topics = topics.into_iter().map(|(name, mut slots)| {
         slots.retain(|it| !wants_all || it.offset >= 0);
-        OffsetFetchResponseTopic::default().with_name(text(name).into()).with_partitions(slots.into_iter().map(partition).collect())
+        OffsetFetchResponseTopic::default()
+            .with_name(text(name).into())
+            .with_partitions(slots.into_iter().map(partition).collect())
     });
     OffsetFetchResponse::default().with_topics(topics.collect())
 }
 
-async fn fetch(context: &Context, group: &str, wants_all: bool, topics: &mut Topics) -> Result<(), Refusal> {
+async fn fetch(
+    context: &Context,
+    group: &str,
+    wants_all: bool,
+    topics: &mut Topics,
+) -> Result<(), Refusal> {
     let stored = permit(context, group, READ).await?;
     if wants_all {
         *topics = Box::pin(queues::consumed(context, &stored, READ)).await?;
@@ -128,7 +161,9 @@ async fn fetch(context: &Context, group: &str, wants_all: bool, topics: &mut Top
     for slot in slots(topics) {
         match &slot.queue {
             Ok(Some(queue)) => {
-                slot.metadata = texts.remove(&(queue.topic.clone(), slot.partition, slot.offset)).unwrap_or_default();
+                slot.metadata = texts
+                    .remove(&(queue.topic.clone(), slot.partition, slot.offset))
+                    .unwrap_or_default();
             }
             // With -1, the consumer would start at its `auto.offset.reset`.
             Err(refusal) if refusal.code == RETRY => return Err(refusal.clone()),
@@ -139,27 +174,44 @@ async fn fetch(context: &Context, group: &str, wants_all: bool, topics: &mut Top
     Ok(())
 }
 
-pub(crate) async fn delete_offsets(context: &Context, OffsetDelete(group, mut topics): OffsetDelete) -> OffsetDeleteResponse {
+pub(crate) async fn delete_offsets(
+    context: &Context,
+    OffsetDelete(group, mut topics): OffsetDelete,
+) -> OffsetDeleteResponse {
     let outcome = delete(context, &group, &mut topics).await;
     context.audit("OffsetDelete", &format!("group={}", stored_group(&group)), &outcome);
     let partition = |it: Slot| {
-        OffsetDeleteResponsePartition::default().with_partition_index(it.partition).with_error_code(context.code(&it.queue))
+        OffsetDeleteResponsePartition::default()
+            .with_partition_index(it.partition)
+            .with_error_code(context.code(&it.queue))
     };
     let topics = topics.into_iter().filter(|_| outcome.is_ok()).map(|(name, slots)| {
-        OffsetDeleteResponseTopic::default().with_name(text(name).into()).with_partitions(slots.into_iter().map(partition).collect())
+        OffsetDeleteResponseTopic::default()
+            .with_name(text(name).into())
+            .with_partitions(slots.into_iter().map(partition).collect())
     });
-    OffsetDeleteResponse::default().with_error_code(context.code(&outcome)).with_topics(topics.collect())
+    OffsetDeleteResponse::default()
+        .with_error_code(context.code(&outcome))
+        .with_topics(topics.collect())
 }
 
 async fn delete(context: &Context, group: &str, topics: &mut Topics) -> Result<(), Refusal> {
-    let (known, mut subscribed) = (description(context, group, &[Action::Delete]).await?, BTreeSet::new());
+    let (known, mut subscribed) =
+        (description(context, group, &[Action::Delete]).await?, BTreeSet::new());
     for member in &known.members {
-        let names = consumer::topics(&member.metadata.0).filter(|_| known.protocol_type == consumer::PROTOCOL_TYPE);
-        subscribed.extend(names.ok_or_else(|| Refusal::new(ResponseError::NonEmptyGroup, "the group has members"))?);
+        let names = consumer::topics(&member.metadata.0)
+            .filter(|_| known.protocol_type == consumer::PROTOCOL_TYPE);
+        subscribed.extend(
+            names.ok_or_else(|| {
+                Refusal::new(ResponseError::NonEmptyGroup, "the group has members")
+            })?,
+        );
     }
     queues::locate(context, topics, READ).await;
-    for slot in topics.iter_mut().filter(|it| subscribed.contains(&*it.0)).flat_map(|it| &mut it.1) {
-        slot.queue = Err(Refusal::new(ResponseError::GroupSubscribedToTopic, "members read the topic"));
+    for slot in topics.iter_mut().filter(|it| subscribed.contains(&*it.0)).flat_map(|it| &mut it.1)
+    {
+        slot.queue =
+            Err(Refusal::new(ResponseError::GroupSubscribedToTopic, "members read the topic"));
     }
     queues::apply(context, &stored_group(group), OffsetAction::Remove, topics).await;
     Ok(())

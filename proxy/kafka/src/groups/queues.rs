@@ -55,15 +55,21 @@ pub(super) async fn locate(context: &Context, topics: &mut Topics, actions: &'st
     for (name, slots) in topics {
         let mut topic = context.topic(name, actions).await;
         // Another proxy may have added the partition, and may already have committed an offset for it.
-        if topic.as_ref().is_ok_and(|it| slots.iter().any(|slot| slot.partition as usize >= it.partitions.len())) {
+        if topic
+            .as_ref()
+            .is_ok_and(|it| slots.iter().any(|slot| slot.partition as usize >= it.partitions.len()))
+        {
             topic = context.current_topic(name, actions).await;
         }
         for slot in slots {
             let queue = topic.clone().and_then(|it| it.queue(slot.partition).cloned());
             slot.queue = queue.map(Some).or_else(|refusal| match refusal.code {
                 ResponseError::PolicyViolation => Ok(None),
-                ResponseError::InvalidTopicException => Err(Refusal { code: ResponseError::UnknownTopicOrPartition, ..refusal }),
-                ResponseError::UnknownTopicOrPartition | ResponseError::TopicAuthorizationFailed => Err(refusal),
+                ResponseError::InvalidTopicException => {
+                    Err(Refusal { code: ResponseError::UnknownTopicOrPartition, ..refusal })
+                }
+                ResponseError::UnknownTopicOrPartition
+                | ResponseError::TopicAuthorizationFailed => Err(refusal),
                 _ => Err(retry(refusal.message)),
             });
         }
@@ -71,7 +77,11 @@ pub(super) async fn locate(context: &Context, topics: &mut Topics, actions: &'st
 }
 
 /// All partitions of the permitted topics in which a group has offsets.
-pub(super) async fn consumed(context: &Context, group: &str, actions: &'static [Action]) -> Result<Topics, Refusal> {
+pub(super) async fn consumed(
+    context: &Context,
+    group: &str,
+    actions: &'static [Action],
+) -> Result<Topics, Refusal> {
     let (server, mut names, mut topics) = (&context.server, BTreeSet::new(), Topics::new());
     if let Some(missing) = server.admin.cluster().missing_groups_if_known().await.pop() {
         return Err(retry(missing.error));
@@ -85,7 +95,9 @@ pub(super) async fn consumed(context: &Context, group: &str, actions: &'static [
         let Some(name) = server.topics.kafka_name(&stored) else { continue };
         match context.topic(&name, actions).await {
             Ok(it) => topics.push((name, (0..it.partitions.len() as i32).map(Slot::new).collect())),
-            Err(it) if it.code == ResponseError::LeaderNotAvailable => return Err(retry(it.message)),
+            Err(it) if it.code == ResponseError::LeaderNotAvailable => {
+                return Err(retry(it.message));
+            }
             Err(_) => {}
         }
     }
@@ -93,18 +105,31 @@ pub(super) async fn consumed(context: &Context, group: &str, actions: &'static [
 }
 
 /// Applies an action to each partition that has a queue, and stores the outcome in its slot.
-pub(super) async fn apply(context: &Context, group: &str, action: OffsetAction, topics: &mut Topics) {
+pub(super) async fn apply(
+    context: &Context,
+    group: &str,
+    action: OffsetAction,
+    topics: &mut Topics,
+) {
     let mut by_broker = BTreeMap::<String, Vec<(OffsetEntry, &mut Slot)>>::new();
     for slot in slots(topics) {
         if let Ok(Some(Queue { topic, broker, id })) = slot.queue.clone() {
-            by_broker.entry(broker).or_default().push((OffsetEntry { topic, queue_id: id, offset: slot.offset }, slot));
+            by_broker
+                .entry(broker)
+                .or_default()
+                .push((OffsetEntry { topic, queue_id: id, offset: slot.offset }, slot));
         }
     }
     let mut calls = Vec::new();
     for (broker, entries) in &mut by_broker {
         for entries in entries.chunks_mut(GroupOffsets::QUEUES_MAX) {
             let queues = entries.iter().map(|it| it.0.clone()).collect();
-            calls.push(apply_at(context, broker, GroupOffsets { group: group.to_owned(), action, queues }, entries));
+            calls.push(apply_at(
+                context,
+                broker,
+                GroupOffsets { group: group.to_owned(), action, queues },
+                entries,
+            ));
         }
     }
     join_all(calls).await;
@@ -115,10 +140,21 @@ pub(super) async fn apply(context: &Context, group: &str, action: OffsetAction, 
     }
 }
 
-async fn apply_at(context: &Context, broker: &str, request: GroupOffsets, entries: &mut [(OffsetEntry, &mut Slot)]) {
+async fn apply_at(
+    context: &Context,
+    broker: &str,
+    request: GroupOffsets,
+    entries: &mut [(OffsetEntry, &mut Slot)],
+) {
     let command = Command::request(RequestCode::GroupOffsets.to_wire(), &Empty {});
-    let reply = context.server.backend.command(broker, command.with_body(json::write(&request, Dialect::Standard))).await;
-    let results = reply.and_then(|it| json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string())));
+    let reply = context
+        .server
+        .backend
+        .command(broker, command.with_body(json::write(&request, Dialect::Standard)))
+        .await;
+    let results = reply.and_then(|it| {
+        json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string()))
+    });
     for (at, (_, slot)) in entries.iter_mut().enumerate() {
         slot.queue = Err(match results.as_ref().map(|it| it.get(at)) {
             Ok(Some(OffsetResult { code: 0, offset })) => {

@@ -126,7 +126,13 @@ impl Loader {
     }
 
     /// A route can lag behind a broker that starts. A group therefore counts as down, unless it says that it lacks the topic.
-    async fn confirm_losses(&self, stored: &str, record: Option<&TopicRecord>, route: &Route, groups: &mut Groups) -> Result<(), Refusal> {
+    async fn confirm_losses(
+        &self,
+        stored: &str,
+        record: Option<&TopicRecord>,
+        route: &Route,
+        groups: &mut Groups,
+    ) -> Result<(), Refusal> {
         let Some(record) = record else { return Ok(()) };
         for (name, group) in self.cluster.info().await?.broker_addr_table {
             if route.holder(&name).is_none()
@@ -147,7 +153,9 @@ impl Loader {
         for (name, group) in Box::pin(all.known_info()).await?.broker_addr_table {
             if !own.contains_key(&name) && record.partitions.iter().any(|it| it.0 == name) {
                 let cluster = group.cluster;
-                let message = format!("Kafka clients use this name in the cluster `{cluster}`; choose another");
+                let message = format!(
+                    "Kafka clients use this name in the cluster `{cluster}`; choose another"
+                );
                 return Err(Refusal::new(ResponseError::PolicyViolation, message));
             }
         }
