@@ -157,7 +157,7 @@ impl PartitionReader<'_> {
                 let (offsets, times) = (from..end, since_start.clone());
                 let search = move || {
                     let records = batches.into_iter().flat_map(Batch::records);
-                    let records = records.flat_map(|it| it.map_while(Result::ok));
+                    let records = records.flat_map(|it| it.map_while(kafka_wire::Result::ok));
                     let records = records.filter(|it| offsets.contains(&it.offset));
                     records.filter(|it| !times.contains(&it.time_ms)).map(|it| it.offset).max()
                 };
