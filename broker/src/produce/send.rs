@@ -11,7 +11,6 @@ use protocol::fields::Sink;
 use protocol::frame::{Command, Head};
 use protocol::header::send::Send;
 use protocol::id;
-use protocol::name;
 use protocol::properties::{self, name as property};
 use protocol::recall::RecallHandle;
 use protocol::record::sys_flag;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use integration_tests::cluster::a_moment;
+use integration_tests::cluster::{self, a_moment, wait_until};
 use integration_tests::shell::printed;
 use kafka_protocol::error::ResponseError as E;
 use kafka_wire::batch::Record;
@@ -56,6 +56,100 @@ fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
     assert_eq!(retry(|| client.read("table", 0, 0)), changes);
     assert_eq!(client.values("table", 1), Vec::from_iter((0..sent).map(|it| it.to_string())));
     assert_eq!(retry(|| client.produce("a.t", 0, plain(&[record("after")]))), 1);
+}
+
+/// Replaces the only broker by one with small log files, and returns a function that deletes its current files.
+fn with_short_log(site: &mut Site) -> impl Fn(&Site) + use<> {
+    site.brokers[0].kill();
+    let settings = [
+        ("brokerName", "broker-0"),
+        ("mappedFileSizeCommitLog", "1048576"),
+        ("fileReservedTime", "0"),
+    ];
+    let started = cluster::broker(
+        &site.data.path().join("short"),
+        &site.shell.nameserver.to_string(),
+        &settings,
+    );
+    let (process, address) = started.unwrap();
+    site.brokers[0] = process;
+    move |site| {
+        let (mut client, large) =
+            (site.client(), [Record { value: Some(vec![0; 300_000].into()), ..record(0) }]);
+        retry(|| client.create("filler", 1, &[]));
+        wait_until("the deletion of the log files", || {
+            retry(|| client.produce("filler", 0, plain(&large)));
+            site.shell
+                .ok(&format!("admin deleteExpiredCommitLog -b 127.0.0.1:{}", address.port()), "");
+            retry(|| client.offset("filler", 0, -2)) > 0
+        });
+        client.delete("filler").unwrap();
+    }
+}
+
+#[test]
+fn records_outlive_their_log_files_and_keep_their_gaps_in_a_retirement() {
+    let mut site = Site::cluster(1, 1);
+    let (delete_log, mut client) = (with_short_log(&mut site), site.client());
+    let windows = [("cleanup.policy", "compact,delete"), ("retention.ms", "1")];
+    let changes =
+        [record("a"), record("b"), record("c"), record("a"), Record { value: None, ..record("c") }];
+    for (topic, settings) in
+        [("table", COMPACT), ("windows", &windows), ("history", &[("retention.ms", "-1")])]
+    {
+        retry(|| client.create(topic, 1, settings));
+        retry(|| client.produce(topic, 0, plain(&changes)));
+    }
+    delete_log(&site);
+    let mut offsets = |topic: &str| {
+        let offsets = retry(|| client.read(topic, 0, 0)).into_iter().map(|it| it.offset);
+        Vec::from_iter(offsets.chain([retry(|| client.offset(topic, 0, -1))]))
+    };
+    assert_eq!((offsets("table"), offsets("windows")), (vec![1, 3, 5], vec![5]));
+    let backups = site.data.path().join("backups").display().to_string();
+    site.shell.ok(&format!("backup create {backups}"), "");
+    let restore =
+        site.shell.run(&format!("backup restore {backups} --topic history --as copy"), "");
+    assert!(printed(&restore).contains("Kafka clients see a new topic"), "{}", printed(&restore));
+    for topic in ["history", "copy"] {
+        assert_eq!(offsets(topic), [0, 1, 2, 3, 4, 5]);
+        site.shell.ok(&format!("topic delete {topic} --yes"), "");
+    }
+    site.brokers.push(site.start_broker(1));
+    site.shell.ok(RETIRE, "");
+    site.brokers.iter_mut().for_each(|it| it.kill());
+    site.brokers[1] = site.start_broker(1);
+    assert_eq!((offsets("table"), offsets("windows")), (vec![1, 3, 5], vec![5]));
+}
+
+#[test]
+fn a_mirror_keeps_the_partition_numbers_and_the_position_of_a_group() {
+    let (source, target) = (Site::standalone(&[]), Site::cluster(2, 1));
+    let (mut from, mut to) = (source.client(), target.client());
+    for (topic, settings) in [("t", &[][..]), ("table", COMPACT)] {
+        retry(|| from.create(topic, 3, settings));
+        for partition in 0..3 {
+            retry(|| {
+                from.produce(
+                    topic,
+                    partition,
+                    plain(&[Record { key: Some("same".into()), ..record(partition) }]),
+                )
+            });
+        }
+    }
+    retry(|| from.commit(OUTSIDER, "t", 1, 1));
+    let (nameserver, proxy) = (source.shell.nameserver, target.shell.proxy);
+    let sites = format!("--from-site a --from-nameserver {nameserver} --to-site b");
+    target
+        .shell
+        .ok(&format!("mirror create m {sites} --topics t* --read-only --proxy {proxy}"), "");
+    for (topic, partition) in ["t", "table"].into_iter().flat_map(|it| [(it, 0), (it, 1), (it, 2)])
+    {
+        wait_until("the copy", || to.values(topic, partition) == [partition.to_string()]);
+    }
+    wait_until("the offset", || retry(|| to.committed(Some("t"))).ends_with(" 1"));
+    assert!(to.produce("t", 0, plain(&[record(0)])).is_err());
 }
 
 #[test]

@@ -129,6 +129,14 @@ fn the_java_client_and_the_tools_produce_consume_and_administer() {
 }
 
 #[test]
+#[ignore = "needs Java and Kafka's libraries"]
+fn kafka_streams_restores_its_state_and_continues_at_its_offsets() {
+    let site = spread();
+    let arguments = format!("WithStreams.java {}", site.shell.proxy);
+    assert_eq!(run(java(&site, "connectors/target/kafka"), &arguments, ""), "ok\n");
+}
+
+#[test]
 #[ignore = "needs Java and RocketMQ's clients"]
 fn the_official_rocketmq_clients_exchange_records_with_kafka() {
     let site = Site::standalone(&[]);
