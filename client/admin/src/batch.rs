@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::attributes::is_compacted;
+use protocol::attributes::{CLEANUP_POLICY, KEY_PARTITIONER, QUEUE_TYPE};
 use protocol::body::{
     CreateTopicListRequestBody, SubscriptionGroupConfig, SubscriptionGroupList, TopicConfig,
 };
@@ -215,9 +215,11 @@ async fn concurrently<T, F: Future<Output = Result<T, Error>>>(
 
 pub(crate) fn topic_config(name: &str, it: &Topic, old: Option<&Topic>) -> TopicConfig {
     let mut attributes = attribute_changes(old.map(|old| &old.attributes), &it.attributes);
-    if old.is_some_and(|old| is_compacted(&old.attributes)) && is_compacted(&it.attributes) {
-        // A broker refuses a request that sets the cleanup policy of an existing topic.
-        attributes.remove("+cleanup.policy");
+    // A broker refuses a request that sets these attributes of an existing topic, even to their current values.
+    for key in [CLEANUP_POLICY, KEY_PARTITIONER, QUEUE_TYPE] {
+        if old.is_some_and(|old| old.attributes.get(key) == it.attributes.get(key)) {
+            attributes.remove(&format!("+{key}"));
+        }
     }
     TopicConfig {
         topic_name: name.to_owned(),

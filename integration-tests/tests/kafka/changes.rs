@@ -201,6 +201,18 @@ fn a_moved_partition_is_read_and_purged_across_its_segments() {
 }
 
 #[test]
+fn an_import_changes_a_topic_and_keeps_its_kafka_id() {
+    let site = Site::standalone(&[]);
+    retry(|| site.client().create("table", 1, COMPACT));
+    let describe = || site.shell.json("topic describe table")[0].take();
+    let (before, file) = (describe(), site.data.path().join("export.toml"));
+    std::fs::write(&file, site.shell.ok("export", "").replace("perm = 6", "perm = 4")).unwrap();
+    site.shell.ok(&format!("import {} --yes", file.display()), "");
+    assert_ne!(describe()["access"], before["access"]);
+    assert_eq!(describe()["attributes"], before["attributes"]);
+}
+
+#[test]
 fn a_rocketmq_message_and_a_null_value_reach_the_same_key() {
     let site = Site::standalone(&[]);
     let (mut client, partition) = (site.client(), protocol::kafka::partition_of(b"foobar", 7));

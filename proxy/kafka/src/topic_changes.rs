@@ -47,9 +47,9 @@ pub(crate) async fn create(
     let mut attributes = defaults.attributes(settings, &Settings::new())?;
     let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
     set(KAFKA_ID, &format!("{id:032x}"));
-    set(KEY_PARTITIONER, "murmur2");
     if has_policy(settings, "compact") {
         set(CLEANUP_POLICY, "COMPACTION");
+        set(KEY_PARTITIONER, "murmur2");
     }
     if kafka_name(stored) != name {
         set(KAFKA_NAME, name);

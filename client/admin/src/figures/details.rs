@@ -17,7 +17,7 @@ use crate::topics::{Access, TopicQueue};
 pub struct TopicDetail {
     #[serde(flatten)]
     pub row: TopicRow,
-    /// The shortest time for which the brokers keep messages. It is absent if it is unknown.
+    /// The shortest time for which the brokers keep messages. It is absent if it is unknown or unlimited.
     pub retention_ms: Option<i64>,
     /// The settings on each broker group that has the topic.
     pub brokers: Vec<TopicSettings>,

@@ -142,6 +142,9 @@ pub(super) async fn detail(
         group.subscriptions.iter().for_each(|it| merge::add_group(&mut row, group, it));
     }
     let retention_ms = parts.iter().map(|(source, _)| source.retention_ms).min().flatten();
+    let expires =
+        found.iter().any(|it| !protocol::attributes::is_unlimited(&it.1.config.attributes));
+    let retention_ms = retention_ms.filter(|_| expires);
     let (mut brokers, mut queue_list, mut limited) = (Vec::new(), Vec::new(), Vec::new());
     for (master, Part { config, stats, source, .. }) in found {
         queue_list.extend(stats.offset_table.iter().map(|(queue, offsets)| TopicQueue {

@@ -31,6 +31,9 @@ fn retention(topic: &TopicDescription) -> Option<String> {
         return Some("last message of each key".to_owned());
     }
     let text = |ms: i64| time::duration_text(Duration::from_millis(ms.unsigned_abs()));
+    if protocol::attributes::is_unlimited(&topic.attributes) {
+        return Some("unlimited".to_owned());
+    }
     let local = text(topic.retention_ms?);
     Some(match topic.tiered_retention_ms {
         Some(ms) => format!("{local} on disk, {} in the object store", text(ms)),
