@@ -113,7 +113,7 @@ fn the_java_client_and_the_tools_produce_consume_and_administer() {
     };
     assert_eq!(kafka("WithJava.java"), "ok\n");
     let topics = "org.apache.kafka.tools.TopicCommand --topic a.b";
-    let configs = "kafka.admin.ConfigCommand --topic a.b";
+    let configs = "org.apache.kafka.tools.ConfigCommand --topic a.b";
     let groups = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand --group java";
     for (tool, arguments, expected) in [
         (topics, "--create --partitions 2 --replication-factor 3", "Created topic a.b"),
@@ -134,6 +134,18 @@ fn kafka_streams_restores_its_state_and_continues_at_its_offsets() {
     let site = spread();
     let arguments = format!("WithStreams.java {}", site.shell.proxy);
     assert_eq!(run(java(&site, "connectors/target/kafka"), &arguments, ""), "ok\n");
+}
+
+#[test]
+#[ignore = "needs Java and Flink"]
+fn flink_runs_the_example_of_the_manual() {
+    let site = Site::standalone(&[]);
+    site.shell.publish("orders", [r#"{"id":1,"total":20}"#, r#"{"id":2,"total":250}"#]);
+    let page = std::fs::read_to_string(workspace().join("docs/kafka.md")).unwrap();
+    let sql = page.split("```").find_map(|it| it.strip_prefix("sql")).unwrap();
+    let sql = sql.replace("127.0.0.1:8081", &site.shell.proxy.to_string());
+    run(java(&site, "connectors/target/flink"), "WithFlink.java", &sql);
+    assert_eq!(site.shell.read("big-orders"), [r#"{"id":2,"total":250}"#]);
 }
 
 #[test]

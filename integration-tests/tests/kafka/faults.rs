@@ -75,6 +75,34 @@ fn a_producer_follows_a_partition_that_moves_away_and_back() {
 }
 
 #[test]
+fn a_producer_continues_in_a_topic_that_is_created_again_on_another_group() {
+    let site = Site::cluster(2, 1);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[]));
+    let id = client.producer_id().unwrap();
+    confirm(&mut client, "t", id, 0);
+    client.delete("t").unwrap();
+    for name in ["filler", "t"] {
+        client.create(name, 1, &[]).unwrap();
+    }
+    assert_eq!([1, 1, 2].map(|it| client.produce("t", 0, numbered(id, it))), [0, 0, 1].map(Ok));
+}
+
+#[test]
+fn the_late_answer_of_a_group_serves_the_next_fetch_in_any_order_of_partitions() {
+    let site = Site::cluster(2, 1);
+    let mut client = site.client();
+    site.shell.ok("topic create t --queues 2", "");
+    wait_until("four partitions", || client.leaders("t") == Ok(vec![true; 4]));
+    client.produce("t", 0, plain(&[record(0)])).unwrap();
+    client.call(12, &fetch_request("t", &[(0, 0), (2, 0), (3, 0)]).with_max_wait_ms(30_000));
+    client.produce("t", 3, plain(&[record(3)])).unwrap();
+    let response = client.call(12, &fetch_request("t", &[(3, 0), (2, 0)]).with_max_wait_ms(30_000));
+    let records = response.responses[0].partitions.iter().map(|it| decode(it).0);
+    assert_eq!(Vec::from_iter(records), [vec![record(3)], vec![]]);
+}
+
+#[test]
 fn the_partitions_of_a_group_that_is_down_stay_listed_and_the_others_work() {
     let mut site = Site::cluster(2, 1);
     let (mut client, mut reader) = (site.client(), site.client());

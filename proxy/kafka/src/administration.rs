@@ -66,7 +66,7 @@ pub(crate) async fn create_topics(
                 .await?;
             Ok(configs::of_topic(defaults, &settings, &Settings::new()))
         };
-        let created = creating.await;
+        let created = Box::pin(creating).await;
         if !request.dry_run {
             context.audit("CreateTopics", &object(&name), &created);
         }

@@ -101,7 +101,7 @@ pub(crate) async fn fetch(context: &Context, request: Fetch) -> FetchResponse {
 async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
     let (server, &Fetch { wait_ms, bytes_max, .. }) = (&context.server, request);
     let (mut parts, mut requests) = (Vec::<Part>::new(), BTreeMap::new());
-    let mut indexes = BTreeMap::<String, Vec<usize>>::new();
+    let mut indexes = BTreeMap::new();
     for (topic, at) in with_topics(context, &request.topics, &[Action::Sub]).await {
         let planned = topic.and_then(|topic| {
             if topic.is_removed(at.partition) {
@@ -122,7 +122,7 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
                 offset: at.offset,
                 bytes_max: at.bytes_max,
             });
-            indexes.entry(queue.broker.clone()).or_default().push(parts.len());
+            indexes.insert((queue.clone(), at.offset), parts.len());
             // The response must have every partition, also those whose broker group is still waiting.
             Ok((topic, Slice::empty(-1, -1, at.offset)))
         });
@@ -132,17 +132,14 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
         tokio::time::sleep(Duration::from_millis(wait_ms.into())).await;
     }
     let mut open = std::mem::take(&mut *context.session.reads.lock());
-    for (broker, slices) in open.first((&server.backend, &server.outages), requests).await {
-        for (index, slice) in indexes[&broker].iter().zip(slices) {
-            let Ok((topic, _)) = &parts[*index].1 else { continue };
-            let slice = match slice {
-                Ok(it) if names::is_read_only(&topic.kafka_name) => {
-                    check_origins(context, it).await
-                }
-                slice => slice.inspect_err(|_| server.topics.doubt(&topic.kafka_name)),
-            };
-            parts[*index].1 = slice.map(|it| (topic.clone(), it));
-        }
+    for (place, slice) in open.first((&server.backend, &server.outages), requests).await {
+        let part = &mut parts[indexes[&place]].1;
+        let Ok((topic, _)) = part.clone() else { continue };
+        let slice = match slice {
+            Ok(it) if names::is_read_only(&topic.kafka_name) => check_origins(context, it).await,
+            slice => slice.inspect_err(|_| server.topics.doubt(&topic.kafka_name)),
+        };
+        *part = slice.map(|it| (topic, it));
     }
     *context.session.reads.lock() = open;
     parts

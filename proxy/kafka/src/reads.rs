@@ -1,6 +1,6 @@
 //! Reads many queues with one request to each broker group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::pool::successful;
+use worker::Queue;
 
 use crate::error::Refusal;
 use crate::outages::Outages;
@@ -32,6 +33,8 @@ pub(crate) struct Slice {
     pub(crate) records: Bytes,
 }
 
+/// A queue and an offset in it.
+pub(crate) type Place = (Queue, i64);
 pub(crate) type Slices = Vec<Result<Slice, Refusal>>;
 
 impl Slice {
@@ -87,25 +90,39 @@ impl OpenReads {
         &mut self,
         brokers: (&Arc<Backend>, &Arc<Outages>),
         requests: BTreeMap<String, ReadQueues>,
-    ) -> BTreeMap<String, Slices> {
-        let is_stale = self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER);
-        self.reads.retain(|broker, it| requests.get(broker).is_some_and(|new| new.queues == it.0));
+    ) -> Vec<(Place, Result<Slice, Refusal>)> {
+        let (is_stale, count) =
+            (self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER), requests.len());
+        // librdkafka rotates its partitions. If that started a new read, a faster group could always win.
+        self.reads.retain(|broker, (old, _)| {
+            requests.get(broker).is_some_and(|new| set_of(&new.queues) == set_of(old))
+        });
         let stale = Vec::from_iter(self.reads.keys().filter(|_| is_stale).cloned());
         for (broker, request) in requests {
             self.reads.entry(broker).or_insert_with_key(|broker| {
-                let reading = read(brokers, broker, &request);
+                let mut reading = read(brokers, broker, &request);
+                if count > 1 {
+                    // It must continue between fetches, because it may be opening a connection that others share.
+                    let task = tokio::spawn(reading);
+                    reading = Box::pin(async { task.await.unwrap_or_default() });
+                }
                 (request.queues, reading)
             });
         }
-        let (mut answers, count) = (BTreeMap::new(), self.reads.len());
+        let mut answers = Vec::new();
         std::future::poll_fn(|task| {
             self.reads.retain(|broker, (queues, reading)| {
                 let Poll::Ready(slices) = reading.as_mut().poll(task) else { return true };
-                let mut pairs = slices.iter().zip(queues);
-                let is_idle =
-                    pairs.all(|(it, read)| it.as_ref().is_ok_and(|it| it.next == read.offset));
-                if !is_idle || !stale.contains(broker) {
-                    answers.insert(broker.clone(), slices);
+                for (QueueRead { topic, queue_id, offset, .. }, slice) in
+                    queues.drain(..).zip(slices)
+                {
+                    if !(stale.contains(broker) && slice.as_ref().is_ok_and(|it| it.next == offset))
+                    {
+                        answers.push((
+                            (Queue { topic, broker: broker.clone(), id: queue_id }, offset),
+                            slice,
+                        ));
+                    }
                 }
                 false
             });
@@ -116,4 +133,8 @@ impl OpenReads {
         self.left_at = Some(clock::instant());
         answers
     }
+}
+
+fn set_of(queues: &[QueueRead]) -> BTreeSet<(i32, i64, &str)> {
+    queues.iter().map(|it| (it.queue_id, it.offset, it.topic.as_str())).collect()
 }

@@ -70,7 +70,7 @@ pub(crate) async fn create(
             name: name.to_owned(),
             settings: settings.clone(),
             partitions: (0..partitions).map(|queue| (home.name.clone(), queue)).collect(),
-            ..TopicRecord::default()
+            former: loader.predecessor(stored),
         };
         loader.save(stored, Some(&record), loader.record(stored).1).await?;
         let mut config =
@@ -206,7 +206,7 @@ pub(crate) async fn delete(server: &Server, topic: &Topic) -> Result<(), Refusal
         let plan = server.admin.plan_delete_topic(stored).await?;
         check_hazards(&plan.hazards, &format!("ferromq topic delete {stored}"))?;
         plan.apply().await.into_result()?;
-        loader.save(stored, None, loader.record(stored).1).await?;
+        loader.remove(stored).await?;
         settle(server, &topic.kafka_name, |it| it.is_none_or(|it| it.id != topic.id)).await
     };
     exclusively(server, stored, false, Box::pin(change)).await

@@ -21,11 +21,12 @@ use ring::digest::{SHA256, digest};
 use worker::{ConfigStore, PutError};
 
 use super::names;
-use super::table::{Groups, State, Topic, follow};
+use super::table::{Groups, PRODUCER_EXPIRY_MS, State, Topic, follow};
 use crate::error::Refusal;
 use crate::outages::Outages;
 
 pub(super) const KEY_PREFIX: &str = "topic/";
+const DELETED_PREFIX: &str = "deleted/";
 /// How long the lookup of a known topic waits for the broker that has the records.
 const STORE_WAIT: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: usize = 5;
@@ -52,6 +53,32 @@ impl Loader {
     ) -> Result<i64, PutError> {
         let value = record.map(|it| Exact::of(it).expect("a record has only strings as keys"));
         Box::pin(self.store.put(&format!("{KEY_PREFIX}{stored}"), value, revision)).await
+    }
+
+    /// Removes the record of a deleted topic, and keeps the time for [`Self::predecessor`].
+    pub(crate) async fn remove(&self, stored: &str) -> Result<(), PutError> {
+        let (now_ms, mut changes) = (clock::now_ms(), self.store.entries_under(DELETED_PREFIX));
+        // Each deletion also removes two expired entries.
+        changes.retain(|it| it.1.as_i64() < Some(now_ms - PRODUCER_EXPIRY_MS));
+        let mut changes = Vec::from_iter(changes.into_iter().take(2).map(|it| (it.0, None)));
+        changes.push((stored.to_owned(), Some(Exact::from(serde_json::Value::from(now_ms)))));
+        for (name, value) in changes {
+            let key = format!("{DELETED_PREFIX}{name}");
+            let revision = self.store.get(&key).map(|it| it.revision);
+            if let Err(PutError::Failed(it)) = Box::pin(self.store.put(&key, value, revision)).await
+            {
+                return Err(it.into());
+            }
+        }
+        self.save(stored, None, self.record(stored).1).await.map(drop)
+    }
+
+    /// The former groups of a new topic. A deleted namesake counts as a group that has left, because its producers
+    /// continue with their sequence numbers.
+    pub(crate) fn predecessor(&self, stored: &str) -> BTreeMap<String, i64> {
+        let deleted = || self.store.get(&format!("{DELETED_PREFIX}{stored}"))?.value.as_i64();
+        let at_ms = self.record(stored).0.map(|_| clock::now_ms()).or_else(deleted);
+        BTreeMap::from_iter(at_ms.map(|it| (String::new(), it)))
     }
 
     /// Returns `None` if the topic does not exist, or if Kafka's clients cannot use it.
@@ -102,7 +129,7 @@ impl Loader {
                 failure.map_or(Ok(()), Err)?;
                 require_masters(&self.groups().await?)?;
                 self.check_owner(stored).await?;
-                new_record(config, old.as_ref())
+                TopicRecord { former: self.predecessor(stored), ..new_record(config, old.as_ref()) }
             }
         };
         for (address, config) in &found {
