@@ -255,7 +255,7 @@ fn greet(cluster: &Cluster, ports: &Ports) {
     println!("A cluster is starting; its data and logs are in {}", cluster.data.display());
     println!("  nameservers  {namesrv}");
     println!("  controllers  {}", ports.controllers.join(";"));
-    println!("  proxies      {} (gRPC and remoting)", proxies.join(";"));
+    println!("  proxies      {} (gRPC, remoting and Kafka)", proxies.join(";"));
     println!("  console      http://{}/console/", proxies[0]);
     if cluster.send > 0 {
         println!("A producer sends to {} and reports here when its sends fail.", GROUPS[0]);

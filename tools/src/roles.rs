@@ -308,7 +308,7 @@ fn greet(
     println!("  nameserver  {nameserver}");
     println!("  broker      {broker}");
     for address in &proxy.addresses {
-        println!("  proxy       {address} (gRPC and remoting)");
+        println!("  proxy       {address} (gRPC, remoting and Kafka)");
     }
     if let Some(url) = proxy.console_url() {
         println!("  console     {url}");

@@ -35,6 +35,12 @@ impl Outages {
         Ok(())
     }
 
+    /// Checks the group that has a compacted topic.
+    pub(crate) async fn check_holder(&self, topic: &str) -> Result<(), Refusal> {
+        let route = self.backend.route(topic).await?.unwrap_or_default();
+        route.readable_first().next().map_or(Ok(()), |it| self.check(&it.broker))
+    }
+
     /// After a failure without a response, avoids the group until it responds or leaves the nameservers.
     pub(crate) fn report(self: &Arc<Self>, broker: &str, failed: &Failed) {
         if !matches!(failed, Failed::Call(_)) || !self.silent.write().insert(broker.to_owned()) {

@@ -69,7 +69,7 @@ impl Topics {
 
     /// The Kafka names of the topics that have a record. Some of them may have been deleted.
     pub(crate) async fn recorded(&self) -> Result<Vec<String>, Refusal> {
-        Box::pin(self.loader.store.read_all()).await?;
+        self.loader.catch_up().await?;
         Ok(self.records().into_iter().map(|it| it.name).collect())
     }
 

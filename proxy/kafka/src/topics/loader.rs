@@ -15,7 +15,7 @@ use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::hex;
-use protocol::kafka::TopicRecord;
+use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
 use remoting::clock;
 use ring::digest::{SHA256, digest};
 use worker::{ConfigStore, PutError};
@@ -43,6 +43,11 @@ impl Loader {
     pub(crate) fn record(&self, stored: &str) -> (Option<TopicRecord>, Option<i64>) {
         let entry = self.store.get(&format!("{KEY_PREFIX}{stored}"));
         (entry.as_ref().and_then(|it| it.value.read().ok()), entry.map(|it| it.revision))
+    }
+
+    pub(super) async fn catch_up(&self) -> Result<(), Refusal> {
+        self.outages.check_holder(CONFIG_TOPIC).await?;
+        Ok(Box::pin(self.store.read_all()).await?)
     }
 
     pub(crate) async fn save(
@@ -100,14 +105,16 @@ impl Loader {
     async fn load_stored(&self, stored: &str) -> Result<Loaded, Refusal> {
         if self.record(stored).0.is_some() {
             // The local copy is enough while that broker is down, because every change is conditional.
-            let _ = tokio::time::timeout(STORE_WAIT, self.store.read_all()).await;
+            let _ = tokio::time::timeout(STORE_WAIT, self.catch_up()).await;
         } else {
-            self.store.read_all().await?;
+            self.catch_up().await?;
         }
         let ((old, revision), route) = (self.record(stored), self.route(stored).await?);
-        let lacks = |(group, _): &(String, i32)| route.holder(group).is_none();
+        let lacks = |group: &String| !group.is_empty() && route.holder(group).is_none();
         let mut groups = Groups::new();
-        if old.as_ref().is_none_or(|it| it.partitions.iter().any(lacks) || !it.former.is_empty()) {
+        if old.as_ref().is_none_or(|it| {
+            it.partitions.iter().map(|it| &it.0).chain(it.former.keys()).any(lacks)
+        }) {
             groups = self.groups().await?;
             Box::pin(self.confirm_losses(stored, old.as_ref(), &route, &mut groups)).await?;
         }

@@ -64,7 +64,8 @@ impl Topic {
             };
             Partition { queue: Queue { topic: name.clone(), broker, id }, state }
         };
-        let former = |(group, at_ms)| (Some(group).filter(|it| groups.contains_key(it)), at_ms);
+        let exists = |it: &String| groups.contains_key(it) || route.holder(it).is_some();
+        let former = |(group, at_ms)| (Some(group).filter(exists), at_ms);
         Self {
             partitions: record.partitions.into_iter().map(partition).collect(),
             former: record.former.into_iter().map(former).collect(),
