@@ -256,6 +256,20 @@ fn a_failover_of_the_coordinator_causes_no_rebalance() {
 }
 
 #[test]
+fn no_other_broker_group_replaces_a_coordinator_that_is_down() {
+    let mut site = Site::cluster(2, 2);
+    let member = retry(|| site.client().join(""));
+    site.brokers[0].kill();
+    let is_gone =
+        || integration_tests::demo::master_address_of(site.shell.nameserver, "broker-0").is_err();
+    wait_until("the end of the registration", is_gone);
+    let mut client = Client::connect(site.proxies[1].1);
+    assert_eq!(client.join(""), Err(E::CoordinatorNotAvailable));
+    site.brokers[0] = site.start_broker(0);
+    retry(|| client.heartbeat(&member));
+}
+
+#[test]
 fn operators_see_pause_and_reset_a_group_on_every_broker() {
     let mut site = Site::cluster(2, 1);
     let (mut client, shell) = (site.client(), &site.shell);

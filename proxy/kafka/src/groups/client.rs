@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use auth::{Action, Kind};
-use backend::{Backend, Failed};
+use backend::Failed;
 use coordinator::{Call, Error, POLL_MS, Reply, Request};
 use kafka_protocol::ResponseError;
 use protocol::frame::Command;
@@ -19,6 +19,8 @@ use worker::topics;
 
 use crate::context::Context;
 use crate::error::Refusal;
+use crate::server::Server;
+use crate::topics::loader::require_masters;
 
 const NAME_BYTES_MAX: usize = 1024;
 /// The coordinator may also wait for its replicas.
@@ -63,7 +65,7 @@ pub(super) async fn ask(
 
 pub(super) async fn call(context: &Context, call: &Call) -> Result<Result<Reply, Error>, Refusal> {
     let backend = &context.server.backend;
-    match Box::pin(send(backend, call)).await {
+    match Box::pin(send(&context.server, call)).await {
         Ok(reply) => serde_json::from_slice(&reply.body).map_err(unavailable),
         // The broker creates no groups automatically.
         Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
@@ -76,12 +78,12 @@ pub(super) async fn call(context: &Context, call: &Call) -> Result<Result<Reply,
     }
 }
 
-async fn send(backend: &Backend, call: &Call) -> Result<Command<'static>, Failed> {
-    let (broker, mut retries) = (find(backend).await?, 0..LOAD_RETRIES.0);
+async fn send(server: &Server, call: &Call) -> Result<Command<'static>, Failed> {
+    let (broker, mut retries) = (find(server).await?, 0..LOAD_RETRIES.0);
     loop {
         let command = Command::request(RequestCode::Coordinate.to_wire(), &Empty {})
             .with_body(coordinator::encode(call));
-        let reply = backend.poll(&broker, command, TIMEOUT).await?;
+        let reply = server.backend.poll(&broker, command, TIMEOUT).await?;
         if reply.code != ReplyCode::SystemBusy.to_wire() || retries.next().is_none() {
             return remoting::pool::successful(reply);
         }
@@ -89,11 +91,15 @@ async fn send(backend: &Backend, call: &Call) -> Result<Command<'static>, Failed
     }
 }
 
-/// The coordinator's broker group. While that group is down, the others refuse to create its compacted topic.
-async fn find(backend: &Backend) -> Result<String, Failed> {
+/// The coordinator's broker group. The first call in a cluster chooses it.
+async fn find(server: &Server) -> Result<String, Failed> {
+    let backend = &server.backend;
     if let Some(route) = backend.route(COORDINATOR_TOPIC).await? {
         return Ok(route.readable_first().next().ok_or_else(topics::no_broker)?.broker.clone());
     }
+    // A group without a master may be the coordinator.
+    let complete = server.topics.loader.groups().await.and_then(|it| require_masters(&it));
+    complete.map_err(|it| topics::unavailable(&it.message))?;
     let brokers = backend.own_brokers().await?;
     let drained = topics::drained(backend, &brokers).await;
     let broker = brokers
