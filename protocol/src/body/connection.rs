@@ -12,9 +12,22 @@ use super::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 pub struct Connection {
     pub client_addr: String,
     pub client_id: String,
+    /// Only a Kafka member has this field of FerroMQ: its assigned partitions, by the stored name of the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_partitions: Option<BTreeMap<String, Vec<i32>>>,
     /// The name of its language code.
     pub language: String,
     pub version: i32,
+}
+
+impl Connection {
+    /// The language and the release that FerroMQ's tools show.
+    pub fn software(&self) -> (String, String) {
+        match self.kafka_partitions {
+            Some(_) => ("KAFKA".to_owned(), String::new()),
+            None => (self.language.clone(), crate::language::version::describe(self.version)),
+        }
+    }
 }
 
 /// The members of a consumer group and what they subscribe to (203).
@@ -29,6 +42,17 @@ pub struct ConsumerConnection {
 }
 
 impl ConsumerConnection {
+    /// The reason why the group cannot be reset in a topic, if there is one.
+    pub fn reset_obstacle(&self, group: &str, topic: &str) -> Option<String> {
+        (self.has_kafka_members() && self.subscription_table.contains_key(topic)).then(|| format!(
+            "Kafka consumers of the group `{group}` read `{topic}`, and would overwrite the new offsets; stop them, or pause the group, and reset it then"
+        ))
+    }
+
+    pub fn has_kafka_members(&self) -> bool {
+        self.connection_set.iter().any(|it| it.kafka_partitions.is_some())
+    }
+
     /// Combines several lists of one group's members. Returns `None` if there are no members.
     ///
     /// A client id that an earlier list contains is skipped, and the earlier list decides a topic's subscription. Within

@@ -151,6 +151,9 @@ pub(super) async fn detail(
         .min()
         .flatten();
     let tiered = found.iter().any(|(_, it)| it.tiered_retention_ms.is_some());
+    let expires =
+        found.iter().any(|it| !protocol::attributes::is_unlimited(&it.1.config.attributes));
+    let retention_ms = retention_ms.filter(|_| expires);
     let (mut brokers, mut queue_list, mut limited) = (Vec::new(), Vec::new(), Vec::new());
     for (master, Part { config, stats, source, .. }) in found {
         queue_list.extend(stats.offset_table.iter().map(|(queue, offsets)| TopicQueue {
@@ -160,6 +163,8 @@ pub(super) async fn detail(
             end: offsets.max_offset,
             messages: message_count(offsets),
             last_stored_ms: known_time(offsets.last_update_timestamp),
+            kafka_name: None,
+            partition: None,
         }));
         limited.extend(source.is_limited.then(|| master.name.clone()));
         brokers.push(TopicSettings {
@@ -171,6 +176,11 @@ pub(super) async fn detail(
         });
     }
     queue_list.sort_by(|one, other| (&one.broker, one.queue).cmp(&(&other.broker, other.queue)));
+    if missing.is_empty()
+        && brokers.iter().any(|it| it.attributes.contains_key(protocol::attributes::KAFKA_ID))
+    {
+        crate::topics::add_partitions(cluster, topic, &mut queue_list).await;
+    }
     Ok(TopicDetail { row, retention_ms, tiered, brokers, queue_list, group_list, missing, limited })
 }
 
