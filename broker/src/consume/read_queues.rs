@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::CopyCheck;
 use bytes::Bytes;
 use futures_util::future::select_all;
 use protocol::attributes::{self, COMPACTION_LAG_MS};
@@ -20,6 +21,7 @@ use store::{Access, Limits, QueueRef, Status};
 use tokio::sync::Semaphore;
 
 use super::readable::{self, Readable};
+use crate::access::permit::copy_check;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::error::{defect, invalid, unreadable};
@@ -42,7 +44,13 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     };
     let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
     let (broker, threads) = (context.broker.clone(), context.threads.clone());
-    let reader = Arc::new(Reader { broker, threads, request });
+    let mut copies = HashMap::new();
+    for QueueRead { topic, .. } in &request.queues {
+        if CopyCheck::applies_to(topic) && broker.topic(topic).is_ok() {
+            copies.entry(topic.clone()).or_insert_with(|| copy_check(context, topic));
+        }
+    }
+    let reader = Arc::new(Reader { broker, threads, request, copies });
     out.later(async move {
         let mut chunk = Chunk::default();
         match reader.read_or_wait().await {
@@ -60,6 +68,8 @@ struct Reader {
     broker: Arc<Broker>,
     threads: Arc<Semaphore>,
     request: ReadQueues,
+    /// The checks for the existing topics that can have copies of denied topics.
+    copies: HashMap<String, Result<CopyCheck, Refusal>>,
 }
 
 /// The outcome of reading each queue once.
@@ -229,6 +239,11 @@ impl Reader {
             (part.result.next_offset, part.result.max_offset) =
                 (read.next_offset.min(end), read.max_offset);
             (part.messages, part.records) = (read.entries.len(), read.slices.into_vec());
+        }
+        if CopyCheck::applies_to(&wanted.topic) {
+            let new = || Refusal::new(ReplyCode::SystemBusy, "the topic is new; try again");
+            let check = self.copies.get(&wanted.topic).ok_or_else(new)?;
+            check.as_ref().map_err(Clone::clone)?.records(&part.records)?;
         }
         Ok(Some(part))
     }

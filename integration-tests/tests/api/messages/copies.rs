@@ -8,6 +8,7 @@ use protocol::header::Empty;
 use protocol::header::pop::PopMessage;
 use protocol::header::pull::PeekMessage;
 use protocol::header::pull::PullMessage;
+use protocol::read_queues::{QueueRead, ReadQueues};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -231,6 +232,12 @@ fn no_consumer_receives_the_copies_of_a_denied_topic() {
             let is_refused = reply.code == ReplyCode::NoPermission.to_wire();
             assert_eq!((is_shown, is_refused), (!is_denied, is_denied), "{request:?}: {reply:?}");
         }
+
+        let queues =
+            vec![QueueRead { topic: dead.clone(), queue_id: 0, offset: 0, bytes_max: 9999 }];
+        let read = ReadQueues { wait_ms: 0, bytes_max: 9999, queues }.command().body.to_vec();
+        let read = anns.ask_plain(RequestCode::ReadQueues, read).unwrap();
+        assert_eq!(String::from_utf8_lossy(&read).contains(&format!("of-{topic}")), !is_denied);
 
         root.send("PUT", "/v1/groups/web", &json!({})).ok();
         let path = format!("/v1/groups/web/receive?topic=%25DLQ%25{group}&waitMs=20000");

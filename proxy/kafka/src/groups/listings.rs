@@ -16,7 +16,7 @@ use super::client::{ask, call, permit, unavailable};
 use crate::context::{Context, Decode};
 use crate::error::{Refusal, text};
 
-pub(super) const READ: &[Action] = &[Action::Sub, Action::Get];
+pub(super) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];
 
 /// The states to list, in lower case. An empty set selects all.
 pub(crate) struct States(BTreeSet<String>);
