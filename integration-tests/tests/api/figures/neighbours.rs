@@ -191,8 +191,12 @@ fn definitions_belong_to_the_cluster_that_created_them() {
         ours.send("POST", "/v1/apply?dryRun=true", &manifest).error(409, "otherCluster");
     }
     let named = json!({"eventBusName": "default", "eventRuleName": "paid"});
-    let answer = ours.send("POST", "/rule/disableEventRule", &named).text();
-    assert!(answer.contains("belongs to the cluster `Other`"), "{answer}");
+    let disable = |api: &Api| {
+        api.open("POST", "/rule/disableEventRule", "application/json", named.to_string().into())
+            .status()
+            .as_u16()
+    };
+    assert_eq!((disable(&ours), disable(&theirs)), (409, 200));
     theirs.send("DELETE", "/v1/buses/shop", &Value::Null).error(409, "otherCluster");
 
     // Only a proxy that has never seen the other cluster takes over its definitions.
