@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 
 use protocol::body::{InFlightList, InFlightRequest, LISTED_MAX, Passage, PendingMessage};
+use protocol::frame::Command;
+use protocol::header::Empty;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::{id, light, name};
@@ -11,9 +13,9 @@ use store::{Access, Limits};
 
 use super::memory::Budget;
 use crate::access::permit::Permit;
-use crate::admin::body;
 use crate::answer::{Context, Outcome};
 use crate::consume::readable::Readable;
+use crate::error::failed;
 use crate::state::pops::Kind;
 use crate::state::pops::ledger::Hold;
 use crate::state::pops::merge;
@@ -76,7 +78,8 @@ pub fn in_flight(context: &Context<'_>) -> Outcome {
     });
     list.messages = messages.take(limit).collect();
     describe(context, list.messages.iter_mut());
-    body(&list)
+    // The writer of RocketMQ's JSON has no form for the filter in a `Passage`.
+    Ok(Command::reply(&Empty {}).with_body(serde_json::to_vec(&list).map_err(failed)?))
 }
 
 fn keep_worst<Q>(holds: &mut Vec<(Q, Hold)>, limit: usize) {

@@ -37,7 +37,7 @@ impl Cluster {
         self.optional_request(address, RequestCode::GetHealth, Vec::new()).await
     }
 
-    async fn optional_request<T: DeserializeOwned>(
+    pub(crate) async fn optional_request<T: DeserializeOwned>(
         &self,
         address: &str,
         code: RequestCode,

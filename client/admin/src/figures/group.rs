@@ -126,7 +126,8 @@ impl Cluster {
         address: &str,
         request: &InFlightRequest,
     ) -> Result<Option<InFlightList>, Error> {
-        table::ask(self, address, RequestCode::ListInFlight, request).await
+        let body = serde_json::to_vec(request).unwrap_or_default();
+        self.optional_request(address, RequestCode::ListInFlight, body).await
     }
 }
 
