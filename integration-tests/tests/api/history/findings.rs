@@ -167,17 +167,19 @@ fn a_flow_without_a_proxy_or_with_a_failing_target_is_a_finding() {
 #[ignore = "needs two minutes"]
 fn findings_about_mirrors_come_and_go() {
     let data = tempfile::tempdir().unwrap();
-    let [mut source, target] =
-        ["a", "b"].map(|it| Standalone::start(&data.path().join(it), &SETTINGS).unwrap());
+    let mut source = Standalone::start(&data.path().join("a"), &SETTINGS).unwrap();
+    let settings = [&SETTINGS[..], &[("enableMirrors", "false")]].concat();
+    let target = Standalone::start(&data.path().join("b"), &settings).unwrap();
     let (site, mut wire) = (Site::of(&target), Site::of(&source).wire());
     let from = json!({"site": "a", "nameserver": source.nameserver.to_string()});
     let save = |topics: &[&str], bandwidth: &str| {
         let mirror = json!({"name": "m", "from": from, "to": {"site": "b"}, "topics": topics, "bandwidth": bandwidth});
         site.send("PUT", "mirrors/m", &mirror);
     };
+    wire.ask(&ask::topic("orders", 1)).unwrap();
     save(&["order*"], "1KiB");
     site.finding("mirrorUnassigned", "m");
-    wire.ask(&ask::topic("orders", 1)).unwrap();
+    let _runner = cluster::proxy(target.nameserver, &SETTINGS[..1]).unwrap();
     site.healthy();
     site.send("POST", "mirrors/m/pause", &Value::Null);
     site.finding("mirrorPaused", "m");

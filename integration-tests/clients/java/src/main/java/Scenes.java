@@ -16,6 +16,7 @@ public final class Scenes {
             DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(group);
             consumer.setNamesrvAddr(flags.need("namesrv"));
             consumer.setInstanceName(member);
+            consumer.setMqClientApiTimeout(30_000);
             consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
             consumer.subscribe(topic, filter.contains("=") ? MessageSelector.bySql(filter) : MessageSelector.byTag(filter));
             configure(consumer, behaviour);
