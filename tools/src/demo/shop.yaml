@@ -78,10 +78,12 @@ channels:
   - {channel: "topic:catalog-changes", owner: sales, description: Changes of products.}
   - {channel: "topic:sales-by-country", owner: finance, description: The results of the flow sales-by-country.}
   - {channel: "topic:returns", owner: logistics, description: Reserved for returned parcels.}
+# Without `compatibility: none`, a schema that you have edited could prevent the next start of the demo.
 types:
   - channel: "bus:orders"
     type: web
     summary: A customer has ordered on the website.
+    compatibility: none
     schema:
       type: object
       required: [orderId]
@@ -94,6 +96,7 @@ types:
   - channel: "bus:orders"
     type: app
     summary: A customer has ordered in the app.
+    compatibility: none
     schema:
       type: object
       required: [orderId]
@@ -106,6 +109,7 @@ types:
   - channel: "topic:payments"
     type: card
     summary: An order was paid by card.
+    compatibility: none
     schema:
       type: object
       required: [orderId]
@@ -116,6 +120,7 @@ types:
   - channel: "topic:notifications"
     type: confirmation
     summary: A customer needs the confirmation of an order.
+    compatibility: none
     schema:
       type: object
       required: [to]
@@ -126,6 +131,7 @@ types:
   - channel: "topic:reminders"
     type: ask-for-review
     summary: It is time to ask a customer for a review.
+    compatibility: none
     schema:
       type: object
       required: [orderId]
@@ -135,6 +141,7 @@ types:
   - channel: "topic:page-views"
     type: view
     summary: A visitor has opened the page of a product.
+    compatibility: none
     schema:
       type: object
       required: [path]
@@ -145,6 +152,7 @@ types:
   - channel: "topic:catalog-changes"
     type: price
     summary: The price of a product has changed.
+    compatibility: none
     schema:
       type: object
       required: [sku]
@@ -154,6 +162,7 @@ types:
   - channel: "topic:sales-by-country"
     type: ferromq.window
     summary: The orders and the revenue of one country in ten seconds.
+    compatibility: none
     schema:
       type: object
       required: [key]
