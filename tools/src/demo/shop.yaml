@@ -60,9 +60,9 @@ services:
     receives: [{channel: "topic:notifications"}, {channel: "topic:reminders"}]
   - name: reports
     owner: marketing
-    description: Reports visits and revenue.
-    groups: [analytics, sales-report]
-    receives: [{channel: "topic:page-views"}, {channel: "topic:sales-by-country"}]
+    description: Reports visits.
+    groups: [analytics]
+    receives: [{channel: "topic:page-views"}]
   - name: search
     owner: sales
     description: Indexes the products.
