@@ -330,7 +330,7 @@ pub const TABLE: &[Request] = &[
     // Dead letters
     group(GET, Code::GetDeadLetters, Blocking(dead_letters::list)),
     group(UPDATE, Code::SettleDeadLetters, BlockingCommitted(dead_letters::settle)).writes(),
-    topic(SUB_OR_GET, Code::GetSettled, Blocking(dead_letters::buses::list)),
+    topic(OFFSETS, Code::GetSettled, Blocking(dead_letters::buses::list)),
     topic(UPDATE, Code::MarkSettled, BlockingCommitted(dead_letters::buses::mark))
         .writes()
         .routine(),
