@@ -291,7 +291,7 @@ fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
 
 /// Released scripts can match this line, so its order stays, and so do its nouns in the plural.
 fn summary(applied: &Value) -> String {
-    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects";
+    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects roles";
     let part = |key: &str| match (key, applied[key].as_u64()?) {
         ("webhooks", 0) => None,
         ("webhooks", count) => Some(format!("{count} webhook sources")),
