@@ -77,6 +77,11 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
             let message = append::GroupEntry::plain(topic, 0, b"x", b"");
             return protocol::copies::request("b", None, &[message.into()], 0).unwrap();
         }
+        Code::ReadQueues => {
+            use protocol::read_queues::{QueueRead, ReadQueues};
+            let read = QueueRead { topic: topic.to_owned(), queue_id: 0, offset: 0, bytes_max: 0 };
+            return ReadQueues { wait_ms: 0, bytes_max: 0, queues: vec![read] }.command();
+        }
         Code::ConsumerSendMsgBack => {
             (fields(&[("group", group), ("originTopic", topic)]), String::new())
         }
