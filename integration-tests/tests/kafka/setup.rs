@@ -57,7 +57,7 @@ impl Drop for Site {
         if std::thread::panicking() {
             let proxies = self.proxies.iter_mut().map(|it| &mut it.0);
             for process in proxies.chain(&mut self.brokers).chain([&mut self.process]) {
-                #[expect(clippy::print_stderr, reason = "the logs explain a failed test")]
+                #[allow(clippy::print_stderr, reason = "the logs explain a failed test")]
                 {
                     eprintln!("{}", process.condition());
                 }
