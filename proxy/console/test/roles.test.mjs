@@ -159,6 +159,10 @@ test("a viewer sees lag and settings with the command line, and a reader also se
   assert.match(await tab.page.locator(".tabs [aria-current]").innerText(), /Groups/);
   await tab.picture("viewer-topic");
   assert.doesNotMatch(await tab.page.content(), /CANARY/);
+  for (const page of ["#/catalog", "#/graph"]) {
+    await tab.go(page);
+    await tab.see("whose messages you may read");
+  }
 });
 
 test("a limited role cannot widen itself", async () => {

@@ -51,7 +51,7 @@ test("a viewer sees only permitted names, and a forbidden action names its permi
   await tab.see("You need the permission Pub on Topic:shop-orders.");
   await tab.page.keyboard.press("Control+k");
   await tab.page.keyboard.type("salaries");
-  await tab.see("No name contains “salaries”");
+  await tab.see("“salaries” was not found among the names that you may see");
 });
 
 test("a user of one prefix sees only the flows that have it", async (t) => {

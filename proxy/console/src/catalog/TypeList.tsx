@@ -15,6 +15,7 @@ import {
   format,
   get,
   go,
+  isLimited,
   ListCard,
   Loaded,
   MissingBrokers,
@@ -40,7 +41,7 @@ export function Types() {
   const words = search.trim();
   const empty = (
     <Empty icon={BookOpen} command={ferromq("pub", ["orders", '{"id":1}'], { tag: "paid" })}>
-      {t.noTypes}
+      {isLimited() ? t.noneReadable : t.noTypes}
     </Empty>
   );
   return (

@@ -38,6 +38,9 @@ export function refusal(permission: Permission): string | undefined {
 
 export const can = (permission: Permission) => refusal(permission) === undefined;
 
+/** Whether permissions can hide objects from the user, so that an empty result does not prove that there are none. */
+export const isLimited = (): boolean => Boolean(session.value?.authorization) && !session.value?.superUser;
+
 /** Whether the user sees a resource, but not its messages. */
 export function onlyViews(resource: string): boolean {
   const { superUser, authorization, policies = [] } = session.value ?? {};

@@ -20,6 +20,8 @@ const OPERATIONS: [RegExp, keyof typeof t.operations][] = [
   [/^PUT \/v1\/buses\/[^/]+\/rules\//, "rule"],
   [/^(PUT|POST) \/v1\/flows(\/[^/]+)?$/, "flow"],
   [/^(PUT|POST) \/v1\/mirrors(\/[^/]+)?$/, "mirror"],
+  [/^POST \/v1\/groups\/[^/]+\/resend$/, "resent"],
+  [/^Auth(Create|Update)(User|Acl)$|^PUT \/v1\/users\//, "user"],
   [/^ReplaceRole$|^PUT \/v1\/roles\//, "role"],
   [/^POST \/v1\/mirrors\/[^/]+\/promote$/, "promoted"],
   [/^POST \/v1\/mirrors\/[^/]+\/failover$/, "failedOver"],

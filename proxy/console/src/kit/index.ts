@@ -7,7 +7,7 @@ export * from "../api/routes";
 export type { PageProps } from "../frame/pages";
 export { language, locale, narrow, save, saved, theme } from "../frame/preferences";
 export * from "../frame/router";
-export { can, type Permission, refusal, session } from "../frame/session";
+export { can, isLimited, type Permission, refusal, session } from "../frame/session";
 export { t as common, texts } from "../texts";
 export { errorText } from "../texts/errors";
 export * from "./Button";

@@ -63,7 +63,8 @@ export function GroupsCard({ overview: { groups, counts } }: { overview: Schema<
             {
               title: t.topic,
               class: "name muted",
-              optional: true,
+              // Only this column tells the rows of one group apart.
+              optional: new Set(groups.map((row) => row.group)).size === groups.length,
               cell: (row) => <span translate={false}>{row.topic}</span>,
             },
             { title: t.members, number: true, optional: true, cell: (row) => format.count(row.members) },

@@ -3,7 +3,7 @@ import "./search.css";
 import { signal } from "@preact/signals";
 import { Search as SearchIcon, X } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
-import { Button, classes, common, ErrorNote, format, go, MissingBrokers, Notice, useModal } from "../kit";
+import { Button, classes, common, ErrorNote, format, go, isLimited, MissingBrokers, Notice, useModal } from "../kit";
 import { type Result, t, useResults } from "./results";
 
 const shown = signal(false);
@@ -107,7 +107,7 @@ function SearchDialog() {
       </div>
       <div role="status">
         {results.length === 0 && !error && failed.length === 0 && (
-          <p class="muted finder-none">{pending ? t.searching : t.nothing(q)}</p>
+          <p class="muted finder-none">{pending ? t.searching : isLimited() ? t.nothingPermitted(q) : t.nothing(q)}</p>
         )}
         <ErrorNote error={error} retry={retry} />
         <MissingBrokers missing={missing} />

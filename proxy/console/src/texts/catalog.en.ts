@@ -76,6 +76,7 @@ export default {
   bestHits: (shown: number, total: string) => `The best ${shown} of ${total}. Add a word to narrow the search.`,
   noHits: (q: string) =>
     `Nothing in the catalogue contains “${q}”. The fields of a plain topic are known after its type has been opened.`,
+  noneReadable: "Nothing was found. This page covers only the topics and buses whose messages you may read.",
   noTypes: "The catalogue is empty. A type appears here as soon as a producer sends it.",
   ownsNoTypes: "This team owns no types.",
   channelHint: "topic:NAME or bus:NAME",

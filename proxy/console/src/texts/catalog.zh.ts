@@ -75,6 +75,7 @@ export default {
   matchingFields: "匹配的字段",
   bestHits: (shown, total) => `共 ${total} 个结果，显示最匹配的 ${shown} 个。添加关键词可缩小范围。`,
   noHits: (q) => `目录中没有包含“${q}”的内容。普通主题的字段要在打开其类型之后才能搜索到。`,
+  noneReadable: "没有找到内容。此页面只包含您有权读取其消息的主题和总线。",
   noTypes: "目录为空。生产者发送消息后，其类型会立即显示在这里。",
   ownsNoTypes: "此团队没有负责的类型。",
   channelHint: "格式为 topic:名称 或 bus:名称",

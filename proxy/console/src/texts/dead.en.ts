@@ -91,7 +91,8 @@ export default {
   purgeTitle: (name: string) => `Discard dead letters of ${name}`,
   overwritesChanges:
     "These dead letters are old changes. They overwrite any newer changes of the same rows in the target.",
-  purgeNote: "Discarded dead letters leave this list and cannot be redriven.",
+  purgeNote:
+    "Discarded dead letters leave this list and cannot be redriven. This includes any whose content is hidden from you.",
   willPurge: (count: number) => `Discards ${format.plural(count, "dead letter")}.`,
   purged: (count: number) => `Discarded ${format.plural(count, "dead letter")}.`,
 };

@@ -86,7 +86,7 @@ export default {
   },
   purgeTitle: (name) => `丢弃 ${name} 的死信`,
   overwritesChanges: "这些死信是较早的变更，会覆盖目标中相同行的较新变更。",
-  purgeNote: "丢弃的死信会从列表中移除，且无法再重新投递。",
+  purgeNote: "丢弃的死信会从列表中移除，且无法再重新投递。其中也包括您无权查看内容的死信。",
   willPurge: (count) => `将丢弃 ${format.count(count)} 条死信。`,
   purged: (count) => `已丢弃 ${format.count(count)} 条死信。`,
 } satisfies typeof en;

@@ -93,7 +93,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
       ? `One message of ${v("topic")} has been delivered ${count(n("attempts"))} times and holds up the messages behind it.`
       : v("blocked") === "true"
         ? `One message of ${v("topic")} has held up the messages behind it for ${duration(n("stuckMs"))}.`
-        : `The oldest unread message of ${v("topic")} is ${duration(n("waitMs"))} old.`,
+        : `At the last check, the oldest unacknowledged message of ${v("topic")} was ${duration(n("waitMs"))} old.`,
   ],
   groupCannotRead: (v, n) => [
     `${v("group")} may not read ${v("topic")}`,

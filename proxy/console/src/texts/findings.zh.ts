@@ -75,7 +75,7 @@ const sentences: typeof en = {
       ? `主题 ${v("topic")} 的一条消息已投递 ${count(n("attempts"))} 次，阻塞了后续消息。`
       : v("blocked") === "true"
         ? `主题 ${v("topic")} 的一条消息已阻塞后续消息 ${duration(n("stuckMs"))}。`
-        : `主题 ${v("topic")} 最早的未消费消息已保存 ${duration(n("waitMs"))}。`,
+        : `上次检查时，主题 ${v("topic")} 最早的未确认消息已保存 ${duration(n("waitMs"))}。`,
   ],
   groupCannotRead: (v, n) => [
     `${v("group")} 无权读取主题 ${v("topic")}`,

@@ -118,6 +118,8 @@ export default {
     promoted: "Promotion requested",
     failedOver: "Failover requested",
     gapSkipped: "Gap skipped",
+    resent: "Message sent again",
+    user: "User saved",
     role: "Role changed",
     other: "Changed",
   },

@@ -114,6 +114,8 @@ export default {
     promoted: "请求计划切换",
     failedOver: "请求故障切换",
     gapSkipped: "跳过缺口",
+    resent: "重新发送消息",
+    user: "保存用户",
     role: "修改角色",
     other: "变更",
   },

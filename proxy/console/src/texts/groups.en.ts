@@ -44,7 +44,7 @@ const causes = {
     !blocks
       ? [
           `A message in ${queue} is not acknowledged`,
-          `${stuck ? `It was delivered, and the committed offset has not advanced for ${stuck}` : `It was last delivered or postponed ${held} ago`}. The consumer may be busy with other messages, hang, or fail on this one. Check its log.`,
+          `${stuck ? `It was delivered, and the committed offset has not advanced for ${stuck}` : `It was last delivered or postponed ${held} ago`}. The consumer may be busy with other messages, hang, or fail on this one. Check its log, because retries inside a client are not counted here.`,
         ]
       : [
           `An unacknowledged message blocks ${queue}`,
@@ -164,7 +164,7 @@ export default {
   atOffset: (offset: string) => `offset ${offset}`,
   storedAgo: (when: string) => `stored ${when}`,
   nextAttempt: (when: string) => `visible again ${when}`,
-  attemptCount: (n: number) => plural(n, "attempt"),
+  attemptCount: (n: number) => plural(n, "delivery", "deliveries"),
   deletedUnread: (n: number) => `Retention has deleted ${messages(n)} that this group had not consumed.`,
   expires: (time: string) => `Retention may delete the oldest unread message in ${time}.`,
   expired: "Retention may delete the oldest unread message at any time now.",
@@ -209,7 +209,7 @@ export default {
   noMembers: "No consumer is connected. Consumers that use plain HTTP are not listed.",
   filterInFlight: "Filter by key, id or topic",
   message: "Message",
-  attempts: "Attempts",
+  attempts: "Deliveries",
   stored: "Stored",
   visibleAgain: "Visible again",
   noneInFlight:
@@ -258,8 +258,9 @@ export default {
   targetHints: {
     time: "The group continues with the first message that was stored at or after this time.",
     start: "The group consumes every stored message again.",
-    end: "The group skips all waiting messages and receives only new ones.",
-    offset: "The group continues at this offset in one queue. Other queues do not change.",
+    end: "The group skips all waiting messages and receives only new ones. Consumers may still process or retry the messages that they hold.",
+    offset:
+      "The group continues at this offset in one queue. Other queues do not change. Consumers may still process or retry the messages that they hold.",
   },
   timeIn: (zone: string) => `Time (${zone})`,
   offsetRange: (start: number, end: number, now: number) => `From ${count(start)} to ${count(end)}; now ${count(now)}.`,

@@ -87,7 +87,7 @@ export default {
       !blocks
         ? [
             `${queue} 中有一条消息未被确认`,
-            `${stuck ? `它已被投递，但消费位点已有 ${stuck}没有推进` : `它最近一次投递或延期是在 ${held}前`}。消费者可能正忙于其他消息、已卡住，或处理该消息失败。请查看其日志。`,
+            `${stuck ? `它已被投递，但消费位点已有 ${stuck}没有推进` : `它最近一次投递或延期是在 ${held}前`}。消费者可能正忙于其他消息、已卡住，或处理该消息失败。客户端内部的重试不在此计数，请查看其日志。`,
           ]
         : [
             `一条未确认的消息阻塞了${queue}`,
@@ -131,7 +131,7 @@ export default {
   atOffset: (offset) => `位点 ${offset}`,
   storedAgo: (when) => `${when}存储`,
   nextAttempt: (when) => `${when}再次可见`,
-  attemptCount: (n) => `已尝试 ${count(n)} 次`,
+  attemptCount: (n) => `已投递 ${count(n)} 次`,
   deletedUnread: (n) => `有 ${count(n)} 条消息在该组消费之前已因过期被删除。`,
   expires: (time) => `最早的未消费消息可能在 ${time}后因过期被删除。`,
   expired: "最早的未消费消息随时可能因过期被删除。",
@@ -176,7 +176,7 @@ export default {
   noMembers: "没有消费者在线。直接使用 HTTP 的消费者不会列出。",
   filterInFlight: "按消息键、ID 或主题过滤",
   message: "消息",
-  attempts: "尝试次数",
+  attempts: "投递次数",
   stored: "存储时间",
   visibleAgain: "再次可见",
   noneInFlight: "没有可列出的消息。Broker 只为 Pop 消费者（例如 gRPC 和 HTTP 消费者）跟踪单条消息。",
@@ -223,8 +223,8 @@ export default {
   targetHints: {
     time: "消费者组从该时间及之后存储的第一条消息继续消费。",
     start: "消费者组重新消费所有已存储的消息。",
-    end: "消费者组跳过所有堆积的消息，只接收新消息。",
-    offset: "消费者组在一个队列中从该位点继续消费，其他队列不变。",
+    end: "消费者组跳过所有堆积的消息，只接收新消息。消费者仍可能处理或重试已收到的消息。",
+    offset: "消费者组在一个队列中从该位点继续消费，其他队列不变。消费者仍可能处理或重试已收到的消息。",
   },
   timeIn: (zone) => `时间（${zone}）`,
   offsetRange: (start, end, now) => `范围为 ${count(start)} 到 ${count(end)}，当前为 ${count(now)}。`,

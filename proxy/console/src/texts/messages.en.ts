@@ -170,7 +170,7 @@ export default {
     delivered: "delivered it",
     failed: "failed",
     postponed: "postponed it",
-    retried: "got it for a retry",
+    retried: "got a copy in its retry topic",
     dead: "made it a dead letter",
     redriven: "got it again by a redrive",
   },

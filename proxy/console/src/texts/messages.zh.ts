@@ -167,7 +167,7 @@ export default {
     delivered: "投递成功",
     failed: "处理失败",
     postponed: "推迟了投递",
-    retried: "开始重试",
+    retried: "的重试主题收到了副本",
     dead: "将其转为死信",
     redriven: "收到重新投递的死信",
   },

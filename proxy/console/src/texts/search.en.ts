@@ -50,6 +50,8 @@ export default {
   deadLetterOf: (group: string) => `dead letter of ${group}`,
   retryOf: (group: string) => `retry of ${group}`,
   searching: "Searching…",
+  nothingPermitted: (q: string) =>
+    `“${q}” was not found among the names that you may see and the messages that you may read.`,
   nothing: (q: string) =>
     `No name contains “${q}”, and no message has this key or id. To search message bodies, open a topic.`,
   notSearched: (topics: number) =>

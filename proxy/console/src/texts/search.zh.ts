@@ -51,6 +51,7 @@ export default {
   deadLetterOf: (group) => `${group} 的死信`,
   retryOf: (group) => `${group} 的重试消息`,
   searching: "正在搜索…",
+  nothingPermitted: (q) => `在您有权查看的名称和有权读取的消息中，没有找到“${q}”。`,
   nothing: (q) => `没有名称包含“${q}”，也没有消息使用此 Key 或 ID。如需搜索消息体，请打开主题。`,
   notSearched: (topics) => `有 ${count(topics)} 个主题未能及时搜索。请打开主题单独搜索。`,
   move: "选择",

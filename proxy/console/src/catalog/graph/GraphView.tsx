@@ -13,6 +13,7 @@ import {
   Empty,
   ErrorNote,
   ferromq,
+  isLimited,
   Loaded,
   MissingBrokers,
   Notice,
@@ -62,7 +63,7 @@ export function ClusterView() {
         <FocusInput focus="" />
       </div>
       {channels < total && <Notice>{t.busiestChannels(channels, total)}</Notice>}
-      <GraphCard title={t.wholeCluster} graph={graph} none={t.noGraph} />
+      <GraphCard title={t.wholeCluster} graph={graph} none={isLimited() ? t.noneReadable : t.noGraph} />
     </>
   );
 }
@@ -106,7 +107,7 @@ export function FocusView({ focus, isFixed }: { focus: string; isFixed?: boolean
         graph={graph}
         focus={centre?.id}
         page={centre && !isFixed ? pageHref(centre) : undefined}
-        none={isFixed ? t.noGraph : t.noSuchNode(focus)}
+        none={isLimited() ? t.noneReadable : isFixed ? t.noGraph : t.noSuchNode(focus)}
       />
       <Command text={ferromq("catalog graph", [focus], { type, depth, diagram: "mermaid" })} />
     </>
