@@ -149,3 +149,20 @@ fn quotas_delay_producers_and_the_permissive_mode_serves_those_without_a_user() 
         });
     }
 }
+
+#[test]
+fn temporary_keys_have_the_roles_of_their_person() {
+    let cluster = auth::Credentials::new("cluster", "cluster-secret");
+    let site = secured(&[("innerClientAuthenticationCredentials", &cluster.text())]);
+    retry(|| signed_in(&site, "root").create("pay", 1, &[]));
+    let issuer = auth::Access::new(Some(cluster));
+    for (role, read) in [("viewer", Err(TopicAuthorizationFailed)), ("reader", Ok(()))] {
+        site.shell.ok(&format!("role grant {role} --user sso:{role}"), "");
+        let [expired, valid] = [1, i64::MAX].map(|ms| issuer.issue(role, &[], ms).unwrap());
+        assert!(site.client().log_in(&expired.access_key, expired.secret.reveal()).is_err());
+        let mut client = site.client();
+        client.log_in(&valid.access_key, valid.secret.reveal()).unwrap();
+        assert_eq!(client.list(), ["pay"]);
+        assert_eq!(client.read("pay", 0, 0).map(drop), read);
+    }
+}
