@@ -12,6 +12,7 @@ use super::layout::{Layout, Status, UNFINISHED_IMPORT};
 use super::*;
 use crate::broker::Broker;
 use crate::broker::tests::blank;
+use crate::state::compaction::View;
 
 const FILE_BYTES: usize = 1 << 20;
 const FIRST: &str = "00000000000000000000";
@@ -152,7 +153,7 @@ fn compacted_messages(broker: &Broker) -> Vec<(i64, String)> {
         let (compaction, limits) =
             (&broker.state.compaction, Limits { messages: 9, bytes: 1 << 20, scan: 99 });
         let read = compaction
-            .read(&broker.store, queue, next, limits, Access::Blocking, store::All)
+            .read(&broker.store, (queue, View::NEWEST), next, limits, Access::Blocking, store::All)
             .unwrap();
         for (offset, bytes) in read.records() {
             all.push((

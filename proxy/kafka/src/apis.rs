@@ -16,12 +16,14 @@ use crate::{administration, configs, fetch, groups, list_offsets, metadata, prod
 /// The limit for the topics, partitions and other elements of all arrays in a request.
 const ELEMENTS_MAX: usize = 100_000;
 
+type Serve = fn(&Context, Reader, i32) -> BoxFuture<'_, Result<Vec<u8>>>;
+
 pub(crate) struct Api {
     pub(crate) key: ApiKey,
     pub(crate) name: &'static str,
     versions: RangeInclusive<i16>,
     /// Returns the frame of the response to the request with this correlation id.
-    pub(crate) serve: fn(&Context, Reader, i32) -> BoxFuture<'_, Result<Vec<u8>>>,
+    pub(crate) serve: Serve,
     /// Only decodes the request.
     pub(crate) check: fn(&mut Reader, i16) -> bool,
 }

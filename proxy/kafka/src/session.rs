@@ -53,10 +53,12 @@ pub(crate) struct Challenge {
     pub(crate) transcript: String,
 }
 
+type KeysByMechanismAndUser = HashMap<(&'static str, String), (Secret, ScramKeys)>;
+
 #[derive(Debug)]
 pub(crate) struct KeyCache {
     salts: hmac::Key,
-    keys: Mutex<HashMap<(&'static str, String), (Secret, ScramKeys)>>,
+    keys: Mutex<KeysByMechanismAndUser>,
 }
 
 impl KeyCache {
