@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-N277EF2P.js";import{Gb as r,Gc as f,Ja as t,Mc as o,Oc as i}from"./chunk-7WWQLPSZ.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};
