@@ -257,6 +257,9 @@ test("a standalone server verifies the certificate of the provider", async () =>
   const proxy = { ...secure.settings, oidcTrustCertPath: cert, oidcGroupsClaim: "realm.roles" };
   const [trusting, doubting] = [await startCluster({ auth: true, proxy }), await startProxy(secure.settings)];
   await trusting.cli(["role", "grant", "viewer", "--group", "staff"]);
+  await trusting.cli(["login", "--dry-run", "--token-file", "-"], token);
+  // The context still has the keys of the super user.
+  await trusting.cli(["role", "grant", "viewer", "--group", "guests"]);
   await trusting.cli(["login", "--yes", "--token-file", "-"], token);
   assert.match(await trusting.cli(["role", "list"]), /staff/);
   await assert.rejects(keysOf(token, doubting), /certificate/);

@@ -36,6 +36,9 @@ pub struct Login {
     /// Do not ask for confirmation before replacing the permanent keys of the context
     #[arg(short, long)]
     yes: bool,
+    /// Show which keys would be replaced, without signing in
+    #[arg(long, conflicts_with = "print")]
+    dry_run: bool,
     #[command(flatten)]
     encryption: Encryption,
 }
@@ -74,7 +77,16 @@ pub async fn login(args: Login, out: &mut dyn Write) -> Result<()> {
         name = name.or_else(|| contexts.current.clone());
         let context = contexts.find(name.as_deref())?.filter(|it| it.proxy.is_some());
         let user = context.context(NO_CONTEXT)?.access_key.as_ref();
-        if let Some(user) = user.filter(|it| !is_of_person(it) && !args.yes) {
+        let user = user.filter(|it| !is_of_person(it));
+        if args.dry_run {
+            let replaced = user.map(|it| format!(", replacing the secret key of the user {it}"));
+            let (name, replaced) = (name.unwrap_or_default(), replaced.unwrap_or_default());
+            notice(&one_line(&format!(
+                "would save temporary keys in the context {name}{replaced}"
+            )));
+            return Ok(());
+        }
+        if let Some(user) = user.filter(|_| !args.yes) {
             require_confirmation(&format!("replace the saved secret key of the user {user}"))?;
         }
     }
