@@ -105,7 +105,7 @@ test("three clicks create a viewer, and the check names the deciding entry", asy
   await tab.fill("Resource", "orders");
   await tab.see("No entry matches.");
   await tab.page.getByLabel("Action", { exact: true }).selectOption("Get");
-  await tab.see("This entry decides: Allow View Topic:*");
+  await tab.see("This entry of the role viewer decides: Allow View Topic:*");
   await tab.audit("user");
   await tab.visit("Users");
   await tab.see("auditor");
