@@ -70,13 +70,11 @@ fn every_request_needs_its_permission() {
 }
 
 #[test]
-fn a_dead_letter_also_needs_the_permission_for_its_original_topic() {
+fn the_dead_letters_of_a_denied_topic_are_denied() {
     let site = secured(&[("auth.mode", "permissive")]);
-    for line in [
-        "topic create %DLQ%g --yes --queues 1",
-        "user create ann",
-        "user allow ann Topic:%DLQ%g -a Sub",
-    ] {
+    for line in
+        ["topic create %DLQ%g --yes --queues 1", "user create ann", "user allow ann Topic:* -a Sub"]
+    {
         site.shell.ok(line, "secret");
     }
     let mut wire = Wire::connect(master_address(site.shell.nameserver).unwrap()).unwrap();
@@ -86,9 +84,9 @@ fn a_dead_letter_also_needs_the_permission_for_its_original_topic() {
         Command::request(RequestCode::SendMessage.to_wire(), &send).with_body(b"x".to_vec());
     assert_eq!(wire.call(request).unwrap().code, 0);
     let mut client = signed_in(&site, "ann");
-    assert_eq!(client.read(".DLQ.g", 0, 0), Err(TopicAuthorizationFailed));
-    site.shell.ok("user allow ann Topic:pay -a Sub", "");
     assert_eq!(client.values(".DLQ.g", 0), ["x"]);
+    site.shell.ok("user deny ann Topic:pay -a Sub", "");
+    assert_eq!(client.read(".DLQ.g", 0, 0), Err(TopicAuthorizationFailed));
 }
 
 #[test]

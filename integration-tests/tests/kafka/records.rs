@@ -136,3 +136,28 @@ fn an_enforced_schema_refuses_the_whole_batch() {
     let valid = plain(&[record(1), Record { value: None, ..record(1) }]);
     assert_eq!(client.produce("numbers", 0, valid), end);
 }
+
+#[test]
+fn a_fetch_waits_for_its_minimum_of_bytes() {
+    let site = Site::standalone(&[]);
+    let (mut writer, mut reader) = (site.client(), site.client());
+    retry(|| writer.create("slow", 2, &[]));
+    let mut write = |partition, bytes| {
+        writer.produce("slow", partition, plain(&[record("x".repeat(bytes))])).unwrap()
+    };
+    let mut counts = |wait_ms| {
+        let request = fetch_request("slow", &[(0, 0), (1, 0)]).with_min_bytes(50_000);
+        let response = reader.call(12, &request.with_max_wait_ms(wait_ms));
+        Vec::from_iter(response.responses[0].partitions.iter().map(|it| decode(it).0.len()))
+    };
+    write(0, 1);
+    assert_eq!(counts(50), [1, 0], "the end of the wait returns what there is");
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| counts(30_000));
+        for number in 0..40 {
+            write(number % 2, 1);
+        }
+        write(0, 50_000);
+        assert_eq!(waiting.join().unwrap(), [22, 20]);
+    });
+}

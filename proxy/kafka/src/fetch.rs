@@ -1,10 +1,10 @@
 //! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Action, Kind};
+use auth::{Access, Action, Asks, CopyCheck};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
@@ -12,17 +12,17 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use kafka_wire::Reader;
 use kafka_wire::batch::Builder;
 use kafka_wire::codec::Codec;
-use protocol::properties::{self, name::RETRY_TOPIC};
 use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
 use protocol::record::Record as Stored;
 use remoting::blocking::spawn_blocking;
+use remoting::clock;
 use tracing::warn;
 
 use crate::context::{ByTopic, Context, Decode, by_topic, with_topics};
 use crate::error::{Refusal, text};
 use crate::reads::Slice;
 use crate::records;
-use crate::topics::{Topic, names};
+use crate::topics::Topic;
 
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 /// More stored bytes than these are converted in the blocking pool.
@@ -32,6 +32,7 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) struct Fetch {
     wait_ms: u32,
+    bytes_min: u32,
     bytes_max: u32,
     session: i32,
     topics: ByTopic<Position>,
@@ -61,17 +62,18 @@ impl Decode for Fetch {
             Ok(Position { partition, offset, bytes_max: limit(it.i32()?) })
         })?;
         let wait_ms = if bytes_min > 0 { wait_ms.clamp(0, WAIT_MAX_MS as i32) as u32 } else { 0 };
-        Ok(Self { wait_ms, bytes_max, session, topics })
+        let bytes_min = limit(bytes_min).min(bytes_max);
+        Ok(Self { wait_ms, bytes_min, bytes_max, session, topics })
     }
 }
 
-pub(crate) async fn fetch(context: &Context, request: Fetch) -> FetchResponse {
+pub(crate) async fn fetch(context: &Context, mut request: Fetch) -> FetchResponse {
     if request.session != 0 {
         return FetchResponse::default()
             .with_error_code(ResponseError::FetchSessionIdNotFound.code());
     }
-    let parts = read(context, &request).await;
-    let bytes: usize = parts.iter().flat_map(|it| &it.1).map(|it| it.1.records.len()).sum();
+    let parts = gather(context, &mut request).await;
+    let bytes = stored_bytes(&parts);
     if bytes == 0 && parts.iter().any(|it| it.1.is_err()) {
         tokio::time::sleep(FAILURE_PAUSE).await;
     }
@@ -96,6 +98,44 @@ pub(crate) async fn fetch(context: &Context, request: Fetch) -> FetchResponse {
         topic.with_partitions(answers.by_ref().take(parts.len()).collect())
     });
     FetchResponse::default().with_responses(topics.collect())
+}
+
+/// Continues to read behind the records so far, until they have `fetch.min.bytes` or the wait has ended.
+async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
+    let (started, wait_ms) = (clock::instant(), request.wait_ms);
+    let mut parts = read(context, request).await;
+    if request.bytes_min == 1 {
+        return parts;
+    }
+    // An error is reported at once, and so is a partition that has more than it may return.
+    let can_wait = |(at, result): &Part| {
+        let has_room = |it: &Slice| it.records.len() < at.bytes_max as usize;
+        result.as_ref().is_ok_and(|(_, it)| it.next >= it.end && has_room(it))
+    };
+    let mut has_failed = false;
+    loop {
+        request.wait_ms = wait_ms.saturating_sub(started.elapsed().as_millis() as u32);
+        let is_enough = request.wait_ms == 0 || stored_bytes(&parts) >= request.bytes_min as usize;
+        if is_enough || has_failed || !parts.iter().all(can_wait) {
+            return parts;
+        }
+        let positions = request.topics.iter_mut().flat_map(|it| &mut it.1);
+        for (at, (_, slice)) in positions.zip(parts.iter().flat_map(|it| &it.1)) {
+            at.offset = slice.next;
+        }
+        let more = Box::pin(read(context, request)).await;
+        for ((topic, slice), (_, more)) in parts.iter_mut().flat_map(|it| &mut it.1).zip(more) {
+            match more {
+                Ok((same, more)) if same.id == topic.id => slice.extend(&more),
+                // The next fetch meets the error again.
+                _ => has_failed = true,
+            }
+        }
+    }
+}
+
+fn stored_bytes(parts: &[Part]) -> usize {
+    parts.iter().flat_map(|it| &it.1).map(|it| it.1.records.len()).sum()
 }
 
 async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
@@ -136,7 +176,7 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
         let part = &mut parts[indexes[&place]].1;
         let Ok((topic, _)) = part.clone() else { continue };
         let slice = match slice {
-            Ok(it) if names::is_read_only(&topic.kafka_name) => check_origins(context, it).await,
+            Ok(it) if CopyCheck::applies_to(&topic.name) => check_copies(context, &topic, it).await,
             slice => slice.inspect_err(|_| server.topics.doubt(&topic.kafka_name)),
         };
         *part = slice.map(|it| (topic, it));
@@ -145,15 +185,15 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
     parts
 }
 
-/// A dead letter is a copy, so reading it also needs the permission for its original topic.
-async fn check_origins(context: &Context, slice: Slice) -> Result<Slice, Refusal> {
-    let mut origins = BTreeSet::new();
-    for stored in worker::topics::decode(&slice.records) {
-        origins.extend(properties::get_str(stored.properties, RETRY_TOPIC).map(str::to_owned));
-    }
-    for topic in origins {
-        context.authorize(Kind::Topic, &topic, &[Action::Sub]).await?;
-    }
+/// Refuses a slice with copies from a topic that is denied to the caller, such as its dead letters.
+async fn check_copies(context: &Context, topic: &Topic, slice: Slice) -> Result<Slice, Refusal> {
+    let (backend, source) = (&context.server.backend, context.remote.ip());
+    let caller = context.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
+    let Some((key, user)) = caller else { return Ok(slice) };
+    let prepare = |it: &Access| CopyCheck::new(it, user, &topic.name, &[Action::Sub], source);
+    let check = Box::pin(backend.user(key, prepare)).await?;
+    let checked = check.and_then(|it| it.records(&[&slice.records]));
+    checked.map_err(|it| Refusal::new(ResponseError::TopicAuthorizationFailed, it.remark))?;
     Ok(slice)
 }
 

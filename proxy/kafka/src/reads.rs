@@ -41,6 +41,15 @@ impl Slice {
     pub(crate) fn empty(start: i64, end: i64, next: i64) -> Self {
         Self { start, end, next, records: Bytes::new() }
     }
+
+    /// Adds the result of a read from `next`. An end of -1 means that its broker group has not answered yet.
+    pub(crate) fn extend(&mut self, more: &Self) {
+        if more.end >= 0 {
+            let mut records = Vec::from(std::mem::take(&mut self.records));
+            records.extend_from_slice(&more.records);
+            *self = Self { records: records.into(), ..*more };
+        }
+    }
 }
 
 /// Returns one result for each queue of the request.
