@@ -6,6 +6,7 @@ mod changes;
 mod client;
 mod clients;
 mod faults;
+mod figures;
 mod groups;
 mod limits;
 mod records;

@@ -1,0 +1,215 @@
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.*;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+/**
+ * Gives the same work to several servers in turn, and prints the medians with their ratios to the first server.
+ *
+ * <p>Arguments: the number of records, the number of rounds, and NAME,ADDRESS,PID… for each server.
+ */
+public class Figures {
+    static final int PARTITIONS = 4;
+    static final Map<String, Map<Server, List<Double>>> SAMPLES = new LinkedHashMap<>();
+
+    interface Work {
+        void run(Server server) throws Exception;
+    }
+
+    record Server(String name, String address, List<String> processes) {
+        static Server parse(String argument) {
+            var words = List.of(argument.split(","));
+            return new Server(words.get(0), words.get(1), words.subList(2, words.size()));
+        }
+
+        double cpuMicros() throws IOException {
+            double ticks = 0;
+            for (var process : processes) {
+                var fields = Files.readString(Path.of("/proc", process, "stat")).split("\\) ")[1].split(" ");
+                ticks += Long.parseLong(fields[11]) + Long.parseLong(fields[12]);
+            }
+            return ticks * 10_000;
+        }
+
+        double anonymousMib() throws IOException {
+            double kib = 0;
+            for (var process : processes) {
+                var status = Files.readString(Path.of("/proc", process, "status"));
+                kib += Long.parseLong(status.split("RssAnon:\\s*")[1].split(" ")[0]);
+            }
+            return kib / 1024;
+        }
+
+        KafkaProducer<byte[], byte[]> producer(Map<String, Object> settings) {
+            var all = new HashMap<>(settings);
+            all.put("bootstrap.servers", address);
+            return new KafkaProducer<>(all, new ByteArraySerializer(), new ByteArraySerializer());
+        }
+
+        KafkaConsumer<byte[], byte[]> consumer(String topic) {
+            Map<String, Object> settings = Map.of("bootstrap.servers", address, "auto.offset.reset", "earliest");
+            var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+            consumer.assign(IntStream.range(0, PARTITIONS).mapToObj(it -> new TopicPartition(topic, it)).toList());
+            consumer.assignment().forEach(consumer::position);
+            return consumer;
+        }
+
+        /** Returns when every partition has a leader that answers. */
+        void create(String topic) throws Exception {
+            try (var admin = Admin.create(Map.<String, Object>of("bootstrap.servers", address))) {
+                admin.createTopics(List.of(new NewTopic(topic, PARTITIONS, (short) 1))).all().get();
+            }
+            consumer(topic).close();
+        }
+
+        void report(String row, double value) {
+            SAMPLES.computeIfAbsent(row, it -> new HashMap<>()).computeIfAbsent(this, it -> new ArrayList<>()).add(value);
+        }
+    }
+
+    /** Measures from its creation. It samples the memory while the records are counted. */
+    static class Meter {
+        final Server server;
+        final long started = System.nanoTime();
+        final double cpuBefore;
+        double peakMib;
+        int records;
+
+        Meter(Server server) throws IOException {
+            this.server = server;
+            cpuBefore = server.cpuMicros();
+        }
+
+        void count() throws IOException {
+            if (records++ % 10_000 == 0) peakMib = Math.max(peakMib, server.anonymousMib());
+        }
+
+        void report(String row) throws IOException {
+            server.report(row + ": records/s", records * 1e9 / (System.nanoTime() - started));
+            server.report(row + ": server CPU, us/record", (server.cpuMicros() - cpuBefore) / records);
+            server.report(row + ": anonymous MiB", peakMib);
+        }
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        int count = Integer.parseInt(arguments[0]), rounds = Integer.parseInt(arguments[1]);
+        var servers = Arrays.stream(arguments).skip(2).map(Server::parse).toList();
+        var turns = new ArrayList<>(servers);
+        for (int round = 0; round <= rounds; round++) {
+            var run = "-" + System.nanoTime();
+            List<Work> works = List.of(
+                    it -> produce(it, "produce 1 KiB", "large" + run, count, 1024, Map.of()),
+                    it -> read(it, "large" + run, count),
+                    it -> produce(it, "produce 100 bytes", "small" + run, 2 * count, 100, Map.of()),
+                    it -> produce(it, "produce LZ4", "lz4" + run, count / 2, 1024, Map.of("compression.type", "lz4")),
+                    it -> produce(it, "transactions", "atomic" + run, count / 2, 1024, Map.of("transactional.id", "t")),
+                    it -> latency(it, "single" + run, count / 100));
+            for (var work : works) {
+                for (var server : turns) work.run(server);
+            }
+            Collections.rotate(turns, 1);
+            // The first round warms up the compilers of the client and of Kafka.
+            if (round == 0) SAMPLES.clear();
+        }
+        SAMPLES.forEach((row, samples) -> {
+            System.out.printf("%-42s", row);
+            for (var server : servers) {
+                double own = median(samples.get(server)), first = median(samples.get(servers.get(0)));
+                System.out.printf(" | %s %9.1f (%.2fx)", server.name, own, own / first);
+            }
+            System.out.println();
+        });
+    }
+
+    static void produce(Server server, String row, String topic, int count, int bytes, Map<String, Object> settings)
+            throws Exception {
+        server.create(topic);
+        var values = values(bytes);
+        var stored = new AtomicInteger();
+        var isAtomic = settings.containsKey("transactional.id");
+        try (var producer = server.producer(settings)) {
+            producer.partitionsFor(topic);
+            if (isAtomic) producer.initTransactions();
+            var meter = new Meter(server);
+            while (meter.records < count) {
+                if (isAtomic) producer.beginTransaction();
+                for (long end = System.nanoTime() + 100_000_000; meter.records < count && System.nanoTime() < end; ) {
+                    var record = new ProducerRecord<byte[], byte[]>(topic, values[meter.records % values.length]);
+                    producer.send(record, (place, error) -> stored.addAndGet(error == null ? 1 : 0));
+                    meter.count();
+                }
+                if (isAtomic) producer.commitTransaction();
+            }
+            producer.flush();
+            meter.report(row);
+        }
+        if (stored.get() != count) throw new AssertionError(server + " stored " + stored + " of " + count);
+    }
+
+    static void read(Server server, String topic, int count) throws Exception {
+        try (var consumer = server.consumer(topic)) {
+            var meter = new Meter(server);
+            while (meter.records < count) {
+                for (int left = poll(consumer); left > 0; left--) meter.count();
+            }
+            meter.report("read a backlog");
+            if (meter.records != count) throw new AssertionError(server + " returned " + meter.records + " records");
+        }
+    }
+
+    /** With the default `linger.ms` of 5, the client's wait would hide the server. */
+    static void latency(Server server, String topic, int count) throws Exception {
+        server.create(topic);
+        List<Double> acknowledged = new ArrayList<>(), consumed = new ArrayList<>();
+        var record = new ProducerRecord<byte[], byte[]>(topic, values(1024)[0]);
+        try (var producer = server.producer(Map.of("linger.ms", 0)); var consumer = server.consumer(topic)) {
+            for (int number = 0; number < count; number++) {
+                long started = System.nanoTime();
+                var sent = producer.send(record);
+                poll(consumer);
+                consumed.add((System.nanoTime() - started) / 1e3);
+                sent.get();
+            }
+            for (int number = 0; number < count; number++) {
+                long started = System.nanoTime();
+                producer.send(record).get();
+                acknowledged.add((System.nanoTime() - started) / 1e3);
+            }
+        }
+        server.report("one record in flight: us", median(acknowledged));
+        server.report("publish to consume: us", median(consumed));
+    }
+
+    static int poll(KafkaConsumer<byte[], byte[]> consumer) {
+        int count = consumer.poll(Duration.ofMinutes(1)).count();
+        if (count == 0) throw new AssertionError("no record has arrived for a minute");
+        return count;
+    }
+
+    /** Different texts with repeated names and random numbers, so that they can be compressed. */
+    static byte[][] values(int bytes) {
+        var random = new Random(1);
+        var values = new byte[1000][];
+        Arrays.setAll(values, index -> {
+            var text = new StringBuilder();
+            while (text.length() < bytes) text.append("{\"item\":").append(random.nextInt()).append(",\"state\":\"paid\"}");
+            return text.substring(0, bytes).getBytes();
+        });
+        return values;
+    }
+
+    static double median(List<Double> values) {
+        return values.stream().sorted().toList().get(values.size() / 2);
+    }
+}
