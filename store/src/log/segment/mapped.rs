@@ -59,10 +59,15 @@ pub(crate) fn prefetch(bytes: &[u8]) {
     let _ = bytes;
 }
 
+/// Asks the C library, because rustix reads the kernel's auxiliary vector, which crashes under Valgrind.
+fn page_size() -> usize {
+    // SAFETY: the call only returns a number.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(PAGE)
+}
+
 /// Whether the page that contains this mapped byte is in memory. Returns true if the kernel cannot tell.
 pub(crate) fn is_resident(byte: &u8) -> bool {
-    let page =
-        std::ptr::from_ref(byte).map_addr(|address| address & !(rustix::param::page_size() - 1));
+    let page = std::ptr::from_ref(byte).map_addr(|address| address & !(page_size() - 1));
     let mut state = 0;
     // SAFETY: the page is mapped, because one of its bytes is borrowed. `mincore` writes one byte for one page.
     let failed = unsafe { libc::mincore(page.cast_mut().cast(), 1, &raw mut state) };
@@ -71,7 +76,7 @@ pub(crate) fn is_resident(byte: &u8) -> bool {
 
 /// Whether all pages of these ranges of a mapping are in memory. Returns false if the kernel cannot tell.
 pub(crate) fn are_resident(map: &[u8], ranges: impl Iterator<Item = Range<usize>> + Clone) -> bool {
-    let page = rustix::param::page_size();
+    let page = page_size();
     let first = ranges.clone().map(|range| range.start).min().unwrap_or(0) / page;
     let end = ranges.clone().map(|range| range.end).max().unwrap_or(0);
     let Some(span) = map.get(first * page..end) else { return false };
@@ -136,7 +141,7 @@ impl Drop for RegisteredMap {
 }
 
 fn handle_bus_errors() {
-    PAGE_BYTES.store(rustix::param::page_size(), Ordering::Relaxed);
+    PAGE_BYTES.store(page_size(), Ordering::Relaxed);
     let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) = on_bus_error;
     // SAFETY: all-zero bytes are a valid `sigaction`, whose fields are then set.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
