@@ -1,6 +1,7 @@
 //! The broker groups that do not respond. A connection answers in order, so their partitions must fail at once.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,15 +11,21 @@ use protocol::frame::Command;
 use protocol::header::offset::GetMaxOffset;
 use protocol::name::DEFAULT_TOPIC;
 use protocol::request::Request as _;
+use tokio::time::timeout;
+use worker::topics::unavailable;
 
 use crate::error::Refusal;
 
+/// A call that takes longer starts a probe, which tells a slow disk or replica from a master that hangs.
+const OVERDUE: Duration = Duration::from_millis(250);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(crate) struct Outages {
     backend: Arc<Backend>,
-    silent: RwLock<HashSet<String>>,
+    /// The groups that are being probed, each with whether it counts as silent.
+    silent: RwLock<HashMap<String, bool>>,
 }
 
 impl Outages {
@@ -27,7 +34,7 @@ impl Outages {
     }
 
     pub(crate) fn check(&self, broker: &str) -> Result<(), Refusal> {
-        if self.silent.read().contains(broker) {
+        if self.silent.read().get(broker) == Some(&true) {
             return Err(Refusal::unavailable(format!(
                 "the broker group {broker} does not respond"
             )));
@@ -41,19 +48,59 @@ impl Outages {
         route.readable_first().next().map_or(Ok(()), |it| self.check(&it.broker))
     }
 
+    /// Waits for a call to a group, unless the group is or becomes silent. The call may then still take effect.
+    pub(crate) async fn watch<F: Future>(
+        self: &Arc<Self>,
+        broker: &str,
+        mut call: Pin<&mut F>,
+    ) -> Result<F::Output, Failed> {
+        loop {
+            self.check(broker).map_err(|it| unavailable(&it.message))?;
+            match timeout(OVERDUE, call.as_mut()).await {
+                Ok(output) => return Ok(output),
+                Err(_) => self.probe(broker, false),
+            }
+        }
+    }
+
     /// After a failure without a response, avoids the group until it responds or leaves the nameservers.
     pub(crate) fn report(self: &Arc<Self>, broker: &str, failed: &Failed) {
-        if !matches!(failed, Failed::Call(_)) || !self.silent.write().insert(broker.to_owned()) {
+        if matches!(failed, Failed::Call(_)) {
+            self.probe(broker, true);
+        }
+    }
+
+    fn probe(self: &Arc<Self>, broker: &str, is_silent: bool) {
+        let mut silent = self.silent.write();
+        if let Some(known) = silent.get_mut(broker) {
+            *known |= is_silent;
             return;
         }
+        silent.insert(broker.to_owned(), is_silent);
         let (outages, broker) = (self.clone(), broker.to_owned());
-        let header = GetMaxOffset { topic: DEFAULT_TOPIC.to_owned(), queue_id: 0, committed: true };
-        let probe = Command::request(GetMaxOffset::CODE.to_wire(), &header);
         tokio::spawn(async move {
-            while let Err(Failed::Call(_)) = outages.backend.command(&broker, probe.clone()).await {
-                tokio::time::sleep(PROBE_PAUSE).await;
+            let mut probing = pin!(until_response(&outages.backend, &broker));
+            if timeout(PROBE_TIMEOUT, probing.as_mut()).await.is_err() {
+                // If there is no other group, waiting calls delay nothing that could succeed.
+                if outages
+                    .backend
+                    .own_brokers()
+                    .await
+                    .is_ok_and(|it| it.iter().any(|it| *it != broker))
+                {
+                    outages.silent.write().insert(broker.clone(), true);
+                }
+                probing.await;
             }
             outages.silent.write().remove(&broker);
         });
+    }
+}
+
+async fn until_response(backend: &Backend, broker: &str) {
+    let header = GetMaxOffset { topic: DEFAULT_TOPIC.to_owned(), queue_id: 0, committed: true };
+    let probe = Command::request(GetMaxOffset::CODE.to_wire(), &header);
+    while let Err(Failed::Call(_)) = backend.command(broker, probe.clone()).await {
+        tokio::time::sleep(PROBE_PAUSE).await;
     }
 }
