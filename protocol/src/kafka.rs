@@ -25,6 +25,8 @@ pub const PRODUCERS_PREFIX: &str = "KAFKA_PRODUCERS_";
 
 /// The property of each message that was a Kafka record.
 pub const PROPERTY: &str = "KAFKA";
+/// The property with the headers that cannot be properties, as JSON: `[[index, name, value], …]`.
+pub const HEADERS_PROPERTY: &str = "KAFKA_HEADERS";
 /// The first byte of [`PROPERTY`] if the record's value is null.
 pub const NULL_MARK: u8 = b'n';
 /// The body of a null or empty value: the zlib form of no bytes. Some RocketMQ clients cannot read an empty body.

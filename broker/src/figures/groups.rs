@@ -52,6 +52,8 @@ pub(super) struct Members {
     /// The group has a remoting member that has subscriptions.
     is_remoting: bool,
     is_kafka: bool,
+    /// The group has a remoting or gRPC member, or it has recently popped.
+    is_rocketmq: bool,
     /// The Kafka member that has each partition of a topic.
     owners: BTreeMap<String, BTreeMap<i32, String>>,
 }
@@ -119,6 +121,7 @@ pub(super) fn figures(
         members: i32::try_from(group.members.count).unwrap_or(i32::MAX),
         active: group.members.count > 0 || subscriptions.iter().any(|it| it.active),
         subscriptions_differ: group.subscriptions_differ,
+        mixes_protocols: group.members.is_kafka && group.members.is_rocketmq,
         dead_letters,
         last_dead_letter_ms,
         subscriptions,
@@ -135,11 +138,13 @@ pub(super) fn members(broker: &Broker, group: &str) -> Members {
         all.joined_ms = direct.members.values().map(|it| it.joined_ms).max().unwrap_or(0);
         all.is_remoting = !direct.subscriptions.is_empty();
         ids.extend(direct.client_ids());
+        all.is_rocketmq = !direct.members.is_empty();
         all.subscriptions = direct.subscriptions;
     }
     for report in broker.grpc_consumers.of_group(group) {
         all.is_kafka |= report.has_kafka_members();
         for member in &report.connection_set {
+            all.is_rocketmq |= member.kafka_partitions.is_none();
             for (topic, partitions) in member.kafka_partitions.iter().flatten() {
                 let owned = partitions.iter().map(|it| (*it, member.client_id.clone()));
                 all.owners.entry(topic.clone()).or_default().extend(owned);
@@ -219,6 +224,7 @@ impl Group<'_> {
             || broker.state.groups.forbidden(self.name, &topic.name) & FORBIDDEN_READ != 0;
         self.subscriptions_differ |= now_ms - request.conflict_ms < CONFLICT_MS;
         self.ordered |= request.ordered;
+        self.members.is_rocketmq |= now_ms - request.at_ms < STUCK_MS;
         let has_position = is_retry || !source.offsets.is_empty() || !source.pops.is_empty();
         if self.members.broadcasting || !has_position {
             return;

@@ -129,6 +129,8 @@ pub struct GroupFigures {
     pub active: bool,
     /// Members have different subscriptions, so they can skip each other's messages.
     pub subscriptions_differ: bool,
+    /// Kafka and RocketMQ consumers use the group at the same time.
+    pub mixes_protocols: bool,
     /// The messages in the group's dead-letter topic, and the store time of the newest.
     pub dead_letters: i64,
     pub last_dead_letter_ms: Option<i64>,

@@ -152,6 +152,8 @@ pub enum FindingCode {
     GroupLosingMessages,
     /// `group`
     SubscriptionsDiffer,
+    /// `group`
+    GroupMixesProtocols,
     /// `group`, `count`
     GroupDeadLetters,
     /// `bus`, `count`

@@ -54,6 +54,7 @@ pub(super) async fn check(admin: &Admin, cluster: &Cluster, stock_time: Duration
     let mut findings = Vec::new();
     for group in &groups {
         findings.extend(of_group(group, causes.get(&group.name)));
+        findings.extend(group.mixes_protocols.then(|| mixed(&group.name)));
     }
     let is_complete = figures.limited.is_empty() && figures.missing.is_empty();
     if findings.is_empty() && !groups.is_empty() && is_complete {
@@ -179,6 +180,13 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
         );
     }
     findings
+}
+
+fn mixed(group: &str) -> Finding {
+    let message = "the group has both Kafka and RocketMQ consumers, which do not share the queues of a topic and overwrite each other's offsets";
+    let advice = "give the consumers of each protocol their own group";
+    Finding::problem(format!("group {group}"), message, advice)
+        .coded(Code::GroupMixesProtocols, json!({"group": group}))
 }
 
 fn backlog(subscription: &SubscriptionRow) -> String {

@@ -204,6 +204,7 @@ pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
         }
     }
     row.subscriptions_differ = any(|it| it.subscriptions_differ);
+    row.mixes_protocols = any(|it| it.mixes_protocols);
     let checked = |state| match state {
         GroupState::KeepsUp if row.subscriptions_differ => GroupState::SubscriptionsDiffer,
         state => state,

@@ -201,6 +201,9 @@ pub struct GroupRow {
     pub active: bool,
     /// Members have different subscriptions, so they can skip each other's messages.
     pub subscriptions_differ: bool,
+    /// Kafka and RocketMQ consumers use the group at the same time.
+    #[serde(skip)]
+    pub mixes_protocols: bool,
     /// The number of messages in the dead-letter topic that have not been redriven or purged.
     pub dead_letters: Option<i64>,
     pub last_dead_letter_ms: Option<i64>,

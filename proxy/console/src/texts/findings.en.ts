@@ -107,6 +107,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `The members of ${v("group")} have different subscriptions`,
     "Messages can be skipped unless all members use the same topics and filters.",
   ],
+  groupMixesProtocols: (v) => [
+    `${v("group")} has both Kafka and RocketMQ consumers`,
+    "They overwrite each other's offsets. Give the consumers of each protocol their own group.",
+  ],
   groupDeadLetters: (v, n) => [
     `${v("group")} gave up on ${plural(n("count"), "message")}`,
     "No delivery was acknowledged. They are kept as dead letters, which can be delivered again.",

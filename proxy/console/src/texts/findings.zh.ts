@@ -89,6 +89,10 @@ const sentences: typeof en = {
     `${v("group")} 的订阅关系不一致`,
     "所有成员必须使用相同的主题和过滤条件，否则可能漏掉消息。",
   ],
+  groupMixesProtocols: (v) => [
+    `${v("group")} 同时有 Kafka 和 RocketMQ 消费者`,
+    "它们会互相覆盖消费位点。请为每种协议的消费者使用单独的消费组。",
+  ],
   groupDeadLetters: (v, n) => [
     `${v("group")} 有 ${count(n("count"))} 条死信`,
     "这些消息的所有投递均未被确认。请在排除原因后重新投递。",

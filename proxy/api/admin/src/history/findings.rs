@@ -105,7 +105,9 @@ fn describe(finding: &doctor::Finding) -> Finding {
 fn action(finding: &doctor::Finding) -> Action {
     let (open, key, command) = match finding.code {
         Code::GroupDeadLetters => (Place::GroupDeadLetters, "group", "group dead"),
-        Code::SubscriptionsDiffer => (Place::Group, "group", "group members"),
+        Code::SubscriptionsDiffer | Code::GroupMixesProtocols => {
+            (Place::Group, "group", "group members")
+        }
         Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "event dead --bus"),
         Code::TargetFailing => {
             let [bus, rule] = ["bus", "rule"].map(|key| finding.name(key).unwrap_or_default());
