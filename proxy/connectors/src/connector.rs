@@ -200,7 +200,8 @@ const PUBLISH: &[Action] = &[Action::Pub];
 
 /// The permission that is enough to read a subject, whatever the registry contains.
 pub fn subject_permission(subject: &str) -> Option<Need> {
-    let owner = name::topic_in(subject).map(Owner::Topic);
+    let topic = name::topic_in(subject);
+    let owner = topic.as_deref().map(Owner::Topic);
     look_up_permission(owner.unwrap_or_else(|| name::Place::of(subject).owner()))
 }
 

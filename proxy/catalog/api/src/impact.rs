@@ -197,10 +197,12 @@ fn encoding_flows(bridge: &Bridge, subject: &str, access: Access<'_>) -> Vec<Str
 
 /// The channel and the type whose bodies a subject describes.
 fn described_by(registry: &Registry, subject: &str) -> Option<(Channel, Option<String>)> {
-    let is_of_topic =
-        name::topic_in(subject).is_some() && registry.subject(subject).is_none_or(|it| it.of_topic);
+    if let Some(topic) = name::topic_in(subject)
+        && registry.subject(subject).is_none_or(|it| it.of_topic)
+    {
+        return subject.ends_with("-value").then_some((Channel::Topic(topic), None));
+    }
     let (owner, kind) = match Place::of(subject) {
-        _ if is_of_topic => (Owner::Topic(subject.strip_suffix("-value")?), None),
         place @ (Place::Type { kind, .. } | Place::Tag { tag: kind, .. }) => {
             (place.owner(), Some(kind))
         }
@@ -313,8 +315,7 @@ pub(crate) async fn impact(
         (catalogs.view().await?, Access(&call.caller), catalogs.formats());
     let (name, registry) =
         (call.body.resolve(&view.catalog, &formats, access)?, formats.registry().clone());
-    let subject =
-        registry.subject(&name).cloned().unwrap_or_else(|| Subject { name, ..Subject::default() });
+    let subject = registry.subject(&name).cloned().unwrap_or_else(|| Subject::named(name));
     let (channel, kind, compared) =
         (call.body.channel.take(), call.body.name.take(), subject.clone());
     let (codec, faults) = blocking(move || call.body.compile(registry, &compared)).await?;

@@ -146,10 +146,7 @@ impl Formats {
             .flatten()
             .filter_map(|it| self.registry.subject(it))
             .filter(|it| !it.of_topic);
-        let whole = self
-            .registry
-            .subject(&name::of_topic(topic))
-            .filter(|it| it.of_topic && typed.is_none());
+        let whole = self.registry.values_of(topic).filter(|it| it.of_topic && typed.is_none());
         let found = own.chain(whole).filter_map(|it| Some((it, self.registry.format_of(it)?)));
         let fitting = found.filter(|it| declared.is_none_or(|format| format == it.1));
         fitting.min_by_key(|it| it.1 == FormatKind::Json).map(|it| it.0)
@@ -192,7 +189,7 @@ impl Formats {
                     Place::Tag { topic, .. } => _ = topics.insert(topic.to_owned()),
                     _ => {}
                 }
-                topics.extend(name::topic_in(&subject.name).map(str::to_owned));
+                topics.extend(subject.named_topic.clone());
             }
             topics.extend(
                 self.buses.iter().filter(|it| buses.contains(&**it.1)).map(|it| it.0.clone()),
@@ -266,9 +263,9 @@ impl Formats {
             return Some(Decoded { format: FormatKind::Json, json: Ok(json.to_owned()) });
         }
         let of_bus = self.buses.get(topic).map(|bus| name::of_type(bus, kind));
-        let mut names =
-            of_bus.into_iter().chain([name::of_tag(topic, kind), name::of_topic(topic)]);
-        names.find_map(|it| self.decode_with(self.registry.subject(&it)?, body))
+        let names = of_bus.into_iter().chain([name::of_tag(topic, kind)]);
+        let of_type = names.filter_map(|it| self.registry.subject(&it));
+        of_type.chain(self.registry.values_of(topic)).find_map(|it| self.decode_with(it, body))
     }
 
     /// Producers can have registered versions that the Avro format of a whole topic does not list. They must agree.
@@ -282,9 +279,10 @@ impl Formats {
     ) -> Result<String, String> {
         let applies = entry.format.kind() == FormatKind::Avro
             && self.declared(topic, None).is_some_and(|it| Arc::ptr_eq(it, entry));
-        let subject = applies.then(|| self.registry.subject(&name::of_topic(topic))).flatten();
-        let codecs = subject
-            .into_iter()
+        let codecs = self
+            .registry
+            .values_of(topic)
+            .filter(|_| applies)
             .flat_map(Subject::live)
             .filter_map(|it| self.registry.codec_of(it).ok());
         let others = codecs.filter(|it| it.kind() == FormatKind::Avro).map(|it| match after_id {

@@ -25,16 +25,14 @@ pub fn check_message(
     body: &[u8],
 ) -> Result<(), Violation> {
     let (registry, tag) = (formats.registry(), type_of_message(stored_properties));
-    for name in [name::of_topic(topic), name::of_tag(topic, tag)] {
-        let is_enforced =
-            |it: &&Subject| it.enforce == Enforce::Reject && it.owner() == Owner::Topic(topic);
-        if let Some(subject) = registry.subject(&name).filter(is_enforced) {
+    for subject in registry.values_of(topic).chain(registry.subject(&name::of_tag(topic, tag))) {
+        if subject.enforce == Enforce::Reject && subject.owner() == Owner::Topic(topic) {
             // A JSON Schema also applies to bodies in a binary format of the topic, but not to those of other subjects.
             let is_own = |(id, _)| {
                 formats.is_declared(topic, tag)
                     || registry
                         .subjects_with(id)
-                        .any(|it| it.owner() == Owner::Topic(topic) && it.name != name)
+                        .any(|it| it.owner() == Owner::Topic(topic) && it.name != subject.name)
             };
             let decode = || {
                 Some(

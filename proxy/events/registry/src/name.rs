@@ -3,6 +3,7 @@
 use events::rule::{DEFAULT_BUS, Invalid, check_bus_name};
 use events::schema::TYPE_BYTES_MAX;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use protocol::kafka::{kafka_name, stored_topic};
 
 /// The subject without versions that holds the default compatibility level and mode. Confluent uses this name too.
 pub const GLOBAL: &str = "__GLOBAL";
@@ -89,14 +90,24 @@ pub fn of_format(channel: &str, kind: Option<&str>) -> String {
     kind.map_or_else(|| format!("format:{channel}"), |kind| format!("format:{channel}:type:{kind}"))
 }
 
-/// The topic in `TOPIC-value` or `TOPIC-key`.
-pub fn topic_in(name: &str) -> Option<&str> {
+/// The stored name of the topic in `TOPIC-value` or `TOPIC-key`. Kafka's serializers write `shop.orders` for `shop%orders`.
+pub fn topic_in(name: &str) -> Option<String> {
     let topic = name.strip_suffix("-value").or_else(|| name.strip_suffix("-key"));
-    topic.filter(|it| !it.is_empty() && !it.contains(':'))
+    let topic = topic.filter(|it| !it.is_empty() && !it.contains(':'))?;
+    let is_kafka_name = topic.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it));
+    Some(if is_kafka_name { stored_topic(topic) } else { topic.to_owned() })
 }
 
 /// The name that a subject of the topic `old` has for the topic `new`.
 pub fn with_topic(name: &str, old: &str, new: &str) -> String {
+    if let Some((written, part)) = name.rsplit_once('-')
+        && written != old
+        && old != new
+        && topic_in(name).is_some_and(|it| it == old)
+    {
+        let dotted = Some(kafka_name(new)).filter(|it| stored_topic(it) == new);
+        return format!("{}-{part}", dotted.as_deref().unwrap_or(new));
+    }
     let prefix = ["topic:", "format:topic:"].into_iter().find(|it| name.starts_with(it));
     let (prefix, rest) = name.split_at(prefix.map_or(0, str::len));
     prefix.to_owned() + &rest.replacen(old, new, 1)

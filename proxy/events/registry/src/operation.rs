@@ -133,15 +133,15 @@ impl Operation {
             .collect()
     }
 
-    /// The resources that the author must be allowed to change: the subject's owner, and its new one.
-    pub fn owners<'a>(&'a self, registry: &'a Registry) -> Vec<Owner<'a>> {
+    /// The subject before and after a change of its owner. The author must be allowed to change both owners.
+    pub fn ownerships(&self, registry: &Registry) -> Vec<Subject> {
         let (name, before) = (&self.document.name, registry.subject(&self.document.name));
-        let after = self.topic(before).map_or_else(|| Place::of(name).owner(), Owner::Topic);
-        before.map(Subject::owner).into_iter().chain([after]).collect()
+        let states = before.map(|it| it.of_topic).into_iter().chain([self.is_of_topic(before)]);
+        states.map(|of_topic| Subject { of_topic, ..Subject::named(name.clone()) }).collect()
     }
 
-    /// The topic that owns the subject afterwards. Only its owner may decide how a topic is decoded or enforced.
-    fn topic(&self, before: Option<&Subject>) -> Option<&str> {
+    /// Whether a topic owns the subject afterwards. Only its owner may decide how a topic is decoded or enforced.
+    fn is_of_topic(&self, before: Option<&Subject>) -> bool {
         let Document { name, of_topic, enforce, format, versions, .. } = &self.document;
         let definitions = versions
             .iter()
@@ -150,8 +150,8 @@ impl Operation {
         let is_binary =
             definitions.map(|it| it.format).chain(*format).any(|it| it != FormatKind::Json);
         let is_wanted = of_topic.unwrap_or(before.is_none() || *enforce == Some(Enforce::Reject));
-        name::topic_in(name)
-            .filter(|_| is_wanted || is_binary || before.is_some_and(|it| it.of_topic))
+        name::topic_in(name).is_some()
+            && (is_wanted || is_binary || before.is_some_and(|it| it.of_topic))
     }
 
     /// Computes the effect. This compiles schemas, so it can take a moment.
@@ -164,11 +164,9 @@ impl Operation {
             )));
         }
         let before = registry.subject(name).cloned();
-        let after = before.clone().unwrap_or_else(|| Subject {
-            name: name.clone(),
-            created_ms: now_ms,
-            ..Subject::default()
-        });
+        let after = before
+            .clone()
+            .unwrap_or_else(|| Subject { created_ms: now_ms, ..Subject::named(name.clone()) });
         let update = Update {
             before,
             after,
@@ -200,7 +198,7 @@ impl Operation {
         {
             return Err(NotSaved::Newer { seen, newest }.into());
         }
-        if !after.of_topic && self.topic(before.as_ref()).is_some() {
+        if !after.of_topic && self.is_of_topic(before.as_ref()) {
             (after.of_topic, after.enforce) = (true, Enforce::Off);
         }
         let is_replaced = self.merge == Merge::Replace;

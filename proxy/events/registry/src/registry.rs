@@ -27,6 +27,8 @@ pub struct Registry {
     referrers: Relation<u32, u32>,
     /// The subjects of the event types of each bus.
     types: Relation<String, String>,
+    /// The subjects `TOPIC-value` of each topic.
+    values: Relation<String, String>,
     enforced_on_buses: Relation<String, String>,
     enforced_on_topics: Relation<String, String>,
     /// The errors of the records that cannot be read, by key. A newer release may have written them.
@@ -96,6 +98,10 @@ impl Registry {
             if let Some((bus, _)) = subject.event_type() {
                 list(&mut self.types, bus);
             }
+            if let Some(topic) = subject.named_topic.as_deref().filter(|_| name.ends_with("-value"))
+            {
+                list(&mut self.values, topic);
+            }
             match (subject.enforce != Enforce::Off, subject.owner()) {
                 (true, Owner::Bus(bus)) => list(&mut self.enforced_on_buses, bus),
                 (true, Owner::Topic(topic)) => list(&mut self.enforced_on_topics, topic),
@@ -119,6 +125,11 @@ impl Registry {
     /// The subjects that have this id in a version, which may be deleted.
     pub fn subjects_with(&self, id: u32) -> impl Iterator<Item = &Subject> {
         self.subjects_by_id.get(&id).into_iter().flatten().filter_map(|it| self.subject(it))
+    }
+
+    /// The subjects `TOPIC-value` with the stored name and the Kafka name of a topic.
+    pub fn values_of(&self, topic: &str) -> impl Iterator<Item = &Subject> + use<'_> {
+        self.values.get(topic).into_iter().flatten().filter_map(|it| self.subject(it))
     }
 
     /// The subjects of the event types of a bus.

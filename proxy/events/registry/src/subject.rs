@@ -28,6 +28,9 @@ pub enum Mode {
 pub struct Subject {
     #[serde(skip)]
     pub name: String,
+    /// The result of [`name::topic_in`] for the name.
+    #[serde(skip)]
+    pub named_topic: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub description: String,
     pub enforce: Enforce,
@@ -81,6 +84,10 @@ struct Record {
 }
 
 impl Subject {
+    pub fn named(name: String) -> Self {
+        Self { named_topic: name::topic_in(&name), name, ..Self::default() }
+    }
+
     /// The versions that are not deleted, oldest first.
     pub fn live(&self) -> impl DoubleEndedIterator<Item = &Version> {
         self.versions.iter().filter(|it| !it.deleted)
@@ -96,7 +103,7 @@ impl Subject {
     }
 
     pub fn owner(&self) -> Owner<'_> {
-        let topic = name::topic_in(&self.name).filter(|_| self.of_topic);
+        let topic = self.named_topic.as_deref().filter(|_| self.of_topic);
         topic.map_or_else(|| Place::of(&self.name).owner(), Owner::Topic)
     }
 
@@ -129,7 +136,7 @@ impl Subject {
             Version { version, id, deleted: false, created_ms, inline: Some(Arc::new(schema)) }
         }));
         rest.versions.sort_by_key(|it| it.version);
-        Ok(Self { name, ..rest })
+        Ok(Self { named_topic: name::topic_in(&name), name, ..rest })
     }
 
     /// The record to store, or `None` if the subject has neither versions nor settings.

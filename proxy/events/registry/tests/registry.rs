@@ -374,3 +374,23 @@ fn a_body_gets_the_format_of_its_type_or_else_of_its_topic() {
         assert_eq!(of_topic.decode_message(&stored, &body).map(|it| it.json), expected);
     }
 }
+
+#[test]
+fn a_subject_with_a_kafka_name_belongs_to_the_stored_topic() {
+    for written in ["shop.orders".to_owned(), "x".repeat(200)] {
+        let (subject, topic) = (name::of_topic(&written), protocol::kafka::stored_topic(&written));
+        let (mut site, schema) = (Site::default(), json!({"type": "integer"}));
+        let document =
+            json!({"name": subject, "format": "json", "schema": schema, "enforce": "reject"});
+        assert_eq!(site.save(document).unwrap().after.owner(), Owner::Topic(&topic));
+        assert_eq!(check_message(&site.formats(), &topic, b"", b"1"), Ok(()));
+        assert_eq!(
+            check_message(&site.formats(), &topic, b"", b"{}").unwrap_err().subject,
+            subject
+        );
+        for (new, renamed) in [(&*topic, &*subject), ("eu%a", "eu.a-value"), ("eu|a", "eu|a-value")]
+        {
+            assert_eq!(name::with_topic(&subject, &topic, new), renamed);
+        }
+    }
+}

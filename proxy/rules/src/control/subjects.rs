@@ -64,7 +64,8 @@ pub fn may_read_subject(registry: &Registry, caller: &Caller, name: &str) -> boo
     while let Some(name) = open.pop() {
         let subject = registry.subject(name);
         let owner = subject.map_or_else(|| name::Place::of(name).owner(), Subject::owner);
-        let mut owners = name::topic_in(name).map(Owner::Topic).into_iter().chain([owner]);
+        let topic = name::topic_in(name);
+        let mut owners = topic.as_deref().map(Owner::Topic).into_iter().chain([owner]);
         if owners.any(|it| {
             look_up_permission(it).is_none_or(|(kind, name, any)| caller.may(kind, &name, any))
         }) {
@@ -84,8 +85,8 @@ pub fn require_subject(registry: &Registry, caller: &Caller, name: &str) -> api:
 }
 
 fn authorize(registry: &Registry, caller: &Caller, operation: &Operation) -> api::Result<()> {
-    for owner in operation.owners(registry) {
-        resource(owner).map_or_else(
+    for subject in operation.ownerships(registry) {
+        resource(subject.owner()).map_or_else(
             || caller.require_super(),
             |(kind, name)| caller.require(kind, name, UPDATE),
         )?;
