@@ -137,18 +137,6 @@ fn kafka_streams_restores_its_state_and_continues_at_its_offsets() {
 }
 
 #[test]
-#[ignore = "needs Java and Flink"]
-fn flink_runs_the_example_of_the_manual() {
-    let site = Site::standalone(&[]);
-    site.shell.publish("orders", [r#"{"id":1,"total":20}"#, r#"{"id":2,"total":250}"#]);
-    let page = std::fs::read_to_string(workspace().join("docs/kafka.md")).unwrap();
-    let sql = page.split("```").find_map(|it| it.strip_prefix("sql")).unwrap();
-    let sql = sql.replace("127.0.0.1:8081", &site.shell.proxy.to_string());
-    run(java(&site, "connectors/target/flink"), "WithFlink.java", &sql);
-    assert_eq!(site.shell.read("big-orders"), [r#"{"id":2,"total":250}"#]);
-}
-
-#[test]
 #[ignore = "needs Java and RocketMQ's clients"]
 fn the_official_rocketmq_clients_exchange_records_with_kafka() {
     let site = Site::standalone(&[]);

@@ -5,6 +5,7 @@ mod access;
 mod changes;
 mod client;
 mod clients;
+mod engines;
 mod faults;
 mod figures;
 mod groups;
