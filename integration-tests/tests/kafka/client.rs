@@ -1,7 +1,9 @@
 //! A plain connection that sends single requests. `kafka-protocol` encodes them, independently of the server's decoders.
+//! The harness includes this file, and uses the methods that return the errors of the connection.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use bytes::Bytes;
 use integration_tests::cluster::{PATIENCE, wait_until};
@@ -15,6 +17,7 @@ use kafka_wire::codec::Codec;
 
 pub(crate) type Answer<T> = Result<T, ResponseError>;
 
+#[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) stream: TcpStream,
     /// The helpers use this version, or the nearest one that their request has.
@@ -77,6 +80,13 @@ pub(crate) fn fetch_request(topic: &str, positions: &[(i32, i64)]) -> FetchReque
     FetchRequest::default().with_min_bytes(1).with_topics(vec![topic])
 }
 
+pub(crate) fn offset_request(topic: &str, partition: i32, time_ms: i64) -> ListOffsetsRequest {
+    let part = list_offsets_request::ListOffsetsPartition::default().with_timestamp(time_ms);
+    let topic = list_offsets_request::ListOffsetsTopic::default().with_name(text(topic));
+    let topics = vec![topic.with_partitions(vec![part.with_partition_index(partition)])];
+    ListOffsetsRequest::default().with_topics(topics)
+}
+
 /// The records of a partition in a response, and the offset at which its last batch ends.
 pub(crate) fn decode(data: &fetch_response::PartitionData) -> (Vec<Record>, Option<i64>) {
     let (mut bytes, mut all, mut next) = (data.records.clone().unwrap(), Vec::new(), None);
@@ -90,9 +100,13 @@ pub(crate) fn decode(data: &fetch_response::PartitionData) -> (Vec<Record>, Opti
 impl Client {
     pub(crate) fn connect(address: SocketAddr) -> Self {
         let stream = wait_until("a connection", || TcpStream::connect(address).ok());
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_nodelay(true).unwrap();
-        Self { stream, version: i16::MAX }
+        Self::over(stream, PATIENCE).unwrap()
+    }
+
+    pub(crate) fn over(stream: TcpStream, timeout: Duration) -> io::Result<Self> {
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, version: i16::MAX })
     }
 
     pub(crate) fn write_frame(&mut self, frame: &[u8]) -> io::Result<()> {
@@ -112,25 +126,41 @@ impl Client {
     }
 
     pub(crate) fn send<R: Request>(&mut self, version: i16, request: &R) {
+        self.try_send(version, request).unwrap();
+    }
+
+    fn try_send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
         let header = RequestHeader::default().with_request_api_key(R::KEY);
         let header = header.with_request_api_version(version).with_client_id(Some(text("test")));
         let mut frame = Vec::new();
         header.with_correlation_id(7).encode(&mut frame, R::header_version(version)).unwrap();
         request.encode(&mut frame, version).unwrap();
-        self.write_frame(&frame).unwrap();
+        self.write_frame(&frame)
     }
 
     pub(crate) fn receive<R: Request>(&mut self, version: i16) -> R::Response {
-        let mut frame = self.read_frame().unwrap();
+        self.try_receive::<R>(version).unwrap()
+    }
+
+    fn try_receive<R: Request>(&mut self, version: i16) -> io::Result<R::Response> {
+        let mut frame = self.read_frame()?;
         let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version));
         let response = R::Response::decode(&mut frame, version).unwrap();
         assert_eq!((header.unwrap().correlation_id, frame.len()), (7, 0));
-        response
+        Ok(response)
     }
 
     pub(crate) fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        self.send(version, request);
-        self.receive::<R>(version)
+        self.try_call(version, request).unwrap()
+    }
+
+    pub(crate) fn try_call<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> io::Result<R::Response> {
+        self.try_send(version, request)?;
+        self.try_receive::<R>(version)
     }
 
     pub(crate) fn ask<R: Request>(&mut self, version_max: i16, request: &R) -> R::Response {
@@ -138,12 +168,14 @@ impl Client {
     }
 
     pub(crate) fn log_in(&mut self, user: &str, password: &str) -> Answer<()> {
-        self.call(1, &SaslHandshakeRequest::default().with_mechanism(text("PLAIN")));
+        self.try_log_in(user, password).unwrap()
+    }
+
+    pub(crate) fn try_log_in(&mut self, user: &str, password: &str) -> io::Result<Answer<()>> {
+        self.try_call(1, &SaslHandshakeRequest::default().with_mechanism(text("PLAIN")))?;
         let token = format!("\0{user}\0{password}").into();
-        answer(
-            self.ask(2, &SaslAuthenticateRequest::default().with_auth_bytes(token)).error_code,
-            (),
-        )
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(token);
+        Ok(answer(self.try_call(self.version.min(2), &request)?.error_code, ()))
     }
 
     pub(crate) fn create(
@@ -243,11 +275,7 @@ impl Client {
 
     /// The time -1 stands for the end, and -2 for the first offset.
     pub(crate) fn offset(&mut self, topic: &str, partition: i32, time_ms: i64) -> Answer<i64> {
-        let part = list_offsets_request::ListOffsetsPartition::default().with_timestamp(time_ms);
-        let topic = list_offsets_request::ListOffsetsTopic::default().with_name(text(topic));
-        let topics = vec![topic.with_partitions(vec![part.with_partition_index(partition)])];
-        let part = &self.ask(6, &ListOffsetsRequest::default().with_topics(topics)).topics[0]
-            .partitions[0];
+        let part = &self.ask(6, &offset_request(topic, partition, time_ms)).topics[0].partitions[0];
         answer(part.error_code, part.offset)
     }
 

@@ -9,6 +9,7 @@ mod failover;
 mod faults;
 mod flow_figures;
 mod http;
+mod kafka;
 mod matrix;
 mod operations;
 mod power;

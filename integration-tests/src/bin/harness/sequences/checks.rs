@@ -8,16 +8,20 @@ use remoting::clock;
 use serde_json::{Value, json};
 
 use crate::http;
-use crate::sequences::client;
-use crate::sequences::kinds::Reader;
+use crate::sequences::kinds::{Reader, Sending};
 use crate::sequences::model::{self, Path, Topic};
 use crate::sequences::site::Site;
 use crate::sequences::world::{STEP, World};
+use crate::sequences::{client, kafka};
 use crate::soak::ledger::Violation;
 
 /// Runs the consumers until everything has arrived that is due at a time, and then checks all stored data.
 pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
     world.resume_mirror(i64::MAX)?;
+    settle(world, |world| {
+        let proxies = &mut world.sites[world.active].proxies;
+        world.topics.iter_mut().try_for_each(|topic| kafka::flush(proxies, topic, time_ms))
+    })?;
     world.consume()?;
     settle(world, |world| world.topics.iter().try_for_each(|topic| arrivals(topic, time_ms)))?;
     for index in 0..world.topics.len() {
@@ -25,6 +29,7 @@ pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
         settle(world, |world| {
             query(&mut world.sites[world.active], world.topics[index].kind.name)
         })?;
+        settle(world, |world| records(&mut world.sites[world.active], &mut world.topics[index]))?;
     }
     settle(world, standby)?;
     settle(world, |world| super::registry::check(world))?;
@@ -110,6 +115,17 @@ fn compare(topic: &Topic, path: &Path, found: &[u64], missing_max: usize) -> Res
 fn query(site: &mut Site, topic: &str) -> Result<()> {
     let (read, selected) = (site.client.numbers(topic)?, select_topic(site, topic)?);
     same(&format!("SQL on {topic}"), &selected, &read)
+}
+
+/// Both protocols must return the same messages. Only Kafka's clients also read replaced values.
+fn records(site: &mut Site, topic: &mut Topic) -> Result<()> {
+    if !topic.kind.is_kafka() {
+        return Ok(());
+    }
+    let pulled = site.client.numbers(topic.kind.name)?;
+    let mut fetched = kafka::numbers(&mut site.proxies, topic)?;
+    fetched.retain(|it| topic.kind.sending != Sending::Keyed || pulled.contains(it));
+    same(&format!("a Kafka consumer of {}", topic.kind.name), &fetched, &pulled)
 }
 
 pub(crate) fn select_topic(site: &Site, topic: &str) -> Result<Vec<u64>> {

@@ -5,7 +5,7 @@
 pub(crate) struct Kind {
     /// Also the name of the topic.
     pub(crate) name: &'static str,
-    /// The arguments of `topic create`.
+    /// The arguments of `topic create`. A Kafka client creates its static and compacted topics itself.
     pub(crate) flags: &'static str,
     pub(crate) sending: Sending,
     /// The name of each group, rule, flow or archive. No name may be a part of another, because plans are searched for them.
@@ -13,6 +13,11 @@ pub(crate) struct Kind {
 }
 
 impl Kind {
+    /// Whether the producer and the first group use the Kafka protocol.
+    pub(crate) fn is_kafka(&self) -> bool {
+        self.name.starts_with("kafka")
+    }
+
     pub(crate) fn is_static(&self) -> bool {
         self.flags.contains("--static")
     }
@@ -102,6 +107,10 @@ pub(crate) static KINDS: &[Kind] = &[
     kind("total", "-q 2", PLAIN, &[("summing", TOTALS)]),
     kind("archive", "-q 2", PLAIN, &[("auditing", Reader::Archive { has_pattern: false })]),
     kind("pattern-archive", "-q 2", PLAIN, &[("sampling", Reader::Archive { has_pattern: true })]),
+    kind("kafka-static", "--static", Sending::Ordered, &[("fetching", PULL)]),
+    kind("kafka-ordinary", "-q 2", PLAIN, &[("polling", PULL)]),
+    kind("kafka-compacted", "", Sending::Keyed, &[("kafka-compacted", Reader::Stored)]),
+    kind("kafka-transactions", "--static", Sending::Transactional, &[("settling", PULL), ("clearing", PULL)]),
 ];
 
 /// The kinds of state that belong to the deployment instead of a topic.

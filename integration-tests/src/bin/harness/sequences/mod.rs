@@ -5,6 +5,7 @@
 
 mod checks;
 mod client;
+mod kafka;
 mod kinds;
 mod model;
 mod operations;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 
+use crate::kafka::Producer;
 use crate::sequences::kinds::{Kind, Reader, Sending};
 use crate::soak::ledger::{Ledger, Promise, Stamp, Violation};
 
@@ -23,6 +24,29 @@ pub(crate) struct Topic {
     pub(crate) before_removal: u64,
     pub(crate) open_transactions: Vec<Transaction>,
     pub(crate) paths: Vec<Path>,
+    pub(crate) kafka: KafkaState,
+}
+
+/// The state of a topic's Kafka clients. They start again at another site, and in a topic that is created again.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KafkaState {
+    pub(crate) producer: Producer,
+    /// The record that is not confirmed yet, with its partition.
+    pub(crate) pending: Option<(Stamp, i32)>,
+    /// The records of the open transaction.
+    pub(crate) open: Vec<Stamp>,
+    pub(crate) is_ending: bool,
+    pub(crate) transactions: u64,
+    /// The partition and the offset of each record.
+    pub(crate) places: BTreeMap<u64, (i32, i64)>,
+    pub(crate) failure: Option<String>,
+}
+
+impl KafkaState {
+    fn new(kind: &Kind) -> Self {
+        let id = (kind.sending == Sending::Transactional).then_some(kind.name);
+        Self { producer: Producer::new(kind.name, id), ..Self::default() }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -69,7 +93,13 @@ impl Topic {
             before_removal: 0,
             open_transactions,
             paths,
+            kafka: KafkaState::new(kind),
         }
+    }
+
+    pub(crate) fn restart_kafka(&mut self) {
+        self.kafka =
+            KafkaState { failure: self.kafka.failure.take(), ..KafkaState::new(self.kind) };
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -95,7 +125,7 @@ impl Topic {
 
     /// Everything that was due has arrived, so an earlier change of the queues can affect the order only through a retry.
     pub(crate) fn finish_check(&mut self) {
-        self.checked = self.count();
+        self.checked = self.kafka.open.first().map_or_else(|| self.count(), |it| it.number - 1);
         for path in &mut self.paths {
             path.rewound.clear();
             path.ledger.promise.ordered |=

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
+use crate::kafka::client::Client;
 use crate::sequences::kinds::{Kind, Reader, Sending};
 use crate::sequences::world::{MIRRORS, World};
 
@@ -37,6 +38,12 @@ pub(crate) fn define(world: &mut World, site: usize) -> Result<()> {
 }
 
 pub(crate) fn create_topic(world: &mut World, site: usize, kind: &Kind) -> Result<()> {
+    let is_compacted = kind.sending == Sending::Keyed;
+    if kind.is_kafka() && (kind.is_static() || is_compacted) {
+        let settings = [("cleanup.policy", if is_compacted { "compact" } else { "delete" })];
+        let mut client = Client::connect(world.sites[site].shell().proxy);
+        return world.until("CreateTopics", |_| Ok(client.create(kind.name, 2, &settings)?));
+    }
     world.must(site, &format!("topic create {} {}", kind.name, kind.flags)).map(drop)
 }
 

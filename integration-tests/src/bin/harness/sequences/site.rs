@@ -6,13 +6,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use integration_tests::cluster::{Process, until_ok};
+use integration_tests::cluster::{PATIENCE, Process, until_ok};
 use integration_tests::demo::{GROUP, leading_controller, master_address_of, replicas};
 use integration_tests::shell::Shell;
 use integration_tests::wire::Wire;
 use serde_json::Value;
 
 use crate::http;
+use crate::kafka::Proxies;
 use crate::sequences::client::Client;
 use crate::soak::site::{address, spawn};
 
@@ -32,6 +33,7 @@ const REPLICA: &str = "broker-a2";
 pub(crate) struct Site {
     pub(crate) name: &'static str,
     pub(crate) client: Client,
+    pub(crate) proxies: Proxies,
     /// The broker groups that are not retired.
     pub(crate) groups: Vec<String>,
     is_tiered: bool,
@@ -61,6 +63,7 @@ impl Site {
         let mut site = Self {
             name,
             client,
+            proxies: Proxies::new(vec![address(first_port + 2)], None, PATIENCE),
             groups,
             is_tiered,
             has_replica,
@@ -239,6 +242,7 @@ impl Site {
     pub(crate) fn kill(&mut self, name: &str) {
         self.processes.remove(name);
         self.client.disconnect();
+        self.proxies.disconnect();
     }
 
     pub(crate) fn kill_all(&mut self) {

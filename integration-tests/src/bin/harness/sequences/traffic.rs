@@ -14,6 +14,7 @@ use remoting::clock;
 use serde_json::json;
 
 use crate::sequences::client::{self, Client, Message, Queue, READABLE, WRITABLE};
+use crate::sequences::kafka;
 use crate::sequences::kinds::{Kind, Reader, Sending};
 use crate::sequences::model::{self, KEYS, Path, Topic, Transaction};
 use crate::sequences::site::Site;
@@ -39,7 +40,10 @@ const COMMIT: i32 = 8;
 const ROLLBACK: i32 = 12;
 
 /// Sends the next message of a topic.
-pub(crate) fn send(client: &mut Client, topic: &mut Topic) -> Result<()> {
+pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -> Result<()> {
+    if topic.kind.is_kafka() {
+        return kafka::send(proxies, topic);
+    }
     let (&Kind { name, sending, .. }, number) = (topic.kind, topic.count() + 1);
     let queues = client.queues(name, WRITABLE)?;
     let last = queues.len().checked_sub(1).context("the topic has no writable queue")?;
@@ -94,6 +98,7 @@ pub(crate) fn send(client: &mut Client, topic: &mut Topic) -> Result<()> {
 
 /// Ends the transactions that should be ended by a time.
 pub(crate) fn end_transactions(site: &mut Site, topic: &mut Topic, time_ms: i64) -> Result<()> {
+    kafka::flush(&mut site.proxies, topic, time_ms)?;
     while let Some(open) = topic.open_transactions.first().filter(|it| it.end_ms <= time_ms) {
         let header = EndTransaction {
             topic: Some(topic.kind.name.to_owned()),

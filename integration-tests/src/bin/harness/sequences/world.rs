@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use remoting::clock;
 use serde_json::Value;
 
+use crate::sequences::kafka;
 use crate::sequences::kinds::Feature;
 use crate::sequences::model::{self, Topic};
 use crate::sequences::site::Site;
@@ -81,7 +82,7 @@ impl World {
         for index in (0..self.topics.len()).flat_map(|index| std::iter::repeat_n(index, count)) {
             let topic = &mut self.topics[index];
             let name = topic.kind.name;
-            if let Err(error) = traffic::send(&mut self.sites[self.active].client, topic) {
+            if let Err(error) = traffic::send(&mut self.sites[self.active], topic) {
                 self.log(&format!("producer of {name}: {error:#}"));
             }
         }
@@ -101,8 +102,14 @@ impl World {
         self.sites.iter_mut().try_for_each(Site::check_processes)?;
         self.end_transactions(clock::now_ms());
         let mut errors = Vec::new();
-        for Topic { kind, stamps, paths, .. } in &mut self.topics {
-            for path in paths.iter_mut().filter(|path| path.is_group()) {
+        for topic in &mut self.topics {
+            let is_kafka = topic.kind.is_kafka();
+            if is_kafka && topic.paths[0].is_group() {
+                errors.extend(kafka::consume(&mut self.sites[self.active].proxies, topic));
+            }
+            let Topic { kind, stamps, paths, .. } = topic;
+            for path in paths.iter_mut().skip(usize::from(is_kafka)).filter(|path| path.is_group())
+            {
                 let (name, client) = (path.name, &mut self.sites[self.active].client);
                 let failures = Consumer { client, kind, stamps, path }.consume();
                 errors.extend(failures.into_iter().map(|it| it.context(format!("group {name}"))));

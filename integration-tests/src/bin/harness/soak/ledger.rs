@@ -43,6 +43,8 @@ pub(crate) enum Violation {
     Early { number: u64, ms: i64 },
     #[error("message {number} arrived {ms} ms after its due time")]
     Late { number: u64, ms: i64 },
+    #[error("a Kafka client has failed: {0}")]
+    Kafka(String),
 }
 
 #[derive(Debug, Clone, Copy, Default)]

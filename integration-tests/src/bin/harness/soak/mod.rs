@@ -5,6 +5,7 @@
 mod direct;
 mod disk;
 mod faults;
+mod kafka;
 pub(crate) mod ledger;
 mod paths;
 mod sdk;
@@ -118,7 +119,7 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let tasks = runtime.block_on(sdk::start(&run)).context("cannot start the clients")?;
-    let threads = direct::start(&run);
+    let threads = Vec::from_iter(direct::start(&run).into_iter().chain(kafka::start(&run)));
     let usage = Usage::new(site, duration, &logs.join("samples.csv"))?;
     let mut watch =
         Watch { site, run: &run, usage, started: clock::instant(), next_report: REPORT_INTERVAL };

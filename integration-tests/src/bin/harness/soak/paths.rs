@@ -32,6 +32,8 @@ pub(crate) enum Path {
     Fifo,
     Timer,
     Transaction,
+    Kafka,
+    KafkaTransaction,
 }
 
 impl Path {
@@ -40,8 +42,9 @@ impl Path {
         [Self::Plain, Self::Archive, Self::Rule, Self::Flow, Self::Mirror];
     /// The paths that the SDK writes and reads through the proxies.
     pub(crate) const OF_SDK: [Self; 4] = [Self::Pop, Self::Fifo, Self::Timer, Self::Transaction];
+    pub(crate) const OF_KAFKA: [Self; 2] = [Self::Kafka, Self::KafkaTransaction];
 
-    /// The topic at the end of the path. The consumer group of the SDK has the same name.
+    /// The topic at the end of the path. Its consumer group has the same name.
     pub(crate) fn topic(self) -> &'static str {
         match self {
             Self::Plain | Self::Archive | Self::Mirror => "orders",
@@ -51,6 +54,8 @@ impl Path {
             Self::Fifo => "steps",
             Self::Timer => "reminders",
             Self::Transaction => "payments",
+            Self::Kafka => "records",
+            Self::KafkaTransaction => "transfers",
         }
     }
 
@@ -63,7 +68,7 @@ impl Path {
     fn promise(self) -> Promise {
         Promise {
             ordered: !matches!(self, Self::Pop | Self::Timer | Self::Transaction),
-            exactly_once: matches!(self, Self::Plain | Self::Archive | Self::Flow | Self::Mirror),
+            exactly_once: self != Self::Rule && !Self::OF_SDK.contains(&self),
             deadline_ms: DEADLINE_MS + if self == Self::Archive { ARCHIVE_LAG_MS } else { 0 },
         }
     }
@@ -124,7 +129,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn new(errors: File, pause: Duration, end_ms: i64) -> Self {
-        let paths = Path::OF_ORDERS.into_iter().chain(Path::OF_SDK);
+        let paths = Path::OF_ORDERS.into_iter().chain(Path::OF_SDK).chain(Path::OF_KAFKA);
         let ledgers = paths.flat_map(|path| {
             (0..PRODUCERS).map(move |producer| ((path, producer), Ledger::new(path.promise())))
         });

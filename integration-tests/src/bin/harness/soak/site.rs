@@ -111,6 +111,8 @@ impl<'a> Site<'a> {
             "topic create jobs -q 2 -k normal",
             "topic create reminders -q 2 -k delay",
             "topic create payments -q 2 -k transaction",
+            "topic create records -q 1",
+            "topic create transfers -q 1",
             "group create jobs",
             "group create reminders",
             "group create payments",

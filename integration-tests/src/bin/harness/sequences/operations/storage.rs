@@ -73,7 +73,7 @@ fn quiesce(world: &mut World) -> Result<()> {
     if world.standby().is_none() {
         for topic in world.topics.iter_mut().filter(|it| it.paths.iter().all(Path::is_group)) {
             // The model allows for a send that fails.
-            let _ = traffic::send(&mut world.sites[world.active].client, topic);
+            let _ = traffic::send(&mut world.sites[world.active], topic);
         }
     }
     Ok(())
