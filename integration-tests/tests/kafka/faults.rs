@@ -2,6 +2,7 @@
 
 use integration_tests::cluster::{self, wait_until};
 use integration_tests::demo::Demo;
+use integration_tests::image::freeze;
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::FetchRequest;
 use rustix::process::{Signal, kill_process};
@@ -148,5 +149,48 @@ fn a_fetch_returns_the_records_of_one_group_while_it_still_waits_for_another() {
         assert_eq!(decode(&parts[partition]).1, Some(offset + 1));
         assert_eq!((parts[1 - partition].error_code, parts[1 - partition].high_watermark), (0, -1));
         positions[partition].1 += 1;
+    }
+}
+
+#[test]
+fn a_master_that_hangs_is_given_up_before_the_timeout_of_its_request() {
+    let site = Site::cluster(2, 1);
+    let mut client = site.client();
+    site.shell.ok("topic create t --queues 1", "");
+    wait_until("two partitions", || client.leaders("t") == Ok(vec![true; 2]));
+    let id = retry(|| client.producer_id());
+    // The first group also has the partition tables.
+    for (down, up) in [(0, 1), (1, 0)] {
+        let batch = numbered(id, down);
+        freeze(&[&site.brokers[down as usize]]).unwrap();
+        let response = client.call(9, &produce_request("t", down, batch.clone()));
+        let message = response.responses[0].partition_responses[0].error_message.clone().unwrap();
+        assert!(message.contains("does not respond"), "{message:?}");
+        assert_eq!(client.produce("t", down, batch.clone()), Err(NotLeaderOrFollower));
+        assert_eq!(retry(|| client.produce("t", up, batch.clone())), i64::from(down));
+        wait_until("one leader", || client.leaders("t") == Ok(vec![up == 0, up == 1]));
+        assert_eq!(retry(|| client.setting(2, "t", "cleanup.policy")), "delete");
+        assert_eq!(client.create("new", 1, &[]), Err(LeaderNotAvailable));
+        site.brokers[down as usize].resume().unwrap();
+        assert_eq!(retry(|| client.produce("t", down, batch.clone())), i64::from(down));
+    }
+    assert_eq!([0, 1].map(|it| client.values("t", it)), [numbers(2), numbers(2)]);
+}
+
+#[test]
+fn only_the_first_use_of_an_ordinary_topic_waits_for_all_groups() {
+    let mut site = Site::cluster(2, 1);
+    let mut client = site.client();
+    retry(|| client.create("keys", 1, &[("cleanup.policy", "compact")]));
+    site.shell.ok("topic create ordinary --queues 1", "");
+    site.shell.ok("topic create fixed --queues 2 --static", "");
+    site.brokers[1].kill();
+    wait_until("one leader", || client.leaders("fixed") == Ok(vec![true, false]));
+    assert_eq!(retry(|| client.produce("fixed", 0, plain(&[record(0)]))), 0);
+    assert_eq!(client.leaders("ordinary"), Err(LeaderNotAvailable));
+    retry(|| client.set("keys", "min.compaction.lag.ms", "1"));
+    site.brokers[1] = site.start_broker(1);
+    for topic in ["fixed", "ordinary"] {
+        assert_eq!(retry(|| client.produce(topic, 1, plain(&[record(1)]))), 0);
     }
 }

@@ -42,10 +42,10 @@ impl Outages {
         Ok(())
     }
 
-    /// Checks the group that has a compacted topic.
-    pub(crate) async fn check_holder(&self, topic: &str) -> Result<(), Refusal> {
+    /// The group that has a compacted topic.
+    pub(crate) async fn holder(&self, topic: &str) -> Result<Option<String>, Refusal> {
         let route = self.backend.route(topic).await?.unwrap_or_default();
-        route.readable_first().next().map_or(Ok(()), |it| self.check(&it.broker))
+        Ok(route.readable_first().next().map(|it| it.broker.clone()))
     }
 
     /// Waits for a call to a group, unless the group is or becomes silent. The call may then still take effect.
@@ -61,6 +61,19 @@ impl Outages {
                 Err(_) => self.probe(broker, false),
             }
         }
+    }
+
+    /// Like [`Self::watch`], for a request of the admin client.
+    pub(crate) async fn ask<T>(
+        self: &Arc<Self>,
+        broker: &str,
+        call: impl Future<Output = Result<T, admin::Error>>,
+    ) -> Result<T, Refusal> {
+        let answer = self.watch(broker, Box::pin(call).as_mut()).await?;
+        if let Err(admin::Error::Call(_)) = &answer {
+            self.probe(broker, true);
+        }
+        Ok(answer?)
     }
 
     /// After a failure without a response, avoids the group until it responds or leaves the nameservers.

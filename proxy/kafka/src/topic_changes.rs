@@ -59,6 +59,7 @@ pub(crate) async fn create(
             let message = format!("Topic '{name}' already exists.");
             return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
         }
+        // A group without a master may have an ordinary topic of this name, whose messages a new topic would hide.
         require_masters(&loader.groups().await?)?;
         loader.check_owner(stored).await?;
         let home = emptiest(server, stored).await?;
@@ -170,8 +171,11 @@ pub(crate) async fn configure(
 ) -> Result<(), Refusal> {
     let loader = &server.topics.loader;
     let change = async move {
-        require_masters(&loader.groups().await?)?;
         let topic = loader.load(name).await?.ok_or_else(|| Refusal::unknown_topic(name))?;
+        // Only a compacted topic is confined to one group.
+        if !(topic.config.is_compacted() && is_online(&topic)) {
+            require_masters(&loader.groups().await?)?;
+        }
         let (settings, defaults) = (edit(settings::given(&topic))?, Defaults::read(server).await?);
         if has_policy(&settings, "compact") != topic.config.is_compacted() {
             return Err(settings::invalid(
@@ -233,7 +237,7 @@ async fn exclusively(
     }
     let (store, key, started) = (&server.store, format!("lease/{stored}"), clock::instant());
     let revision = loop {
-        Box::pin(store.read_all()).await?;
+        server.topics.loader.catch_up().await?;
         let (held, now_ms) = (store.get(&key), clock::now_ms());
         if held.as_ref().and_then(|it| it.value.as_i64()).is_none_or(|end_ms| end_ms < now_ms) {
             let end = serde_json::Value::from(now_ms + LEASE.as_millis() as i64).into();

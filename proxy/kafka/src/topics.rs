@@ -89,11 +89,7 @@ impl Topics {
             if outages.check(&master.name).is_err() {
                 continue;
             }
-            let table = cluster.topic_configs(&master.address).await.inspect_err(|error| {
-                if let admin::Error::Call(error) = error {
-                    outages.report(&master.name, &error.clone().into());
-                }
-            });
+            let table = outages.ask(&master.name, cluster.topic_configs(&master.address)).await;
             for (stored, config) in table?.topic_config_table {
                 let name = names::of_stored(&stored, config.attributes.get(KAFKA_NAME));
                 if let Some(name) =

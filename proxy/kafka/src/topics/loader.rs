@@ -8,7 +8,6 @@ use admin::cluster::Cluster;
 use admin::query::is_internal;
 use admin::scope::Scope;
 use admin::update::put_topic;
-use backend::Failed;
 use backend::route::Route;
 use json::Exact;
 use kafka_protocol::error::ResponseError;
@@ -45,9 +44,9 @@ impl Loader {
         (entry.as_ref().and_then(|it| it.value.read().ok()), entry.map(|it| it.revision))
     }
 
-    pub(super) async fn catch_up(&self) -> Result<(), Refusal> {
-        self.outages.check_holder(CONFIG_TOPIC).await?;
-        Ok(Box::pin(self.store.read_all()).await?)
+    pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
+        let Some(holder) = self.outages.holder(CONFIG_TOPIC).await? else { return Ok(()) };
+        Ok(self.outages.watch(&holder, Box::pin(self.store.read_all()).as_mut()).await??)
     }
 
     pub(crate) async fn save(
@@ -133,8 +132,11 @@ impl Loader {
                 return Ok(Loaded::Missing);
             }
             _ => {
-                failure.map_or(Ok(()), Err)?;
-                require_masters(&self.groups().await?)?;
+                // The partitions of a static or compacted topic are its queue ids, whichever groups are down.
+                if old.is_some() || route.leaders.is_empty() && !config.is_compacted() {
+                    failure.map_or(Ok(()), Err)?;
+                    require_masters(&self.groups().await?)?;
+                }
                 self.check_owner(stored).await?;
                 TopicRecord { former: self.predecessor(stored), ..new_record(config, old.as_ref()) }
             }
@@ -173,7 +175,8 @@ impl Loader {
                 && record.partitions.iter().any(|it| it.0 == name)
                 && let Some(master) = group.broker_addrs.get(&0)
             {
-                let config = self.cluster.topic_config(master, stored).await;
+                let config =
+                    self.outages.ask(&name, self.cluster.topic_config(master, stored)).await;
                 groups.insert(name, matches!(config, Ok(None)));
             }
         }
@@ -225,7 +228,11 @@ impl Loader {
         if all.is_empty() {
             return Err(Refusal::unavailable("no broker has registered with the nameservers"));
         }
-        Ok(all.into_iter().map(|(name, it)| (name, it.broker_addrs.contains_key(&0))).collect())
+        let responds = |name: &str| self.outages.check(name).is_ok();
+        Ok(all
+            .iter()
+            .map(|(name, it)| (name.clone(), it.broker_addrs.contains_key(&0) && responds(name)))
+            .collect())
     }
 
     /// The address of each master in a route, with its configuration of the topic.
@@ -236,16 +243,9 @@ impl Loader {
     ) -> Vec<Result<Option<(String, TopicConfig)>, Refusal>> {
         let (holders, mut configs) = (Vec::from_iter(route.readable_first()), Vec::new());
         for holder in holders {
-            if let Err(refusal) = self.outages.check(&holder.broker) {
-                configs.push(Err(refusal));
-                continue;
-            }
-            let config = self.cluster.topic_config(&holder.address, stored).await;
-            if let Err(admin::Error::Call(error)) = &config {
-                self.outages.report(&holder.broker, &Failed::Call(error.clone()));
-            }
-            let config = config.map(|it| Some((holder.address.clone(), it?)));
-            configs.push(config.map_err(Refusal::from));
+            let asking = self.cluster.topic_config(&holder.address, stored);
+            let config = self.outages.ask(&holder.broker, asking).await;
+            configs.push(config.map(|it| Some((holder.address.clone(), it?))));
         }
         configs
     }
