@@ -337,3 +337,12 @@ test("the browser reads from the oldest message or an offset, excludes terms, an
   await tab.see("无法识别“OR”");
   await tab.click("EN");
 });
+
+test("the binary key and headers of a Kafka record are decoded", async (t) => {
+  const KAFKA_HEADERS = JSON.stringify([[0, "trace", { base64: "AQI=" }]]);
+  await send("records", [{ body: "x", keys: ["base64:AGlk/w=="], properties: { KAFKA_HEADERS } }]);
+  const tab = await openTopic(t, "records");
+  await tab.page.getByRole("cell", { name: "\\x00id\\xff", exact: true }).waitFor();
+  await rows(tab).first().click();
+  await tab.see("trace=\\x01\\x02");
+});

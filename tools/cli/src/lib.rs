@@ -13,6 +13,7 @@ pub mod events;
 pub mod explain;
 pub mod failure;
 mod interrupt;
+mod kafka_text;
 pub mod login;
 pub mod manage;
 pub mod output;

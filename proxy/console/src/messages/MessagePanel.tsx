@@ -18,6 +18,7 @@ import {
   Panel,
   useQuery,
 } from "../kit";
+import { headers, keyText } from "./kafka";
 import { MessageBody } from "./MessageBody";
 import { LITE_TOPIC, type Message, ORDER_KEY, PRIORITY, properties } from "./message";
 import { ResendDialog } from "./ResendDialog";
@@ -89,7 +90,7 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
   );
   return (
     <>
-      <Panel title={message?.keys[0] || t.message} onClose={props.onClose} actions={actions} footer={footer}>
+      <Panel title={keyText(message?.keys[0] ?? "") || t.message} onClose={props.onClose} actions={actions} footer={footer}>
         {props.children}
         <Loaded query={query} rows={8}>
           {(message) => (
@@ -142,8 +143,8 @@ function Identity({ message, archive }: { message: Message; archive?: string }) 
     return value !== undefined && [label, <span class="mono">{visible(value)}</span>];
   };
   const pairs = (list: [string, string][]) =>
-    list.map(([name, value]) => (
-      <li key={name} class="mono">
+    list.flatMap(headers).map(([name, value], at) => (
+      <li key={at} class="mono">
         <span class="muted">{visible(name)}=</span>
         {visible(value)}
       </li>
@@ -169,7 +170,7 @@ function Identity({ message, archive }: { message: Message; archive?: string }) 
           !!tag && [t.tag, search(`tag:${termValue(tag)}`, tag)],
           keys.length > 0 && [
             t.key,
-            <span class="row wrap">{keys.map((key) => search(`key:${termValue(key)}`, key))}</span>,
+            <span class="row wrap">{keys.map((key) => search(`key:${termValue(key)}`, keyText(key)))}</span>,
           ],
           special(t.orderKey, ORDER_KEY),
           special(t.liteTopic, LITE_TOPIC),

@@ -3,6 +3,7 @@ import { useMemo } from "preact/hooks";
 import { visible } from "../body/BodyViewer";
 import { unquote } from "../body/json";
 import { Badge, type Column, format, hrefWith, language, route, Table, Time } from "../kit";
+import { keyText } from "./kafka";
 import { bodyLine, type Message } from "./message";
 import { t } from "./texts";
 
@@ -26,7 +27,7 @@ export function MessageTable(props: { rows: Message[]; fields: string[]; current
       rows.some((it) => it.keys.length > 0) && {
         title: t.key,
         class: "mono short",
-        cell: (it) => visible(it.keys.join(" ")),
+        cell: (it) => visible(it.keys.map(keyText).join(" ")),
       },
       ...fields.map((path) => fieldColumn(path, rows)),
       {

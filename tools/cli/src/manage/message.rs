@@ -12,7 +12,7 @@ use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::notice;
-use crate::{complete, publish, subscribe};
+use crate::{complete, kafka_text, publish, subscribe};
 
 /// Find, track, read and send messages.
 #[derive(Debug, clap::Args)]
@@ -115,7 +115,7 @@ pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
             Ok(args.common.run(out, async |admin| find(admin, &args).await).await?)
         }
         Command::Value { topic, key, common } => Ok(common
-            .run(out, async |admin| show(admin, &topic, Selector::Value(&key), 1).await)
+            .run(out, async |admin| show(admin, &common, &topic, Selector::Value(&key), 1).await)
             .await?),
         Command::Resend { topic, id, group, common } => Ok(common
             .run(out, async |admin| Box::pin(resend(admin, &common, &topic, &id, &group)).await)
@@ -134,16 +134,21 @@ async fn find(admin: &Admin, args: &Find) -> Result<Output, Failure> {
             Selector::Offset { queue: args.queue, offset: offset.unwrap_or_default() }
         }
     };
-    show(admin, &args.topic, selector, args.limit).await
+    show(admin, &args.common, &args.topic, selector, args.limit).await
 }
 
 async fn show(
     admin: &Admin,
+    common: &Common,
     topic: &str,
     selector: Selector<'_>,
     limit: i32,
 ) -> Result<Output, Failure> {
-    let found = admin.find_messages(topic, selector, limit).await?;
+    let mut found = admin.find_messages(topic, selector, limit).await?;
+    for message in found.iter_mut().filter(|_| common.output.is_for_people()) {
+        message.keys = message.keys.as_deref().map(kafka_text::key);
+        kafka_text::decode_headers(&mut message.properties);
+    }
     Ok(Output::table("stored queue offset id tag keys body | properties", &found))
 }
 

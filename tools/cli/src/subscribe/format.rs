@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use protocol::properties::KEY_SEPARATOR;
 
 use crate::printable::{csv_cell, one_line};
-use crate::{output, time};
+use crate::{kafka_text, output, time};
 
 /// The columns of `-o csv`, which are fields of the JSON format.
 pub(super) const CSV_HEADER: &str =
@@ -40,8 +40,10 @@ impl Shape {
                 let (queue, offset) = (message.queue_id, message.queue_offset);
                 write!(line, "{time} queue={queue} offset={offset}")?;
                 let attempt = attempt.map(|it| it.to_string());
-                let (tag, key) = (message.tags(), message.keys());
-                for (name, value) in [("attempt", attempt.as_deref()), ("tag", tag), ("key", key)] {
+                let (tag, key) = (message.tags(), message.keys().map(kafka_text::key));
+                for (name, value) in
+                    [("attempt", attempt.as_deref()), ("tag", tag), ("key", key.as_deref())]
+                {
                     if let Some(value) = value {
                         write!(line, " {name}={}", one_line(value))?;
                     }
