@@ -1,0 +1,199 @@
+//! The topics and groups of Kafka clients in the other features of the product.
+
+use std::io::Write as _;
+
+use bytes::Bytes;
+use integration_tests::cluster::{self, wait_until};
+use integration_tests::scrape;
+use integration_tests::shell::printed;
+use kafka_wire::batch::Record;
+use serde_json::json;
+
+use crate::access::{secured, signed_in};
+use crate::client::{Client, numbered, plain, record, retry};
+use crate::groups::OUTSIDER;
+use crate::setup::Site;
+
+/// A record with a binary key, a tag, and a text, a binary and a null header.
+fn order(total: i32) -> Record {
+    let binary = Some(Bytes::from_static(b"\0id\xff"));
+    let headers = [
+        ("TAGS", Some("paid".into())),
+        ("region", Some("eu".into())),
+        ("trace", binary.clone()),
+        ("none", None),
+    ];
+    let headers = headers.map(|(name, value)| (Bytes::from(name), value)).to_vec();
+    Record { key: binary, headers, ..record(json!({"total": total})) }
+}
+
+/// A server whose topic `a.t` has two orders and a null value.
+fn with_orders() -> (Site, Client) {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("a.t", 1, &[]));
+    retry(|| {
+        client.produce(
+            "a.t",
+            0,
+            plain(&[order(5), order(200), Record { value: None, ..record(0) }]),
+        )
+    });
+    (site, client)
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|it| text.contains(it)), "expected {parts:?} in: {text}");
+}
+
+#[test]
+fn people_see_binary_keys_and_headers_decoded_and_programs_see_the_stored_form() {
+    let (site, _) = with_orders();
+    let find = "message find a%t --key base64:AGlk/w==";
+    assert_has(
+        &site.shell.ok(&format!("{find} -o wide"), ""),
+        &[r" \x00id\xff ", "trace=\\", "xff, none"],
+    );
+    assert_has(
+        &site.shell.ok("sub a%t --from start --no-follow -o wide", ""),
+        &[r"key=\x00id\xff "],
+    );
+    assert_eq!(site.shell.json(find)[0]["keys"], "base64:AGlk/w==");
+}
+
+#[test]
+fn sql_the_catalogue_and_the_metrics_see_records_and_groups() {
+    let (site, mut client) = with_orders();
+    let (shell, member) = (site.shell, retry(|| client.join("")));
+    retry(|| client.commit(&member, "a.t", 0, 1));
+    let query =
+        "SELECT tag, body ->> '$.total', properties ->> '$.region' FROM topic('a%t') ORDER BY 2";
+    let rows = shell.ok(&format!("sql - -o csv --proxy {}", shell.proxy), query);
+    assert_eq!(Vec::from_iter(rows.lines().skip(1)), [",,", "paid,5,eu", "paid,200,eu"]);
+    let types = wait_until("the type and its consumer", || {
+        Some(shell.json("catalog list").to_string())
+            .filter(|it| it.contains("paid") && it.contains("\"g\""))
+    });
+    assert_has(&shell.ok("catalog infer a%t paid", ""), &["total"]);
+    for list in
+        [types, shell.ok("topic list", ""), shell.ok("group list", ""), shell.ok("export", "")]
+    {
+        assert!(!list.contains("KAFKA_"), "{list}");
+    }
+    let port = scrape::port(&site.process).unwrap();
+    for (name, value) in
+        [("rocketmq_consumer_lag_messages", 2.0), ("rocketmq_messages_in_total", 3.0)]
+    {
+        let page = || scrape::get(port, "/metrics").unwrap();
+        wait_until(name, || scrape::value(&page(), &[name, "a%t"]) == Some(value));
+    }
+}
+
+#[test]
+fn a_flow_filters_records_into_another_topic_of_kafka_clients() {
+    let (site, mut client) = with_orders();
+    retry(|| client.create("large", 1, &[]));
+    let flow = json!({
+        "name": "f",
+        "source": {"type": "rocketmq", "config": {"topic": "a%t", "start": "earliest"}},
+        "steps": [{"filter": {"pattern": {"data": {"total": [{"numeric": [">", 100]}]}}}}],
+        "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "large"}}],
+    });
+    site.shell.apply(&json!({"flows": [flow]}).to_string());
+    let (found, sent) =
+        (wait_until("the result", || retry(|| client.read("large", 0, 0)).pop()), order(200));
+    assert_eq!((found.offset, &found.key, &found.value), (0, &sent.key, &sent.value));
+    assert!(sent.headers.iter().all(|it| found.headers.contains(it)), "{found:?}");
+}
+
+#[test]
+fn the_doctor_reports_a_group_with_consumers_of_both_protocols() {
+    let (site, mut client) = with_orders();
+    let prints = |line: &str, part: &str| printed(&site.shell.run(line, "")).contains(part);
+    retry(|| client.join(""));
+    wait_until("the member", || prints("group members g", "a%t:0"));
+    assert!(!prints("doctor", "both Kafka and RocketMQ"));
+    let mut command = cluster::ferromq();
+    command
+        .args(["sub", "a%t", "--group", "g"])
+        .env("NAMESRV_ADDR", site.shell.nameserver.to_string());
+    let _consumer = cluster::Process::start(command).unwrap();
+    wait_until("the finding", || prints("doctor", "both Kafka and RocketMQ"));
+}
+
+#[test]
+fn a_proxy_header_gives_the_address_for_permissions() {
+    let site = secured(&[]);
+    retry(|| signed_in(&site, "root").create("t", 1, &[]));
+    site.shell.ok("user create near", "secret");
+    site.shell.ok("user allow near Topic:t -a Pub --from 192.0.2.7", "");
+    let cases: [(&[u8], bool); 4] = [
+        (b"PROXY TCP4 192.0.2.7 127.0.0.1 4711 9092\r\n", true),
+        (b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01\x12\x67\x23\x84", true),
+        (b"PROXY TCP4 192.0.2.8 127.0.0.1 4711 9092\r\n", false),
+        (b"", false),
+    ];
+    for (header, is_allowed) in cases {
+        let mut client = site.client();
+        client.stream.write_all(header).unwrap();
+        client.log_in("near", "secret").unwrap();
+        assert_eq!(client.produce("t", 0, plain(&[record(0)])).is_ok(), is_allowed, "{header:?}");
+    }
+}
+
+#[test]
+fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_after_a_switch() {
+    let ((source, mut from), target) = (with_orders(), Site::standalone(&[]));
+    let (mut to, id) = (target.client(), retry(|| from.producer_id()));
+    retry(|| from.set("a.t", "max.message.bytes", "5000"));
+    retry(|| from.produce("a.t", 0, numbered(id, 0)));
+    retry(|| from.commit(OUTSIDER, "a.t", 0, 2));
+    let mirror =
+        |line: &str| target.shell.ok(&format!("mirror {line} --proxy {}", target.shell.proxy), "");
+    let sites = format!("--from-site a --from-nameserver {} --to-site b", source.shell.nameserver);
+    mirror(&format!("create m {sites} --topics * --read-only"));
+    target.shell.wait_for("a%t", 4);
+    let topics = target.shell.ok("admin topicList", "");
+    assert!(topics.contains("a%t") && !topics.contains("KAFKA_"), "{topics}");
+    assert_eq!(retry(|| to.read("a.t", 0, 0)), retry(|| from.read("a.t", 0, 0)));
+    mirror("promote m --yes");
+    assert_eq!(retry(|| to.committed(None)), "2");
+    let id = retry(|| to.producer_id());
+    assert_eq!(retry(|| to.produce("a.t", 0, numbered(id, 0))), 4);
+    assert!(from.produce("a.t", 0, plain(&[record(0)])).is_err());
+}
+
+#[test]
+fn a_restored_cluster_has_the_partitions_settings_members_and_producers_of_its_backup() {
+    let mut site = Site::cluster(2, 1);
+    let mut client = site.client();
+    retry(|| client.create("a.t", 2, &[("max.message.bytes", "5000")]));
+    site.shell.ok("topic move a%t --queue 0 --to broker-1 --yes", "");
+    let (id, member) = (retry(|| client.producer_id()), retry(|| client.join("")));
+    retry(|| client.produce("a.t", 0, numbered(id, 0)));
+    retry(|| client.commit(&member, "a.t", 0, 1));
+    let backups = site.data.path().join("backups").display().to_string();
+    site.shell.ok(&format!("backup create {backups}"), "");
+    retry(|| client.produce("a.t", 0, numbered(id, 1)));
+    retry(|| client.create("later", 1, &[]));
+    site.brokers.clear();
+    for name in ["broker-0", "broker-1"] {
+        let (data, file) = (site.data.path().join(name), site.data.path().join("broker.conf"));
+        std::fs::remove_dir_all(&data).unwrap();
+        let settings = format!(
+            "brokerName={name}\nstorePathRootDir={}\nmappedFileSizeCommitLog=67108864\n",
+            data.display()
+        );
+        std::fs::write(&file, settings).unwrap();
+        site.shell.ok(&format!("backup restore {backups} --config {}", file.display()), "");
+    }
+    site.brokers = vec![site.start_broker(0), site.start_broker(1)];
+    // The proxy has kept running, with caches from after the backup.
+    retry(|| client.heartbeat(&member));
+    assert_eq!(retry(|| client.committed(Some("a.t"))), "1note -1");
+    assert_eq!(retry(|| client.setting(2, "a.t", "max.message.bytes")), "5000");
+    assert_eq!([0, 1].map(|it| retry(|| client.produce("a.t", 0, numbered(id, it)))), [0, 1]);
+    assert_eq!(client.values("a.t", 0), ["0", "1"]);
+    retry(|| client.create("later", 2, &[]));
+}
