@@ -90,7 +90,12 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
   );
   return (
     <>
-      <Panel title={keyText(message?.keys[0] ?? "") || t.message} onClose={props.onClose} actions={actions} footer={footer}>
+      <Panel
+        title={keyText(message?.keys[0] ?? "") || t.message}
+        onClose={props.onClose}
+        actions={actions}
+        footer={footer}
+      >
         {props.children}
         <Loaded query={query} rows={8}>
           {(message) => (
