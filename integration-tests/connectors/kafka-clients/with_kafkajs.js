@@ -1,15 +1,16 @@
-// Uses KafkaJS against a server whose topic `spread` has four empty partitions.
+// Runs the steps of README.md with KafkaJS.
 const assert = require("node:assert/strict");
+const { setTimeout } = require("node:timers/promises");
 const { CompressionTypes, Kafka, logLevel } = require("kafkajs");
 
-/** @param {string} server @returns {Promise<void>} */
-async function main(server) {
+/** @param {string} server @param {string} topic @returns {Promise<void>} */
+async function main(server, topic) {
   const kafka = new Kafka({ brokers: [server], logLevel: logLevel.ERROR, connectionTimeout: 30000 });
-  const [producer, consumer, admin] = [kafka.producer(), kafka.consumer({ groupId: "js" }), kafka.admin()];
+  const [producer, consumer, admin] = [kafka.producer(), kafka.consumer({ groupId: topic }), kafka.admin()];
   await Promise.all([producer, consumer, admin].map((it) => it.connect()));
   const messages = Array.from({ length: 500 }, (_, number) => ({ value: `${number}`, partition: number % 4 }));
-  await producer.send({ topic: "spread", messages, compression: CompressionTypes.GZIP });
-  await consumer.subscribe({ topic: "spread", fromBeginning: true });
+  await producer.send({ topic, messages, compression: CompressionTypes.GZIP });
+  await consumer.subscribe({ topic, fromBeginning: true });
   /** @type {number[]} */
   const differences = [];
   await new Promise((resolve) =>
@@ -21,13 +22,25 @@ async function main(server) {
   );
   await consumer.disconnect();
   assert.deepEqual(differences, Array(500).fill(0));
-  const [{ partitions }] = await admin.fetchOffsets({ groupId: "js", topics: ["spread"] });
+  const [{ partitions }] = await admin.fetchOffsets({ groupId: topic, topics: [topic] });
   assert.deepEqual(partitions.map((it) => it.offset), Array(4).fill("125"));
-  assert(await admin.createTopics({ topics: [{ topic: "a.b", numPartitions: 2 }] }));
-  assert.deepEqual(await admin.listTopics(), ["a.b", "spread"]);
-  await admin.deleteTopics({ topics: ["a.b"] });
-  await Promise.all([producer.disconnect(), admin.disconnect()]);
+
+  const transactional = kafka.producer({ transactionalId: topic, idempotent: true, maxInFlightRequests: 1 });
+  await transactional.connect();
+  for (const value of ["aborted", "committed"]) {
+    const transaction = await transactional.transaction();
+    await transaction.send({ topic, messages: [{ value, partition: 0 }] });
+    const topics = [{ topic, partitions: [{ partition: 0, offset: "7" }] }];
+    await transaction.sendOffsets({ consumerGroupId: `${topic}-${value}`, topics });
+    await (value === "aborted" ? transaction.abort() : transaction.commit());
+  }
+
+  const created = `${topic}.new`;
+  assert(await admin.createTopics({ waitForLeaders: false, topics: [{ topic: created, numPartitions: 2 }] }));
+  while (!(await admin.listTopics()).includes(created)) await setTimeout(100);
+  await admin.deleteTopics({ topics: [created] });
+  await Promise.all([producer, transactional, admin].map((it) => it.disconnect()));
   console.log("ok");
 }
 
-main(process.argv[2]);
+main(process.argv[2], process.argv[3]);

@@ -1,16 +1,20 @@
 //! Real clients with their default settings. The programs are in `integration-tests/connectors/kafka-clients`.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
-use integration_tests::cluster::workspace;
+use integration_tests::cluster::{wait_until, workspace};
 use integration_tests::shell::printed;
+use integration_tests::{kafka, scrape};
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{CreateTopicsRequest, OffsetFetchRequest};
 use kafka_wire::batch::Record;
 
 use crate::access::secured;
-use crate::client::{plain, record, retry};
+use crate::client::{Client, answer, plain, record, retry, text};
 use crate::setup::Site;
 
 fn path(below: &str) -> PathBuf {
@@ -24,11 +28,11 @@ fn program(name: impl AsRef<std::ffi::OsStr>) -> Command {
     command
 }
 
-fn java(site: &Site, libraries: &str) -> Command {
+fn java(home: &Path, libraries: &str) -> Command {
     let mut command = program("java");
     command.args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
-    command.arg(format!("-Duser.home={}", site.data.path().display()));
+    command.arg(format!("-Duser.home={}", home.display()));
     command.arg("-cp").arg(path(libraries).join("*"));
     command
 }
@@ -80,60 +84,147 @@ fn kcat_signs_in_with_every_mechanism_with_and_without_tls() {
     assert_eq!(site.shell.read("demo").len(), 6);
 }
 
-/// Two broker groups, with the ordinary topic `spread` on both.
-fn spread() -> Site {
+/// Two broker groups, with an ordinary topic of four queues on both.
+fn spread(topic: &str) -> Site {
     let site = Site::cluster(2, 1);
-    site.shell.ok("topic create spread --queues 2", "");
+    site.shell.ok(&format!("topic create {topic} --queues 2"), "");
     site
 }
 
+const LIBRARIES: [&str; 7] = ["confluent", "python", "js", "franz", "sarama", "java3", "java"];
+
+/// Runs the steps of the programs' README on the topic that has the library's name.
+fn check_library(server: SocketAddr, home: &Path, name: &str) {
+    let python = || program(path("connectors/target/kafka-python/bin/python"));
+    let (mut command, source) = match name {
+        "confluent" => (python(), "with_confluent.py"),
+        "python" => (python(), "with_kafka_python.py"),
+        "js" => (program("node"), "with_kafkajs.js"),
+        "java3" => (java(home, "connectors/target/kafka3"), "WithJava.java"),
+        "java" => (java(home, "connectors/target/kafka"), "WithJava.java"),
+        _ => (program(path("connectors/target/kafka-go/clients")), ""),
+    };
+    command.env("NODE_PATH", path("connectors/target/kafkajs/node_modules"));
+    assert_eq!(run(command, &format!("{source} {server} {name}"), ""), "ok\n");
+    let mut client = Client::connect(server);
+    for (suffix, expected) in [("", Some(125)), ("-committed", Some(7)), ("-aborted", None)] {
+        let group = format!("{name}{suffix}");
+        let request = OffsetFetchRequest::default().with_group_id(text(&group)).with_topics(None);
+        // Kafka completes a transaction after its response.
+        wait_until(&format!("the offset of {group}"), || {
+            let response = client.call(7, &request);
+            let mut parts = response.topics.iter().flat_map(|it| &it.partitions);
+            let offset = parts.find(|it| it.partition_index == 0).map(|it| it.committed_offset);
+            response.error_code == 0 && offset == expected
+        });
+    }
+    let next = format!("-b {server} -C -t {name} -p 0 -o 125 -c 1");
+    assert_eq!(run(program("kcat"), &next, ""), "committed\n", "{name}");
+}
+
+const GROUP_TOOL: &str = "consumer.group.ConsumerGroupCommand --group tools";
+
+#[track_caller]
+fn check_tool(server: SocketAddr, home: &Path, line: &str, expected: &str) {
+    let line = format!("org.apache.kafka.tools.{line} --bootstrap-server {server}");
+    let output = run(java(home, "connectors/target/kafka"), &line, "");
+    assert!(Vec::from_iter(output.split_whitespace()).join(" ").contains(expected), "{output}");
+}
+
+/// Leaves the group `tools` with a lag of 25 in the topic `tools`.
+fn check_tools(server: SocketAddr, home: &Path) {
+    run(program("kcat"), &format!("-b {server} -P -t tools -p 3"), &"x\n".repeat(125));
+    let (topics, configs) = ("TopicCommand --topic a.b", "ConfigCommand --topic a.b");
+    for (tool, arguments, expected) in [
+        (topics, "--create --partitions 2", "Created topic a.b"),
+        (configs, "--alter --add-config retention.ms=-1", "Completed"),
+        (topics, "--alter --partitions 3", ""),
+        (configs, "--describe", "retention.ms=-1"),
+        (topics, "--describe", "PartitionCount: 3 ReplicationFactor: 1"),
+        (GROUP_TOOL, "--reset-offsets --topic tools --to-offset 100 --execute", "tools 3 100"),
+        (GROUP_TOOL, "--describe", "tools 3 100 125 25"),
+    ] {
+        check_tool(server, home, &format!("{tool} {arguments}"), expected);
+    }
+    let kafbat = format!("WithKafbat.java {server}");
+    assert_eq!(run(java(home, "connectors/target/kafka3"), &kafbat, ""), "ok\n");
+}
+
 #[test]
-#[ignore = "needs Kafka's Python clients"]
-fn the_python_clients_produce_consume_and_administer() {
-    for script in ["with_confluent.py", "with_kafka_python.py"] {
-        let (site, python) = (spread(), program(path("connectors/target/kafka-python/bin/python")));
-        assert_eq!(run(python, &format!("{script} {}", site.shell.proxy), ""), "ok\n");
+#[ignore = "needs Kafka's clients"]
+fn each_library_produces_consumes_commits_aborts_and_administers() {
+    for name in LIBRARIES {
+        let site = spread(name);
+        check_library(site.shell.proxy, site.data.path(), name);
     }
 }
 
 #[test]
-#[ignore = "needs KafkaJS"]
-fn kafkajs_produces_consumes_and_administers() {
-    let (site, mut node) = (spread(), program("node"));
-    node.env("NODE_PATH", path("connectors/target/kafkajs/node_modules"));
-    assert_eq!(run(node, &format!("with_kafkajs.js {}", site.shell.proxy), ""), "ok\n");
+#[ignore = "needs Java and Kafka's libraries"]
+fn the_tools_and_the_calls_of_kafbat_ui_work_and_agree_with_the_console() {
+    let site = spread("tools");
+    let (server, home) = (site.shell.proxy, site.data.path());
+    check_tools(server, home);
+    wait_until("the lag in the console", || {
+        scrape::get(server, "/v1/groups/tools").unwrap().contains(r#""offsetLag":25,"#)
+    });
+    site.shell.ok("group reset tools --topic tools --to start --yes", "");
+    check_tool(server, home, &format!("{GROUP_TOOL} --describe"), "tools 3 0 125 125");
+}
+
+/// The control: a check that fails only in the other tests shows a fault of FerroMQ.
+#[test]
+#[ignore = "needs Kafka and its clients"]
+fn apache_kafka_passes_the_same_checks() {
+    let (data, libraries) = (tempfile::tempdir().unwrap(), path("connectors/target/kafka/*"));
+    let broker = kafka::Broker::start(libraries.to_str().unwrap(), data.path()).unwrap();
+    let server: SocketAddr = broker.address.parse().unwrap();
+    let mut client = Client::connect(server);
+    for name in LIBRARIES.into_iter().chain(["tools"]) {
+        let topic = CreatableTopic::default().with_name(text(name)).with_num_partitions(4);
+        let request =
+            CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(1)]);
+        retry(|| answer(client.call(5, &request).topics[0].error_code, ()));
+    }
+    for name in LIBRARIES {
+        check_library(server, data.path(), name);
+    }
+    check_tools(server, data.path());
 }
 
 #[test]
-#[ignore = "needs Java and Kafka's libraries"]
-fn the_java_client_and_the_tools_produce_consume_and_administer() {
-    let site = spread();
-    let kafka = |line: &str| {
-        run(java(&site, "connectors/target/kafka"), &format!("{line} {}", site.shell.proxy), "")
-    };
-    assert_eq!(kafka("WithJava.java"), "ok\n");
-    let topics = "org.apache.kafka.tools.TopicCommand --topic a.b";
-    let configs = "org.apache.kafka.tools.ConfigCommand --topic a.b";
-    let groups = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand --group java";
-    for (tool, arguments, expected) in [
-        (topics, "--create --partitions 2 --replication-factor 3", "Created topic a.b"),
-        (configs, "--alter --add-config retention.ms=-1", "Completed"),
-        (topics, "--alter --partitions 3", ""),
-        (topics, "--describe", "PartitionCount: 3 ReplicationFactor: 1 Configs: retention.ms=-1"),
-        (groups, "--reset-offsets --topic spread --to-offset 100 --execute", "java spread 3 100"),
-        (groups, "--describe", "java spread 3 100 125 25"),
-    ] {
-        let output = kafka(&format!("{tool} {arguments} --bootstrap-server"));
-        assert!(Vec::from_iter(output.split_whitespace()).join(" ").contains(expected), "{output}");
+#[ignore = "needs Confluent's serializers"]
+fn the_serializers_of_confluent_use_the_registry_and_obey_an_enforced_schema() {
+    let site = secured(&[]);
+    let (shell, proxy) = (site.shell, site.shell.proxy);
+    shell.ok("user create shop", "secret");
+    shell.ok("user allow shop Topic:shop%* Group:shop%* -a Pub,Sub,Update", "");
+    for format in ["avro", "json", "protobuf"] {
+        let exchange = |mode: &str| {
+            let python = program(path("connectors/target/kafka-serializers/bin/python"));
+            assert_eq!(
+                run(python, &format!("with_serializers.py {proxy} {format} {mode}"), ""),
+                "ok\n"
+            );
+        };
+        exchange("");
+        shell.ok(
+            &format!("subject update shop.{format}-value --enforce reject --proxy {proxy}"),
+            "",
+        );
+        exchange("enforced");
+        let query = format!("SELECT body ->> 'city' AS city FROM topic('shop%{format}')");
+        let cities = shell.ok(&format!("sql - -o csv --proxy {proxy}"), &query);
+        assert_eq!(Vec::from_iter(cities.lines()), ["city", "Bern", "Bern"]);
     }
 }
 
 #[test]
 #[ignore = "needs Java and Kafka's libraries"]
 fn kafka_streams_restores_its_state_and_continues_at_its_offsets() {
-    let site = spread();
+    let site = spread("spread");
     let arguments = format!("WithStreams.java {}", site.shell.proxy);
-    assert_eq!(run(java(&site, "connectors/target/kafka"), &arguments, ""), "ok\n");
+    assert_eq!(run(java(site.data.path(), "connectors/target/kafka"), &arguments, ""), "ok\n");
 }
 
 #[test]
@@ -161,7 +252,7 @@ fn the_official_rocketmq_clients_exchange_records_with_kafka() {
         let topic = format!("shop.{name}");
         retry(|| client.create(&topic, 1, &[]));
         client.produce(&topic, 0, plain(&records)).unwrap();
-        let java = java(&site, &format!("clients/target/{libraries}/lib"));
+        let java = java(site.data.path(), &format!("clients/target/{libraries}/lib"));
         let output = run(java, &format!("{source} {address} shop%{name} {name}"), "");
         let expected = "[a paid eu hat, b paid eu , base64:/w== paid eu , c paid eu ]";
         assert!(output.contains(expected), "{name}: {output}");

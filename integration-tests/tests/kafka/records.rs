@@ -86,6 +86,28 @@ fn each_protocol_reads_the_messages_of_the_other() {
 }
 
 #[test]
+fn a_flow_reads_records_and_its_output_and_delayed_messages_are_records() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    for topic in ["shop.orders", "shop.totals"] {
+        retry(|| client.create(topic, 1, &[]));
+    }
+    client.produce("shop.orders", 0, plain(&[record(r#"{"id":"a","total":1}"#)])).unwrap();
+    let delayed = r#"{"id":"b","total":2}"#;
+    site.shell.ok(&format!("pub shop%orders --delay 1s {delayed}"), "");
+    site.shell.apply(
+        r#"{"flows": [{"name": "totals", "steps": [{"map": {"sum": "$.data.total"}}],
+            "source": {"type": "rocketmq", "config": {"topic": "shop%orders", "start": "earliest"}},
+            "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "shop%totals"}}]}]}"#,
+    );
+    wait_until("the output", || client.offset("shop.totals", 0, -1) == Ok(2));
+    assert_eq!(client.values("shop.totals", 0), [r#"{"sum":1}"#, r#"{"sum":2}"#]);
+    let read = &client.read("shop.orders", 0, 1).unwrap()[0];
+    let names = Vec::from_iter(read.headers.iter().map(|it| it.0.clone()));
+    assert_eq!((&read.value, names), (&Some(delayed.into()), vec![Bytes::from("UNIQ_KEY")]));
+}
+
+#[test]
 fn a_fetch_waits_for_the_first_record_and_keeps_to_its_limit() {
     let site = Site::standalone(&[]);
     let (mut reader, mut writer) = (site.client(), site.client());

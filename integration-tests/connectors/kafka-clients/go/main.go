@@ -1,0 +1,41 @@
+// Runs the steps of ../README.md with the library that has the topic's name.
+package main
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"time"
+)
+
+var outcomes = []string{"aborted", "committed"}
+
+func main() {
+	libraries := map[string]func(server, topic string){"franz": withFranz, "sarama": withSarama}
+	libraries[os.Args[2]](os.Args[1], os.Args[2])
+	fmt.Println("ok")
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func checkRecord(value []byte, partition int32, offset int64) {
+	if string(value) != strconv.FormatInt(4*offset+int64(partition), 10) {
+		panic(fmt.Sprintf("partition %d has %q at offset %d", partition, value, offset))
+	}
+}
+
+// Kafka shows a change only some time after its response.
+func await(holds func() bool) {
+	for !holds() {
+		time.Sleep(100 * time.Millisecond)
+	}
+}
