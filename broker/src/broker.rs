@@ -80,6 +80,8 @@ pub struct Broker {
     pub grpc_consumers: GrpcConsumers,
     /// The Kafka groups, while this broker is their coordinator.
     pub(crate) kafka_groups: Mutex<Option<Table>>,
+    /// Held from the check of a Kafka group's offsets until their change.
+    pub(crate) kafka_offsets: Mutex<()>,
     pub waiting_pulls: Arc<WaitingPulls>,
     pub cold_reads: Mutex<Meters>,
     pub flush_waiters: PerThread<FlushWaiters>,
@@ -162,6 +164,7 @@ impl Broker {
             clients: Clients::default(),
             grpc_consumers: GrpcConsumers::default(),
             kafka_groups: Mutex::default(),
+            kafka_offsets: Mutex::default(),
             waiting_pulls: Arc::default(),
             cold_reads: Mutex::default(),
             flush_waiters: PerThread::default(),

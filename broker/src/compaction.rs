@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::state::compaction::keys::{Keys, Location};
 use protocol::attributes::{self, COMPACTION_RETENTION_MS};
+use protocol::kafka;
 use protocol::record::Record;
 use protocol::reply::Refusal;
 use remoting::blocking::spawn_blocking;
@@ -156,7 +157,8 @@ fn keep_one(
         return Ok(());
     }
     let now_ms = clock::now_ms();
-    let retention_ms = attributes::number(&topic.config.attributes, COMPACTION_RETENTION_MS);
+    let retention_ms = attributes::number(&topic.config.attributes, COMPACTION_RETENTION_MS)
+        .filter(|_| record.flag != kafka::PENDING_FLAG || !kafka::is_of_kafka(&topic.name));
     if retention_ms.is_some_and(|it| now_ms - record.store_timestamp >= it) && keys.expire(key, to)
     {
         return Ok(());

@@ -1,14 +1,16 @@
-//! Coordinates Kafka groups while this master has the writable topic `KAFKA_COORDINATOR`. The crate `coordinator` has
-//! the rules.
+//! Coordinates Kafka groups and transactions while this master has the writable topic `KAFKA_COORDINATOR`. The crate
+//! `coordinator` has the rules.
 
 mod report;
 mod stored;
 pub(crate) mod table;
+pub(crate) mod transactions;
 
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::transactions::Call as TransactionCall;
 use coordinator::{Call, Error, Group, POLL_MS, Reply, Request};
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -21,7 +23,7 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use crate::access::requests::takes_super;
-use crate::answer::{Context, committed, later, until_kept};
+use crate::answer::{Context, Outcome, committed, later, until_kept};
 use crate::broker::Broker;
 use crate::error::{defect, invalid};
 use stored::now_ms;
@@ -44,13 +46,28 @@ pub(crate) fn serve(context: &Context<'_>, out: &mut Outbox) {
                 Ok(with_table(&broker, |table| Ok(list(&broker, table, after)))?)
             }
             Call::Group(name, request) => answer(&broker, &name, request).await?,
+            Call::Transactions(call) => return transact(&broker, &call).await,
         };
         Ok(Command::reply(&Empty {}).with_body(coordinator::encode(&reply)))
     });
 }
 
+async fn transact(broker: &Broker, call: &TransactionCall) -> Outcome {
+    let (reply, end) = with_table(broker, |table| {
+        Ok((transactions::step(broker, table, call)?, table.transactions_end))
+    })?;
+    // A failover must not undo a decision on which a proxy acts. A number is only the condition of a later request.
+    if end > 0
+        && !matches!(call, TransactionCall::Number(_))
+        && let Some(committed) = committed(broker, end, false)
+    {
+        until_kept(committed, true).await?;
+    }
+    Ok(Command::reply(&Empty {}).with_body(coordinator::encode(&reply)))
+}
+
 fn list(broker: &Broker, table: &Table, after: String) -> Reply {
-    let rest = table.range((Bound::Excluded(after), Bound::Unbounded));
+    let rest = table.groups.range((Bound::Excluded(after), Bound::Unbounded));
     let existing = rest.filter(|(name, _)| broker.state.groups.get(name).is_some());
     Reply::Listed(existing.take(PAGE_GROUPS).map(|(_, it)| it.group.describe(false)).collect())
 }
@@ -94,17 +111,18 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             (Request::Join(_), Some(it)) if !it.consume_enable => return plain(Err(Error::Paused)),
             _ => {}
         }
-        let new = || Entry { group: Group::new(name.to_owned()), ..Entry::default() };
-        if !creates && !table.contains_key(&key) {
+        let new = || Entry::new(Group::new(name.to_owned()));
+        if !creates && !table.groups.contains_key(&key) {
             return plain(new().group.handle(request, 0));
         }
-        let entry = table.entry(key.clone()).or_insert_with(new);
+        let entry = table.groups.entry(key.clone()).or_insert_with(new);
         let (reply, before) = (entry.group.handle(request, now_ms(broker)), entry.end);
         stored::save(broker, &key, entry)?;
         if let Ok(Reply::Synced { group, .. }) = &reply
             && entry.end > before
         {
             info!(group = key, generation = group.generation, "a Kafka group has rebalanced");
+            table.rebalances += 1;
         }
         let waits = entry.end > before || matches!(reply, Ok(Reply::Synced { .. }));
         Ok(Step {
@@ -183,13 +201,13 @@ async fn coordinate(broker: &Arc<Broker>, life: Arc<()>) {
 fn tick(broker: &Broker) -> Result<(), Refusal> {
     if broker.kafka_groups.lock().is_none() {
         let table = stored::load(broker)?;
-        debug!(groups = table.as_ref().map(Table::len), "loading the Kafka groups");
+        debug!(groups = table.as_ref().map(|it| it.groups.len()), "loading the Kafka groups");
         *broker.kafka_groups.lock() = table;
         return Ok(());
     }
     with_table(broker, |table| {
         let (now_ms, mut outcome) = (now_ms(broker), Ok(()));
-        table.retain(|name, entry| {
+        table.groups.retain(|name, entry| {
             match broker.state.groups.get(name) {
                 None if entry.group.is_empty() && entry.reported == entry.group.version => {
                     return stored::delete(broker, name, &entry.group).is_err();
@@ -205,6 +223,9 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
             }
             true
         });
-        outcome
+        for id in table.transactions.tick(stored::now(broker)) {
+            warn!(id, "aborting a Kafka transaction that has exceeded its transaction.timeout.ms");
+        }
+        outcome.and(stored::save_transactions(broker, table))
     })
 }

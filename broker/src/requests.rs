@@ -287,9 +287,7 @@ pub const TABLE: &[Request] = &[
         .master_only()
         .not_on_fast_port()
         .names(Body(resources::read_queues)),
-    cluster(UPDATE, Code::GroupOffsets, Committed(group_offsets::serve))
-        .writes_progress()
-        .routine(),
+    cluster(UPDATE, Code::GroupOffsets, Own(group_offsets::serve)).writes_progress().routine(),
     cluster(UPDATE, Code::Coordinate, Own(kafka_groups::serve))
         .writes_progress()
         .not_on_fast_port()

@@ -38,7 +38,10 @@ const TOPICS: [(Names, &str); 14] = [
     (Names::Prefix(ARCHIVE_CHECKPOINT_PREFIX), "the checkpoints of an archive"),
     (Names::Matching(is_of_flows), "checkpoints, state or dead letters of flows"),
     (Names::Matching(is_of_mirrors), "checkpoints or held messages of mirrors"),
-    (Names::Matching(is_of_kafka), "the partition tables, groups or producers of Kafka clients"),
+    (
+        Names::Matching(is_of_kafka),
+        "the partition tables, groups, producers or transactions of Kafka clients",
+    ),
 ];
 
 /// Describes the contents of an internal topic; `None` for a topic of a user.

@@ -22,6 +22,7 @@ pub const PROBE_PREFIX: &str = "KAFKA_METADATA_PROBE";
 pub const PULSE_TOPIC: &str = "KAFKA_PULSE";
 pub const GROUP: &str = "KAFKA_WORKERS";
 pub const PRODUCERS_PREFIX: &str = "KAFKA_PRODUCERS_";
+pub const STAGED_PREFIX: &str = "KAFKA_STAGED_";
 
 /// The property of each message that was a Kafka record.
 pub const PROPERTY: &str = "KAFKA";
@@ -33,6 +34,23 @@ pub const NULL_MARK: u8 = b'n';
 pub const EMPTY_BODY: &[u8] = b"\x78\x9c\x03\0\0\0\0\x01";
 /// The prefix of `KEYS` for a key that is not plain text. Standard Base64 with padding follows.
 pub const BINARY_KEY_PREFIX: &str = "base64:";
+
+/// The flag of a producer's state that must not expire, because its transaction is not complete.
+pub const PENDING_FLAG: i32 = 1;
+/// The property of a producer's state that holds a [`Guard`] as JSON.
+pub const GUARD_PROPERTY: &str = "KAFKA_GUARD";
+
+/// Makes a broker refuse an append unless it has this partition. A transaction needs that for the appends that put no
+/// record into the partition, because its proxy may have an old partition table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guard {
+    pub topic: String,
+    pub queue: i32,
+    /// The low 64 bits of the topic's id.
+    pub id: u64,
+    /// The partition must also accept a body of this size.
+    pub bytes: Option<usize>,
+}
 
 /// The value of the key `topic/STORED_NAME` in [`CONFIG_TOPIC`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,11 +72,17 @@ pub fn producers_topic(broker: &str) -> String {
     flows::fit(format!("{PRODUCERS_PREFIX}{broker}"), TOPIC_BYTES_MAX)
 }
 
+/// The compacted topic with the batches of open transactions on one broker group.
+pub fn staged_topic(broker: &str) -> String {
+    flows::fit(format!("{STAGED_PREFIX}{broker}"), TOPIC_BYTES_MAX)
+}
+
 /// Whether the Kafka protocol manages a topic or group. Other names that begin with `KAFKA_` belong to users.
 pub fn is_of_kafka(name: &str) -> bool {
     matches!(name, COORDINATOR_TOPIC | CONFIG_TOPIC | MARKER_TOPIC | PULSE_TOPIC | GROUP)
         || name.starts_with(PROBE_PREFIX)
         || name.starts_with(PRODUCERS_PREFIX)
+        || name.starts_with(STAGED_PREFIX)
 }
 
 /// The name under which a Kafka topic is stored.

@@ -117,6 +117,14 @@ impl Group {
         }
     }
 
+    /// Checks the sender of a transaction's offsets. A producer need not name a member, and cannot wait for a rebalance.
+    pub fn admit_transaction(&mut self, sender: &Sender, now_ms: i64) -> Result<(), Error> {
+        if sender.generation < 0 && sender.member.is_empty() {
+            return Ok(());
+        }
+        self.hear(sender, State::Empty, now_ms)
+    }
+
     /// Removes silent members, and ends a phase of a rebalance that is due.
     pub fn tick(&mut self, now_ms: i64) {
         self.offered.retain(|_, expiry_ms| now_ms < *expiry_ms);

@@ -6,7 +6,20 @@ mod messages;
 mod notes;
 #[cfg(test)]
 mod tests;
+pub mod transactions;
 
 pub use group::Group;
 pub use messages::*;
 pub use notes::Notes;
+
+/// The body of a request. For groups, the body of its response is a `Result<Reply, Error>`.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Call {
+    /// Lists a page of the groups whose stored names follow this one.
+    List {
+        after: String,
+    },
+    /// A request for the group with this Kafka name.
+    Group(String, Box<Request>),
+    Transactions(transactions::Call),
+}

@@ -7,15 +7,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The longest time for which the coordinator holds a request. It is well below the shortest session timeout.
 pub const POLL_MS: u64 = 2000;
 
-/// The body of a request. The body of its response is a `Result<Reply, Error>`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Call {
-    /// Lists a page of the groups whose stored names follow this one.
-    List { after: String },
-    /// A request for the group with this Kafka name.
-    Group(String, Box<Request>),
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Join(Join),

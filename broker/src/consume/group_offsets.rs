@@ -5,19 +5,32 @@ use std::collections::BTreeMap;
 use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{name, perm};
+use remoting::outbox::Outbox;
 
 use super::offsets::write_pending;
 use super::subscribed;
 use crate::access::requests::takes_super;
 use crate::admin::body;
-use crate::answer::{Context, Outcome};
+use crate::answer::{Context, Outcome, durably};
 use crate::error::invalid;
 use crate::moved::progress::Progress;
 use crate::state::events::Event;
 
-pub fn serve(context: &Context<'_>) -> Outcome {
-    takes_super(context, "only a super user can act for a Kafka group")?;
-    let (broker, GroupOffsets { group, action, queues }) = (context.broker, context.body()?);
+/// The age at which a read is no longer a valid condition. A reset can give an offset its earlier value again.
+const CONDITION_MS: u64 = 10_000;
+
+pub fn serve(context: &Context<'_>, out: &mut Outbox) {
+    let request = context.body::<GroupOffsets>();
+    let needs_copies = request.as_ref().is_ok_and(|it| it.is_transactional);
+    durably(&Context { needs_copies, ..*context }, out, |it| {
+        takes_super(it, "only a super user can act for a Kafka group")?;
+        answer(it, request?)
+    });
+}
+
+fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
+    let (broker, GroupOffsets { group, action, queues, is_transactional }) =
+        (context.broker, request);
     name::check_group(&group).map_err(invalid)?;
     if queues.len() > GroupOffsets::QUEUES_MAX {
         let max = GroupOffsets::QUEUES_MAX;
@@ -28,14 +41,24 @@ pub fn serve(context: &Context<'_>) -> Outcome {
         write_pending(broker)?;
     }
     let (mut events, mut remaining) = (Vec::new(), BTreeMap::new());
-    let mut apply = |OffsetEntry { topic: name, queue_id, offset }| {
+    let (_serial, at_ms) = (broker.kafka_offsets.lock(), broker.running().as_millis() as u64);
+    let mut apply = |OffsetEntry { topic: name, queue_id, offset, expected }| {
         let topic = broker.topic(&name)?;
         let progress = Progress { broker, topic: &topic, queue_id, group: &group };
         check(progress)?;
         let before = progress.whole();
+        let is_old =
+            |it: OffsetResult| it.offset != before || it.at_ms.abs_diff(at_ms) > CONDITION_MS;
         match action {
             OffsetAction::Read => {}
             OffsetAction::Commit if offset < 0 => return Err(invalid("the offset is negative")),
+            // The offset may come from an attempt that the replicas have not confirmed.
+            OffsetAction::Commit if is_transactional && before == Some(offset) => {
+                events.extend(progress.events(offset))
+            }
+            OffsetAction::Commit if expected.is_some_and(is_old) => {
+                return Err(Refusal::new(ReplyCode::PreconditionFailed, "the offset has changed"));
+            }
             OffsetAction::Commit => events.extend(commit(progress, before, offset)),
             OffsetAction::Remove if broker.state.pops.find(&group, &name).is_some() => {
                 return Err(Refusal::new(ReplyCode::IllegalOperation, "the group pops the topic"));
@@ -48,8 +71,8 @@ pub fn serve(context: &Context<'_>) -> Outcome {
         Ok(before)
     };
     let result = |entry| match apply(entry) {
-        Ok(offset) => OffsetResult { code: 0, offset },
-        Err(refusal) => OffsetResult { code: refusal.code.to_wire(), offset: None },
+        Ok(offset) => OffsetResult { code: 0, offset, at_ms },
+        Err(refusal) => OffsetResult { code: refusal.code.to_wire(), offset: None, at_ms },
     };
     let results: Vec<_> = queues.into_iter().map(result).collect();
     // The log can only remove a whole topic, so the same append sets the other offsets again.

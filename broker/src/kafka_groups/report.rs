@@ -23,7 +23,7 @@ const REPEAT_MS: i64 = 5000;
 
 pub(super) async fn round(broker: &Broker) {
     let (now_ms, mut due) = (now_ms(broker), Vec::new());
-    for (name, it) in broker.kafka_groups.lock().iter_mut().flatten() {
+    for (name, it) in broker.kafka_groups.lock().iter_mut().flat_map(|it| &mut it.groups) {
         if it.reported != it.group.version || !it.group.is_empty() && now_ms >= it.report_due_ms {
             (it.reported, it.report_due_ms) = (it.group.version, now_ms + REPEAT_MS);
             due.push((name.clone(), it.group.describe(true)));

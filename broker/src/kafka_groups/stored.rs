@@ -1,5 +1,6 @@
-//! The groups in the coordinator's topic: the key `group/GROUP` has a group, and `note/GROUP/TOPIC/PARTITION` a note.
+//! The coordinator's topic, with the keys `group/GROUP`, `note/GROUP/TOPIC/PARTITION` and `transaction/HEX_ID`.
 
+use coordinator::transactions::Now;
 use coordinator::{Group, Note, encode};
 use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::properties::{self, name::KEYS};
@@ -23,7 +24,7 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
     if broker.store.max_offset(queue) < broker.store.next_offset(queue) {
         return Ok(None);
     }
-    let (mut table, mut notes, mut next) = (Table::new(), Vec::new(), 0);
+    let (mut table, mut notes, mut next) = (Table::default(), Vec::new(), 0);
     loop {
         let read = Readable::new(broker, queue).read(next, LIMITS, Access::Blocking, store::All);
         let read = read.map_err(unreadable)?;
@@ -35,7 +36,11 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
             if kind == Some("group")
                 && let Ok(group) = Group::restore(record.body, now_ms(broker))
             {
-                table.insert(name, Entry { group, ..Entry::default() });
+                table.groups.insert(name, Entry::new(group));
+            } else if kind == Some("transaction")
+                && let Ok(stored) = serde_json::from_slice(record.body)
+            {
+                table.transactions.restore(stored, now(broker));
             } else if kind == Some("note")
                 && let Ok(note) = serde_json::from_slice::<Note>(record.body)
             {
@@ -48,7 +53,7 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
         next = read.next_offset;
     }
     for (name, note) in notes {
-        if let Some(Entry { group, .. }) = table.get_mut(&name)
+        if let Some(Entry { group, .. }) = table.groups.get_mut(&name)
             && group.notes.set(&note).is_ok()
         {
             group.notes.unsaved.clear();
@@ -60,6 +65,21 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
 /// The time of groups. Sessions must not end because the system clock is set.
 pub(super) fn now_ms(broker: &Broker) -> i64 {
     broker.running().as_millis() as i64
+}
+
+pub(super) fn now(broker: &Broker) -> Now {
+    Now { wall_ms: clock::now_ms(), running_ms: now_ms(broker) }
+}
+
+/// Appends the changed transactions. After an error, the next call tries again.
+pub(super) fn save_transactions(broker: &Broker, table: &mut Table) -> Result<(), Refusal> {
+    while let Some(id) = table.transactions.unsaved.first() {
+        let key = format!("transaction/{}", protocol::hex::lower(id.as_bytes()));
+        let value = table.transactions.get(id).map(encode).unwrap_or_default();
+        table.transactions_end = append_values(broker, vec![(key, value)])?;
+        table.transactions.unsaved.pop_first();
+    }
+    Ok(())
 }
 
 /// Appends the changes of a group, and wakes its waiting requests. After an error, the next call tries again.
@@ -86,10 +106,17 @@ fn append(
     group: Option<Vec<u8>>,
     notes: Vec<(&String, Vec<u8>)>,
 ) -> Result<u64, Refusal> {
+    let notes = notes.into_iter().map(|(key, body)| (format!("note/{name}/{key}"), body));
+    append_values(
+        broker,
+        group.map(|it| (format!("group/{name}"), it)).into_iter().chain(notes).collect(),
+    )
+}
+
+fn append_values(broker: &Broker, values: Vec<(String, Vec<u8>)>) -> Result<u64, Refusal> {
     let (queue, mut batch) =
         (broker.queue(COORDINATOR_TOPIC, 0)?, Batch::with_limit(BATCH_BYTES_MAX));
-    let notes = notes.into_iter().map(|(key, body)| (format!("note/{name}/{key}"), body));
-    for (key, body) in group.map(|it| (format!("group/{name}"), it)).into_iter().chain(notes) {
+    for (key, body) in values {
         let (keys, plain) = (
             properties::encode([(KEYS, &*key)]),
             NewMessage::plain(broker.store_host, clock::now_ms(), &body),

@@ -88,12 +88,23 @@ impl Metrics {
             *samples = lag.finish();
             page.one(&names::HALF, count(broker.transactions.waiting()));
             timers(broker, page, now_ms);
+            kafka(broker, page, now_ms);
         }
         log(broker, page, now_ms);
         broker.stats.latencies.write(page);
         broker.unsigned.write(page);
         tiers::write(broker, &self.broker.counts, page, now_ms);
     }
+}
+
+fn kafka(broker: &Broker, page: &mut Page, now_ms: i64) {
+    let table = broker.kafka_groups.lock();
+    let pending = || table.iter().flat_map(|it| it.transactions.pending());
+    let ages = || pending().filter(|it| it.state.is_open()).map(|it| now_ms - it.started_ms);
+    page.one(&names::KAFKA_REBALANCES, table.as_ref().map_or(0, |it| it.rebalances));
+    page.one(&names::KAFKA_TRANSACTIONS, count(ages().count()));
+    page.one(&names::KAFKA_TRANSACTION_AGE, ages().fold(0, i64::max));
+    page.one(&names::KAFKA_PROBLEMS, count(pending().filter(|it| it.problem.is_some()).count()));
 }
 
 fn count(many: usize) -> i64 {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use protocol::attributes::KEY_PARTITIONER;
 use protocol::copies::CopyEntry;
+use protocol::kafka::STAGED_PREFIX;
 use protocol::mirrors::is_of_mirrors;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -124,8 +125,8 @@ fn check(config: &Config, topic: &Topic, copy: &CopyEntry<'_>) -> Result<(), Ref
         "the properties are not UTF-8"
     } else if copy.reconsume_times < 0 {
         "the reconsume count is negative"
-    } else if is_of_mirrors(&topic.name) {
-        // A held message has a whole record as its body. The limit of the store leaves room for that.
+    } else if is_of_mirrors(&topic.name) || topic.name.starts_with(STAGED_PREFIX) {
+        // The body is a whole record, or a part of a batch. The limit of the store leaves room for that.
         return Ok(());
     } else {
         return checks::size(config, &topic.name, copy.message.body.len());

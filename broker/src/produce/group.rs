@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::state::compaction::keys::Expected;
 use protocol::append::{self, GroupEntry, Placement};
+use protocol::attributes::KAFKA_ID;
 use protocol::body::catalog::ProducerKind;
 use protocol::copies::{self, CopyEntry};
 use protocol::flows::is_of_flows;
@@ -140,6 +141,7 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         suffix: Suffix::new(&config),
         is_of_mirror,
     };
+    copies.first().map_or(Ok(()), |it| encoder.check_guard(&it.message))?;
     let (mut batch, pushed) = encoder.encode(&messages, &copies)?;
     let key_index = pushed.iter().rposition(|message| message.has_key);
     if condition.is_some() && key_index.is_none() {
@@ -311,6 +313,30 @@ impl Encoder<'_> {
             return Err(Refusal::new(ReplyCode::NoPermission, remark));
         }
         Ok(found)
+    }
+
+    /// Applies the [`kafka::Guard`] of a producer's state.
+    fn check_guard(&self, state: &GroupEntry<'_>) -> Result<(), Refusal> {
+        let guard = properties::get(state.properties, kafka::GUARD_PROPERTY);
+        let Some(guard) = guard.filter(|_| kafka::is_of_kafka(state.topic)) else { return Ok(()) };
+        let kafka::Guard { topic: name, queue, id, bytes } =
+            serde_json::from_slice(guard).map_err(invalid)?;
+        let topic = self.context.broker.topic(&name)?;
+        let own = topic
+            .config
+            .attributes
+            .get(KAFKA_ID)
+            .map(|it| u128::from_str_radix(it, 16).unwrap_or(0) as u64);
+        if own != Some(id) || topic.is_compacted && topic.config.perm == 0 {
+            let remark = format!("topic {name} is moving, or was created again");
+            return Err(Refusal::new(ReplyCode::NotLeaderForQueue, remark));
+        }
+        if let Some(bytes) = bytes {
+            self.topic(&name, true)?;
+            checks::size(self.config, &name, bytes)?;
+        }
+        checks::is_open_for(self.context.broker, &name)?;
+        topic.check_leads(checks::queue_id(&topic, queue, 0)?)
     }
 
     fn push<'m>(

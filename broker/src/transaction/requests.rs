@@ -13,6 +13,7 @@ use super::ledger::Half;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::unreadable;
+use crate::kafka_groups;
 
 /// The transactions in one reply.
 const LISTED_MAX: usize = 1000;
@@ -24,6 +25,16 @@ pub fn list(context: &Context<'_>) -> Outcome {
     let (broker, query) = (context.broker, context.body::<TransactionQuery>()?);
     let mut firsts = broker.transactions.ledger.lock().firsts();
     let mut list = TransactionList { open: firsts.len() as u64, ..TransactionList::default() };
+    let (mut kafka, max) =
+        (kafka_groups::transactions::rows(broker), query.max.clamp(1, LISTED_MAX));
+    list.open += kafka.len() as u64;
+    kafka.retain(|it| Some(it.offset) > query.after && matches(&query, it));
+    if kafka.len() >= max {
+        list.after = (kafka.len() + firsts.len() > max).then_some(kafka[max - 1].offset);
+        kafka.truncate(max);
+        firsts.clear();
+    }
+    list.transactions = kafka;
     firsts.retain(|first| Some(*first) > query.after);
     let remaining = firsts.len();
     if remaining > SCANNED_MAX {
@@ -35,7 +46,7 @@ pub fn list(context: &Context<'_>) -> Outcome {
         let found = with_half(broker, first, |half, record| describe(broker, half, record))?;
         list.transactions.extend(found.filter(|it| matches(&query, it)));
         list.after = (index + 1 < remaining).then_some(first);
-        if list.transactions.len() >= query.max.clamp(1, LISTED_MAX) {
+        if list.transactions.len() >= max {
             break;
         }
     }
@@ -84,6 +95,7 @@ fn describe(broker: &Broker, half: &Half, record: &Record<'_>) -> OpenTransactio
         checks: half.checks,
         checks_max: broker.config.load().transaction_checks_max,
         producers: producers(broker, record.properties).len(),
+        ..OpenTransaction::default()
     }
 }
 

@@ -59,6 +59,12 @@ pub struct PendingTransaction {
     pub broker: String,
     /// The number that identifies the transaction on its broker.
     pub offset: i64,
+    /// For a Kafka transaction, its state. The id is then its transactional id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_state: Option<String>,
+    /// The reason why a Kafka transaction cannot complete, or why its commit lacks records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 /// Selects a page of delayed messages or open transactions.
@@ -302,6 +308,10 @@ fn split_keys(keys: &str) -> Vec<String> {
 impl PendingTransaction {
     /// The explanation for a check that no producer can answer.
     pub fn no_producer(&self) -> String {
+        if self.kafka_state.is_some() {
+            return "a Kafka producer cannot be asked; its transaction ends at its timeout"
+                .to_owned();
+        }
         let group = &self.producer_group;
         format!("no producer of the group `{group}` is connected; start one, and check again")
     }
@@ -317,6 +327,8 @@ impl PendingTransaction {
             checks: it.checks,
             checks_max: it.checks_max,
             producers: it.producers,
+            kafka_state: it.kafka_state,
+            problem: it.problem,
             broker: broker.to_owned(),
             offset: it.offset,
         }

@@ -39,6 +39,13 @@ pub struct Denied {
     why: &'static str,
 }
 
+/// Whether a permission would read or forge the batches of Kafka transactions, which only super users may do.
+fn reaches_staged(named: Named<'_>, any: &[Action]) -> bool {
+    named.name.starts_with(protocol::kafka::STAGED_PREFIX)
+        && named.kind == crate::need::Kind::Topic
+        && any.iter().any(|it| matches!(it, Action::Pub | Action::Sub | Action::Get))
+}
+
 impl Access {
     /// Nobody yet but the processes of this cluster.
     pub fn new(members: Option<Credentials>) -> Self {
@@ -138,6 +145,9 @@ impl Access {
         let own = self.acls.get(principal.name()).map_or(&[][..], |acl| &acl.policies);
         let shared = self.roles.of(principal.name(), principal.groups()).map(|it| &it.policy);
         let why = match policy::decide(&own.iter().chain(shared), named, any, source) {
+            Some(Decision::Allow) if reaches_staged(named, any) => {
+                "it has uncommitted records of other topics."
+            }
             Some(Decision::Allow) => return Ok(()),
             Some(Decision::Deny) => "the decision is deny.",
             None => "no matched policies.",

@@ -58,6 +58,8 @@ pub struct GroupOffsets {
     pub group: String,
     pub action: OffsetAction,
     pub queues: Vec<OffsetEntry>,
+    /// The commit belongs to a transaction, so it fails unless the replicas confirm it.
+    pub is_transactional: bool,
 }
 
 impl GroupOffsets {
@@ -81,6 +83,8 @@ pub struct OffsetEntry {
     pub queue_id: i32,
     /// Only a commit uses it.
     pub offset: i64,
+    /// The result of a recent read. The commit fails if the offset has changed since.
+    pub expected: Option<OffsetResult>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +94,8 @@ pub struct OffsetResult {
     pub code: i32,
     /// The committed offset before the request.
     pub offset: Option<i64>,
+    /// The running time of the broker.
+    pub at_ms: u64,
 }
 
 /// The answer to 303.

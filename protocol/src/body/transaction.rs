@@ -43,6 +43,12 @@ pub struct OpenTransaction {
     pub checks_max: u32,
     /// The number of connected producers that can answer a check.
     pub producers: usize,
+    /// For a Kafka transaction, its state. The id is then its transactional id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_state: Option<String>,
+    /// The reason why a Kafka transaction cannot complete, or why its commit lacks records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 /// The body of `CheckTransactionNow`.

@@ -94,6 +94,17 @@ pub const FINISH_TIME: Metric = Metric::histogram(
 .in_unit(Unit::Milliseconds);
 pub const HALF: Metric =
     Metric::gauge("rocketmq_half_messages", "Half messages whose transaction has not ended");
+pub const KAFKA_REBALANCES: Metric =
+    Metric::counter("ferromq_kafka_rebalances_total", "Completed rebalances of Kafka groups");
+pub const KAFKA_TRANSACTIONS: Metric =
+    Metric::gauge("ferromq_kafka_open_transactions", "Kafka transactions that are not complete");
+pub const KAFKA_TRANSACTION_AGE: Metric =
+    Metric::gauge("ferromq_kafka_transaction_age", "Age of the oldest open Kafka transaction")
+        .in_unit(Unit::Milliseconds);
+pub const KAFKA_PROBLEMS: Metric = Metric::gauge(
+    "ferromq_kafka_transaction_problems",
+    "Kafka transactions that cannot complete, or whose commit lacks records",
+);
 pub const STORAGE_SIZE: Metric =
     Metric::gauge("rocketmq_storage_size", "Size of the log and the queues").in_unit(Unit::Bytes);
 pub const FLUSH_BEHIND: Metric = Metric::gauge(
@@ -298,6 +309,10 @@ pub const METRICS: &[Metric] = &[
     ROLLED_BACK,
     FINISH_TIME,
     HALF,
+    KAFKA_REBALANCES,
+    KAFKA_TRANSACTIONS,
+    KAFKA_TRANSACTION_AGE,
+    KAFKA_PROBLEMS,
     STORAGE_SIZE,
     FLUSH_BEHIND,
     RESERVE_TIME,

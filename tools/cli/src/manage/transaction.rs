@@ -44,8 +44,11 @@ pub async fn run(
     let execute = async |admin: &Admin| match &command {
         Command::List { topic, key, limit: max } => {
             let page = find(admin, topic.as_deref(), key.as_deref(), *max as usize).await?;
-            let columns =
-                "begin topic id keys producerGroup checks producers | tag checksMax broker offset";
+            let columns = if page.items.iter().any(|it| it.kafka_state.is_some()) {
+                "begin topic id keys producerGroup checks producers kafkaState problem | tag checksMax broker offset"
+            } else {
+                "begin topic id keys producerGroup checks producers | tag checksMax broker offset"
+            };
             let mut output = Output::partial(columns, &page.items, &page.missing);
             if let (Output::Table(_, warnings), Some(_)) = (&mut output, page.next) {
                 warnings.push(format!("the list stops after {max} transactions; raise --limit"));

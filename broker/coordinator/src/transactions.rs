@@ -1,0 +1,179 @@
+//! All transactional ids. The coordinator decides each transaction, and a proxy then completes it.
+
+mod entry;
+mod messages;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use crate::messages::encode;
+use entry::Entry;
+pub use entry::{BYTES_MAX, LEASE_MS, Now, TIMEOUT_MAX_MS};
+pub use messages::*;
+
+pub const IDS_MAX: usize = 1_000_000;
+const EXPIRY_MS: i64 = 7 * 86_400_000;
+/// An id must also be idle for this running time, so that a clock that jumps does not expire the ids in use.
+const IDLE_MIN_MS: i64 = 3_600_000;
+/// The number of ids that one tick checks for expiry.
+const SCANNED_MAX: usize = 256;
+const LEASED_MAX: usize = 64;
+
+#[derive(Clone, Debug, Default)]
+pub struct Transactions {
+    all: BTreeMap<String, Entry>,
+    /// The ids whose transaction is open or has a problem.
+    pending: BTreeSet<String>,
+    /// The last id that was checked for expiry.
+    scanned: String,
+    /// The ids that have changed or expired. The driver stores them before it replies, and removes them from this set.
+    pub unsaved: BTreeSet<String>,
+}
+
+impl Transactions {
+    /// Continues a stored id. An open transaction gets its full timeout.
+    pub fn restore(&mut self, stored: Transaction, now: Now) {
+        let timeout_ms = if stored.state == State::Ongoing { stored.timeout_ms } else { 0 };
+        self.insert(Entry { stored, due_ms: now.running_ms + i64::from(timeout_ms) });
+    }
+
+    pub fn get(&self, id: &str) -> Option<&Transaction> {
+        self.all.get(id).map(|it| &it.stored)
+    }
+
+    /// The transactions that are open, or whose commit lacks records.
+    pub fn pending(&self) -> impl Iterator<Item = &Transaction> {
+        self.pending.iter().filter_map(|id| self.get(id))
+    }
+
+    pub fn handle(&mut self, call: &Call, now: Now) -> Result<Reply, Error> {
+        Ok(match call {
+            Call::Number(id) => Reply::Number(self.get(id).map_or(0, |it| it.number)),
+            Call::Change { id, user, number, request } => {
+                self.change(id, user.as_ref(), *number, request, now)?
+            }
+            Call::Due => Reply::Leased(self.lease_due(now)),
+            Call::Describe(id) => Reply::Listed(page(self.get(id).into_iter())),
+            Call::List { after, topic: None } => {
+                Reply::Listed(page(self.after(after).map(|it| &it.stored)))
+            }
+            Call::List { after, topic: Some(topic) } => {
+                let open = self.pending().filter(|it| it.id > *after && it.state.is_open());
+                Reply::Listed(page(open.filter(|it| it.topics.contains_key(topic))))
+            }
+            Call::Unstable(group) => {
+                let live = self.pending().filter(|it| it.state != State::PrepareAbort);
+                let offsets =
+                    live.filter_map(|it| it.offsets.get(group)).flat_map(BTreeMap::values);
+                Reply::Unstable(offsets.map(|it| (it.name.clone(), it.note.partition)).collect())
+            }
+        })
+    }
+
+    /// Forgets idle ids, and aborts the transactions that have timed out. Returns the ids of the latter.
+    pub fn tick(&mut self, now: Now) -> Vec<String> {
+        let late = self.due(|it| it == State::Ongoing, now);
+        for id in &late {
+            let entry = self.all.get_mut(id).expect("a pending id exists");
+            entry.fence(Some(entry.stored.producer), now);
+        }
+        self.unsaved.extend(late.clone());
+        let mut idle = Vec::from_iter(self.after(&self.scanned).take(SCANNED_MAX));
+        let last = idle.last().map(|it| it.stored.id.clone()).unwrap_or_default();
+        idle.retain(|Entry { stored, due_ms }| {
+            !stored.state.is_open()
+                && now.wall_ms - stored.updated_ms >= EXPIRY_MS
+                && now.running_ms - due_ms >= IDLE_MIN_MS
+        });
+        for id in Vec::from_iter(idle.into_iter().map(|it| it.stored.id.clone())) {
+            self.all.remove(&id);
+            self.pending.remove(&id);
+            self.unsaved.insert(id);
+        }
+        self.scanned = last;
+        late
+    }
+
+    fn change(
+        &mut self,
+        id: &str,
+        user: Option<&User>,
+        number: Option<u64>,
+        request: &Request,
+        now: Now,
+    ) -> Result<Reply, Error> {
+        let (known, is_init) = (self.get(id), matches!(request, Request::Init { .. }));
+        match (known, known.and_then(|it| it.owner.as_ref()).zip(user)) {
+            (_, Some((owner, user))) if *owner != user.name && !user.is_super => {
+                return Err(Error::NotOwner);
+            }
+            _ if number.is_some_and(|it| it != known.map_or(0, |it| it.number)) => {
+                return Err(Error::Stale);
+            }
+            (None, _) if !is_init => return Err(Error::UnknownProducer),
+            (None, _) if self.all.len() >= IDS_MAX => return Err(Error::TooManyIds),
+            _ => {}
+        }
+        let mut entry = self.all.remove(id).unwrap_or_default();
+        let (before, reply) = (entry.stored.state, entry.handle(request, now));
+        // The other changes only explain failures, so they are stored with the next one. A renewal is stored, because
+        // only a confirmed write shows that this broker is still the coordinator.
+        let stores = match (&reply, request) {
+            (Err(_), _) | (_, Request::Write { .. } | Request::Release { .. }) => false,
+            (Ok(Reply::Leased(_)), _) | (_, Request::End { .. }) => entry.stored.state != before,
+            _ => true,
+        };
+        if stores {
+            let it = &mut entry.stored;
+            (it.id, it.updated_ms) = (id.to_owned(), now.wall_ms);
+            it.owner = it.owner.take().or_else(|| user.map(|it| it.name.clone()));
+            self.unsaved.insert(id.to_owned());
+        }
+        if entry.stored.number > 0 {
+            self.insert(entry);
+        }
+        reply
+    }
+
+    fn insert(&mut self, entry: Entry) {
+        let Transaction { id, state, problem, .. } = &entry.stored;
+        if state.is_open() || problem.is_some() {
+            self.pending.insert(id.clone());
+        } else {
+            self.pending.remove(id);
+        }
+        self.all.insert(id.clone(), entry);
+    }
+
+    fn lease_due(&mut self, now: Now) -> Vec<Transaction> {
+        let ids = self.due(State::is_decided, now);
+        let leased = page(ids.iter().take(LEASED_MAX).filter_map(|id| self.get(id)));
+        for it in &leased {
+            self.all.get_mut(&it.id).expect("a pending id exists").due_ms =
+                now.running_ms + LEASE_MS;
+        }
+        leased
+    }
+
+    /// The pending ids whose time has come, the earliest first.
+    fn due(&self, is_wanted: fn(State) -> bool, now: Now) -> Vec<String> {
+        let mut due = Vec::from_iter(self.pending.iter().map(|id| &self.all[id]));
+        due.retain(|it| is_wanted(it.stored.state) && it.due_ms <= now.running_ms);
+        due.sort_by_key(|it| it.due_ms);
+        due.into_iter().map(|it| it.stored.id.clone()).collect()
+    }
+
+    fn after(&self, id: &str) -> impl Iterator<Item = &Entry> {
+        self.all.range::<str, _>((Bound::Excluded(id), Bound::Unbounded)).map(|it| it.1)
+    }
+}
+
+fn page<'t>(all: impl Iterator<Item = &'t Transaction>) -> Vec<Transaction> {
+    let mut bytes = 0;
+    let has_room = |it: &&Transaction| {
+        let before = bytes;
+        bytes += encode(it).len();
+        before < BYTES_MAX
+    };
+    all.take_while(has_room).cloned().collect()
+}

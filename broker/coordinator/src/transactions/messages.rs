@@ -1,0 +1,176 @@
+//! The state of a transactional id, and the requests and responses about it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::messages::{self, Note, Sender};
+
+/// A producer id with its epoch.
+pub type Producer = (i64, i16);
+
+/// A transactional id with its last transaction. Its JSON is the stored form, so the names must not change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Transaction {
+    pub id: String,
+    pub owner: Option<String>,
+    pub producer: Producer,
+    /// The producer that may still obtain the current epoch, because it has timed out or lost a response.
+    pub previous: Option<Producer>,
+    pub timeout_ms: i32,
+    pub state: State,
+    /// Grows with each transaction and each new epoch.
+    pub number: u64,
+    pub started_ms: i64,
+    pub updated_ms: i64,
+    /// By Kafka name.
+    pub topics: BTreeMap<String, Partitions>,
+    /// By the group's Kafka name, and then by `TOPIC/PARTITION`.
+    pub offsets: BTreeMap<String, BTreeMap<String, Offset>>,
+    /// The reason why a decided transaction is not complete, or why a complete one lacks records.
+    pub problem: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Partitions {
+    /// The topic's stored name.
+    pub stored: String,
+    /// A partition that is known to have batches has the id of its topic at that time.
+    pub partitions: BTreeMap<i32, Option<u64>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Offset {
+    /// The topic's Kafka name.
+    pub name: String,
+    pub topic_id: u64,
+    pub note: Note,
+}
+
+/// The variants have the names that Kafka's tools show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    #[default]
+    Empty,
+    Ongoing,
+    PrepareCommit,
+    PrepareAbort,
+    CompleteCommit,
+    CompleteAbort,
+}
+
+impl State {
+    pub fn is_decided(self) -> bool {
+        matches!(self, Self::PrepareCommit | Self::PrepareAbort)
+    }
+
+    pub fn is_open(self) -> bool {
+        self == Self::Ongoing || self.is_decided()
+    }
+}
+
+/// The body of its response is a `Result<Reply, Error>`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Call {
+    /// The current number of an id, which is 0 if the id is unknown.
+    Number(String),
+    /// With `number`, the request applies only while the id has that number.
+    Change {
+        id: String,
+        user: Option<User>,
+        number: Option<u64>,
+        request: Box<Request>,
+    },
+    /// Leases some decided transactions on which no proxy works.
+    Due,
+    Describe(String),
+    /// A page of the ids after this one. With a topic, it has only the open transactions that write to that topic.
+    List {
+        after: String,
+        topic: Option<String>,
+    },
+    /// The offsets of a group that belong to open transactions.
+    Unstable(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    pub name: String,
+    pub is_super: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// `new_id` is for a new transactional id, and for one whose epochs are used up.
+    Init {
+        current: Option<Producer>,
+        new_id: i64,
+        timeout_ms: i32,
+    },
+    /// Begins a transaction unless one is open.
+    Add {
+        producer: Producer,
+        topics: Vec<(String, Partitions)>,
+        group: Option<String>,
+    },
+    /// Announces the first batch of a partition, and gets the transaction's number.
+    Write {
+        producer: Producer,
+        topic: String,
+        partition: i32,
+        topic_id: u64,
+    },
+    /// The driver first checks the sender with its group.
+    Offsets {
+        producer: Producer,
+        group: String,
+        sender: Sender,
+        offsets: Vec<Offset>,
+    },
+    End {
+        producer: Producer,
+        commits: bool,
+    },
+    /// Extends the lease of a decided transaction.
+    Renew,
+    /// Ends the lease after a failure.
+    Release {
+        problem: String,
+    },
+    Complete {
+        loss: Option<String>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    Done,
+    Number(u64),
+    Producer(Producer),
+    /// The proxy must complete these transactions. It then repeats the request of its client.
+    Leased(Vec<Transaction>),
+    /// A page is empty after the last id.
+    Listed(Vec<Transaction>),
+    /// Kafka names with partitions.
+    Unstable(Vec<(String, i32)>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Error {
+    NotOwner,
+    UnknownProducer,
+    Fenced,
+    InvalidState,
+    InvalidTimeout,
+    /// Another proxy is completing the transaction.
+    Busy,
+    /// The request belongs to an earlier transaction.
+    Stale,
+    TooLarge,
+    TooManyIds,
+    /// The commit lacks records, for this reason.
+    Incomplete(String),
+    Group(messages::Error),
+}
