@@ -11,7 +11,9 @@ use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use kafka_wire::{Error, Reader, Result};
 
 use crate::context::{Context, Decode};
-use crate::{administration, configs, fetch, groups, list_offsets, metadata, produce, sasl};
+use crate::{
+    administration, configs, fetch, groups, list_offsets, metadata, produce, sasl, transactions,
+};
 
 /// The limit for the topics, partitions and other elements of all arrays in a request.
 const ELEMENTS_MAX: usize = 100_000;
@@ -64,7 +66,14 @@ apis! {
     CreateTopics 2..=5 => administration::create_topics,
     DeleteTopics 1..=5 => administration::delete_topics,
     DeleteRecords 0..=2 => administration::delete_records,
-    InitProducerId 0..=4 => produce::init_producer,
+    InitProducerId 0..=4 => transactions::init_producer,
+    AddPartitionsToTxn 0..=3 => transactions::add_partitions,
+    AddOffsetsToTxn 0..=3 => transactions::add_offsets,
+    TxnOffsetCommit 0..=3 => transactions::commit_offsets,
+    EndTxn 0..=3 => transactions::end,
+    ListTransactions 0..=0 => transactions::list,
+    DescribeTransactions 0..=0 => transactions::describe,
+    DescribeProducers 0..=0 => transactions::describe_producers,
     DescribeConfigs 1..=4 => configs::describe,
     AlterConfigs 0..=2 => configs::replace,
     SaslAuthenticate 0..=2 => sasl::authenticate,

@@ -209,11 +209,20 @@ impl Connection {
         }
         // Other requests change data, so they continue even if the client has left.
         let is_poll = matches!(api.key, Fetch | JoinGroup | SyncGroup);
+        // These must not continue, because the client may have repeated them and sent later ones.
+        let needs_client = is_poll
+            || matches!(
+                api.key,
+                ApiKey::InitProducerId
+                    | ApiKey::TxnOffsetCommit
+                    | ApiKey::EndTxn
+                    | ApiKey::OffsetCommit
+            );
         let shutdown = self.shutdown.clone();
         let response = tokio::select! {
             biased;
             response = (api.serve)(&context, body, correlation) => response,
-            Err(error) = self.fill(READ_BYTES), if is_poll => return Err(error),
+            Err(error) = self.fill(READ_BYTES), if needs_client => return Err(error),
             () = shutdown.cancelled(), if is_poll => return Err(io::ErrorKind::Interrupted.into()),
         };
         let response = response.map_err(|it| io::Error::other(format!("{}: {it}", api.name)))?;

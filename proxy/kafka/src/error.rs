@@ -29,11 +29,6 @@ impl Refusal {
         Self::new(ResponseError::UnknownTopicOrPartition, message)
     }
 
-    pub(crate) fn no_transactions() -> Self {
-        let message = "FerroMQ does not support Kafka transactions; remove `transactional.id`";
-        Self::new(ResponseError::UnsupportedVersion, message)
-    }
-
     /// Uses the codes that clients expect for a partition. Java's consumer fails on the others.
     pub(crate) fn for_partition(self) -> Self {
         let code = match self.code {

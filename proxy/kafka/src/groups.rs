@@ -1,10 +1,10 @@
 //! Consumer groups. One broker coordinates their members, and the broker of each queue stores its committed offset.
 
-mod client;
+pub(crate) mod client;
 mod listings;
-mod members;
-mod offsets;
-mod queues;
+pub(crate) mod members;
+pub(crate) mod offsets;
+pub(crate) mod queues;
 
 pub(crate) use listings::{delete, describe, list};
 pub(crate) use members::{heartbeat, join, leave, sync};

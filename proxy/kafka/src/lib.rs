@@ -4,6 +4,7 @@
 
 mod administration;
 mod apis;
+mod batches;
 mod configs;
 mod connection;
 mod context;
@@ -26,7 +27,23 @@ mod session;
 mod settings;
 mod topic_changes;
 mod topics;
+mod transactions;
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use remoting::process::Shutdown;
 
 pub use connection::{Peer, recognize, serve};
 pub use metrics::METRICS;
 pub use server::{Config, Host, Server};
+
+impl Server {
+    /// Exchanges the advertised addresses with the other proxies, and completes abandoned transactions, until `shutdown`.
+    pub fn run(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let sweep = shutdown.run_until_cancelled(Box::pin(transactions::sweep(self.clone())));
+            tokio::join!(sweep, self.nodes.exchange(&self.backend, &self.store, shutdown.clone()));
+        })
+    }
+}

@@ -1,5 +1,8 @@
 //! ListOffsets: the first offset of a partition, its end, or the offset for a time.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ListOffsetsResponse;
 use kafka_protocol::messages::list_offsets_response::{
@@ -15,6 +18,7 @@ use crate::reads::{self, Slice};
 use crate::records;
 use crate::server::Server;
 use crate::topics::Topic;
+use crate::transactions::unsettled;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -23,23 +27,29 @@ const CLOCK_LEAD_MS: i64 = 10_000;
 const SCAN_BYTES_MAX: usize = 64 << 20;
 const SCAN_STEP_BYTES: u32 = 512 << 10;
 
-/// The partitions, each with a time.
-pub(crate) struct ListOffsets(ByTopic<(i32, i64)>);
+/// The partitions, each with a time, and whether the isolation level is `read_uncommitted`.
+pub(crate) struct ListOffsets(ByTopic<(i32, i64)>, bool);
 
 impl Decode for ListOffsets {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        // The skipped fields are the replica, the isolation level and the leader epoch.
-        reader.skip(if version >= 2 { 5 } else { 4 })?;
+        // The skipped fields are the replica and the leader epoch.
+        reader.skip(4)?;
+        let is_uncommitted = version < 2 || reader.i8()? == 0;
         let topics = by_topic(reader, |it| {
             let (partition, ()) = (it.i32()?, it.skip(if version >= 4 { 4 } else { 0 })?);
             Ok((partition, it.i64()?))
         });
-        topics.map(Self)
+        Ok(Self(topics?, is_uncommitted))
     }
 }
 
 pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsetsResponse {
-    let (server, parts) = (&context.server, with_topics(context, &request.0, DESCRIBE).await);
+    let (server, mut parts) = (&context.server, with_topics(context, &request.0, DESCRIBE).await);
+    if request.1 {
+        let is_same = |a: &Part<'_>, b: &Part<'_>| matches!((&a.0, &b.0), (Ok(a), Ok(b)) if Arc::ptr_eq(a, b));
+        let topics = Vec::from_iter(parts.chunk_by_mut(is_same));
+        concurrently(topics, |parts| Box::pin(await_commits(context, parts))).await;
+    }
     let answers = concurrently(parts, |(topic, &(partition, time_ms))| async move {
         let found = match topic {
             Ok(topic) => {
@@ -59,6 +69,28 @@ pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsets
         topic.with_partitions(answers.by_ref().take(parts.len()).collect())
     });
     ListOffsetsResponse::default().with_topics(topics.collect())
+}
+
+type Part<'r> = (Result<Arc<Topic>, Refusal>, &'r (i32, i64));
+
+/// In Kafka, the uncommitted end includes open transactions. For the parts of one compacted topic, this waits instead.
+async fn await_commits(context: &Context, parts: &mut [Part<'_>]) {
+    let ends = BTreeSet::from_iter(parts.iter().filter(|it| it.1.1 == LATEST).map(|it| it.1.0));
+    let topic = parts[0].0.clone().ok().filter(|it| it.config.is_compacted() && !ends.is_empty());
+    let Some(topic) = topic else { return };
+    let late = unsettled(&context.server, &topic, ends).await;
+    let code = if context.version >= 5 {
+        ResponseError::OffsetNotAvailable
+    } else {
+        ResponseError::LeaderNotAvailable
+    };
+    for (topic, (partition, _)) in parts {
+        match &late {
+            Ok(late) if !late.contains(partition) => {}
+            Ok(_) => *topic = Err(Refusal::new(code, "a transaction has not completed")),
+            Err(it) => *topic = Err(Refusal::unavailable(&it.message)),
+        }
+    }
 }
 
 /// Returns an offset and the time of its record. Either is -1 if there is none.

@@ -252,11 +252,7 @@ pub(crate) async fn find_coordinator(
     let any = [Action::Sub, Action::Get, Action::Delete];
     let permitted = match is_group {
         true => context.authorize(Kind::Group, &stored_group(&key), &any).await,
-        // With this code, both Java and librdkafka fail at once and show the message.
-        false => Err(Refusal {
-            code: ResponseError::ClusterAuthorizationFailed,
-            ..Refusal::no_transactions()
-        }),
+        false => Ok(()),
     };
     let node = match permitted {
         Ok(()) => context.coordinator(&key),

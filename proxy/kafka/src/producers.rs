@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use backend::append::{AppendError, Appended, Condition, CopyEntry, GroupEntry};
 use backend::{Backend, Failed};
+use kafka_protocol::ResponseError::InvalidTxnState;
 use parking_lot::Mutex;
 use protocol::attributes::COMPACTION_RETENTION_MS;
 use protocol::header::query::ViewMessage;
 use protocol::header::send::ReadKey;
 use protocol::header::topic::CreateTopic;
-use protocol::kafka::producers_topic;
+use protocol::kafka::{GUARD_PROPERTY, Guard, PENDING_FLAG, producers_topic};
 use protocol::properties::{self, name};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
@@ -21,10 +22,11 @@ use remoting::clock;
 use worker::topics::{create_on, unavailable};
 use worker::{ConfigStore, PutError, Queue};
 
+use crate::error::Refusal;
 use crate::topics::Topic;
 use crate::topics::table::PRODUCER_EXPIRY_MS;
 use state::State;
-pub(crate) use state::{Sequence, Verdict};
+pub(crate) use state::{Sequence, Staging, Verdict};
 
 /// An id has the minute of its creation above these bits, and a counter in them.
 const COUNTER_BITS: u32 = 36;
@@ -35,7 +37,7 @@ const SKEW_MS: i64 = 600_000;
 /// Appends to one queue of a compacted topic are serialized.
 const STATE_QUEUES: i32 = 8;
 const CACHED_MAX: usize = 100_000;
-const ATTEMPTS_MAX: usize = 5;
+pub(crate) const ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug)]
 pub(crate) struct Producers {
@@ -44,14 +46,21 @@ pub(crate) struct Producers {
     /// The counters that this proxy has reserved.
     block: tokio::sync::Mutex<Range<i64>>,
     /// The last confirmed write of each key on each broker group.
-    cache: Mutex<HashMap<(String, String), Row>>,
+    cache: Mutex<HashMap<Slot, Row>>,
 }
 
 #[derive(Debug, Default)]
-struct Row {
+pub(crate) struct Row {
     /// The offset that the next write of the key expects.
-    offset: Option<i64>,
-    state: State,
+    pub(crate) offset: Option<i64>,
+    pub(crate) state: State,
+}
+
+/// A broker group, and the key of a producer's state in one partition.
+pub(crate) type Slot = (String, String);
+
+pub(crate) fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> Slot {
+    (group.to_owned(), format!("{producer}/{topic}/{partition}"))
 }
 
 impl Producers {
@@ -88,10 +97,10 @@ impl Producers {
         batch: Sequence,
         copies: &[CopyEntry<'_>],
     ) -> Result<Verdict, AppendError> {
-        let key = format!("{}/{}/{partition}", batch.producer, topic.name);
-        let (slot, id) = ((queue.broker.clone(), key), topic.id as u64);
+        let (slot, id) =
+            (slot(batch.producer, &topic.name, partition, &queue.broker), topic.id as u64);
         // Only an append proves that the cache is current, so all other verdicts need the stored state.
-        let mut cached = self.cache.lock().remove(&slot);
+        let mut cached = self.take(&slot).filter(|it| !it.state.is_pending());
         cached.take_if(|it| it.state.judge(id, batch, true) != Verdict::Append);
         for _ in 0..ATTEMPTS_MAX {
             let (mut row, is_complete) = match cached.take() {
@@ -99,27 +108,40 @@ impl Producers {
                 None => Box::pin(self.load(topic, queue, batch.producer, &slot.1)).await?,
             };
             match row.state.judge(id, batch, is_complete) {
+                _ if row.state.is_pending() => {
+                    let message =
+                        "the producer has an open transaction, and the batch is not part of it";
+                    return Ok(Verdict::Refused(Refusal::new(InvalidTxnState, message)));
+                }
                 Verdict::Append => row.state.push(id, batch),
                 verdict => return Ok(verdict),
             }
-            let appended = match self.write(&queue.broker, &slot.1, &row, copies).await {
+            let appended = match self.write(&queue.broker, &slot.1, None, &row, copies).await {
                 Err(AppendError::Conflict(_)) => continue,
                 appended => appended?,
             };
             let offset = appended.messages[1].queue_offset;
-            row.state.batches.last_mut().expect("a batch was pushed").2 = offset;
-            let mut cache = self.cache.lock();
-            if cache.len() >= CACHED_MAX {
-                cache.clear();
-            }
-            cache.insert(slot, Row { offset: appended.key_offset, ..row });
+            row.state.set_last_offset(offset);
+            self.keep(slot, Row { offset: appended.key_offset, ..row });
             return Ok(Verdict::Stored(offset));
         }
         Err(AppendError::Conflict("other connections use the same producer id".to_owned()))
     }
 
+    pub(crate) fn take(&self, slot: &Slot) -> Option<Row> {
+        self.cache.lock().remove(slot)
+    }
+
+    pub(crate) fn keep(&self, slot: Slot, row: Row) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= CACHED_MAX {
+            cache.clear();
+        }
+        cache.insert(slot, row);
+    }
+
     /// Reads the newest state, also from the groups that had the partition before. Returns whether it is complete.
-    async fn load(
+    pub(crate) async fn load(
         &self,
         topic: &Topic,
         queue: &Queue,
@@ -144,17 +166,17 @@ impl Producers {
             if other.offset.is_some() && other.state.moved.is_none() {
                 // The mark invalidates all cached copies, in case the partition returns to that group.
                 other.state.moved = Some(queue.broker.clone());
-                self.write(&group, key, &other, &[]).await.map_err(failed)?;
+                self.write(&group, key, None, &other, &[]).await.map_err(failed)?;
             }
             if other.state.serial > row.state.serial {
-                row.state = other.state;
+                row.state.take_over(other.state);
             }
         }
         let has_expired = row.state.serial == 0 && clock::now_ms() - born_ms > PRODUCER_EXPIRY_MS;
         Ok((row, !has_lost && !has_expired))
     }
 
-    async fn read(&self, broker: &str, key: &str, queue: &Queue) -> Result<Row, Failed> {
+    pub(crate) async fn read(&self, broker: &str, key: &str, queue: &Queue) -> Result<Row, Failed> {
         let topic = producers_topic(broker);
         let request = ReadKey { broker_name: Some(broker.into()), topic, key: key.into() };
         let reply = match self.backend.ask(broker, &request, Vec::new()).await {
@@ -182,16 +204,22 @@ impl Producers {
         Ok(Row { offset: Some(record.queue_offset), state })
     }
 
-    async fn write(
+    pub(crate) async fn write(
         &self,
         broker: &str,
         key: &str,
+        guard: Option<&Guard>,
         row: &Row,
         copies: &[CopyEntry<'_>],
     ) -> Result<Appended, AppendError> {
         let (topic, value) = (producers_topic(broker), row.state.encode());
-        let keys = properties::encode([(name::KEYS, key)]);
-        let all = [&[GroupEntry::plain(&topic, -1, &value, &keys).into()], copies].concat();
+        let mut keys = properties::encode([(name::KEYS, key)]);
+        if let Some(guard) = guard {
+            properties::append(&mut keys, GUARD_PROPERTY, &coordinator::encode(guard));
+        }
+        let flag = if row.state.is_pending() { PENDING_FLAG } else { 0 };
+        let state = GroupEntry { flag, ..GroupEntry::plain(&topic, -1, &value, &keys) };
+        let all = [&[state.into()], copies].concat();
         let condition = Condition { topic: &topic, key, expected: row.offset };
         confirmed(self.backend.append_copies(broker, Some(condition), &all).await?)
     }

@@ -10,7 +10,6 @@ use backend::{Backend, Failed};
 use futures_util::future::BoxFuture;
 use protocol::kafka::{CONFIG_TOPIC, GROUP, MARKER_TOPIC, PROBE_PREFIX};
 use remoting::audit::PendingChanges;
-use remoting::process::Shutdown;
 use telemetry::Page;
 use tokio::sync::Semaphore;
 use worker::{ConfigNames, ConfigStore};
@@ -30,6 +29,8 @@ const STORE: ConfigNames = ConfigNames {
 };
 /// The number of large batches that may be in memory after their decompression.
 const LARGE_BATCHES_MAX: usize = 32;
+/// The number of appends of committing transactions that may be in memory.
+const COMMIT_STEPS_MAX: usize = 32;
 
 #[derive(Debug)]
 pub struct Config {
@@ -65,6 +66,7 @@ pub struct Server {
     pub(crate) producers: Producers,
     pub(crate) scram_keys: KeyCache,
     pub(crate) large_batches: Semaphore,
+    pub(crate) commit_steps: Semaphore,
     pub(crate) metrics: Metrics,
 }
 
@@ -83,6 +85,7 @@ impl Server {
             producers: Producers::new(backend.clone(), store.clone()),
             scram_keys: KeyCache::new(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
+            commit_steps: Semaphore::new(COMMIT_STEPS_MAX),
             metrics: Metrics::default(),
             config,
             host,
@@ -91,11 +94,6 @@ impl Server {
             store,
             outages,
         })
-    }
-
-    /// Exchanges the advertised addresses with the other proxies until `shutdown`.
-    pub fn run(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
-        Box::pin(async move { self.nodes.exchange(&self.backend, &self.store, shutdown).await })
     }
 
     pub fn write_metrics(&self, page: &mut Page) {

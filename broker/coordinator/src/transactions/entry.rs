@@ -57,8 +57,9 @@ impl Entry {
             Request::Write { producer, topic, partition, topic_id } => {
                 let is_open = self.state_for(*producer)? == State::Ongoing;
                 let topic = self.stored.topics.get_mut(topic).filter(|_| is_open);
-                let added = topic.and_then(|it| it.partitions.get_mut(partition));
-                *added.ok_or(Error::InvalidState)? = Some(*topic_id);
+                let topic = topic.ok_or(Error::InvalidState)?;
+                let added = topic.partitions.get_mut(partition).ok_or(Error::InvalidState)?;
+                topic.was_recreated |= added.replace(*topic_id).is_some_and(|it| it != *topic_id);
                 return Ok(Reply::Number(self.stored.number));
             }
             Request::Offsets { producer, group, offsets, .. } => {

@@ -33,11 +33,14 @@ pub struct Transaction {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Partitions {
     /// The topic's stored name.
     pub stored: String,
     /// A partition that is known to have batches has the id of its topic at that time.
     pub partitions: BTreeMap<i32, Option<u64>>,
+    /// Batches were also staged for a deleted topic with this name.
+    pub was_recreated: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -66,6 +66,7 @@ impl Spread {
                     // The state of Kafka producers belongs to the queues of its own group.
                     if !flows::is_of_flows(&topic)
                         && !topic.starts_with(protocol::kafka::PRODUCERS_PREFIX)
+                        && !topic.starts_with(protocol::kafka::STAGED_PREFIX)
                     {
                         it.compacted.insert(topic, config);
                     }

@@ -1,11 +1,11 @@
-//! Finds the broker that coordinates groups, and sends requests to it.
+//! Finds the broker that coordinates groups and transactions, and sends requests to it.
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use auth::{Action, Kind};
 use backend::Failed;
-use coordinator::{Call, Error, POLL_MS, Reply, Request};
+use coordinator::{Call, Error, POLL_MS, Reply, Request, transactions};
 use kafka_protocol::ResponseError;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_millis(POLL_MS + 5000);
 const LOAD_RETRIES: (usize, Duration) = (20, Duration::from_millis(50));
 
 /// Checks the name of a group and the permission for one of `actions`. Returns the stored name.
-pub(super) async fn permit(
+pub(crate) async fn permit(
     context: &Context,
     group: &str,
     actions: &'static [Action],
@@ -49,7 +49,7 @@ pub(super) async fn permit(
 }
 
 /// Sends a request for a group until the reply is final.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     context: &Context,
     group: &str,
     mut request: Request,
@@ -63,10 +63,22 @@ pub(super) async fn ask(
     }
 }
 
-pub(super) async fn call(context: &Context, call: &Call) -> Result<Result<Reply, Error>, Refusal> {
-    let backend = &context.server.backend;
-    match Box::pin(send(&context.server, call)).await {
-        Ok(reply) => serde_json::from_slice(&reply.body).map_err(unavailable),
+pub(crate) async fn call(context: &Context, call: &Call) -> Result<Result<Reply, Error>, Refusal> {
+    serde_json::from_slice(&exchange(&context.server, call).await?.body).map_err(unavailable)
+}
+
+pub(crate) async fn call_transactions(
+    server: &Server,
+    call: transactions::Call,
+) -> Result<Result<transactions::Reply, transactions::Error>, Refusal> {
+    serde_json::from_slice(&exchange(server, &Call::Transactions(call)).await?.body)
+        .map_err(unavailable)
+}
+
+async fn exchange(server: &Server, call: &Call) -> Result<Command<'static>, Refusal> {
+    let backend = &server.backend;
+    match Box::pin(send(server, call)).await {
+        Ok(reply) => Ok(reply),
         // The broker creates no groups automatically.
         Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
             Err(Refusal::new(ResponseError::GroupAuthorizationFailed, failed.to_string()))
@@ -119,12 +131,12 @@ async fn find(server: &Server) -> Result<String, Failed> {
 }
 
 /// The error after which a client repeats its request and remains a member.
-pub(super) fn unavailable(reason: impl Display) -> Refusal {
-    debug!(%reason, "a request of a Kafka group has failed");
+pub(crate) fn unavailable(reason: impl Display) -> Refusal {
+    debug!(%reason, "a request to the Kafka coordinator has failed");
     Refusal::new(ResponseError::CoordinatorNotAvailable, reason.to_string())
 }
 
-pub(super) fn refusal(error: Error) -> Refusal {
+pub(crate) fn refusal(error: Error) -> Refusal {
     let code = match error {
         Error::UnknownGroup => ResponseError::GroupIdNotFound,
         Error::UnknownMember => ResponseError::UnknownMemberId,

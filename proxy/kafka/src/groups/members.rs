@@ -65,7 +65,7 @@ impl Decode for LeaveGroup {
     }
 }
 
-pub(super) fn sender(reader: &mut Reader, has_instance: bool) -> kafka_wire::Result<Sender> {
+pub(crate) fn sender(reader: &mut Reader, has_instance: bool) -> kafka_wire::Result<Sender> {
     let generation = reader.i32()?;
     Ok(Sender { generation, ..identity(reader, has_instance)? })
 }

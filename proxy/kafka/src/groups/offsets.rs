@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use auth::Action;
+use coordinator::transactions::{self, Offset};
 use coordinator::{Note, Reply, Request, Sender, consumer};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{
@@ -19,7 +20,7 @@ use kafka_wire::Reader;
 use protocol::body::OffsetAction;
 use protocol::kafka::stored_group;
 
-use super::client::{ask, permit};
+use super::client::{ask, call_transactions, permit};
 use super::listings::{READ, description};
 use super::members::sender;
 use super::queues::{self, RETRY, Slot, Topics, slots};
@@ -30,8 +31,8 @@ use crate::error::{Refusal, text};
 const METADATA_BYTES_MAX: usize = 4096;
 
 pub(crate) struct OffsetCommit(String, Sender, Topics);
-/// Without topics, it asks for all offsets of the group.
-pub(crate) struct OffsetFetch(String, Option<Topics>);
+/// Without topics, it asks for all offsets of the group. The flag is `RequireStable`.
+pub(crate) struct OffsetFetch(String, Option<Topics>, bool);
 pub(crate) struct OffsetDelete(String, Topics);
 
 impl Decode for OffsetCommit {
@@ -40,24 +41,17 @@ impl Decode for OffsetCommit {
         if version <= 4 {
             let _retention_ms = reader.i64()?;
         }
-        let slot = |reader: &mut Reader| {
-            let (partition, offset) = (reader.i32()?, reader.i64()?);
-            if version >= 6 {
-                let _leader_epoch = reader.i32()?;
-            }
-            Ok(Slot {
-                offset,
-                metadata: reader.nullable_string()?.unwrap_or_default(),
-                ..Slot::new(partition)
-            })
-        };
-        Ok(Self(group, sender, reader.structs(|it| Ok((it.string()?, it.structs(slot)?)))?))
+        Ok(Self(group, sender, with_offsets(reader, version >= 6)?))
     }
 }
 
 impl Decode for OffsetFetch {
-    fn decode(reader: &mut Reader, _version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self(reader.string()?, reader.nullable_structs(partitions)?))
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self(
+            reader.string()?,
+            reader.nullable_structs(partitions)?,
+            version >= 7 && reader.bool()?,
+        ))
     }
 }
 
@@ -67,7 +61,19 @@ impl Decode for OffsetDelete {
     }
 }
 
-fn partitions(reader: &mut Reader) -> kafka_wire::Result<(String, Vec<Slot>)> {
+pub(crate) fn with_offsets(
+    reader: &mut Reader,
+    has_leader_epoch: bool,
+) -> kafka_wire::Result<Topics> {
+    let slot = |reader: &mut Reader| {
+        let (partition, offset) = (reader.i32()?, reader.i64()?);
+        reader.skip(if has_leader_epoch { 4 } else { 0 })?;
+        Ok(Slot { offset, metadata: reader.string()?, ..Slot::new(partition) })
+    };
+    reader.structs(|it| Ok((it.string()?, it.structs(slot)?)))
+}
+
+pub(crate) fn partitions(reader: &mut Reader) -> kafka_wire::Result<(String, Vec<Slot>)> {
     Ok((reader.string()?, reader.array(|it| it.i32().map(Slot::new))?))
 }
 
@@ -97,9 +103,16 @@ async fn commit(
     topics: &mut Topics,
 ) -> Result<(), Refusal> {
     let stored = permit(context, group, &[Action::Sub]).await?;
+    let notes = validate(context, topics).await.into_iter().map(|it| it.note).collect();
+    let confirm = async { ask(context, group, Request::Commit { sender, notes }).await.map(drop) };
+    queues::commit(&context.server, (&stored, false), topics, Box::pin(confirm)).await
+}
+
+/// Returns the offsets that can be committed. The slots of the others get their errors.
+pub(crate) async fn validate(context: &Context, topics: &mut Topics) -> Vec<Offset> {
     queues::locate(context, topics, &[Action::Sub]).await;
-    let mut notes = Vec::new();
-    for slot in slots(topics) {
+    let mut offsets = Vec::new();
+    for (name, slot) in named_slots(topics) {
         if slot.metadata.len() > METADATA_BYTES_MAX {
             let message = format!("the metadata has more than {METADATA_BYTES_MAX} bytes");
             slot.queue = Err(Refusal::new(ResponseError::OffsetMetadataTooLarge, message));
@@ -108,20 +121,23 @@ async fn commit(
                 Err(Refusal::new(ResponseError::OffsetOutOfRange, "the offset is negative"));
         } else if let Ok(Some(queue)) = &slot.queue {
             let (topic, text) = (queue.topic.clone(), std::mem::take(&mut slot.metadata));
-            notes.push(Note { topic, partition: slot.partition, offset: slot.offset, text });
+            let note = Note { topic, partition: slot.partition, offset: slot.offset, text };
+            offsets.push(Offset { name: name.clone(), topic_id: slot.topic_id, note });
         }
     }
-    ask(context, group, Request::Commit { sender, notes }).await?;
-    queues::apply(context, &stored, OffsetAction::Commit, topics).await;
-    Ok(())
+    offsets
+}
+
+fn named_slots(topics: &mut Topics) -> impl Iterator<Item = (&String, &mut Slot)> {
+    topics.iter_mut().flat_map(|(name, slots)| std::iter::repeat(&*name).zip(slots))
 }
 
 pub(crate) async fn fetch_offsets(
     context: &Context,
-    OffsetFetch(group, topics): OffsetFetch,
+    OffsetFetch(group, topics, wants_stable): OffsetFetch,
 ) -> OffsetFetchResponse {
     let (wants_all, mut topics) = (topics.is_none(), topics.unwrap_or_default());
-    let outcome = fetch(context, &group, wants_all, &mut topics).await;
+    let outcome = fetch(context, &group, (wants_all, wants_stable), &mut topics).await;
     if outcome.is_err() && context.version >= 2 {
         return OffsetFetchResponse::default().with_error_code(context.code(&outcome));
     }
@@ -133,7 +149,7 @@ pub(crate) async fn fetch_offsets(
             .with_error_code(context.code(&outcome.clone().and(it.queue)))
     };
     let topics = topics.into_iter().map(|(name, mut slots)| {
-        slots.retain(|it| !wants_all || it.offset >= 0);
+        slots.retain(|it| !wants_all || it.offset >= 0 || it.queue.is_err());
         OffsetFetchResponseTopic::default()
             .with_name(text(name).into())
             .with_partitions(slots.into_iter().map(partition).collect())
@@ -144,7 +160,7 @@ pub(crate) async fn fetch_offsets(
 async fn fetch(
     context: &Context,
     group: &str,
-    wants_all: bool,
+    (wants_all, wants_stable): (bool, bool),
     topics: &mut Topics,
 ) -> Result<(), Refusal> {
     let stored = permit(context, group, READ).await?;
@@ -152,7 +168,21 @@ async fn fetch(
         *topics = Box::pin(queues::consumed(context, &stored, READ)).await?;
     }
     queues::locate(context, topics, READ).await;
-    queues::apply(context, &stored, OffsetAction::Read, topics).await;
+    // This comes before the read, because a transaction may complete between the two.
+    let call = transactions::Call::Unstable(group.to_owned());
+    if wants_stable
+        && let Ok(transactions::Reply::Unstable(all)) =
+            call_transactions(&context.server, call).await?
+    {
+        let all = BTreeSet::from_iter(all.iter().map(|it| (&it.0, it.1)));
+        for (name, slot) in named_slots(topics) {
+            if slot.queue.is_ok() && all.contains(&(name, slot.partition)) {
+                let message = "an open transaction has an offset for the partition";
+                slot.queue = Err(Refusal::new(ResponseError::UnstableOffsetCommit, message));
+            }
+        }
+    }
+    queues::apply(&context.server, (&stored, false), OffsetAction::Read, topics).await;
     // A note applies only while its offset is the committed one.
     let mut texts = HashMap::new();
     if let Reply::Notes(notes) = ask(context, group, Request::Notes).await? {
@@ -213,6 +243,7 @@ async fn delete(context: &Context, group: &str, topics: &mut Topics) -> Result<(
         slot.queue =
             Err(Refusal::new(ResponseError::GroupSubscribedToTopic, "members read the topic"));
     }
-    queues::apply(context, &stored_group(group), OffsetAction::Remove, topics).await;
+    queues::apply(&context.server, (&stored_group(group), false), OffsetAction::Remove, topics)
+        .await;
     Ok(())
 }

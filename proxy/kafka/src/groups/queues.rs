@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::sync::Arc;
 
 use auth::Action;
 use backend::Failed;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use kafka_protocol::ResponseError;
 use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult, TopicList};
 use protocol::frame::Command;
@@ -19,30 +20,58 @@ use worker::Queue;
 use super::client::unavailable;
 use crate::context::Context;
 use crate::error::Refusal;
+use crate::server::Server;
+use crate::topics::Topic;
 
 /// The error of a partition whose broker cannot answer. Clients repeat offset requests only after errors of a coordinator.
-pub(super) const RETRY: ResponseError = ResponseError::CoordinatorLoadInProgress;
+pub(crate) const RETRY: ResponseError = ResponseError::CoordinatorLoadInProgress;
 
 /// The partitions of a request, under the Kafka names of their topics.
-pub(super) type Topics = Vec<(String, Vec<Slot>)>;
+pub(crate) type Topics = Vec<(String, Vec<Slot>)>;
 
 /// A partition on its way from the request to the response.
-pub(super) struct Slot {
-    pub(super) partition: i32,
+pub(crate) struct Slot {
+    pub(crate) partition: i32,
     /// -1 stands for no offset.
-    pub(super) offset: i64,
-    pub(super) metadata: String,
+    pub(crate) offset: i64,
+    pub(crate) metadata: String,
     /// The queue, or the error for this partition. A partition whose queue was removed has no offset.
-    pub(super) queue: Result<Option<Queue>, Refusal>,
+    pub(crate) queue: Result<Option<Queue>, Refusal>,
+    /// The low 64 bits of the topic's id.
+    pub(crate) topic_id: u64,
+    /// The result of the last request, which is the condition of a commit.
+    pub(crate) seen: Option<OffsetResult>,
 }
 
 impl Slot {
-    pub(super) fn new(partition: i32) -> Self {
-        Self { partition, offset: -1, metadata: String::new(), queue: Ok(None) }
+    pub(crate) fn new(partition: i32) -> Self {
+        Self {
+            partition,
+            offset: -1,
+            metadata: String::new(),
+            queue: Ok(None),
+            topic_id: 0,
+            seen: None,
+        }
+    }
+
+    pub(crate) fn locate(&mut self, topic: &Result<Arc<Topic>, Refusal>) {
+        self.topic_id = topic.as_ref().map_or(0, |it| it.id as u64);
+        let queue = topic.clone().and_then(|it| it.queue(self.partition).cloned());
+        self.queue = queue.map(Some).or_else(|refusal| match refusal.code {
+            ResponseError::PolicyViolation => Ok(None),
+            ResponseError::InvalidTopicException => {
+                Err(Refusal { code: ResponseError::UnknownTopicOrPartition, ..refusal })
+            }
+            ResponseError::UnknownTopicOrPartition | ResponseError::TopicAuthorizationFailed => {
+                Err(refusal)
+            }
+            _ => Err(retry(refusal.message)),
+        });
     }
 }
 
-pub(super) fn slots(topics: &mut Topics) -> impl Iterator<Item = &mut Slot> {
+pub(crate) fn slots(topics: &mut Topics) -> impl Iterator<Item = &mut Slot> {
     topics.iter_mut().flat_map(|it| &mut it.1)
 }
 
@@ -51,7 +80,7 @@ fn retry(reason: impl Display) -> Refusal {
 }
 
 /// Finds the queue of each partition, and checks the permission for its topic.
-pub(super) async fn locate(context: &Context, topics: &mut Topics, actions: &'static [Action]) {
+pub(crate) async fn locate(context: &Context, topics: &mut Topics, actions: &'static [Action]) {
     for (name, slots) in topics {
         let mut topic = context.topic(name, actions).await;
         // Another proxy may have added the partition, and may already have committed an offset for it.
@@ -62,22 +91,13 @@ pub(super) async fn locate(context: &Context, topics: &mut Topics, actions: &'st
             topic = context.current_topic(name, actions).await;
         }
         for slot in slots {
-            let queue = topic.clone().and_then(|it| it.queue(slot.partition).cloned());
-            slot.queue = queue.map(Some).or_else(|refusal| match refusal.code {
-                ResponseError::PolicyViolation => Ok(None),
-                ResponseError::InvalidTopicException => {
-                    Err(Refusal { code: ResponseError::UnknownTopicOrPartition, ..refusal })
-                }
-                ResponseError::UnknownTopicOrPartition
-                | ResponseError::TopicAuthorizationFailed => Err(refusal),
-                _ => Err(retry(refusal.message)),
-            });
+            slot.locate(&topic);
         }
     }
 }
 
 /// All partitions of the permitted topics in which a group has offsets.
-pub(super) async fn consumed(
+pub(crate) async fn consumed(
     context: &Context,
     group: &str,
     actions: &'static [Action],
@@ -104,20 +124,36 @@ pub(super) async fn consumed(
     Ok(topics)
 }
 
+/// Commits the offsets that have not changed since before `confirm`, which asks the coordinator. A proxy that stalls
+/// therefore cannot overwrite newer offsets.
+pub(crate) async fn commit(
+    server: &Server,
+    group: (&str, bool),
+    topics: &mut Topics,
+    confirm: BoxFuture<'_, Result<(), Refusal>>,
+) -> Result<(), Refusal> {
+    let offsets = Vec::from_iter(slots(topics).map(|it| it.offset));
+    apply(server, group, OffsetAction::Read, topics).await;
+    slots(topics).zip(offsets).for_each(|(slot, offset)| slot.offset = offset);
+    confirm.await?;
+    apply(server, group, OffsetAction::Commit, topics).await;
+    Ok(())
+}
+
 /// Applies an action to each partition that has a queue, and stores the outcome in its slot.
-pub(super) async fn apply(
-    context: &Context,
-    group: &str,
+pub(crate) async fn apply(
+    server: &Server,
+    (group, is_transactional): (&str, bool),
     action: OffsetAction,
     topics: &mut Topics,
 ) {
     let mut by_broker = BTreeMap::<String, Vec<(OffsetEntry, &mut Slot)>>::new();
     for slot in slots(topics) {
         if let Ok(Some(Queue { topic, broker, id })) = slot.queue.clone() {
-            by_broker
-                .entry(broker)
-                .or_default()
-                .push((OffsetEntry { topic, queue_id: id, offset: slot.offset }, slot));
+            by_broker.entry(broker).or_default().push((
+                OffsetEntry { topic, queue_id: id, offset: slot.offset, expected: slot.seen },
+                slot,
+            ));
         }
     }
     let mut calls = Vec::new();
@@ -125,9 +161,9 @@ pub(super) async fn apply(
         for entries in entries.chunks_mut(GroupOffsets::QUEUES_MAX) {
             let queues = entries.iter().map(|it| it.0.clone()).collect();
             calls.push(apply_at(
-                context,
+                server,
                 broker,
-                GroupOffsets { group: group.to_owned(), action, queues },
+                GroupOffsets { group: group.to_owned(), action, queues, is_transactional },
                 entries,
             ));
         }
@@ -135,20 +171,19 @@ pub(super) async fn apply(
     join_all(calls).await;
     for (name, slots) in topics {
         if slots.iter().any(|it| it.queue.as_ref().is_err_and(|it| it.code == RETRY)) {
-            context.server.topics.doubt(name);
+            server.topics.doubt(name);
         }
     }
 }
 
 async fn apply_at(
-    context: &Context,
+    server: &Server,
     broker: &str,
     request: GroupOffsets,
     entries: &mut [(OffsetEntry, &mut Slot)],
 ) {
     let command = Command::request(RequestCode::GroupOffsets.to_wire(), &Empty {});
-    let reply = context
-        .server
+    let reply = server
         .backend
         .command(broker, command.with_body(json::write(&request, Dialect::Standard)))
         .await;
@@ -157,12 +192,15 @@ async fn apply_at(
     });
     for (at, (_, slot)) in entries.iter_mut().enumerate() {
         slot.queue = Err(match results.as_ref().map(|it| it.get(at)) {
-            Ok(Some(OffsetResult { code: 0, offset })) => {
-                slot.offset = offset.unwrap_or(-1);
+            Ok(Some(it)) if it.code == 0 => {
+                (slot.offset, slot.seen) = (it.offset.unwrap_or(-1), Some(*it));
                 continue;
             }
             Ok(Some(it)) if it.code == ReplyCode::IllegalOperation.to_wire() => {
                 Refusal::new(ResponseError::GroupSubscribedToTopic, "the group pops the topic")
+            }
+            Ok(Some(it)) if it.code == ReplyCode::PreconditionFailed.to_wire() => {
+                retry("another commit has changed the offset")
             }
             Ok(_) => retry(format_args!("the queue is not on {broker}")),
             Err(failed) => retry(failed),

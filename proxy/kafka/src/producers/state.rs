@@ -2,22 +2,52 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::Refusal;
+
 /// A client has at most this many unanswered batches for a partition.
 const BATCHES_KEPT: usize = 5;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct State {
+pub(crate) struct State {
     /// The low 64 bits of the topic's id.
-    pub(super) topic: u64,
-    pub(super) epoch: i16,
+    pub(crate) topic: u64,
+    pub(crate) epoch: i16,
     /// Counts the appends, so that the newest of the states on several broker groups is known.
-    pub(super) serial: u64,
+    pub(crate) serial: u64,
     /// The first sequence number, the count and the first offset of each batch. The last offset is stored as -1.
-    pub(super) batches: Vec<(i32, i32, i64)>,
+    pub(crate) batches: Vec<(i32, i32, i64)>,
     /// The broker group that has taken over this state.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) moved: Option<String>,
+    pub(crate) moved: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) transaction: Option<Staging>,
+    /// This broker group may have staged pieces below this index.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) pieces: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+/// The batches of the producer's last transaction. They are stored as numbered pieces, usually one for each batch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Staging {
+    pub(crate) number: u64,
+    /// The broker groups that have the pieces, each with its first index.
+    pub(crate) sources: Vec<(String, u32)>,
+    pub(crate) count: u32,
+    /// The number of pieces that were copied or skipped.
+    pub(crate) copied: u32,
+    /// The size of the largest batch, before or after its conversion.
+    pub(crate) largest: usize,
+    /// The forecast for the offset of the next record.
+    pub(crate) next_offset: i64,
+    /// The transaction is decided, and accepts no further batch.
+    pub(crate) is_closed: bool,
+    pub(crate) is_lost: bool,
 }
 
 /// The numbers in the header of a batch.
@@ -29,18 +59,20 @@ pub(crate) struct Sequence {
     pub(crate) count: i32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Append,
     /// The batch is stored at this offset, which is -1 if it is no longer known.
     Stored(i64),
     OldEpoch,
     OutOfOrder,
+    /// The batch does not fit the state of its transaction.
+    Refused(Refusal),
 }
 
 impl State {
     /// `is_complete` says that no newer state can have expired or been lost.
-    pub(super) fn judge(&self, topic: u64, batch: Sequence, is_complete: bool) -> Verdict {
+    pub(crate) fn judge(&self, topic: u64, batch: Sequence, is_complete: bool) -> Verdict {
         let expected = match self.batches.last() {
             Some(_) if self.topic != topic => return Verdict::Append,
             Some(_) if batch.epoch < self.epoch => return Verdict::OldEpoch,
@@ -58,7 +90,7 @@ impl State {
         if batch.first == expected || !is_complete { Verdict::Append } else { Verdict::OutOfOrder }
     }
 
-    pub(super) fn push(&mut self, topic: u64, batch: Sequence) {
+    pub(crate) fn push(&mut self, topic: u64, batch: Sequence) {
         if (self.topic, self.epoch) != (topic, batch.epoch) {
             self.batches.clear();
         }
@@ -68,7 +100,31 @@ impl State {
         self.serial += 1;
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn set_last_offset(&mut self, offset: i64) {
+        self.batches.last_mut().expect("a batch was pushed").2 = offset;
+    }
+
+    /// Continues from the state on another broker group.
+    pub(crate) fn take_over(&mut self, other: Self) {
+        *self = Self { pieces: self.pieces, ..other };
+    }
+
+    /// The number of the last transaction, or 0.
+    pub(crate) fn number(&self) -> u64 {
+        self.transaction.as_ref().map_or(0, |it| it.number)
+    }
+
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|it| !it.is_closed)
+    }
+
+    /// Whether the last transaction still needs an append here.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.pieces > 0
+            || self.transaction.as_ref().is_some_and(|it| !it.is_closed || it.copied < it.count)
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a state has no map")
     }
 }

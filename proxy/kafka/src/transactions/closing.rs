@@ -1,0 +1,265 @@
+//! Ends a decided transaction in one partition. Each append also advances a cursor in the producer's state, so any proxy
+//! can continue, and none can repeat a batch.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backend::Failed;
+use backend::append::{AppendError, CopyEntry, GroupEntry};
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use kafka_wire::batch::Batch;
+use protocol::header::send::ReadKey;
+use protocol::kafka::{Guard, staged_topic};
+use protocol::properties::{self, name};
+use protocol::record::Record;
+use protocol::reply::ReplyCode;
+use remoting::blocking::spawn_blocking;
+use worker::Queue;
+
+use super::staging::{append, guard, piece_key};
+use crate::batches::{BATCH_BYTES_MAX, Converted, INLINE_BYTES_MAX, convert};
+use crate::context::concurrently;
+use crate::error::Refusal;
+use crate::producers::{self, Row, Slot, Staging};
+use crate::server::Server;
+use crate::topics::Topic;
+
+/// One append has as many batches as fit into these limits, and at least one.
+const STEP_BYTES_MAX: usize = 1 << 20;
+const STEP_BATCHES_MAX: usize = 64;
+const STEP_TOMBSTONES_MAX: u32 = 256;
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A partition of a decided transaction.
+pub(super) struct Closing<'a> {
+    pub(super) server: &'a Server,
+    pub(super) producer: i64,
+    pub(super) number: u64,
+    pub(super) commits: bool,
+    pub(super) stored_topic: &'a str,
+    pub(super) partition: i32,
+    /// The id of the topic for which batches were staged, if the coordinator knows of any.
+    pub(super) written: Option<u64>,
+    pub(super) was_recreated: bool,
+}
+
+/// A batch or a piece of one, with the address of its producer.
+type Piece = (Vec<u8>, SocketAddr);
+
+impl Closing<'_> {
+    /// Copies or discards the batches. Returns whether records of a commit are lost, other than with a deleted topic.
+    pub(super) async fn run(&self, topic: Option<Arc<Topic>>) -> Result<bool, Refusal> {
+        let is_replaced =
+            self.written.is_some_and(|id| topic.as_ref().is_none_or(|it| it.id as u64 != id));
+        let (is_lost, sources) = match topic.as_ref().map(|it| (it, it.queue(self.partition))) {
+            Some((topic, Ok(queue))) => {
+                let Staging { is_lost, mut sources, .. } =
+                    Box::pin(self.close(topic, queue)).await?;
+                sources.retain(|it| it.0 != queue.broker);
+                (is_lost, Some(sources).filter(|_| !is_replaced && !self.was_recreated))
+            }
+            Some((_, Err(it))) if it.code == ResponseError::LeaderNotAvailable => return Err(it),
+            Some((topic, Err(_))) => (topic.is_removed(self.partition) && !is_replaced, None),
+            None => (false, None),
+        };
+        if sources.as_ref().is_none_or(|it| !it.is_empty()) {
+            for group in self.server.topics.loader.groups().await?.into_keys() {
+                if sources.as_ref().is_none_or(|all| all.iter().any(|it| it.0 == group)) {
+                    Box::pin(self.discard(&group)).await.map_err(Refusal::unavailable)?;
+                }
+            }
+        }
+        Ok(is_lost && self.commits)
+    }
+
+    async fn close(&self, topic: &Arc<Topic>, queue: &Queue) -> Result<Staging, Refusal> {
+        let (server, slot, guard) =
+            (self.server, self.slot(&queue.broker), guard(topic, queue, None));
+        let is_own = |it: &Row| it.state.number() == self.number;
+        let (mut cached, mut batches_max) =
+            (server.producers.take(&slot).filter(is_own), STEP_BATCHES_MAX);
+        loop {
+            server.outages.check(&queue.broker)?;
+            let mut row = match cached.take() {
+                Some(row) => row,
+                None => Box::pin(self.load(topic, queue, &slot.1)).await?,
+            };
+            let Some(mut staging) = row.state.transaction.clone().filter(|_| is_own(&row)) else {
+                return Ok(Staging::default());
+            };
+            if !row.state.is_pending() {
+                server.producers.keep(slot, row);
+                return Ok(staging);
+            }
+            let (permit, mut batches) = (server.commit_steps.acquire().await, Vec::new());
+            if self.commits && row.state.topic == guard.id {
+                let read = self.read(&slot.1, &mut staging, batches_max).await?;
+                let is_small = read.len() * staging.largest <= INLINE_BYTES_MAX;
+                let (topic, partition) = (topic.clone(), self.partition);
+                let work = move || decode(read, &topic, partition);
+                batches = if is_small {
+                    work()?
+                } else {
+                    spawn_blocking(work).await.map_err(Refusal::unavailable)??
+                };
+            } else {
+                staging.copied = staging.count;
+            }
+            row.state.transaction = Some(Staging { is_closed: true, ..staging });
+            (row.state.serial, row.state.moved) = (row.state.serial + 1, None);
+            let copies =
+                Vec::from_iter(batches.iter().flat_map(|(it, host)| it.copies(*host, queue)));
+            match self.write(&slot, Some(&guard), &mut row, copies).await {
+                Ok(()) => cached = Some(row),
+                Err(AppendError::Conflict(_)) => {}
+                Err(AppendError::Failed(it)) if it.has_code(ReplyCode::SystemBusy) => {
+                    drop((permit, batches));
+                    tokio::time::sleep(BUSY_PAUSE).await;
+                }
+                // Small log files may not have room for several batches.
+                Err(_) if batches.len() > 1 => batches_max = 1,
+                Err(error) => return Err(Refusal::unavailable(error)),
+            }
+        }
+    }
+
+    /// Reads a state that has this transaction or a later one.
+    async fn load(&self, topic: &Topic, queue: &Queue, key: &str) -> Result<Row, Refusal> {
+        let loaded = self.server.producers.load(topic, queue, self.producer, key).await;
+        let (mut row, id) = (loaded.map_err(Refusal::unavailable)?.0, topic.id as u64);
+        let has_batches =
+            self.written == Some(id) || row.state.topic == id && row.state.is_in_transaction();
+        if row.state.number() < self.number && has_batches && self.commits {
+            // After quick moves, or with wrong clocks, the partition table does not lead to the state.
+            for group in self.server.topics.loader.groups().await?.into_keys() {
+                let other = self.row_on(&group).await?.state;
+                if (other.number(), other.serial) > (row.state.number(), row.state.serial) {
+                    row.state.take_over(other);
+                }
+            }
+        }
+        if row.state.number() < self.number {
+            row.state.transaction =
+                Some(Staging { number: self.number, is_lost: has_batches, ..Staging::default() });
+        }
+        Ok(row)
+    }
+
+    /// Reads the next batches, and advances the cursor. If one is missing, the cursor skips all the rest.
+    async fn read(
+        &self,
+        key: &str,
+        staging: &mut Staging,
+        max: usize,
+    ) -> Result<Vec<Piece>, Refusal> {
+        let step = (STEP_BYTES_MAX / staging.largest.max(1)).clamp(1, max) as u32;
+        let (mut batches, mut rest) = (Vec::new(), Vec::new());
+        while batches.is_empty() && staging.copied < staging.count {
+            let (end, shared) = (staging.count.min(staging.copied + step), &*staging);
+            let pieces =
+                concurrently(staging.copied..end, |index| self.piece(key, shared, index)).await;
+            for piece in pieces {
+                let Some((bytes, host)) = piece? else {
+                    (staging.is_lost, staging.copied) = (true, staging.count);
+                    return Ok(batches);
+                };
+                rest = if rest.is_empty() { bytes } else { [rest, bytes].concat() };
+                if Batch::whole_length(&rest).is_some() {
+                    batches.push((std::mem::take(&mut rest), host));
+                }
+            }
+            staging.copied = end;
+        }
+        Ok(batches)
+    }
+
+    async fn piece(
+        &self,
+        key: &str,
+        staging: &Staging,
+        index: u32,
+    ) -> Result<Option<Piece>, Refusal> {
+        let Some((group, _)) = staging.sources.iter().rfind(|it| it.1 <= index) else {
+            return Ok(None);
+        };
+        let request = ReadKey {
+            broker_name: Some(group.clone()),
+            topic: staged_topic(group),
+            key: piece_key(key, index),
+        };
+        let reply = match self.server.backend.ask(group, &request, Vec::new()).await {
+            Ok((_, reply)) => reply,
+            Err(it) if it.has_code(ReplyCode::TopicNotExist) => return Ok(None),
+            Err(failed) => {
+                self.server.outages.report(group, &failed);
+                let exists =
+                    Box::pin(self.server.topics.loader.groups()).await?.contains_key(group);
+                return if exists { Err(failed.into()) } else { Ok(None) };
+            }
+        };
+        let Ok((record, _)) = Record::decode(&reply.body) else { return Ok(None) };
+        let number = properties::get_str(record.properties, name::TAGS)
+            .and_then(|it| it.parse::<u64>().ok());
+        Ok((number == Some(self.number)).then(|| (record.body.to_vec(), record.born_host)))
+    }
+
+    /// Deletes the batches on a broker group that no longer has the partition.
+    async fn discard(&self, group: &str) -> Result<(), AppendError> {
+        let mut row = self.row_on(group).await?;
+        while row.state.is_pending() && row.state.number() <= self.number {
+            let it = row.state.transaction.get_or_insert_default();
+            (it.is_lost, it.copied, it.is_closed) =
+                (it.is_lost || it.copied < it.count, it.count, true);
+            self.write(&self.slot(group), None, &mut row, Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores records with the state. Once all batches are copied, it also deletes some of them.
+    async fn write(
+        &self,
+        slot: &Slot,
+        guard: Option<&Guard>,
+        row: &mut Row,
+        records: Vec<CopyEntry<'_>>,
+    ) -> Result<(), AppendError> {
+        let (topic, end) = (staged_topic(&slot.0), row.state.pieces);
+        let has_room = |it: &Staging| records.is_empty() || it.largest <= STEP_BYTES_MAX;
+        if row.state.transaction.as_ref().is_some_and(|it| it.copied == it.count && has_room(it)) {
+            row.state.pieces = end.saturating_sub(STEP_TOMBSTONES_MAX);
+        }
+        let keys = |index| properties::encode([(name::KEYS, &*piece_key(&slot.1, index))]);
+        let keys = Vec::from_iter((row.state.pieces..end).map(keys));
+        let mut all: Vec<CopyEntry<'_>> = records;
+        all.extend(keys.iter().map(|it| CopyEntry::from(GroupEntry::plain(&topic, -1, &[], it))));
+        row.offset = append(self.server, slot, guard, row, &all).await?;
+        Ok(())
+    }
+
+    async fn row_on(&self, group: &str) -> Result<Row, Failed> {
+        let elsewhere = Queue { topic: self.stored_topic.to_owned(), broker: String::new(), id: 0 };
+        Box::pin(self.server.producers.read(group, &self.slot(group).1, &elsewhere)).await
+    }
+
+    fn slot(&self, group: &str) -> Slot {
+        producers::slot(self.producer, self.stored_topic, self.partition, group)
+    }
+}
+
+fn decode(
+    batches: Vec<Piece>,
+    topic: &Topic,
+    partition: i32,
+) -> Result<Vec<(Converted, SocketAddr)>, Refusal> {
+    let mut all = Vec::new();
+    for (bytes, host) in batches {
+        let batch = Batch::split(&mut Bytes::from(bytes))?.ok_or(kafka_wire::Error::Malformed)?;
+        all.push((
+            convert(batch.records_within(BATCH_BYTES_MAX)?, topic, partition, usize::MAX)?,
+            host,
+        ));
+    }
+    Ok(all)
+}

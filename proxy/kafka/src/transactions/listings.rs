@@ -1,0 +1,233 @@
+//! ListTransactions, DescribeTransactions and DescribeProducers, and the wait of ListOffsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use auth::{Action, Kind};
+use coordinator::transactions::{Call, Error, Reply, State, Transaction};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_producers_response::{
+    PartitionResponse, ProducerState, TopicResponse,
+};
+use kafka_protocol::messages::describe_transactions_response::{
+    TopicData, TransactionState as Description,
+};
+use kafka_protocol::messages::list_transactions_response::TransactionState as Listing;
+use kafka_protocol::messages::{
+    DescribeProducersResponse, DescribeTransactionsResponse, ListTransactionsResponse,
+};
+use kafka_wire::Reader;
+use protocol::kafka::staged_topic;
+use remoting::clock;
+
+use super::client::{ask, refusal, unexpected};
+use crate::context::{Context, DESCRIBE, Decode};
+use crate::error::{Refusal, message, text};
+use crate::server::Server;
+use crate::topics::Topic;
+
+/// All states that Kafka knows.
+const STATES: &str =
+    "Empty Ongoing PrepareCommit PrepareAbort CompleteCommit CompleteAbort Dead PrepareEpochFence";
+const SETTLE_MAX: Duration = Duration::from_secs(20);
+const SETTLE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The wanted states and producer ids. An empty set selects all.
+pub(crate) struct Filters(BTreeSet<String>, BTreeSet<i64>);
+/// Repetitions are removed here and in [`Partitions`], so that they do not multiply the size of the response.
+pub(crate) struct Ids(BTreeSet<String>);
+pub(crate) struct Partitions(BTreeMap<String, BTreeSet<i32>>);
+
+fn set<T: Ord>(
+    reader: &mut Reader,
+    read: fn(&mut Reader) -> kafka_wire::Result<T>,
+) -> kafka_wire::Result<BTreeSet<T>> {
+    reader.array(read).map(BTreeSet::from_iter)
+}
+
+impl Decode for Filters {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        Ok(Self(set(reader, Reader::string)?, set(reader, Reader::i64)?))
+    }
+}
+
+impl Decode for Ids {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        set(reader, Reader::string).map(Self)
+    }
+}
+
+impl Decode for Partitions {
+    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        Ok(Self(
+            reader.structs(|it| Ok((it.string()?, set(it, Reader::i32)?)))?.into_iter().collect(),
+        ))
+    }
+}
+
+/// Reads all ids, or the open transactions of a topic, and keeps what `select` returns.
+async fn scan<T>(
+    server: &Server,
+    topic: Option<&str>,
+    select: impl Fn(Transaction) -> Option<T>,
+) -> Result<Vec<T>, Refusal> {
+    let (mut after, mut all) = (String::new(), Vec::new());
+    loop {
+        let call = Call::List { after, topic: topic.map(str::to_owned) };
+        let Reply::Listed(page) = ask(server, call).await? else { return Err(unexpected()) };
+        let Some(last) = page.last() else { return Ok(all) };
+        after = last.id.clone();
+        all.extend(page.into_iter().filter_map(&select));
+    }
+}
+
+/// The caller's name, unless it may also see the ids of other users.
+async fn restricted_user(context: &Context) -> Option<String> {
+    context.authorize(Kind::Cluster, &context.server.config.cluster, &[Action::Get]).await.err()?;
+    context.caller.as_ref().map(|it| it.1.name().to_owned())
+}
+
+fn is_visible(it: &Transaction, user: Option<&String>) -> bool {
+    it.owner.as_ref().zip(user).is_none_or(|(owner, user)| owner == user)
+}
+
+pub(crate) async fn list(
+    context: &Context,
+    Filters(states, producers): Filters,
+) -> ListTransactionsResponse {
+    let user = restricted_user(context).await;
+    let listed = scan(&context.server, None, |it| {
+        let state = format!("{:?}", it.state);
+        let is_wanted = (states.is_empty() || states.contains(&state))
+            && (producers.is_empty() || producers.contains(&it.producer.0));
+        (is_wanted && is_visible(&it, user.as_ref()) && context.coordinates(&it.id)).then(|| {
+            let listing = Listing::default().with_transactional_id(text(it.id).into());
+            listing.with_producer_id(it.producer.0.into()).with_transaction_state(text(state))
+        })
+    });
+    // Java repeats this request only after that code.
+    let listed =
+        listed.await.map_err(|it| Refusal { code: ResponseError::CoordinatorLoadInProgress, ..it });
+    let unknown = states.iter().filter(|it| !STATES.split(' ').any(|known| known == *it));
+    ListTransactionsResponse::default()
+        .with_error_code(context.code(&listed))
+        .with_unknown_state_filters(unknown.map(text).collect())
+        .with_transaction_states(listed.unwrap_or_default())
+}
+
+pub(crate) async fn describe(context: &Context, Ids(ids): Ids) -> DescribeTransactionsResponse {
+    let (user, mut response) =
+        (restricted_user(context).await, DescribeTransactionsResponse::default());
+    for id in ids {
+        let found = description(context, &id, user.as_ref()).await;
+        let code = context.code(&found);
+        response.transaction_states.push(
+            found.unwrap_or_default().with_error_code(code).with_transactional_id(text(id).into()),
+        );
+    }
+    response
+}
+
+async fn description(
+    context: &Context,
+    id: &str,
+    user: Option<&String>,
+) -> Result<Description, Refusal> {
+    let Reply::Listed(mut found) = ask(&context.server, Call::Describe(id.to_owned())).await?
+    else {
+        return Err(unexpected());
+    };
+    let unknown =
+        || Refusal::new(ResponseError::TransactionalIdNotFound, "no producer has used this id");
+    let (it, mut topics) = (found.pop().ok_or_else(unknown)?, Vec::new());
+    if !is_visible(&it, user) {
+        return Err(refusal(Error::NotOwner));
+    }
+    for (name, added) in it.topics {
+        if context.authorize(Kind::Topic, &added.stored, DESCRIBE).await.is_ok() {
+            let topic = TopicData::default().with_topic(text(name).into());
+            topics.push(topic.with_partitions(added.partitions.into_keys().collect()));
+        }
+    }
+    Ok(Description::default()
+        .with_transaction_state(text(format!("{:?}", it.state)))
+        .with_transaction_timeout_ms(it.timeout_ms)
+        .with_transaction_start_time_ms(if it.state == State::Empty { -1 } else { it.started_ms })
+        .with_producer_id(it.producer.0.into())
+        .with_producer_epoch(it.producer.1)
+        .with_topics(topics))
+}
+
+/// Lists the producers of open transactions.
+pub(crate) async fn describe_producers(
+    context: &Context,
+    Partitions(topics): Partitions,
+) -> DescribeProducersResponse {
+    let mut response = DescribeProducersResponse::default();
+    for (name, partitions) in topics {
+        let found = async {
+            let topic = context.topic(&name, DESCRIBE).await?;
+            let open = scan(&context.server, Some(&name), Some).await;
+            Ok::<_, Refusal>((topic, open.map_err(|it| Refusal::unavailable(it.message))?))
+        };
+        let found = found.await;
+        let producer = |it: &Transaction| {
+            let state = ProducerState::default().with_producer_id(it.producer.0.into());
+            state.with_producer_epoch(it.producer.1.into()).with_last_timestamp(it.updated_ms)
+        };
+        let partitions = partitions.into_iter().map(|index| {
+            let open = found.as_ref().map_err(Refusal::clone).and_then(|(topic, open)| {
+                topic
+                    .partitions
+                    .get(index as usize)
+                    .ok_or_else(|| Refusal::unknown_topic(&name))?;
+                let open =
+                    open.iter().filter(|it| it.topics[&name].partitions.contains_key(&index));
+                Ok(Vec::from_iter(open.map(producer)))
+            });
+            let open = open.map_err(Refusal::for_partition);
+            let result = PartitionResponse::default()
+                .with_partition_index(index)
+                .with_error_message(message(&open));
+            result
+                .with_error_code(context.code(&open))
+                .with_active_producers(open.unwrap_or_default())
+        });
+        let topic = TopicResponse::default().with_partitions(partitions.collect());
+        response.topics.push(topic.with_name(text(name).into()));
+    }
+    response
+}
+
+/// Waits for the transactions that are committing to partitions of a compacted topic, or that have offsets. A restore
+/// would otherwise miss changes whose input it then skips. Returns the partitions for which the time was too short.
+pub(crate) async fn unsettled(
+    server: &Server,
+    topic: &Topic,
+    partitions: BTreeSet<i32>,
+) -> Result<BTreeSet<i32>, Refusal> {
+    let (name, group) = (&topic.kafka_name, &topic.queue(0)?.broker);
+    server.outages.check(group)?;
+    // Clusters without transactions do not depend on the coordinator here.
+    if topic.former.is_empty()
+        && worker::topics::config(&server.backend, group, &staged_topic(group)).await?.is_none()
+    {
+        return Ok(BTreeSet::new());
+    }
+    let awaited = |it: Transaction| {
+        let has_offsets =
+            it.state == State::Ongoing && it.offsets.values().any(|it| !it.is_empty());
+        let own = Vec::from_iter(
+            it.topics[name].partitions.keys().copied().filter(|it| partitions.contains(it)),
+        );
+        ((has_offsets || it.state == State::PrepareCommit) && !own.is_empty())
+            .then_some((it.id, it.number, own))
+    };
+    let (started, mut first) = (clock::instant(), scan(server, Some(name), &awaited).await?);
+    while !first.is_empty() && started.elapsed() < SETTLE_MAX {
+        tokio::time::sleep(SETTLE_PAUSE).await;
+        let now = scan(server, Some(name), &awaited).await?;
+        first.retain(|(id, number, _)| now.iter().any(|it| it.1 == *number && it.0 == *id));
+    }
+    Ok(first.into_iter().flat_map(|it| it.2).collect())
+}

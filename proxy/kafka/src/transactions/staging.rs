@@ -1,0 +1,150 @@
+//! Stores the batch of an open transaction outside its partition.
+
+use backend::append::{AppendError, CopyEntry, GroupEntry};
+use coordinator::transactions::Request;
+use kafka_protocol::ResponseError;
+use protocol::header::topic::CreateTopic;
+use protocol::kafka::{Guard, staged_topic};
+use protocol::properties::{self, name};
+use protocol::reply::ReplyCode;
+use worker::Queue;
+use worker::topics::{create_on, unavailable};
+
+use super::client::{ask_number, change, without_fenced};
+use crate::batches::Converted;
+use crate::context::Context;
+use crate::producers::{ATTEMPTS_MAX, Row, Sequence, Slot, Staging, Verdict};
+use crate::server::Server;
+use crate::topics::Topic;
+
+/// A larger batch is stored in several pieces, because it can exceed the limit of a message.
+const PIECE_BYTES_MAX: usize = 1 << 20;
+const QUEUES: i32 = 8;
+
+pub(crate) struct StagedBatch<'a> {
+    pub(crate) transactional_id: &'a str,
+    pub(crate) sequence: Sequence,
+    pub(crate) bytes: &'a [u8],
+    pub(crate) converted: &'a Converted,
+}
+
+pub(super) fn piece_key(producer_key: &str, index: u32) -> String {
+    format!("{producer_key}/{index}")
+}
+
+pub(super) fn guard(topic: &Topic, queue: &Queue, bytes: Option<usize>) -> Guard {
+    Guard { topic: queue.topic.clone(), queue: queue.id, id: topic.id as u64, bytes }
+}
+
+/// Like `Producers::append`. The offset is a forecast, which is exact if the partition has no other writer.
+pub(crate) async fn stage(
+    context: &Context,
+    (topic, partition, queue): (&Topic, i32, &Queue),
+    batch: StagedBatch<'_>,
+) -> Result<Verdict, AppendError> {
+    let (server, sequence, id) = (&context.server, batch.sequence, topic.id as u64);
+    let slot = crate::producers::slot(sequence.producer, &topic.name, partition, &queue.broker);
+    let mut cached = server
+        .producers
+        .take(&slot)
+        .filter(|it| it.state.judge(id, sequence, true) == Verdict::Append);
+    for _ in 0..ATTEMPTS_MAX {
+        let (mut row, is_complete) = match cached.take() {
+            Some(row) => (row, true),
+            None => {
+                Box::pin(server.producers.load(topic, queue, sequence.producer, &slot.1)).await?
+            }
+        };
+        let state = &mut row.state;
+        match state.judge(id, sequence, is_complete) {
+            Verdict::Append => {}
+            // The coordinator decides, because its epochs go back when it is restored from a backup.
+            Verdict::OldEpoch if sequence.first == 0 => {}
+            verdict => return Ok(verdict),
+        }
+        if (state.topic, state.epoch) != (id, sequence.epoch) || !state.is_in_transaction() {
+            // If the transaction ends after this question, it changes the key, and the append fails.
+            let (producer, name) = ((sequence.producer, sequence.epoch), topic.kafka_name.clone());
+            let request = Request::Write { producer, topic: name, partition, topic_id: id };
+            let asking = ask_number(server, change(context, batch.transactional_id, None, request));
+            let (number, end) = tokio::join!(
+                Box::pin(asking),
+                Box::pin(worker::offsets::max(&server.backend, queue))
+            );
+            let number = match number {
+                Err(it) if it.code == ResponseError::CoordinatorNotAvailable => {
+                    return Err(unavailable(&it.message).into());
+                }
+                Err(it) => return Ok(Verdict::Refused(without_fenced(it))),
+                Ok(number) => number,
+            };
+            if state
+                .transaction
+                .as_ref()
+                .is_some_and(|it| (it.number, it.is_closed) > (number, false))
+            {
+                return Err(unavailable("the partition has already ended this transaction").into());
+            }
+            state.transaction = Some(Staging { number, next_offset: end?, ..Staging::default() });
+        }
+        let guard =
+            guard(topic, queue, batch.converted.messages.iter().map(|it| it.body.len()).max());
+        match write(context, &slot, &guard, row, &batch).await {
+            Err(AppendError::Conflict(_)) => {}
+            offset => return offset.map(Verdict::Stored),
+        }
+    }
+    Err(AppendError::Conflict("other connections use the same producer id".to_owned()))
+}
+
+async fn write(
+    context: &Context,
+    slot: &Slot,
+    guard: &Guard,
+    mut row: Row,
+    batch: &StagedBatch<'_>,
+) -> Result<i64, AppendError> {
+    let (pieces, topic) = (batch.bytes.chunks(PIECE_BYTES_MAX), staged_topic(&slot.0));
+    let staging = row.state.transaction.as_mut().expect("the caller has begun it");
+    let (first, offset, tag) = (staging.count, staging.next_offset, staging.number.to_string());
+    if staging.sources.last().is_none_or(|it| it.0 != slot.0) {
+        staging.sources.push((slot.0.clone(), first));
+    }
+    staging.count += pieces.len() as u32;
+    staging.next_offset += i64::from(batch.sequence.count);
+    staging.largest = staging.largest.max(batch.bytes.len()).max(batch.converted.bytes);
+    let keys = |index| {
+        properties::encode([(name::KEYS, &*piece_key(&slot.1, index)), (name::TAGS, &*tag)])
+    };
+    let keys = Vec::from_iter((first..staging.count).map(keys));
+    let copies = Vec::from_iter(pieces.zip(&keys).map(|(piece, keys)| CopyEntry {
+        born_host: Some(context.remote),
+        ..GroupEntry::plain(&topic, -1, piece, keys).into()
+    }));
+    row.state.pieces = row.state.pieces.max(staging.count);
+    row.state.push(guard.id, batch.sequence);
+    row.state.set_last_offset(offset);
+    row.offset = append(&context.server, slot, Some(guard), &row, &copies).await?;
+    context.server.producers.keep(slot.clone(), row);
+    Ok(offset)
+}
+
+/// Appends messages with the producer's state, and returns its offset. Creates the topic for staged batches if needed.
+pub(super) async fn append(
+    server: &Server,
+    (group, key): &Slot,
+    guard: Option<&Guard>,
+    row: &Row,
+    copies: &[CopyEntry<'_>],
+) -> Result<Option<i64>, AppendError> {
+    let write = || Box::pin(server.producers.write(group, key, guard, row, copies));
+    let mut outcome = write().await;
+    if matches!(&outcome, Err(AppendError::Failed(it)) if it.has_code(ReplyCode::TopicNotExist)) {
+        let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
+        let request =
+            CreateTopic { attributes, ..CreateTopic::plain(&staged_topic(group), QUEUES) };
+        Box::pin(create_on(&server.backend, group, &request)).await?;
+        outcome = write().await;
+    }
+    outcome.map(|it| it.key_offset)
+}
