@@ -114,11 +114,10 @@ impl<'a> Incremental<'a> {
             output.snapshots.remove(&name.into());
             return Ok(());
         }
+        // Changes must not wait for this step, and the keys of a copy must include those of all earlier events.
+        output.commit_events().await.map_err(Failure::new)?;
         let step = match known.flatten() {
-            Some(shape) => match output.snapshots.next(&shape.key).await.map_err(Failure::new)? {
-                None => return Ok(()),
-                step => step,
-            },
+            Some(shape) => output.snapshots.next(&shape.key).await.map_err(Failure::new)?,
             None => None,
         };
         let mut session = self.spare.take(self.capture).await?;

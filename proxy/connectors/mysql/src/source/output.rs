@@ -42,6 +42,8 @@ pub(super) struct Output<'a> {
     chunk: Chunk,
     bytes: usize,
     sent: u64,
+    /// The number of the last chunk that had events.
+    filled: u64,
     sent_at: Instant,
     was_at_end: bool,
 }
@@ -68,6 +70,7 @@ impl<'a> Output<'a> {
             chunk: Chunk::default(),
             bytes: 0,
             sent: 0,
+            filled: 0,
             sent_at: clock::instant(),
             was_at_end: false,
         }
@@ -204,7 +207,9 @@ impl<'a> Output<'a> {
             )));
         }
         let chunk = Chunk { position, is_at_end, ..std::mem::take(&mut self.chunk) };
+        let has_events = !chunk.events.is_empty();
         self.sent = self.outlet.send(chunk).await;
+        self.filled = if has_events { self.sent } else { self.filled };
         (self.bytes, self.sent_at, self.was_at_end) = (0, clock::instant(), is_at_end);
         Ok(())
     }
@@ -213,6 +218,13 @@ impl<'a> Output<'a> {
     pub(super) async fn commit(&mut self) -> Result<(), SourceError> {
         self.flush(false).await?;
         self.outlet.commits().reach(self.sent).await;
+        Ok(())
+    }
+
+    /// The same without waiting for a position alone, whose commit can take a second.
+    pub(super) async fn commit_events(&mut self) -> Result<(), SourceError> {
+        self.pause(false).await?;
+        self.outlet.commits().reach(self.filled).await;
         Ok(())
     }
 

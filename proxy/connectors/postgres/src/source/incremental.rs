@@ -260,6 +260,10 @@ impl<'a> Incremental<'a> {
                 (failure.count, failure.is_recent) = (failure.count + 1, true);
             }
         }
+        if self.awaited.is_none() {
+            // Work without a result has taken time too, such as the wait for a slow target.
+            self.awaited = Some((slot::mark(session).await?, Awaited::Definitions(Vec::new())));
+        }
         self.arrive(output).map(|()| true)
     }
 

@@ -121,8 +121,10 @@ impl Stream<'_> {
         let (mut tick_count, mut silent_ticks) = (0_u32, 0);
         // What the flow last heard, and whether it needs a chunk even if there are no events.
         let (mut sent_lsn, mut sent_at_end, mut is_due) = (self.output.position.lsn, false, true);
+        // A tick takes the turn in which changes are passed on, and these must not wait for more work.
+        let mut has_ticked = false;
         while !self.is_outdated {
-            if self.can_work() {
+            if !std::mem::take(&mut has_ticked) && self.can_work() {
                 let work = self.incremental.work(&mut self.session, &self.selected, self.output);
                 is_due |= Box::pin(work).await?;
             }
@@ -161,6 +163,7 @@ impl Stream<'_> {
                         is_due = true;
                     }
                     self.tick();
+                    has_ticked = true;
                 }
                 filled = client.fill(), if can_read && !can_work => filled?,
                 () = self.output.outlet.ready(), if has_news => {
