@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::alterations::{Alteration, Comparison, CopyShape, NewColumn, is_same};
 use crate::origin::hash;
-use crate::schema::read_schema;
+use crate::schema::{ALL_ROWS, read_schema};
 use crate::types::{Engine, SqlType};
 
 /// The table in which a target stores a `history` for each `id`.
@@ -25,6 +25,7 @@ pub struct Description {
     origin: [String; 2],
     changed_ms: i64,
     is_canal: bool,
+    precedes_all_rows: bool,
     shape: Shape,
 }
 
@@ -57,6 +58,7 @@ impl Description {
             origin: [event.source.clone(), event.subject.clone().unwrap_or_default()],
             changed_ms: times.into_iter().find_map(Value::as_i64).unwrap_or_default(),
             is_canal: message.get("isDdl").is_some(),
+            precedes_all_rows: event.attribute(ALL_ROWS.0) == Some(ALL_ROWS.1),
             shape,
         })
     }
@@ -86,6 +88,14 @@ impl Description {
         let mut next = self.history();
         let mut alterations =
             copy.map_or_else(|| comparison.creation(), |it| comparison.alterations(it));
+        if copy.is_none() && !stored.is_empty() && !self.precedes_all_rows {
+            return Err(SinkError::retryable(format!(
+                "the copy of {0} has been dropped, and a new table would lack its earlier rows; add the table to the \
+                 source's `exclude`, or run: {1}; and then `ferromq flow snapshot FLOW {0}`",
+                self.origin[1],
+                alterations.iter().map(statement).collect::<Vec<_>>().join("; ")
+            )));
+        }
         if let Some((last, copy)) = last.zip(copy) {
             let own = next.hashes[0];
             if self.changed_ms < last.changed_ms || last.hashes.last() == Some(&own) {
@@ -249,6 +259,7 @@ mod tests {
             origin: Default::default(),
             changed_ms,
             is_canal: false,
+            precedes_all_rows: false,
             shape: shape("postgresql", source),
         };
         let shape = &shape("mysql", copy);

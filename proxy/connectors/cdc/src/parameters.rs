@@ -171,7 +171,9 @@ impl TargetOptions {
             (Mode::Cdc, false) => {
                 "create it; `evolveSchema: true` creates the tables whose snapshots begin later"
             }
-            (Mode::Cdc, true) => "no schema event has described it, so create it yourself",
+            (Mode::Cdc, true) => {
+                "it was dropped, or no schema event has described it; create it, and then run `ferromq flow snapshot` for it"
+            }
             _ => "create it",
         }
     }

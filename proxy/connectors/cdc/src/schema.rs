@@ -3,6 +3,9 @@
 use connector::{ColumnKind, ColumnShape, Shape};
 use serde_json::{Value, json};
 
+/// The attribute of a definition that precedes all rows of its table, and its value.
+pub(crate) const ALL_ROWS: (&str, &str) = ("rows", "all");
+
 const KINDS: [(ColumnKind, &str); 10] = [
     (ColumnKind::Text, "text"),
     (ColumnKind::PaddedText, "paddedText"),
@@ -20,13 +23,15 @@ const KINDS: [(ColumnKind, &str); 10] = [
 pub enum SchemaChange {
     /// The first description of a table, or the one before a new snapshot.
     Create,
+    /// The definition is unchanged, and the table has had rows before.
+    Repeat,
     Alter,
 }
 
 impl SchemaChange {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Create => "CREATE",
+            Self::Create | Self::Repeat => "CREATE",
             Self::Alter => "ALTER",
         }
     }

@@ -8,7 +8,7 @@ use remoting::clock;
 
 use crate::parameters::{KEYS, TOMBSTONES};
 use crate::row::Row;
-use crate::schema::{self, SchemaChange};
+use crate::schema::{self, ALL_ROWS, SchemaChange};
 use crate::value::{Envelope, Op};
 
 /// A longer partition key is replaced by its hash.
@@ -213,6 +213,10 @@ impl Writer {
     pub fn schema(&self, header: Header<'_>, change: SchemaChange, shape: &Shape) -> Event {
         let (constant, Header { changed_ms, now_ms, log, .. }) = (&self.constant, &header);
         let changes = schema::write(&self.subject, change, shape);
+        let mut extensions = vec![(PARTITION_KEY.to_owned(), self.subject.clone())];
+        if change == SchemaChange::Create {
+            extensions.push((ALL_ROWS.0.to_owned(), ALL_ROWS.1.to_owned()));
+        }
         let data = match self.format.envelope {
             Envelope::Debezium => format!(
                 "{{\"ddl\":null{constant}{changed_ms},\"snapshot\":\"false\"{log}}},\"ts_ms\":{now_ms},\"tableChanges\":{changes}}}"
@@ -226,7 +230,7 @@ impl Writer {
             subject: Some(self.subject.clone()),
             time: Some(clock::rfc3339(header.changed_ms)),
             datacontenttype: Some("application/json".to_owned()),
-            extensions: vec![(PARTITION_KEY.to_owned(), self.subject.clone())],
+            extensions,
             data: Some(data.into()),
             ..Event::new(header.id, &self.table.source, [self.table.kind, ".schema"].concat())
         }

@@ -165,7 +165,8 @@ impl<'a> Incremental<'a> {
         {
             return Err(Failure::new(KEYLESS));
         }
-        if output.describe(name, &layout.shape, after.is_none()) == Some(SchemaChange::Alter) {
+        let first = after.is_none().then_some(SchemaChange::Create);
+        if output.describe(name, &layout.shape, first) == Some(SchemaChange::Alter) {
             // The snapshot may have begun again.
             return Ok(());
         }

@@ -84,17 +84,17 @@ impl<'a> Output<'a> {
         self.reading.snapshots.iter().any(|it| it.table == name.into())
     }
 
-    /// Notes the definition of a table, and writes its event if it has changed or with `is_repeated`.
+    /// Notes the definition of a table, and writes its event if it has changed or `unchanged` names one.
     pub(super) fn describe(
         &mut self,
         name: &TableName,
         shape: &Shape,
-        is_repeated: bool,
+        unchanged: Option<SchemaChange>,
     ) -> Option<SchemaChange> {
         self.tables.insert(name.clone(), self.tracks_shapes.then(|| shape.clone()));
         let change =
             self.tracks_shapes.then(|| self.snapshots.describe(&name.into(), shape)).flatten();
-        let published = change.or_else(|| is_repeated.then_some(SchemaChange::Create));
+        let published = change.or(unchanged);
         if let Some(published) = published.filter(|_| self.capture.reports_schemas) {
             let now_ms = clock::now_ms();
             self.described += 1;
@@ -115,7 +115,7 @@ impl<'a> Output<'a> {
         table: &Table,
     ) -> Option<SchemaChange> {
         let table = table.clone().without_excluded(name, &self.capture.patterns).ok()?;
-        self.describe(name, &table.shape(self.is_mariadb), false)
+        self.describe(name, &table.shape(self.is_mariadb), None)
     }
 
     /// Notes the columns of rows from the binlog, unless the last definition has them. The first snapshot is ahead of
@@ -128,7 +128,8 @@ impl<'a> Output<'a> {
                 && shape.columns.iter().all(|it| known.column(&it.name).map(base) == Some(base(it)))
         };
         let known = self.tables.get(name).cloned().flatten().filter(fits);
-        self.describe(name, known.as_ref().unwrap_or(shape), !self.published.contains(name));
+        let repeated = (!self.published.contains(name)).then_some(SchemaChange::Repeat);
+        self.describe(name, known.as_ref().unwrap_or(shape), repeated);
     }
 
     /// Notes that a table or a database no longer exists.

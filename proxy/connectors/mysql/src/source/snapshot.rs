@@ -129,7 +129,8 @@ impl Snapshot<'_> {
             if layout.shape.key.is_empty() && !rows.is_empty() {
                 return Err(SourceError::new(KEYLESS));
             }
-            output.describe(table, &layout.shape, progress.key.is_empty());
+            let first = progress.key.is_empty().then_some(cdc::SchemaChange::Create);
+            output.describe(table, &layout.shape, first);
             let mut bytes = 0;
             for (index, row) in rows.iter().enumerate() {
                 let id = format!("{prefix}/{}", layout.select.key_text(row));

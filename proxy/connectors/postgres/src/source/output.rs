@@ -117,7 +117,7 @@ impl Output {
     pub(super) fn introduce(&mut self, table: &Table, changed_ms: i64) {
         self.describe(table, changed_ms);
         if !self.announced.contains(&table.name) {
-            self.announce(table, SchemaChange::Create, changed_ms);
+            self.announce(table, SchemaChange::Repeat, changed_ms);
         }
     }
 

@@ -67,7 +67,13 @@ impl Scan {
 
     /// Writes the table's definition, and a truncation if `truncates` is set.
     pub(super) fn begin(&mut self, output: &mut Output, truncates: bool) {
-        output.announce(&self.table, SchemaChange::Create, self.started_ms);
+        // An interrupted first snapshot continues behind its last key.
+        let change = if output.position.after.is_empty() {
+            SchemaChange::Create
+        } else {
+            SchemaChange::Repeat
+        };
+        output.announce(&self.table, change, self.started_ms);
         if truncates {
             let (id, changed_ms) = (format!("{}0", self.prefix), self.started_ms);
             let header =
