@@ -5,7 +5,7 @@ use std::fmt;
 use events::event::Event;
 use serde::{Deserialize, Serialize};
 
-use crate::tables::{Asked, Shape, TableName, Tables};
+use crate::tables::{Asked, Cascade, KeyPage, Shape, TableName, Tables};
 
 /// The attribute of the events of a snapshot that runs beside the stream, and its value. Such an event can repeat a row.
 pub const INCREMENTAL: (&str, &str) = ("snapshot", "incremental");
@@ -79,7 +79,7 @@ pub struct SnapshotStatus {
     pub tables: Vec<(TableName, u64)>,
 }
 
-/// The tables of a flow's SQL targets in the mode `cdc`.
+/// The tables, indexes and caches of a flow's targets in the mode `cdc`.
 pub trait Copies: Send + Sync {
     /// Waits briefly until the targets have written most of the rows that they were given. An error means that they have not.
     fn await_room(&self) -> Asked<'_, ()>;
@@ -87,7 +87,15 @@ pub trait Copies: Send + Sync {
     /// The names of the targets that have a copy of this table and of no other table, and identify its rows by `key`.
     fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>>;
 
-    /// The next keys of a target's copy, as [`Tables::page`] returns them. The members have the names in `key`.
+    /// The reason why a copy of this table is not among [`Self::targets`], if there is such a copy.
+    fn unlisted<'a>(&'a self, table: &'a TableName, key: &'a [String])
+    -> Asked<'a, Option<String>>;
+
+    /// Whether every copy of this table has such a rule towards the copy of the parent.
+    fn have_cascade<'a>(&'a self, table: &'a TableName, cascade: &'a Cascade) -> Asked<'a, bool>;
+
+    /// The next keys of a target's copy, as [`Tables::page`] returns them. The members have the names in `key`. Only
+    /// a page without keys is the last one.
     fn keys<'a>(
         &'a self,
         target: &'a str,
@@ -95,7 +103,7 @@ pub trait Copies: Send + Sync {
         key: &'a [String],
         after: Option<&'a str>,
         count: usize,
-    ) -> Asked<'a, Vec<String>>;
+    ) -> Asked<'a, KeyPage>;
 }
 
 /// A table of a flow's source, for [`Sink::check_copies`](crate::Sink::check_copies).

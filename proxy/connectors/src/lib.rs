@@ -56,6 +56,8 @@ pub use source::{
 };
 pub use source_error::SourceError;
 pub use syntax::{check_header_name, check_header_value, check_url};
-pub use tables::{Asked, ColumnKind, ColumnShape, Selection, Shape, TableName, Tables};
+pub use tables::{
+    Asked, Cascade, ColumnKind, ColumnShape, KeyPage, Selection, Shape, TableName, Tables,
+};
 pub use target::CompiledTarget;
 pub use tls::Verification;

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 
 use crate::database::SourceTable;
 use crate::finding::Finding;
-use crate::tables::{Asked, TableName, Tables};
+use crate::tables::{Asked, ColumnShape, KeyPage, TableName, Tables};
 
 /// Writes events to the receiver of one target.
 ///
@@ -45,6 +45,22 @@ pub trait Sink: Send + Sync {
     /// which the tables can be read. Other types of targets return `None`.
     fn tables<'a>(&'a self, _probes: &'a [Event]) -> Asked<'a, Option<TargetTables>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Whether [`Self::keys`] can list a copy by these columns of its source. `place` is the name of the table or the
+    /// index, or the prefix of the keys. SQL targets have [`Self::tables`] instead.
+    fn lists_keys<'a>(&'a self, _place: &'a str, _key: &'a [ColumnShape]) -> Asked<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// The next keys of such a copy, as JSON objects in which numbers can be strings. A cursor is used only once.
+    fn keys<'a>(
+        &'a self,
+        _place: &'a str,
+        _key: &'a [ColumnShape],
+        _cursor: Option<&'a str>,
+    ) -> Asked<'a, KeyPage> {
+        Box::pin(async { Ok(KeyPage::default()) })
     }
 
     /// Whether the table to which this event goes has changes from streams whose names begin with none of `own`.

@@ -14,6 +14,9 @@ use crate::source_error::SourceError;
 /// The result of a request to a database.
 pub type Asked<'a, T> = BoxFuture<'a, Result<T, SourceError>>;
 
+/// Some keys of a copy, and the place behind them unless they are the last ones.
+pub type KeyPage = (Vec<String>, Option<String>);
+
 /// A schema or database, and a table in it. Positions and flows store this form.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TableName(pub String, pub String);
@@ -64,6 +67,16 @@ pub enum ColumnKind {
     Json,
 }
 
+/// A rule by which a foreign key passes a delete or an update of its parent on. The columns are in lowercase.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cascade {
+    pub columns: Vec<String>,
+    pub parent: TableName,
+    pub referenced: Vec<String>,
+    pub is_on_delete: bool,
+    pub sets_null: bool,
+}
+
 /// The columns to read from a table, and the key by which its rows are ordered and found.
 #[derive(Debug, Clone, Copy)]
 pub struct Selection<'a> {
@@ -76,6 +89,9 @@ pub struct Selection<'a> {
 pub trait Tables: Send {
     /// Returns `None` if the table does not exist.
     fn shape<'a>(&'a mut self, table: &'a TableName) -> Asked<'a, Option<Shape>>;
+
+    /// The rules of the table's foreign keys that apply to the writes of this user.
+    fn cascades<'a>(&'a mut self, table: &'a TableName) -> Asked<'a, Vec<Cascade>>;
 
     /// Returns the next rows behind the key `after`, in the server's order. There are at most `count`, and fewer if they
     /// are large. Only an empty result means that the table has ended.

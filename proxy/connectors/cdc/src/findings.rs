@@ -24,8 +24,8 @@ pub fn by_copy<T: Ord>(
 /// The warning for a trigger that fires when a target writes to a copy.
 pub fn trigger_warning(table: &str, trigger: &str) -> Finding {
     Finding::warning(format!(
-        "the trigger {trigger} fires for the changes that are copied to {table}; if it alters rows, the copy differs \
-         from its source, whose own triggers have already run"
+        "the trigger {trigger} fires for the changes that are copied to {table}; the flow waits if it alters \
+         copied rows, because the source's own triggers have already run"
     ))
 }
 

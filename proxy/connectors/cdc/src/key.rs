@@ -10,6 +10,11 @@ pub fn changes_no_row(event: &Event) -> bool {
     event.kind.ends_with(".schema") || event.kind.ends_with(".tombstone")
 }
 
+/// Whether the columns that a target's parameter names, if any, are those of the source's key.
+pub fn is_source_key(names: &[String], key: &[connector::ColumnShape]) -> bool {
+    names.is_empty() || names.len() == key.len() && key.iter().all(|it| names.contains(&it.name))
+}
+
 /// The values of the row's key in the event's `partitionkey`, without quotes.
 pub fn key_values(event: &Event) -> Option<Vec<String>> {
     let key = event.attribute(PARTITION_KEY)?;

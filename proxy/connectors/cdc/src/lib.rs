@@ -22,7 +22,7 @@ mod zones;
 pub use alterations::{Alteration, CopyShape, NewColumn};
 pub use evolution::{Description, Evolution, SCHEMAS_TABLE};
 pub use findings::{by_copy, trigger_warning};
-pub use key::{changes_no_row, key_of_row, key_values};
+pub use key::{changes_no_row, is_source_key, key_of_row, key_values};
 pub use origin::Origin;
 pub use parameters::{
     COLUMNS_EXCLUDED, ENVELOPE, EVOLVE_SCHEMA, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT,
@@ -34,7 +34,7 @@ pub use plan::{Action, Destination, Plan, Statement};
 pub use reader::Change;
 pub use row::Row;
 pub use schema::{SchemaChange, read_schema};
-pub use snapshots::{Progress, Snapshots, Step};
+pub use snapshots::{KEYS_MAX, Progress, Snapshots, Step};
 pub use steps::Work;
 pub use types::{Engine, SqlType};
 pub use value::{Envelope, Field, Op, Value, field, parse_row, row_to_json};

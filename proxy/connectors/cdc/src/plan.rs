@@ -80,6 +80,14 @@ impl Destination {
         ))
     }
 
+    /// A trigger on `table` alters the rows of `altered`. `advice` says how the user declares that this is intended.
+    pub fn triggered(table: &str, altered: &str, advice: &str) -> SinkError {
+        SinkError::refused(format!(
+            "a trigger on {table} alters the copied rows of {altered}, which would then differ from their source; \
+             remove the trigger from the copy, and run `ferromq flow verify --repair`. If that effect is intended, {advice}"
+        ))
+    }
+
     /// Adds the ways out to the server's message about a duplicate in a copy.
     pub fn collision(message: &str) -> SinkError {
         SinkError::refused(format!(

@@ -20,7 +20,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::schema::{self, SchemaChange};
 
 /// The number of keys of a copy that are looked up in one step.
-const KEYS_MAX: usize = 2000;
+pub const KEYS_MAX: usize = 2000;
+/// As the target of a job, this follows the names of all targets.
+const BEHIND_TARGETS: &str = "\u{10ffff}";
 /// The number of entries in [`Progress::lost`]. A position has a size limit.
 const LOST_MAX: usize = 200;
 
@@ -44,6 +46,12 @@ pub struct Progress {
     /// table stands for any of its columns, and 0 for any table.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     lost: BTreeSet<u32>,
+    /// The hashes of the tables that have lost rows without events.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    shrunk: BTreeSet<u32>,
+    /// After a reset, the copies of the tables behind this one can have rows that were deleted before it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    swept: Option<TableName>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +159,35 @@ impl Snapshots {
         }
     }
 
+    /// Removes the rows that a table lacks from its copies, without reading its rows.
+    pub fn sweep(&mut self, table: &TableName) {
+        let target = Some(String::new());
+        self.progress.jobs.push_back(Job { target, ..Job::new(table.clone(), 0, true) });
+    }
+
+    /// Asks for that in all tables. The position has no room for all their names, so [`Self::sweep_next`] takes them in turn.
+    pub fn sweep_all(&mut self) {
+        self.progress.swept = self.has_copies.then(|| TableName(String::new(), String::new()));
+    }
+
+    pub fn sweep_next(&mut self, tables: impl Iterator<Item = TableName>) {
+        if let Some(last) = self.progress.swept.take_if(|_| self.progress.jobs.is_empty()) {
+            self.progress.swept = tables.filter(|it| *it > last).min();
+            if let Some(table) = self.progress.swept.clone() {
+                self.sweep(&table);
+            }
+        }
+    }
+
+    /// Notes that rows have left a table without events. Its next snapshot waits if it cannot remove them from a copy.
+    pub fn note_loss(&mut self, table: &TableName) {
+        self.progress.shrunk.extend(self.has_copies.then(|| hash([&table.0, &table.1])));
+    }
+
+    pub fn copies(&self) -> &dyn Copies {
+        &*self.copies
+    }
+
     /// Ends the snapshots of a table that no longer exists or is no longer selected.
     pub fn remove(&mut self, table: &TableName) {
         if self.progress.jobs.front().is_some_and(|job| job.table == *table) {
@@ -161,6 +198,7 @@ impl Snapshots {
             removed.map(|job| job.request).fold(self.progress.finished, i64::max);
         self.progress.jobs.retain(|job| job.table != *table);
         self.progress.shapes.remove(&hash([&table.0, &table.1]));
+        self.progress.shrunk.remove(&hash([&table.0, &table.1]));
         self.shapes.remove(table);
     }
 
@@ -248,22 +286,50 @@ impl Snapshots {
             self.advanced = Some(job);
             return Ok(Some(Step::Page { after, truncates }));
         };
+        if target == BEHIND_TARGETS {
+            return self.end_sweep(&job.table, key).await.map(|()| None);
+        }
         let mut targets = self.copies.targets(&job.table, key).await?;
-        let keys = match targets.contains(&target) {
+        let (keys, after) = match targets.contains(&target) {
             true => {
                 self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?
             }
-            false => Vec::new(),
+            false => (Vec::new(), None),
         };
-        job.after = keys.last().cloned();
+        job.after = after;
         if !keys.is_empty() {
             self.advanced = Some(job);
             return Ok(Some(Step::Keys { keys, writes_rows: false }));
         }
-        targets.retain(|it| *it > target);
-        job.target = targets.into_iter().min();
-        self.advance(Some(job).filter(|job| job.target.is_some()));
+        if job.after.is_none() {
+            targets.retain(|it| *it > target);
+            job.target =
+                Some(targets.into_iter().min().unwrap_or_else(|| BEHIND_TARGETS.to_owned()));
+        }
+        self.advance(Some(job));
         Ok(None)
+    }
+
+    /// Ends the first job, unless a copy still has rows that the table has lost, and the user has not taken care of them.
+    async fn end_sweep(&mut self, table: &TableName, key: &[String]) -> Result<(), SourceError> {
+        let name = hash([&table.0, &table.1]);
+        let is_accepted = self.requests.iter().any(|it| {
+            it.number > self.progress.finished
+                && it.table == *table
+                && it.removal != Removal::Deletes
+        });
+        if self.progress.shrunk.contains(&name)
+            && !is_accepted
+            && let Some(reason) = self.copies.unlisted(table, key).await?
+        {
+            return Err(SourceError(format!(
+                "rows can have left the table without events, and {reason}; delete these rows there, and then run \
+                 `ferromq flow snapshot FLOW {table} --keep-rows`"
+            )));
+        }
+        self.progress.shrunk.remove(&name);
+        self.advance(None);
+        Ok(())
     }
 
     /// Takes the events of the current step. `last_key` is that of the last row of a page, or `None` if the table has no

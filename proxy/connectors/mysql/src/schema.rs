@@ -1,7 +1,7 @@
 //! Reads the definition of a table from `information_schema`.
 
 use cdc::TablePatterns;
-use connector::{ColumnShape, Shape};
+use connector::{Cascade, ColumnShape, Shape};
 
 use crate::charset::Charset;
 use crate::column::{Column, Kind, TableName, unsupported};
@@ -104,6 +104,17 @@ pub(crate) async fn unique_indexes(
     let rows = session.select::<2>(&sql, &[&name.database, &name.table]).await?;
     let indexes = rows.chunk_by(|a, b| a[0] == b[0]);
     Ok(indexes.map(|index| index.iter().map(|[_, column]| column.clone()).collect()).collect())
+}
+
+/// The servers hide their list of constraints from an account that can only read.
+pub(crate) async fn cascades(
+    session: &mut Session,
+    name: &TableName,
+) -> Result<Vec<Cascade>, Failure> {
+    match session.one::<2>(&format!("SHOW CREATE TABLE {}", name.quoted()), &[]).await {
+        Err(failure) if failure.is_missing_table() || failure.is_denial() => Ok(Vec::new()),
+        shown => Ok(crate::binlog::consequences::cascades(&shown?[1], &name.database)),
+    }
 }
 
 impl Table {

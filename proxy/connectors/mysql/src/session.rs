@@ -218,6 +218,12 @@ impl Session {
         Ok(rows.iter().map(|row| std::array::from_fn(|index| text(row.as_ref(index)))).collect())
     }
 
+    /// The number of rows that a statement returns.
+    pub(crate) async fn count(&mut self, sql: &str, values: Vec<Value>) -> Result<usize, Failure> {
+        let rows = self.conn.exec::<Row, _, _>(sql, values);
+        Ok(limited(&self.dialer, STATEMENT_TIMEOUT, rows).await?.len())
+    }
+
     /// Like [`Self::select`], for a statement that returns one row.
     pub(crate) async fn one<const N: usize>(
         &mut self,

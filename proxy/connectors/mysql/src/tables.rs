@@ -1,7 +1,7 @@
 //! Reads tables for the comparison of a copy with its source.
 
 use cdc::{Envelope, Row, TablePatterns};
-use connector::{Asked, Selection, Shape, SourceError, Tables};
+use connector::{Asked, Cascade, Selection, Shape, SourceError, Tables};
 
 use crate::column::TableName;
 use crate::schema::{self, Table};
@@ -46,6 +46,10 @@ impl Tables for Reader {
             }
             Ok(Some(table.shape(version.contains("MariaDB"))))
         })
+    }
+
+    fn cascades<'a>(&'a mut self, table: &'a connector::TableName) -> Asked<'a, Vec<Cascade>> {
+        Box::pin(async move { Ok(schema::cascades(&mut self.session, &table.into()).await?) })
     }
 
     fn page<'a>(

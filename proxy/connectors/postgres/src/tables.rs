@@ -1,12 +1,13 @@
 //! Reads tables for the comparison of a copy with its source.
 
 use cdc::{Envelope, Row, TablePatterns};
-use connector::{Asked, Selection, Shape, TableName, Tables};
+use connector::{Asked, Cascade, Selection, Shape, TableName, Tables};
 
 use crate::client::{
     Client, Cursor, Error, MESSAGE_BYTES_MAX, Message, QUERY_TIMEOUT, Result, within,
 };
 use crate::definition::{Definition, FORMATS, PAGE_BYTES_MAX};
+use crate::sql::{identifier, literal};
 use crate::values::{Cell, Converter};
 
 /// The session keeps no state at the server, so it works through a pooler in transaction mode.
@@ -40,6 +41,33 @@ impl Tables for Reader {
         Box::pin(async move {
             self.table = Definition::load(&mut self.client, table, self.patterns.as_ref()).await?;
             Ok(self.table.as_ref().map(|it| it.shape.clone()))
+        })
+    }
+
+    fn cascades<'a>(&'a mut self, table: &'a TableName) -> Asked<'a, Vec<Cascade>> {
+        let [own, referenced] = ["con", "conf"].map(|side| {
+            format!(
+                "(SELECT json_agg(lower(attname) ORDER BY array_position({side}key, attnum)) FROM pg_attribute
+                  WHERE attrelid = {side}relid AND attnum = ANY ({side}key))"
+            )
+        });
+        let query = format!(
+            "SELECT {own}, nspname, relname, {referenced}, is_on_delete, rule = 'n'
+             FROM pg_constraint JOIN pg_class c ON c.oid = confrelid JOIN pg_namespace n ON n.oid = relnamespace,
+               LATERAL (VALUES (true, confdeltype), (false, confupdtype)) r (is_on_delete, rule)
+             WHERE conrelid = to_regclass({}) AND rule IN ('c', 'n')
+               AND current_setting('session_replication_role') <> 'replica'",
+            literal(&format!("{}.{}", identifier(&table.0), identifier(&table.1)))
+        );
+        Box::pin(async move {
+            let rules = self.client.query(&query).await?.into_iter().map(|it| Cascade {
+                columns: serde_json::from_str(&it.text(0)).unwrap_or_default(),
+                parent: TableName(it.text(1), it.text(2)),
+                referenced: serde_json::from_str(&it.text(3)).unwrap_or_default(),
+                is_on_delete: it.flag(4),
+                sets_null: it.flag(5),
+            });
+            Ok(rules.collect())
         })
     }
 

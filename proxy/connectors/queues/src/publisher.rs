@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use connector::{
-    CompiledTarget, Delivery, Dialer, Finding, Outgoing, Parameter, Receipt, Sink, SinkError,
+    Asked, ColumnShape, CompiledTarget, Delivery, Dialer, Finding, KeyPage, Outgoing, Parameter,
+    Receipt, Sink, SinkError,
 };
 use events::event::Event;
 use events::rule::{self, Batch};
@@ -53,6 +54,17 @@ pub(crate) trait Publisher: Send + Sync + 'static {
         client: &mut Self::Client,
         messages: &[Self::Message],
     ) -> impl Future<Output = Result<Vec<Outcome>, SinkError>> + Send;
+
+    /// See [`Sink::keys`]. `None` means that the keys cannot be listed.
+    fn keys(
+        &self,
+        _client: &mut Self::Client,
+        _place: &str,
+        _key: &[ColumnShape],
+        _cursor: Option<&str>,
+    ) -> impl Future<Output = Result<Option<KeyPage>, SinkError>> + Send {
+        std::future::ready(Ok(None))
+    }
 
     /// Looks for missing objects and rights, and writes nothing.
     fn check(
@@ -104,6 +116,19 @@ impl<P: Publisher> PooledSink<P> {
     fn message(&self, delivery: &Delivery<'_>) -> Result<P::Message, SinkError> {
         let event = self.target.outgoing(delivery)?;
         self.publisher.message(&self.target, &event, delivery.id)
+    }
+
+    async fn list(
+        &self,
+        place: &str,
+        key: &[ColumnShape],
+        cursor: Option<&str>,
+    ) -> Result<Option<KeyPage>, SinkError> {
+        let listing = async {
+            let mut client = self.publisher.connect(&self.server, &self.server.dialer()?).await?;
+            self.publisher.keys(&mut client, place, key, cursor).await
+        };
+        listing.await.map_err(|it| self.server.redact(it))
     }
 
     fn take_idle(&self, dialer: &Dialer) -> Option<P::Client> {
@@ -162,6 +187,20 @@ impl<P: Publisher> Sink for PooledSink<P> {
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
         Ok(self.publisher.show(self.message(delivery)?))
+    }
+
+    fn lists_keys<'a>(&'a self, place: &'a str, key: &'a [ColumnShape]) -> Asked<'a, bool> {
+        Box::pin(async move { Ok(self.list(place, key, None).await?.is_some()) })
+    }
+
+    fn keys<'a>(
+        &'a self,
+        place: &'a str,
+        key: &'a [ColumnShape],
+        cursor: Option<&'a str>,
+    ) -> Asked<'a, KeyPage> {
+        let denied = || connector::SourceError::new("the user may no longer list the keys");
+        Box::pin(async move { self.list(place, key, cursor).await?.ok_or_else(denied) })
     }
 
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {

@@ -4,8 +4,9 @@ mod changes;
 mod table;
 
 use connector::{
-    Answer, Connector, Delivery, Finding, Guarantee, HTTP_CREDENTIALS, Outgoing, Parameter,
-    Receipt, Settings, Sink, SinkError, SourceTable, ValueKind, percent_encode,
+    Answer, Asked, ColumnShape, Connector, Delivery, Finding, Guarantee, HTTP_CREDENTIALS, KeyPage,
+    Outgoing, Parameter, Receipt, Settings, Sink, SinkError, SourceTable, ValueKind,
+    percent_encode,
 };
 use events::event::Event;
 use events::rule::{Batch, Invalid, Target};
@@ -119,6 +120,30 @@ impl Sink for ClickHouse {
                 if self.is_copy() { table::compare(self, tables).await } else { Ok(Vec::new()) };
             findings.unwrap_or_else(|why| vec![Finding::error(why)])
         })
+    }
+
+    fn lists_keys<'a>(&'a self, place: &'a str, key: &'a [ColumnShape]) -> Asked<'a, bool> {
+        Box::pin(async move {
+            let table = Table::read(self, place).await?;
+            // Another type can change the spelling of a text, and the source would not find it.
+            let keeps = |it: &ColumnShape| {
+                let is_text = it.type_name.contains("char") || it.type_name.contains("text");
+                table
+                    .key
+                    .iter()
+                    .any(|own| own.name == it.name && (!is_text || own.kind.contains("String")))
+            };
+            Ok(table.key.len() == key.len() && key.iter().all(keeps))
+        })
+    }
+
+    fn keys<'a>(
+        &'a self,
+        place: &'a str,
+        key: &'a [ColumnShape],
+        cursor: Option<&'a str>,
+    ) -> Asked<'a, KeyPage> {
+        Box::pin(async move { Ok(changes::keys(self, place, key, cursor).await?) })
     }
 
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {

@@ -6,8 +6,8 @@ mod operation;
 use std::collections::{BTreeMap, BTreeSet};
 
 use connector::{
-    Connector, Delivery, Finding, HTTP_CREDENTIALS, Outgoing, Parameter, Receipt, Settings, Sink,
-    SinkError, ValueKind,
+    Asked, ColumnShape, Connector, Delivery, Finding, HTTP_CREDENTIALS, KeyPage, Outgoing,
+    Parameter, Receipt, Settings, Sink, SinkError, ValueKind,
 };
 use events::rule::{Batch, Invalid, Target};
 use futures_util::future::BoxFuture;
@@ -119,6 +119,29 @@ impl Sink for Search {
         }
         let head = format!("POST {}{}", self.cluster.server.url, self.cluster.bulk_path);
         Ok(Outgoing { head, body: body.into(), ..Outgoing::default() })
+    }
+
+    fn lists_keys<'a>(&'a self, place: &'a str, key: &'a [ColumnShape]) -> Asked<'a, bool> {
+        // A pipeline can change the key's fields, and a computed version can keep a delete from applying.
+        let config = &self.cluster.server.target.target.config;
+        let is_plain = !config.contains_key("pipeline") && !config.contains_key("version");
+        let has_key = cdc::is_source_key(&self.settings.list("key"), key);
+        Box::pin(async move { Ok(is_plain && has_key && check_index(place).is_ok()) })
+    }
+
+    fn keys<'a>(
+        &'a self,
+        place: &'a str,
+        key: &'a [ColumnShape],
+        cursor: Option<&'a str>,
+    ) -> Asked<'a, KeyPage> {
+        Box::pin(async move {
+            let names: Vec<&str> = key.iter().map(|it| it.name.as_str()).collect();
+            let query =
+                serde_json::json!({"size": cdc::KEYS_MAX, "_source": names, "sort": ["_doc"]});
+            let (hits, next) = self.cluster.scroll(place, &query, cursor).await?;
+            Ok((hits.iter().map(|it| it["_source"].to_string()).collect(), next))
+        })
     }
 
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {

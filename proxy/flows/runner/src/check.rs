@@ -18,7 +18,6 @@ use crate::schemas;
 use crate::shared::Shared;
 use crate::source::Source;
 use crate::topology::refusal_of_stock;
-use crate::verify::is_comparable;
 
 /// The period whose messages give the rate of a source, and the shortest one if the topic is younger.
 const RATE_PERIOD_MS: i64 = 3_600_000;
@@ -247,7 +246,6 @@ async fn check_target(
                 let mut more = sink.check_copies(&tables).await;
                 more.retain(|it| !findings.contains(it));
                 findings.append(&mut more);
-                findings.extend((!is_comparable(target)).then(|| unlisted_keys(plan.name())));
             }
             Some(findings)
         };
@@ -260,13 +258,6 @@ async fn check_target(
         Err(reason) => Err(reason),
     };
     vec![of_outcome(subject, outcome)]
-}
-
-fn unlisted_keys(flow: &str) -> Finding {
-    Finding::warning(format!(
-        "the target's keys cannot be listed, so it keeps rows that leave a table without events, such as those of a \
-         dropped partition; after such a statement, run `ferromq flow snapshot {flow} TABLE --truncate`"
-    ))
 }
 
 /// Tests the receiver of a target whose type has no test of its own.

@@ -1,16 +1,21 @@
-//! The tables in which the SQL targets of a flow keep copies of the tables of its source.
+//! The tables in which the targets of a flow keep copies of the tables of its source.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use connector::{Asked, Copies, Database, Selection, Sink, SourceError, TableName, Tables};
+use connector::{
+    Asked, Cascade, ColumnKind, Copies, Database, KeyPage, Selection, Sink, SourceError, TableName,
+    Tables,
+};
 use events::event::Event;
 use remoting::clock;
 use tokio::sync::Mutex;
 
 use crate::backlog::Backlog;
+use crate::listing::{self, Listing};
 use crate::outside::{self, INSPECTION_TIMEOUT};
 use crate::shared::Instance;
+use crate::verify::is_comparable;
 
 /// A snapshot reads on while at most this many events wait for a copy, because every change must wait behind them.
 const BACKLOG_EVENTS_MAX: i64 = 2048;
@@ -21,7 +26,6 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 /// The copy of one table at one target.
 #[derive(Debug)]
 pub(crate) struct Copy {
-    pub(crate) target: String,
     pub(crate) table: TableName,
     /// Another table of the source, or another flow, whose rows go to the same table.
     pub(crate) shared_with: Option<String>,
@@ -32,14 +36,24 @@ pub(crate) struct Copy {
 #[derive(Debug)]
 pub(crate) struct TargetCopies {
     instance: Arc<Instance>,
-    /// The table that was asked for last, and its copies, each with the names that the key's columns have there.
+    /// The table that was asked for last, and its copies.
     opened: Mutex<Option<(TableName, Vec<Keyed>)>>,
     /// The backlog of all copies, and that which must be delivered before the first keys of a copy are read.
     backlog: Mutex<Option<Backlog>>,
     earlier: Mutex<Option<Backlog>>,
 }
 
-type Keyed = (Copy, Vec<String>);
+/// The name of a target, and the keys of its copy.
+type Keyed = (String, Keys);
+
+#[derive(Debug)]
+pub(crate) enum Keys {
+    /// With the names that the key's columns have there.
+    Table(Copy, Vec<String>),
+    Other(Listing),
+    /// The reason why no rows can be removed.
+    Unlisted(String),
+}
 
 impl TargetCopies {
     pub(crate) fn new(instance: Arc<Instance>) -> Self {
@@ -74,18 +88,6 @@ impl TargetCopies {
         *slot = Some(backlog).filter(|_| !is_whole);
         Ok(())
     }
-
-    async fn open(&self, table: &TableName, key: &[String]) -> worker::Result<Vec<Keyed>> {
-        let mut keyed = Vec::new();
-        for mut copy in find(&self.instance, table).await? {
-            let shape = copy.session.shape(&copy.table).await.map_err(|it| it.0)?;
-            let names: Vec<String> =
-                shape.into_iter().flat_map(|it| it.columns).map(|it| it.name).collect();
-            let key: Option<_> = key.iter().map(|it| counterpart(&names, it).cloned()).collect();
-            keyed.extend(key.filter(|_| copy.shared_with.is_none()).map(|key| (copy, key)));
-        }
-        Ok(keyed)
-    }
 }
 
 impl Copies for TargetCopies {
@@ -96,18 +98,45 @@ impl Copies for TargetCopies {
     fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>> {
         Box::pin(async move {
             let mut opened = self.opened.lock().await;
-            let copies = match opened.take().filter(|(name, _)| name == table) {
+            let mut copies = match opened.take().filter(|(name, _)| name == table) {
                 Some((_, copies)) => copies,
-                None => {
-                    let opening = outside::limited(INSPECTION_TIMEOUT, self.open(table, key)).await;
-                    opening.and_then(|it| it).map_err(SourceError::new)?
-                }
+                None => inspect(find(&self.instance, table, key)).await?,
             };
-            let names = copies.iter().map(|(copy, _)| copy.target.clone()).collect();
+            copies.retain(|it| !matches!(it.1, Keys::Unlisted(_)));
+            let names = copies.iter().map(|it| it.0.clone()).collect();
             // Reading the last keys closes the copies. Without any, the next snapshot must look for them again.
             *opened = Some((table.clone(), copies)).filter(|(_, copies)| !copies.is_empty());
             Ok(names)
         })
+    }
+
+    fn unlisted<'a>(
+        &'a self,
+        table: &'a TableName,
+        key: &'a [String],
+    ) -> Asked<'a, Option<String>> {
+        Box::pin(async move {
+            let mut copies = inspect(find(&self.instance, table, key)).await?.into_iter();
+            Ok(copies.find_map(|it| if let Keys::Unlisted(why) = it.1 { Some(why) } else { None }))
+        })
+    }
+
+    fn have_cascade<'a>(&'a self, table: &'a TableName, cascade: &'a Cascade) -> Asked<'a, bool> {
+        Box::pin(inspect(async move {
+            let instance = &*self.instance;
+            for index in receivers(instance, table)? {
+                let parent = at_target(instance, index, &cascade.parent).await?;
+                let Some((parent, mut copy)) = parent.zip(at_target(instance, index, table).await?)
+                else {
+                    return Ok(false);
+                };
+                let rules = copy.session.cascades(&copy.table).await.map_err(|it| it.0)?;
+                if !rules.contains(&Cascade { parent: parent.table, ..cascade.clone() }) {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        }))
     }
 
     fn keys<'a>(
@@ -117,7 +146,7 @@ impl Copies for TargetCopies {
         key: &'a [String],
         after: Option<&'a str>,
         count: usize,
-    ) -> Asked<'a, Vec<String>> {
+    ) -> Asked<'a, KeyPage> {
         Box::pin(async move {
             if after.is_none() {
                 // An event that still waits can add a row that the source no longer has.
@@ -128,20 +157,32 @@ impl Copies for TargetCopies {
             let Some((name, mut copies)) = slot.take().filter(|(name, _)| name == table) else {
                 return Err(SourceError::new(format!("the copies of {table} are not open")));
             };
-            let Some((copy, own)) = copies.iter_mut().find(|(copy, _)| copy.target == target)
-            else {
-                return Ok(Vec::new());
+            let paging = async {
+                let (copy, own) = match copies.iter_mut().find(|it| it.0 == target) {
+                    Some((_, Keys::Table(copy, own))) => (copy, &*own),
+                    Some((_, Keys::Other(listing))) => return listing.page(after).await,
+                    _ => return Ok(KeyPage::default()),
+                };
+                let after = after.map(|after| renamed(after, own));
+                let selection = Selection { table: &copy.table, key: own, columns: own };
+                let page = copy.session.page(selection, after.as_deref(), count).await?;
+                let last = page.last().map(|it| renamed(it, key));
+                Ok((page.iter().map(|it| renamed(it, key)).collect(), last))
             };
-            let after = after.map(|after| renamed(after, own));
-            let selection = Selection { table: &copy.table, key: own, columns: own };
-            let paging = copy.session.page(selection, after.as_deref(), count);
             let page =
                 outside::limited(INSPECTION_TIMEOUT, paging).await.map_err(SourceError::new)?;
             let page = page.map_err(|it| SourceError(format!("the target `{target}`: {it}")))?;
-            *slot = (!page.is_empty()).then_some((name, copies));
-            Ok(page.iter().map(|it| renamed(it, key)).collect())
+            *slot = page.1.is_some().then_some((name, copies));
+            Ok(page)
         })
     }
+}
+
+async fn inspect<T>(call: impl Future<Output = worker::Result<T>>) -> Result<T, SourceError> {
+    outside::limited(INSPECTION_TIMEOUT, Box::pin(call))
+        .await
+        .and_then(|it| it)
+        .map_err(SourceError::new)
 }
 
 /// The source of a flow, if it captures the changes of a database.
@@ -162,15 +203,84 @@ fn open_sink(instance: &Instance, index: usize) -> worker::Result<Box<dyn Sink>>
     })?)
 }
 
-/// Opens the existing copies of a table.
-pub(crate) async fn find(instance: &Instance, table: &TableName) -> worker::Result<Vec<Copy>> {
+/// The indexes of the targets in the mode `cdc` that get the events of a table.
+fn receivers(instance: &Instance, table: &TableName) -> worker::Result<Vec<usize>> {
+    let (plan, probe) = (&instance.flow.plan, database(instance)?.probe(table));
+    let gets =
+        |at: &usize| flow::is_copy(&plan.targets()[*at].target) && plan.may_select(*at, &probe);
+    Ok((0..plan.targets().len()).filter(gets).collect())
+}
+
+/// Opens the existing copies of a table that has this key.
+pub(crate) async fn find(
+    instance: &Instance,
+    table: &TableName,
+    key: &[String],
+) -> worker::Result<Vec<Keyed>> {
     let mut copies = Vec::new();
-    for (index, target) in instance.flow.plan.targets().iter().enumerate() {
-        if flow::is_copy(&target.target) {
-            copies.extend(at_target(instance, index, table).await?);
-        }
+    for index in receivers(instance, table)? {
+        let name = &instance.flow.plan.targets()[index].target.name;
+        copies.extend(
+            Box::pin(open_keys(instance, index, table, key)).await?.map(|it| (name.clone(), it)),
+        );
     }
     Ok(copies)
+}
+
+async fn open_keys(
+    instance: &Instance,
+    index: usize,
+    table: &TableName,
+    key: &[String],
+) -> worker::Result<Option<Keys>> {
+    let (database, target) = (database(instance)?, instance.compile_target(index)?);
+    let (name, probe) = (&target.target.name, database.probe(table));
+    let unlisted = |why: &str| -> worker::Result<Option<Keys>> {
+        Ok(Some(Keys::Unlisted(format!(
+            "no rows are removed from the copy of {table} at the target `{name}`, because {why}"
+        ))))
+    };
+    if listing::keeps_rows(&target) {
+        return Ok(None);
+    }
+    let Some(place) = listing::place(&target, &probe).filter(|_| !key.is_empty()) else {
+        return unlisted("it has no key, or its place depends on the row");
+    };
+    if is_comparable(&target.target) {
+        let Some(mut copy) = at_target(instance, index, table).await? else { return Ok(None) };
+        let shape = copy.session.shape(&copy.table).await.map_err(|it| it.0)?;
+        let names: Vec<String> =
+            shape.into_iter().flat_map(|it| it.columns).map(|it| it.name).collect();
+        let own: Option<Vec<String>> =
+            key.iter().map(|it| counterpart(&names, it).cloned()).collect();
+        return match (copy.shared_with.take(), own) {
+            (Some(other), _) => unlisted(&format!("it also has those of {other}")),
+            (None, Some(own)) => Ok(Some(Keys::Table(copy, own))),
+            (None, None) => unlisted("it lacks the columns of the key"),
+        };
+    }
+    if let Some(other) = listing::sharer(instance, &target, &probe).await? {
+        return unlisted(&format!("it also has those of {other}"));
+    }
+    let mut session = database.connect().await.map_err(|it| it.0)?;
+    let shape = session.shape(table).await.map_err(|it| it.0)?.unwrap_or_default();
+    let columns: Option<Vec<_>> = key.iter().map(|it| shape.column(it).cloned()).collect();
+    let columns = columns.ok_or("the table's key has changed")?;
+    // A source reads keys in Debezium's form, and must not take an existing row for a missing one.
+    let is_canal = probe.readable_data().is_ok_and(|it| it.starts_with(b"{\"data\""));
+    let is_readable = columns.iter().all(|it| {
+        !(matches!(it.kind, ColumnKind::Bits | ColumnKind::Json)
+            || is_canal && it.kind == ColumnKind::Bytes)
+    });
+    if !is_readable || !instance.flow.plan.passes_unchanged(index) {
+        return unlisted("its keys can have another form than at the source");
+    }
+    let sink = open_sink(instance, index)?;
+    let is_listed = sink.lists_keys(&place, &columns).await;
+    match is_listed.map_err(|it| format!("the target `{name}`: {it}"))? {
+        true => Ok(Some(Keys::Other(Listing::new(sink, place, columns)))),
+        false => unlisted("its keys cannot be listed with the target's parameters and rights"),
+    }
 }
 
 /// Opens the copy of a table at the target with this index, if it has one.
@@ -201,7 +311,7 @@ pub(crate) async fn at_target(
         let is_shared = is_shared.map_err(|it| format!("the target `{target}`: {it}"))?;
         shared_with = is_shared.then(|| "another flow".to_owned());
     }
-    Ok(Some(Copy { target, table: copy, shared_with, session }))
+    Ok(Some(Copy { table: copy, shared_with, session }))
 }
 
 /// The column to which a target writes a field. If no name is equal, the case of ASCII letters is ignored.

@@ -18,11 +18,11 @@ use crate::draft::Draft;
 use crate::host::Skip;
 use crate::log::BrokerLog;
 use crate::meter::{PAUSE_MAX, TaskMeter};
-use crate::outside;
 use crate::parcel::Parcel;
 use crate::send::send_all;
 use crate::shared::{Instance, is_built_in};
 use crate::topology::Spec;
+use crate::{listing, outside};
 
 /// The longest pause that a target can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -274,7 +274,14 @@ impl Deliverer {
         let (stream, accepted) = (self.stream.as_deref(), self.accepted);
         let deliveries: Vec<Delivery<'_>> =
             batch.iter().map(|it| Delivery { accepted, ..it.delivery(attempt, stream) }).collect();
-        let writing = outside::caught(opened.sink.write(&deliveries));
+        let writing = outside::caught(async {
+            for parcel in batch {
+                if parcel.is_truncation() {
+                    Box::pin(self.check_truncation(target, parcel)).await?;
+                }
+            }
+            opened.sink.write(&deliveries).await
+        });
         let written = match tokio::time::timeout(Duration::from_millis(timeout_ms), writing).await {
             Ok(written) => written.unwrap_or_else(|panic| Err(SinkError::retryable(panic))),
             Err(_) => Err(SinkError::retryable(format!("no answer within {timeout_ms} ms"))),
@@ -296,6 +303,24 @@ impl Deliverer {
             }
         }
         Ok(outcome)
+    }
+
+    /// Refuses a truncation that would also remove the rows of another table. SQL targets notice that themselves.
+    async fn check_truncation(
+        &self,
+        target: &CompiledTarget,
+        parcel: &Parcel,
+    ) -> Result<(), SinkError> {
+        let is_sql = self.guarantee == Guarantee::Positions;
+        if is_sql || !flow::is_copy(&target.target) || listing::keeps_rows(target) {
+            return Ok(());
+        }
+        let other = listing::sharer(&self.instance, target, &parcel.event).await;
+        let Some(other) = other.map_err(SinkError::retryable)? else { return Ok(()) };
+        Err(SinkError::refused(format!(
+            "the source has truncated a table, but its copy also has the rows of {other}; delete the rows of the \
+             truncated table yourself, and run `ferromq flow skip`"
+        )))
     }
 
     /// Sends to topics of other clusters in batches, which keep the order of each queue.

@@ -29,6 +29,7 @@ mod lanes;
 mod large;
 mod leftovers;
 mod links;
+mod listing;
 mod log;
 mod lookup;
 mod meter;

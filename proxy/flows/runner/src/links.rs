@@ -10,6 +10,7 @@ use crate::host::{Flow, Host, is_inside};
 
 #[derive(Debug, Default)]
 pub(crate) struct Links {
+    pub(crate) flows: Vec<Arc<Flow>>,
     /// By the id of a flow, the flows that write its source.
     writers: HashMap<String, Vec<Arc<Flow>>>,
     /// By the id of a flow, the flows with a `time.path` that read its events, each with the index of the target.
@@ -34,7 +35,7 @@ impl Links {
             let topic = constant("bus").map(|bus| of_bus(&bus)).or_else(|| constant("topic"));
             topic.filter(|_| is_inside(target))
         };
-        let mut links = Self::default();
+        let mut links = Self { flows: flows.to_vec(), ..Self::default() };
         for writer in flows.iter().filter(|flow| flow.follows.is_none()) {
             for (index, flow::Target { target, .. }) in writer.plan.targets().iter().enumerate() {
                 let readers = topic_of(target).and_then(|topic| by_topic.get(&topic));

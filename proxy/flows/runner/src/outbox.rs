@@ -105,15 +105,26 @@ impl TargetReader {
         if self.batch.is_some() && has_room(self) && clock::now_ms() < due_ms {
             return Ok(Outcome { wake_ms: Some(due_ms), ..Outcome::default() });
         }
-        let (parcels, started) = (std::mem::take(&mut self.held), clock::instant());
-        (self.held_bytes, self.held_memory) = (0, 0);
+        // If a truncation is refused, the user deletes the rows. No attempt may write them again after that.
+        let length = 1 + self.held[1..].iter().take_while(|it| !it.is_truncation()).count();
+        let (parcels, started) = (Vec::from_iter(self.held.drain(..length)), clock::instant());
+        self.held_bytes = self.held.iter().map(Parcel::bytes).sum();
+        self.held_memory = self.held_bytes;
         let dead = Box::pin(self.deliverer.deliver(&parcels)).await?;
         self.round_events = match started.elapsed() < ROUND {
             true => self.round_events.max(2 * parcels.len()).min(ROUND_EVENTS_MAX),
             false => parcels.len().div_ceil(2),
         };
         count(&mut self.cursor.work, self.deliverer.name(), parcels.len(), dead.len());
-        Ok(self.cursor.finish(dead, true))
+        self.cursor.is_dirty = true;
+        let mut outcome = self.cursor.finish(dead, true);
+        let last = parcels[length - 1].stored.filter(|_| !self.held.is_empty());
+        if let (Some(batch), Some((offset, _))) = (&mut outcome.batch, last) {
+            let position = &mut batch.work.positions[0];
+            (position.offset, position.last) = (offset + 1, last);
+            (outcome.has_more, outcome.is_barrier) = (true, true);
+        }
+        Ok(outcome)
     }
 }
 

@@ -28,6 +28,10 @@ impl Parcel {
         Self { event, envelope, stored }
     }
 
+    pub(crate) fn is_truncation(&self) -> bool {
+        matches!(self.event.kind.as_str(), "postgres.truncate" | "mysql.truncate")
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.event.data.as_ref().map_or(0, |data| data.memory())
     }

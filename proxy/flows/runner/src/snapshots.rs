@@ -8,6 +8,7 @@ use protocol::wildcard;
 use remoting::clock;
 use worker::Error;
 
+use crate::copies::Keys;
 use crate::outside::{self, INSPECTION_TIMEOUT};
 use crate::shared::Instance;
 use crate::{copies, source_log};
@@ -120,18 +121,20 @@ async fn describe_deletes(
     tables: &[TableName],
     plan: &mut FlowSnapshotPlan,
 ) -> worker::Result<()> {
-    let mut swept = Vec::new();
+    let mut session = copies::database(instance)?.connect().await.map_err(|it| it.0)?;
     for table in &tables[..tables.len().min(EXAMINED_MAX)] {
-        for copies::Copy { target, table: copy, shared_with, .. } in
-            copies::find(instance, table).await?
-        {
-            match shared_with {
-                Some(other) => plan.warnings.push(format!(
-                    "no rows are removed from {copy} at the target `{target}`, because it also has those of {other}"
-                )),
-                None => plan.losses.push(format!("the rows of {copy} at the target `{target}` that {table} lacks")),
-            }
-            swept.push(target);
+        let key = session.shape(table).await.map_err(|it| it.0)?.unwrap_or_default().key;
+        for (target, keys) in copies::find(instance, table, &key).await? {
+            let copy = match keys {
+                Keys::Table(copy, _) => copy.table.to_string(),
+                Keys::Other(_) => "the copy".to_owned(),
+                Keys::Unlisted(reason) => {
+                    plan.warnings.push(reason);
+                    continue;
+                }
+            };
+            plan.losses
+                .push(format!("the rows of {copy} at the target `{target}` that {table} lacks"));
         }
     }
     if tables.len() > EXAMINED_MAX {
@@ -140,12 +143,6 @@ async fn describe_deletes(
             tables.len() - EXAMINED_MAX
         ));
     }
-    let targets = instance.flow.plan.targets().iter().map(|it| &it.target);
-    let others =
-        targets.filter(|it| flow::is_copy(it) && !matches!(it.kind.as_str(), "postgres" | "mysql"));
-    plan.warnings.extend(others.filter(|it| !swept.contains(&it.name)).map(|it| {
-        format!("the keys of the target `{}` cannot be listed, so it may keep deleted rows; a truncation removes them", it.name)
-    }));
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the order of steps, and of the events that are held.
 
-use connector::Asked;
+use connector::{Asked, Cascade, KeyPage};
 use futures_util::FutureExt as _;
 
 use super::*;
@@ -18,6 +18,14 @@ impl Copies for TwoCopies {
         Box::pin(async { Ok(vec!["b".into(), "a".into()]) })
     }
 
+    fn unlisted<'a>(&'a self, _: &'a TableName, _: &'a [String]) -> Asked<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn have_cascade<'a>(&'a self, _: &'a TableName, _: &'a Cascade) -> Asked<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
     fn keys<'a>(
         &'a self,
         target: &'a str,
@@ -25,8 +33,9 @@ impl Copies for TwoCopies {
         _: &'a [String],
         after: Option<&'a str>,
         _: usize,
-    ) -> Asked<'a, Vec<String>> {
-        Box::pin(async move { Ok(Vec::from_iter(after.is_none().then(|| target.to_owned()))) })
+    ) -> Asked<'a, KeyPage> {
+        let key = after.is_none().then(|| target.to_owned());
+        Box::pin(async move { Ok((Vec::from_iter(key.clone()), key)) })
     }
 }
 

@@ -45,8 +45,10 @@ pub(crate) enum Rows {
     Kept,
     /// Only the old and the new definition can tell whether values have changed.
     Converted,
-    /// Values have changed, or rows are gone.
+    /// Values have changed.
     Changed,
+    /// Rows are gone.
+    Removed,
     /// The table has received rows.
     Received,
 }
@@ -94,7 +96,7 @@ pub(crate) fn effects(verb: &str, tokens: &[Token], database: &str) -> Option<Ef
             let rest =
                 if rest.first()?.is("WAIT") { rest.get(2..)? } else { skip(rest, &["NOWAIT"]) };
             // With `IGNORE`, MariaDB deletes the rows that violate a new index.
-            let rows = if has(modifiers, "IGNORE") { Rows::Changed } else { Rows::Kept };
+            let rows = if has(modifiers, "IGNORE") { Rows::Removed } else { Rows::Kept };
             let (mut alteration, mut others) =
                 (Alteration { rows, ..Alteration::default() }, Vec::new());
             for clause in list(rest) {
@@ -121,7 +123,7 @@ impl Alteration {
             "EXCHANGE" | "IMPORT" => (Columns::Kept, Rows::Received),
             "CONVERT" if is(&["TABLE"]) => (Columns::Kept, Rows::Received),
             "DROP" | "TRUNCATE" | "DISCARD" | "CONVERT" if is(&["PARTITION"]) => {
-                (Columns::Kept, Rows::Changed)
+                (Columns::Kept, Rows::Removed)
             }
             "ADD" if is(NO_COLUMN) && has(&["PRIMARY"]) => (Columns::Changed, Rows::Converted),
             "ADD" if is(NO_COLUMN) || is(&["PARTITION"]) => Default::default(),
@@ -139,7 +141,10 @@ impl Alteration {
                 };
                 (columns, if fills { Rows::Changed } else { Rows::Kept })
             }
-            "DROP" if is(&["FOREIGN", "CHECK"]) => Default::default(),
+            "DROP" if is(&["CHECK"]) => Default::default(),
+            // A source that is behind has not seen this foreign key, and has missed its cascades.
+            "DROP" if is(&["FOREIGN"]) => (Columns::Kept, Rows::Changed),
+            "DROP" if is(&["CONSTRAINT"]) => (Columns::Changed, Rows::Changed),
             // An index can have a hidden column, or be the key.
             "DROP" => {
                 self.dropped.extend(names.next().filter(|_| !is(NO_COLUMN)));
@@ -246,7 +251,7 @@ mod tests {
             ("ALTER TABLE a DROP COLUMN B, DROP KEY i", "d.a Changed Keptb"),
             ("ALTER TABLE a CHANGE b B bigint", "d.a Changed Converted"),
             ("ALTER TABLE a CHANGE b c int", "d.a Changed Changedb"),
-            ("ALTER TABLE a TRUNCATE PARTITION p, q", "d.a Kept Changed"),
+            ("ALTER TABLE a TRUNCATE PARTITION p, q", "d.a Kept Removed"),
             (
                 "ALTER TABLE a EXCHANGE PARTITION p WITH TABLE b",
                 "d.a Kept Received, d.b Kept Received",

@@ -1,5 +1,6 @@
 //! Decodes the contents of binlog events, without I/O.
 
+pub(crate) mod consequences;
 pub(crate) mod cursor;
 pub(crate) mod ddl;
 pub(crate) mod gtid;

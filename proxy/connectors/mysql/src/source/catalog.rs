@@ -9,6 +9,7 @@ use mysql_async::binlog::events::Event;
 use parking_lot::Mutex;
 
 use super::capture::Capture;
+use super::cascades::Cascades;
 use super::convert::Converter;
 use super::definitions::{CACHED_TABLES_MAX, Definitions};
 use super::facts::Facts;
@@ -36,6 +37,7 @@ enum Described {
 
 pub(super) struct Catalog<'a> {
     pub definitions: Definitions<'a>,
+    pub cascades: Cascades,
     capture: &'a Capture,
     facts: &'a Facts,
     transaction: String,
@@ -50,6 +52,7 @@ impl<'a> Catalog<'a> {
         let (definitions, transaction) = (Definitions::new(capture, facts), String::new());
         Self {
             definitions,
+            cascades: Cascades::default(),
             capture,
             facts,
             transaction,
@@ -73,6 +76,7 @@ impl<'a> Catalog<'a> {
                 Item::Step(Step::Change(Change { content: Content::Ddl(name, _), .. })) => {
                     self.cache.retain(|it, _| !name.includes(it));
                     self.definitions.forget(name);
+                    Box::pin(self.cascades.read(self.capture, vec![name.clone()])).await?;
                     return Ok(item);
                 }
                 _ => return Ok(item),
@@ -86,6 +90,9 @@ impl<'a> Catalog<'a> {
             (Some(Described::Ignored), _) => {}
             (Some(Described::Captured(table)), Some(kind)) => {
                 log.change(event, Content::Rows(table.clone(), kind, event.data().to_vec()));
+            }
+            (Some(Described::Captured(table)), None) if !table.is_selected => {
+                log.change(event, Content::Outdated(table.table.clone()));
             }
             (Some(Described::Captured(table)), None) => {
                 let cause = "`binlog_row_value_options` was PARTIAL_JSON";
@@ -111,8 +118,13 @@ impl<'a> Catalog<'a> {
             {
                 described.clone()
             }
-            _ if self.capture.captures(&name) => {
-                let described = Box::pin(self.read(log, &name, body)).await?;
+            _ if self.capture.captures(&name) || self.cascades.is_parent(&name) => {
+                let described = match Box::pin(self.read(log, &name, body)).await? {
+                    Described::Unreadable(_) if !self.capture.captures(&name) => {
+                        Described::Outdated(name.clone())
+                    }
+                    described => described,
+                };
                 if self.cache.len() >= CACHED_TABLES_MAX {
                     self.cache.clear();
                 }
@@ -171,6 +183,7 @@ impl<'a> Catalog<'a> {
         Captured {
             name: name.to_string(),
             table: name.clone(),
+            is_selected: self.capture.captures(name),
             shape: shape(&map, table, is_mariadb),
             is_announced: AtomicBool::new(false),
             map,

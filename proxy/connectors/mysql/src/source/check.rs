@@ -189,14 +189,11 @@ impl Check<'_> {
         self.session.run("COMMIT").await
     }
 
-    /// The servers hide their list of constraints from an account that can only read.
     async fn cascades(&mut self, table: &TableName) {
-        let sql = format!("SHOW CREATE TABLE {}", table.quoted());
-        let Ok([_, definition]) = self.session.one(&sql, &[]).await else { return };
-        let cascades = |line: &str| line.contains(" CASCADE") || line.contains(" SET NULL");
-        if definition.lines().any(|line| line.contains(" FOREIGN KEY ") && cascades(line)) {
+        if crate::schema::cascades(&mut self.session, table).await.is_ok_and(|it| !it.is_empty()) {
             self.findings.push(Finding::warning(format!(
-                "{table} has a cascading foreign key; the binlog lacks the rows that a cascade deletes or updates, so a copy can differ; let the application change these rows, or run `ferromq flow verify --repair` regularly"
+                "{table} has a cascading foreign key, and the binlog lacks the rows that a cascade deletes or updates; \
+                 give its copies the same foreign key, or each cascade causes a snapshot of the table"
             )));
         }
     }

@@ -40,6 +40,9 @@ pub(super) fn apply(
             )
         }
         Effect::Alter(alteration) => {
+            if alteration.rows >= Rows::Removed {
+                output.snapshots.note_loss(&name.into());
+            }
             // A copy can still have the values of a column that was dropped.
             let dropped = alteration.dropped.iter().filter(|_| capture.has_copies);
             dropped.for_each(|column| gone.insert(name, column));
@@ -62,14 +65,17 @@ pub(super) fn apply(
     let change = table.and_then(|it| output.describe_table(name, it));
     match is_replaced {
         true if capture.reports_truncation => output.truncate(name, header),
-        true => rows = rows.max(Rows::Changed),
+        true => {
+            output.snapshots.note_loss(&name.into());
+            rows = rows.max(Rows::Removed);
+        }
         false => {}
     }
     let is_needed = match rows {
         Rows::Kept => false,
         // If the definition has changed, the comparison of the two has decided.
         Rows::Converted => capture.has_copies && change != Some(SchemaChange::Alter),
-        Rows::Changed => capture.has_copies,
+        Rows::Changed | Rows::Removed => capture.has_copies,
         Rows::Received => capture.has_copies || capture.takes_snapshot,
     };
     if is_needed {

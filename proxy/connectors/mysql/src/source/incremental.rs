@@ -8,6 +8,7 @@ use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Shape, SourceError};
 use remoting::clock;
 
 use super::capture::{Capture, SpareSession};
+use super::cascades::Cascades;
 use super::convert::Record;
 use super::facts::Facts;
 use super::layout::{KEYLESS, Layout};
@@ -55,7 +56,11 @@ impl<'a> Incremental<'a> {
     }
 
     /// Continues the snapshots until they must wait. Call this between two transactions.
-    pub(super) async fn advance(&mut self, output: &mut Output<'_>) -> Result<(), SourceError> {
+    pub(super) async fn advance(
+        &mut self,
+        cascades: &mut Cascades,
+        output: &mut Output<'_>,
+    ) -> Result<(), SourceError> {
         loop {
             if let Some((mark, since)) = &self.mark {
                 if !output.position.at.covers(mark) {
@@ -69,7 +74,13 @@ impl<'a> Incremental<'a> {
                 self.mark = None;
                 self.release(output).await?;
             }
-            let Some(name) = output.snapshots.table() else {
+            output.snapshots.sweep_next(output.tables.keys().map(Into::into));
+            let running = output.snapshots.table().map(|it| TableName::from(&it));
+            let is_idle = running.is_none();
+            cascades.is_repairing &= !is_idle;
+            let Some(name) =
+                running.or_else(|| Some(output.position.cascaded.first()?.table.clone()))
+            else {
                 output.set_waiting(None);
                 return Ok(());
             };
@@ -77,11 +88,17 @@ impl<'a> Incremental<'a> {
             if self.retry_at.is_some_and(|it| started < it) {
                 return Ok(());
             }
-            let result = Box::pin(self.step(&TableName::from(&name), output)).await;
+            let result = match is_idle {
+                true => Box::pin(cascades.repair(self.capture, output)).await.map_err(Failure::new),
+                false => Box::pin(self.step(&name, output)).await,
+            };
             if result.is_err() {
                 output.snapshots.discard();
                 // The stream gets most of the time.
                 self.retry_at = Some(clock::instant() + RETRY_PAUSE_MIN.max(3 * started.elapsed()));
+            } else if output.snapshots.is_holding() && !cascades.of(&name).is_empty() {
+                // A cascade has no event that would replace a held row, so all later changes must follow the rows.
+                self.release(output).await?;
             }
             output.set_waiting(
                 result.err().map(|why| format!("the snapshot of {name} waits: {}", why.message)),

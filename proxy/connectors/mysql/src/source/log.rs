@@ -305,11 +305,13 @@ impl<'a> Log<'a> {
                 }
             }
             Statement::Define(effects) => {
-                for (name, mut effect) in effects {
+                for (mut name, mut effect) in effects {
                     if let Effect::RenameTo(other) | Effect::RenameFrom(other) = &mut effect {
                         fold(other);
                     }
-                    if let Some(name) = captured(name) {
+                    fold(&mut name);
+                    // Any table can be the parent of a copied one.
+                    if capture.has_copies || captured(name.clone()).is_some() {
                         self.change(event, Content::Ddl(name, effect));
                     }
                 }

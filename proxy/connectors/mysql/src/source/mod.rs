@@ -1,6 +1,7 @@
 //! The source: a snapshot of the selected tables, and then their changes from the binlog.
 
 mod capture;
+mod cascades;
 mod catalog;
 mod check;
 mod convert;

@@ -34,6 +34,22 @@ pub(super) struct Position {
     /// The place of `at` in the files of one server, if `at` has GTIDs. It only serves to measure the unread binlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<FileOffset>,
+    /// The end of the binlog after the first snapshot, until `at` has reached it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<Boundary>,
+    /// The tables that cascades can have changed, and whose snapshots have not begun. Parents come first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cascaded: Vec<Cascaded>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Cascaded {
+    pub table: TableName,
+    pub has_deletes: bool,
+    pub has_updates: bool,
+    /// Whether even a copy with the same foreign keys can differ.
+    pub is_forced: bool,
 }
 
 /// The databases, tables and columns that were dropped or renamed, and whose contents a copy can still have. Names that do
@@ -155,7 +171,18 @@ impl Position {
     pub(super) fn new(at: Boundary) -> Self {
         let (partial, prepared) = (BTreeMap::new(), BTreeMap::new());
         let (snapshots, gone) = Default::default();
-        Self { at, partial, prepared, copied: None, snapshot: None, snapshots, gone, file: None }
+        Self {
+            at,
+            partial,
+            prepared,
+            copied: None,
+            snapshot: None,
+            snapshots,
+            gone,
+            file: None,
+            overlap: None,
+            cascaded: Vec::new(),
+        }
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {

@@ -66,6 +66,13 @@ impl Snapshot<'_> {
                 copied
                     .map_err(|why| SourceError(format!("the snapshot of {table} failed: {why}")))?;
             }
+            if self.capture.has_copies {
+                output.position.overlap =
+                    Some(self.facts.mark(self.session, &output.position.at).await?);
+            }
+            if self.capture.was_reset && output.position.copied.is_none() {
+                output.snapshots.sweep_all();
+            }
             (output.position.copied, output.position.snapshot) = (Some(progress.selection), None);
         }
         (output.position.copied, output.position.snapshot) = (Some(wanted.clone()), None);

@@ -88,6 +88,8 @@ impl<'a, 'o> Stream<'a, 'o> {
 
     pub(super) async fn run(&mut self, mut log: Log<'a>) -> Result<Infallible, SourceError> {
         let mut transaction = Transaction::default();
+        let tables = self.output.tables.keys().cloned().collect();
+        Box::pin(self.catalog.cascades.read(self.capture, tables)).await?;
         let mut survey = Box::pin(self.read_definitions()).await?;
         loop {
             match self.catalog.next(&mut log).await? {
@@ -110,7 +112,7 @@ impl<'a, 'o> Stream<'a, 'o> {
                         self.output.describe_table(&name, &table);
                     }
                 }
-                self.incremental.advance(self.output).await?;
+                self.incremental.advance(&mut self.catalog.cascades, self.output).await?;
             }
             if self.output.is_due() {
                 self.output.flush(false).await?;
@@ -139,6 +141,7 @@ impl<'a, 'o> Stream<'a, 'o> {
     fn pass(&mut self, log: &Log<'_>) {
         let position = &mut self.output.position;
         position.at = log.boundary.clone();
+        position.overlap.take_if(|end| log.boundary.covers(end));
         // With GTIDs, the server sends the start of a file again.
         let is_known = position.file.as_ref().is_some_and(|it| {
             it.server == log.file.server
@@ -291,13 +294,25 @@ impl<'a, 'o> Stream<'a, 'o> {
             Content::Truncate(name) => {
                 return Box::pin(self.statement(emission, change, name, None)).await;
             }
+            Content::Ddl(name, _) if !name.table.is_empty() && !self.capture.captures(name) => {
+                return Ok(());
+            }
             Content::Ddl(name, effect) => {
                 return Box::pin(self.statement(emission, change, name, Some(effect))).await;
             }
             Content::Outdated(name) => return self.outdated(emission, name),
             Content::Unreadable(reason) => return self.unreadable(emission, reason),
         };
+        self.catalog.cascades.follow(table, rows, self.output);
+        if !table.is_selected {
+            return Ok(());
+        }
         if !table.is_announced.swap(true, Ordering::Relaxed) {
+            let Capture { has_copies, takes_snapshot, .. } = *self.capture;
+            if has_copies && takes_snapshot && !self.output.tables.contains_key(&table.table) {
+                // The account cannot see the table, so it has had no snapshot. This one waits for the privilege.
+                self.output.snapshots.add(&(&table.table).into(), true);
+            }
             self.output.describe_rows(&table.table, &table.shape);
         }
         let first = emission.counts.get(&table.name).copied().unwrap_or(0);
@@ -347,7 +362,10 @@ impl<'a, 'o> Stream<'a, 'o> {
         };
         match effect {
             None if self.capture.reports_truncation => self.output.truncate(name, header),
-            None => self.output.snapshots.add(&name.into(), true),
+            None => {
+                self.output.snapshots.note_loss(&name.into());
+                self.output.snapshots.add(&name.into(), true);
+            }
             Some(effect) => {
                 let mut table = None;
                 let exists = !matches!(effect, Effect::Drop | Effect::RenameTo(_));
@@ -374,6 +392,10 @@ impl<'a, 'o> Stream<'a, 'o> {
     /// A snapshot replaces these changes. Only with a copy can it also find the deleted rows.
     fn outdated(&mut self, emission: &Emission<'_>, name: &TableName) -> Result<(), SourceError> {
         let Capture { has_copies, takes_snapshot, .. } = *self.capture;
+        self.catalog.cascades.spread(name, |_| true, true, self.output);
+        if !self.capture.captures(name) {
+            return Ok(());
+        }
         if !has_copies {
             let reason = format!(
                 "the binlog has no column names, and {name} was altered or dropped after the transaction {}",

@@ -24,6 +24,8 @@ const SAVEPOINTS_MAX: usize = 65_536;
 pub(super) struct Captured {
     pub name: String,
     pub table: TableName,
+    /// Other tables are read only because their changes can cascade.
+    pub is_selected: bool,
     pub shape: Shape,
     /// Whether `shape` has been compared with the last known definition.
     pub is_announced: AtomicBool,

@@ -4,7 +4,7 @@ use cdc::{Mode, TargetOptions};
 use connector::Finding;
 
 use super::positions::Positions;
-use super::table::{TRIGGERS, Table, check_engine};
+use super::table::{INTENDED, TRIGGERS, Table, check_engine};
 use crate::column::TableName;
 use crate::session::{Failure, Session, quote, quote_account};
 
@@ -66,7 +66,8 @@ pub(super) async fn table(
         findings.push(Finding::error(format!("the account cannot create {name}")).fixed_by(fix));
     }
     if options.mode == Mode::Cdc {
-        for [trigger] in session.select(TRIGGERS, &[&name.database, &name.table]).await? {
+        let triggers = session.select::<1>(TRIGGERS, &[&name.database, &name.table]).await?;
+        for [trigger] in triggers.into_iter().filter(|it| !it[0].starts_with(INTENDED)) {
             let fix = format!("DROP TRIGGER {}.{};", quote(&name.database), quote(&trigger));
             findings.push(cdc::trigger_warning(&name.to_string(), &trigger).fixed_by(fix));
         }

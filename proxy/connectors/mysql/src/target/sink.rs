@@ -226,10 +226,19 @@ impl Database {
             Writer { session, packet_bytes_max: *packet_bytes_max, options, respelled };
         for statement in plan.statements() {
             let table = tables.values().find(|it| it.destination.name == statement.table.name);
-            writer.run(table.expect("the plan has only these tables"), &statement).await?;
+            let table = table.expect("the plan has only these tables");
+            writer.run(table, &statement).await?;
+            writer.read_back(table, &statement).await?;
         }
         if let Some(place) = batch.last().and_then(|it| it.place) {
             self.positions.mark(session, &origins, place).await?;
+            for table in tables.values() {
+                for other in &table.triggered {
+                    if self.positions.is_shared(session, other, &[]).await? {
+                        return Err(table.trigger_refusal(other));
+                    }
+                }
+            }
         }
         Ok(())
     }

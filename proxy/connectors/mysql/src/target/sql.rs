@@ -70,6 +70,32 @@ impl Bound<'_> {
         format!("DELETE FROM {} WHERE {}", self.table.name.quoted(), vec![row; rows].join(" OR "))
     }
 
+    /// The places of the values that the server can compare exactly, and the condition that a row has them all.
+    pub(super) fn comparison(&self) -> (Vec<usize>, String) {
+        let term = |(at, column): (usize, &&Definition)| {
+            let (name, kind) = (quote(&column.name), column.data_type.as_str());
+            let is = |ends: &[&str]| ends.iter().any(|it| kind.ends_with(it));
+            let text = format!("CONVERT(? USING {})", quote(&column.charset));
+            let value = match kind {
+                _ if column.is_geometry() => return None,
+                "decimal" => format!("CAST(? AS DECIMAL(65, {}))", column.scale),
+                "json" => "CAST(CONVERT(? USING utf8mb4) AS JSON)".to_owned(),
+                "time" => "CAST(? AS TIME(6))".to_owned(),
+                "char" => format!("CAST(RTRIM({text}) AS BINARY)"),
+                _ if is(&["char", "text"]) => format!("CAST({text} AS BINARY)"),
+                _ if is(&["int", "date", "datetime", "timestamp", "varbinary", "blob", "enum"]) => {
+                    "?".to_owned()
+                }
+                _ if matches!(column.column_type.as_str(), "float" | "double") => "?".to_owned(),
+                _ => return None,
+            };
+            Some((at, format!(" AND {name} <=> {value}")))
+        };
+        let (places, terms): (Vec<usize>, String) =
+            self.columns.iter().enumerate().filter_map(term).unzip();
+        (places, format!("({}{terms})", self.condition(&self.key())))
+    }
+
     /// The values for the condition of an update or a delete.
     pub(super) fn sought(&self, found: &[usize], row: &[Value]) -> Vec<Value> {
         let values =

@@ -3,6 +3,7 @@
 use cdc::{CopyShape, Destination, Mode, SCHEMAS_TABLE, TargetOptions};
 use connector::{ColumnShape, Finding, Shape};
 
+use crate::binlog::consequences::written_tables;
 use crate::column::TableName;
 use crate::schema::{self, Definition};
 use crate::session::{Failure, Session, quote};
@@ -12,7 +13,13 @@ const ENGINE: &str = "SELECT t.ENGINE, e.TRANSACTIONS FROM information_schema.TA
     JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE WHERE t.TABLE_SCHEMA = ? AND t.TABLE_NAME = ?";
 const FOREIGN_KEYS: &str = "SELECT REFERENCED_TABLE_NAME FROM information_schema.KEY_COLUMN_USAGE \
     WHERE TABLE_SCHEMA = ? AND (TABLE_NAME = ? AND REFERENCED_TABLE_NAME IS NOT NULL OR REFERENCED_TABLE_NAME = ?)";
-pub(super) const TRIGGERS: &str = "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = ? AND EVENT_OBJECT_TABLE = ?";
+pub(super) const TRIGGERS: &str = "SELECT TRIGGER_NAME, ACTION_STATEMENT FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = ? AND EVENT_OBJECT_TABLE = ?";
+/// MySQL hides triggers from an account without this privilege.
+const SEES_TRIGGERS: &str = "SELECT 1 FROM (SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.USER_PRIVILEGES \
+    UNION SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.SCHEMA_PRIVILEGES WHERE TABLE_SCHEMA = ?) p \
+    WHERE PRIVILEGE_TYPE = 'TRIGGER' AND REPLACE(GRANTEE, '''', '') = CURRENT_USER()";
+/// A trigger whose name begins with this text is meant for copied changes.
+pub(super) const INTENDED: &str = "ferromq_";
 
 #[derive(Debug)]
 pub(super) struct Table {
@@ -21,6 +28,9 @@ pub(super) struct Table {
     pub columns: Vec<Definition>,
     /// Whether a row can collide with another row in an index other than the key.
     pub has_other_unique_index: bool,
+    /// Whether a trigger can alter the rows of a copy, and the other tables to which the triggers' text writes.
+    pub may_have_triggers: bool,
+    pub triggered: Vec<TableName>,
     is_key_unique: bool,
     shape: Shape,
 }
@@ -94,6 +104,8 @@ impl Table {
             destination,
             columns,
             has_other_unique_index: false,
+            may_have_triggers: false,
+            triggered: Vec::new(),
             is_key_unique: false,
             shape: Shape::default(),
         };
@@ -112,8 +124,15 @@ impl Table {
         (table.has_other_unique_index, table.is_key_unique) = (count > 1, unique.len() < count);
         let (database, name) = (table.name.database.as_str(), table.name.table.as_str());
         let referenced = session.select::<1>(FOREIGN_KEYS, &[database, name, name]).await?;
-        let is_linked = !referenced.is_empty()
-            || !session.select::<1>(TRIGGERS, &[database, name]).await?.is_empty();
+        let mut triggers = session.select::<2>(TRIGGERS, &[database, name]).await?;
+        let is_linked = !referenced.is_empty() || !triggers.is_empty();
+        if options.mode == Mode::Cdc {
+            let is_blind = triggers.is_empty()
+                && session.select::<1>(SEES_TRIGGERS, &[database]).await?.is_empty();
+            triggers.retain(|[name, _]| !name.starts_with(INTENDED));
+            table.may_have_triggers = is_blind || !triggers.is_empty();
+            table.triggered.extend(triggers.iter().flat_map(|it| written_tables(&it[1], database)));
+        }
         // Under most collations, different texts can be the same key.
         let is_exact =
             key.iter().filter_map(|name| table.column(name)).all(|it| it.collation.is_empty());
@@ -135,6 +154,13 @@ impl Table {
             ..table.destination
         };
         Ok(Some(table))
+    }
+
+    /// The refusal of a change for which a trigger alters the rows of the table `altered`.
+    pub(super) fn trigger_refusal(&self, altered: &TableName) -> connector::SinkError {
+        let advice =
+            format!("let its name begin with `{INTENDED}`, and grant TRIGGER to the account");
+        Destination::triggered(&self.destination.name, &altered.to_string(), &advice)
     }
 
     pub(super) fn as_copy(&self) -> CopyShape<'_> {

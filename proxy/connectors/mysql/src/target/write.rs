@@ -13,6 +13,8 @@ use crate::session::{Failure, Session};
 /// The limit of the protocol.
 const PLACEHOLDERS_MAX: usize = 65_535;
 const ROWS_MAX: usize = 1000;
+/// The server tests each row that is read back against the conditions of all rows in the statement.
+const READ_ROWS_MAX: usize = 50;
 /// An upper bound of the bytes that a packet needs for a value, apart from the value's own bytes.
 const VALUE_OVERHEAD: usize = 16;
 /// These warnings and notes say that the server has altered a value although it is in strict mode.
@@ -92,6 +94,37 @@ impl Writer<'_> {
                 }
                 outcome => outcome.map_err(|it| self.explain(table, it))?,
             };
+        }
+        Ok(())
+    }
+
+    /// Refuses a statement whose rows a trigger has altered.
+    pub(super) async fn read_back(
+        &mut self,
+        table: &Table,
+        statement: &Statement<'_>,
+    ) -> Result<(), SinkError> {
+        if !table.may_have_triggers || matches!(statement.action, Action::Delete | Action::Move) {
+            return Ok(());
+        }
+        let (bound, rows) = self.bind(table, statement)?;
+        let (key, (places, condition)) = (bound.key(), bound.comparison());
+        if key.len() != table.destination.key.len() {
+            return Ok(());
+        }
+        let largest = rows.iter().map(|row| size(row)).max().unwrap_or(1);
+        for rows in rows.chunks((self.packet_bytes_max / 4 / largest).clamp(1, READ_ROWS_MAX)) {
+            let mut values = Vec::new();
+            for row in rows {
+                values.extend(bound.sought(&key, row));
+                values.extend(places.iter().map(|at| row[*at].clone()));
+            }
+            let any = vec![condition.as_str(); rows.len()].join(" OR ");
+            // A plain read could miss a row that the statement has left as it was.
+            let sql = format!("SELECT 1 FROM {} WHERE {any} FOR UPDATE", table.name.quoted());
+            if self.session.count(&sql, values).await? < rows.len() {
+                return Err(table.trigger_refusal(&table.name));
+            }
         }
         Ok(())
     }

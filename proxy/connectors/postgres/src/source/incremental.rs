@@ -224,6 +224,9 @@ impl<'a> Incremental<'a> {
             self.settled = slot::mark(session).await?;
             self.arrive(output)?;
         }
+        output
+            .snapshots
+            .sweep_next(tables.iter().filter(|it| !it.is_child()).map(|it| it.name.clone()));
         let is_due = |oid: &u32| output.position.due.contains_key(oid);
         let may_try = |oid: u32| {
             self.settled == Lsn(0) && self.failures.get(&oid).is_none_or(|it| !it.is_recent)

@@ -58,13 +58,13 @@ pub(super) async fn select(
     position.select(&oids, config.takes_snapshots || are_tables_new);
     if is_first && config.takes_snapshots && (config.owns_slot || config.setup.resets > 0) {
         position.pending = oids;
+        if config.setup.resets > 0 {
+            output.snapshots.sweep_all();
+        }
     }
     let marks = tables.iter().map(|it| (it.oid, it.mark)).collect();
     let marks = std::mem::replace(&mut position.marks, marks);
-    for (oid, due) in dues {
-        output.position.due.remove(&oid);
-        output.renew(oid, due);
-    }
+    renew_all(config, output, &tables, dues);
     for table in &tables {
         // A table that was unlogged for a time has only a new file to show for it.
         let is_rewritten = marks.get(&table.oid).is_some_and(|old| {
@@ -72,8 +72,7 @@ pub(super) async fn select(
                 || table.can_be_unlogged && table.mark.has_other_file(*old)
         });
         let is_known = marks.contains_key(&table.oid);
-        let has_other_parts =
-            note_parts(session, table, is_known, &tables, &mut output.position).await?;
+        let has_other_parts = note_parts(session, table, is_known, &tables, output).await?;
         if config.setup.has_copies && (is_rewritten || has_other_parts) {
             output.renew(table.root, Due::Stale);
         }
@@ -85,6 +84,19 @@ pub(super) async fn select(
     }
     output.snapshots.retain(tables.iter().map(|it| &it.name));
     Ok(tables)
+}
+
+fn renew_all(config: &Config, output: &mut Output, tables: &[Candidate], dues: Vec<(u32, Due)>) {
+    for (oid, due) in dues {
+        output.position.due.remove(&oid);
+        output.renew(oid, due);
+        if due == Due::Replaced
+            && !config.reports_truncations
+            && let Some(table) = tables.iter().find(|it| it.oid == oid)
+        {
+            output.snapshots.note_loss(&table.name);
+        }
+    }
 }
 
 fn report(config: &Config, output: &mut Output, refused: &[Candidate]) {
@@ -144,8 +156,9 @@ async fn note_parts(
     table: &Candidate,
     is_known: bool,
     tables: &[Candidate],
-    position: &mut Position,
+    output: &mut Output,
 ) -> Result<bool> {
+    let position = &mut output.position;
     let hash = |last: u32| {
         catalog::hash(&list(table.parts.range(..=last).map(|(oid, file)| format!("{oid}:{file}"))))
     };
@@ -154,6 +167,7 @@ async fn note_parts(
         None => position.parts.remove(&table.oid),
     };
     if old.is_some_and(|(last, known)| hash(last) != known) {
+        output.snapshots.note_loss(&table.name);
         return Ok(true);
     }
     // A new child gets a snapshot of its own.

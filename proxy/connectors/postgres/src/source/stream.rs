@@ -283,6 +283,7 @@ impl Stream<'_> {
                     self.decoder.truncation(table, place, self.output);
                 }
             } else if self.config.setup.has_copies {
+                self.output.snapshots.note_loss(&table.name);
                 self.output.renew(table.root, Due::Stale);
             } else {
                 self.output.snapshots.discard();

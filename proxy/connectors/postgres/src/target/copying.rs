@@ -139,6 +139,7 @@ impl Copying<'_> {
     fn explain(&self, error: crate::client::Error) -> SinkError {
         match error.code.as_str() {
             UNIQUE_VIOLATION => cdc::Destination::collision(&error.message),
+            statements::ALTERED_ROW => self.table.trigger_refusal(&self.table.destination.name),
             statements::MISSING_ROW => cdc::Destination::missing_row(&self.table.destination.name),
             _ => classify(error.during(&format!("write to {}", self.table.destination.name))),
         }

@@ -19,12 +19,44 @@ const PARAMETERS_MAX: usize = 8000;
 const COPY_MESSAGE_BYTES: usize = 64 * 1024;
 /// The error of `ntile(0)`, by which an update of a missing row stops the statements that are already sent.
 pub(super) const MISSING_ROW: &str = "22014";
+/// The same with `nth_value(…, 0)`, for a row that a trigger has altered.
+pub(super) const ALTERED_ROW: &str = "22016";
 
 /// The index of a field in each row, and its column.
 type Binding<'t> = (usize, &'t Column);
 
 /// Appends the messages of one statement. They use the unnamed statement, which every pooler supports.
 pub(super) fn write(
+    statement: &Statement<'_>,
+    table: &Table,
+    unknown: UnknownFields,
+    out: &mut BytesMut,
+) -> Result<(), SinkError> {
+    change(statement, table, unknown, out)?;
+    if !table.has_triggers || statement.action == Action::Move {
+        return Ok(());
+    }
+    // Each row must now be as its event says.
+    let is_delete = statement.action == Action::Delete;
+    let (key, mut rest): (Vec<_>, Vec<_>) = bindings(statement.columns(), table, unknown)?
+        .into_iter()
+        .partition(|it| is_delete || table.destination.key.contains(&it.1.name));
+    rest.retain(|it| !it.1.is_generated && !it.1.is_always_identity);
+    let mut sql = format!(
+        "SELECT nth_value(1, ((count(*) = 0) = {is_delete})::int) OVER () FROM {} WHERE {}",
+        table.destination.name,
+        matching(&key, 0)
+    );
+    for (binding, index) in rest.iter().zip(key.len()..) {
+        let (name, value) = (identifier(&binding.1.name), placeholder(binding, index));
+        let kind = &binding.1.sized_type;
+        sql +=
+            &format!(" AND {name}::text COLLATE \"C\" IS NOT DISTINCT FROM {value}::{kind}::text");
+    }
+    for_each_row(&sql, &[key, rest].concat(), &statement.rows, out)
+}
+
+fn change(
     statement: &Statement<'_>,
     table: &Table,
     unknown: UnknownFields,

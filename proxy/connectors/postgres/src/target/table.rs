@@ -30,6 +30,9 @@ pub(super) struct Table {
     pub(super) primary_key: String,
     /// The quoted name of the session's user.
     pub(super) user: String,
+    /// Whether it has triggers that are not declared for copied changes, and the other tables to which their text writes.
+    pub(super) has_triggers: bool,
+    pub(super) triggered: Vec<String>,
     shape: Shape,
 }
 
@@ -41,6 +44,8 @@ pub(super) struct Column {
     pub(super) sql_type: SqlType,
     /// The quoted name of the type.
     pub(super) declared_type: String,
+    /// The same with its length or precision.
+    pub(super) sized_type: String,
     pub(super) conversion: Conversion,
     pub(super) is_nullable: bool,
     /// Whether different texts can be equal, as with `citext` or a nondeterministic collation.
@@ -121,6 +126,8 @@ impl Table {
             allows_truncate: first.flag(17),
             primary_key: first.text(18),
             user: first.text(19),
+            has_triggers: false,
+            triggered: Vec::new(),
             shape,
         };
         if !key.is_empty() {
@@ -145,6 +152,33 @@ impl Table {
         *is_independent &= !table.columns.iter().any(|it| it.is_loose && key.contains(&it.name));
         table.shape.key.clone_from(key);
         Ok(Some(table))
+    }
+
+    /// Triggers with `ENABLE ALWAYS` or `ENABLE REPLICA` are meant for copied changes, and are left out.
+    pub(super) async fn read_triggers(&mut self, client: &mut Client) -> Result<()> {
+        let query = format!(
+            r#"SELECT DISTINCT relnamespace::regnamespace || '.' || quote_ident(relname)
+               FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
+                 LEFT JOIN regexp_matches(prosrc,
+                   $$\m(?:(?:insert|merge)\s+into|update|delete\s+from)\s+(?:only\s+)?(?:"?(\w+)"?\.)?"?(\w+)$$, 'gi') m ON true
+                 LEFT JOIN (pg_class c JOIN pg_namespace n ON n.oid = relnamespace)
+                   ON relname IN (m[2], lower(m[2])) AND c.oid <> {0}::regclass
+                     AND coalesce(nspname IN (m[1], lower(m[1])), pg_table_is_visible(c.oid))
+               WHERE tgrelid IN (SELECT {0}::regclass UNION SELECT relid FROM pg_partition_tree({0}))
+                 AND NOT tgisinternal AND tgenabled = 'O' AND current_setting('session_replication_role') <> 'replica'"#,
+            literal(&self.destination.name)
+        );
+        let records = client.query(&query).await?;
+        self.has_triggers = !records.is_empty();
+        self.triggered = records.iter().map(|it| it.text(0)).filter(|it| !it.is_empty()).collect();
+        Ok(())
+    }
+
+    /// The refusal of a change for which a trigger alters the rows of the table `altered`.
+    pub(super) fn trigger_refusal(&self, altered: &str) -> connector::SinkError {
+        let name = &self.destination.name;
+        let advice = format!("run: ALTER TABLE {name} ENABLE ALWAYS TRIGGER …");
+        Destination::triggered(name, altered, &advice)
     }
 
     /// Sets the way in which values are converted. A replaced value could merge two keys, so keys get none.
@@ -184,6 +218,7 @@ impl Column {
             kind,
             sql_type: SqlType::parse(Engine::Postgres, &record.text(11)),
             declared_type: record.text(12),
+            sized_type: record.text(20),
             conversion: Conversion::default(),
             is_nullable: record.flag(13),
             is_loose: !record.text(14).is_empty(),
@@ -233,7 +268,8 @@ fn description(name: &TableName) -> String {
            format_type(atttypid, NULL), NOT attnotnull,
            coalesce((SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
                     (SELECT typname FROM pg_type WHERE oid = base.oid AND typname = 'citext')),
-           has_cascades, is_stored, allows_copy AND is_plain, primary_key, quote_ident(current_user)
+           has_cascades, is_stored, allows_copy AND is_plain, primary_key, quote_ident(current_user),
+           format_type(atttypid, atttypmod)
          FROM found JOIN pg_attribute ON attrelid = found.oid, {}
          WHERE attnum > 0 AND NOT attisdropped ORDER BY attnum",
         literal(&name.quoted()),

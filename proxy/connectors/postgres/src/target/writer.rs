@@ -228,6 +228,15 @@ impl Writer {
         }
         let tables: Vec<&Table> = tables.iter().map(|(_, table)| &**table).collect();
         let (client, mode) = (&mut connection.client, self.options.mode);
+        for table in &tables {
+            for other in &table.triggered {
+                if tables.iter().any(|it| it.destination.name == *other)
+                    || place.is_some() && positions::is_shared(client, other, &[]).await?
+                {
+                    return Err(table.trigger_refusal(other));
+                }
+            }
+        }
         for part in events.chunks(if mode == Mode::Insert { PART_EVENTS } else { usize::MAX }) {
             client.flush().await?;
             if let Err(error) =
@@ -306,6 +315,9 @@ impl Writer {
         let found = Table::find(&mut connection.client, name, &self.options.key).await?;
         let mut table = found.ok_or_else(|| Error::new(name.missing(&self.options)))?;
         table.convert(self.conversion);
+        if self.options.mode == Mode::Cdc && table.is_stored && !table.destination.is_independent {
+            table.read_triggers(&mut connection.client).await?;
+        }
         let table = Arc::new(table);
         if connection.tables.len() >= DESCRIPTIONS_MAX {
             connection.tables.clear();

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use cdc::{Change, Field, Op};
-use connector::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
+use connector::{
+    ColumnShape, CompiledTarget, Context, Dialer, Finding, KeyPage, Outgoing, Sink, SinkError,
+};
 use events::event::Event;
 use events::rule::{Invalid, Target};
 use redis::{Arg, Cmd, Value, cmd};
@@ -11,7 +13,7 @@ use redis::{Arg, Cmd, Value, cmd};
 use super::client::{Client, SCHEMES, failure};
 use crate::publisher::{self, Outcome, Publisher, constant};
 use crate::server::Server;
-use crate::wire::Wire;
+use crate::wire::{Wire, malformed};
 
 #[derive(Debug, Default)]
 struct Writer {
@@ -131,11 +133,7 @@ impl Writer {
             values = cdc::key_of_row(event, row)
                 .ok_or("the change event does not name its primary key; set `keyColumns`")?;
         }
-        if values.len() > 1 {
-            // Without escapes, the rows ("a:b", "c") and ("a", "b:c") would share a key.
-            values = values.iter().map(|it| it.replace('\\', "\\\\").replace(':', "\\:")).collect();
-        }
-        Ok(format!("{prefix}{}", values.join(":")))
+        Ok(format!("{prefix}{}", joined(&values)))
     }
 }
 
@@ -232,6 +230,41 @@ impl Publisher for Writer {
         Ok(outcomes)
     }
 
+    async fn keys(
+        &self,
+        client: &mut Client,
+        prefix: &str,
+        key: &[ColumnShape],
+        cursor: Option<&str>,
+    ) -> Result<Option<KeyPage>, SinkError> {
+        let columns: Vec<&str> = key.iter().map(|it| it.name.as_str()).collect();
+        let pattern: String = prefix.chars().flat_map(|it| ['\\', it]).chain(['*']).collect();
+        client.queue(cmd("HMGET").arg(prefix).arg(&columns));
+        let scan = [cursor.unwrap_or("0"), "MATCH", pattern.as_str(), "TYPE", "hash", "COUNT"];
+        client.queue(cmd("SCAN").arg(&scan[..]).arg(cdc::KEYS_MAX));
+        let replies = [client.reply().await?, client.reply().await?];
+        let is_denied = replies.iter().filter_map(failure).any(|it| it.message.contains("NOPERM"));
+        if is_denied || !cdc::is_source_key(&self.key_columns, key) {
+            return Ok(None);
+        }
+        let [next, names] = items(&replies[1])? else { return Err(malformed()) };
+        let names: Vec<&str> = items(names)?.iter().filter_map(text).collect();
+        for name in &names {
+            client.queue(cmd("HMGET").arg(*name).arg(&columns));
+        }
+        let mut keys = Vec::new();
+        for name in names {
+            let reply = client.reply().await?;
+            let values: Vec<&str> = items(&reply)?.iter().filter_map(text).collect();
+            // The prefix of another table can begin with this one. The order of the values is not known here.
+            if name.len() == prefix.len() + joined(&values).len() {
+                let members = columns.iter().copied().zip(values);
+                keys.push(serde_json::Value::from_iter(members).to_string());
+            }
+        }
+        Ok(Some((keys, text(next).filter(|it| *it != "0").map(str::to_owned))))
+    }
+
     /// Redis checks rights, memory and its role when it queues a command, so a discarded transaction tests them.
     async fn check(
         &self,
@@ -272,6 +305,25 @@ impl Publisher for Writer {
             queued => queued.map(|_| Vec::new()),
         }
     }
+}
+
+/// Without escapes, the rows ("a:b", "c") and ("a", "b:c") would share a key.
+fn joined(values: &[impl AsRef<str>]) -> String {
+    if let [value] = values {
+        return value.as_ref().to_owned();
+    }
+    let escaped = values.iter().map(|it| it.as_ref().replace('\\', "\\\\").replace(':', "\\:"));
+    escaped.collect::<Vec<_>>().join(":")
+}
+
+fn items(reply: &Value) -> Result<&[Value], SinkError> {
+    let Value::Array(items) = reply else { return Err(failure(reply).unwrap_or_else(malformed)) };
+    Ok(items)
+}
+
+fn text(value: &Value) -> Option<&str> {
+    let Value::BulkString(bytes) = value else { return None };
+    std::str::from_utf8(bytes).ok()
 }
 
 fn command_line(command: &Cmd) -> String {

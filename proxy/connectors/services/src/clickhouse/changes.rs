@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use cdc::{Change, Field, Op};
-use connector::{Delivery, SinkError};
+use connector::{ColumnShape, Delivery, KeyPage, SinkError};
 use events::event::Event;
 use remoting::clock;
 
@@ -83,6 +83,36 @@ pub(super) fn preview(
     let changes = Change::parse(&payload).map_err(SinkError::refused)?;
     let lines = changes.iter().map(|it| format!("{:?} {}\n", it.op, cdc::row_to_json(it.row())));
     Ok((format!("changes of {}", sink.qualified(&sink.table_of(&event)?)), lines.collect()))
+}
+
+/// The next keys of the rows that are not deleted. The cursor is the last key in SQL.
+pub(super) async fn keys(
+    sink: &ClickHouse,
+    name: &str,
+    key: &[ColumnShape],
+    after: Option<&str>,
+) -> Result<KeyPage, SinkError> {
+    let table = Table::read(sink, name).await?;
+    let value = |it: &ColumnShape| {
+        let has_zone = it.type_name.starts_with("timestamp") && !it.type_name.contains("without");
+        let name = quoted(&it.name, '`');
+        if has_zone { name } else { format!("CAST({name}, 'String') AS {name}") }
+    };
+    let (values, list) = (key.iter().map(value).collect::<Vec<_>>().join(", "), table.key_list());
+    let query = format!(
+        "SELECT {values} FROM (SELECT {list} FROM {} FINAL WHERE {} = 0{} ORDER BY {list} LIMIT {}) \
+         SETTINGS {EXACT_OUTPUT}, max_threads = 1",
+        table.name,
+        quoted(&table.deleted, '`'),
+        after.map(|it| format!(" AND ({list}) > {it}")).unwrap_or_default(),
+        cdc::KEYS_MAX,
+    );
+    let path = "/?default_format=JSONEachRow&wait_end_of_query=1";
+    let answer = sink.verify(sink.server.send("POST", path, query).await?)?;
+    let keys: Vec<String> =
+        String::from_utf8_lossy(&answer.body).lines().map(str::to_owned).collect();
+    let last = keys.last().map(|it| key_of(&table, &cdc::parse_row(it.as_bytes())?)).transpose();
+    Ok((keys, last.map_err(SinkError::retryable)?))
 }
 
 /// Fails if the table is sorted by other columns than those that identify the row.

@@ -176,18 +176,13 @@ impl Cluster {
     /// Deletes the documents that are not newer than the truncation. `_delete_by_query` cannot compare versions, so its
     /// repetition would delete newer documents.
     pub(super) async fn truncate(&self, truncation: &Operation) -> Result<(), SinkError> {
-        let (index, options) = (percent_encode(&truncation.index), "ignore_unavailable=true");
-        let refresh = format!("/{index}/_refresh?{options}");
-        require_all_shards(&self.post(&refresh, String::new()).await?)?;
         let query =
             json!({"size": TRUNCATION_PAGE, "_source": false, "version": true, "sort": ["_doc"]});
-        let search = format!("/{index}/_search?scroll=2m&{options}");
-        let mut page: Value = self.post(&search, query.to_string()).await?;
-        loop {
-            require_all_shards(&page)?;
-            let Some(hits) = page["hits"]["hits"].as_array().filter(|it| !it.is_empty()) else {
-                break;
-            };
+        let mut cursor = None::<String>;
+        while let (hits, Some(next)) =
+            self.scroll(&truncation.index, &query, cursor.take().as_deref()).await?
+        {
+            cursor = Some(next);
             let (mut body, mut count) = (String::new(), 0);
             for hit in hits.iter().filter(|it| it["_version"].as_i64() <= Some(truncation.version))
             {
@@ -200,15 +195,35 @@ impl Cluster {
             if let Some(error) = self.bulk(body, count).await?.into_iter().flatten().next() {
                 return Err(SinkError::retryable(error));
             }
-            let next = json!({"scroll": "2m", "scroll_id": page["_scroll_id"]});
-            page = self.post("/_search/scroll", next.to_string()).await?;
         }
-        if let Some(id) = page["_scroll_id"].as_str() {
+        Ok(())
+    }
+
+    /// The next hits of a search in all written documents, and the cursor behind them unless there are none.
+    pub(super) async fn scroll(
+        &self,
+        index: &str,
+        query: &Value,
+        cursor: Option<&str>,
+    ) -> Result<(Vec<Value>, Option<String>), SinkError> {
+        let (index, options) = (percent_encode(index), "ignore_unavailable=true");
+        let page: Value = if let Some(id) = cursor {
+            let next = json!({"scroll": "2m", "scroll_id": id});
+            self.post("/_search/scroll", next.to_string()).await?
+        } else {
+            let refresh = format!("/{index}/_refresh?{options}");
+            require_all_shards(&self.post(&refresh, String::new()).await?)?;
+            self.post(&format!("/{index}/_search?scroll=2m&{options}"), query.to_string()).await?
+        };
+        require_all_shards(&page)?;
+        let hits = page["hits"]["hits"].as_array().cloned().unwrap_or_default();
+        let mut next = page["_scroll_id"].as_str().map(str::to_owned);
+        if let Some(id) = next.take_if(|_| hits.is_empty()) {
             // The scroll also expires by itself.
             let body = json!({"scroll_id": id}).to_string();
             let _ = self.server.send("DELETE", "/_search/scroll", body).await;
         }
-        Ok(())
+        Ok((hits, next))
     }
 
     pub(super) async fn findings(
@@ -305,7 +320,7 @@ fn index_findings(indexes: &Value, creates: bool) -> Vec<Finding> {
 
 fn require_all_shards(response: &Value) -> Result<(), SinkError> {
     if response["_shards"]["failed"].as_u64() > Some(0) || response["timed_out"] == true {
-        return Err(SinkError::retryable("some shards did not answer during a truncation"));
+        return Err(SinkError::retryable("some shards did not answer a search in all documents"));
     }
     Ok(())
 }

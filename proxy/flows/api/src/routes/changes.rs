@@ -122,7 +122,7 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
         let targets = entry.flow()?.plan.targets().iter().map(|it| &it.target);
         let copies = targets.filter(|it| flow::is_copy(it) && !matches!(to, Rewind::Current));
         losses.extend(copies.map(|it| &it.name).map(|target| {
-            format!("the deletions that the target `{target}` has not received (see `ferromq flow snapshot --help` for removing these rows)")
+            format!("the deletions that the target `{target}` has not received, or, if the source takes a new snapshot, the rows of that target which the source lacks")
         }));
         return Ok(Json(FlowReset::DryRun(FlowLosses { losses })));
     }
