@@ -23,7 +23,7 @@ const SCENARIOS: &[Scenario] = &[
     ("evolution", tables_grow_by_themselves_and_shrink_by_hand),
     ("zeros", values_that_postgres_cannot_store_are_replaced_unless_refused),
     ("restored", a_copy_waits_if_its_database_has_lost_commits),
-    ("triggers", the_check_warns_of_a_trigger_on_a_copy),
+    ("triggers", a_copy_waits_only_if_a_trigger_alters_copied_rows),
     ("large", a_large_row_arrives_whole),
 ];
 
@@ -387,19 +387,34 @@ fn a_copy_waits_if_its_database_has_lost_commits(target: &Target<'_>) {
     target.expect(ids, "1 2 3 4");
 }
 
-fn the_check_warns_of_a_trigger_on_a_copy(target: &Target<'_>) {
-    target.sql("CREATE TABLE t (id int PRIMARY KEY, version int)");
+fn a_copy_waits_only_if_a_trigger_alters_copied_rows(target: &Target<'_>) {
+    target.sql("CREATE TABLE t (id int PRIMARY KEY, note varchar(9)); CREATE TABLE log (id int PRIMARY KEY)");
     target.sql(target.server.either(
-        "CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.version = 1; RETURN NEW; END';
-         CREATE TRIGGER bump BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION bump()",
-        "CREATE TRIGGER bump BEFORE UPDATE ON t FOR EACH ROW SET NEW.version = 1",
+        "CREATE FUNCTION fold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.note = lower(NEW.note); RETURN NEW; END';
+         CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES (NEW.id); RETURN NEW; END';
+         CREATE TRIGGER fold BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION fold();
+         CREATE TRIGGER audit AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION audit()",
+        "CREATE TRIGGER fold BEFORE INSERT ON t FOR EACH ROW SET NEW.note = lower(NEW.note);
+         CREATE TRIGGER audit AFTER INSERT ON t FOR EACH ROW INSERT INTO log VALUES (NEW.id)",
     ));
     target.save(json!({"table": "t"}));
-    let check = || printed(&target.cluster.run(&format!("flow check {}", target.name), ""));
-    let findings = check();
-    assert!(findings.contains("the trigger bump fires"), "{findings}");
-    target.sql(target.server.either("ALTER TABLE t DISABLE TRIGGER bump", "DROP TRIGGER bump"));
-    assert!(!check().contains("bump"));
+    let findings = printed(&target.cluster.run(&format!("flow check {}", target.name), ""));
+    assert!(findings.contains("the trigger fold fires"), "{findings}");
+    target.save(json!({}));
+    let row = |id: u32, note: &str| change("c", "t", json!({"id": id, "note": note}));
+    let rows = "SELECT note FROM t JOIN log USING (id) ORDER BY id";
+    target.publish(&[row(1, "a"), row(2, "B")]);
+    target.expect_wait(".t, which would then differ");
+    target.expect(rows, "a");
+    target.sql(target.server.either("ALTER TABLE t DISABLE TRIGGER fold", "DROP TRIGGER fold"));
+    target.expect(rows, "a B");
+    target.publish(&[change("c", "log", json!({"id": 9})), row(3, "c")]);
+    target.expect_wait(".log, which would then differ");
+    target.sql(target.server.either(
+        "ALTER TABLE t ENABLE ALWAYS TRIGGER audit",
+        "CREATE TRIGGER ferromq_audit AFTER INSERT ON t FOR EACH ROW INSERT INTO log VALUES (NEW.id); DROP TRIGGER audit",
+    ));
+    target.expect(rows, "a B c");
 }
 
 fn a_large_row_arrives_whole(target: &Target<'_>) {

@@ -156,7 +156,7 @@ fn a_flow_waits_while_the_case_of_a_name_keeps_a_column_from_being_excluded() {
 }
 
 /// A flow from the database `name` to the database `NAME_copy`.
-fn flow(name: &str, from: &Server, to: &Server, evolves: bool) -> Value {
+pub(super) fn flow(name: &str, from: &Server, to: &Server, evolves: bool) -> Value {
     let config = json!({"table": "$.data.source.table", "mode": "cdc", "evolveSchema": evolves});
     let mut target = to.end(&format!("{name}_copy"), config);
     target["name"] = "copy".into();

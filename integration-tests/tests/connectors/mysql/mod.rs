@@ -6,6 +6,7 @@ mod case;
 mod consumers;
 mod copy;
 mod definitions;
+mod earlier_release;
 mod evolving;
 mod exchange;
 mod random;
@@ -14,6 +15,7 @@ mod snapshots;
 mod takeover;
 mod target;
 mod types;
+mod unlogged;
 
 use self::case::Scenario;
 

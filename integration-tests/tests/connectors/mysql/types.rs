@@ -92,6 +92,11 @@ fn pass(case: &Case<'_>, flow: &serde_json::Value) -> (Vec<Type>, Vec<Vec<u8>>) 
     };
     let columns = list(&|index, it| format!("c{index} {}", it.0));
     case.create("t", &format!("id int PRIMARY KEY, twice int AS (id * 2) VIRTUAL, {columns}"));
+    // With a trigger, the target compares each value after writing it.
+    case.sql(&format!(
+        "USE {}_copy; CREATE TRIGGER idle BEFORE INSERT ON t FOR EACH ROW SET @a = 1",
+        case.name
+    ));
     let insert = |id: usize| {
         let (names, values) =
             (list(&|index, _| format!("c{index}")), list(&|_, it| it.1[id % 2].0.into()));

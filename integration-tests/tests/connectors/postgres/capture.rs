@@ -37,6 +37,8 @@ pub(super) fn digest(table: &str) -> String {
 #[ignore = "needs PostgreSQL"]
 fn every_type_keeps_its_value_in_both_envelopes_whatever_the_settings_of_the_role() {
     let (server, cluster) = start(include_str!("types.sql"));
+    // With a trigger, the target compares each value after writing it.
+    server.sql("copy", "CREATE TRIGGER idle BEFORE UPDATE ON kinds FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()");
     let settings = [
         "DateStyle = 'SQL, DMY'",
         "TimeZone = 'Asia/Kathmandu'",

@@ -92,7 +92,7 @@ fn delay() {
     save_flow(&cluster, "delay", &source, &[server.copying_target("$.data.source.table")]);
     wait_until_streaming(&cluster, "delay");
     cluster.ok("flow snapshot delay public.archive --keep-rows --yes", "");
-    let (started, mut longest, mut changes) = (clock::instant(), Duration::ZERO, 0);
+    let (started, mut delays, mut changes) = (clock::instant(), Vec::new(), 0);
     let has = |table: &str, id: u64| {
         assert!(started.elapsed() < TIME_LIMIT, "{}", cluster.status("delay"));
         server.admin("copy", &format!("SELECT count(*) FROM {table} WHERE id = {id}")) == "1"
@@ -104,10 +104,13 @@ fn delay() {
         while !has("orders", changes) {
             std::thread::sleep(POLL_INTERVAL);
         }
-        longest = longest.max(committed.elapsed());
+        delays.push((committed.elapsed(), changes));
     }
+    delays.sort();
+    let ((median, _), (longest, slowest)) = (delays[delays.len() / 2], delays[delays.len() - 1]);
     println!(
-        "snapshot of {} rows in {:.1?}: the longest delay of {changes} changes is {longest:.2?} (goal: at most 2 s)",
+        "snapshot of {} rows in {:.1?}: the median delay of {changes} changes is {median:.2?}, and the longest is \
+         {longest:.2?} at change {slowest} (goal: at most 2 s)",
         10 * rows,
         started.elapsed()
     );

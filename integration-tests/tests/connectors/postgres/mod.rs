@@ -3,6 +3,7 @@
 mod capture;
 mod figures;
 mod following;
+pub(crate) mod losses;
 mod rare;
 pub(crate) mod server;
 mod writing;

@@ -80,3 +80,14 @@ fn a_change_names_its_key_and_other_events_are_skipped() {
     send_changes(&cluster, json!({"type": "redis", "connection": "redis", "config": config}));
     cluster.wait("changes", "the rows", || redis.call("EXISTS users:1 users:3\nDBSIZE") == "2\n2");
 }
+
+#[test]
+#[ignore = "needs Redis and PostgreSQL"]
+fn rows_that_leave_without_deletes_are_removed() {
+    let redis = Redis::start("no");
+    redis.call("SET t[1]:text a\nHSET t[1]:more:7 id 7 at x");
+    let config = json!({"url": redis.url(), "mode": "cdc", "key": "t[1]:"});
+    crate::postgres::losses::check("redis", &config, || {
+        redis.call("DBSIZE").parse::<usize>().unwrap() - 2
+    });
+}

@@ -307,3 +307,11 @@ fn both_forms_of_keys_give_the_same_ids_and_other_events_are_skipped() {
     let ids = || Vec::from_iter(search.documents("users").into_keys());
     cluster.wait("changes", "the documents", || ids() == ["1", "3"]);
 }
+
+#[test]
+#[ignore = "needs OpenSearch and PostgreSQL"]
+fn rows_that_leave_without_deletes_are_removed() {
+    let search = Search::start("opensearch");
+    let config = json!({"url": search.front.url(), "mode": "cdc", "index": "t"});
+    crate::postgres::losses::check("opensearch", &config, || search.documents("t").len());
+}

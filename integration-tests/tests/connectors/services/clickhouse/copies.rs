@@ -143,3 +143,17 @@ fn a_timestamp_in_canals_envelope_keeps_its_instant() {
     let seconds = || server.sql("SELECT toUnixTimestamp(at) FROM t FORMAT TSV");
     cluster.wait("rows", "the instant", || seconds() == "86400\n");
 }
+
+#[test]
+#[ignore = "needs chdb and PostgreSQL"]
+fn rows_that_leave_without_deletes_are_removed() {
+    let server = ClickHouse::start();
+    server.sql(
+        "CREATE TABLE t (id Int32, at DateTime64(3, 'Asia/Shanghai'), v UInt64, d UInt8) \
+         ENGINE ReplacingMergeTree(v, d) ORDER BY (at, id)",
+    );
+    let config = json!({"url": server.0.url(), "mode": "cdc", "table": "t"});
+    crate::postgres::losses::check("clickhouse", &config, || {
+        server.sql("SELECT id FROM t FINAL").lines().count()
+    });
+}
