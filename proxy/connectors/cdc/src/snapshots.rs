@@ -174,6 +174,7 @@ impl Snapshots {
         if let Some(last) = self.progress.swept.take_if(|_| self.progress.jobs.is_empty()) {
             self.progress.swept = tables.filter(|it| *it > last).min();
             if let Some(table) = self.progress.swept.clone() {
+                self.note_loss(&table);
                 self.sweep(&table);
             }
         }
