@@ -16,7 +16,7 @@ use tracing::{error, warn};
 
 use crate::broker::Broker;
 use crate::error::unreadable;
-use crate::state::compaction::{LIMITS, TOPIC, WITHOUT_KEY, catch_up, key_of};
+use crate::state::compaction::{ADOPTED, LIMITS, TOPIC, WITHOUT_KEY, catch_up, key_of};
 use crate::state::topics::Topic;
 
 /// How often log files are looked for that wait to be deleted.
@@ -164,6 +164,7 @@ fn keep_one(
         return Ok(());
     }
     let flag = if topic.is_unlimited { WITHOUT_KEY } else { 0 };
+    let flag = if offset < keys.adopted_end { ADOPTED } else { flag };
     let message = NewMessage { flag, ..NewMessage::plain(broker.store_host, now_ms, bytes) };
     let mut batch = Batch::new();
     let queue = broker.queue(TOPIC, 0)?;

@@ -352,6 +352,7 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::GetDependents, Blocking(scaling::dependents::list)).master_only(),
     cluster(UPDATE, Code::ApplyScalingChange, Announced(scaling::change)).writes(),
     cluster(UPDATE, Code::ReleaseTimers, BlockingCommitted(scaling::release_timers)).writes(),
+    cluster(UPDATE, Code::AdoptRecords, BlockingCommitted(scaling::adopt::records)).writes(),
     cluster(UPDATE, Code::ImportRecords, BlockingCommitted(scaling::import::records)).writes(),
     both(SUB_OR_UPDATE, Code::RegisterMirror, BlockingCommitted(scaling::mirrors::register))
         .writes()

@@ -1,10 +1,13 @@
 //! The requests with which an operator drains, adds and retires a broker group. `admin::scaling` sends them in order.
 
+pub mod adopt;
 pub mod dependents;
 pub mod import;
 pub mod mirrors;
 
-use protocol::body::scaling::{FirstOffsets, GroupStatus, Phase, ScalingChange, StoredRange};
+use protocol::body::scaling::{
+    FirstOffsets, GroupStatus, ImportCursor, Phase, ScalingChange, StoredRange,
+};
 use protocol::name;
 use protocol::reply::Refusal;
 use remoting::clock;
@@ -14,8 +17,9 @@ use crate::access::requests::takes_super;
 use crate::admin::body;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::error::invalid;
+use crate::error::{invalid, unwritten};
 use crate::state::events::Event;
+use crate::state::scaling::START;
 use crate::state::topics::{self, QUEUES_MAX};
 
 /// These requests bypass the permissions of single topics and groups.
@@ -29,11 +33,12 @@ pub fn status(context: &Context<'_>) -> Outcome {
 /// Code 300112. Answers with the new status.
 pub fn change(context: &Context<'_>) -> Outcome {
     let (broker, change) = (context.broker, context.body::<ScalingChange>()?);
-    let ScalingChange { status, topics, first_offsets, moved } = change;
+    let is_only_status =
+        change == ScalingChange { status: change.status.clone(), ..ScalingChange::default() };
+    let ScalingChange { status, topics, first_offsets, moved, closed, starts } = change;
     let _deciding = broker.deciding.lock();
     let before = broker.state.scaling.status();
     let is_drain = |it: &GroupStatus| it.phase <= Phase::Drained && it.retirement.is_none();
-    let is_only_status = topics.is_empty() && first_offsets.is_empty() && moved.is_empty();
     if !(is_only_status && is_drain(&before) && status.as_ref().is_none_or(is_drain)) {
         takes_super(context, SUPER_ONLY)?;
     }
@@ -62,7 +67,12 @@ pub fn change(context: &Context<'_>) -> Outcome {
     for range in moved {
         events.extend(purge(broker, range)?);
     }
-    if let Some(mut status) = status {
+    for range in starts {
+        events.push(start(broker, range)?);
+    }
+    closed.keys().try_for_each(|topic| broker.topic(topic).map(drop))?;
+    if let Some(mut status) = status.or_else(|| (!closed.is_empty()).then(|| before.clone())) {
+        status.closed_topics = before.closed_topics.into_iter().chain(closed).collect();
         status.has_released_timers = before.has_released_timers;
         status.drained_ms = match (before.phase, status.phase) {
             (_, Phase::Open) => 0,
@@ -76,8 +86,56 @@ pub fn change(context: &Context<'_>) -> Outcome {
     }
     if !events.is_empty() {
         broker.record(&events)?;
+        apply_to_store(broker)?;
     }
     body(&broker.state.scaling.status())
+}
+
+/// Makes the store agree with the first offsets of queues and with the closed topics.
+pub(crate) fn apply_to_store(broker: &Broker) -> Result<(), Refusal> {
+    for ImportCursor { topic, queue_id, offset, .. } in broker.state.scaling.cursors_of(START) {
+        let queue = broker.queue(&topic, queue_id)?;
+        if broker.store.next_offset(queue) < offset {
+            broker.store.unseal_at(queue, offset).map_err(unwritten)?;
+        }
+    }
+    for topic in broker.state.scaling.status().closed_topics.keys() {
+        for queue_id in 0..broker.state.topics.made(topic).map_or(0, |it| it.queue_count()) {
+            let queue = broker.queue(topic, queue_id)?;
+            broker.store.seal(queue);
+            // A waiting fetch must look for the new queue.
+            broker.waiting_pulls.arrived(std::iter::once(queue));
+        }
+    }
+    Ok(())
+}
+
+/// The event that gives an unused queue its first offset.
+fn start(broker: &Broker, range: StoredRange) -> Result<Event, Refusal> {
+    let StoredRange { topic, queue_id, start: offset, .. } = range;
+    name::check_topic(&topic).map_err(invalid)?;
+    if !(0..QUEUES_MAX).contains(&queue_id) || !(0..1 << 60).contains(&offset) {
+        return Err(invalid(format_args!(
+            "a start needs a queueId below {QUEUES_MAX}, and an offset below 2^60"
+        )));
+    }
+    let is_used = broker.store.next_offset(broker.queue(&topic, queue_id)?) > 0;
+    let cursor = ImportCursor {
+        source: START.to_owned(),
+        topic,
+        queue_id,
+        offset,
+        ..ImportCursor::default()
+    };
+    let known = broker.state.scaling.cursor(ImportCursor { offset: -1, ..cursor.clone() }).offset;
+    if known != offset && (known >= 0 || is_used) {
+        return Err(invalid(format_args!(
+            "queue {queue_id} of the topic `{}` was used before; restore it with `ferromq topic update`, or finish the \
+             retirement that has reserved it",
+            cursor.topic
+        )));
+    }
+    Ok(Event::Imported(cursor))
 }
 
 /// Code 300113: moves some delayed messages to the topic from which the operator's command copies them.

@@ -1,7 +1,7 @@
 //! The names, marks and hashes that brokers, proxies and tools share for the Kafka protocol. Clusters store them, so
 //! they must not change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +15,8 @@ use crate::{attributes, flows, hex, properties};
 pub const COORDINATOR_TOPIC: &str = "KAFKA_COORDINATOR";
 /// The topic for the partition tables and the settings of topics.
 pub const CONFIG_TOPIC: &str = "KAFKA_METADATA";
+/// The key `heir/GROUP` in [`CONFIG_TOPIC`] names the broker group that has the producer states of a retired one.
+pub const HEIR_PREFIX: &str = "heir/";
 /// The topic that exists on the broker groups that do not have [`CONFIG_TOPIC`].
 pub const MARKER_TOPIC: &str = "KAFKA_METADATA_ELSEWHERE";
 pub const PROBE_PREFIX: &str = "KAFKA_METADATA_PROBE";
@@ -65,6 +67,39 @@ pub struct TopicRecord {
     pub partitions: Vec<(String, i32)>,
     /// The broker groups that have recently lost a partition, each with the time in milliseconds.
     pub former: BTreeMap<String, i64>,
+    /// The queues that retirements have closed, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<EarlierQueue>,
+}
+
+/// A queue of an ordinary topic that has the records of a partition before the offset `end`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierQueue {
+    pub partition: usize,
+    pub broker: String,
+    pub queue: i32,
+    /// 0 once the group is retired.
+    pub end: i64,
+}
+
+impl TopicRecord {
+    /// Gives the next partitions to those queues of a broker group that have none, unless they are closed.
+    pub fn add_queues(&mut self, broker: &str, count: i32) {
+        if self.earlier.iter().all(|it| it.broker != broker) {
+            let known = BTreeSet::from_iter(
+                self.partitions.iter().filter(|it| it.0 == broker).map(|it| it.1),
+            );
+            self.partitions.extend(
+                (0..count).filter(|id| !known.contains(id)).map(|id| (broker.to_owned(), id)),
+            );
+        }
+    }
+
+    /// The current queue of the partition that had a closed queue.
+    pub fn successor(&self, broker: &str, queue: i32) -> Option<&(String, i32)> {
+        let earlier = self.earlier.iter().find(|it| it.broker == broker && it.queue == queue)?;
+        self.partitions.get(earlier.partition)
+    }
 }
 
 /// The compacted topic with the state of the idempotent producers on one broker group.

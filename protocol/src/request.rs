@@ -284,6 +284,7 @@ requests! {
     300112  ApplyScalingChange:                Empty                            => Empty,                     Broker;
     300113  ReleaseTimers:                     Empty                            => Empty,                     Broker;
     300114  ImportRecords:                     ImportRecords                    => Empty,                     Broker;
+    300115  AdoptRecords:                      AdoptRecords                     => Empty,                     Broker;
     300117  RegisterMirror:                    RegisterMirror                   => Empty,                     Broker;
     300118  ListMirrors:                       ListMirrors                      => Empty,                     Broker;
     300130  BeginBackup:                       Empty                            => Empty,                     Broker;

@@ -29,7 +29,7 @@ pub fn serve(context: &Context<'_>, out: &mut Outbox) {
 }
 
 fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
-    let (broker, GroupOffsets { group, action, queues, is_transactional }) =
+    let (broker, GroupOffsets { group, action, queues, is_transactional, is_earlier }) =
         (context.broker, request);
     name::check_group(&group).map_err(invalid)?;
     if queues.len() > GroupOffsets::QUEUES_MAX {
@@ -46,6 +46,9 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
         let topic = broker.topic(&name)?;
         let progress = Progress { broker, topic: &topic, queue_id, group: &group };
         check(progress)?;
+        if !is_earlier && broker.state.scaling.is_closed(&name) {
+            return Err(Refusal::new(ReplyCode::NotLeaderForQueue, "the topic is closed"));
+        }
         let before = progress.whole();
         let is_old =
             |it: OffsetResult| it.offset != before || it.at_ms.abs_diff(at_ms) > CONDITION_MS;

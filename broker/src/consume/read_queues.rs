@@ -9,6 +9,7 @@ use auth::CopyCheck;
 use bytes::Bytes;
 use futures_util::future::select_all;
 use protocol::attributes::{self, COMPACTION_LAG_MS};
+use protocol::body::scaling::Phase;
 use protocol::header::Empty;
 use protocol::header::pull::PullMessage;
 use protocol::perm;
@@ -297,6 +298,16 @@ fn find(broker: &Broker, wanted: &QueueRead) -> Result<(Arc<Topic>, QueueRef), R
     {
         let remark = "the queue has just moved to this broker group; try again";
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+    }
+    // A proxy with an old partition table would report that the offset is out of range.
+    let scaling = &broker.state.scaling;
+    if scaling.is_closed(name)
+        && (wanted.offset >= broker.store.max_offset(queue) || scaling.phase() == Phase::Retired)
+    {
+        return Err(Refusal::new(
+            ReplyCode::NotLeaderForQueue,
+            "the queue continues on another broker group",
+        ));
     }
     Ok((topic, queue))
 }

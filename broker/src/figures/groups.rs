@@ -218,7 +218,7 @@ impl Group<'_> {
         figures.filter =
             (!filter.is_empty()).then(|| filter.chars().take(FILTER_CHARS_MAX).collect());
         figures.active |= is_active;
-        figures.compacted = topic.is_compacted;
+        (figures.compacted, figures.unlimited) = (topic.is_compacted, topic.is_unlimited);
         figures.pops |= !source.pops.is_empty();
         figures.unreadable |= !perm::may_read(topic.config.perm & broker.config.load().permission)
             || broker.state.groups.forbidden(self.name, &topic.name) & FORBIDDEN_READ != 0;

@@ -20,7 +20,7 @@ use crate::access::requests::takes_super;
 use crate::admin::done;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::error::{defect, failed, illegal, not_pushed, unreadable};
+use crate::error::{defect, illegal, not_pushed, unreadable};
 use crate::state::events::Event;
 use crate::state::topics::Topic;
 
@@ -32,7 +32,7 @@ const GROUP: &str = "CID_RMQ_SYS_MOVED";
 const DESTINATION: &str = "MOVED_TO";
 const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 256 };
 
-/// Adds a released message to its queue, or to the outbox if another broker leads that queue.
+/// Adds a released message to its queue, or to the outbox if that queue continues on another broker.
 pub(crate) fn push(
     broker: &Broker,
     batch: &mut Batch,
@@ -40,7 +40,7 @@ pub(crate) fn push(
     queue_id: i32,
     message: &NewMessage<'_>,
 ) -> Result<(), Refusal> {
-    if topic.leads(queue_id) {
+    if topic.leads(queue_id) && !broker.state.scaling.is_closed(&topic.name) {
         let queue = topic.queue(&broker.store, queue_id)?;
         return broker.store.push(batch, queue, message).map_err(not_pushed);
     }
@@ -64,10 +64,8 @@ pub fn receive(context: &Context<'_>) -> Outcome {
         let (record, size) = Record::decode(rest).map_err(|_| malformed())?;
         let (topic, queue_id) = destination(&record).ok_or_else(malformed)?;
         let topic = broker.topic(topic)?;
-        if topic.mapping.is_none() {
-            return Err(failed(format!("topic {} is not a static topic", topic.name)));
-        }
         topic.check_leads(queue_id)?;
+        let queue_id = topic.queue_for_deferred(queue_id, record.properties);
         let mut properties = record.properties.to_vec();
         properties::remove(&mut properties, DESTINATION);
         let message =
@@ -192,7 +190,8 @@ fn runs(read: &store::Read) -> Vec<Run> {
 
 async fn forward(broker: &Broker, run: Run) -> Result<(), Refusal> {
     let Run { topic, queue_id, records, .. } = run;
-    if broker.state.topics.made(&topic).is_none_or(|known| known.mapping.is_none()) {
+    let is_static = broker.state.topics.made(&topic).is_some_and(|known| known.mapping.is_some());
+    if !is_static && !broker.state.scaling.is_closed(&topic) {
         // The topic was deleted, and its messages with it.
         return Ok(());
     }

@@ -143,13 +143,22 @@ impl Progress<'_> {
     }
 }
 
-/// The broker group that leads a queue, according to the nameservers.
+/// The broker group that leads a queue, according to the nameservers. For a closed topic, it is any writable group.
 pub(crate) async fn leader_of(
     broker: &Broker,
     topic: &str,
     queue_id: i32,
 ) -> Result<String, Refusal> {
     let route = route(broker, &broker.config.load_full().nameservers, topic).await;
+    if broker.state.scaling.is_closed(topic) {
+        let open = route
+            .into_iter()
+            .flat_map(|it| it.queue_datas)
+            .find(|it| protocol::perm::may_write(it.perm));
+        return open
+            .map(|it| it.broker_name)
+            .ok_or_else(|| failed(format!("topic {topic} has no writable queue")));
+    }
     let mappings = route.and_then(|it| it.topic_queue_mapping_by_broker).unwrap_or_default();
     let claims = mappings.into_values().filter(|it| it.curr_id_map.contains_key(&queue_id));
     let leader = claims.max_by_key(|it| it.epoch).map(|it| it.bname);

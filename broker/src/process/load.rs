@@ -40,6 +40,7 @@ pub fn load(
     }
     let (broker, replaced) =
         Broker::new(config, store, pool, store_host, shutdown, follower_tables)?;
+    broker.state.compaction.load_adopted(&broker.store, &broker.state.scaling)?;
     if broker.follows {
         commits::load(&broker);
         return Ok(Arc::new(broker));
@@ -47,6 +48,7 @@ pub fn load(
     for topic in broker.state.topics.special() {
         crate::moved::handover::apply_to_store(&broker, &topic).map_err(std::io::Error::other)?;
     }
+    crate::scaling::apply_to_store(&broker).map_err(std::io::Error::other)?;
     transaction::check::load(&broker).map_err(std::io::Error::from)?;
     crate::delay::stock::take_over(&broker).map_err(std::io::Error::other)?;
     pops::replay::load(&broker.state, &broker.store, replaced.offsets, clock::now_ms())?;

@@ -216,7 +216,7 @@ async fn tell(
     let permission = shown_permission(broker);
     let existing = |changed: &[Arc<str>]| -> Vec<TopicConfig> {
         let found = changed.iter().filter_map(|topic| broker.state.topics.made(topic));
-        found.map(|topic| shown(permission, &topic.config)).collect()
+        found.map(|topic| shown(broker, permission, &topic.config)).collect()
     };
     let is_split = broker.state.topics.len() * TOPIC_BYTES > PART_BYTES_MAX;
     let has_changes = topics.as_ref().is_some_and(|changed| !changed.is_empty());
@@ -280,9 +280,10 @@ async fn register_all(
     version: DataVersion,
 ) -> Result<(), Failed> {
     let (config, table) = (broker.config.load_full(), broker.state.topics.clone());
-    let permission = shown_permission(broker);
+    let (permission, own) = (shown_permission(broker), broker.clone());
     let copy = move || {
-        let topics = table.all().iter().map(|topic| shown(permission, &topic.config)).collect();
+        let topics =
+            table.all().iter().map(|topic| shown(&own, permission, &topic.config)).collect();
         parts(topics, config.split_registration, PART_BYTES_MAX)
     };
     // Copying a million topics would stall the connections of this thread.
@@ -481,7 +482,10 @@ async fn lacks(broker: &Broker, address: &str, version: DataVersion) -> Result<b
 }
 
 /// A topic as nameservers are to know it: what the broker does not permit, no topic permits.
-fn shown(permission: i32, topic: &TopicConfig) -> TopicConfig {
+fn shown(broker: &Broker, mut permission: i32, topic: &TopicConfig) -> TopicConfig {
+    if broker.state.scaling.is_closed(&topic.topic_name) {
+        permission &= !perm::WRITE;
+    }
     let both = perm::may_read(permission) && perm::may_write(permission);
     let perm = if both { topic.perm } else { topic.perm & permission };
     TopicConfig { perm, ..topic.clone() }

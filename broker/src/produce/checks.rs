@@ -24,14 +24,21 @@ pub(super) fn accepts_sends(config: &Config) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses internal topics, and ordered topics on a read-only broker.
-pub(super) fn may_send_to(config: &Config, topic: &Topic) -> Result<(), Refusal> {
+/// Refuses internal and closed topics, and ordered topics on a read-only broker.
+pub(super) fn may_send_to(broker: &Broker, config: &Config, topic: &Topic) -> Result<(), Refusal> {
     if !name::may_send_to(&topic.name) {
         let remark = format!("Sending message to topic[{}] is forbidden.", topic.name);
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
     if !perm::may_write(config.permission) && topic.config.order {
         let remark = format!("the broker[{}] sending message is forbidden", config.advertised_ip);
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    if !topic.config.attributes.is_empty() && broker.state.scaling.is_closed(&topic.name) {
+        let remark = format!(
+            "the queues of topic {} continue on another broker group; fetch its route again",
+            topic.name
+        );
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
     // A value that arrived while the topic moves to another broker group would be lost.

@@ -303,7 +303,7 @@ impl Encoder<'_> {
         }
         let found = self.context.broker.state.topics.made(topic);
         let found = found.ok_or_else(|| topic_missing(topic))?;
-        checks::may_send_to(self.config, &found)?;
+        checks::may_send_to(self.context.broker, self.config, &found)?;
         if !self.is_of_mirror {
             checks::is_not_standby(&found)?;
         }
@@ -327,7 +327,8 @@ impl Encoder<'_> {
             .attributes
             .get(KAFKA_ID)
             .map(|it| u128::from_str_radix(it, 16).unwrap_or(0) as u64);
-        if own != Some(id) || topic.is_compacted && topic.config.perm == 0 {
+        let is_closed = self.context.broker.state.scaling.is_closed(&name);
+        if own != Some(id) || is_closed || topic.is_compacted && topic.config.perm == 0 {
             let remark = format!("topic {name} is moving, or was created again");
             return Err(Refusal::new(ReplyCode::NotLeaderForQueue, remark));
         }

@@ -246,7 +246,7 @@ impl SendBatch {
                 create_topic(broker, send)?
             }
         };
-        checks::may_send_to(config, &topic)?;
+        checks::may_send_to(broker, config, &topic)?;
         checks::is_not_standby(&topic)?;
         // The generation from before the look-up: a change in between is seen by the next message.
         let traffic = Uncounted::default();

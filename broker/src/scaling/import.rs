@@ -19,7 +19,7 @@ use crate::state::events::Event;
 use crate::transaction::copy;
 
 /// The size limit of one append, which leaves room for the largest frame.
-const BATCH_BYTES_MAX: usize = 32 << 20;
+pub(super) const BATCH_BYTES_MAX: usize = 32 << 20;
 
 /// Code 300114.
 pub fn records(context: &Context<'_>) -> Outcome {

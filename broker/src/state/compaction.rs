@@ -22,12 +22,15 @@ use store::{
     Status, Store,
 };
 
+use super::scaling::{ADOPTION, Scaling};
 use crate::error::unreadable;
 
 /// Where messages are kept whose log file was deleted.
 pub const TOPIC: &str = "rmq_sys_ferromq_compacted";
 /// The flag of a record in [`TOPIC`] whose message is kept whatever its key is.
 pub(crate) const WITHOUT_KEY: i32 = 1;
+/// The flag of such a record whose message need not have been in this log; see `scaling::adopt`.
+pub(crate) const ADOPTED: i32 = 2;
 /// A thread that serves connections reads at most this many messages to load the keys for a group append.
 const INLINE_MESSAGES_MAX: i64 = 4096;
 /// Messages and bytes that are read, or kept, together.
@@ -74,20 +77,34 @@ impl Compaction {
     /// Finds what was kept. Reads the disk.
     pub fn open(store: &Store) -> io::Result<Self> {
         let this = Self { queues: Mutex::default(), hold: store.hold(store.min_position()) };
-        let Some(kept) = store.find_queue(TOPIC, 0) else { return Ok(this) };
-        let mut next = store.min_offset(kept);
-        loop {
-            let read = store.read(kept, next, LIMITS, Access::Blocking, store::All)?;
-            if read.next_offset <= next {
-                return Ok(this);
-            }
-            next = read.next_offset;
-            for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
-                if let Ok((record, _)) = Record::decode(bytes) {
-                    this.found(store, &record, Location { position: at.position, size: at.size })?;
-                }
-            }
+        each_kept(store, &mut |kept, location| match kept.flag {
+            ADOPTED => Ok(()),
+            _ => this.found(store, kept, location),
+        })?;
+        Ok(this)
+    }
+
+    /// Finds the messages that were adopted in the current life of their topics. Reads the disk.
+    pub fn load_adopted(&self, store: &Store, scaling: &Scaling) -> io::Result<()> {
+        let mut since = HashMap::new();
+        for cursor in scaling.cursors_of(ADOPTION) {
+            let queue = store.queue(&cursor.topic, cursor.queue_id).map_err(io::Error::other)?;
+            self.keys(queue).lock().adopted_end = cursor.offset;
+            since.insert(queue, cursor.position.cast_unsigned());
         }
+        if since.is_empty() {
+            return Ok(());
+        }
+        each_kept(store, &mut |kept, location| {
+            if kept.flag == ADOPTED
+                && let Ok((record, _)) = Record::decode(kept.body)
+                && let Some(queue) = store.find_queue(record.topic, record.queue_id)
+                && since.get(&queue).is_some_and(|it| location.position >= *it)
+            {
+                self.keys(queue).lock().keep_without_key(record.queue_offset, location);
+            }
+            Ok(())
+        })
     }
 
     /// A message that was kept, unless it is of an earlier life of its topic.
@@ -143,7 +160,7 @@ impl Compaction {
             catch_up(store, queue, &keys, || true)?;
         }
         let mut keys = keys.lock();
-        let min = view.log_start(store, queue);
+        let min = view.log_start(store, queue).max(keys.adopted_end);
         let max = store.max_offset(queue);
         let cold = Read {
             status: Status::Cold,
@@ -251,6 +268,26 @@ impl Compaction {
             return Err(io::Error::other(reason));
         }
         Ok(found)
+    }
+}
+
+fn each_kept(
+    store: &Store,
+    see: &mut dyn FnMut(&Record<'_>, Location) -> io::Result<()>,
+) -> io::Result<()> {
+    let Some(kept) = store.find_queue(TOPIC, 0) else { return Ok(()) };
+    let mut next = store.min_offset(kept);
+    loop {
+        let read = store.read(kept, next, LIMITS, Access::Blocking, store::All)?;
+        if read.next_offset <= next {
+            return Ok(());
+        }
+        next = read.next_offset;
+        for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
+            if let Ok((record, _)) = Record::decode(bytes) {
+                see(&record, Location { position: at.position, size: at.size })?;
+            }
+        }
     }
 }
 

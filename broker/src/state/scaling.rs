@@ -9,6 +9,11 @@ use protocol::body::scaling::{GroupStatus, ImportCursor, Phase};
 
 use super::events::Event;
 
+/// The source of a cursor whose `offset` is the first offset of a queue that continues one of a retiring group.
+pub const START: &str = "/start";
+/// The source of a cursor with the `position` of the first adopted message of a queue, and the `offset` after the last.
+pub const ADOPTION: &str = "/adoption";
+
 #[derive(Debug, Default)]
 pub struct Scaling {
     status: RwLock<GroupStatus>,
@@ -24,6 +29,15 @@ impl Scaling {
 
     pub fn phase(&self) -> Phase {
         self.status.read().phase
+    }
+
+    /// Whether the queues of a topic continue on another group.
+    pub fn is_closed(&self, topic: &str) -> bool {
+        self.status.read().closed_topics.contains_key(topic)
+    }
+
+    pub fn cursors_of(&self, source: &str) -> Vec<ImportCursor> {
+        self.cursors.read().values().flatten().filter(|it| it.source == source).cloned().collect()
     }
 
     pub fn known_groups(&self) -> KnownGroups {
@@ -56,6 +70,7 @@ impl Scaling {
     /// The imported messages are deleted with their topic.
     pub(super) fn forget_topic(&self, topic: &str) {
         self.cursors.write().remove(topic);
+        self.status.write().closed_topics.remove(topic);
     }
 
     pub(super) fn events(&self) -> Vec<Event> {

@@ -52,13 +52,8 @@ pub enum Hazard {
     ReroutedOrderKeys {
         topics: Vec<String>,
     },
-    /// Kafka clients have used these ordinary topics, which have queues on a retiring group.
-    ClosedPartitions {
-        broker: String,
-        topics: Vec<String>,
-    },
-    /// These topics have unlimited retention, and messages on a retiring group.
-    AbandonedRecords {
+    /// Kafka clients have used these topics, whose records on a retiring group do not move.
+    LeftRecords {
         broker: String,
         topics: Vec<String>,
     },
@@ -207,10 +202,8 @@ impl Hazard {
             Self::MovedOtherKeys { topics } => ("mayMoveOrderKeys", Warning,
                 format!("change the queues of {}, so that any order keys move to other queues", listed(topics, ", "))),
             Self::ReroutedOrderKeys { topics } => ("reroutesOrderKeys", Warning, keys(topics)),
-            Self::ClosedPartitions { broker, topics } => ("closesPartitions", Confirmation,
-                format!("leave the Kafka partitions on {broker} empty and unwritable in {}; first move their Kafka clients to a static topic, whose partitions can move", listed(topics, ", "))),
-            Self::AbandonedRecords { broker, topics } => ("abandonsRecords", Confirmation,
-                format!("leave messages with unlimited retention behind on {broker}, in {}; first copy them to a topic on another group", listed(topics, ", "))),
+            Self::LeftRecords { broker, topics } => ("leavesRecords", Confirmation,
+                format!("leave the records of {} on {broker} without waiting for Kafka readers that commit no offsets, such as Spark; they move if the topic has unlimited retention", listed(topics, ", "))),
             Self::StoppedSends { broker, topics } => ("stopsSends", Warning,
                 format!("make sends fail for the topics that exist only on {broker}: {}", listed(topics, ", "))),
             Self::InternalObject { kind, name, contents } => ("systemObject", Repair,

@@ -175,20 +175,22 @@ impl Admin {
 
     /// The unread messages that a broker group stores for queues that have moved away from it. Released delayed and
     /// transactional messages that it has not forwarded yet are listed under a system topic.
-    pub async fn unread_in_moved_queues(&self, group: &str) -> Result<Vec<Unread>, Error> {
-        let (mut unread, mut address) = (Vec::new(), None);
+    pub async fn unread_in_moved_queues(
+        &self,
+        group: &str,
+        address: &str,
+    ) -> Result<Vec<Unread>, Error> {
+        let mut unread = Vec::new();
         for topic in self.static_topics().await? {
             let mappings = self.existing_mappings(&topic).await?;
-            address = Some(mappings.address(group)?.to_owned());
             unread.extend(self.unread_segments(&mappings, group).await?);
         }
-        let Some(address) = address else { return Ok(unread) };
         let (topic, consumer_group) = (OUTBOX.0.to_owned(), OUTBOX.1.to_owned());
         let end = GetMaxOffset { topic: topic.clone(), queue_id: 0, committed: true };
-        let end = self.cluster.ask(&address, &end).await?.0.offset;
+        let end = self.cluster.ask(address, &end).await?.0.offset;
         let query =
             QueryConsumerOffset { consumer_group, topic, queue_id: 0, set_zero_if_not_found: None };
-        let messages = end - self.cluster.ask(&address, &query).await.map_or(0, |it| it.0.offset);
+        let messages = end - self.cluster.ask(address, &query).await.map_or(0, |it| it.0.offset);
         if messages > 0 {
             unread.push(Unread { topic: query.topic, group: query.consumer_group, messages });
         }

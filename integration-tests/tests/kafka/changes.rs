@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use integration_tests::cluster::{self, a_moment, wait_until};
+use integration_tests::cluster::{self, Process, a_moment, wait_until};
+use integration_tests::demo::master_address_of;
 use integration_tests::shell::printed;
 use kafka_protocol::error::ResponseError as E;
 use kafka_wire::batch::Record;
@@ -11,8 +12,9 @@ use crate::client::{numbered, plain, record, retry};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
 
-const COMPACT: &[(&str, &str)] = &[("cleanup.policy", "compact")];
-const RETIRE: &str = "broker retire broker-0 --grace 0s --wait --timeout 120s --yes";
+pub(crate) const UNLIMITED: &[(&str, &str)] = &[("retention.ms", "-1")];
+pub(crate) const COMPACT: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+pub(crate) const RETIRE: &str = "broker retire broker-0 --grace 0s --wait --timeout 120s --yes";
 
 #[test]
 fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
@@ -58,53 +60,59 @@ fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
     assert_eq!(retry(|| client.produce("a.t", 0, plain(&[record("after")]))), 1);
 }
 
-/// Replaces the only broker by one with small log files, and returns a function that deletes its current files.
-fn with_short_log(site: &mut Site) -> impl Fn(&Site) + use<> {
-    site.brokers[0].kill();
-    let settings = [
-        ("brokerName", "broker-0"),
-        ("mappedFileSizeCommitLog", "1048576"),
-        ("fileReservedTime", "0"),
-    ];
-    let started = cluster::broker(
-        &site.data.path().join("short"),
-        &site.shell.nameserver.to_string(),
-        &settings,
-    );
-    let (process, address) = started.unwrap();
-    site.brokers[0] = process;
-    move |site| {
-        let (mut client, large) =
-            (site.client(), [Record { value: Some(vec![0; 300_000].into()), ..record(0) }]);
-        retry(|| client.create("filler", 1, &[]));
-        wait_until("the deletion of the log files", || {
-            retry(|| client.produce("filler", 0, plain(&large)));
-            site.shell
-                .ok(&format!("admin deleteExpiredCommitLog -b 127.0.0.1:{}", address.port()), "");
-            retry(|| client.offset("filler", 0, -2)) > 0
-        });
-        client.delete("filler").unwrap();
-    }
+/// Starts a broker with small log files, or starts it again.
+fn with_short_log(site: &Site, name: &str) -> Process {
+    let settings =
+        [("brokerName", name), ("mappedFileSizeCommitLog", "1048576"), ("fileReservedTime", "0")];
+    let (data, nameserver) =
+        (site.data.path().join(format!("short-{name}")), site.shell.nameserver);
+    let (process, at) = cluster::broker(&data, &nameserver.to_string(), &settings).unwrap();
+    wait_until("the registration", || {
+        master_address_of(nameserver, name).is_ok_and(|it| it.port() == at.port())
+    });
+    process
+}
+
+/// Deletes the current log files of the only broker.
+fn delete_log(site: &Site, name: &str) {
+    let (mut client, large) =
+        (site.client(), [Record { value: Some(vec![0; 300_000].into()), ..record(0) }]);
+    let port = master_address_of(site.shell.nameserver, name).unwrap().port();
+    retry(|| client.create("filler", 1, &[]));
+    wait_until("the deletion of the log files", || {
+        retry(|| client.produce("filler", 0, plain(&large)));
+        site.shell.ok(&format!("admin deleteExpiredCommitLog -b 127.0.0.1:{port}"), "");
+        retry(|| client.offset("filler", 0, -2)) > 0
+    });
+    client.delete("filler").unwrap();
 }
 
 #[test]
 fn records_outlive_their_log_files_and_keep_their_gaps_in_a_retirement() {
     let mut site = Site::cluster(1, 1);
-    let (delete_log, mut client) = (with_short_log(&mut site), site.client());
+    site.brokers[0].kill();
+    site.brokers[0] = with_short_log(&site, "broker-0");
+    let mut client = site.client();
     let windows = [("cleanup.policy", "compact,delete"), ("retention.ms", "1")];
     let changes =
         [record("a"), record("b"), record("c"), record("a"), Record { value: None, ..record("c") }];
-    for (topic, settings) in
-        [("table", COMPACT), ("windows", &windows), ("history", &[("retention.ms", "-1")])]
-    {
+    for (topic, settings) in [("table", COMPACT), ("windows", &windows), ("history", UNLIMITED)] {
         retry(|| client.create(topic, 1, settings));
         retry(|| client.produce(topic, 0, plain(&changes)));
     }
-    delete_log(&site);
+    delete_log(&site, "broker-0");
     let mut offsets = |topic: &str| {
         let offsets = retry(|| client.read(topic, 0, 0)).into_iter().map(|it| it.offset);
         Vec::from_iter(offsets.chain([retry(|| client.offset(topic, 0, -1))]))
     };
+    assert_eq!((offsets("table"), offsets("windows")), (vec![1, 3, 5], vec![5]));
+    site.brokers.push(with_short_log(&site, "broker-1"));
+    site.shell.ok(RETIRE, "");
+    site.brokers.iter_mut().for_each(|it| it.kill());
+    site.brokers[1] = with_short_log(&site, "broker-1");
+    delete_log(&site, "broker-1");
+    site.brokers[1].kill();
+    site.brokers[1] = with_short_log(&site, "broker-1");
     assert_eq!((offsets("table"), offsets("windows")), (vec![1, 3, 5], vec![5]));
     let backups = site.data.path().join("backups").display().to_string();
     site.shell.ok(&format!("backup create {backups}"), "");
@@ -113,13 +121,7 @@ fn records_outlive_their_log_files_and_keep_their_gaps_in_a_retirement() {
     assert!(printed(&restore).contains("Kafka clients see a new topic"), "{}", printed(&restore));
     for topic in ["history", "copy"] {
         assert_eq!(offsets(topic), [0, 1, 2, 3, 4, 5]);
-        site.shell.ok(&format!("topic delete {topic} --yes"), "");
     }
-    site.brokers.push(site.start_broker(1));
-    site.shell.ok(RETIRE, "");
-    site.brokers.iter_mut().for_each(|it| it.kill());
-    site.brokers[1] = site.start_broker(1);
-    assert_eq!((offsets("table"), offsets("windows")), (vec![1, 3, 5], vec![5]));
 }
 
 #[test]
@@ -153,21 +155,29 @@ fn a_mirror_keeps_the_partition_numbers_and_the_position_of_a_group() {
 }
 
 #[test]
-fn plans_name_the_partitions_and_records_that_they_cannot_keep() {
+fn plans_name_the_keys_that_move_and_the_records_that_stay() {
     let mut site = Site::cluster(1, 1);
     let mut client = site.client();
     site.shell.ok("topic create ordinary --queues 1", "");
-    retry(|| client.create("history", 1, &[("retention.ms", "-1")]));
+    retry(|| client.create("history", 1, UNLIMITED));
     for topic in ["ordinary", "history"] {
         retry(|| client.produce(topic, 0, plain(&[record(0)])));
     }
     site.brokers.push(site.start_broker(1));
     site.shell.fails("broker add broker-1", "", &["move order keys to other queues in ordinary,"]);
-    site.shell.fails(
-        "broker retire broker-0",
-        "",
-        &["unwritable in ordinary;", "on broker-0, in history;"],
-    );
+    site.shell.fails("broker retire broker-0", "", &["leave the records of ordinary on broker-0"]);
+    let plan = site.shell.json("broker retire broker-0 --dry-run");
+    for (kind, name, action) in [
+        ("partitions", "ordinary", "move"),
+        ("unconsumed", "ordinary", "manual"),
+        ("unlimitedTopic", "history", "move"),
+    ] {
+        let mut rows = plan["dependents"].as_array().unwrap().iter();
+        assert!(
+            rows.any(|it| it["kind"] == kind && it["name"] == name && it["action"] == action),
+            "{plan}"
+        );
+    }
     site.shell.ok("broker drain broker-0 --yes", "");
     for topic in ["ordinary", "history"] {
         assert_eq!(retry(|| client.produce(topic, 0, plain(&[record(1)]))), 1);

@@ -12,6 +12,7 @@ mod figures;
 mod groups;
 mod limits;
 mod records;
+mod retirement;
 mod setup;
 mod topics;
 mod under_faults;

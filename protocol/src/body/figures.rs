@@ -153,6 +153,8 @@ pub struct SubscriptionFigures {
     pub unreadable: bool,
     /// Retention keeps the last message of each key.
     pub compacted: bool,
+    /// Retention keeps all messages.
+    pub unlimited: bool,
     pub progress: Progress,
     /// The messages for this group that were stored in the last minute.
     pub in_per_minute: i64,

@@ -60,6 +60,8 @@ pub struct GroupOffsets {
     pub queues: Vec<OffsetEntry>,
     /// The commit belongs to a transaction, so it fails unless the replicas confirm it.
     pub is_transactional: bool,
+    /// The proxy knows that a retirement has closed these queues.
+    pub is_earlier: bool,
 }
 
 impl GroupOffsets {

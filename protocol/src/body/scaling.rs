@@ -35,6 +35,18 @@ pub struct GroupStatus {
     pub retirement: Option<Retirement>,
     /// Some delayed messages were moved to another group, so a recall may not find its message here.
     pub has_released_timers: bool,
+    /// The topics whose queues continue on another group. They accept no messages here until they are deleted.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub closed_topics: BTreeMap<String, Successor>,
+}
+
+/// The place where the queues of a closed topic continue: its queue `n` in the queue `first + n` of `broker`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Successor {
+    pub broker: String,
+    /// `None` until the new queues are in service.
+    pub first: Option<i32>,
 }
 
 /// A retirement that has begun.
@@ -79,7 +91,7 @@ fn is_zero(number: &i64) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScalingChange {
-    /// The broker maintains `drained_ms` and `has_released_timers` itself.
+    /// The broker maintains `drained_ms`, `has_released_timers` and `closed_topics` itself.
     pub status: Option<GroupStatus>,
     /// Compacted topics to create or replace, although another group has them.
     pub topics: Vec<TopicConfig>,
@@ -87,6 +99,10 @@ pub struct ScalingChange {
     pub first_offsets: Vec<FirstOffsets>,
     /// Messages that another group has stored. The broker purges each queue up to the end of the range.
     pub moved: Vec<StoredRange>,
+    /// Entries for [`GroupStatus::closed_topics`].
+    pub closed: BTreeMap<String, Successor>,
+    /// Unused queues whose first message gets the offset `start`. The topics need not have these queues yet.
+    pub starts: Vec<StoredRange>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

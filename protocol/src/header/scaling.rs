@@ -14,6 +14,14 @@ header! {
 }
 
 header! {
+    /// Stores the records in the body at their own offsets, which a queue with unlimited retention has passed.
+    pub struct AdoptRecords {
+        pub topic: String,
+        pub queue_id: i32,
+    }
+}
+
+header! {
     /// Changes the `Registration` in the body, and answers with `Registered`.
     pub struct RegisterMirror {
         /// The group in whose name the mirror reads. The request needs the same permissions as its pulls.

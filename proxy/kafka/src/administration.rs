@@ -201,18 +201,20 @@ async fn purge(
     offset: i64,
 ) -> Result<i64, Refusal> {
     let (server, queue) = (&context.server, topic.queue(partition)?);
-    let end = list_offsets::read(server, queue, 0, 0).await?.end;
+    let end = list_offsets::read(server, queue, i64::MAX, 0).await?.end;
     let offset = if offset == -1 { end } else { offset };
     if !(0..=end).contains(&offset) {
         let message = format!("the partition ends at offset {end}");
         return Err(Refusal::new(ResponseError::OffsetOutOfRange, message));
     }
     let header = PurgeTopic { topic: topic.name.clone(), dry_run: false };
-    let ends = format!(r#"{{"{}":{offset}}}"#, queue.id).into_bytes();
-    let mut command = Command::request(PurgeTopic::CODE.to_wire(), &header).with_body(ends);
-    command.fields = command.fields.with(KEEP_OFFSETS, "true");
-    server.backend.command(&queue.broker, command).await?;
-    Ok(list_offsets::read(server, queue, 0, 0).await?.start)
+    for (queue, _) in [topic.earlier(partition), &[(queue.clone(), end)]].concat() {
+        let ends = format!(r#"{{"{}":{offset}}}"#, queue.id).into_bytes();
+        let mut command = Command::request(PurgeTopic::CODE.to_wire(), &header).with_body(ends);
+        command.fields = command.fields.with(KEEP_OFFSETS, "true");
+        server.backend.command(&queue.broker, command).await?;
+    }
+    Ok(list_offsets::find(server, topic, partition, list_offsets::EARLIEST).await?.0)
 }
 
 async fn changeable(context: &Context, name: &str, action: Action) -> Result<Arc<Topic>, Refusal> {

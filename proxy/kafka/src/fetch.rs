@@ -147,7 +147,7 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
             if topic.is_removed(at.partition) {
                 return Ok((topic, Slice::empty(at.offset, at.offset, at.offset)));
             }
-            let queue = topic.queue(at.partition)?;
+            let queue = topic.queue_at(at.partition, at.offset)?;
             server.outages.check(&queue.broker)?;
             if at.offset < 0 {
                 return Err(Refusal::new(

@@ -21,7 +21,7 @@ use crate::topics::Topic;
 use crate::transactions::unsettled;
 
 const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(crate) const EARLIEST: i64 = -2;
 /// Brokers index the store time. A search begins this much earlier, for producers whose clocks are ahead.
 const CLOCK_LEAD_MS: i64 = 10_000;
 const SCAN_BYTES_MAX: usize = 64 << 20;
@@ -94,7 +94,7 @@ async fn await_commits(context: &Context, parts: &mut [Part<'_>]) {
 }
 
 /// Returns an offset and the time of its record. Either is -1 if there is none.
-async fn find(
+pub(crate) async fn find(
     server: &Server,
     topic: &Topic,
     partition: i32,
@@ -103,8 +103,23 @@ async fn find(
     if topic.is_removed(partition) {
         return Ok((if time_ms < 0 { 0 } else { -1 }, -1));
     }
-    let queue = topic.queue(partition)?;
-    let Slice { start, end, .. } = read(server, queue, 0, 0).await?;
+    for (queue, end) in if time_ms == LATEST { &[] } else { topic.earlier(partition) } {
+        let found = Box::pin(find_in(server, topic, (queue, 0), time_ms)).await?;
+        if (0..*end).contains(&found.0) {
+            return Ok(found);
+        }
+    }
+    // A queue that was closed meanwhile refuses an offset beyond its end.
+    find_in(server, topic, (topic.queue(partition)?, i64::MAX), time_ms).await
+}
+
+async fn find_in(
+    server: &Server,
+    topic: &Topic,
+    (queue, probe): (&Queue, i64),
+    time_ms: i64,
+) -> Result<(i64, i64), Refusal> {
+    let Slice { start, end, .. } = read(server, queue, probe, 0).await?;
     match time_ms {
         LATEST => return Ok((end, -1)),
         EARLIEST => return Ok((start, -1)),

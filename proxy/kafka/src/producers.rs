@@ -155,8 +155,11 @@ impl Producers {
         let born_ms = (producer >> COUNTER_BITS) * 60_000 - SKEW_MS;
         let recent = topic.former.iter().filter(|(_, at_ms)| *at_ms > born_ms);
         let mut groups = BTreeSet::from_iter(recent.map(|(group, _)| group.clone()));
+        // The group that has taken the state may have been retired since.
+        let taker = row.state.moved.clone().filter(|it| *it != queue.broker);
+        let is_known = topic.former.iter().any(|it| it.0 == taker);
+        groups.extend(taker.map(|it| is_known.then_some(it)));
         let has_lost = groups.remove(&None);
-        groups.extend(row.state.moved.clone().filter(|_| !has_lost).map(Some));
         groups.remove(&Some(queue.broker.clone()));
         for group in groups.into_iter().flatten() {
             // This failure says nothing about the partition's own group.
@@ -191,7 +194,9 @@ impl Producers {
         let Ok((record, size)) = Record::decode(&reply.body) else { return Ok(Row::default()) };
         let state = serde_json::from_slice::<State>(record.body);
         let mut state = state.map_err(|it| Failed::Unreadable(it.to_string()))?;
-        if let Some((_, _, offset @ -1)) = state.batches.last_mut() {
+        if state.moved.is_none()
+            && let Some((_, _, offset @ -1)) = state.batches.last_mut()
+        {
             // The batch follows its state in the log, unless compaction has rewritten the state.
             let next = ViewMessage { topic: None, offset: record.physical_offset + size as i64 };
             if let Ok((_, reply)) = self.backend.ask(broker, &next, Vec::new()).await

@@ -70,6 +70,7 @@ pub(crate) async fn create(
             id: format!("{id:032x}"),
             name: name.to_owned(),
             settings: settings.clone(),
+            earlier: Vec::new(),
             partitions: (0..partitions).map(|queue| (home.name.clone(), queue)).collect(),
             former: loader.predecessor(stored),
         };

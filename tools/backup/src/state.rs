@@ -12,6 +12,8 @@ use timer::Change;
 
 const STATE_TOPIC: &str = "rmq_sys_ferromq_state";
 const COMPACTED_TOPIC: &str = "rmq_sys_ferromq_compacted";
+/// The flag of a preserved message that has come from a retired broker group.
+pub(crate) const ADOPTED: i32 = 2;
 
 /// The state after the records that were applied.
 #[derive(Debug, Default)]

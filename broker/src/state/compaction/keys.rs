@@ -19,6 +19,8 @@ pub struct Keys {
     unconfirmed: HashMap<Box<[u8]>, Last>,
     /// The first offset that `unconfirmed` does not cover.
     unconfirmed_next: i64,
+    /// The offset after the last adopted message. All messages of this broker before it are kept.
+    pub adopted_end: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

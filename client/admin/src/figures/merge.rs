@@ -101,7 +101,7 @@ impl Totals {
     fn add(&mut self, source: &Source, figures: &SubscriptionFigures) {
         let age = |time_ms: i64| (source.now_ms - time_ms).max(0);
         let wait_ms = figures.progress.oldest_ms.map(age);
-        let retention_ms = source.retention_ms.filter(|_| !figures.compacted);
+        let retention_ms = source.retention_ms.filter(|_| !figures.compacted && !figures.unlimited);
         let expires_in_ms = wait_ms.zip(retention_ms).map(|(wait, kept)| kept - wait);
         self.progress.add(&figures.progress);
         self.wait_ms = self.wait_ms.max(wait_ms);

@@ -5,21 +5,29 @@ use std::net::SocketAddr;
 
 use protocol::attributes::{KAFKA_ID, KEY_PARTITIONER, is_unlimited};
 use protocol::body::TopicConfig;
-use protocol::body::scaling::{FirstOffsets, ImportCursor};
+use protocol::body::scaling::{Dependents, FirstOffsets, ImportCursor};
 use protocol::fields::Fields;
 use protocol::header::offset::QueryConsumerOffset;
-use protocol::header::scaling::ImportRecords;
+use protocol::header::scaling::{AdoptRecords, ImportRecords};
 use protocol::header::topic::KEEP_OFFSETS;
+use protocol::internal::is_of_group;
+use protocol::kafka::CONFIG_TOPIC;
+use protocol::perm;
 use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use serde_json::{Value, json};
 
 use super::copy::Mover;
 use super::group::Group;
-use crate::cluster::body;
+use super::report::{DependentKind, Handling, Rows};
+use super::static_topics::UNMOVABLE;
+use super::{partitions, producers};
+use crate::cluster::{Cluster, body};
 use crate::error::Error;
 use crate::hazard::Hazard;
+use crate::scope::Scope;
 
 const READ_BYTES: u32 = 256 << 10;
 
@@ -27,37 +35,99 @@ pub(super) fn is_used(topic: &TopicConfig) -> bool {
     [KAFKA_ID, KEY_PARTITIONER].iter().any(|it| topic.attributes.contains_key(*it))
 }
 
-/// The effects of a group's retirement that Kafka clients do not expect. Fails if the target cannot serve them.
+/// The effects of a group's retirement that Kafka clients do not expect. Fails if the groups cannot carry it out.
 pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard>, Error> {
-    let (all, broker) = (source.topics().await?, || source.name.clone());
-    if all.topic_config_table.values().any(is_used) {
-        let probe = ReadQueues { wait_ms: 0, bytes_max: 0, queues: Vec::new() }.command();
-        let reply = target
-            .cluster
-            .plain(&target.address, RequestCode::ReadQueues, probe.body.to_vec())
-            .await;
-        reply.map_err(|it| it.with_upgrade_advice("receive the topics of Kafka clients"))?;
+    let (mut all, mut left) = (source.topics().await?.topic_config_table, Vec::new());
+    all.retain(|topic, it| (is_used(it) || is_unlimited(&it.attributes)) && !is_of_group(topic));
+    for Group { cluster, address, .. } in
+        if all.is_empty() { Vec::new() } else { vec![source, target] }
+    {
+        let reply = cluster.ask(address, &AdoptRecords { topic: String::new(), queue_id: 0 }).await;
+        reply.map_err(|it| it.with_upgrade_advice("move the topics of Kafka clients"))?;
     }
-    let (mut closed, mut unlimited) = (Vec::new(), Vec::new());
-    for (topic, config) in all.topic_config_table {
-        if is_unlimited(&config.attributes) {
-            let queues = source.cluster.topic_stats_at(&source.address, &topic).await?.offset_table;
-            unlimited.extend(
-                queues.values().any(|it| it.min_offset < it.max_offset).then(|| topic.clone()),
-            );
+    for config in partitions::topics(source).await?.values() {
+        partitions::first_free(target, config).await?;
+    }
+    all.retain(|_, it| !it.is_compacted() && !is_unlimited(&it.attributes));
+    for topic in all.into_keys() {
+        let queues = source.cluster.topic_stats_at(&source.address, &topic).await?.offset_table;
+        left.extend((!queues.is_empty()).then_some(topic));
+    }
+    Ok(Vec::from_iter(Hazard::if_any(left, |topics| Hazard::LeftRecords {
+        broker: source.name.clone(),
+        topics,
+    })))
+}
+
+/// Adds the rows for partitions and transactions. Unconsumed records leave `all`, because that step changes offsets.
+pub(super) async fn add_rows(
+    source: &Group,
+    all: &mut Dependents,
+    rows: &mut Rows,
+) -> Result<(), Error> {
+    for (topic, config) in partitions::topics(source).await? {
+        // The partition tables cannot be read while they move.
+        if partitions::is_pending(source, &all.status, &config).await.unwrap_or(true) {
+            let how = (Handling::Move, "each queue continues at its offset in a new queue");
+            rows.add(DependentKind::Partitions, &topic, Some(config.read_queue_nums.into()), how);
         }
-        if is_used(&config)
-            && !config.is_compacted()
-            && !all.topic_queue_mapping_detail_map.contains_key(&topic)
-        {
-            closed.push(topic);
+        let ranges = all.unconsumed.extract_if(.., |it| it.topic == topic);
+        if let count @ 1.. = ranges.map(|it| it.end - it.start).sum::<i64>() {
+            rows.add(DependentKind::Unconsumed, &topic, Some(count), (Handling::Manual, UNMOVABLE));
         }
     }
-    let closed =
-        Hazard::if_any(closed, |topics| Hazard::ClosedPartitions { broker: broker(), topics });
-    let unlimited =
-        Hazard::if_any(unlimited, |topics| Hazard::AbandonedRecords { broker: broker(), topics });
-    Ok(closed.into_iter().chain(unlimited).collect())
+    if producers::has_staged(source).await? {
+        let detail = format!(
+            "they end at their commit, abort or timeout; if `ferromq transaction list` lacks them after a restore, delete \
+             the topic {}",
+            protocol::kafka::staged_topic(&source.name)
+        );
+        rows.add(
+            DependentKind::Transactions,
+            "of Kafka producers",
+            None,
+            (Handling::Wait, &detail),
+        );
+    }
+    Ok(())
+}
+
+/// A key in the topic with the partition tables, which proxies change too.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    holder: Group,
+    key: String,
+    revision: Option<i64>,
+    pub(crate) value: Value,
+}
+
+impl Entry {
+    /// Returns `None` if no Kafka client has used the cluster.
+    pub(crate) async fn read(cluster: &Cluster, key: String) -> Result<Option<Self>, Error> {
+        let route = cluster.route_if_any(CONFIG_TOPIC).await?.unwrap_or_default();
+        let readable = route.queue_datas.iter().find(|it| perm::may_read(it.perm));
+        let Some(holder) = readable.or_else(|| route.queue_datas.first()) else {
+            // A group without a master may have the topic.
+            let missing = Box::pin(cluster.missing_groups_if_known()).await.pop();
+            return missing.map_or(Ok(None), |it| Err(it.into()));
+        };
+        let info = cluster.with_scope(Scope::All).info().await?;
+        let holder = Group::of(cluster, &info, &holder.broker_name)?;
+        let (revision, bytes) = holder.get(CONFIG_TOPIC, &key).await?.unzip();
+        let change: Value = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+        Ok(Some(Self { holder, key, revision, value: change["value"].clone() }))
+    }
+
+    /// Fails if the key has changed since it was read.
+    pub(super) async fn save(&mut self, value: Value) -> Result<(), Error> {
+        if value != self.value {
+            let change = json!({"after": self.revision, "value": value}).to_string();
+            let values = [(self.key.as_str(), change.as_bytes())];
+            self.revision = self.holder.put(CONFIG_TOPIC, self.revision, &values).await?;
+            self.value = value;
+        }
+        Ok(())
+    }
 }
 
 /// Copies the rest of a compacted queue as Kafka clients read it, which includes recently replaced values.

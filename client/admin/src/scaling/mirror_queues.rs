@@ -18,6 +18,7 @@ use super::copy::Mover;
 use super::group::{Group, records};
 use super::mirror_readers::Readers;
 use super::mirrors::{self, Mirrored};
+use super::partitions;
 use crate::error::Error;
 use crate::update::header_of;
 
@@ -34,6 +35,7 @@ pub(super) async fn move_all(
 ) -> Result<Moves, Error> {
     let Mover { source, target, .. } = mover;
     let mut moves = status.retirement.as_ref().map(|it| it.mirrored.clone()).unwrap_or_default();
+    Box::pin(partitions::move_all(mover, status, &|it| topics.contains_key(it))).await?;
     let there = target.topics().await?;
     for (topic, it) in topics {
         if moves.contains_key(topic) {
@@ -49,6 +51,7 @@ pub(super) async fn move_all(
             }
             _ => 0,
         };
+        let first = status.closed_topics.get(topic).and_then(|it| it.first).unwrap_or(first);
         let count = config.map_or(0, |_| it.queues);
         let with_messages = it.is_idle && count > 0;
         moves.insert(topic.clone(), QueueMove { first, count, with_messages, ends: None });

@@ -37,7 +37,12 @@ pub(super) async fn move_all(
     let has_plan = status.retirement.as_ref().is_some_and(|it| !it.mirrored.is_empty());
     if !has_plan && !survey.mirrors.iter().any(|it| it.is_stopped) {
         // The mirror of a topic that has moved as a whole cannot continue until it follows.
-        if only_begun && survey.topics.values().all(|it| it.queues > 0) {
+        if only_begun
+            && survey
+                .topics
+                .iter()
+                .all(|it| it.1.queues > 0 && !status.closed_topics.contains_key(it.0))
+        {
             return Ok(true);
         }
         survey.check_topics(groups).await?;

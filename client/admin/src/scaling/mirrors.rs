@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use super::flows::Configuration;
 use super::group::{Group, Values};
 use super::mirror_readers::{self, Readers};
-use super::relocations;
 use super::report::{DependentKind, Handling, Rows};
+use super::{partitions, relocations};
 use crate::error::Error;
 use crate::mirrors::has_state;
 use crate::query::message_count;
@@ -104,7 +104,14 @@ impl Survey {
         }
         let offsets =
             if survey.topics.is_empty() { BTreeMap::new() } else { source.offsets().await? };
+        let continued = if survey.topics.is_empty() {
+            BTreeMap::new()
+        } else {
+            partitions::topics(source).await?
+        };
         for (topic, it) in &mut survey.topics {
+            // Moved copies would get other offsets.
+            it.is_idle &= !continued.contains_key(topic);
             let config = here.topic_config_table.get(topic);
             let is_static = here.topic_queue_mapping_detail_map.contains_key(topic);
             it.queues = config.filter(|_| !is_static).map_or(0, |it| it.read_queue_nums);

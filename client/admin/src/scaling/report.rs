@@ -56,6 +56,8 @@ pub enum DependentKind {
     Role,
     CompactedTopic,
     StaticTopic,
+    Partitions,
+    UnlimitedTopic,
     Rules,
     Flow,
     Mirror,

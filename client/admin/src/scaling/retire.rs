@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use protocol::body::ClusterInfo;
-use protocol::body::scaling::{Dependents, GroupStatus, Phase, Retirement, StoredRange};
+use protocol::body::scaling::{
+    Dependents, GroupStatus, Phase, Retirement, ScalingChange, StoredRange,
+};
 use protocol::flows::{self, KEY_QUEUES};
+use protocol::kafka::CONFIG_TOPIC;
 use remoting::clock;
 
 use super::copy::Mover;
@@ -16,8 +19,8 @@ use super::mirrors::{self, Survey};
 use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
 use super::{
-    Progress, absent, archives, compacted, followers, kafka, left_behind, mirror_state,
-    relocations, static_topics,
+    Progress, absent, archives, compacted, followers, kafka, left_behind, mirror_state, partitions,
+    producers, relocations, static_topics, unlimited,
 };
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -133,6 +136,22 @@ impl Admin {
 impl RetirePlan {
     /// Lists what depends on the group now. It changes nothing.
     pub async fn report(&self) -> Result<RetireReport, Error> {
+        let (mut report, mut rows) = (self.obstacles().await?, Rows::default());
+        for (topic, (_, ranges)) in
+            Box::pin(unlimited::stored(&self.connect().await?.1.source)).await?
+        {
+            if let count @ 1.. = ranges.iter().map(|it| it.end - it.start).sum::<i64>() {
+                let how = (Handling::Move, "its messages move last, with their offsets");
+                rows.add(DependentKind::UnlimitedTopic, &topic, Some(count), how);
+                report.ready = false;
+            }
+        }
+        report.dependents.extend(rows.0);
+        Ok(report)
+    }
+
+    /// The report without the messages that move when nothing else depends on the group.
+    async fn obstacles(&self) -> Result<RetireReport, Error> {
         let (info, mover, _) = self.connect().await?;
         let Mover { source, target, .. } = &mover;
         let (mut all, mut rows) = (self.dependents(source).await?, Rows::default());
@@ -146,11 +165,16 @@ impl RetirePlan {
             let detail = format!("producers with an old route can send for {seconds} more seconds");
             rows.add(DependentKind::Producers, "", None, (Handling::Wait, &detail));
         }
-        let spread = Spread::plan(&info, std::slice::from_ref(source), target).await?;
+        let mut spread = Spread::plan(&info, std::slice::from_ref(source), target).await?;
+        let unlimited = Box::pin(unlimited::stored(source)).await?;
+        all.stored.retain(|it| !unlimited.contains_key(&it.topic));
+        all.unconsumed.retain(|it| !unlimited.contains_key(&it.topic));
+        spread.static_topics.retain(|it| !unlimited.contains_key(it));
         let stored = Configuration::read(&self.cluster, &info).await?;
         all.unread.retain(|it| mirrors.is_done() || !followers::is_following(&stored, &it.group));
         let left_behind = left_behind::list(&info, &stored, &all, self.options.skip_unconsumed)?;
         all.unconsumed.retain(|_| !self.options.skip_unconsumed);
+        Box::pin(kafka::add_rows(source, &mut all, &mut rows)).await?;
         rows.add_messages(&all);
         Box::pin(archives::add_rows(&mover, &stored, all.now_ms, &mut rows)).await?;
         rows.add_configuration(&spread, &stored, &self.broker);
@@ -181,13 +205,7 @@ impl RetirePlan {
             status.retirement = Some(Retirement { id, target, ..Retirement::default() });
             status = mover.source.set_status(status).await?;
         }
-        // Every topic needs writable queues elsewhere before the drain.
-        let from = std::slice::from_ref(&mover.source);
-        let spread = Spread::plan(&info, from, &mover.target).await?;
-        spread.apply(from, &mover.target, progress).await?;
-        progress("moving static and compacted topics");
-        static_topics::move_all(&self.admin, &mover).await?;
-        Box::pin(compacted::move_all(&mover, &mut status, &spread.compacted)).await?;
+        Box::pin(self.move_topics(&mover, &info, &mut status, progress)).await?;
         if status.phase == Phase::Open {
             status =
                 mover.source.set_status(GroupStatus { phase: Phase::Drained, ..status }).await?;
@@ -198,12 +216,17 @@ impl RetirePlan {
             Box::pin(followers::pass_copies(&mover.source, &info)).await?;
         }
         let mut all = self.dependents(&mover.source).await?;
+        if status.phase >= Phase::Closed || self.grace_left_ms(&all) == 0 {
+            Box::pin(partitions::move_all(&mover, &mut status, &|_| true)).await?;
+        }
         if status.phase == Phase::Drained && self.grace_left_ms(&all) == 0 {
             status =
                 mover.source.set_status(GroupStatus { phase: Phase::Closed, ..status }).await?;
             all = self.dependents(&mover.source).await?;
         }
-        all.unconsumed.retain(|_| !self.options.skip_unconsumed);
+        let continued = partitions::topics(&mover.source).await?;
+        all.unconsumed
+            .retain(|it| !self.options.skip_unconsumed && !continued.contains_key(&it.topic));
         Box::pin(archives::remove_unused(&mover, &info, false)).await?;
         if all.timers > 0 || all.released_timers.start < all.released_timers.end {
             progress("moving delayed messages");
@@ -216,24 +239,68 @@ impl RetirePlan {
             Box::pin(mover.ranges(&mut status, &ranges)).await?;
         }
         progress("checking the rest");
-        let mut report = self.report().await?;
+        Box::pin(self.finish(&mover, &info, status)).await
+    }
+
+    /// Gives every topic writable queues elsewhere, which it needs before the drain.
+    async fn move_topics(
+        &self,
+        mover: &Mover,
+        info: &ClusterInfo,
+        status: &mut GroupStatus,
+        progress: Progress<'_>,
+    ) -> Result<(), Error> {
+        let from = std::slice::from_ref(&mover.source);
+        let (mut spread, mut early) = (
+            Spread::plan(info, from, &mover.target).await?,
+            partitions::topics(&mover.source).await?,
+        );
+        // Plain queues on the target would be additional partitions, so these topics cannot wait for the grace period.
+        early.retain(|topic, _| {
+            status.closed_topics.get(topic).is_none_or(|it| it.first.is_none())
+                && spread.topics.remove(topic).is_some()
+        });
+        spread.apply(from, &mover.target, progress).await?;
+        progress("moving partitions, and static and compacted topics");
+        if !status.retirement.as_ref().is_some_and(|it| it.moving.contains_key(CONFIG_TOPIC)) {
+            partitions::move_all(mover, status, &|it| early.contains_key(it)).await?;
+        }
+        static_topics::move_all(&self.admin, mover).await?;
+        Box::pin(compacted::move_all(mover, status, &spread.compacted)).await
+    }
+
+    /// Retires the group if nothing depends on it.
+    async fn finish(
+        &self,
+        mover: &Mover,
+        info: &ClusterInfo,
+        mut status: GroupStatus,
+    ) -> Result<RetireReport, Error> {
+        let mut report = self.obstacles().await?;
         if settle(&mover.source, &mut status, &report).await? {
-            report = self.report().await?;
+            report = self.obstacles().await?;
         }
         if report.dependents.is_empty() && !report.ready {
             tokio::time::sleep(CONFIRMATION_PAUSE).await;
-            report = self.report().await?;
+            report = self.obstacles().await?;
+        }
+        let mut moved = Vec::new();
+        if report.dependents.is_empty() {
+            moved = Box::pin(unlimited::move_all(mover, info, &status)).await?;
+            Box::pin(producers::move_all(mover)).await?;
         }
         if report.dependents.is_empty() && status.phase != Phase::Retired {
             // A rule can store a retry until the group is retired.
             status =
                 mover.source.set_status(GroupStatus { phase: Phase::Retired, ..status }).await?;
-            report = self.report().await?;
+            report = self.obstacles().await?;
         }
         report.ready = report.dependents.is_empty();
         if report.ready {
+            Box::pin(partitions::release(&mover.source)).await?;
+            mover.source.change(ScalingChange { moved, ..ScalingChange::default() }).await?;
             self.admin.forget_segments(&self.broker).await?;
-            Box::pin(archives::remove_unused(&mover, &info, false)).await?;
+            Box::pin(archives::remove_unused(mover, info, false)).await?;
         }
         report.phase = if report.ready { Phase::Retired } else { status.phase.min(Phase::Closed) };
         if report.phase != status.phase {
@@ -263,6 +330,13 @@ impl RetirePlan {
                 "the topic `{topic}` is being moved and has open transactions; try again when they have ended"
             );
             return Err(Error::Invalid(reason));
+        }
+        let mut begun = status.closed_topics.clone();
+        begun.retain(|_, it| it.first.is_none());
+        if !begun.is_empty() {
+            let (_, mover, _) = self.connect().await?;
+            Box::pin(partitions::move_all(&mover, &mut status, &|it| begun.contains_key(it)))
+                .await?;
         }
         // A target that is lost must not prevent the cancellation of a retirement without mirrors.
         let has_state = source.topics().await?.topic_config_table.keys().any(|it| has_state(it));

@@ -10,6 +10,9 @@ use crate::handle::Admin;
 use crate::query::message_count;
 use crate::static_topics::MovePlan;
 
+pub(super) const UNMOVABLE: &str = "these messages cannot move without their offsets; consume them in a group, give the \
+                                    topic unlimited retention, or skip unconsumed messages";
+
 async fn plans(admin: &Admin, mover: &Mover) -> Result<Vec<MovePlan>, Error> {
     admin.plan_move_off(&mover.source.name, std::slice::from_ref(&mover.target.name)).await
 }
@@ -26,7 +29,7 @@ pub(super) async fn add_rows(admin: &Admin, mover: &Mover, rows: &mut Rows) -> R
         let how = (Handling::Move, "its queues move and keep their order");
         rows.add(DependentKind::StaticTopic, &plan.topic, Some(plan.moves.len() as i64), how);
     }
-    for it in admin.unread_in_moved_queues(&mover.source.name).await? {
+    for it in admin.unread_in_moved_queues(&mover.source.name, &mover.source.address).await? {
         let name = format!("{} in {}", it.group, it.topic);
         if rows.0.iter().all(|row| row.name != name) {
             let how = (Handling::Wait, "they were stored before their queues moved");
@@ -46,8 +49,7 @@ pub(super) async fn add_unconsumed(
         let stats = source.cluster.topic_stats_at(&source.address, topic).await?;
         let count: i64 = stats.offset_table.values().map(message_count).sum();
         if count > 0 && source.cluster.groups_of(topic).await?.is_empty() {
-            let advice = "the messages of a static topic cannot move; consume them in a group, or skip unconsumed messages";
-            rows.add(DependentKind::Unconsumed, topic, Some(count), (Handling::Manual, advice));
+            rows.add(DependentKind::Unconsumed, topic, Some(count), (Handling::Manual, UNMOVABLE));
         }
     }
     Ok(())

@@ -107,6 +107,15 @@ impl Layout {
         *next_id += 1;
     }
 
+    /// Gives the segments of a queue on one broker group to another, which has copied their messages.
+    pub fn reassign(&mut self, queue: i32, from: &str, to: &str) {
+        let next_id = self.next_ids.entry(to.to_owned()).or_default();
+        for item in self.queues.entry(queue).or_default().iter_mut().filter(|it| it.bname == from) {
+            (item.bname, item.queue_id) = (to.to_owned(), *next_id);
+            *next_id += 1;
+        }
+    }
+
     /// Grows the topic to `queues` queues. Each new queue goes to the broker group that has the fewest.
     pub fn grow(&mut self, queues: i32, brokers: &BTreeSet<String>) -> Result<(), String> {
         let present = i32::try_from(self.queues.len()).unwrap_or(i32::MAX);

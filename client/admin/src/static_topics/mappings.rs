@@ -89,7 +89,7 @@ impl Mappings {
         self.layout.homes().try_for_each(|(_, home)| self.address(home).map(drop))
     }
 
-    async fn write(&mut self, broker: &str) -> Result<(), Error> {
+    pub(crate) async fn write(&mut self, broker: &str) -> Result<(), Error> {
         let Part { config, mapping } = self.layout.part(broker);
         let is_new = !self.layout.configs.contains_key(broker) && !config.attributes.is_empty();
         let edits = config.attributes.iter().map(|(name, value)| format!("+{name}={value}"));

@@ -4,11 +4,9 @@ use std::collections::HashMap;
 
 use protocol::attributes::KAFKA_ID;
 use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
-use protocol::perm;
-use serde_json::Value;
 
 use crate::cluster::{Cluster, Master, static_leaders};
-use crate::scaling::group::Group;
+use crate::scaling::kafka::Entry;
 
 pub(super) struct Table {
     pub(super) name: String,
@@ -18,17 +16,12 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) async fn read(cluster: &Cluster, topic: &str) -> Option<Self> {
-        let tables = cluster.route_if_any(CONFIG_TOPIC).await.ok()??;
+        cluster.route_if_any(CONFIG_TOPIC).await.ok()??;
         let route = cluster.route(topic).await.ok()?;
         let master = route.broker_datas.iter().find_map(Master::of)?;
         let config = cluster.topic_config(&master.address, topic).await.ok()??;
         let id = config.attributes.get(KAFKA_ID)?;
-        let holder = &tables.queue_datas.iter().find(|it| perm::may_read(it.perm))?.broker_name;
-        let Master { name, address } =
-            Master::of(tables.broker_datas.iter().find(|it| it.broker_name == *holder)?)?;
-        let holder = Group { cluster: cluster.clone(), name, address };
-        let (_, body) = holder.get(CONFIG_TOPIC, &format!("topic/{topic}")).await.ok()??;
-        let value = serde_json::from_slice::<Value>(&body).ok()?.get_mut("value")?.take();
+        let value = Entry::read(cluster, format!("topic/{topic}")).await.ok()??.value;
         let record = serde_json::from_value::<TopicRecord>(value).ok().filter(|it| it.id == *id)?;
         let is_listed = !config.is_compacted() && static_leaders(&route).is_none();
         let numbers = is_listed.then(|| record.partitions.into_iter().zip(0..).collect());

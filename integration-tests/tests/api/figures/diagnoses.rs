@@ -137,18 +137,21 @@ fn a_message_whose_invisible_time_has_ended_is_not_in_flight() {
 }
 
 #[test]
-fn retention_does_not_threaten_a_compacted_topic() {
+fn retention_does_not_threaten_a_compacted_or_unlimited_topic() {
     let shop = Shop::start(&["a"], &[]);
     let mut wire = shop.wire(0);
     shop.change("PUT", "topics/prices", json!({"compacted": true, "queues": 1}));
-    for topic in ["orders", "prices"] {
+    let mut history = ask::topic("history", 1);
+    history.attributes = Some("+retention.unlimited=true".to_owned());
+    wire.ask(&history).unwrap();
+    for topic in ["orders", "prices", "history"] {
         shop.change("PUT", &format!("groups/{topic}"), json!({}));
         send(&mut wire, topic, 0, "paid", "one");
         wire.ask(&ask::update_offset(&(topic.into(), topic.into(), 0), 0)).unwrap();
         let group = wait_until("the age of the lag", || {
             Some(shop.get(&format!("groups/{topic}"))).filter(|it| it["waitMs"].is_i64())
         });
-        assert_eq!(group["expiresInMs"].is_null(), topic == "prices", "{group}");
+        assert_eq!(group["expiresInMs"].is_null(), topic != "orders", "{group}");
     }
 }
 

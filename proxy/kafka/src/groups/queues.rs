@@ -41,6 +41,8 @@ pub(crate) struct Slot {
     pub(crate) topic_id: u64,
     /// The result of the last request, which is the condition of a commit.
     pub(crate) seen: Option<OffsetResult>,
+    /// The closed queues of the partition, each with its end.
+    pub(crate) earlier: Vec<(Self, i64)>,
 }
 
 impl Slot {
@@ -52,11 +54,16 @@ impl Slot {
             queue: Ok(None),
             topic_id: 0,
             seen: None,
+            earlier: Vec::new(),
         }
     }
 
     pub(crate) fn locate(&mut self, topic: &Result<Arc<Topic>, Refusal>) {
         self.topic_id = topic.as_ref().map_or(0, |it| it.id as u64);
+        for (queue, end) in topic.iter().flat_map(|it| it.earlier(self.partition)) {
+            self.earlier
+                .push((Self { queue: Ok(Some(queue.clone())), ..Self::new(self.partition) }, *end));
+        }
         let queue = topic.clone().and_then(|it| it.queue(self.partition).cloned());
         self.queue = queue.map(Some).or_else(|refusal| match refusal.code {
             ResponseError::PolicyViolation => Ok(None),
@@ -141,14 +148,49 @@ pub(crate) async fn commit(
 }
 
 /// Applies an action to each partition that has a queue, and stores the outcome in its slot.
+///
+/// In each queue of a partition, the group has the nearest offset to its own, so that lag, resets and mirrors are right.
 pub(crate) async fn apply(
     server: &Server,
     (group, is_transactional): (&str, bool),
     action: OffsetAction,
     topics: &mut Topics,
 ) {
-    let mut by_broker = BTreeMap::<String, Vec<(OffsetEntry, &mut Slot)>>::new();
+    let request = GroupOffsets {
+        group: group.to_owned(),
+        action,
+        is_transactional,
+        ..GroupOffsets::default()
+    };
+    let mut earlier = Vec::new();
+    for Slot { offset, queue, earlier: parts, .. } in slots(topics) {
+        for (part, end) in parts.iter_mut().filter(|_| queue.is_ok()) {
+            (part.offset, *offset) = (i64::min(*offset, *end), i64::max(*offset, *end));
+            earlier.push(part);
+        }
+    }
+    apply_all(server, GroupOffsets { is_earlier: true, ..request.clone() }, earlier).await;
+    let current = Vec::from_iter(slots(topics));
+    apply_all(server, request, current).await;
     for slot in slots(topics) {
+        for (part, end) in slot.earlier.iter().rev() {
+            if part.queue.is_err() {
+                slot.queue.clone_from(&part.queue);
+            } else if slot.offset == *end || slot.offset < 0 {
+                slot.offset = part.offset;
+            }
+        }
+    }
+    for (name, slots) in topics {
+        if slots.iter().any(|it| it.queue.as_ref().is_err_and(|it| it.code == RETRY)) {
+            server.topics.doubt(name);
+        }
+    }
+}
+
+async fn apply_all(server: &Server, request: GroupOffsets, slots: Vec<&mut Slot>) {
+    let mut by_broker = BTreeMap::<String, Vec<(OffsetEntry, &mut Slot)>>::new();
+    for slot in slots {
         if let Ok(Some(Queue { topic, broker, id })) = slot.queue.clone() {
             by_broker.entry(broker).or_default().push((
                 OffsetEntry { topic, queue_id: id, offset: slot.offset, expected: slot.seen },
@@ -163,17 +205,12 @@ pub(crate) async fn apply(
             calls.push(apply_at(
                 server,
                 broker,
-                GroupOffsets { group: group.to_owned(), action, queues, is_transactional },
+                GroupOffsets { queues, ..request.clone() },
                 entries,
             ));
         }
     }
     join_all(calls).await;
-    for (name, slots) in topics {
-        if slots.iter().any(|it| it.queue.as_ref().is_err_and(|it| it.code == RETRY)) {
-            server.topics.doubt(name);
-        }
-    }
 }
 
 async fn apply_at(

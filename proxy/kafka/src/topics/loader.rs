@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin::cluster::Cluster;
+use admin::cluster::{Cluster, body};
 use admin::query::is_internal;
 use admin::scope::Scope;
 use admin::update::put_topic;
@@ -13,8 +13,10 @@ use json::Exact;
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
+use protocol::body::scaling::GroupStatus;
 use protocol::hex;
-use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
+use protocol::kafka::{CONFIG_TOPIC, HEIR_PREFIX, TopicRecord};
+use protocol::request::RequestCode;
 use remoting::clock;
 use ring::digest::{SHA256, digest};
 use worker::{ConfigStore, PutError};
@@ -112,7 +114,8 @@ impl Loader {
         let lacks = |group: &String| !group.is_empty() && route.holder(group).is_none();
         let mut groups = Groups::new();
         if old.as_ref().is_none_or(|it| {
-            it.partitions.iter().map(|it| &it.0).chain(it.former.keys()).any(lacks)
+            holders(it).chain(it.former.keys()).any(lacks)
+                || it.former.keys().any(|it| self.heir(it).is_some())
         }) {
             groups = self.groups().await?;
             Box::pin(self.confirm_losses(stored, old.as_ref(), &route, &mut groups)).await?;
@@ -148,6 +151,7 @@ impl Loader {
                 put_topic(&self.cluster, address, &marked).await?;
             }
         }
+        Box::pin(self.forget_reopened(stored, &mut record, &route)).await?;
         follow(&mut record, &route, config.is_compacted(), clock::now_ms());
         if old.as_ref() != Some(&record) {
             match self.save(stored, Some(&record), revision).await {
@@ -158,7 +162,47 @@ impl Loader {
                 groups = self.groups().await?;
             }
         }
+        self.add_heirs(&mut record.former, &groups);
         Ok(Loaded::Topic(Box::new(Topic::new(record, config.clone(), &route, &groups))))
+    }
+
+    /// A group that has the topic anew, or has the name of a retired one, gets new partitions.
+    async fn forget_reopened(
+        &self,
+        stored: &str,
+        record: &mut TopicRecord,
+        route: &Route,
+    ) -> Result<(), Refusal> {
+        for holder in &route.brokers {
+            // The route alone is no proof, because it can be outdated.
+            if holder.writable && record.earlier.iter().any(|it| it.broker == holder.broker) {
+                let reply = self
+                    .cluster
+                    .plain(&holder.address, RequestCode::GetGroupStatus, Vec::new())
+                    .await?;
+                if !body::<GroupStatus>(&reply)?.closed_topics.contains_key(stored) {
+                    record.earlier.retain(|it| it.broker != holder.broker);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The group that has the producer states of a retired one.
+    fn heir(&self, group: &str) -> Option<String> {
+        self.store.get(&format!("{HEIR_PREFIX}{group}"))?.value.read().ok()
+    }
+
+    /// Adds the heirs of retired groups, which then do not count as lost.
+    fn add_heirs(&self, former: &mut BTreeMap<String, i64>, groups: &Groups) {
+        let mut rest = Vec::from_iter(former.clone());
+        while let Some((group, at_ms)) = rest.pop() {
+            if let Some(heir) = self.heir(&group).filter(|it| former.get(it) < Some(&at_ms)) {
+                former.insert(heir.clone(), at_ms);
+                rest.push((heir, at_ms));
+            }
+        }
+        former.retain(|group, _| groups.contains_key(group) || self.heir(group).is_none());
     }
 
     /// A route can lag behind a broker that starts. A group therefore counts as down, unless it says that it lacks the topic.
@@ -172,7 +216,7 @@ impl Loader {
         let Some(record) = record else { return Ok(()) };
         for (name, group) in self.cluster.info().await?.broker_addr_table {
             if route.holder(&name).is_none()
-                && record.partitions.iter().any(|it| it.0 == name)
+                && holders(record).any(|it| *it == name)
                 && let Some(master) = group.broker_addrs.get(&0)
             {
                 let config =
@@ -249,6 +293,12 @@ impl Loader {
         }
         configs
     }
+}
+
+/// The groups with the records of a topic.
+fn holders(record: &TopicRecord) -> impl Iterator<Item = &String> {
+    let earlier = record.earlier.iter().filter(|it| it.end > 0).map(|it| &it.broker);
+    record.partitions.iter().map(|it| &it.0).chain(earlier)
 }
 
 enum Loaded {

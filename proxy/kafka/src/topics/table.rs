@@ -1,11 +1,11 @@
 //! A topic with its partitions, and the rules by which its partition table follows the route. It does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use backend::route::Route;
 use kafka_protocol::error::ResponseError;
 use protocol::body::TopicConfig;
-use protocol::kafka::TopicRecord;
+use protocol::kafka::{EarlierQueue, TopicRecord};
 use worker::Queue;
 
 use crate::error::Refusal;
@@ -32,6 +32,8 @@ pub(crate) struct Topic {
 pub(crate) struct Partition {
     pub(crate) queue: Queue,
     pub(crate) state: State,
+    /// The queues that a retirement has closed, oldest first, each with the offset at which the next one begins.
+    pub(crate) earlier: Vec<(Queue, i64)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,12 +64,26 @@ impl Topic {
                 _ if config.is_compacted() || groups.get(&broker) == Some(&false) => State::Offline,
                 _ => State::Removed,
             };
-            Partition { queue: Queue { topic: name.clone(), broker, id }, state }
+            Partition {
+                queue: Queue { topic: name.clone(), broker, id },
+                state,
+                earlier: Vec::new(),
+            }
         };
+        let mut partitions: Vec<_> = record.partitions.into_iter().map(partition).collect();
+        for EarlierQueue { partition, broker, queue: id, end } in record.earlier {
+            let exists = route.holder(&broker).is_some() || groups.get(&broker) == Some(&false);
+            let Some(it) = partitions.get_mut(partition).filter(|_| exists) else { continue };
+            // The table names the new queue before the route has it.
+            if it.state == State::Removed {
+                it.state = State::Offline;
+            }
+            it.earlier.extend((end > 0).then(|| (Queue { topic: name.clone(), broker, id }, end)));
+        }
         let exists = |it: &String| groups.contains_key(it) || route.holder(it).is_some();
         let former = |(group, at_ms)| (Some(group).filter(exists), at_ms);
         Self {
-            partitions: record.partitions.into_iter().map(partition).collect(),
+            partitions,
             former: record.former.into_iter().map(former).collect(),
             id: u128::from_str_radix(&record.id, 16).unwrap_or(0),
             kafka_name: record.name,
@@ -81,7 +97,7 @@ impl Topic {
     /// The queue of a partition that is online.
     pub(crate) fn queue(&self, partition: i32) -> Result<&Queue, Refusal> {
         let name = &self.kafka_name;
-        let Some(Partition { queue, state }) = self.partitions.get(partition as usize) else {
+        let Some(Partition { queue, state, .. }) = self.partitions.get(partition as usize) else {
             let message = format!("the topic `{name}` has no partition {partition}");
             return Err(Refusal::new(ResponseError::UnknownTopicOrPartition, message));
         };
@@ -99,6 +115,16 @@ impl Topic {
                 ),
             )),
         }
+    }
+
+    pub(crate) fn earlier(&self, partition: i32) -> &[(Queue, i64)] {
+        self.partitions.get(partition as usize).map_or(&[], |it| it.earlier.as_slice())
+    }
+
+    /// The queue that has an offset of a partition.
+    pub(crate) fn queue_at(&self, partition: i32, offset: i64) -> Result<&Queue, Refusal> {
+        let earlier = self.earlier(partition).iter().find(|it| offset < it.1);
+        earlier.map_or_else(|| self.queue(partition), |it| Ok(&it.0))
     }
 
     pub(crate) fn is_removed(&self, partition: i32) -> bool {
@@ -123,11 +149,7 @@ pub(crate) fn follow(record: &mut TopicRecord, route: &Route, is_compacted: bool
             vec![it.readable.then(|| it.broker.clone()); it.read_queues as usize]
         }
         _ => {
-            let known = BTreeSet::from_iter(record.partitions.clone());
-            for holder in &route.brokers {
-                let queues = (0..holder.read_queues).map(|id| (holder.broker.clone(), id));
-                record.partitions.extend(queues.filter(|it| !known.contains(it)));
-            }
+            route.brokers.iter().for_each(|it| record.add_queues(&it.broker, it.read_queues));
             return;
         }
     };

@@ -13,7 +13,7 @@ use crate::image::Image;
 use crate::manifest::Piece;
 use crate::observer::Meter;
 use crate::registry_records::RegistryRecords;
-use crate::state::{self, State, position, preserved};
+use crate::state::{self, ADOPTED, State, position, preserved};
 
 type Visitor<'v> = &'v mut dyn FnMut(&Record<'_>) -> Result<(), Error>;
 
@@ -130,15 +130,21 @@ impl<'a> Source<'a> {
             Ok(())
         })?;
         self.image.each_record(|piece| self.has_messages(piece), &mut |stored| {
-            if let Some(it) = preserved(stored).filter(|it| self.is_readable(it))
-                && firsts.get(&it.queue_id).is_none_or(|first| it.queue_offset < *first)
-            {
+            if let Some(it) = preserved(stored).filter(|it| self.is_readable(it)) {
+                // Adopted messages replace all originals before them.
+                let first = firsts.entry(it.queue_id).or_insert(i64::MAX);
+                if stored.flag == ADOPTED {
+                    *first = (it.queue_offset + 1).max(*first);
+                }
                 kept.insert((it.queue_id, it.queue_offset), position(stored));
             }
             Ok(())
         })?;
+        kept.retain(|(queue_id, offset), _| *offset < firsts[queue_id]);
         self.each_at(kept.into_values(), see)?;
-        self.each_original(see)
+        self.each_original(&mut |it| {
+            if it.queue_offset < firsts[&it.queue_id] { Ok(()) } else { see(it) }
+        })
     }
 
     fn each_original(&self, see: Visitor<'_>) -> Result<(), Error> {

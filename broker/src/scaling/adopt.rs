@@ -1,0 +1,70 @@
+//! Stores the earlier messages of a queue with unlimited retention, which a retiring broker group had. They keep their
+//! offsets and store times, and are read like the messages that have outlived their log files.
+
+use protocol::body::scaling::ImportCursor;
+use protocol::header::scaling::AdoptRecords;
+use protocol::record::Record;
+use remoting::clock;
+use store::{Batch, NewMessage};
+
+use super::SUPER_ONLY;
+use super::import::BATCH_BYTES_MAX;
+use crate::access::requests::takes_super;
+use crate::admin::done;
+use crate::answer::{Context, Outcome};
+use crate::error::{invalid, not_pushed};
+use crate::state::compaction::keys::Location;
+use crate::state::compaction::{ADOPTED, TOPIC};
+use crate::state::events::Event;
+use crate::state::scaling::ADOPTION;
+
+/// Code 300115. A request without records only shows that the broker knows this code.
+pub fn records(context: &Context<'_>) -> Outcome {
+    takes_super(context, SUPER_ONLY)?;
+    let (AdoptRecords { topic, queue_id }, broker) = (context.header()?, context.broker);
+    let (store, mut rest) = (&broker.store, &context.request.body[..]);
+    if rest.is_empty() {
+        return Ok(done());
+    }
+    let _deciding = broker.deciding.lock();
+    let known = broker.topic(&topic)?;
+    known.check_leads(queue_id)?;
+    let (queue, kept) = (known.queue(store, queue_id)?, broker.queue(TOPIC, 0)?);
+    let (source, position) = (ADOPTION.to_owned(), store.appended_position().cast_signed());
+    let first = ImportCursor { source, topic, queue_id, position, ..ImportCursor::default() };
+    let (mut cursor, keys) =
+        (broker.state.scaling.cursor(first), broker.state.compaction.keys(queue));
+    let (mut batch, mut offsets) = (Batch::with_limit(BATCH_BYTES_MAX), Vec::new());
+    while !rest.is_empty() {
+        let (record, size) = Record::decode(rest).map_err(invalid)?;
+        record.check_body().map_err(invalid)?;
+        rest = &rest[size..];
+        let (offset, topic) = (record.queue_offset, &*known.name);
+        if !known.is_unlimited || !(0..store.max_offset(queue)).contains(&offset) {
+            return Err(invalid(format_args!(
+                "the topic `{topic}` needs retention.unlimited=true on this broker, and its queue {queue_id} must have \
+                 passed offset {offset}"
+            )));
+        }
+        if keys.lock().kept(offset).next().is_some_and(|it| it.0 == offset) {
+            continue;
+        }
+        // The position is unique, and shows to which life of the topic the message belongs.
+        let (physical_offset, mut bytes) = (position + batch.bytes() as i64, Vec::new());
+        let own = Record { queue_id, physical_offset, topic, ..record };
+        own.encode_into(&mut bytes).map_err(invalid)?;
+        let plain = NewMessage::plain(broker.store_host, clock::now_ms(), &bytes);
+        store.push(&mut batch, kept, &NewMessage { flag: ADOPTED, ..plain }).map_err(not_pushed)?;
+        cursor.offset = cursor.offset.max(offset + 1);
+        offsets.push(offset);
+    }
+    if !offsets.is_empty() {
+        broker.append_with(&mut batch, &[Event::Imported(cursor.clone())])?;
+        let mut keys = keys.lock();
+        for (offset, it) in offsets.into_iter().zip(batch.entries()) {
+            keys.keep_without_key(offset, Location { position: it.position, size: it.size });
+        }
+        keys.adopted_end = cursor.offset;
+    }
+    Ok(done())
+}

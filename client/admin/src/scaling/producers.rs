@@ -1,0 +1,67 @@
+//! Waits for the transactions of Kafka producers on a retiring group, and then copies their state to the target.
+
+use futures_util::future::try_join_all;
+use protocol::body::TopicConfig;
+use protocol::body::scaling::ScalingChange;
+use protocol::kafka::{HEIR_PREFIX, producers_topic, staged_topic};
+use serde_json::{Map, Value, json};
+
+use super::copy::Mover;
+use super::group::{Group, records};
+use super::kafka::Entry;
+use crate::error::Error;
+
+const KEYS_AT_ONCE: usize = 32;
+
+/// Whether the group has batches of a transaction that has not completed.
+pub(super) async fn has_staged(source: &Group) -> Result<bool, Error> {
+    let topic = staged_topic(&source.name);
+    let config = source.cluster.topic_config(&source.address, &topic).await?;
+    for queue_id in 0..config.map_or(0, |it| it.read_queue_nums) {
+        let mut offset = 0;
+        while let Some(bytes) = source.read((&topic, queue_id), "*", &mut offset).await? {
+            if records(&bytes)?.iter().any(|it| !it.0.is_tombstone()) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Copies the states, and tells the proxies to look for them on the target. The source must have no partition left.
+pub(super) async fn move_all(Mover { source, target, .. }: &Mover) -> Result<(), Error> {
+    let key = format!("{HEIR_PREFIX}{}", source.name);
+    let Some(mut heir) = Entry::read(&source.cluster, key).await? else { return Ok(()) };
+    let (from, to) = (producers_topic(&source.name), producers_topic(&target.name));
+    if let Some(config) = source.cluster.topic_config(&source.address, &from).await? {
+        let topics = vec![TopicConfig { topic_name: to.clone(), ..config.clone() }];
+        target.change(ScalingChange { topics, ..ScalingChange::default() }).await?;
+        for queue_id in 0..config.read_queue_nums {
+            for states in
+                Vec::from_iter(source.values((&from, queue_id)).await?).chunks(KEYS_AT_ONCE)
+            {
+                let copies =
+                    Vec::from_iter(states.iter().map(|(key, (_, it))| copy(target, &to, key, it)));
+                try_join_all(copies).await?;
+            }
+        }
+    }
+    heir.save(json!(target.name)).await
+}
+
+/// Stores a state unless the target has a newer one.
+async fn copy(target: &Group, topic: &str, key: &str, state: &[u8]) -> Result<(), Error> {
+    let read =
+        |bytes: &[u8]| serde_json::from_slice::<Map<String, Value>>(bytes).unwrap_or_default();
+    let serial = |it: &Map<String, Value>| it.get("serial").and_then(Value::as_u64);
+    let (mut state, known) = (read(state), target.get(topic, key).await?);
+    if serial(&state) > known.as_ref().and_then(|it| serial(&read(&it.1))) {
+        // With this mark, a proxy also looks for a newer state on the other groups that had the partition.
+        state.insert("moved".to_owned(), json!(target.name));
+        // This count describes the staged batches of the source.
+        state.remove("pieces");
+        let text = Value::Object(state).to_string();
+        target.put(topic, known.map(|it| it.0), &[(key, text.as_bytes())]).await?;
+    }
+    Ok(())
+}

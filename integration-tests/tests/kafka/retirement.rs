@@ -1,0 +1,320 @@
+//! Partitions, records, producers and transactions while broker groups are added, drained and retired.
+
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use integration_tests::ask;
+use integration_tests::cluster::{a_moment, ferromq, wait_until};
+use integration_tests::demo::master_address_of;
+use integration_tests::link::Link;
+use integration_tests::shell::printed;
+use integration_tests::wire::Wire;
+use kafka_protocol::error::ResponseError as E;
+use serde_json::json;
+
+use crate::changes::{COMPACT, RETIRE, UNLIMITED};
+use crate::client::{Client, numbered, plain, record, retry};
+use crate::groups::OUTSIDER;
+use crate::setup::Site;
+
+/// `shared` is an ordinary topic on all groups, and `single` one on `broker-0`. The last three keep their records.
+const TOPICS: [&str; 6] = ["shared", "single", "static", "table", "history", "kept"];
+const ONE_ROUND: &str = "broker retire broker-0 --grace 0s --yes";
+
+/// A cluster in which partition 0 of each of [`TOPICS`] is on `broker-0`.
+fn start(groups: usize, proxies: usize) -> Site {
+    let mut site = Site::cluster(1, proxies);
+    let mut client = site.client();
+    for (topic, settings) in [("static", &[][..]), ("table", COMPACT), ("history", UNLIMITED)] {
+        retry(|| client.create(topic, 2, settings));
+    }
+    retry(|| client.commit(OUTSIDER, "static", 0, 0));
+    site.shell.ok("topic create single --queues 2", "");
+    for number in 1..groups {
+        site.brokers.push(site.start_broker(number));
+    }
+    site.shell.ok("topic create shared --queues 2", "");
+    site.shell.ok("topic create kept --queues 2 --attribute retention.unlimited=true", "");
+    site
+}
+
+fn counts(client: &mut Client) -> [usize; 6] {
+    TOPICS.map(|it| retry(|| client.leaders(it)).len())
+}
+
+fn numbers(end: i32) -> Vec<String> {
+    (0..end).map(|it| it.to_string()).collect()
+}
+
+/// Stores a batch in partition 0, whose offsets are the sequence numbers. The offset of a repeated batch may be unknown.
+#[track_caller]
+fn send(client: &mut Client, topic: &str, id: i64, sequence: i32) {
+    let offset = retry(|| match client.produce(topic, 0, numbered(id, sequence)) {
+        Err(E::DuplicateSequenceNumber) => Ok(sequence.into()),
+        answer => answer,
+    });
+    assert_eq!(offset, i64::from(sequence), "{topic}");
+}
+
+/// Stores three records in each topic, of which the group has read some. Returns the producer.
+fn fill(client: &mut Client, read: i64) -> i64 {
+    let id = retry(|| client.producer_id());
+    for topic in TOPICS {
+        (0..3).for_each(|it| send(client, topic, id, it));
+        retry(|| client.commit(OUTSIDER, topic, 0, read));
+    }
+    id
+}
+
+fn committed(client: &mut Client, topic: &str) -> i32 {
+    let both = retry(|| client.committed(Some(topic)));
+    both.split_once("note").unwrap_or_else(|| panic!("{topic}: {both}")).0.parse().unwrap()
+}
+
+/// Checks that a producer, and a group that has read everything, continue at `end`.
+fn assert_continues(client: &mut Client, topic: &str, id: i64, end: i32) {
+    assert_eq!(
+        (retry(|| client.offset(topic, 0, -1)), committed(client, topic)),
+        (end.into(), end),
+        "{topic}"
+    );
+    send(client, topic, id, end - 1);
+    assert_eq!(
+        client.produce(topic, 0, numbered(id, end + 1)),
+        Err(E::OutOfOrderSequenceNumber),
+        "{topic}"
+    );
+    send(client, topic, id, end);
+    match TOPICS[3..].contains(&topic) {
+        true => assert_eq!(client.values(topic, 0), numbers(end + 1), "{topic}"),
+        false => assert_eq!(client.read(topic, 0, 0), Err(E::OffsetOutOfRange), "{topic}"),
+    }
+}
+
+/// Switches the retired groups off, and restarts the last group.
+fn keep_last(site: &mut Site) {
+    let last = site.brokers.len() - 1;
+    site.brokers.iter_mut().for_each(|it| it.kill());
+    site.brokers[last] = site.start_broker(last);
+}
+
+/// Sends each batch through both proxies, and reads it from the committed offset. Returns the number of records.
+fn load(site: &Site, topic: &str, id: i64, is_done: &AtomicBool) -> i32 {
+    let (mut clients, mut next) = ([0, 1].map(|it| Client::connect(site.proxies[it].1)), 3);
+    while !is_done.load(Ordering::Relaxed) {
+        clients.reverse();
+        let [one, other] = &mut clients;
+        send(one, topic, id, next);
+        assert_eq!(committed(other, topic), next, "{topic}");
+        let read = retry(|| other.read(topic, 0, next.into()));
+        assert_eq!(
+            Vec::from_iter(read.into_iter().map(|it| it.value)),
+            [record(next).value],
+            "{topic}"
+        );
+        send(other, topic, id, next);
+        next += 1;
+        retry(|| one.commit(OUTSIDER, topic, 0, next.into()));
+        a_moment();
+    }
+    next
+}
+
+#[test]
+#[ignore = "needs a minute"]
+fn partitions_offsets_and_order_survive_every_change_under_load() {
+    let mut site = start(2, 2);
+    site.brokers.push(site.start_broker(2));
+    let (mut client, is_done) = (site.client(), &AtomicBool::new(false));
+    let id = fill(&mut client, 3);
+    let ends = std::thread::scope(|scope| {
+        let site = &site;
+        let loads = TOPICS.map(|topic| scope.spawn(move || load(site, topic, id, is_done)));
+        let failure = [
+            "broker drain broker-0 --yes",
+            "broker resume broker-0 --yes",
+            "topic move static --queue 0 --to broker-1 --yes",
+            "topic move history --queue 0 --to broker-1 --yes",
+            "topic move history --queue 0 --to broker-2 --yes",
+            "topic move history --queue 0 --to broker-0 --yes",
+            RETIRE,
+            "broker add broker-2 --yes",
+            "broker retire broker-1 --grace 0s --wait --timeout 120s --yes",
+        ];
+        let failure =
+            failure.iter().map(|it| site.shell.run(it, "")).find(|it| !it.status.success());
+        is_done.store(true, Ordering::Relaxed);
+        assert_eq!(failure.as_ref().map(printed), None);
+        loads.map(|it| it.join().unwrap())
+    });
+    keep_last(&mut site);
+    for (topic, end) in TOPICS.into_iter().zip(ends) {
+        assert_continues(&mut client, topic, id, end);
+    }
+    // Only `broker add` has added partitions.
+    assert_eq!(counts(&mut client), [6, 4, 2, 2, 2, 6]);
+}
+
+#[test]
+#[ignore = "needs a minute"]
+fn a_retirement_resumes_after_kills_and_keeps_the_state_of_idle_producers() {
+    let mut site = start(2, 1);
+    let mut client = site.client();
+    let (id, before) = (fill(&mut client, 3), counts(&mut client));
+    let link = Link::new(site.shell.nameserver, Duration::from_millis(2)).unwrap();
+    let connect =
+        |name| Wire::connect(master_address_of(site.shell.nameserver, name).unwrap()).unwrap();
+    let mut masters = ["broker-0", "broker-1"].map(connect);
+    let mut log_ends =
+        || masters.each_mut().map(|it| ask::status(it, "commitLogMaxOffset").unwrap());
+    // Each run is killed after a few writes. Their number grows, because a run repeats some writes of the last one.
+    for run in 0.. {
+        let mut command = ferromq();
+        command.args(RETIRE.split(' ')).env("NAMESRV_ADDR", link.address.to_string());
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        for _ in 0..=run / 3 {
+            let ends = log_ends();
+            while log_ends() == ends && child.try_wait().unwrap().is_none() {
+                std::thread::sleep(Duration::from_millis(2));
+            }
+        }
+        child.kill().unwrap();
+        let output = child.wait_with_output().unwrap();
+        if output.status.code().is_some() {
+            assert!(output.status.success() && run > 5, "run {run}: {}", printed(&output));
+            break;
+        }
+        // A proxy that sees an unfinished move must neither add a partition nor refuse a request for good.
+        for topic in TOPICS {
+            let end = client.offset(topic, 0, -1);
+            assert!(end == Ok(3) || end.is_err_and(|it| it.is_retriable()), "{topic}: {end:?}");
+        }
+    }
+    keep_last(&mut site);
+    for topic in TOPICS {
+        assert_continues(&mut client, topic, id, 3);
+    }
+    assert_eq!(counts(&mut client), before);
+}
+
+#[test]
+#[ignore = "needs half a minute"]
+fn a_slow_group_reads_across_both_queues_also_after_a_cancellation() {
+    let mut site = start(2, 1);
+    let mut client = site.client();
+    let (id, before) = (fill(&mut client, 1), counts(&mut client));
+    site.shell.fails(ONE_ROUND, "", &["g in single", "g in shared"]);
+    site.shell.ok("broker retire broker-0 --cancel --yes", "");
+    site.shell.fails("broker retire broker-1 --yes", "", &["a cancelled retirement has closed it"]);
+    site.brokers[0].kill();
+    site.brokers[0] = site.start_broker(0);
+    for topic in TOPICS {
+        (3..5).for_each(|it| send(&mut client, topic, id, it));
+        assert_eq!(
+            (committed(&mut client, topic), client.values(topic, 0)),
+            (1, numbers(5)),
+            "{topic}"
+        );
+        assert_eq!(
+            [-2, 0, -1].map(|it| retry(|| client.offset(topic, 0, it))),
+            [0, 0, 5],
+            "{topic}"
+        );
+        for offset in [4, 2, 3, 5] {
+            retry(|| client.commit(OUTSIDER, topic, 0, offset.into()));
+            assert_eq!(committed(&mut client, topic), offset, "{topic}");
+        }
+    }
+    for first in [1, 4] {
+        assert_eq!(retry(|| client.purge("single", first)), first);
+    }
+    site.shell.ok(RETIRE, "");
+    keep_last(&mut site);
+    for topic in TOPICS {
+        assert_continues(&mut client, topic, id, 5);
+    }
+    assert_eq!(counts(&mut client), before);
+    // A new topic with the same name has nothing of the adopted records.
+    retry(|| client.delete("history"));
+    retry(|| client.create("history", 1, UNLIMITED));
+    retry(|| client.produce("history", 0, plain(&[record("new")])));
+    keep_last(&mut site);
+    assert_eq!(client.values("history", 0), ["new"]);
+}
+
+#[test]
+#[ignore = "needs two minutes"]
+fn flows_mirrors_and_rocketmq_consumers_get_each_record_once() {
+    let (mut site, standby) = (start(2, 1), Site::standalone(&[]));
+    let (mut client, topics) = (site.client(), ["shared", "single", "kept"]);
+    let from = format!("--from-site a --from-nameserver {} --to-site b", site.shell.nameserver);
+    standby.shell.ok(
+        &format!("mirror create m {from} --topics s*,kept --proxy {}", standby.shell.proxy),
+        "",
+    );
+    for topic in topics {
+        let out = format!("{topic}-out");
+        site.shell
+            .ok(&format!("topic create {out} --queues 1 --attribute retention.unlimited=true"), "");
+        let source = json!({"type": "rocketmq", "config": {"topic": topic, "start": "earliest"}});
+        let target = json!({"name": "t", "type": "rocketmq", "config": {"topic": out}});
+        site.shell.apply(
+            &json!({"flows": [{"name": topic, "source": source, "targets": [target]}]}).to_string(),
+        );
+    }
+    let (id, mut next, mut popped) = (fill(&mut client, 3), 3, topics.map(|_| String::new()));
+    let mut round = |site: &Site| {
+        for (topic, popped) in topics.into_iter().zip(&mut popped) {
+            // The new queue of `kept` stays empty, so its readers have no message by which to know their position.
+            if topic != "kept" {
+                send(&mut client, topic, id, next);
+                retry(|| client.commit(OUTSIDER, topic, 0, (next + 1).into()));
+            }
+            *popped += &site.shell.ok(&format!("sub {topic} --group pops-{topic} --no-follow"), "");
+        }
+        next += 1;
+    };
+    round(&site);
+    std::thread::scope(|scope| {
+        let retiring = scope.spawn(|| site.shell.ok(RETIRE, ""));
+        while !retiring.is_finished() {
+            round(&site);
+        }
+    });
+    keep_last(&mut site);
+    send(&mut site.client(), "kept", id, 3);
+    round(&site);
+    for (topic, popped) in topics.into_iter().zip(popped) {
+        let count = if topic == "kept" { 4 } else { next };
+        let popped = Vec::from_iter(popped.lines().map(str::to_owned));
+        let output = site.shell.wait_for(&format!("{topic}-out"), count as usize);
+        let all = [popped, output, standby.shell.wait_for(topic, count as usize)];
+        for (reader, mut bodies) in ["group", "flow", "mirror"].into_iter().zip(all) {
+            bodies.sort_by_key(|it| it.parse::<i32>().unwrap());
+            assert_eq!(bodies, numbers(count), "the {reader} of {topic}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs a minute"]
+fn a_mirror_continues_in_the_partitions_of_its_copies() {
+    let (source, mut site) = (Site::standalone(&[]), Site::cluster(1, 1));
+    source.shell.ok("topic create t --queues 1", "");
+    source.shell.publish("t", 0..3);
+    let from = format!("--from-site a --from-nameserver {} --to-site b", source.shell.nameserver);
+    site.shell.ok(&format!("mirror create m {from} --topics t --proxy {}", site.shell.proxy), "");
+    let mut client = site.client();
+    wait_until("the copies", || client.values("t", 0) == numbers(3));
+    retry(|| client.commit(OUTSIDER, "t", 0, 3));
+    site.brokers.push(site.start_broker(1));
+    site.shell.ok(RETIRE, "");
+    site.brokers[0].kill();
+    source.shell.publish("t", 3..4);
+    let copy = wait_until("the next copy", || retry(|| client.read("t", 0, 3)).pop());
+    assert_eq!(
+        (copy.offset, copy.value, client.leaders("t")),
+        (3, record(3).value, Ok(vec![true]))
+    );
+}
