@@ -120,6 +120,11 @@ pub fn is_of_kafka(name: &str) -> bool {
         || name.starts_with(STAGED_PREFIX)
 }
 
+/// The low 64 bits of a topic's id, which tell it from earlier topics with its name.
+pub fn short_id(attributes: &BTreeMap<String, String>) -> Option<u64> {
+    attributes.get(attributes::KAFKA_ID).map(|it| u128::from_str_radix(it, 16).unwrap_or(0) as u64)
+}
+
 /// The name under which a Kafka topic is stored.
 pub fn stored_topic(name: &str) -> String {
     stored(name, TOPIC_BYTES_MAX)

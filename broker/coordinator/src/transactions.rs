@@ -2,6 +2,8 @@
 
 mod entry;
 mod messages;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult};
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{name, perm};
+use protocol::{kafka, name, perm};
 use remoting::outbox::Outbox;
 
 use super::offsets::write_pending;
@@ -71,11 +71,11 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
                 remaining.entry(name).or_insert_with(all).remove(&queue_id);
             }
         }
-        Ok(before)
+        Ok((before, kafka::short_id(&topic.config.attributes)))
     };
     let result = |entry| match apply(entry) {
-        Ok(offset) => OffsetResult { code: 0, offset, at_ms },
-        Err(refusal) => OffsetResult { code: refusal.code.to_wire(), offset: None, at_ms },
+        Ok((offset, topic_id)) => OffsetResult { code: 0, offset, at_ms, topic_id },
+        Err(refusal) => OffsetResult { code: refusal.code.to_wire(), ..OffsetResult::default() },
     };
     let results: Vec<_> = queues.into_iter().map(result).collect();
     // The log can only remove a whole topic, so the same append sets the other offsets again.

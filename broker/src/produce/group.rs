@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::state::compaction::keys::Expected;
 use protocol::append::{self, GroupEntry, Placement};
-use protocol::attributes::KAFKA_ID;
 use protocol::body::catalog::ProducerKind;
 use protocol::copies::{self, CopyEntry};
 use protocol::flows::is_of_flows;
@@ -322,13 +321,10 @@ impl Encoder<'_> {
         let kafka::Guard { topic: name, queue, id, bytes } =
             serde_json::from_slice(guard).map_err(invalid)?;
         let topic = self.context.broker.topic(&name)?;
-        let own = topic
-            .config
-            .attributes
-            .get(KAFKA_ID)
-            .map(|it| u128::from_str_radix(it, 16).unwrap_or(0) as u64);
-        let is_closed = self.context.broker.state.scaling.is_closed(&name);
-        if own != Some(id) || is_closed || topic.is_compacted && topic.config.perm == 0 {
+        if kafka::short_id(&topic.config.attributes) != Some(id)
+            || is_closed
+            || topic.is_compacted && topic.config.perm == 0
+        {
             let remark = format!("topic {name} is moving, or was created again");
             return Err(Refusal::new(ReplyCode::NotLeaderForQueue, remark));
         }

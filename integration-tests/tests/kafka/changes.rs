@@ -61,7 +61,7 @@ fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
 }
 
 /// Starts a broker with small log files, or starts it again.
-fn with_short_log(site: &Site, name: &str) -> Process {
+pub(crate) fn with_short_log(site: &Site, name: &str) -> Process {
     let settings =
         [("brokerName", name), ("mappedFileSizeCommitLog", "1048576"), ("fileReservedTime", "0")];
     let (data, nameserver) =

@@ -17,7 +17,7 @@ const ASSIGNMENT: &[u8] = b"\0\0\0\0\0\x01\0\x03a.t\0\0\0\x01\0\0\0\0\xff\xff\xf
 
 /// The id and the generation of a member of the group `g`.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Member(String, i32);
+pub(crate) struct Member(pub(crate) String, pub(crate) i32);
 
 pub(crate) const OUTSIDER: &Member = &Member(String::new(), -1);
 

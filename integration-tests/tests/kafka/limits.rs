@@ -8,7 +8,7 @@ use kafka_protocol::protocol::Decodable as _;
 use kafka_wire::batch::{self, Record};
 use kafka_wire::codec::Codec;
 
-use crate::client::{answer, fetch_request, patched, plain, record, retry, text};
+use crate::client::{answer, fetch_request, patched, plain, record, retry};
 use crate::setup::Site;
 
 #[test]
@@ -69,7 +69,8 @@ fn an_invalid_batch_is_refused_and_stores_nothing() {
         ("t", two.repeat(2).into(), InvalidRecord),
         ("t", patched(&two, 16, &[1]), InvalidRecord),
         ("t", patched(&two, 22, &[7]), InvalidRecord),
-        ("t", patched(&two, 22, &[0x10]), UnsupportedVersion),
+        ("t", patched(&two, 22, &[0x10]), InvalidRecord),
+        ("t", patched(&two, 22, &[0x20]), InvalidRecord),
         ("t", patched(&patched(&two, 26, &[0]), 60, &[1]), InvalidRecord),
         ("t", plain(&[sized((4 << 20) + 1)]), MessageTooLarge),
         ("t", batch::encode(&vec![sized(1 << 20); 9], Codec::Zstd).unwrap(), MessageTooLarge),
@@ -83,9 +84,4 @@ fn an_invalid_batch_is_refused_and_stores_nothing() {
     }
     assert_eq!(client.produce("t", 0, plain(&[sized(4 << 20)])), Ok(0));
     assert!(client.read("t", 0, 0) == Ok(vec![sized(4 << 20)]));
-
-    let found = client.call(3, &FindCoordinatorRequest::default().with_key_type(1));
-    assert!(found.error_message.unwrap().contains("remove `transactional.id`"));
-    let request = InitProducerIdRequest::default().with_transactional_id(Some(text("id")));
-    assert_eq!(answer(client.call(4, &request).error_code, ()), Err(UnsupportedVersion));
 }

@@ -15,4 +15,5 @@ mod records;
 mod retirement;
 mod setup;
 mod topics;
+mod transactions;
 mod under_faults;

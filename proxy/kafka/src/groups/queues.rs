@@ -143,6 +143,11 @@ pub(crate) async fn commit(
     apply(server, group, OffsetAction::Read, topics).await;
     slots(topics).zip(offsets).for_each(|(slot, offset)| slot.offset = offset);
     confirm.await?;
+    for slot in
+        slots(topics).filter(|it| it.seen.is_some_and(|seen| seen.topic_id != Some(it.topic_id)))
+    {
+        slot.queue = Err(retry("the topic was created again"));
+    }
     apply(server, group, OffsetAction::Commit, topics).await;
     Ok(())
 }

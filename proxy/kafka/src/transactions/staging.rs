@@ -13,12 +13,15 @@ use worker::topics::{create_on, unavailable};
 use super::client::{ask_number, change, without_fenced};
 use crate::batches::Converted;
 use crate::context::Context;
+use crate::error::Refusal;
 use crate::producers::{ATTEMPTS_MAX, Row, Sequence, Slot, Staging, Verdict};
 use crate::server::Server;
 use crate::topics::Topic;
 
 /// A larger batch is stored in several pieces, because it can exceed the limit of a message.
 const PIECE_BYTES_MAX: usize = 1 << 20;
+/// The limit for one transaction in one partition. The broker has a key in memory for each piece.
+const PIECES_MAX: u32 = 1_000_000;
 const QUEUES: i32 = 8;
 
 pub(crate) struct StagedBatch<'a> {
@@ -86,6 +89,12 @@ pub(crate) async fn stage(
                 return Err(unavailable("the partition has already ended this transaction").into());
             }
             state.transaction = Some(Staging { number, next_offset: end?, ..Staging::default() });
+        }
+        if state.transaction.as_ref().is_some_and(|it| it.count >= PIECES_MAX) {
+            let message = format!(
+                "the transaction has {PIECES_MAX} batches in the partition; commit more often"
+            );
+            return Ok(Verdict::Refused(Refusal::new(ResponseError::PolicyViolation, message)));
         }
         let guard =
             guard(topic, queue, batch.converted.messages.iter().map(|it| it.body.len()).max());

@@ -1,0 +1,207 @@
+//! Single rules of transactional ids, and a simulation with zombies, late requests and failovers.
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+#[derive(Default)]
+struct Broker {
+    all: Transactions,
+    log: Option<Vec<u8>>,
+    now: Now,
+}
+
+impl Broker {
+    fn send(&mut self, number: Option<u64>, request: Request) -> Result<Reply, Error> {
+        let call = Call::Change { id: "p".into(), user: None, number, request: Box::new(request) };
+        let reply = self.all.handle(&call, self.now);
+        self.pass(0, 0);
+        reply
+    }
+
+    fn pass(&mut self, wall_ms: i64, running_ms: i64) {
+        self.now = Now {
+            wall_ms: self.now.wall_ms + wall_ms,
+            running_ms: self.now.running_ms + running_ms,
+        };
+        (0..2).for_each(|_| drop(self.all.tick(self.now)));
+        if self.all.unsaved.pop_first().is_some() {
+            self.log = self.all.get("p").map(encode);
+        }
+    }
+
+    fn fail_over(&mut self) {
+        (self.all, self.now.running_ms) = Default::default();
+        if let Some(stored) = &self.log {
+            self.all.restore(serde_json::from_slice(stored).unwrap(), self.now);
+        }
+    }
+}
+
+fn init(current: Option<Producer>, new_id: i64) -> Request {
+    Request::Init { current, new_id, timeout_ms: 5000 }
+}
+
+fn add(producer: Producer, count: i32) -> Request {
+    let partitions = Partitions {
+        partitions: (0..count).map(|it| (it, None)).collect(),
+        ..Partitions::default()
+    };
+    Request::Add { producer, topics: vec![("t".into(), partitions)], group: None }
+}
+
+fn near_the_last_epoch(left: i16) -> Broker {
+    let (id, producer) = ("p".into(), (0, i16::MAX - left));
+    let stored =
+        Transaction { id, producer, number: 1, timeout_ms: 5000, ..Transaction::default() };
+    let mut broker = Broker { log: Some(encode(&stored)), ..Broker::default() };
+    broker.fail_over();
+    broker
+}
+
+#[test]
+fn a_repeated_bump_has_the_same_result_also_when_the_epochs_are_used_up() {
+    let mut broker = near_the_last_epoch(2);
+    for (current, next) in [((0, 32765), (0, 32766)), ((0, 32766), (7, 0)), ((7, 0), (7, 1))] {
+        for new_id in [7, 8] {
+            assert_eq!(broker.send(None, init(Some(current), new_id)), Ok(Reply::Producer(next)));
+        }
+    }
+    assert_eq!(broker.send(None, init(Some((0, 32766)), 9)), Err(Error::Fenced));
+}
+
+#[test]
+fn an_oversized_request_changes_nothing() {
+    let mut broker = Broker::default();
+    broker.send(None, init(None, 1)).unwrap();
+    assert_eq!(broker.send(None, add((1, 0), 100_000)), Err(Error::TooLarge));
+    assert_eq!(broker.all.pending().count(), 0);
+}
+
+#[test]
+fn an_id_expires_only_when_it_is_idle_by_both_clocks() {
+    let mut broker = Broker::default();
+    broker.send(None, init(None, 1)).unwrap();
+    broker.pass(EXPIRY_MS, 0);
+    broker.send(None, add((1, 0), 1)).unwrap();
+    broker.pass(EXPIRY_MS, 0);
+    assert_eq!(broker.all.get("p").unwrap().state, State::Ongoing);
+    (0..2).for_each(|_| broker.pass(0, IDLE_MIN_MS));
+    broker.send(None, Request::Complete { loss: None }).unwrap();
+    broker.pass(EXPIRY_MS - 1, IDLE_MIN_MS);
+    assert!(broker.log.is_some());
+    broker.pass(1, 0);
+    assert!(broker.log.is_none());
+}
+
+/// What proxies and clients have been told.
+#[derive(Default)]
+struct History {
+    producers: Vec<Producer>,
+    writers: BTreeMap<u64, Producer>,
+    wanted_commits: BTreeSet<(u64, Producer)>,
+    decisions: BTreeMap<u64, bool>,
+    completed: BTreeSet<u64>,
+}
+
+impl History {
+    fn check(&mut self, number: u64, request: &Request, reply: &Reply) {
+        let all_complete = self.writers.keys().all(|it| self.completed.contains(it));
+        if let Request::End { producer, commits: true } = request {
+            self.wanted_commits.insert((number, *producer));
+        }
+        match (request, reply) {
+            (_, Reply::Leased(all)) => {
+                for it in all {
+                    let commits = it.state == State::PrepareCommit;
+                    assert_eq!(*self.decisions.entry(it.number).or_insert(commits), commits);
+                    assert!(!commits || self.wanted_commits.contains(&(it.number, it.producer)));
+                    assert!(
+                        self.writers.get(&it.number).is_none_or(|writer| writer.0 == it.producer.0)
+                    );
+                    assert!(it.topics.contains_key("t") && !self.completed.contains(&it.number));
+                }
+            }
+            (Request::Init { current, .. }, Reply::Producer(new)) => {
+                assert!(all_complete && (current.is_some() || !self.producers.contains(new)));
+                self.producers.push(*new);
+            }
+            (Request::Write { producer, .. }, Reply::Number(number)) => {
+                assert!(
+                    self.producers.last() == Some(producer) && !self.decisions.contains_key(number)
+                );
+                assert!(
+                    self.writers
+                        .insert(*number, *producer)
+                        .map_or(all_complete, |it| it == *producer)
+                );
+            }
+            (Request::End { commits, .. }, _) => {
+                assert!(all_complete && self.decisions[&number] == *commits)
+            }
+            (Request::Renew, _) => assert!(!self.completed.contains(&number)),
+            (Request::Complete { .. }, _) => assert!(self.completed.insert(number)),
+            _ => {}
+        }
+    }
+}
+
+fn simulate(seed: u64) {
+    println!("SEED={seed}");
+    let (mut random, mut broker) = (StdRng::seed_from_u64(seed), near_the_last_epoch(20));
+    let (mut history, mut clients, mut network) = (History::default(), [(-1, -1); 2], Vec::new());
+    for step in 1..3000 {
+        let (client, number) =
+            (usize::from(random.random_ratio(1, 8)), broker.all.get("p").unwrap().number);
+        let (producer, leased) =
+            (clients[client], history.decisions.keys().last().copied().unwrap_or(0));
+        let (number, request) = match random.random_range(0..16) {
+            0 => (number, init(Some(producer).filter(|_| random.random()), step)),
+            1..=3 => (number, add(producer, 1)),
+            4..=7 => {
+                (number, Request::Write { producer, topic: "t".into(), partition: 0, topic_id: 1 })
+            }
+            8..=10 => (number, Request::End { producer, commits: random.random() }),
+            11 => (leased, Request::Renew),
+            12 => (leased, Request::Release { problem: "down".into() }),
+            _ => (leased, Request::Complete { loss: None }),
+        };
+        network.push((client, number, request));
+        // Some requests are lost, and an earlier one arrives instead.
+        let back = if random.random_ratio(1, 4) { random.random_range(1..30) } else { 1 };
+        let (client, number, request) = network[network.len().saturating_sub(back)].clone();
+        let is_numbered = !matches!(request, Request::Add { .. } | Request::Write { .. });
+        if let Ok(reply) = broker.send(is_numbered.then_some(number), request.clone()) {
+            history.check(number, &request, &reply);
+            if let (Reply::Producer(new), true) = (reply, random.random_ratio(4, 5)) {
+                clients[client] = new;
+            }
+        }
+        match random.random_range(0..20) {
+            0 => broker.fail_over(),
+            1 => broker.pass(random.random_range(-9000..9000), random.random_range(0..9000)),
+            2 => history.check(
+                0,
+                &Request::Renew,
+                &broker.all.handle(&Call::Due, broker.now).unwrap(),
+            ),
+            _ => {}
+        }
+    }
+    broker.pass(0, 5000);
+    history.check(0, &Request::Renew, &broker.all.handle(&Call::Due, broker.now).unwrap());
+    assert!(history.writers.keys().all(|it| history.decisions.contains_key(it)));
+    assert!(
+        history.decisions.values().filter(|it| **it).count() > 5
+            && history.producers.last().unwrap().0 > 0
+    );
+}
+
+#[test]
+fn each_transaction_has_one_writer_and_one_outcome() {
+    match std::env::var("SEED") {
+        Ok(seed) => simulate(seed.parse().unwrap()),
+        Err(_) => (0..40).for_each(simulate),
+    }
+}

@@ -1,0 +1,200 @@
+//! Transactions on one server.
+
+mod changes;
+mod faults;
+mod producer;
+
+use integration_tests::cluster::wait_until;
+use integration_tests::demo::master_address_of;
+use integration_tests::shell::printed;
+use integration_tests::wire::Wire;
+use kafka_protocol::error::ResponseError::*;
+use kafka_wire::batch::{self, Record};
+use kafka_wire::codec::Codec;
+use protocol::frame::Command;
+use protocol::header::send::ReadKey;
+use protocol::request::Request as _;
+
+use crate::access::{secured, signed_in};
+use crate::client::{Answer, numbered, plain, record, retry};
+use crate::groups::{Member, OUTSIDER};
+use crate::setup::Site;
+use producer::{Producer, sized};
+
+/// Creates `t` with two partitions, and starts the producer `p`.
+fn begin(site: &Site) -> Producer {
+    retry(|| site.client().create("t", 2, &[]));
+    Producer::start(site.client(), "p")
+}
+
+/// The number of a producer's first ten batches for partition 0 of `t` that are still staged in a cluster.
+fn staged(site: &Site, producer: &Producer) -> usize {
+    let on = |group: String| {
+        let mut wire =
+            Wire::connect(master_address_of(site.shell.nameserver, &group).unwrap()).unwrap();
+        let exists = |index: &i32| {
+            let (topic, key) =
+                (format!("KAFKA_STAGED_{group}"), format!("{}/t/0/{index}", producer.id.0));
+            let request = Command::request(
+                ReadKey::CODE.to_wire(),
+                &ReadKey { broker_name: None, topic, key },
+            );
+            !wire.call(request).unwrap().body.is_empty()
+        };
+        (0..10).filter(exists).count()
+    };
+    (0..site.brokers.len()).map(|it| on(format!("broker-{it}"))).sum()
+}
+
+#[test]
+fn only_committed_records_and_offsets_appear_in_every_version_and_for_both_protocols() {
+    let site = Site::standalone(&[]);
+    let (mut reader, mut expected) = (begin(&site).client, Vec::<String>::new());
+    for version in 0..4 {
+        let mut client = site.client();
+        client.version = version;
+        let (mut producer, at) = (Producer::start(client, "p"), i64::from(version));
+        for commits in [false, true] {
+            let value = format!("{commits}{version}");
+            assert_eq!([0, 1].map(|it| producer.send("t", it, &value)), [at; 2]);
+            producer.offset("t", at);
+            assert_eq!(reader.stable_offset("t"), Err(UnstableOffsetCommit));
+            assert_eq!(reader.values("t", 0), expected);
+            assert_eq!(
+                [commits, commits, !commits].map(|it| producer.end(it)),
+                [Ok(()), Ok(()), Err(InvalidTxnState)]
+            );
+            expected.extend(commits.then_some(value));
+            assert_eq!(reader.stable_offset("t"), Ok(at - i64::from(!commits)));
+            (0..2).for_each(|it| assert_eq!(reader.values("t", it), expected));
+        }
+    }
+    assert_eq!(reader.committed(None).unwrap(), "3note");
+    let read = site.shell.ok("sub t --from start --no-follow", "");
+    assert!(expected.iter().all(|it| read.contains(it)) && !read.contains("false"), "{read}");
+}
+
+#[test]
+fn batches_of_any_size_and_number_are_committed_once_and_unchanged() {
+    let site = Site::standalone(&[]);
+    let (mut producer, mut expected) = (begin(&site), Vec::new());
+    let small = Vec::from_iter((0..300).map(|it| (vec![record(it)], Codec::None)));
+    let large = Codec::ALL.map(|it| (vec![sized(0, 4 << 20), sized(1, 1 << 20)], it));
+    for batches in [&small[..], &large[..], &small[..2]] {
+        producer.add("t", 0).unwrap();
+        for (records, codec) in batches {
+            let (batch, before) =
+                (batch::encode(records, *codec).unwrap(), producer.sequences.clone());
+            for _ in 0..2 {
+                producer.sequences.clone_from(&before);
+                assert_eq!(producer.produce("t", 0, &batch), Ok(expected.len() as i64));
+            }
+            expected.extend(records.clone());
+        }
+        assert_eq!(producer.produce("t", 0, &plain(&[sized(0, 5 << 20)])), Err(MessageTooLarge));
+        producer.end(true).unwrap();
+    }
+    let expected = Vec::from_iter((0..).zip(expected).map(|(offset, it)| Record { offset, ..it }));
+    assert!(producer.client.read("t", 0, 0) == Ok(expected));
+}
+
+#[test]
+fn a_new_producer_and_a_timeout_abort_the_transaction_and_fence_its_producer() {
+    let (site, batch) = (Site::standalone(&[]), plain(&[record("late")]));
+    let mut old = begin(&site);
+    assert_eq!((old.id.1, old.produce("t", 0, &batch)), (0, Err(InvalidTxnState)));
+    old.send("t", 0, "fenced");
+    assert_eq!(old.client.produce("t", 0, numbered(old.id.0, 1)), Err(InvalidTxnState));
+    let mut new = Producer::start(site.client(), "p");
+    assert_eq!([old.end(true), old.add("t", 0), old.init(1).map(drop)], [Err(ProducerFenced); 3]);
+    assert_eq!(old.produce("t", 0, &batch), Err(InvalidProducerEpoch));
+    assert_eq!([0, 3_600_001].map(|it| new.init(it)), [Err(InvalidTransactionTimeout); 2]);
+    new.init(1).unwrap();
+    new.add("t", 0).unwrap();
+    wait_until("the abort", || new.state().unwrap() == "CompleteAbort");
+    assert_eq!(new.end(true), Err(ProducerFenced));
+    new.init(600_000).unwrap();
+    new.send("t", 0, "kept");
+    Producer::resume(site.client(), "p", new.id).end(true).unwrap();
+    assert_eq!(new.produce("t", 0, &batch), Err(InvalidTxnState));
+    assert_eq!(new.client.values("t", 0), ["kept"]);
+    let mut unknown = Producer::resume(site.client(), "q", new.id);
+    assert_eq!(
+        (unknown.end(true), unknown.state()),
+        (Err(InvalidProducerIdMapping), Err(TransactionalIdNotFound))
+    );
+    unknown.name = "q".repeat(1025);
+    assert_eq!(unknown.init(1), Err(InvalidRequest));
+}
+
+#[test]
+fn a_stale_member_cannot_add_offsets_and_the_end_of_a_changelog_waits_for_those_added() {
+    let site = Site::standalone(&[]);
+    let (mut producer, mut reader) = (begin(&site), site.client());
+    reader.create("log", 1, &[("cleanup.policy", "compact")]).unwrap();
+    let member = retry(|| reader.join(""));
+    producer.send("log", 0, 1);
+    assert_eq!(producer.offset_as(&Member(member.0.clone(), 0), "t", 1), Err(IllegalGeneration));
+    assert_eq!(producer.offset_as(&Member("gone".into(), 1), "t", 1), Err(UnknownMemberId));
+    assert_eq!(reader.offset("log", 0, -1), Ok(0));
+    producer.offset_as(&member, "t", 1).unwrap();
+    let end = std::thread::spawn(move || retry(|| reader.offset("log", 0, -1)));
+    assert_eq!(producer.client.producers("log"), Ok(vec![producer.id.0]));
+    assert_eq!(producer.client.transactions("Ongoing"), ["p"]);
+    assert!(site.shell.ok("transaction list -t log", "").contains("Ongoing"));
+    producer.end(true).unwrap();
+    assert_eq!((end.join().unwrap(), producer.client.producers("log")), (1, Ok(vec![])));
+}
+
+#[test]
+fn every_request_needs_its_permission_and_an_id_belongs_to_its_first_user() {
+    type Call = fn(&mut Producer) -> Answer<()>;
+    let table: [(&str, Call); 5] = [
+        ("Pub", |it| it.add("t", 0)),
+        ("Pub", |it| it.produce("t", 0, &plain(&[record("private")])).map(drop)),
+        ("Sub", |it| it.offset_as(OUTSIDER, "t", 1)),
+        ("", |it| it.offset_as(OUTSIDER, "other", 1)),
+        ("Pub Sub Get", |it| it.client.producers("t").map(drop)),
+    ];
+    let site = secured(&[("brokerName", "broker-a")]);
+    retry(|| signed_in(&site, "root").create("t", 1, &[]));
+    let mut first = Producer::start(signed_in(&site, "root"), "first");
+    first.send("t", 0, "private");
+    for name in ["Pub", "Sub", "Get", "Update"] {
+        site.shell.ok(&format!("user create {name}"), "secret");
+        site.shell.ok(
+            &format!(
+                "user allow {name} Topic:t Topic:KAFKA* Group:g Cluster:DefaultCluster -a {name}"
+            ),
+            "",
+        );
+        let mut it = Producer::start(signed_in(&site, name), name);
+        for (row, (actions, call)) in table.into_iter().enumerate() {
+            match (call(&mut it), actions.contains(name)) {
+                (Ok(()), true)
+                | (Err(TopicAuthorizationFailed | GroupAuthorizationFailed), false) => {}
+                (other, _) => panic!("row {row}, {name}: {other:?}"),
+            }
+        }
+        (it.name, it.id) = (first.name.clone(), first.id);
+        assert_eq!(
+            [it.end(false), it.init(1).map(drop)],
+            [Err(TransactionalIdAuthorizationFailed); 2]
+        );
+        let sees = [it.state().is_ok(), it.client.transactions("Ongoing").contains(&first.name)];
+        assert_eq!(sees, [name == "Get"; 2]);
+    }
+    let line = "sub KAFKA_STAGED_broker-a --from start --no-follow";
+    assert!(printed(&site.shell.run(line, "")).contains("private"));
+    let denied = printed(&site.shell.signed_in("Sub", "secret").run(line, ""));
+    assert!(denied.contains("uncommitted records"), "{denied}");
+}
+
+#[test]
+fn the_quota_of_a_topic_delays_a_commit() {
+    let site = Site::standalone(&[("quotas", "Topic:t messages=50")]);
+    let mut producer = begin(&site);
+    (0..130).for_each(|it| assert_eq!(producer.send("t", 0, it), it));
+    producer.end(true).unwrap();
+    assert_eq!(producer.client.offset("t", 0, -1), Ok(130));
+}

@@ -1,0 +1,123 @@
+//! Transactions whose topics or brokers change before their end.
+
+use integration_tests::cluster::wait_until;
+use kafka_protocol::error::ResponseError::*;
+
+use super::producer::Producer;
+use super::{begin, staged};
+use crate::changes::with_short_log;
+use crate::client::{Client, retry};
+use crate::setup::Site;
+
+#[test]
+fn a_transaction_follows_its_partition_through_proxies_with_old_tables() {
+    let site = Site::cluster(2, 2);
+    let (mut producer, mut moves, mut expected) = (begin(&site), 0, Vec::new());
+    for (count, commits) in [(1, true), (3, true), (2, false), (1, true)] {
+        for _ in 0..count {
+            moves += 1;
+            producer.send("t", 0, moves);
+            producer.offset("t", moves as i64);
+            expected.extend(commits.then(|| moves.to_string()));
+            producer.client = Client::connect(site.proxies[moves % 2].1);
+            retry(|| producer.client.leaders("t"));
+            site.shell.ok(&format!("topic move t --queue 0 --to broker-{} --yes", moves % 2), "");
+        }
+        assert_eq!(staged(&site, &producer), count);
+        producer.end(commits).unwrap();
+        assert_eq!((&producer.client.values("t", 0), staged(&site, &producer)), (&expected, 0));
+        assert_eq!(
+            expected.last(),
+            Some(&retry(|| producer.client.stable_offset("t")).to_string())
+        );
+    }
+}
+
+#[test]
+fn the_records_and_offsets_of_a_deleted_topic_do_not_enter_its_successor() {
+    let site = Site::cluster(2, 2);
+    let (mut producer, mut admin) = (begin(&site), Client::connect(site.proxies[1].1));
+    retry(|| admin.create("kept", 1, &[]));
+    for (round, continues) in [false, true, true, false].into_iter().enumerate() {
+        producer.send("t", 0, "old");
+        producer.send("kept", 0, round);
+        producer.offset("t", 9);
+        admin.delete("t").unwrap();
+        if round >= 2 {
+            // The successor is then created on the other group.
+            admin.create(&format!("filler{round}"), 20 * round as i32, &[]).unwrap();
+        }
+        admin.create("t", 1, &[]).unwrap();
+        if continues {
+            producer.send("t", 0, "new");
+        }
+        producer.end(true).unwrap();
+        assert_eq!(admin.values("t", 0), Vec::from_iter(continues.then_some("new")));
+        assert_eq!((retry(|| admin.stable_offset("t")), staged(&site, &producer)), (-1, 0));
+    }
+    // Only the offset names the topic here, so no append shows that the proxy's table is old.
+    producer.offset("t", 9);
+    admin.delete("t").unwrap();
+    admin.create("t", 1, &[]).unwrap();
+    producer.end(true).unwrap();
+    assert_eq!(retry(|| admin.stable_offset("t")), -1);
+    producer.send("t", 0, "old");
+    admin.delete("t").unwrap();
+    producer.end(true).unwrap();
+    assert_eq!((admin.values("kept", 0).join(""), staged(&site, &producer)), ("0123".into(), 0));
+}
+
+#[test]
+fn a_commit_waits_with_a_reason_while_its_topic_is_read_only_and_an_abort_does_not() {
+    let site = Site::standalone(&[]);
+    site.shell.ok("topic create t --queues 1", "");
+    let [mut kept, mut aborted] = ["p", "q"].map(|it| Producer::start(site.client(), it));
+    kept.send("t", 0, "kept");
+    aborted.send("t", 0, "aborted");
+    site.shell.ok("topic update t --permission read --yes", "");
+    aborted.end(false).unwrap();
+    let mut waiting = site.client();
+    waiting.send(3, &kept.end_request(true));
+    wait_until("the reason", || {
+        site.shell.ok("transaction list -o json", "").contains("not writable")
+    });
+    drop(waiting);
+    site.shell.ok("topic update t --permission read-write --yes", "");
+    wait_until("the commit", || kept.state().unwrap() == "CompleteCommit");
+    assert_eq!((kept.end(true), kept.client.values("t", 0).join("")), (Ok(()), "kept".into()));
+}
+
+#[test]
+fn a_commit_that_has_lost_batches_fails_and_commits_no_offsets() {
+    let site = Site::cluster(1, 1);
+    let mut producer = begin(&site);
+    for topic in ["KAFKA_STAGED_broker-0", "KAFKA_PRODUCERS_broker-0"] {
+        producer.send("t", 0, "lost");
+        producer.offset("t", 1);
+        site.shell.ok(&format!("topic delete {topic} --yes"), "");
+        assert_eq!(producer.end(true), Err(InvalidTxnState), "{topic}");
+        assert!(
+            site.shell.ok("transaction list -o json", "").contains("partition 0 of `t` has lost")
+        );
+        assert_eq!(producer.client.stable_offset("t"), Ok(-1));
+        producer = Producer::start(site.client(), "p");
+    }
+    producer.send("t", 0, "again");
+    producer.end(true).unwrap();
+    assert_eq!(producer.client.values("t", 0), ["again"]);
+}
+
+#[test]
+fn staged_batches_outlive_their_log_files() {
+    let mut site = Site::cluster(1, 1);
+    let delete_log = with_short_log(&mut site);
+    let mut producer = begin(&site);
+    producer.send("t", 0, "kept");
+    site.shell.ok(
+        "topic update KAFKA_PRODUCERS_broker-0 --attribute compaction.retention.ms=1 --yes",
+        "",
+    );
+    delete_log(&site);
+    producer.end(true).unwrap();
+    assert_eq!(producer.client.values("t", 0), ["kept"]);
+}
