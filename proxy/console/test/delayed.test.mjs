@@ -45,3 +45,16 @@ test("an open transaction is checked again in four clicks", async (t) => {
   await cluster.shell(command);
   assert.ok((await cluster.cli(["transaction", "list"])).includes(command.split(" ")[3]));
 });
+
+test("a Kafka transaction shows why it cannot complete", async (t) => {
+  const page = await cluster.api("GET", "/v1/transactions");
+  const item = { topic: "totals", id: "job-1", keys: [], beginMs: Date.now(), kafkaState: "PrepareCommit" };
+  const json = { ...page, items: [{ ...item, problem: "topic totals is not writable" }] };
+  const tab = await open(t, cluster);
+  await tab.page.route("**/v1/transactions*", (route) => route.fulfill({ json }));
+  await tab.visit("Delayed");
+  await tab.click("Open transactions");
+  await tab.click(tab.page.getByRole("row", { name: "Kafka: PrepareCommit" }).getByRole("link").first());
+  await tab.see("topic totals is not writable");
+  assert.match(await tab.command(), /transaction list job-1/);
+});

@@ -12,6 +12,7 @@ import {
   format,
   get,
   Notice,
+  Panel,
   param,
   post,
   type Schema,
@@ -26,7 +27,12 @@ import { t } from "./texts";
 
 type Transaction = Schema<"PendingTransaction">;
 
-const checks = ({ checks, checksMax }: Transaction) => t.checksOf(checks, checksMax);
+const checks = ({ checks, checksMax, kafkaState }: Transaction) => (kafkaState ? "" : t.checksOf(checks, checksMax));
+
+function producersOf({ producers, kafkaState, problem }: Transaction) {
+  if (kafkaState) return <Badge tone={problem ? "warn" : undefined}>{t.kafkaState(kafkaState)}</Badge>;
+  return producers ? format.count(producers) : <Badge tone="warn">{t.noProducer}</Badge>;
+}
 
 export function Transactions() {
   const topic = param("topic");
@@ -37,14 +43,14 @@ export function Transactions() {
     <PendingList<Transaction>
       label={t.transactions}
       list={list}
-      rowKey={({ broker, offset }) => `${broker}:${offset}`}
+      rowKey={({ broker, offset, kafkaState, topic, id }) => (kafkaState ? `${topic}/${id}` : `${broker}:${offset}`)}
       columns={[
         { title: t.begun(format.zone()), cell: (transaction) => <Time ms={transaction.beginMs} /> },
         { title: t.producerGroup, class: "mono", optional: true, cell: (transaction) => transaction.producerGroup },
         {
           title: t.producers,
           number: true,
-          cell: ({ producers }) => (producers ? format.count(producers) : <Badge tone="warn">{t.noProducer}</Badge>),
+          cell: producersOf,
         },
         { title: t.checks, number: true, optional: true, cell: checks },
       ]}
@@ -68,6 +74,16 @@ function TransactionPanel({ transaction, onClose }: { transaction: Transaction; 
     await post("/v1/transactions/check", { query });
     toast(t.asked(producerGroup));
   });
+  if (transaction.kafkaState) {
+    return (
+      <Panel title={transaction.id} onClose={onClose}>
+        <section class="stack">
+          <Notice tone={transaction.problem ? "warn" : undefined}>{transaction.problem ?? t.kafkaOpen}</Notice>
+          <Command text={ferromq("transaction list", [transaction.id])} />
+        </section>
+      </Panel>
+    );
+  }
   const button = (
     <Button compact needs={["Update", `Topic:${topic}`]} busy={check.busy} onClick={check.run}>
       {t.checkAgain}

@@ -50,6 +50,9 @@ export default {
   undecided: "The producer has not committed or rolled back this message.",
   noProducerNote: (group: string) =>
     `No producer of the group ${group} is connected, so the broker cannot ask for the outcome.`,
+  kafkaState: (state: string) => `Kafka: ${state}`,
+  kafkaOpen:
+    "The records of this Kafka transaction appear at its commit. Without a commit, it is aborted at its timeout.",
   checkAgain: "Check again",
   asked: (group: string) => `The broker has asked a producer of ${group} for the outcome.`,
 };

@@ -48,6 +48,8 @@ export default {
   checksNote: (checks) => `${checks}。最后一次回查之后，Broker 会丢弃该消息。`,
   undecided: "生产者尚未提交或回滚这条消息。",
   noProducerNote: (group) => `生产者组 ${group} 没有已连接的生产者，Broker 无法回查事务结果。`,
+  kafkaState: (state) => `Kafka：${state}`,
+  kafkaOpen: "此 Kafka 事务的记录在提交时才可见。若未提交，事务将在超时后中止。",
   checkAgain: "立即回查",
   asked: (group) => `Broker 已向 ${group} 的生产者回查事务结果。`,
 } satisfies typeof en;
