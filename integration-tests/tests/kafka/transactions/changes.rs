@@ -1,6 +1,7 @@
 //! Transactions whose topics or brokers change before their end.
 
 use integration_tests::cluster::wait_until;
+use integration_tests::shell::printed;
 use kafka_protocol::error::ResponseError::*;
 
 use super::producer::Producer;
@@ -74,7 +75,7 @@ fn a_commit_waits_with_a_reason_while_its_topic_is_read_only_and_an_abort_does_n
     let [mut kept, mut aborted] = ["p", "q"].map(|it| Producer::start(site.client(), it));
     kept.send("t", 0, "kept");
     aborted.send("t", 0, "aborted");
-    site.shell.ok("topic update t --permission read --yes", "");
+    site.shell.ok("topic update t --access read --yes", "");
     aborted.end(false).unwrap();
     let mut waiting = site.client();
     waiting.send(3, &kept.end_request(true));
@@ -82,7 +83,7 @@ fn a_commit_waits_with_a_reason_while_its_topic_is_read_only_and_an_abort_does_n
         site.shell.ok("transaction list -o json", "").contains("not writable")
     });
     drop(waiting);
-    site.shell.ok("topic update t --permission read-write --yes", "");
+    site.shell.ok("topic update t --access read-write --yes", "");
     wait_until("the commit", || kept.state().unwrap() == "CompleteCommit");
     assert_eq!((kept.end(true), kept.client.values("t", 0).join("")), (Ok(()), "kept".into()));
 }
@@ -120,4 +121,26 @@ fn staged_batches_outlive_their_log_files() {
     delete_log(&site);
     producer.end(true).unwrap();
     assert_eq!(producer.client.values("t", 0), ["kept"]);
+}
+
+#[test]
+fn the_promotion_of_a_mirror_waits_for_an_open_transaction() {
+    let (source, target) = (Site::standalone(&[]), Site::standalone(&[]));
+    let mut producer = begin(&source);
+    for (value, commits) in [("aborted", false), ("first", true)] {
+        producer.send("t", 0, value);
+        producer.end(commits).unwrap();
+    }
+    producer.send("t", 0, "second");
+    let line = |line: &str| format!("mirror {line} --proxy {}", target.shell.proxy);
+    let sites = format!("--from-site a --from-nameserver {} --to-site b", source.shell.nameserver);
+    target.shell.ok(&line(&format!("create m {sites} --topics * --read-only")), "");
+    target.shell.wait_for("t", 1);
+    wait_until("the blocker", || {
+        printed(&target.shell.run(&line("promote m --dry-run"), ""))
+            .contains("Kafka transaction `p`")
+    });
+    producer.end(true).unwrap();
+    target.shell.ok(&line("promote m --yes"), "");
+    assert_eq!(target.shell.read("t"), ["first", "second"]);
 }

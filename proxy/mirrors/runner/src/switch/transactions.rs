@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backend::Failed;
 use futures_util::future::try_join_all;
+use protocol::body::{TransactionList, TransactionQuery};
 use protocol::frame::Command;
+use protocol::header::Empty;
 use protocol::header::offset::QueryConsumerOffset;
 use protocol::header::topic::{CountTransactions, CountTransactionsReply};
+use protocol::json::{self, Dialect};
+use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::name::TRANSACTION_HALF_TOPIC;
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
@@ -21,6 +25,7 @@ use crate::site::{Site, TIMEOUT};
 /// The group whose offset shows how far a stock broker has settled its half messages.
 const CHECKER: &str = "CID_RMQ_SYS_TRANS";
 const REQUESTS_AT_ONCE: usize = 64;
+const PAGE_TRANSACTIONS: usize = 1000;
 const PULL_MESSAGES: i32 = 32;
 
 /// Returns a blocker for each broker with open transactions. A broker that does not show them causes a warning.
@@ -33,9 +38,23 @@ pub(super) async fn open(
     for link in topics.values().filter(|it| !it.name.starts_with('%')).flat_map(|it| &it.links) {
         brokers.entry(source.current_broker(&link.source)).or_default().insert(&link.source.topic);
     }
-    let mut blockers = Vec::new();
-    for (broker, topics) in brokers {
-        match of_broker(source, &broker, &topics).await {
+    let (mut blockers, mut outcomes) = (Vec::new(), Vec::new());
+    for (broker, topics) in &brokers {
+        outcomes.push((broker.clone(), of_broker(source, broker, topics).await));
+    }
+    let route = match source.route_data(COORDINATOR_TOPIC).await {
+        Err(Failed::Refused { .. }) => None,
+        route => route.map_err(|it| source.describe(&it))?,
+    };
+    let all = BTreeSet::from_iter(brokers.into_values().flatten());
+    for it in route.unwrap_or_default().broker_datas {
+        outcomes.push((
+            it.broker_name.clone(),
+            Box::pin(of_kafka(source, &it.broker_name, &all)).await,
+        ));
+    }
+    for (broker, outcome) in outcomes {
+        match outcome {
             Ok(blocker) => blockers.extend(blocker),
             Err(Failed::Refused { .. }) => warnings.push(format!(
                 "The broker `{broker}` does not show its open transactions. A transaction that is committed there now \
@@ -68,6 +87,34 @@ async fn of_broker(
         }
     }
     Ok(None)
+}
+
+/// Asks the coordinator of Kafka transactions, which lists them under negative offsets.
+async fn of_kafka(
+    site: &Site,
+    broker: &str,
+    topics: &BTreeSet<&str>,
+) -> Result<Option<String>, Failed> {
+    site.find_broker(broker, COORDINATOR_TOPIC).await;
+    let mut query = TransactionQuery { max: PAGE_TRANSACTIONS, ..TransactionQuery::default() };
+    loop {
+        let command = Command::request(RequestCode::ListTransactions.to_wire(), &Empty {});
+        let command = command.with_body(json::write(&query, Dialect::Standard));
+        let reply = successful(site.call(broker, command, TIMEOUT).await?)?;
+        let list = json::read::<TransactionList>(&reply.body)
+            .map_err(|it| Failed::Unreadable(it.to_string()))?;
+        let mut own = list.transactions.iter().filter(|it| topics.contains(&*it.topic));
+        if let Some(it) =
+            own.find(|it| matches!(it.kafka_state.as_deref(), Some("Ongoing" | "PrepareCommit")))
+        {
+            return Ok(Some(format!(
+                "the Kafka transaction `{}` of `{}` is open; commit or abort it",
+                it.message_id, it.topic
+            )));
+        }
+        let Some(after @ ..0) = list.after else { return Ok(None) };
+        query.after = Some(after);
+    }
 }
 
 /// Returns `None` if the broker cannot count transactions.
