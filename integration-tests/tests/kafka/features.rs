@@ -13,6 +13,7 @@ use crate::access::{secured, signed_in};
 use crate::client::{Client, numbered, plain, record, retry};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
+use crate::transactions::producer::Producer;
 
 /// A record with a binary key, a tag, and a text, a binary and a null header.
 fn order(total: i32) -> Record {
@@ -146,7 +147,9 @@ fn a_proxy_header_gives_the_address_for_permissions() {
 fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_after_a_switch() {
     let ((source, mut from), target) = (with_orders(), Site::standalone(&[]));
     let (mut to, id) = (target.client(), retry(|| from.producer_id()));
-    retry(|| from.set("a.t", "max.message.bytes", "5000"));
+    let mut producer = Producer::start(source.client(), "p");
+    producer.send("a.t", 0, "aborted");
+    producer.end(false).unwrap();
     retry(|| from.produce("a.t", 0, numbered(id, 0)));
     retry(|| from.commit(OUTSIDER, "a.t", 0, 2));
     let mirror =
@@ -165,7 +168,7 @@ fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_afte
 }
 
 #[test]
-fn a_restored_cluster_has_the_partitions_settings_members_and_producers_of_its_backup() {
+fn a_restored_cluster_has_the_partitions_settings_members_and_transactions_of_its_backup() {
     let mut site = Site::cluster(2, 1);
     let mut client = site.client();
     retry(|| client.create("a.t", 2, &[("max.message.bytes", "5000")]));
@@ -173,9 +176,17 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_producers_of_its_b
     let (id, member) = (retry(|| client.producer_id()), retry(|| client.join("")));
     retry(|| client.produce("a.t", 0, numbered(id, 0)));
     retry(|| client.commit(&member, "a.t", 0, 1));
+    let mut open = ["committed", "aborted"].map(|name| {
+        let mut producer = Producer::start(site.client(), name);
+        for partition in 0..2 {
+            producer.send("a.t", partition, name);
+        }
+        producer
+    });
     let backups = site.data.path().join("backups").display().to_string();
     site.shell.ok(&format!("backup create {backups}"), "");
     retry(|| client.produce("a.t", 0, numbered(id, 1)));
+    open.iter_mut().for_each(|it| it.end(true).unwrap());
     retry(|| client.create("later", 1, &[]));
     site.brokers.clear();
     for name in ["broker-0", "broker-1"] {
@@ -195,5 +206,8 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_producers_of_its_b
     assert_eq!(retry(|| client.setting(2, "a.t", "max.message.bytes")), "5000");
     assert_eq!([0, 1].map(|it| retry(|| client.produce("a.t", 0, numbered(id, it)))), [0, 1]);
     assert_eq!(client.values("a.t", 0), ["0", "1"]);
+    open[0].end(true).unwrap();
+    Producer::start(site.client(), "aborted");
+    assert_eq!([0, 1].map(|it| client.values("a.t", it).join(" ")), ["0 1 committed", "committed"]);
     retry(|| client.create("later", 2, &[]));
 }

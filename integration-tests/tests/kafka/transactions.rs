@@ -2,7 +2,7 @@
 
 mod changes;
 mod faults;
-mod producer;
+pub(crate) mod producer;
 
 use integration_tests::cluster::wait_until;
 use integration_tests::demo::master_address_of;

@@ -159,5 +159,6 @@ pub(crate) async fn read(
     let queues =
         vec![QueueRead { topic: queue.topic.clone(), queue_id: queue.id, offset, bytes_max }];
     let request = ReadQueues { wait_ms: 0, bytes_max, queues };
-    reads::read((&server.backend, &server.outages), &queue.broker, &request).await.swap_remove(0)
+    let reading = reads::read((&server.backend, &server.outages), &queue.broker, &request);
+    server.outages.watch(&queue.broker, std::pin::pin!(reading)).await?.swap_remove(0)
 }

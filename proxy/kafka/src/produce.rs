@@ -1,5 +1,6 @@
 //! Produce. Each batch is one atomic append.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
@@ -146,16 +147,20 @@ async fn store(
     }
     let sequence = Sequence { producer, epoch, first, count };
     loop {
-        let outcome = if producer < 0 {
-            let appended = server.backend.append_copies(&queue.broker, None, &copies).await;
-            appended.and_then(confirmed).map(|it| Verdict::Stored(it.messages[0].queue_offset))
-        } else if !transactional_id.is_empty() {
-            let batch = StagedBatch { transactional_id, sequence, bytes, converted: &converted };
-            Box::pin(stage(context, (topic, partition, queue), batch)).await
-        } else {
-            server.producers.append((topic, partition, queue), sequence, &copies).await
-        };
-        match outcome {
+        let append = pin!(async {
+            if producer < 0 {
+                let appended = server.backend.append_copies(&queue.broker, None, &copies).await;
+                appended.and_then(confirmed).map(|it| Verdict::Stored(it.messages[0].queue_offset))
+            } else if !transactional_id.is_empty() {
+                let batch =
+                    StagedBatch { transactional_id, sequence, bytes, converted: &converted };
+                Box::pin(stage(context, (topic, partition, queue), batch)).await
+            } else {
+                server.producers.append((topic, partition, queue), sequence, &copies).await
+            }
+        });
+        let outcome = server.outages.watch(&queue.broker, append).await;
+        match outcome.unwrap_or_else(|it| Err(AppendError::Unknown(it))) {
             Err(AppendError::Failed(it)) if it.has_code(ReplyCode::SystemBusy) => {
                 throttle.wait().await?;
             }

@@ -166,8 +166,20 @@ impl Defaults {
     pub(crate) async fn read(server: &Server) -> Result<Self, Refusal> {
         let (cluster, message_bytes_max) = (server.admin.cluster(), server.config.body_bytes_max);
         let mut all = Self { creates_topics: false, message_bytes_max, retentions: Vec::new() };
-        for master in Box::pin(cluster.masters()).await? {
-            let settings = cluster.settings(&master.address, RequestCode::GetBrokerConfig).await?;
+        let mut masters = Box::pin(cluster.masters()).await?;
+        masters.sort_by_cached_key(|it| server.outages.check(&it.name).is_err());
+        for master in masters {
+            let asking = cluster.settings(&master.address, RequestCode::GetBrokerConfig);
+            let settings = match server.outages.ask(&master.name, asking).await {
+                // A master that hangs is left out like one that is down.
+                Err(_)
+                    if !all.retentions.is_empty()
+                        && server.outages.check(&master.name).is_err() =>
+                {
+                    continue;
+                }
+                settings => settings?,
+            };
             all.creates_topics |=
                 settings.get("autoCreateTopicEnable").is_some_and(|it| it == "true");
             all.retentions.push((master.name, BrokerRetention::of(&settings)));

@@ -225,10 +225,9 @@ async fn apply_at(
     entries: &mut [(OffsetEntry, &mut Slot)],
 ) {
     let command = Command::request(RequestCode::GroupOffsets.to_wire(), &Empty {});
-    let reply = server
-        .backend
-        .command(broker, command.with_body(json::write(&request, Dialect::Standard)))
-        .await;
+    let command = command.with_body(json::write(&request, Dialect::Standard));
+    let mut call = Box::pin(server.backend.command(broker, command));
+    let reply = server.outages.watch(broker, call.as_mut()).await.unwrap_or_else(Err);
     let results = reply.and_then(|it| {
         json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string()))
     });
