@@ -74,7 +74,7 @@ pub(crate) fn with_short_log(site: &Site, name: &str) -> Process {
 }
 
 /// Deletes the current log files of the only broker.
-fn delete_log(site: &Site, name: &str) {
+pub(crate) fn delete_log(site: &Site, name: &str) {
     let (mut client, large) =
         (site.client(), [Record { value: Some(vec![0; 300_000].into()), ..record(0) }]);
     let port = master_address_of(site.shell.nameserver, name).unwrap().port();

@@ -11,12 +11,18 @@ use integration_tests::link::Link;
 use integration_tests::shell::printed;
 use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError as E;
+use protocol::fields::Sink as _;
+use protocol::header::send::{Send, SendMessageReply};
+use protocol::header::transaction::EndTransaction;
+use protocol::record::sys_flag;
+use protocol::request::RequestCode;
 use serde_json::json;
 
 use crate::changes::{COMPACT, RETIRE, UNLIMITED};
 use crate::client::{Client, numbered, plain, record, retry};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
+use crate::transactions::producer::Producer;
 
 /// `shared` is an ordinary topic on all groups, and `single` one on `broker-0`. The last three keep their records.
 const TOPICS: [&str; 6] = ["shared", "single", "static", "table", "history", "kept"];
@@ -317,4 +323,62 @@ fn a_mirror_continues_in_the_partitions_of_its_copies() {
         (copy.offset, copy.value, client.leaders("t")),
         (3, record(3).value, Ok(vec![true]))
     );
+}
+
+/// Sends a half message to queue 1 of `single`, and returns the request that commits it.
+fn prepare(wire: &mut Wire) -> EndTransaction {
+    let header =
+        Send { sys_flag: sys_flag::TRANSACTION_PREPARED, ..Send::plain("shop", "single", 1) };
+    let mut request = ask::send(RequestCode::SendMessageV2, &header, "half".into());
+    let pairs = [("TRAN_MSG", "true"), ("PGROUP", "shop"), ("UNIQ_KEY", "half")];
+    request.fields.put("i", &protocol::properties::encode(pairs));
+    let sent: SendMessageReply = wire.call(request).unwrap().fields.read().unwrap();
+    EndTransaction {
+        topic: None,
+        producer_group: "shop".to_owned(),
+        tran_state_table_offset: sent.queue_offset,
+        commit_log_offset: protocol::id::decode_offset_id(&sent.msg_id).unwrap().1,
+        commit_or_rollback: sys_flag::TRANSACTION_COMMIT,
+        from_transaction_check: None,
+        msg_id: "half".to_owned(),
+        transaction_id: None,
+    }
+}
+
+#[test]
+#[ignore = "needs half a minute"]
+fn a_retirement_waits_for_the_open_transactions_of_both_protocols_which_end_once() {
+    let mut site = start(2, 1);
+    let [mut kept, mut aborted, mut late] =
+        ["kept", "aborted", "late"].map(|it| Producer::start(site.client(), it));
+    fill(&mut site.client(), 2);
+    for topic in TOPICS {
+        kept.send(topic, 0, 3);
+        kept.offset(topic, 4);
+        aborted.send(topic, 0, "aborted");
+        late.offset(topic, 6);
+    }
+    let mut wire =
+        Wire::connect(master_address_of(site.shell.nameserver, "broker-0").unwrap()).unwrap();
+    let commit = prepare(&mut wire);
+    site.shell.fails(ONE_ROUND, "", &["of Kafka producers"]);
+    wire.ask(&commit).unwrap();
+    for topic in TOPICS {
+        kept.send(topic, 0, 4);
+        late.send(topic, 0, 5);
+    }
+    kept.end(true).unwrap();
+    site.shell.fails(ONE_ROUND, "", &["of Kafka producers"]);
+    aborted.end(false).unwrap();
+    // `late` has no record on the retiring group, so it may stay open.
+    site.shell.ok(RETIRE, "");
+    keep_last(&mut site);
+    assert_eq!([kept.end(true), late.end(true)], [Ok(()); 2]);
+    for topic in TOPICS {
+        let values = retry(|| late.client.read(topic, 0, 3)).into_iter().map(|it| it.value);
+        assert_eq!(Vec::from_iter(values), [3, 4, 5].map(|it| record(it).value), "{topic}");
+        assert_eq!(retry(|| late.client.stable_offset(topic)), 6, "{topic}");
+        assert_eq!(aborted.send(topic, 0, 6), 6, "{topic}");
+    }
+    assert_eq!(late.client.values("single", 1), ["half"]);
 }

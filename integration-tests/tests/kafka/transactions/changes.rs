@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError::*;
 
 use super::producer::Producer;
 use super::{begin, staged};
-use crate::changes::with_short_log;
+use crate::changes::{delete_log, with_short_log};
 use crate::client::{Client, retry};
 use crate::setup::Site;
 
@@ -111,14 +111,15 @@ fn a_commit_that_has_lost_batches_fails_and_commits_no_offsets() {
 #[test]
 fn staged_batches_outlive_their_log_files() {
     let mut site = Site::cluster(1, 1);
-    let delete_log = with_short_log(&mut site);
+    site.brokers[0].kill();
+    site.brokers[0] = with_short_log(&site, "broker-0");
     let mut producer = begin(&site);
     producer.send("t", 0, "kept");
     site.shell.ok(
         "topic update KAFKA_PRODUCERS_broker-0 --attribute compaction.retention.ms=1 --yes",
         "",
     );
-    delete_log(&site);
+    delete_log(&site, "broker-0");
     producer.end(true).unwrap();
     assert_eq!(producer.client.values("t", 0), ["kept"]);
 }
