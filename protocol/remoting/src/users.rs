@@ -79,7 +79,7 @@ impl Users {
     }
 
     async fn ask(&self, name: &str, brokers: Vec<String>) -> Result<Access, Failed> {
-        let fallback = "no broker is available yet to look up users and permissions";
+        let nobody = "no broker is available yet to look up users and permissions";
         let mut failure = brokers.is_empty().then(|| refused(nobody));
         for address in brokers.iter().take(ASKED_MAX) {
             match self.ask_one(name, address).await {
@@ -90,7 +90,7 @@ impl Users {
         }
         let nobody =
             if name == PERSON_PREFIX { self.persons(Vec::new()) } else { Access::default() };
-        failure.map_or(Ok(fallback), Err)
+        failure.map_or(Ok(nobody), Err)
     }
 
     fn persons(&self, roles: Vec<Role>) -> Access {
