@@ -322,7 +322,7 @@ impl Encoder<'_> {
             serde_json::from_slice(guard).map_err(invalid)?;
         let topic = self.context.broker.topic(&name)?;
         if kafka::short_id(&topic.config.attributes) != Some(id)
-            || is_closed
+            || self.context.broker.state.scaling.is_closed(&name)
             || topic.is_compacted && topic.config.perm == 0
         {
             let remark = format!("topic {name} is moving, or was created again");

@@ -180,7 +180,7 @@ async fn list(context: &Context) -> Result<Vec<(Result<String, u128>, Found)>, R
 fn partition(
     context: &Context,
     nodes: &[Node],
-    (index, Partition { queue, state }): (i32, &Partition),
+    (index, Partition { queue, state, .. }): (i32, &Partition),
 ) -> MetadataResponsePartition {
     let node = nodes::choose(nodes, &queue.topic, index).id.into();
     let entry = MetadataResponsePartition::default().with_partition_index(index);
