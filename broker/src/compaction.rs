@@ -1,6 +1,8 @@
 //! Compaction: writes the last messages of keys again before their log files are deleted. In a topic with unlimited
 //! retention, it does so for all messages.
 
+pub(crate) mod trim;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -303,6 +303,7 @@ pub(crate) async fn serve(
         serving.spawn(delay::save_index::run(broker.clone()).boxed());
         serving.spawn(compaction::run(broker.clone()).boxed());
         serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
+        serving.spawn(crate::compaction::trim::run(broker.clone()).boxed());
         serving.spawn(crate::placement::run(broker.clone()).boxed());
         serving.spawn(crate::known_groups::run(broker.clone()).boxed());
         serving.spawn(crate::moved::run(broker.clone()).boxed());

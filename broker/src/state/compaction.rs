@@ -60,7 +60,7 @@ impl View {
     fn log_start(self, store: &Store, queue: QueueRef) -> i64 {
         match self {
             Self::Unlimited => store.min_offset(queue),
-            Self::Compacted { .. } => store.local_min_offset(queue),
+            Self::Compacted { .. } => store.local_min_offset(queue).max(store.purged(queue)),
         }
     }
 }
@@ -354,6 +354,7 @@ pub(crate) fn catch_up(
 
 /// The next read of those that follow a queue.
 fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<Status> {
+    keys.trim(store.purged(queue));
     let next = keys.next().max(store.local_min_offset(queue));
     let read = store.read(queue, next, LIMITS, access, store::All)?;
     match read.status {

@@ -21,6 +21,8 @@ pub struct Keys {
     unconfirmed_next: i64,
     /// The offset after the last adopted message. All messages of this broker before it are kept.
     pub adopted_end: i64,
+    /// The keys before this offset were forgotten.
+    trimmed: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +144,20 @@ impl Keys {
     /// Forgets the kept messages before this offset.
     pub fn purge(&mut self, offset: i64) {
         self.kept = self.kept.split_off(&offset);
+    }
+
+    /// Forgets the keys whose last message is purged. A kept value among them was deleted by a purged message.
+    pub fn trim(&mut self, offset: i64) {
+        if offset > self.trimmed {
+            self.last.retain(|_, last| last.offset >= offset);
+            self.purge(offset);
+            (self.trimmed, self.next) = (offset, self.next.max(offset));
+        }
+    }
+
+    /// The keys that are not deleted, each with the offset of its value.
+    pub fn values(&self) -> impl Iterator<Item = (&[u8], i64)> {
+        self.last.iter().filter(|it| !it.1.tombstone).map(|(key, last)| (&**key, last.offset))
     }
 
     /// The offset after the last kept message.

@@ -1,17 +1,19 @@
 //! Transactions while proxies and masters are killed or paused.
 
 use integration_tests::cluster::{self, status_bytes, wait_until};
-use integration_tests::demo::{Demo, master_address};
+use integration_tests::demo::{Demo, master_address, master_address_of};
 use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
 use protocol::frame::Command;
 use protocol::header::Empty;
+use protocol::header::offset::GetMinOffset;
 use protocol::request::RequestCode;
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
-use super::begin;
 use super::producer::{Producer, sized};
+use super::{begin, staged};
+use crate::changes::{delete_log, with_short_log};
 use crate::client::{Client, decode, fetch_request, plain, retry};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
@@ -138,4 +140,54 @@ fn a_gibibyte_over_two_groups_commits_once_in_bounded_memory_despite_kills_and_a
         }
     }
     assert_eq!(retry(|| producer.client.stable_offset("t")), 1);
+}
+
+#[test]
+#[ignore = "it waits for several rounds of purges"]
+fn replaced_state_is_purged_and_a_restart_finds_exactly_the_current_values() {
+    let mut site = Site::cluster(1, 1);
+    site.brokers[0].kill();
+    site.brokers[0] = with_short_log(&site, "broker-0");
+    let mut busy = begin(&site);
+    let mut idle =
+        Vec::from_iter((0..40).map(|it| Producer::start(site.client(), &it.to_string())));
+    for it in &mut idle {
+        it.send("t", 1, "idle");
+        it.offset("t", 7);
+        it.end(true).unwrap();
+    }
+    // This batch is preserved, and the purge then removes its tombstone.
+    busy.send("t", 0, "preserved");
+    delete_log(&site, "broker-0");
+    let address = master_address_of(site.shell.nameserver, "broker-0").unwrap();
+    let mut wire = Wire::connect(address).unwrap();
+    for round in 0..800 {
+        busy.send("t", 0, round);
+        busy.end(true).unwrap();
+    }
+    idle[0].send("t", 1, "open");
+    for (topic, queues) in
+        [("KAFKA_COORDINATOR", 1), ("KAFKA_PRODUCERS_broker-0", 8), ("KAFKA_STAGED_broker-0", 8)]
+    {
+        wait_until(topic, || {
+            (0..queues).any(|queue_id| {
+                let header = GetMinOffset { topic: topic.to_owned(), queue_id };
+                let reply = wire
+                    .call(Command::request(RequestCode::GetMinOffset.to_wire(), &header))
+                    .unwrap();
+                reply.fields.get("offset").unwrap().parse::<i64>().unwrap() > 1500
+            })
+        });
+    }
+    site.brokers[0].kill();
+    site.brokers[0] = with_short_log(&site, "broker-0");
+    assert_eq!((staged(&site, &busy), retry(|| busy.client.committed(None))), (0, "7note".into()));
+    for (at, it) in (41..).zip(&mut idle) {
+        assert_eq!((it.send("t", 1, "again"), it.end(true)), (at, Ok(())));
+    }
+    site.brokers.push(site.start_broker(1));
+    site.shell.ok("broker add broker-1", "");
+    retry(|| busy.client.delete("t"));
+    site.shell.ok("broker retire broker-0 --grace 0s --wait --timeout 120s --yes", "");
+    assert!(idle.iter_mut().all(|it| it.state().unwrap() == "CompleteCommit"));
 }
