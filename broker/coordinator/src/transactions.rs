@@ -56,12 +56,14 @@ impl Transactions {
             }
             Call::Due => Reply::Leased(self.lease_due(now)),
             Call::Describe(id) => Reply::Listed(page(self.get(id).into_iter())),
-            Call::List { after, topic: None } => {
+            Call::List { after, only_open: false, .. } => {
                 Reply::Listed(page(self.after(after).map(|it| &it.stored)))
             }
-            Call::List { after, topic: Some(topic) } => {
+            Call::List { after, topic, .. } => {
                 let open = self.pending().filter(|it| it.id > *after && it.state.is_open());
-                Reply::Listed(page(open.filter(|it| it.topics.contains_key(topic))))
+                Reply::Listed(page(
+                    open.filter(|it| topic.iter().all(|name| it.topics.contains_key(name))),
+                ))
             }
             Call::Unstable(group) => {
                 let live = self.pending().filter(|it| it.state != State::PrepareAbort);
@@ -84,7 +86,8 @@ impl Transactions {
         let last = idle.last().map(|it| it.stored.id.clone()).unwrap_or_default();
         idle.retain(|Entry { stored, due_ms }| {
             !stored.state.is_open()
-                && now.wall_ms - stored.updated_ms >= EXPIRY_MS
+                && (now.wall_ms - stored.updated_ms >= EXPIRY_MS
+                    || self.all.len() > IDS_MAX / 10 * 9)
                 && now.running_ms - due_ms >= IDLE_MIN_MS
         });
         for id in Vec::from_iter(idle.into_iter().map(|it| it.stored.id.clone())) {

@@ -36,6 +36,7 @@ pub(super) fn step(
             }
             (Request::Complete { loss: Some(loss) }, Some(_)) => {
                 error!(id, loss, "the commit of a Kafka transaction lacks records");
+                table.losses += 1;
             }
             (Request::Complete { loss: None }, Some(it)) if it.state == State::PrepareCommit => {
                 for (group, offsets) in &it.offsets {

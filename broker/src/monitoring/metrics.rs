@@ -102,6 +102,7 @@ fn kafka(broker: &Broker, page: &mut Page, now_ms: i64) {
     let pending = || table.iter().flat_map(|it| it.transactions.pending());
     let ages = || pending().filter(|it| it.state.is_open()).map(|it| now_ms - it.started_ms);
     page.one(&names::KAFKA_REBALANCES, table.as_ref().map_or(0, |it| it.rebalances));
+    page.one(&names::KAFKA_LOSSES, table.as_ref().map_or(0, |it| it.losses));
     page.one(&names::KAFKA_TRANSACTIONS, count(ages().count()));
     page.one(&names::KAFKA_TRANSACTION_AGE, ages().fold(0, i64::max));
     page.one(&names::KAFKA_PROBLEMS, count(pending().filter(|it| it.problem.is_some()).count()));

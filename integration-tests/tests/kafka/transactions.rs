@@ -138,12 +138,18 @@ fn a_stale_member_cannot_add_offsets_and_the_end_of_a_changelog_waits_for_those_
     assert_eq!(producer.offset_as(&Member("gone".into(), 1), "t", 1), Err(UnknownMemberId));
     assert_eq!(reader.offset("log", 0, -1), Ok(0));
     producer.offset_as(&member, "t", 1).unwrap();
-    let end = std::thread::spawn(move || retry(|| reader.offset("log", 0, -1)));
+    reader.create("join-changelog", 1, &[]).unwrap();
+    producer.send("join-changelog", 0, 1);
+    let ends = [(reader, "log"), (site.client(), "join-changelog")]
+        .map(|(mut it, topic)| std::thread::spawn(move || retry(|| it.offset(topic, 0, -1))));
     assert_eq!(producer.client.producers("log"), Ok(vec![producer.id.0]));
     assert_eq!(producer.client.transactions("Ongoing"), ["p"]);
     assert!(site.shell.ok("transaction list -t log", "").contains("Ongoing"));
     producer.end(true).unwrap();
-    assert_eq!((end.join().unwrap(), producer.client.producers("log")), (1, Ok(vec![])));
+    assert_eq!(
+        (ends.map(|it| it.join().unwrap()), producer.client.producers("log")),
+        ([1, 1], Ok(vec![]))
+    );
 }
 
 #[test]
@@ -187,7 +193,12 @@ fn every_request_needs_its_permission_and_an_id_belongs_to_its_first_user() {
     let line = "sub KAFKA_STAGED_broker-a --from start --no-follow";
     assert!(printed(&site.shell.run(line, "")).contains("private"));
     let denied = printed(&site.shell.signed_in("Sub", "secret").run(line, ""));
-    assert!(denied.contains("uncommitted records"), "{denied}");
+    assert!(denied.contains("only a super user"), "{denied}");
+    site.shell.signed_in("Pub", "secret").fails(
+        "pub KAFKA_COORDINATOR -k key",
+        "forged",
+        &["only a super user"],
+    );
 }
 
 #[test]

@@ -39,11 +39,15 @@ pub struct Denied {
     why: &'static str,
 }
 
-/// Whether a permission would read or forge the batches of Kafka transactions, which only super users may do.
-fn reaches_staged(named: Named<'_>, any: &[Action]) -> bool {
-    named.name.starts_with(protocol::kafka::STAGED_PREFIX)
-        && named.kind == crate::need::Kind::Topic
-        && any.iter().any(|it| matches!(it, Action::Pub | Action::Sub | Action::Get))
+/// Whether a permission would read the staged batches of Kafka transactions, or forge them or their state.
+fn reaches_staged(Named { kind, name }: Named<'_>, any: &[Action]) -> bool {
+    use protocol::kafka::{COORDINATOR_TOPIC, PRODUCERS_PREFIX, STAGED_PREFIX};
+    let reaches = if name.starts_with(STAGED_PREFIX) {
+        any.iter().any(|it| matches!(it, Action::Pub | Action::Sub | Action::Get))
+    } else {
+        (name.starts_with(PRODUCERS_PREFIX) || name == COORDINATOR_TOPIC) && any == [Action::Pub]
+    };
+    reaches && kind == crate::need::Kind::Topic
 }
 
 impl Access {
@@ -146,7 +150,7 @@ impl Access {
         let shared = self.roles.of(principal.name(), principal.groups()).map(|it| &it.policy);
         let why = match policy::decide(&own.iter().chain(shared), named, any, source) {
             Some(Decision::Allow) if reaches_staged(named, any) => {
-                "it has uncommitted records of other topics."
+                "only a super user can access the state of Kafka transactions."
             }
             Some(Decision::Allow) => return Ok(()),
             Some(Decision::Deny) => "the decision is deny.",

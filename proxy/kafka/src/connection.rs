@@ -215,6 +215,8 @@ impl Connection {
                 api.key,
                 ApiKey::InitProducerId
                     | ApiKey::TxnOffsetCommit
+                    | ApiKey::AddPartitionsToTxn
+                    | ApiKey::AddOffsetsToTxn
                     | ApiKey::EndTxn
                     | ApiKey::OffsetCommit
             );

@@ -73,10 +73,12 @@ pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsets
 
 type Part<'r> = (Result<Arc<Topic>, Refusal>, &'r (i32, i64));
 
-/// In Kafka, the uncommitted end includes open transactions. For the parts of one compacted topic, this waits instead.
+/// In Kafka, the uncommitted end includes open transactions. For the parts of one topic with state, this waits instead.
 async fn await_commits(context: &Context, parts: &mut [Part<'_>]) {
     let ends = BTreeSet::from_iter(parts.iter().filter(|it| it.1.1 == LATEST).map(|it| it.1.0));
-    let topic = parts[0].0.clone().ok().filter(|it| it.config.is_compacted() && !ends.is_empty());
+    // Kafka Streams does not compact the changelogs of joins.
+    let has_state = |it: &Topic| it.config.is_compacted() || it.kafka_name.ends_with("-changelog");
+    let topic = parts[0].0.clone().ok().filter(|it| has_state(it) && !ends.is_empty());
     let Some(topic) = topic else { return };
     let late = unsettled(&context.server, &topic, ends).await;
     let code = if context.version >= 5 {

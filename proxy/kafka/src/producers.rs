@@ -46,7 +46,7 @@ pub(crate) struct Producers {
     /// The counters that this proxy has reserved.
     block: tokio::sync::Mutex<Range<i64>>,
     /// The last confirmed write of each key on each broker group.
-    cache: Mutex<HashMap<Slot, Row>>,
+    cache: Mutex<HashMap<StateSlot, Row>>,
 }
 
 #[derive(Debug, Default)]
@@ -57,9 +57,9 @@ pub(crate) struct Row {
 }
 
 /// A broker group, and the key of a producer's state in one partition.
-pub(crate) type Slot = (String, String);
+pub(crate) type StateSlot = (String, String);
 
-pub(crate) fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> Slot {
+pub(crate) fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> StateSlot {
     (group.to_owned(), format!("{producer}/{topic}/{partition}"))
 }
 
@@ -128,11 +128,11 @@ impl Producers {
         Err(AppendError::Conflict("other connections use the same producer id".to_owned()))
     }
 
-    pub(crate) fn take(&self, slot: &Slot) -> Option<Row> {
+    pub(crate) fn take(&self, slot: &StateSlot) -> Option<Row> {
         self.cache.lock().remove(slot)
     }
 
-    pub(crate) fn keep(&self, slot: Slot, row: Row) {
+    pub(crate) fn keep(&self, slot: StateSlot, row: Row) {
         let mut cache = self.cache.lock();
         if cache.len() >= CACHED_MAX {
             cache.clear();
@@ -196,6 +196,7 @@ impl Producers {
         let mut state = state.map_err(|it| Failed::Unreadable(it.to_string()))?;
         if state.moved.is_none()
             && let Some((_, _, offset @ -1)) = state.batches.last_mut()
+            && record.reconsume_times == 0
         {
             // The batch follows its state in the log, unless compaction has rewritten the state.
             let next = ViewMessage { topic: None, offset: record.physical_offset + size as i64 };

@@ -89,9 +89,10 @@ pub enum Call {
     /// Leases some decided transactions on which no proxy works.
     Due,
     Describe(String),
-    /// A page of the ids after this one. With a topic, it has only the open transactions that write to that topic.
+    /// A page of the ids after this one. A topic selects among the open transactions.
     List {
         after: String,
+        only_open: bool,
         topic: Option<String>,
     },
     /// The offsets of a group that belong to open transactions.

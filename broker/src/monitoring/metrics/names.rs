@@ -101,6 +101,10 @@ pub const KAFKA_TRANSACTIONS: Metric =
 pub const KAFKA_TRANSACTION_AGE: Metric =
     Metric::gauge("ferromq_kafka_transaction_age", "Age of the oldest open Kafka transaction")
         .in_unit(Unit::Milliseconds);
+pub const KAFKA_LOSSES: Metric = Metric::counter(
+    "ferromq_kafka_incomplete_commits_total",
+    "Commits of Kafka transactions that lacked records",
+);
 pub const KAFKA_PROBLEMS: Metric = Metric::gauge(
     "ferromq_kafka_transaction_problems",
     "Kafka transactions that cannot complete, or whose commit lacks records",
@@ -313,6 +317,7 @@ pub const METRICS: &[Metric] = &[
     KAFKA_TRANSACTIONS,
     KAFKA_TRANSACTION_AGE,
     KAFKA_PROBLEMS,
+    KAFKA_LOSSES,
     STORAGE_SIZE,
     FLUSH_BEHIND,
     RESERVE_TIME,

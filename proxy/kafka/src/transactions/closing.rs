@@ -22,7 +22,7 @@ use super::staging::{append, guard, piece_key};
 use crate::batches::{BATCH_BYTES_MAX, Converted, INLINE_BYTES_MAX, convert};
 use crate::context::concurrently;
 use crate::error::Refusal;
-use crate::producers::{self, Row, Slot, Staging};
+use crate::producers::{self, Row, Staging, StateSlot};
 use crate::server::Server;
 use crate::topics::Topic;
 
@@ -220,7 +220,7 @@ impl Closing<'_> {
     /// Stores records with the state. Once all batches are copied, it also deletes some of them.
     async fn write(
         &self,
-        slot: &Slot,
+        slot: &StateSlot,
         guard: Option<&Guard>,
         row: &mut Row,
         records: Vec<CopyEntry<'_>>,
@@ -243,7 +243,7 @@ impl Closing<'_> {
         Box::pin(self.server.producers.read(group, &self.slot(group).1, &elsewhere)).await
     }
 
-    fn slot(&self, group: &str) -> Slot {
+    fn slot(&self, group: &str) -> StateSlot {
         producers::slot(self.producer, self.stored_topic, self.partition, group)
     }
 }

@@ -65,15 +65,16 @@ impl Decode for Partitions {
     }
 }
 
-/// Reads all ids, or the open transactions of a topic, and keeps what `select` returns.
+/// Reads all ids, or the open transactions of any or one topic, and keeps what `select` returns.
 async fn scan<T>(
     server: &Server,
+    only_open: bool,
     topic: Option<&str>,
     select: impl Fn(Transaction) -> Option<T>,
 ) -> Result<Vec<T>, Refusal> {
     let (mut after, mut all) = (String::new(), Vec::new());
     loop {
-        let call = Call::List { after, topic: topic.map(str::to_owned) };
+        let call = Call::List { after, only_open, topic: topic.map(str::to_owned) };
         let Reply::Listed(page) = ask(server, call).await? else { return Err(unexpected()) };
         let Some(last) = page.last() else { return Ok(all) };
         after = last.id.clone();
@@ -96,7 +97,9 @@ pub(crate) async fn list(
     Filters(states, producers): Filters,
 ) -> ListTransactionsResponse {
     let user = restricted_user(context).await;
-    let listed = scan(&context.server, None, |it| {
+    let only_open =
+        !states.is_empty() && states.iter().all(|it| it == "Ongoing" || it.starts_with("Prepare"));
+    let listed = scan(&context.server, only_open, None, |it| {
         let state = format!("{:?}", it.state);
         let is_wanted = (states.is_empty() || states.contains(&state))
             && (producers.is_empty() || producers.contains(&it.producer.0));
@@ -167,7 +170,7 @@ pub(crate) async fn describe_producers(
     for (name, partitions) in topics {
         let found = async {
             let topic = context.topic(&name, DESCRIBE).await?;
-            let open = scan(&context.server, Some(&name), Some).await;
+            let open = scan(&context.server, true, Some(&name), Some).await;
             Ok::<_, Refusal>((topic, open.map_err(|it| Refusal::unavailable(it.message))?))
         };
         let found = found.await;
@@ -199,19 +202,25 @@ pub(crate) async fn describe_producers(
     response
 }
 
-/// Waits for the transactions that are committing to partitions of a compacted topic, or that have offsets. A restore
+/// Waits for the transactions that are committing to partitions of a topic, or that have offsets. A restore
 /// would otherwise miss changes whose input it then skips. Returns the partitions for which the time was too short.
 pub(crate) async fn unsettled(
     server: &Server,
     topic: &Topic,
     partitions: BTreeSet<i32>,
 ) -> Result<BTreeSet<i32>, Refusal> {
-    let (name, group) = (&topic.kafka_name, &topic.queue(0)?.broker);
-    server.outages.check(group)?;
     // Clusters without transactions do not depend on the coordinator here.
-    if topic.former.is_empty()
-        && worker::topics::config(&server.backend, group, &staged_topic(group)).await?.is_none()
+    let (name, mut is_used) = (&topic.kafka_name, !topic.former.is_empty());
+    for group in
+        BTreeSet::from_iter(partitions.iter().filter_map(|it| Some(&topic.queue(*it).ok()?.broker)))
     {
+        server.outages.check(group)?;
+        is_used = is_used
+            || worker::topics::config(&server.backend, group, &staged_topic(group))
+                .await?
+                .is_some();
+    }
+    if !is_used {
         return Ok(BTreeSet::new());
     }
     let awaited = |it: Transaction| {
@@ -223,10 +232,10 @@ pub(crate) async fn unsettled(
         ((has_offsets || it.state == State::PrepareCommit) && !own.is_empty())
             .then_some((it.id, it.number, own))
     };
-    let (started, mut first) = (clock::instant(), scan(server, Some(name), &awaited).await?);
+    let (started, mut first) = (clock::instant(), scan(server, true, Some(name), &awaited).await?);
     while !first.is_empty() && started.elapsed() < SETTLE_MAX {
         tokio::time::sleep(SETTLE_PAUSE).await;
-        let now = scan(server, Some(name), &awaited).await?;
+        let now = scan(server, true, Some(name), &awaited).await?;
         first.retain(|(id, number, _)| now.iter().any(|it| it.1 == *number && it.0 == *id));
     }
     Ok(first.into_iter().flat_map(|it| it.2).collect())

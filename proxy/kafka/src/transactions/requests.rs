@@ -89,9 +89,10 @@ async fn submit(context: &Context, id: &str, request: Request) -> Result<Reply, 
         // A client closes the connection before it repeats a request elsewhere, and the connection then drops this
         // future. If it is still open after the number was read, the client had not begun its next transaction.
         number = Some(ask_number(server, Call::Number(id.to_owned())).await?);
-        tokio::task::yield_now().await;
-        tokio::task::yield_now().await;
     }
+    // The runtime polls the socket during the first yield, and the connection sees the result during the second.
+    tokio::task::yield_now().await;
+    tokio::task::yield_now().await;
     while let Some(left) = WAIT_MAX.checked_sub(started.elapsed()) {
         match ask(server, change(context, id, number, request.clone())).await {
             Ok(Reply::Leased(all)) => {

@@ -7,6 +7,7 @@ use protocol::header::topic::CreateTopic;
 use protocol::kafka::{Guard, staged_topic};
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
+use tracing::error;
 use worker::Queue;
 use worker::topics::{create_on, unavailable};
 
@@ -14,7 +15,7 @@ use super::client::{ask_number, change, without_fenced};
 use crate::batches::Converted;
 use crate::context::Context;
 use crate::error::Refusal;
-use crate::producers::{ATTEMPTS_MAX, Row, Sequence, Slot, Staging, Verdict};
+use crate::producers::{ATTEMPTS_MAX, Row, Sequence, Staging, StateSlot, Verdict};
 use crate::server::Server;
 use crate::topics::Topic;
 
@@ -88,6 +89,17 @@ pub(crate) async fn stage(
             {
                 return Err(unavailable("the partition has already ended this transaction").into());
             }
+            if state.topic == id
+                && state.transaction.as_ref().is_some_and(|it| it.copied < it.count)
+            {
+                let (id, topic) = (batch.transactional_id, &topic.name);
+                error!(
+                    id,
+                    topic,
+                    partition,
+                    "dropping the batches of a Kafka transaction whose outcome was lost"
+                );
+            }
             state.transaction = Some(Staging { number, next_offset: end?, ..Staging::default() });
         }
         if state.transaction.as_ref().is_some_and(|it| it.count >= PIECES_MAX) {
@@ -108,7 +120,7 @@ pub(crate) async fn stage(
 
 async fn write(
     context: &Context,
-    slot: &Slot,
+    slot: &StateSlot,
     guard: &Guard,
     mut row: Row,
     batch: &StagedBatch<'_>,
@@ -141,7 +153,7 @@ async fn write(
 /// Appends messages with the producer's state, and returns its offset. Creates the topic for staged batches if needed.
 pub(super) async fn append(
     server: &Server,
-    (group, key): &Slot,
+    (group, key): &StateSlot,
     guard: Option<&Guard>,
     row: &Row,
     copies: &[CopyEntry<'_>],
