@@ -113,7 +113,11 @@ impl Group {
                 notes.iter().try_for_each(|it| self.notes.set(it)).map(|()| Reply::Done)
             }
             Request::Notes => Ok(Reply::Notes(self.notes.all.values().cloned().collect())),
-            Request::Describe => Ok(Reply::Described(self.describe(true))),
+            Request::Describe => {
+                // A group can be deleted as soon as its last session has ended.
+                self.tick(now_ms);
+                Ok(Reply::Described(self.describe(true)))
+            }
         }
     }
 

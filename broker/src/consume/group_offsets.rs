@@ -59,7 +59,7 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
             OffsetAction::Commit if is_transactional && before == Some(offset) => {
                 events.extend(progress.events(offset))
             }
-            OffsetAction::Commit if expected.is_some_and(is_old) => {
+            _ if expected.is_some_and(is_old) => {
                 return Err(Refusal::new(ReplyCode::PreconditionFailed, "the offset has changed"));
             }
             OffsetAction::Commit => events.extend(commit(progress, before, offset)),

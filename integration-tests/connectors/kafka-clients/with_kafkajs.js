@@ -35,6 +35,12 @@ async function main(server, topic) {
     await (value === "aborted" ? transaction.abort() : transaction.commit());
   }
 
+  const other = { groupId: `${topic}-reset`, topic };
+  await admin.setOffsets({ ...other, partitions: [{ partition: 0, offset: "5" }] });
+  await admin.resetOffsets(other);
+  const [reset] = await admin.fetchOffsets({ groupId: other.groupId, topics: [topic] });
+  assert.deepEqual(reset.partitions.map((it) => it.offset), Array(4).fill("-1"));
+
   const created = `${topic}.new`;
   assert(await admin.createTopics({ waitForLeaders: false, topics: [{ topic: created, numPartitions: 2 }] }));
   while (!(await admin.listTopics()).includes(created)) await setTimeout(100);

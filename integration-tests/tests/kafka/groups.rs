@@ -180,6 +180,10 @@ fn every_version_serves_the_whole_life_of_a_group() {
         assert_eq!(client.committed(Some("a.t")).unwrap(), "5note 7note");
         client.delete_offset().unwrap();
         assert_eq!(client.committed(None).unwrap(), "7note");
+        for offset in [3, -2] {
+            client.commit(OUTSIDER, "a.t", 0, offset).unwrap();
+        }
+        assert_eq!(client.committed(Some("a.t")).unwrap(), "-1 7note");
         assert_eq!((client.delete_group(), client.count_groups()), (Ok(()), Ok(0)));
         assert_eq!(client.delete_group(), Err(E::GroupIdNotFound));
     }
@@ -210,6 +214,14 @@ fn every_request_of_a_group_needs_its_permission() {
         site.shell.ok(&format!("user create {name}"), "secret");
         site.shell.ok(&format!("user allow {name} Group:g -a {name}"), "");
         let mut client = signed_in(&site, name);
+        let request = DescribeGroupsRequest::default().with_groups(vec![text("g")]);
+        let group = &client.call(5, &request.with_include_authorized_operations(true)).groups[0];
+        let expected = match name {
+            "Sub" => 0x108,
+            "Get" => 0x100,
+            _ => i32::MIN,
+        };
+        assert_eq!(group.authorized_operations, expected, "{name}");
         for (row, (actions, call)) in table.iter().enumerate() {
             // No user has a permission for the topic.
             assert_eq!(root.committed(None).unwrap(), "1note");

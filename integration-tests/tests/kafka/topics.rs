@@ -63,6 +63,7 @@ fn only_the_topics_of_users_are_visible_and_a_listing_stores_nothing() {
         assert_eq!(client.leaders(name), Err(UnknownTopicOrPartition), "{name}");
     }
     client.version = 3;
+    assert_eq!(client.leaders("__consumer_offsets"), Err(UnknownTopicOrPartition));
     assert_eq!(client.leaders(&long), Ok(vec![true; 3]));
     assert_eq!(client.list(), ["bus.one", "shop.two", &long]);
 }

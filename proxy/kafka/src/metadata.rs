@@ -35,8 +35,12 @@ const TOPIC_OPERATIONS: &[(i32, &[Action])] = &[
     (10, DESCRIBE),
     (11, &[Action::Update]),
 ];
+const GROUP_OPERATIONS: &[(i32, &[Action])] =
+    &[(3, &[Action::Sub]), (6, &[Action::Delete]), (8, &[Action::Sub, Action::Get, Action::View])];
 const CLUSTER_OPERATIONS: &[(i32, &[Action])] =
     &[(5, &[Action::Create]), (8, &[Action::Get]), (10, &[Action::Get])];
+/// Monitors read these topics of Kafka. An empty topic with such a name would tell them that there are no groups.
+const NEVER_AUTOMATIC: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 type Found = Result<Arc<Topic>, Refusal>;
 
@@ -134,7 +138,7 @@ async fn named(
 async fn find(context: &Context, name: &str, may_create: bool) -> Found {
     let (server, found) = (&context.server, context.current_topic(name, DESCRIBE).await);
     let is_missing = matches!(&found, Err(it) if it.code == ResponseError::UnknownTopicOrPartition);
-    if !is_missing || !may_create || names::is_read_only(name) {
+    if !is_missing || !may_create || names::is_read_only(name) || NEVER_AUTOMATIC.contains(&name) {
         return found;
     }
     // As in RocketMQ, the permission to send is enough for an automatic creation.
@@ -193,9 +197,14 @@ fn partition(
 }
 
 /// A bit for each operation that the caller may do.
-async fn operations(context: &Context, kind: Kind, name: &str) -> i32 {
+pub(crate) async fn operations(context: &Context, kind: Kind, name: &str) -> i32 {
     let mut bits = 0;
-    for (bit, any) in if kind == Kind::Topic { TOPIC_OPERATIONS } else { CLUSTER_OPERATIONS } {
+    let all = match kind {
+        Kind::Topic => TOPIC_OPERATIONS,
+        Kind::Group => GROUP_OPERATIONS,
+        _ => CLUSTER_OPERATIONS,
+    };
+    for (bit, any) in all {
         bits |= i32::from(context.authorize(kind, name, any).await.is_ok()) << bit;
     }
     bits

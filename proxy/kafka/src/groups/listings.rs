@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use auth::Action;
+use auth::{Action, Kind};
 use coordinator::{Call, Description, MemberDescription, Reply, Request, State};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -15,12 +15,21 @@ use protocol::kafka::stored_group;
 use super::client::{ask, call, permit, unavailable};
 use crate::context::{Context, Decode};
 use crate::error::{Refusal, text};
+use crate::metadata::operations;
 
 pub(super) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];
 
 /// The states to list, in lower case. An empty set selects all.
 pub(crate) struct States(BTreeSet<String>);
 pub(crate) struct Names(Vec<String>);
+/// The groups, and whether the caller asks for its permitted operations.
+pub(crate) struct Describe(Vec<String>, bool);
+
+impl Decode for Describe {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self(Names::decode(reader, version)?.0, version >= 3 && reader.bool()?))
+    }
+}
 
 impl Decode for States {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
@@ -75,16 +84,23 @@ pub(super) async fn description(
     }
 }
 
-pub(crate) async fn describe(context: &Context, Names(names): Names) -> DescribeGroupsResponse {
+pub(crate) async fn describe(
+    context: &Context,
+    Describe(names, with_operations): Describe,
+) -> DescribeGroupsResponse {
     let mut response = DescribeGroupsResponse::default();
     for name in names {
-        let described = match description(context, &name, READ).await {
+        let mut described = match description(context, &name, READ).await {
             Ok(group) => described(group),
             Err(it) if it.code == ResponseError::GroupIdNotFound => {
                 DescribedGroup::default().with_group_state(text("Dead"))
             }
             failed => DescribedGroup::default().with_error_code(context.code(&failed)),
         };
+        if with_operations && described.error_code == 0 {
+            described.authorized_operations =
+                operations(context, Kind::Group, &stored_group(&name)).await;
+        }
         response.groups.push(described.with_group_id(text(name).into()));
     }
     response

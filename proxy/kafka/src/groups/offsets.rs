@@ -103,20 +103,24 @@ async fn commit(
     topics: &mut Topics,
 ) -> Result<(), Refusal> {
     let stored = permit(context, group, &[Action::Sub]).await?;
-    let notes = validate(context, topics).await.into_iter().map(|it| it.note).collect();
+    let notes = validate(context, topics, false).await.into_iter().map(|it| it.note).collect();
     let confirm = async { ask(context, group, Request::Commit { sender, notes }).await.map(drop) };
     queues::commit(&context.server, (&stored, false), topics, Box::pin(confirm)).await
 }
 
 /// Returns the offsets that can be committed. The slots of the others get their errors.
-pub(crate) async fn validate(context: &Context, topics: &mut Topics) -> Vec<Offset> {
+pub(crate) async fn validate(
+    context: &Context,
+    topics: &mut Topics,
+    is_transactional: bool,
+) -> Vec<Offset> {
     queues::locate(context, topics, &[Action::Sub]).await;
     let mut offsets = Vec::new();
     for (name, slot) in named_slots(topics) {
         if slot.metadata.len() > METADATA_BYTES_MAX {
             let message = format!("the metadata has more than {METADATA_BYTES_MAX} bytes");
             slot.queue = Err(Refusal::new(ResponseError::OffsetMetadataTooLarge, message));
-        } else if slot.offset < 0 {
+        } else if slot.offset < 0 && is_transactional {
             slot.queue =
                 Err(Refusal::new(ResponseError::OffsetOutOfRange, "the offset is negative"));
         } else if let Ok(Some(queue)) = &slot.queue {

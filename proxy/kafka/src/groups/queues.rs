@@ -148,7 +148,14 @@ pub(crate) async fn commit(
     {
         slot.queue = Err(retry("the topic was created again"));
     }
+    // Clients read a negative offset as none, and KafkaJS resets a group by committing one.
+    let mut negative = Topics::new();
+    for (name, slots) in topics.iter_mut() {
+        negative.push((name.clone(), slots.extract_if(.., |it| it.offset < 0).collect()));
+    }
     apply(server, group, OffsetAction::Commit, topics).await;
+    apply(server, group, OffsetAction::Remove, &mut negative).await;
+    topics.iter_mut().zip(negative).for_each(|(all, removed)| all.1.extend(removed.1));
     Ok(())
 }
 

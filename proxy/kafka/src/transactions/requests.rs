@@ -190,7 +190,7 @@ pub(crate) async fn commit_offsets(
 ) -> TxnOffsetCommitResponse {
     let commit = async {
         permit(context, &group, &[Action::Sub]).await?;
-        let offsets = offsets::validate(context, &mut topics).await;
+        let offsets = offsets::validate(context, &mut topics, true).await;
         submit(context, &id, Request::Offsets { producer, group, sender, offsets }).await
     };
     let outcome = commit.await.map_err(without_fenced);
