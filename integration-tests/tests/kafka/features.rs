@@ -211,3 +211,21 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_transactions_of_it
     assert_eq!([0, 1].map(|it| client.values("a.t", it).join(" ")), ["0 1 committed", "committed"]);
     retry(|| client.create("later", 2, &[]));
 }
+
+#[test]
+fn a_restore_to_the_moment_of_a_commit_warns_that_it_may_be_incomplete() {
+    let site = Site::cluster(2, 1);
+    retry(|| site.client().create("t", 1, &[("message.timestamp.type", "LogAppendTime")]));
+    let (mut producer, folder) = (Producer::start(site.client(), "p"), site.data.path().display());
+    producer.send("t", 0, "x");
+    producer.end(true).unwrap();
+    let time_ms = retry(|| producer.client.read("t", 0, 0))[0].time_ms;
+    site.shell.ok(&format!("backup create {folder}/backups"), "");
+    let settings = format!(
+        "brokerName=broker-0\nstorePathRootDir={folder}/new\nmappedFileSizeCommitLog=67108864\n"
+    );
+    std::fs::write(format!("{folder}/conf"), settings).unwrap();
+    let line =
+        format!("backup restore {folder}/backups --config {folder}/conf --to {time_ms} --dry-run");
+    assert_has(&printed(&site.shell.run(&line, "")), &["Kafka transaction"]);
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use protocol::attributes::{is_compacted, is_unlimited};
 use protocol::internal::{self, RULES_MARKER_TOPIC};
+use protocol::kafka::{COORDINATOR_TOPIC, STAGED_PREFIX};
 use protocol::name::{self, EVENT_RULES_TOPIC};
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
@@ -33,7 +34,7 @@ pub struct Effects {
     pub damaged: u64,
     /// The copies of the other groups may end this much earlier than this one.
     pub window_ms: i64,
-    /// The messages that were stored in that time, by topic. It is empty in a cluster without rules, flows and mirrors.
+    /// The messages that were stored in that time, by topic. It is empty in a cluster without rules, flows, mirrors and Kafka transactions.
     pub stored_in_window: Counts,
     /// The events that rules finished in that time, by their consumer group.
     pub consumed_in_window: Counts,
@@ -206,12 +207,14 @@ impl Review {
         effects.definitions =
             definitions.filter_map(|(key, it)| Some((key.clone(), it.1.clone()?))).collect();
         let has_proxies = effects.has_definitions_elsewhere || !effects.definitions.is_empty();
+        let has_transactions = topics.keys().any(|it| it.starts_with(STAGED_PREFIX))
+            || self.topics.get(COORDINATOR_TOPIC).is_some_and(|it| it.in_window > 0);
         for (name, contents) in &self.topics {
             if let Some(topic) = topics.get(name).filter(|topic| expires(name, topic)) {
                 let hours = self.retention_ms(topic) / HOUR_MS;
                 add(&mut effects.expired, name, contents.ages.range(hours..).map(|it| it.1).sum());
             }
-            if has_proxies {
+            if has_proxies || has_transactions {
                 add(&mut effects.stored_in_window, name, contents.in_window);
             }
         }

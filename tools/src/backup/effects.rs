@@ -34,7 +34,7 @@ pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String>
     }
     if let Some(topics) = counted(&effects.stored_in_window) {
         all.push(format!(
-            "{window}, and this group stored these messages in that time: {topics}. Those that came from a rule or flow of another group may be repeated, and checkpoints among them may cover output that another group lacks"
+            "{window}, and this group stored these messages in that time: {topics}. Those that came from a rule or flow of another group may be repeated, and checkpoints among them may cover output that another group lacks. A Kafka transaction of that time may be restored only in part"
         ));
     }
     all
