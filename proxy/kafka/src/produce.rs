@@ -159,7 +159,11 @@ async fn store(
                 server.producers.append((topic, partition, queue), sequence, &copies).await
             }
         });
-        let outcome = server.outages.watch(&queue.broker, append).await;
+        // Without idempotence, the client's next attempt would store a batch that was given up a second time.
+        let outcome = match producer {
+            ..0 => Ok(append.await),
+            _ => server.outages.watch(&queue.broker, append).await,
+        };
         match outcome.unwrap_or_else(|it| Err(AppendError::Unknown(it))) {
             Err(AppendError::Failed(it)) if it.has_code(ReplyCode::SystemBusy) => {
                 throttle.wait().await?;

@@ -13,12 +13,11 @@ use kafka_wire::batch::Record;
 use kafka_wire::{Reader, put_field};
 use protocol::compression::{DecompressError, decompress};
 use protocol::hex;
-use protocol::kafka::{BINARY_KEY_PREFIX, EMPTY_BODY, NULL_MARK, PROPERTY};
+use protocol::kafka::{BINARY_KEY_PREFIX, EMPTY_BODY, HEADERS_PROPERTY, NULL_MARK, PROPERTY};
 use protocol::properties::{self, NAME_END, VALUE_END, name};
 use protocol::record::{Record as Stored, sys_flag};
 use ring::digest::{SHA256, digest};
 
-const HEADERS_PROPERTY: &str = "KAFKA_HEADERS";
 /// A longer key is stored in the body, and `KEYS` has its hash.
 const KEY_BYTES_MAX: usize = 8 << 10;
 const HASHED_KEY_PREFIX: &str = "sha256:";

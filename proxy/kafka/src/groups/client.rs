@@ -95,7 +95,12 @@ async fn send(server: &Server, call: &Call) -> Result<Command<'static>, Failed> 
     loop {
         let command = Command::request(RequestCode::Coordinate.to_wire(), &Empty {})
             .with_body(coordinator::encode(call));
-        let reply = server.backend.poll(&broker, command, TIMEOUT).await?;
+        let polling = std::pin::pin!(server.backend.poll(&broker, command, TIMEOUT));
+        let reply = match call {
+            // A group's requests may be long polls, and clients send them on a separate connection.
+            Call::Group(..) => polling.await?,
+            _ => server.outages.watch(&broker, polling).await??,
+        };
         if reply.code != ReplyCode::SystemBusy.to_wire() || retries.next().is_none() {
             return remoting::pool::successful(reply);
         }
