@@ -1,5 +1,6 @@
 //! Partitions, records, producers and transactions while broker groups are added, drained and retired.
 
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -106,8 +107,8 @@ fn keep_last(site: &mut Site) {
 }
 
 /// Sends each batch through both proxies, and reads it from the committed offset. Returns the number of records.
-fn load(site: &Site, topic: &str, id: i64, is_done: &AtomicBool) -> i32 {
-    let (mut clients, mut next) = ([0, 1].map(|it| Client::connect(site.proxies[it].1)), 3);
+fn load(proxies: [SocketAddr; 2], topic: &str, id: i64, is_done: &AtomicBool) -> i32 {
+    let (mut clients, mut next) = (proxies.map(Client::connect), 3);
     while !is_done.load(Ordering::Relaxed) {
         clients.reverse();
         let [one, other] = &mut clients;
@@ -135,9 +136,9 @@ fn partitions_offsets_and_order_survive_every_change_under_load() {
     let (mut client, is_done) = (site.client(), &AtomicBool::new(false));
     let id = fill(&mut client, 3);
     let ends = std::thread::scope(|scope| {
-        let site = &site;
-        let loads = TOPICS.map(|topic| scope.spawn(move || load(site, topic, id, is_done)));
-        let failure = [
+        let proxies = [0, 1].map(|it| site.proxies[it].1);
+        let loads = TOPICS.map(|topic| scope.spawn(move || load(proxies, topic, id, is_done)));
+        let changes = [
             "broker drain broker-0 --yes",
             "broker resume broker-0 --yes",
             "topic move static --queue 0 --to broker-1 --yes",
@@ -149,7 +150,7 @@ fn partitions_offsets_and_order_survive_every_change_under_load() {
             "broker retire broker-1 --grace 0s --wait --timeout 120s --yes",
         ];
         let failure =
-            failure.iter().map(|it| site.shell.run(it, "")).find(|it| !it.status.success());
+            changes.iter().map(|it| site.shell.run(it, "")).find(|it| !it.status.success());
         is_done.store(true, Ordering::Relaxed);
         assert_eq!(failure.as_ref().map(printed), None);
         loads.map(|it| it.join().unwrap())
