@@ -157,7 +157,11 @@ impl Producers {
         let mut groups = BTreeSet::from_iter(recent.map(|(group, _)| group.clone()));
         // The group that has taken the state may have been retired since.
         let taker = row.state.moved.clone().filter(|it| *it != queue.broker);
-        let is_known = topic.former.iter().any(|it| it.0 == taker);
+        let mut is_known = topic.former.iter().any(|it| it.0 == taker);
+        if let Some(taker) = taker.as_ref().filter(|_| !is_known) {
+            // The cached table may be older than a move to that group and back.
+            is_known = self.backend.own_brokers().await?.contains(taker);
+        }
         groups.extend(taker.map(|it| is_known.then_some(it)));
         let has_lost = groups.remove(&None);
         groups.remove(&Some(queue.broker.clone()));

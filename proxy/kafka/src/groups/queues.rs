@@ -205,7 +205,12 @@ async fn apply_all(server: &Server, request: GroupOffsets, slots: Vec<&mut Slot>
     for slot in slots {
         if let Ok(Some(Queue { topic, broker, id })) = slot.queue.clone() {
             by_broker.entry(broker).or_default().push((
-                OffsetEntry { topic, queue_id: id, offset: slot.offset, expected: slot.seen },
+                OffsetEntry {
+                    topic,
+                    queue_id: id,
+                    offset: slot.offset,
+                    expected: slot.seen.map(|it| OffsetResult { topic_id: None, ..it }),
+                },
                 slot,
             ));
         }
@@ -236,7 +241,9 @@ async fn apply_at(
     let mut call = Box::pin(server.backend.command(broker, command));
     let reply = server.outages.watch(broker, call.as_mut()).await.unwrap_or_else(Err);
     let results = reply.and_then(|it| {
-        json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string()))
+        // RocketMQ's dialect has no numbers above `i64::MAX`, which half of all topic ids are.
+        serde_json::from_slice::<Vec<OffsetResult>>(&it.body)
+            .map_err(|it| Failed::Unreadable(it.to_string()))
     });
     for (at, (_, slot)) in entries.iter_mut().enumerate() {
         slot.queue = Err(match results.as_ref().map(|it| it.get(at)) {
