@@ -6,7 +6,7 @@ pub(crate) mod producer;
 
 use integration_tests::cluster::wait_until;
 use integration_tests::demo::master_address_of;
-use integration_tests::shell::printed;
+use integration_tests::shell::{Shell, printed};
 use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError::*;
 use kafka_wire::batch::{self, Record};
@@ -192,13 +192,10 @@ fn every_request_needs_its_permission_and_an_id_belongs_to_its_first_user() {
     }
     let line = "sub KAFKA_STAGED_broker-a --from start --no-follow";
     assert!(printed(&site.shell.run(line, "")).contains("private"));
-    let denied = printed(&site.shell.signed_in("Sub", "secret").run(line, ""));
+    let shell = |name| Shell { user: Some((name, "secret")), ..site.shell };
+    let denied = printed(&shell("Sub").run(line, ""));
     assert!(denied.contains("only a super user"), "{denied}");
-    site.shell.signed_in("Pub", "secret").fails(
-        "pub KAFKA_COORDINATOR -k key",
-        "forged",
-        &["only a super user"],
-    );
+    shell("Pub").fails("pub KAFKA_COORDINATOR -k key", "forged", &["only a super user"]);
 }
 
 #[test]

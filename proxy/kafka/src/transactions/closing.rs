@@ -55,8 +55,9 @@ impl Closing<'_> {
             self.written.is_some_and(|id| topic.as_ref().is_none_or(|it| it.id as u64 != id));
         let (is_lost, sources) = match topic.as_ref().map(|it| (it, it.queue(self.partition))) {
             Some((topic, Ok(queue))) => {
+                let mut closing = Box::pin(self.close(topic, queue));
                 let Staging { is_lost, mut sources, .. } =
-                    Box::pin(self.close(topic, queue)).await?;
+                    self.server.outages.watch(&queue.broker, closing.as_mut()).await??;
                 sources.retain(|it| it.0 != queue.broker);
                 (is_lost, Some(sources).filter(|_| !is_replaced && !self.was_recreated))
             }
@@ -78,10 +79,12 @@ impl Closing<'_> {
         let (server, slot, guard) =
             (self.server, self.slot(&queue.broker), guard(topic, queue, None));
         let is_own = |it: &Row| it.state.number() == self.number;
-        let (mut cached, mut batches_max) =
-            (server.producers.take(&slot).filter(is_own), STEP_BATCHES_MAX);
+        // Only an append proves that the cache is current. The broker may have been restored since.
+        let (mut cached, mut batches_max) = (
+            server.producers.take(&slot).filter(|it| is_own(it) && it.state.is_pending()),
+            STEP_BATCHES_MAX,
+        );
         loop {
-            server.outages.check(&queue.broker)?;
             let mut row = match cached.take() {
                 Some(row) => row,
                 None => Box::pin(self.load(topic, queue, &slot.1)).await?,

@@ -5,6 +5,7 @@ use std::io::Write;
 use admin::Admin;
 use admin::pending::{PendingPage, PendingTransaction, Selection};
 use clap_complete::engine::ArgValueCompleter;
+use serde_json::json;
 
 use super::common::{Args, Output};
 use crate::complete;
@@ -49,7 +50,13 @@ pub async fn run(
             } else {
                 "begin topic id keys producerGroup checks producers | tag checksMax broker offset"
             };
-            let mut output = Output::partial(columns, &page.items, &page.missing);
+            let row = |it: &PendingTransaction| {
+                let mut row = json!(it);
+                (row["kafkaState"], row["problem"]) = (json!(it.kafka_state), json!(it.problem));
+                row
+            };
+            let rows = Vec::from_iter(page.items.iter().map(row));
+            let mut output = Output::partial(columns, &rows, &page.missing);
             if let (Output::Table(_, warnings), Some(_)) = (&mut output, page.next) {
                 warnings.push(format!("the list stops after {max} transactions; raise --limit"));
             }
