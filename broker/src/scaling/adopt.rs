@@ -29,6 +29,11 @@ pub fn records(context: &Context<'_>) -> Outcome {
     let _deciding = broker.deciding.lock();
     let known = broker.topic(&topic)?;
     known.check_leads(queue_id)?;
+    if broker.state.scaling.is_closed(&topic) {
+        return Err(invalid(format_args!(
+            "the topic `{topic}` has left this broker group too; copy its earlier messages to another topic, and purge them"
+        )));
+    }
     let (queue, kept) = (known.queue(store, queue_id)?, broker.queue(TOPIC, 0)?);
     let (source, position) = (ADOPTION.to_owned(), store.appended_position().cast_signed());
     let first = ImportCursor { source, topic, queue_id, position, ..ImportCursor::default() };

@@ -57,6 +57,10 @@ pub enum Hazard {
         broker: String,
         topics: Vec<String>,
     },
+    /// The target of a retirement lacks these topics, so their queues close without a grace period.
+    InterruptedSends {
+        topics: Vec<String>,
+    },
     /// No other broker group has these topics.
     StoppedSends {
         broker: String,
@@ -204,6 +208,8 @@ impl Hazard {
             Self::ReroutedOrderKeys { topics } => ("reroutesOrderKeys", Warning, keys(topics)),
             Self::LeftRecords { broker, topics } => ("leavesRecords", Confirmation,
                 format!("leave the records of {} on {broker} without waiting for Kafka readers that commit no offsets, such as Spark; they move if the topic has unlimited retention", listed(topics, ", "))),
+            Self::InterruptedSends { topics } => ("interruptsSends", Confirmation,
+                format!("refuse RocketMQ's sends to {} until each producer refreshes its route; `ferromq broker add` for the target avoids that, but adds Kafka partitions", listed(topics, ", "))),
             Self::StoppedSends { broker, topics } => ("stopsSends", Warning,
                 format!("make sends fail for the topics that exist only on {broker}: {}", listed(topics, ", "))),
             Self::InternalObject { kind, name, contents } => ("systemObject", Repair,

@@ -165,7 +165,11 @@ fn plans_name_the_keys_that_move_and_the_records_that_stay() {
     }
     site.brokers.push(site.start_broker(1));
     site.shell.fails("broker add broker-1", "", &["move order keys to other queues in ordinary,"]);
-    site.shell.fails("broker retire broker-0", "", &["leave the records of ordinary on broker-0"]);
+    site.shell.fails(
+        "broker retire broker-0",
+        "",
+        &["leave the records of ordinary on broker-0", "sends to ordinary until"],
+    );
     let plan = site.shell.json("broker retire broker-0 --dry-run");
     for (kind, name, action) in [
         ("partitions", "ordinary", "move"),

@@ -105,29 +105,41 @@ pub(crate) async fn find(
     if topic.is_removed(partition) {
         return Ok((if time_ms < 0 { 0 } else { -1 }, -1));
     }
-    for (queue, end) in if time_ms == LATEST { &[] } else { topic.earlier(partition) } {
-        let found = Box::pin(find_in(server, topic, (queue, 0), time_ms)).await?;
-        if (0..*end).contains(&found.0) {
-            return Ok(found);
-        }
-    }
+    let queue = topic.queue(partition)?;
     // A queue that was closed meanwhile refuses an offset beyond its end.
-    find_in(server, topic, (topic.queue(partition)?, i64::MAX), time_ms).await
-}
-
-async fn find_in(
-    server: &Server,
-    topic: &Topic,
-    (queue, probe): (&Queue, i64),
-    time_ms: i64,
-) -> Result<(i64, i64), Refusal> {
-    let Slice { start, end, .. } = read(server, queue, probe, 0).await?;
+    let Slice { mut start, end, .. } = read(server, queue, i64::MAX, 0).await?;
+    if time_ms == LATEST {
+        return Ok((end, -1));
+    }
+    let mut queues = vec![(queue, start, end)];
+    for (queue, end) in topic.earlier(partition).iter().rev() {
+        // A consumer that began before deleted records would be sent back to the start again and again.
+        if start > *end {
+            break;
+        }
+        start = Box::pin(read(server, queue, 0, 0)).await?.start.min(start);
+        queues.insert(0, (queue, start, *end));
+    }
     match time_ms {
-        LATEST => return Ok((end, -1)),
         EARLIEST => return Ok((start, -1)),
         ..0 => return Err(Refusal::new(ResponseError::UnsupportedVersion, "the time is negative")),
         _ => {}
     }
+    for range in queues {
+        if let found @ (0.., _) = search(server, topic, range, time_ms).await? {
+            return Ok(found);
+        }
+    }
+    Ok((-1, -1))
+}
+
+/// Finds the first record of a queue whose time is not earlier.
+async fn search(
+    server: &Server,
+    topic: &Topic,
+    (queue, start, end): (&Queue, i64, i64),
+    time_ms: i64,
+) -> Result<(i64, i64), Refusal> {
     let near = worker::offsets::at_time(&server.backend, queue, (time_ms - CLOCK_LEAD_MS).max(0));
     let (mut offset, mut scanned) = (Box::pin(near).await?.max(start), 0);
     while offset < end {

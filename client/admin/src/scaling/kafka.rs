@@ -45,18 +45,23 @@ pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard
         let reply = cluster.ask(address, &AdoptRecords { topic: String::new(), queue_id: 0 }).await;
         reply.map_err(|it| it.with_upgrade_advice("move the topics of Kafka clients"))?;
     }
-    for config in partitions::topics(source).await?.values() {
-        partitions::first_free(target, config).await?;
+    let mut early = Vec::new();
+    for (topic, config) in partitions::topics(source).await? {
+        if partitions::first_free(target, &config).await? == 0 {
+            early.push(topic);
+        }
     }
     all.retain(|_, it| !it.is_compacted() && !is_unlimited(&it.attributes));
     for topic in all.into_keys() {
         let queues = source.cluster.topic_stats_at(&source.address, &topic).await?.offset_table;
         left.extend((!queues.is_empty()).then_some(topic));
     }
-    Ok(Vec::from_iter(Hazard::if_any(left, |topics| Hazard::LeftRecords {
-        broker: source.name.clone(),
-        topics,
-    })))
+    let left =
+        Hazard::if_any(left, |topics| Hazard::LeftRecords { broker: source.name.clone(), topics });
+    Ok(left
+        .into_iter()
+        .chain(Hazard::if_any(early, |topics| Hazard::InterruptedSends { topics }))
+        .collect())
 }
 
 /// Adds the rows for partitions and transactions. Unconsumed records leave `all`, because that step changes offsets.
