@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::attributes::{self, COMPACTION_RETENTION_MS};
-use protocol::body::scaling::Phase;
 use protocol::kafka::{
     COORDINATOR_TOPIC, PENDING_FLAG, STAGED_PREFIX, producers_topic, staged_topic,
 };
@@ -56,7 +55,7 @@ fn topics(broker: &Broker) -> Vec<Arc<Topic>> {
     let names = [staged_topic(group), producers_topic(group), COORDINATOR_TOPIC.to_owned()];
     let all = names.iter().filter_map(|it| broker.state.topics.made(it));
     // A retirement copies these topics in steps, and must see each deletion.
-    let is_open = broker.state.scaling.phase() < Phase::Closed;
+    let is_open = broker.state.scaling.status().retirement.is_none();
     all.filter(|it| is_open && it.is_compacted && perm::may_write(it.config.perm)).collect()
 }
 

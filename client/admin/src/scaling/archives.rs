@@ -37,7 +37,7 @@ struct Move {
     events: i64,
 }
 
-fn retaining(stored: &Configuration) -> Result<Vec<Archive>, Error> {
+pub(super) fn retaining(stored: &Configuration) -> Result<Vec<Archive>, Error> {
     Ok(Archive::all(stored)?.into_iter().filter(|it| it.retention_hours() > 0).collect())
 }
 

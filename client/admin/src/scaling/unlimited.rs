@@ -12,9 +12,10 @@ use protocol::internal::is_of_proxies;
 use remoting::clock;
 
 use super::copy::Mover;
+use super::flows::Configuration;
 use super::group::{Group, records};
 use super::mirror_readers::Readers;
-use super::partitions;
+use super::{archives, partitions};
 use crate::error::Error;
 use crate::static_topics::mappings::Mappings;
 
@@ -42,6 +43,14 @@ pub(super) async fn stored(
             }
             found.insert(topic, (config, ranges));
         }
+    }
+    if found.keys().any(|it| ordinary.contains_key(it)) {
+        // An archive would copy the events of its bus again from the new queues.
+        let info = source.cluster.info().await?;
+        let archives = archives::retaining(&Configuration::read(&source.cluster, &info).await?)?;
+        found.retain(|topic, _| {
+            !ordinary.contains_key(topic) || archives.iter().all(|it| it.bus_topic != *topic)
+        });
     }
     Ok(found)
 }
