@@ -187,7 +187,7 @@ impl Rows {
                 );
             } else {
                 let detail = "it moves when it has no open transaction, unless the target has a topic with this name; \
-                              its consumers may receive some values again";
+                              consumers may receive some values again, unless it is a topic of Kafka clients";
                 self.add(DependentKind::CompactedTopic, topic, None, (Handling::Move, detail));
             }
         }
