@@ -33,7 +33,8 @@ def fail(reason: object) -> None:
 
 
 def confirm(error: KafkaError | None, record: Message) -> None:
-    if error or record.offset() != int(record.value()):
+    # A batch has no offset if only the success of the next one has confirmed it.
+    if error or record.offset() not in (int(record.value()), None, -1):
         fail(f"{record.value()} got the offset {record.offset()} and the error {error}")
 
 

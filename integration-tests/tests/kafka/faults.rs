@@ -194,3 +194,22 @@ fn only_the_first_use_of_an_ordinary_topic_waits_for_all_groups() {
         assert_eq!(retry(|| client.produce(topic, 1, plain(&[record(1)]))), 0);
     }
 }
+
+#[test]
+fn the_batches_behind_a_temporary_failure_fail_temporarily_too() {
+    let mut site = Site::cluster(1, 1);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[]));
+    let id = retry(|| client.producer_id());
+    site.brokers[0].kill();
+    assert!(client.produce("t", 0, numbered(id, 0)).is_err_and(|it| it.is_retriable()));
+    site.brokers[0] = site.start_broker(0);
+    let is_gap =
+        |it: &mut Client| it.produce("t", 0, numbered(id, 1)) == Err(OutOfOrderSequenceNumber);
+    wait_until("the error on another connection", || is_gap(&mut site.client()));
+    for sequence in 1..5 {
+        assert_eq!(client.produce("t", 0, numbered(id, sequence)), Err(NotLeaderOrFollower));
+    }
+    wait_until("the error of a gap that stays", || is_gap(&mut client));
+    (0..5).for_each(|it| confirm(&mut client, "t", id, it));
+}

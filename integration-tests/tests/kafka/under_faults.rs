@@ -3,11 +3,13 @@
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread::spawn;
+use std::time::Duration;
 
 use integration_tests::cluster::{self, PATIENCE, Process, wait_until, workspace};
 use integration_tests::demo::{Demo, free_ports};
 use integration_tests::image::freeze;
 use integration_tests::shell::Shell;
+use kafka_protocol::messages::ApiVersionsRequest;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client::Client;
@@ -104,15 +106,15 @@ fn progress(clients: &mut Process, after: &str) {
     println!("progress {:.1?} after {after}", started.elapsed());
 }
 
-/// Starts a load balancer without health checks, which gives each connection to a random proxy.
-fn balance(proxies: [SocketAddr; 2]) -> SocketAddr {
+/// Starts a load balancer, which gives connections in turn to the proxies that answer.
+fn balance(mut proxies: [SocketAddr; 2]) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     spawn(move || {
         for client in listener.incoming().flatten() {
-            let Ok(proxy) = TcpStream::connect(proxies[rand::random_range(0..2_usize)]) else {
-                continue;
-            };
+            proxies.reverse();
+            let healthy = proxies.into_iter().find(|it| probe(*it).is_ok());
+            let Some(Ok(proxy)) = healthy.map(TcpStream::connect) else { continue };
             let back = (proxy.try_clone().unwrap(), client.try_clone().unwrap());
             for (mut from, mut to) in [(client, proxy), back] {
                 spawn(move || {
@@ -123,4 +125,9 @@ fn balance(proxies: [SocketAddr; 2]) -> SocketAddr {
         }
     });
     address
+}
+
+fn probe(proxy: SocketAddr) -> std::io::Result<()> {
+    let mut client = Client::over(TcpStream::connect(proxy)?, Duration::from_millis(300))?;
+    client.try_call(0, &ApiVersionsRequest::default()).map(drop)
 }

@@ -88,6 +88,7 @@ pub fn serve(
         listener,
         login: Mutex::new(Login { credentials, ..Login::default() }),
         reads: Mutex::default(),
+        gaps: Mutex::default(),
     });
     server.metrics.connections.add(1);
     let input = BytesMut::new();

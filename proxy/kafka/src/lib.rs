@@ -11,6 +11,7 @@ mod context;
 mod error;
 mod fetch;
 pub mod fuzz;
+mod gaps;
 mod groups;
 mod list_offsets;
 mod metadata;

@@ -73,7 +73,10 @@ pub(crate) async fn produce(context: &Context, request: Produce) -> ProduceRespo
     let max_ms = if acks == 0 { THROTTLE_MAX_MS } else { timeout_ms.clamp(0, THROTTLE_MAX_MS) };
     let throttle = &Throttle { started: clock::instant(), max_ms, waited_ms: AtomicI32::new(0) };
     let parts = with_topics(context, &topics, &[Action::Pub]).await;
-    let answers = concurrently(parts, |(topic, (partition, bytes))| async move {
+    let parts = Vec::from_iter(
+        topics.iter().flat_map(|it| std::iter::repeat_n(&it.0, it.1.len())).zip(parts),
+    );
+    let answers = concurrently(parts, |(name, (topic, (partition, bytes)))| async move {
         let stored = match &topic {
             _ if !(-1..=1).contains(&acks) => {
                 Err(Refusal::new(ResponseError::InvalidRequiredAcks, "acks must be 0, 1 or all"))
@@ -83,6 +86,7 @@ pub(crate) async fn produce(context: &Context, request: Produce) -> ProduceRespo
             }
             Err(refusal) => Err(refusal.clone()),
         };
+        let stored = context.session.gaps.lock().answer(name, *partition, stored);
         let stored = stored.map_err(Refusal::for_partition);
         let has_time = stored.is_ok() && topic.is_ok_and(|it| it.has_append_time());
         PartitionProduceResponse::default()

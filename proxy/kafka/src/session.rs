@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use remoting::blocking::spawn_blocking;
 use ring::hmac;
 
+use crate::gaps::Gaps;
 use crate::nodes::Node;
 use crate::reads::OpenReads;
 
@@ -21,6 +22,7 @@ pub(crate) struct Session {
     pub(crate) node: Node,
     pub(crate) login: Mutex<Login>,
     pub(crate) reads: Mutex<OpenReads>,
+    pub(crate) gaps: Mutex<Gaps>,
 }
 
 #[derive(Debug, Default)]

@@ -1,0 +1,41 @@
+//! The gaps that temporary failures leave in the sequence numbers of a connection.
+//!
+//! The batches that a client has already sent behind a failed one are out of order. After that error, librdkafka aborts
+//! its transaction, or repeats stored batches under a new epoch. These batches therefore get a temporary error too.
+
+use std::collections::HashMap;
+
+use kafka_protocol::error::ResponseError::OutOfOrderSequenceNumber;
+use protocol::flows::hash;
+
+use crate::error::Refusal;
+
+/// A client has at most five unanswered batches for a partition.
+const FOLLOWERS_MAX: u8 = 5;
+const PARTITIONS_MAX: usize = 20_000;
+
+/// The number of batches that can still follow a failed one, by the hash of their partition.
+#[derive(Debug, Default)]
+pub(crate) struct Gaps(HashMap<u64, u8>);
+
+impl Gaps {
+    /// Notes the outcome of a batch, and returns the answer for the client.
+    pub(crate) fn answer(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        stored: Result<i64, Refusal>,
+    ) -> Result<i64, Refusal> {
+        let key = hash(&[topic.as_bytes(), &partition.to_be_bytes()]);
+        let followers = self.0.remove(&key).unwrap_or(0);
+        let Err(Refusal { code, .. }) = &stored else { return stored };
+        if *code == OutOfOrderSequenceNumber && followers > 0 {
+            self.0.insert(key, followers - 1);
+            return Err(Refusal::unavailable("an earlier batch has failed; repeat it first"));
+        }
+        if code.is_retriable() && self.0.len() < PARTITIONS_MAX {
+            self.0.insert(key, FOLLOWERS_MAX);
+        }
+        stored
+    }
+}
