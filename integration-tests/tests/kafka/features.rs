@@ -229,3 +229,15 @@ fn a_restore_to_the_moment_of_a_commit_warns_that_it_may_be_incomplete() {
         format!("backup restore {folder}/backups --config {folder}/conf --to {time_ms} --dry-run");
     assert_has(&printed(&site.shell.run(&line, "")), &["Kafka transaction"]);
 }
+
+#[test]
+fn sql_reads_a_compacted_topic_while_its_former_group_still_runs() {
+    let mut site = Site::cluster(1, 1);
+    let (mut client, shell) = (site.client(), site.shell);
+    retry(|| client.create("keys", 1, &[("cleanup.policy", "compact")]));
+    retry(|| client.produce("keys", 0, plain(&[record("kept")])));
+    site.brokers.push(site.start_broker(1));
+    shell.ok("broker retire broker-0 --grace 0s --wait --timeout 120s --yes", "");
+    let line = format!("sql - --proxy {}", shell.proxy);
+    assert_has(&shell.ok(&line, "SELECT body FROM topic('keys')"), &["kept"]);
+}

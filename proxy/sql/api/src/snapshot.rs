@@ -54,6 +54,14 @@ impl Snapshot {
             missing.insert(group.broker_name.clone(), "it has no master".to_owned());
         }
         for data in route.queue_datas.iter().filter(|it| it.perm & perm::READ == 0) {
+            // A compacted topic that has moved stays in the route of its former group.
+            let group = route.broker_datas.iter().find(|it| it.broker_name == data.broker_name);
+            if let Some(master) = group.and_then(|it| it.broker_addrs.get(&0))
+                && route.queue_datas.iter().any(|it| it.perm & perm::READ != 0)
+                && matches!(cluster.topic_config(master, &topic).await, Ok(None))
+            {
+                continue;
+            }
             let reason = format!("its permission for the topic `{topic}` forbids reading");
             missing.insert(data.broker_name.clone(), reason);
         }
