@@ -145,7 +145,6 @@ def exactly_once() -> None:
         return "connect-shop-0" in open_transactions()
 
     settings = CONNECTOR | {"exactly.once.support": "required", "transaction.boundary": "interval"}
-    settings["heartbeat.interval.ms"] = "500"
     worker = start_worker("first")
     wait_until("the connector", lambda: rest("PUT", "/connectors/shop/config", settings))
     expect(changes)

@@ -79,6 +79,11 @@ def send_until_progress(application: Process) -> None:
     wait_until("new results", has_progressed)
 
 
+def is_writing() -> bool:
+    send_words()
+    return bool(open_transactions())
+
+
 def exactly_once() -> None:
     guarantee = "processing.guarantee=exactly_once_v2"
     application = start("first", "one", guarantee)
@@ -88,11 +93,10 @@ def exactly_once() -> None:
     application.kill()
 
     # The state folder determines the transactional id, so the third run fences the second.
-    rarely = ["commit.interval.ms=600000", "transaction.timeout.ms=900000"]
+    rarely = ["commit.interval.ms=600000", "producer.transaction.timeout.ms=900000"]
     application = start("second", "one", guarantee, *rarely)
     wait_until("the restore", lambda: "state RUNNING" in application.log())
-    send_words()
-    wait_until("an open transaction", open_transactions)
+    wait_until("an open transaction", is_writing)
     application.kill()
     application = start("third", "one", guarantee)
     send_until_progress(application)
