@@ -1,6 +1,6 @@
 """Processes, records and conditions for the tests of engines.
 
-Each test is run as `python SCRIPT BOOTSTRAP FOLDER [CASE]`, and works with Kafka too.
+Each test is run as `python SCRIPT BOOTSTRAP FOLDER [CASE]`. See `ask_caller` for its input.
 """
 
 import atexit
