@@ -122,7 +122,7 @@ fn check_library(server: SocketAddr, home: &Path, name: &str) {
     assert_eq!(run(program("kcat"), &next, ""), "committed\n", "{name}");
 }
 
-const GROUP_TOOL: &str = "consumer.group.ConsumerGroupCommand --group tools";
+const GROUP_TOOL: &str = "consumer.group.ConsumerGroupCommand --group tools --timeout 120000";
 
 #[track_caller]
 fn check_tool(server: SocketAddr, home: &Path, line: &str, expected: &str) {
