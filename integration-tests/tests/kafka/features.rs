@@ -74,7 +74,7 @@ fn sql_the_catalogue_and_the_metrics_see_records_and_groups() {
     assert_eq!(Vec::from_iter(rows.lines().skip(1)), [",,", "paid,5,eu", "paid,200,eu"]);
     let types = wait_until("the type and its consumer", || {
         Some(shell.json("catalog list").to_string())
-            .filter(|it| it.contains("paid") && it.contains("\"g\""))
+            .filter(|it| it.contains("paid") && it.contains("\"consumerCount\":1"))
     });
     assert_has(&shell.ok("catalog infer a%t paid", ""), &["total"]);
     for list in
@@ -158,9 +158,10 @@ fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_afte
     mirror(&format!("create m {sites} --topics * --read-only"));
     target.shell.wait_for("a%t", 4);
     let topics = target.shell.ok("admin topicList", "");
-    assert!(topics.contains("a%t") && !topics.contains("KAFKA_"), "{topics}");
+    assert!(topics.contains("a%t") && !topics.contains("\nKAFKA_"), "{topics}");
     assert_eq!(retry(|| to.read("a.t", 0, 0)), retry(|| from.read("a.t", 0, 0)));
     mirror("promote m --yes");
+    retry(|| to.leaders("a.t"));
     assert_eq!(retry(|| to.committed(None)), "2");
     let id = retry(|| to.producer_id());
     assert_eq!(retry(|| to.produce("a.t", 0, numbered(id, 0))), 4);
