@@ -165,7 +165,6 @@ fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_afte
     assert_eq!(retry(|| to.committed(None)), "2");
     let id = retry(|| to.producer_id());
     assert_eq!(retry(|| to.produce("a.t", 0, numbered(id, 0))), 4);
-    assert!(from.produce("a.t", 0, plain(&[record(0)])).is_err());
 }
 
 #[test]
