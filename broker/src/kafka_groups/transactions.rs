@@ -1,5 +1,7 @@
 //! Serves the requests about Kafka transactions, and shows these transactions to operators.
 
+use std::collections::BTreeSet;
+
 use coordinator::Group;
 use coordinator::transactions::{Call, Error, Reply, Request, State, Transaction};
 use protocol::body::OpenTransaction;
@@ -65,11 +67,11 @@ pub(crate) fn rows(broker: &Broker) -> Vec<OpenTransaction> {
     let mut rows = Vec::new();
     for it in broker.kafka_groups.lock().iter().flat_map(|it| it.transactions.pending()) {
         let Transaction { id, state, problem, started_ms, .. } = it;
-        let mut topics = Vec::from_iter(it.topics.values().map(|it| &*it.stored));
-        if topics.is_empty() {
-            topics.push(it.offsets.values().flatten().next().map_or("", |it| &it.1.note.topic));
-        }
+        let mut topics = BTreeSet::from_iter(it.topics.values().map(|it| &*it.stored));
+        topics.extend(it.offsets.values().flatten().map(|it| &*it.1.note.topic));
+        let groups = Vec::from_iter(it.offsets.keys().map(|it| stored_group(it))).join(" ");
         rows.extend(topics.into_iter().map(|topic| OpenTransaction {
+            keys: groups.clone(),
             topic: topic.to_owned(),
             message_id: id.clone(),
             begin_timestamp: *started_ms,

@@ -145,6 +145,7 @@ fn a_stale_member_cannot_add_offsets_and_the_end_of_a_changelog_waits_for_those_
     assert_eq!(producer.client.producers("log"), Ok(vec![producer.id.0]));
     assert_eq!(producer.client.transactions("Ongoing"), ["p"]);
     assert!(site.shell.ok("transaction list -t log", "").contains("Ongoing"));
+    assert!(site.shell.ok("transaction list -t t g", "").contains("Ongoing"));
     producer.end(true).unwrap();
     assert_eq!(
         (ends.map(|it| it.join().unwrap()), producer.client.producers("log")),
