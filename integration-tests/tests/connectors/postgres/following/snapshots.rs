@@ -198,3 +198,21 @@ fn a_row_of_16_mib_is_copied_and_updated() {
     case.sql(&format!("UPDATE files SET file = {}", file(2)));
     case.server.wait_for_copy(&case.cluster, "copy", query);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn changes_reach_other_targets_while_a_snapshot_waits_for_a_copy() {
+    let (server, cluster) = start(SMALL);
+    // The first target lacks this table.
+    server.sql(
+        "shop",
+        "CREATE TABLE big (id int PRIMARY KEY); INSERT INTO big SELECT generate_series(1, 30000)",
+    );
+    let source = server.end("shop", json!({"tables": "public.*", "snapshot": false}));
+    save_flow(&cluster, "slow", &source, &["big", "small"].map(|it| server.copying_target(it)));
+    wait_until_streaming(&cluster, "slow");
+    cluster.ok("flow snapshot slow big --keep-rows --yes", "");
+    cluster.wait_for_reason("slow", "has yet to write");
+    server.sql("shop", "INSERT INTO small VALUES (0)");
+    server.wait_for_copy(&cluster, "slow", "SELECT id FROM small WHERE id = 0");
+}
