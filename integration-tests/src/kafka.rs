@@ -31,8 +31,9 @@ impl Broker {
         ensure!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
         let mut process = Process::start(java(class_path, &["kafka.Kafka", &file]))?;
         let address = format!("127.0.0.1:{port}");
-        until_ok("the start of Kafka", || Ok(TcpStream::connect(&address)?))
-            .with_context(|| process.condition())?;
+        let wait = || until_ok("the start of Kafka", || Ok(TcpStream::connect(&address)?));
+        // On a loaded machine, the start can take longer than one wait.
+        wait().or_else(|_| wait()).or_else(|_| wait()).with_context(|| process.condition())?;
         Ok(Self { process, address })
     }
 }
