@@ -17,6 +17,7 @@ from pathlib import Path
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaAdminClient
+from kafka.errors import CoordinatorLoadInProgressError
 
 BOOTSTRAP, FOLDER = sys.argv[1], Path(sys.argv[2])
 HERE = Path(__file__).absolute().parent
@@ -144,9 +145,15 @@ def committed(group: str, topic: str) -> int:
 
 
 def open_transactions() -> set[str]:
+    deadline = time.monotonic() + PATIENCE_S
     with contextlib.closing(KafkaAdminClient(bootstrap_servers=BOOTSTRAP)) as client:
-        nodes = client.list_transactions(state_filters=["Ongoing"])
-    return {it.transactional_id for listed in nodes.values() for it in listed}
+        # Unlike Java's client, this one does not retry while the coordinator starts.
+        while time.monotonic() < deadline:
+            with contextlib.suppress(CoordinatorLoadInProgressError):
+                nodes = client.list_transactions(state_filters=["Ongoing"])
+                return {it.transactional_id for listed in nodes.values() for it in listed}
+            time.sleep(0.5)
+    raise TimeoutError("the coordinator is still loading")
 
 
 def assert_equal(found: object, expected: object) -> None:
