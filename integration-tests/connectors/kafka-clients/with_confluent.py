@@ -36,7 +36,10 @@ def administer() -> None:
     admin = AdminClient(SERVER)
     admin.create_topics([NewTopic(CREATED, 2, config={"retention.ms": "-1"})])[CREATED].result()
     admin.create_partitions([NewPartitions(CREATED, 3)])[CREATED].result()
-    while not (listed := admin.list_topics(timeout=60).topics.get(CREATED)) or len(listed.partitions) != 3:
+    while (
+        not (listed := admin.list_topics(timeout=60).topics.get(CREATED))
+        or len(listed.partitions) != 3
+    ):
         time.sleep(0.1)
     resource = ConfigResource("topic", CREATED)
     assert admin.describe_configs([resource])[resource].result()["retention.ms"].value == "-1"
@@ -46,12 +49,17 @@ def administer() -> None:
 def transact() -> None:
     producer = Producer({**SERVER, "transactional.id": TOPIC})
     producer.init_transactions()
-    for outcome, end in [("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)]:
+    for outcome, end in [
+        ("aborted", producer.abort_transaction),
+        ("committed", producer.commit_transaction),
+    ]:
         consumer = Consumer({**SERVER, "group.id": f"{TOPIC}-{outcome}"})
         producer.begin_transaction()
         producer.produce(TOPIC, outcome, partition=0)
         assert producer.flush(120) == 0
-        producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, 7)], consumer.consumer_group_metadata())
+        producer.send_offsets_to_transaction(
+            [TopicPartition(TOPIC, 0, 7)], consumer.consumer_group_metadata()
+        )
         end()
         consumer.close()
 

@@ -13,7 +13,9 @@ def main(server: str, topic: str) -> None:
     sent = [producer.send(topic, b"%d" % number, partition=number % 4) for number in range(500)]
     assert [it.get(120).offset for it in sent] == [number // 4 for number in range(500)]
     producer.close()
-    consumer = KafkaConsumer(topic, bootstrap_servers=server, group_id=topic, auto_offset_reset="earliest")
+    consumer = KafkaConsumer(
+        topic, bootstrap_servers=server, group_id=topic, auto_offset_reset="earliest"
+    )
     for record in itertools.islice(consumer, 500):
         assert int(record.value) == 4 * record.offset + record.partition
     consumer.commit()
@@ -22,7 +24,10 @@ def main(server: str, topic: str) -> None:
 
     producer = KafkaProducer(bootstrap_servers=server, transactional_id=topic)
     producer.init_transactions()
-    for outcome, end in [("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)]:
+    for outcome, end in [
+        ("aborted", producer.abort_transaction),
+        ("committed", producer.commit_transaction),
+    ]:
         producer.begin_transaction()
         producer.send(topic, outcome.encode(), partition=0).get(120)
         offsets = {TopicPartition(topic, 0): OffsetAndMetadata(7, "", -1)}

@@ -29,13 +29,21 @@ SERVER: dict[str, str] = {
 def codec(registry: SchemaRegistryClient) -> tuple[Any, Any, Any]:
     """Returns the serializer, the deserializer and the order."""
     if FORMAT == "avro":
-        schema = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "city", "type": "string"}]})
+        schema = json.dumps(
+            {"type": "record", "name": "Order", "fields": [{"name": "city", "type": "string"}]}
+        )
         return AvroSerializer(registry, schema), AvroDeserializer(registry), {"city": "Bern"}
     if FORMAT == "json":
         schema = json.dumps({"title": "Order", "type": "object", "required": ["city"]})
-        return JSONSerializer(schema, registry), JSONDeserializer(None, None, registry), {"city": "Bern"}
+        return (
+            JSONSerializer(schema, registry),
+            JSONDeserializer(None, None, registry),
+            {"city": "Bern"},
+        )
     file = descriptor_pb2.FileDescriptorProto(name="order.proto", syntax="proto3")
-    file.message_type.add(name="Order").field.add(name="city", number=1, type="TYPE_STRING", label="LABEL_OPTIONAL")
+    file.message_type.add(name="Order").field.add(
+        name="city", number=1, type="TYPE_STRING", label="LABEL_OPTIONAL"
+    )
     order = message_factory.GetMessages([file])["Order"]
     return ProtobufSerializer(order, registry), ProtobufDeserializer(order), order(city="Bern")
 
@@ -43,13 +51,17 @@ def codec(registry: SchemaRegistryClient) -> tuple[Any, Any, Any]:
 def send(producer: Producer, value: bytes) -> int | None:
     """Returns the error code."""
     codes: list[int | None] = []
-    producer.produce(TOPIC, value, on_delivery=lambda error, _: codes.append(error and error.code()))
+    producer.produce(
+        TOPIC, value, on_delivery=lambda error, _: codes.append(error and error.code())
+    )
     assert producer.flush(120) == 0
     return codes[0]
 
 
 def main() -> None:
-    registry = SchemaRegistryClient({"url": f"http://{PROXY}/v1/schema-registry", "basic.auth.user.info": "shop:secret"})
+    registry = SchemaRegistryClient(
+        {"url": f"http://{PROXY}/v1/schema-registry", "basic.auth.user.info": "shop:secret"}
+    )
     serialize, deserialize, order = codec(registry)
     context, producer = SerializationContext(TOPIC, MessageField.VALUE), Producer(SERVER)
     value = serialize(order, context)
