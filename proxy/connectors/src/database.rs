@@ -58,6 +58,9 @@ pub struct SnapshotRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     pub removal: Removal,
+    /// The request fills a new target, so no user has chosen its `removal`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic: bool,
 }
 
 /// The way in which a snapshot removes the rows that the table no longer has.
@@ -85,11 +88,21 @@ pub trait Copies: Send + Sync {
     fn await_room(&self) -> Asked<'_, ()>;
 
     /// The names of the targets that have a copy of this table and of no other table, and identify its rows by `key`.
-    fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>>;
+    /// A copy outside a SQL database does not record its writers, so it counts only if the user has confirmed deletions.
+    fn targets<'a>(
+        &'a self,
+        table: &'a TableName,
+        key: &'a [String],
+        is_confirmed: bool,
+    ) -> Asked<'a, Vec<String>>;
 
-    /// The reason why a copy of this table is not among [`Self::targets`], if there is such a copy.
-    fn unlisted<'a>(&'a self, table: &'a TableName, key: &'a [String])
-    -> Asked<'a, Option<String>>;
+    /// The reason why a copy of this table is not among [`Self::targets`], and the remedy, if there is such a copy.
+    fn unlisted<'a>(
+        &'a self,
+        table: &'a TableName,
+        key: &'a [String],
+        is_confirmed: bool,
+    ) -> Asked<'a, Option<String>>;
 
     /// Whether every copy of this table has such a rule towards the copy of the parent.
     fn have_cascade<'a>(&'a self, table: &'a TableName, cascade: &'a Cascade) -> Asked<'a, bool>;

@@ -22,6 +22,9 @@ pub(crate) fn check(kind: &str, config: &Value, count: impl Fn() -> usize) {
     save("copy", "t", false);
     expect(2500);
     sql("DROP TABLE t2");
+    cluster.wait_for_reason("copy", "rows of other writers");
+    assert_eq!(count(), 2500);
+    cluster.ok("flow snapshot copy t --wait --yes", "");
     expect(1000);
     sql("BEGIN; DROP TABLE t; ALTER TABLE staged RENAME TO t; COMMIT");
     expect(3);

@@ -49,6 +49,9 @@ pub struct Progress {
     /// The hashes of the tables that have lost rows without events.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     shrunk: BTreeSet<u32>,
+    /// The hashes of the tables after whose loss of rows the user has asked for deletes.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    confirmed: BTreeSet<u32>,
     /// After a reset, the copies of the tables behind this one can have rows that were deleted before it.
     #[serde(skip_serializing_if = "Option::is_none")]
     swept: Option<TableName>,
@@ -290,7 +293,8 @@ impl Snapshots {
         if target == BEHIND_TARGETS {
             return self.end_sweep(&job.table, key).await.map(|()| None);
         }
-        let mut targets = self.copies.targets(&job.table, key).await?;
+        let mut targets =
+            self.copies.targets(&job.table, key, self.is_confirmed(&job.table)).await?;
         let (keys, after) = match targets.contains(&target) {
             true => {
                 self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?
@@ -311,24 +315,37 @@ impl Snapshots {
         Ok(None)
     }
 
+    /// The user's choices in the unfinished requests for this whole table.
+    fn removals(&self, table: &TableName) -> impl Iterator<Item = Removal> {
+        let open = self.requests.iter().filter(|it| it.number > self.progress.finished);
+        open.filter(move |it| it.table == *table && it.keys.is_empty() && !it.is_automatic)
+            .map(|it| it.removal)
+    }
+
+    /// Whether the user has agreed, by a snapshot or a reset, that the copies lose all rows that this table lacks.
+    fn is_confirmed(&self, table: &TableName) -> bool {
+        self.progress.confirmed.contains(&hash([&table.0, &table.1]))
+            || self.progress.swept.as_ref() == Some(table)
+            || self.removals(table).any(|it| it == Removal::Deletes)
+    }
+
     /// Ends the first job, unless a copy still has rows that the table has lost, and the user has not taken care of them.
     async fn end_sweep(&mut self, table: &TableName, key: &[String]) -> Result<(), SourceError> {
         let name = hash([&table.0, &table.1]);
-        let is_accepted = self.requests.iter().any(|it| {
-            it.number > self.progress.finished
-                && it.table == *table
-                && it.removal != Removal::Deletes
-        });
+        let is_accepted = self.removals(table).any(|it| it != Removal::Deletes);
         if self.progress.shrunk.contains(&name)
             && !is_accepted
-            && let Some(reason) = self.copies.unlisted(table, key).await?
+            && let Some(reason) = self.copies.unlisted(table, key, self.is_confirmed(table)).await?
         {
             return Err(SourceError(format!(
-                "rows can have left the table without events, and {reason}; delete these rows there, and then run \
-                 `ferromq flow snapshot FLOW {table} --keep-rows`"
+                "rows can have left the table without events, and {reason}"
             )));
         }
-        self.progress.shrunk.remove(&name);
+        if self.progress.shrunk.remove(&name)
+            && self.removals(table).any(|it| it == Removal::Deletes)
+        {
+            self.progress.confirmed.insert(name);
+        }
         self.advance(None);
         Ok(())
     }

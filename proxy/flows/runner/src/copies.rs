@@ -95,14 +95,19 @@ impl Copies for TargetCopies {
         Box::pin(async { self.await_backlog(false).await.map_err(SourceError::new) })
     }
 
-    fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>> {
+    fn targets<'a>(
+        &'a self,
+        table: &'a TableName,
+        key: &'a [String],
+        is_confirmed: bool,
+    ) -> Asked<'a, Vec<String>> {
         Box::pin(async move {
             let mut opened = self.opened.lock().await;
             let mut copies = match opened.take().filter(|(name, _)| name == table) {
                 Some((_, copies)) => copies,
                 None => inspect(find(&self.instance, table, key)).await?,
             };
-            copies.retain(|it| !matches!(it.1, Keys::Unlisted(_)));
+            copies.retain(|it| obstacle(it, table, is_confirmed).is_none());
             let names = copies.iter().map(|it| it.0.clone()).collect();
             // Reading the last keys closes the copies. Without any, the next snapshot must look for them again.
             *opened = Some((table.clone(), copies)).filter(|(_, copies)| !copies.is_empty());
@@ -114,10 +119,11 @@ impl Copies for TargetCopies {
         &'a self,
         table: &'a TableName,
         key: &'a [String],
+        is_confirmed: bool,
     ) -> Asked<'a, Option<String>> {
         Box::pin(async move {
             let mut copies = inspect(find(&self.instance, table, key)).await?.into_iter();
-            Ok(copies.find_map(|it| if let Keys::Unlisted(why) = it.1 { Some(why) } else { None }))
+            Ok(copies.find_map(|it| obstacle(&it, table, is_confirmed)))
         })
     }
 
@@ -175,6 +181,20 @@ impl Copies for TargetCopies {
             *slot = page.1.is_some().then_some((name, copies));
             Ok(page)
         })
+    }
+}
+
+/// The reason why no rows may be removed from a copy, with the remedy.
+fn obstacle((target, keys): &Keyed, table: &TableName, is_confirmed: bool) -> Option<String> {
+    let command = format!("ferromq flow snapshot FLOW {table}");
+    let by_hand = format!("delete these rows there, and then run `{command} --keep-rows`");
+    match keys {
+        Keys::Unlisted(why) => Some(format!("{why}; {by_hand}")),
+        Keys::Other(_) if !is_confirmed => Some(format!(
+            "the target `{target}` can also have rows of other writers; run `{command}` to remove all rows that the \
+             source lacks, now and after later losses, or {by_hand}"
+        )),
+        _ => None,
     }
 }
 

@@ -94,16 +94,24 @@ pub(crate) async fn sharer(
             let is_there = |event: &Event| place(&target, event).as_ref() == Some(&wanted);
             let outside = Outside::open(&*shared.host, &shared.context, plan, Some(&flow.identity))
                 .transpose()?;
+            let is_fixed = target.target.config.values().all(|it| it.constant().is_some());
             let Some(database) = outside.as_ref().and_then(|it| it.source.database()) else {
-                if !is_own && is_there(event) {
+                // The tables of such a flow are unknown. A template that separates tables must not block every truncation.
+                if !is_own && is_there(event) && (is_fixed || !event.kind.ends_with(".truncate")) {
                     return Ok(Some(format!("the flow `{}`", plan.name())));
                 }
                 continue;
             };
-            if target.target.config.values().all(|it| it.constant().is_some()) && !is_there(event) {
+            if is_fixed && !is_there(event) {
                 continue;
             }
-            for table in database.tables().await.map_err(|it| it.0)? {
+            let failed = |it| {
+                format!(
+                    "cannot list the tables of the flow `{}`, which can share this copy: {it}",
+                    plan.name()
+                )
+            };
+            for table in database.tables().await.map_err(failed)? {
                 let probe = database.probe(&table);
                 if !(is_own && probe.subject == event.subject)
                     && plan.may_select(index, &probe)

@@ -77,6 +77,7 @@ pub(crate) async fn plan(
     requests.retain(|it| it.number > finished);
     let new = tables.iter().cloned().zip(last + 1..);
     requests.extend(new.map(|(table, number)| SnapshotRequest {
+        is_automatic: false,
         number,
         table,
         keys: keys.clone(),

@@ -14,12 +14,17 @@ impl Copies for TwoCopies {
         Box::pin(async { Ok(()) })
     }
 
-    fn targets<'a>(&'a self, _: &'a TableName, _: &'a [String]) -> Asked<'a, Vec<String>> {
+    fn targets<'a>(&'a self, _: &'a TableName, _: &'a [String], _: bool) -> Asked<'a, Vec<String>> {
         Box::pin(async { Ok(vec!["b".into(), "a".into()]) })
     }
 
-    fn unlisted<'a>(&'a self, _: &'a TableName, _: &'a [String]) -> Asked<'a, Option<String>> {
-        Box::pin(async { Ok(None) })
+    fn unlisted<'a>(
+        &'a self,
+        _: &'a TableName,
+        _: &'a [String],
+        is_confirmed: bool,
+    ) -> Asked<'a, Option<String>> {
+        Box::pin(async move { Ok((!is_confirmed).then(|| "unconfirmed".into())) })
     }
 
     fn have_cascade<'a>(&'a self, _: &'a TableName, _: &'a Cascade) -> Asked<'a, bool> {
@@ -44,7 +49,7 @@ fn table() -> TableName {
 }
 
 fn request(number: i64, removal: Removal) -> SnapshotRequest {
-    SnapshotRequest { number, table: table(), keys: Vec::new(), removal }
+    SnapshotRequest { number, table: table(), keys: Vec::new(), removal, is_automatic: false }
 }
 
 fn open(stored: &str, requests: &[SnapshotRequest], has_copies: bool) -> Snapshots {
@@ -155,4 +160,22 @@ fn the_stored_form_does_not_change() {
     assert_eq!(stored(&snapshots), text);
     snapshots.remove(&table());
     assert_eq!(stored(&snapshots), r#"{"finished":2}"#);
+}
+
+#[test]
+fn only_the_users_request_for_the_whole_table_settles_a_loss() {
+    let lose = |before: &str, requests: &[SnapshotRequest]| {
+        let mut snapshots = open(before, requests, true);
+        snapshots.note_loss(&table());
+        snapshots.sweep(&table());
+        let ended = snapshots.end_sweep(&table(), &[]).now_or_never().unwrap();
+        ended.ok().map(|()| stored(&snapshots))
+    };
+    let keeping = || request(1, Removal::None);
+    assert_eq!(lose("{}", &[SnapshotRequest { is_automatic: true, ..keeping() }]), None);
+    assert_eq!(lose("{}", &[SnapshotRequest { keys: vec!["1".into()], ..keeping() }]), None);
+    let kept = lose("{}", &[keeping()]).unwrap();
+    assert_eq!(lose(&kept, &[]), None);
+    let deleted = lose("{}", &[request(1, Removal::Deletes)]).unwrap();
+    assert!(lose(&deleted, &[]).is_some(), "the confirmation holds for later losses");
 }

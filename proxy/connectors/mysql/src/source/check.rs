@@ -1,5 +1,7 @@
 //! Finds the privileges and settings that a source lacks.
 
+use std::collections::BTreeSet;
+
 use connector::Finding;
 
 use super::capture::Capture;
@@ -190,7 +192,17 @@ impl Check<'_> {
     }
 
     async fn cascades(&mut self, table: &TableName) {
-        if crate::schema::cascades(&mut self.session, table).await.is_ok_and(|it| !it.is_empty()) {
+        let rules = crate::schema::cascades(&mut self.session, table).await.unwrap_or_default();
+        for parent in BTreeSet::from_iter(rules.iter().map(|it| TableName::from(&it.parent))) {
+            let sql = format!("SHOW CREATE TABLE {}", parent.quoted());
+            if self.session.one::<2>(&sql, &[]).await.is_err_and(|it| it.is_denial()) {
+                self.findings.push(Finding::warning(format!(
+                    "the account cannot read {parent}, so copies of {table} miss the cascades that pass through that \
+                     table; grant SELECT on it"
+                )));
+            }
+        }
+        if !rules.is_empty() {
             self.findings.push(Finding::warning(format!(
                 "{table} has a cascading foreign key, and the binlog lacks the rows that a cascade deletes or updates; \
                  give its copies the same foreign key, or each cascade causes a snapshot of the table"

@@ -55,7 +55,10 @@ impl Control {
                 removal: FlowRemoval::None,
             };
             match self.runner.plan_snapshots(old, &request).await {
-                Ok((_, requests)) => {
+                Ok((planned, mut requests)) => {
+                    for new in requests.iter_mut().rev().take(planned.tables.len()) {
+                        new.is_automatic = true;
+                    }
                     warnings.push(format!(
                         "a snapshot fills the new target `{added}`, and the other targets get its rows too"
                     ));
