@@ -15,7 +15,7 @@ use remoting::clock;
 
 use super::copy::Mover;
 use super::group::Group;
-use super::kafka::Entry;
+use super::kafka_tables::Entry;
 use crate::error::Error;
 use crate::topics::QUEUES;
 use crate::update::put_topic;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::copy::Mover;
 use super::group::{Group, records};
-use super::kafka::Entry;
+use super::kafka_tables::Entry;
 use crate::error::Error;
 
 const KEYS_AT_ONCE: usize = 32;

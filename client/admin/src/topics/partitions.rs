@@ -6,7 +6,7 @@ use protocol::attributes::KAFKA_ID;
 use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
 
 use crate::cluster::{Cluster, Master, static_leaders};
-use crate::scaling::kafka::Entry;
+use crate::scaling::kafka_tables::Entry;
 
 pub(super) struct Table {
     pub(super) name: String,
