@@ -239,5 +239,5 @@ fn sql_reads_a_compacted_topic_while_its_former_group_still_runs() {
     site.brokers.push(site.start_broker(1));
     shell.ok("broker retire broker-0 --grace 0s --wait --timeout 120s --yes", "");
     let line = format!("sql - --proxy {}", shell.proxy);
-    assert_has(&shell.ok(&line, "SELECT body FROM topic('keys')"), &["kept"]);
+    assert_has(&shell.ok(&line, "SELECT text FROM topic('keys')"), &["kept"]);
 }

@@ -15,7 +15,6 @@ use crate::backlog::Backlog;
 use crate::listing::{self, Listing};
 use crate::outside::{self, INSPECTION_TIMEOUT};
 use crate::shared::Instance;
-use crate::verify::is_comparable;
 
 /// A snapshot reads on while at most this many events wait for a copy, because every change must wait behind them.
 const BACKLOG_EVENTS_MAX: i64 = 2048;
@@ -354,4 +353,9 @@ pub(crate) fn renamed(row: &str, names: &[String]) -> String {
         }
     }
     out + "}"
+}
+
+/// Whether a target keeps copies in a SQL database.
+pub(crate) fn is_comparable(target: &events::rule::Target) -> bool {
+    flow::is_copy(target) && matches!(target.kind.as_str(), "postgres" | "mysql")
 }

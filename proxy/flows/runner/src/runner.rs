@@ -369,8 +369,12 @@ impl Runner {
     /// The tables of a database that a flow reads and that match the patterns, and the targets that can be verified.
     pub async fn tables(&self, flow: &Flow, patterns: &[String]) -> Result<FlowTableList, Error> {
         let tables = Box::pin(snapshots::tables(&self.instance(flow), patterns)).await?;
-        let targets =
-            flow.plan.targets().iter().map(|it| &it.target).filter(|it| verify::is_comparable(it));
+        let targets = flow
+            .plan
+            .targets()
+            .iter()
+            .map(|it| &it.target)
+            .filter(|it| crate::copies::is_comparable(it));
         let tables = tables.iter().map(ToString::to_string).collect();
         Ok(FlowTableList { tables, targets: targets.map(|it| it.name.clone()).collect() })
     }

@@ -75,7 +75,7 @@ async fn open(
     let index = plan
         .targets()
         .iter()
-        .position(|it| it.target.name == request.target && is_comparable(&it.target));
+        .position(|it| it.target.name == request.target && copies::is_comparable(&it.target));
     let index = index.ok_or_else(|| {
         invalid(format!(
             "the flow has no target `{name}` of the type `postgres` or `mysql` in the mode `cdc`"
@@ -122,10 +122,6 @@ async fn open(
             .map(|it| format!("the column `{it}` is not compared, because the copy lacks it")),
     );
     Ok(Some((pair, if copy.shared_with.is_some() { 1 } else { 2 })))
-}
-
-pub(crate) fn is_comparable(target: &events::rule::Target) -> bool {
-    flow::is_copy(target) && matches!(target.kind.as_str(), "postgres" | "mysql")
 }
 
 /// Decides which suspects differ.
