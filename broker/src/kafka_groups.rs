@@ -226,6 +226,7 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
         for id in table.transactions.tick(stored::now(broker)) {
             warn!(id, "aborting a Kafka transaction that has exceeded its transaction.timeout.ms");
         }
-        outcome.and(stored::save_transactions(broker, table))
+        let saved = stored::save_transactions(broker, table);
+        outcome.and(saved)
     })
 }

@@ -283,9 +283,7 @@ pub(crate) async fn serve(
             let server = server.with_tls(ports.tls.clone());
             serving.spawn(serve_on(server, &workers, &broker, &shutdown).boxed());
         }
-        Some(Err(error)) => {
-            info!(%error, "cannot listen on the VIP channel port that old clients use")
-        }
+        Some(Err(error)) => info!(%error, "cannot listen on the VIP channel port for old clients"),
         None => {}
     }
     serving.spawn(ports.tls.clone().watch(tls::WATCH_PERIOD, shutdown).boxed());
