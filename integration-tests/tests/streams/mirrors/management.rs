@@ -220,20 +220,13 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
     b.wait_for_status("m", |it| it["problems"] == json!([]));
 }
 
+/// A running mirror of this release describes its use of the topic, and can then move; see `relocations.rs`.
 #[test]
-fn a_broker_group_with_the_checkpoints_of_another_cluster_cannot_be_retired() {
-    let (a, b) = (Site::ours("a"), Site::separate("b", 2, 0, &[]));
-    a.create_topic("orders", 2);
-    b.create_topic("orders", 1);
-    (0..2).for_each(|queue| a.send("orders", queue, "hello"));
-    a.mirror("m", a.local(), b.remote(), json!({"topics": ["orders"]}));
-    b.wait_for("orders", 2);
-    for broker in ["broker-a", "broker-b"] {
-        let reasons = ["while a mirror uses it", "MIRROR_STATE_", "another cluster"];
-        b.fails(&format!("broker retire {broker} --yes"), "", &reasons);
-    }
-    a.ok("mirror delete m --yes", "");
-    b.ok("broker retire broker-b --dry-run", "");
+fn a_broker_group_with_the_checkpoints_of_an_unknown_mirror_cannot_be_retired() {
+    let (b, topic) = (Site::separate("b", 2, 0, &[]), "MIRROR_STATE_0123456789abcdef_broker-a");
+    b.ok(&format!("topic create {topic} --attribute cleanup.policy=COMPACTION --yes"), "");
+    let reasons = ["while a mirror uses it", topic, "another cluster"];
+    b.fails("broker retire broker-a --yes", "", &reasons);
 }
 
 /// A group counts as active for 20 seconds after its offset has moved.
