@@ -95,6 +95,7 @@ impl Drop for Pause {
 }
 
 /// Waits until all clients have completed work that began after this call.
+#[allow(clippy::print_stdout, reason = "a share prints what its tests have done")]
 fn progress(clients: &mut Process, after: &str) {
     let count = |it: &Process| it.said().lines().filter(|it| *it == "progress").count();
     let (goal, started) = (count(clients) + 2, remoting::clock::instant());
