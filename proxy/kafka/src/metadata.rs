@@ -39,7 +39,7 @@ const GROUP_OPERATIONS: &[(i32, &[Action])] =
     &[(3, &[Action::Sub]), (6, &[Action::Delete]), (8, &[Action::Sub, Action::Get, Action::View])];
 const CLUSTER_OPERATIONS: &[(i32, &[Action])] =
     &[(5, &[Action::Create]), (8, &[Action::Get]), (10, &[Action::Get])];
-/// Monitors read these topics of Kafka. An empty topic with such a name would tell them that there are no groups.
+/// Kafka's internal topics are not created automatically, because monitoring tools would read them and report no groups.
 const NEVER_AUTOMATIC: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 type Found = Result<Arc<Topic>, Refusal>;

@@ -95,7 +95,7 @@ fn an_id_expires_only_when_it_is_idle_by_both_clocks() {
     assert!(broker.log.is_none());
 }
 
-/// What proxies and clients have been told.
+/// The replies that the coordinator has sent to proxies and clients.
 #[derive(Default)]
 struct History {
     producers: Vec<Producer>,
