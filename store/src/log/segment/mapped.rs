@@ -59,10 +59,9 @@ pub(crate) fn prefetch(bytes: &[u8]) {
     let _ = bytes;
 }
 
-/// Asks the C library, because rustix reads the kernel's auxiliary vector, which crashes under Valgrind.
+/// The actual page size, once a file has been mapped.
 fn page_size() -> usize {
-    // SAFETY: the call only returns a number.
-    usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(PAGE)
+    PAGE_BYTES.load(Ordering::Relaxed)
 }
 
 /// Whether the page that contains this mapped byte is in memory. Returns true if the kernel cannot tell.
@@ -141,7 +140,10 @@ impl Drop for RegisteredMap {
 }
 
 fn handle_bus_errors() {
-    PAGE_BYTES.store(page_size(), Ordering::Relaxed);
+    // The function of rustix reads the kernel's auxiliary vector, which crashes under Valgrind.
+    // SAFETY: the call only returns a number.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    PAGE_BYTES.store(usize::try_from(page_bytes).unwrap_or(PAGE), Ordering::Relaxed);
     let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) = on_bus_error;
     // SAFETY: all-zero bytes are a valid `sigaction`, whose fields are then set.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
@@ -165,7 +167,7 @@ extern "C" fn on_bus_error(
         (first.load(Ordering::Acquire)..end.load(Ordering::Acquire)).contains(&address)
     };
     if MAPS.iter().any(holds) {
-        let page_bytes = PAGE_BYTES.load(Ordering::Relaxed);
+        let page_bytes = page_size();
         let page = (address & !(page_bytes - 1)) as *mut libc::c_void;
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_FIXED;
         FAILURES.fetch_add(1, Ordering::Release);
