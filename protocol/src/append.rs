@@ -18,7 +18,8 @@ pub const GROUP_BYTES_MAX: usize = 8 << 20;
 pub const GROUP_MESSAGES_MAX: usize = 65_535;
 
 const ENTRY_OVERHEAD: usize = 20;
-const PLACEMENT_BYTES: usize = 20;
+/// The size of a [`Placement`] in a response.
+pub const PLACEMENT_BYTES: usize = 20;
 /// The fields of a response that refuses one message of a group.
 const INDEX_FIELD: &str = "messageIndex";
 const REASON_FIELD: &str = "messageReason";

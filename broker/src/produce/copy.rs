@@ -9,7 +9,7 @@ use protocol::copies::CopyEntry;
 use protocol::kafka::STAGED_PREFIX;
 use protocol::mirrors::is_of_mirrors;
 use protocol::name;
-use protocol::properties::{self, name as property};
+use protocol::properties::{self, NAME_END, VALUE_END, name as property};
 use protocol::record::sys_flag;
 use protocol::reply::Refusal;
 use store::{Batch, NewMessage};
@@ -88,11 +88,10 @@ pub(super) fn push(
         schedule(broker, config, text.to_mut(), topic, queue_id, due_ms)?;
         waits_in = Some(broker.topic(name::TIMER_TOPIC)?);
     }
-    let mut added = Vec::new();
-    if props.unique_key.is_none() {
-        properties::append(&mut added, property::UNIQ_KEY, broker.unique_id().as_bytes());
-    }
-    let between = if added.is_empty() { &[] } else { separator(&text) };
+    let id = props.unique_key.is_none().then(|| broker.unique_id());
+    let (key, value) =
+        (property::UNIQ_KEY.as_bytes(), id.as_deref().unwrap_or_default().as_bytes());
+    let parts: [&[u8]; 6] = [&text, separator(&text), key, &[NAME_END], value, &[VALUE_END]];
     let new = NewMessage {
         flag: message.flag,
         sys_flag: message.sys_flag,
@@ -102,7 +101,7 @@ pub(super) fn push(
         reconsume_times: copy.reconsume_times,
         prepared_transaction_offset: 0,
         body: message.body,
-        properties: &[&*text, between, &added],
+        properties: if id.is_some() { &parts[..] } else { &parts[..1] },
     };
     let (queue, kind) = match &waits_in {
         Some(timers) => (timers.queue(&broker.store, 0)?, MessageType::Delay),

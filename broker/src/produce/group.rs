@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::state::compaction::keys::Expected;
-use protocol::append::{self, GroupEntry, Placement};
+use protocol::append::{self, GroupEntry, PLACEMENT_BYTES, Placement};
 use protocol::body::catalog::ProducerKind;
 use protocol::copies::{self, CopyEntry};
 use protocol::flows::is_of_flows;
@@ -35,7 +35,7 @@ use crate::discovery::{
 };
 use crate::error::{defect, illegal, invalid, not_durable, not_pushed, refused};
 use crate::error::{topic_missing, unreadable};
-use crate::monitoring::metrics::traffic::MessageType;
+use crate::monitoring::metrics::traffic::{MessageType, Uncounted};
 use crate::monitoring::traces::{self, Steps};
 use crate::placement::Check;
 use crate::state::compaction::{Condition, catch_up};
@@ -164,10 +164,9 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     quotas::group_sent(broker, context.principal, &messages);
     broker.stats.flow.put(batch.len(), batch.bytes());
     broker.stats.flow.sent.add(batch.len() as u64);
-    let (mut body, mut key_offset) = (Vec::new(), None);
+    count_traffic(&pushed, &batch);
+    let (mut body, mut key_offset) = (Vec::with_capacity(pushed.len() * PLACEMENT_BYTES), None);
     for (index, (message, stored)) in pushed.iter().zip(batch.entries()).enumerate() {
-        count(&message.topic, 1, 1, stored.size.into());
-        message.topic.traffic.add(message.kind, stored.size.into());
         let queue_offset =
             if message.kind == MessageType::Delay { -1 } else { stored.queue_offset };
         let position = stored.position.cast_signed();
@@ -182,6 +181,20 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         flushes: messages.iter().any(|message| internal::is_configuration(message.topic)),
         traced: traces::sent(broker, begun, &batch),
     })
+}
+
+/// Updates the shared counters of a topic once for each run of its messages.
+fn count_traffic(pushed: &[Pushed<'_>], batch: &Batch) {
+    let mut sizes = batch.entries().map(|it| u64::from(it.size));
+    for run in pushed.chunk_by(|a, b| Arc::ptr_eq(&a.topic, &b.topic)) {
+        let (topic, mut uncounted, mut bytes) = (&run[0].topic, Uncounted::default(), 0);
+        for (message, size) in run.iter().zip(&mut sizes) {
+            uncounted.add(&topic.traffic, message.kind, 1, size);
+            bytes += size;
+        }
+        uncounted.count(&topic.traffic);
+        count(topic, run.len() as u64, run.len() as u64, bytes);
+    }
 }
 
 /// Counts the types of a stored group for the catalogue.
@@ -202,13 +215,15 @@ fn discover(
         Some(user) if !user.is_member() => Producer(ProducerKind::User, user.name().as_bytes()),
         _ => Producer(ProducerKind::Address, b""),
     };
-    let (mut types, mut topic) = (Pending::new(peer.remote.ip()), "");
-    for (message, it) in messages.iter().zip(pushed).filter(|it| discovery::is_of_users(it.0.topic))
-    {
+    let (mut types, mut topic, mut is_of_users) = (Pending::new(peer.remote.ip()), "", false);
+    for (message, it) in messages.iter().zip(pushed) {
         if std::mem::replace(&mut topic, message.topic) != message.topic {
             types.change_topic();
+            is_of_users = discovery::is_of_users(topic);
         }
-        types.add(topic, it.labels, producer, it.queue_id, message.body.len());
+        if is_of_users {
+            types.add(topic, it.labels, producer, it.queue_id, message.body.len());
+        }
     }
     broker.discovery.stored(&broker.discovery.tallies.here(), &types, now_ms);
 }
