@@ -18,6 +18,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * Gives the same work to several servers in turn, and prints the medians with their ratios to the first server.
  *
  * <p>Arguments: the number of records, the number of rounds, and NAME,ADDRESS,PID… for each server.
+ * docs/performance.md describes the variables FERROMQ_KAFKA_ROWS and FERROMQ_PROFILES.
  */
 public class Figures {
     static final int PARTITIONS = 4;
@@ -107,15 +108,7 @@ public class Figures {
         var servers = Arrays.stream(arguments).skip(2).map(Server::parse).toList();
         var turns = new ArrayList<>(servers);
         for (int round = 0; round <= rounds; round++) {
-            var run = "-" + System.nanoTime();
-            List<Work> works = List.of(
-                    it -> produce(it, "produce 1 KiB", "large" + run, count, 1024, Map.of()),
-                    it -> read(it, "large" + run, count),
-                    it -> produce(it, "produce 100 bytes", "small" + run, 2 * count, 100, Map.of()),
-                    it -> produce(it, "produce LZ4", "lz4" + run, count / 2, 1024, Map.of("compression.type", "lz4")),
-                    it -> produce(it, "transactions", "atomic" + run, count / 2, 1024, Map.of("transactional.id", "t")),
-                    it -> latency(it, "single" + run, count / 100));
-            for (var work : works) {
+            for (var work : works(count).values()) {
                 for (var server : turns) work.run(server);
             }
             Collections.rotate(turns, 1);
@@ -130,6 +123,42 @@ public class Figures {
             }
             System.out.println();
         });
+        var profiles = System.getenv("FERROMQ_PROFILES");
+        if (profiles == null) return;
+        for (var work : works(count).entrySet()) {
+            for (var server : servers) {
+                profile(work.getValue(), server, Path.of(profiles, work.getKey() + "-" + server.name + ".data"));
+            }
+        }
+    }
+
+    /** The selected rows of one round, with new topics. */
+    static Map<String, Work> works(int count) {
+        var run = "-" + System.nanoTime();
+        var all = new LinkedHashMap<String, Work>();
+        all.put("large", it -> produce(it, "produce 1 KiB", "large" + run, count, 1024, Map.of()));
+        all.put("read", it -> read(it, "large" + run, count));
+        all.put("small", it -> produce(it, "produce 100 bytes", "small" + run, 2 * count, 100, Map.of()));
+        all.put("lz4", it -> produce(it, "produce LZ4", "lz4" + run, count / 2, 1024, Map.of("compression.type", "lz4")));
+        all.put("atomic", it -> produce(it, "transactions", "atomic" + run, count / 2, 1024, Map.of("transactional.id", "t")));
+        all.put("latency", it -> latency(it, "single" + run, count / 100));
+        var names = System.getenv("FERROMQ_KAFKA_ROWS");
+        if (names == null) return all;
+        var wanted = List.of(names.replace("read", "large,read").split(","));
+        if (!all.keySet().containsAll(wanted)) throw new AssertionError("FERROMQ_KAFKA_ROWS may only have " + all.keySet());
+        all.keySet().retainAll(wanted);
+        return all;
+    }
+
+    /** `perf` records the whole machine while `cat` runs, so the echo of a byte shows that it has begun. */
+    static void profile(Work work, Server server, Path file) throws Exception {
+        var perf = new ProcessBuilder("perf", "record", "--quiet", "--all-cpus", "--output=" + file, "cat").start();
+        try (var input = perf.getOutputStream()) {
+            input.write(0);
+            input.flush();
+            if (perf.getInputStream().read() == 0) work.run(server);
+        }
+        if (perf.waitFor() != 0) throw new AssertionError("perf: " + new String(perf.getErrorStream().readAllBytes()));
     }
 
     static void produce(Server server, String row, String topic, int count, int bytes, Map<String, Object> settings)

@@ -1,6 +1,8 @@
 //! Measures Kafka, a standalone server and a broker with a separate proxy, with one Java client.
 //!
-//! `FERROMQ_KAFKA_RECORDS` is the number of records of 1 KiB in a round, and `FERROMQ_KAFKA_ROUNDS` the number of rounds.
+//! `docs/performance.md` describes its environment variables.
+
+use std::any::Any;
 
 use integration_tests::cluster::{Standalone, use_default_log_files, workspace};
 use integration_tests::kafka::{Broker, java};
@@ -14,18 +16,36 @@ fn figures() {
     let (folder, data) =
         (workspace().join("integration-tests/connectors"), tempfile::tempdir().unwrap());
     let libraries = format!("{}/target/kafka/*", folder.display());
-    let kafka = Broker::start(&libraries, data.path()).unwrap();
-    let alone = Standalone::start(&data.path().join("standalone"), &[]).unwrap();
-    let apart = Site::cluster(1, 1);
-    let (broker, proxy) = (apart.brokers[0].id(), apart.proxies[0].0.id());
     let given = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let mut client = java(&libraries, &["-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]);
-    client.arg(folder.join("kafka-clients/Figures.java")).args([
-        given("FERROMQ_KAFKA_RECORDS", "300000"),
-        given("FERROMQ_KAFKA_ROUNDS", "5"),
-        format!("Kafka,{},{}", kafka.address, kafka.process.id()),
-        format!("standalone,{},{}", alone.proxy, alone.process.id()),
-        format!("separate proxy,{},{broker},{proxy},{}", apart.shell.proxy, apart.process.id()),
-    ]);
+    client
+        .arg(folder.join("kafka-clients/Figures.java"))
+        .args([given("FERROMQ_KAFKA_RECORDS", "300000"), given("FERROMQ_KAFKA_ROUNDS", "5")]);
+    let mut running = Vec::<Box<dyn Any>>::new();
+    for name in given("FERROMQ_KAFKA_SERVERS", "kafka,standalone,separate").split(',') {
+        match name {
+            "kafka" => {
+                let kafka = Broker::start(&libraries, data.path()).unwrap();
+                client.arg(format!("{name},{},{}", kafka.address, kafka.process.id()));
+                running.push(Box::new(kafka));
+            }
+            "standalone" => {
+                let alone = Standalone::start(&data.path().join(name), &[]).unwrap();
+                client.arg(format!("{name},{},{}", alone.proxy, alone.process.id()));
+                running.push(Box::new(alone));
+            }
+            "separate" => {
+                let site = Site::cluster(1, 1);
+                let (broker, proxy) = (site.brokers[0].id(), site.proxies[0].0.id());
+                client.arg(format!(
+                    "{name},{},{broker},{proxy},{}",
+                    site.shell.proxy,
+                    site.process.id()
+                ));
+                running.push(Box::new(site));
+            }
+            _ => panic!("FERROMQ_KAFKA_SERVERS may only have kafka, standalone and separate"),
+        }
+    }
     assert!(client.status().unwrap().success());
 }
