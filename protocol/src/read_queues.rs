@@ -5,6 +5,8 @@
 //! response:  for each queue: code i32 | first offset i64 | end offset i64 | next offset i64 | length u32 | records
 //! ```
 
+use bytes::Bytes;
+
 use crate::append::take;
 use crate::frame::Command;
 use crate::header::Empty;
@@ -37,8 +39,8 @@ pub struct QueueRead {
 }
 
 /// The result for one queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QueueResult<'a> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueResult {
     /// `Success`, with or without records; `PullOffsetMoved` for an offset outside the queue; or the code of a refusal.
     pub code: ReplyCode,
     /// In a queue that has moved, this is a lower bound, unless `bytes_max` was 0.
@@ -46,8 +48,8 @@ pub struct QueueResult<'a> {
     pub max_offset: i64,
     /// The offset at which to continue. After a gap, it can advance without records.
     pub next_offset: i64,
-    /// The stored records, or the remark of a refusal.
-    pub records: &'a [u8],
+    /// Buffers with whole stored records, or the remark of a refusal.
+    pub records: Vec<Bytes>,
 }
 
 impl ReadQueues {
@@ -84,20 +86,29 @@ impl ReadQueues {
     }
 }
 
-impl<'a> QueueResult<'a> {
-    /// Appends the result to the body of a response. The caller adds `more` bytes of records after it.
-    pub fn encode_into(&self, out: &mut Vec<u8>, more: usize) {
-        out.extend_from_slice(&self.code.to_wire().to_be_bytes());
-        for offset in [self.min_offset, self.max_offset, self.next_offset] {
-            out.extend_from_slice(&offset.to_be_bytes());
+impl QueueResult {
+    /// The parts of the body of a response. The records are not copied.
+    pub fn encode_all(results: Vec<Self>) -> Vec<Bytes> {
+        let (mut body, mut heads) = (Vec::<Bytes>::new(), Vec::<u8>::new());
+        for it in results {
+            heads.extend_from_slice(&it.code.to_wire().to_be_bytes());
+            for offset in [it.min_offset, it.max_offset, it.next_offset] {
+                heads.extend_from_slice(&offset.to_be_bytes());
+            }
+            let bytes: usize = it.records.iter().map(Bytes::len).sum();
+            heads.extend_from_slice(&(bytes as u32).to_be_bytes());
+            if bytes > 0 {
+                body.push(std::mem::take(&mut heads).into());
+                body.extend(it.records);
+            }
         }
-        out.extend_from_slice(&((self.records.len() + more) as u32).to_be_bytes());
-        out.extend_from_slice(self.records);
+        body.push(heads.into());
+        body
     }
 
     /// Decodes the body of a response, in the order of the request. Returns `None` unless it has `count` results.
-    pub fn decode_all(mut body: &'a [u8], count: usize) -> Option<Vec<Self>> {
-        let rest = &mut body;
+    pub fn decode_all(body: &Bytes, count: usize) -> Option<Vec<Self>> {
+        let rest = &mut &body[..];
         let next = |_| {
             let code = ReplyCode::from_wire(i32::from_be_bytes(take(rest)?))?;
             let min_offset = i64::from_be_bytes(take(rest)?);
@@ -105,8 +116,9 @@ impl<'a> QueueResult<'a> {
             let next_offset = i64::from_be_bytes(take(rest)?);
             let length = u32::from_be_bytes(take(rest)?) as usize;
             let records = rest.split_off(..length)?;
+            let records = Vec::from_iter((length > 0).then(|| body.slice_ref(records)));
             Some(Self { code, min_offset, max_offset, next_offset, records })
         };
-        (0..count).map(next).collect::<Option<_>>().filter(|_| body.is_empty())
+        (0..count).map(next).collect::<Option<_>>().filter(|_| rest.is_empty())
     }
 }

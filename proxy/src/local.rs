@@ -8,7 +8,9 @@ use backend::local::{Local, LocalBroker, failed};
 use backend::route::{Holder, Route};
 use backend::{Backend, Failed, PoppedMessages, refused};
 use broker::access::quotas;
+use broker::answer::THREADS_PER_CONNECTION_MAX;
 use broker::broker::Broker;
+use broker::consume::read_queues;
 use broker::pop::{self, ack, take};
 use broker::state::pops::ledger::{Run, Runs};
 use futures_util::future::BoxFuture;
@@ -17,22 +19,25 @@ use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::pop::PopMessage;
 use protocol::perm;
+use protocol::read_queues::{QueueResult, ReadQueues};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::in_process::InProcess;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 /// Connects to `broker` until `shutdown`. The receiver yields the requests that the broker sends to the proxy.
 pub fn backend(
     broker: Arc<Broker>,
     shutdown: Shutdown,
 ) -> (Backend, mpsc::Receiver<Command<'static>>) {
-    let (local, requests) = Local::new(Box::new(Direct(broker)), shutdown);
+    let threads = Arc::new(Semaphore::new(THREADS_PER_CONNECTION_MAX));
+    let (local, requests) = Local::new(Box::new(Direct(broker, threads)), shutdown);
     (Backend::Local(local), requests)
 }
 
-struct Direct(Arc<Broker>);
+/// The broker, and the permits for reads that wait for its disk.
+struct Direct(Arc<Broker>, Arc<Semaphore>);
 
 impl LocalBroker for Direct {
     fn connect(&self, shutdown: Shutdown) -> (InProcess, mpsc::Receiver<Command<'static>>) {
@@ -109,6 +114,10 @@ impl LocalBroker for Direct {
                 code => Err(Refusal::new(code, "")),
             }
         })
+    }
+
+    fn read_queues(&self, request: ReadQueues) -> BoxFuture<'_, Result<Vec<QueueResult>, Refusal>> {
+        read_queues::read_inside(self.0.clone(), self.1.clone(), request)
     }
 
     fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>> {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use auth::CopyCheck;
 use bytes::Bytes;
-use futures_util::future::select_all;
+use futures_util::future::{BoxFuture, select_all};
 use protocol::attributes::{self, COMPACTION_LAG_MS};
 use protocol::body::scaling::Phase;
 use protocol::header::Empty;
 use protocol::header::pull::PullMessage;
 use protocol::perm;
-use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
+use protocol::read_queues::{BYTES_MAX, QueueRead, QueueResult, ReadQueues};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -51,32 +51,39 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
             copies.entry(topic.clone()).or_insert_with(|| copy_check(context, topic));
         }
     }
-    let reader = Arc::new(Reader { broker, threads, request, copies });
+    let reader = Reader { broker, threads, request, copies: Some(copies) };
     out.later(async move {
         let mut chunk = Chunk::default();
-        match reader.read_or_wait().await {
-            Ok(round) => {
-                reader.broker.stats.flow.pulled(round.messages);
-                chunk.reply_with_code(to, ReplyCode::Success, &Empty {}, &round.body);
-            }
+        match reader.serve().await {
+            Ok(results) => chunk.reply(to, &Empty {}, &QueueResult::encode_all(results)),
             Err(refusal) => chunk.refuse(to, &refusal),
         }
         chunk
     });
 }
 
+/// Reads for a proxy in this process, which has checked the permissions of its client.
+pub fn read_inside(
+    broker: Arc<Broker>,
+    threads: Arc<Semaphore>,
+    mut request: ReadQueues,
+) -> BoxFuture<'static, Result<Vec<QueueResult>, Refusal>> {
+    request.bytes_max = request.bytes_max.min(BYTES_MAX);
+    Box::pin(Reader { broker, threads, request, copies: None }.serve())
+}
+
 struct Reader {
     broker: Arc<Broker>,
     threads: Arc<Semaphore>,
     request: ReadQueues,
-    /// The checks for the existing topics that can have copies of denied topics.
-    copies: HashMap<String, Result<CopyCheck, Refusal>>,
+    /// The checks for the existing topics that can have copies of denied topics, unless the caller makes them.
+    copies: Option<HashMap<String, Result<CopyCheck, Refusal>>>,
 }
 
 /// The outcome of reading each queue once.
 #[derive(Default)]
 struct Round {
-    body: Vec<Bytes>,
+    results: Vec<QueueResult>,
     bytes: usize,
     messages: usize,
     /// The queues that were read at their end.
@@ -85,14 +92,20 @@ struct Round {
     failures: HashMap<String, Refusal>,
 }
 
-/// The result for one queue, with its records apart so that they are not copied.
+/// The result for one queue, with the number of its messages.
 struct Part {
-    result: QueueResult<'static>,
-    records: Vec<Bytes>,
+    result: QueueResult,
     messages: usize,
 }
 
 impl Reader {
+    async fn serve(self) -> Result<Vec<QueueResult>, Refusal> {
+        let reader = Arc::new(self);
+        let round = reader.read_or_wait().await?;
+        reader.broker.stats.flow.pulled(round.messages);
+        Ok(round.results)
+    }
+
     async fn read_or_wait(self: &Arc<Self>) -> Result<Round, Refusal> {
         let is_idle = |round: &Round| round.idle.len() == self.request.queues.len().max(1);
         let (round, wait) =
@@ -139,41 +152,35 @@ impl Reader {
 
     /// Returns `None` if a queue needs a thread that may block.
     fn read_all(&self, access: Access) -> Option<Round> {
-        let (mut round, mut heads) = (Round::default(), Vec::new());
+        let mut round = Round::default();
         for wanted in &self.request.queues {
             let room = (self.request.bytes_max as usize).saturating_sub(round.bytes);
             let room = room.min(wanted.bytes_max as usize);
-            let Part { result, records, messages } =
-                match self.read_one(wanted, room, access, &mut round) {
-                    Ok(part) => part?,
-                    Err(Refusal { code, remark }) => {
-                        let is_short = self.request.queues.len() <= INLINE_QUEUES_MAX;
-                        let records = if is_short { remark.as_bytes() } else { &[] };
-                        let result = QueueResult {
-                            code,
-                            min_offset: -1,
-                            max_offset: -1,
-                            next_offset: -1,
-                            records,
-                        };
-                        result.encode_into(&mut heads, 0);
-                        continue;
-                    }
-                };
-            let bytes = records.iter().map(Bytes::len).sum();
+            let Part { mut result, messages } = match self
+                .read_one(wanted, room, access, &mut round)
+            {
+                Ok(part) => part?,
+                Err(Refusal { code, remark }) => {
+                    let is_short = self.request.queues.len() <= INLINE_QUEUES_MAX;
+                    round.results.push(QueueResult {
+                        code,
+                        min_offset: -1,
+                        max_offset: -1,
+                        next_offset: -1,
+                        records: Vec::from_iter(is_short.then(|| Bytes::from(remark.into_owned()))),
+                    });
+                    continue;
+                }
+            };
+            let bytes: usize = result.records.iter().map(Bytes::len).sum();
             if bytes > room && round.bytes > 0 {
-                QueueResult { next_offset: wanted.offset, ..result }.encode_into(&mut heads, 0);
-                continue;
-            }
-            result.encode_into(&mut heads, bytes);
-            if bytes > 0 {
-                round.body.push(std::mem::take(&mut heads).into());
-                round.body.extend(records);
+                (result.next_offset, result.records) = (wanted.offset, Vec::new());
+            } else {
                 round.bytes += bytes;
                 round.messages += messages;
             }
+            round.results.push(result);
         }
-        round.body.push(heads.into());
         Some(round)
     }
 
@@ -201,8 +208,8 @@ impl Reader {
         };
         let (code, max_offset) = (ReplyCode::Success, broker.store.max_offset(queue));
         let result =
-            QueueResult { code, min_offset, max_offset, next_offset: *offset, records: &[] };
-        let mut part = Part { result, records: Vec::new(), messages: 0 };
+            QueueResult { code, min_offset, max_offset, next_offset: *offset, records: Vec::new() };
+        let mut part = Part { result, messages: 0 };
         let segment = segments::find(items, *offset);
         if wanted.bytes_max == 0 {
             part.result.next_offset = max_offset;
@@ -239,12 +246,14 @@ impl Reader {
             }
             (part.result.next_offset, part.result.max_offset) =
                 (read.next_offset.min(end), read.max_offset);
-            (part.messages, part.records) = (read.entries.len(), read.slices.into_vec());
+            (part.messages, part.result.records) = (read.entries.len(), read.slices.into_vec());
         }
-        if CopyCheck::applies_to(&wanted.topic) {
+        if let Some(copies) = &self.copies
+            && CopyCheck::applies_to(&wanted.topic)
+        {
             let new = || Refusal::new(ReplyCode::SystemBusy, "the topic is new; try again");
-            let check = self.copies.get(&wanted.topic).ok_or_else(new)?;
-            check.as_ref().map_err(Clone::clone)?.records(&part.records)?;
+            let check = copies.get(&wanted.topic).ok_or_else(new)?;
+            check.as_ref().map_err(Clone::clone)?.records(&part.result.records)?;
         }
         Ok(Some(part))
     }
@@ -273,7 +282,8 @@ impl Reader {
         if from < pulled.min_offset {
             part.result.code = ReplyCode::PullOffsetMoved;
         }
-        (part.result.next_offset, part.records) = (pulled.next_offset, vec![pulled.records.into()]);
+        (part.result.next_offset, part.result.records) =
+            (pulled.next_offset, vec![pulled.records.into()]);
         Ok(())
     }
 }

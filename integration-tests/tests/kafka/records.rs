@@ -124,6 +124,30 @@ fn a_fetch_waits_for_the_first_record_and_keeps_to_its_limit() {
 }
 
 #[test]
+fn every_version_of_fetch_returns_small_and_large_batches_and_errors() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("t", 3, &[]));
+    let (small, large) = (record(1), record("x".repeat(300_000)));
+    client.produce("t", 0, plain(std::slice::from_ref(&small))).unwrap();
+    // Another queue's record separates those of the first queue in the log.
+    for partition in [1, 0] {
+        client.produce("t", partition, plain(std::slice::from_ref(&large))).unwrap();
+    }
+    let both = vec![small, Record { offset: 1, ..large.clone() }];
+    for version in 4..=12 {
+        let response = client.call(version, &fetch_request("t", &[(0, 0), (2, 9), (1, 0)]));
+        let parts = &response.responses[0].partitions;
+        let heads =
+            parts.iter().map(|it| (it.partition_index, it.error_code, it.last_stable_offset));
+        assert_eq!(Vec::from_iter(heads), [(0, 0, 2), (2, OffsetOutOfRange.code(), -1), (1, 0, 1)]);
+        assert!(decode(&parts[0]).0 == both && decode(&parts[2]).0 == [large.clone()], "{version}");
+        let start = if version >= 5 { 0 } else { -1 };
+        assert_eq!((parts[0].log_start_offset, parts[0].preferred_read_replica.0), (start, -1));
+    }
+}
+
+#[test]
 fn a_time_finds_the_first_record_that_is_not_earlier() {
     let (site, now_ms) = (Site::standalone(&[]), clock::now_ms());
     let mut client = site.client();

@@ -28,6 +28,7 @@ use protocol::header::pop::{
 };
 use protocol::header::pull::PullMessage;
 use protocol::language::version;
+use protocol::read_queues::{QueueResult, ReadQueues};
 use protocol::request::Request;
 use remoting::peer::CallError;
 pub use remoting::pool::Failed;
@@ -155,6 +156,22 @@ impl Backend {
             }
             Self::Local(local) => local.poll(broker, command, timeout).await,
         }
+    }
+
+    /// Reads many queues without a consumer group, and returns one result for each.
+    pub async fn read_queues(
+        &self,
+        broker: &str,
+        request: ReadQueues,
+        timeout: Duration,
+    ) -> Result<Vec<QueueResult>, Failed> {
+        if let Self::Local(local) = self {
+            return local.read_queues(broker, request, timeout).await;
+        }
+        let reply = self.poll(broker, request.command(), timeout).await?;
+        let body = bytes::Bytes::from(remoting::pool::successful(reply)?.body.into_owned());
+        let results = QueueResult::decode_all(&body, request.queues.len());
+        results.ok_or_else(|| Failed::Unreadable("it lacks queues".to_owned()))
     }
 
     /// Returns the master's newest message of a key in a compacted topic, or `None` if the key is absent or deleted.

@@ -14,6 +14,7 @@ use protocol::frame::Command;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::PopMessage;
 use protocol::header::pull::PullMessage;
+use protocol::read_queues::{QueueResult, ReadQueues};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
 use remoting::in_process::InProcess;
@@ -56,6 +57,8 @@ pub trait LocalBroker: Send + Sync {
         request: &'a PopMessage,
         gone: &'a Shutdown,
     ) -> BoxFuture<'a, Result<PoppedMessages, Refusal>>;
+    /// Returns the records without copying them.
+    fn read_queues(&self, request: ReadQueues) -> BoxFuture<'_, Result<Vec<QueueResult>, Refusal>>;
     /// Returns one result per handle.
     fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>>;
 }
@@ -169,6 +172,19 @@ impl Local {
         let code = protocol::request::RequestCode::PullMessage.to_wire();
         let command = Command::request(code, request);
         pulled(self.inside.call(command, polling + ANSWER_TIMEOUT).await?)
+    }
+
+    pub(super) async fn read_queues(
+        &self,
+        broker: &str,
+        request: ReadQueues,
+        timeout: Duration,
+    ) -> Result<Vec<QueueResult>, Failed> {
+        self.check(broker)?;
+        let late =
+            |_| refused(ReplyCode::SystemBusy, format!("the read took more than {timeout:?}"));
+        let read = tokio::time::timeout(timeout, self.broker.read_queues(request)).await;
+        read.map_err(late)?.map_err(failed)
     }
 
     pub(super) async fn poll(

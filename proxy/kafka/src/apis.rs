@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use kafka_wire::{Error, Reader, Result};
 
-use crate::context::{Context, Decode};
+use crate::context::{Context, Decode, Encode, Frame};
 use crate::{
     administration, configs, fetch, groups, list_offsets, metadata, produce, sasl, transactions,
 };
@@ -18,7 +18,7 @@ use crate::{
 /// The limit for the topics, partitions and other elements of all arrays in a request.
 const ELEMENTS_MAX: usize = 100_000;
 
-type Serve = fn(&Context, Reader, i32) -> BoxFuture<'_, Result<Vec<u8>>>;
+type Serve = fn(&Context, Reader, i32) -> BoxFuture<'_, Result<Frame>>;
 
 pub(crate) struct Api {
     pub(crate) key: ApiKey,
@@ -38,7 +38,7 @@ macro_rules! apis {
             versions: $versions,
             serve: |context, mut reader, correlation| Box::pin(async move {
                 let request = Decode::decode(&mut reader, context.version)?;
-                frame(correlation, &$handler(context, request).await, context.version)
+                $handler(context, request).await.frame(correlation, context.version)
             }),
             check: |reader, version| decodes($handler, reader, version),
         }),*];
@@ -109,10 +109,9 @@ impl Request {
     }
 
     /// The response to an unknown version of ApiVersions, from which the client chooses another.
-    pub(crate) fn downgrade(&self) -> Option<Result<Vec<u8>>> {
+    pub(crate) fn downgrade(&self) -> Option<Result<Frame>> {
         let response = || supported().with_error_code(ResponseError::UnsupportedVersion.code());
-        (!self.api.versions.contains(&self.version))
-            .then(|| frame(self.correlation, &response(), 0))
+        (!self.api.versions.contains(&self.version)).then(|| response().frame(self.correlation, 0))
     }
 }
 
@@ -144,18 +143,13 @@ fn decodes<R: Decode, F>(
     R::decode(it, version).is_ok()
 }
 
-fn frame<R: Encodable + HeaderVersion>(
-    correlation: i32,
-    body: &R,
-    version: i16,
-) -> Result<Vec<u8>> {
-    let failed = |error| Error::Other(format!("cannot encode the response: {error}"));
-    let tags = usize::from(R::header_version(version) > 0);
-    let length = 4 + tags + body.compute_size(version).map_err(failed)?;
-    let mut out = Vec::with_capacity(4 + length);
-    out.put_u32(length as u32);
-    out.put_i32(correlation);
-    out.put_bytes(0, tags);
-    body.encode(&mut out, version).map_err(failed)?;
-    Ok(out)
+impl<R: Encodable + HeaderVersion> Encode for R {
+    fn frame(self, correlation: i32, version: i16) -> Result<Frame> {
+        let failed = |error| Error::Other(format!("cannot encode the response: {error}"));
+        let mut out = Vec::<u8>::with_capacity(256);
+        out.put_i32(correlation);
+        out.put_bytes(0, usize::from(R::header_version(version) > 0));
+        self.encode(&mut out, version).map_err(failed)?;
+        Ok(vec![out.into()])
+    }
 }

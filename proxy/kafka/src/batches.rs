@@ -80,6 +80,7 @@ pub(crate) fn convert(
 ) -> Result<Converted, Refusal> {
     let is_ordered = topic.config.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO");
     let (is_compacted, mut all, mut bytes) = (topic.config.is_compacted(), Converted::default(), 0);
+    all.messages.reserve(records.count_max());
     for record in records.by_ref() {
         let record = record?;
         if is_compacted {

@@ -1,6 +1,6 @@
 //! Recognizes a Kafka client, and serves the requests of its connection one at a time.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16};
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use crate::apis::Request;
-use crate::context::Context;
+use crate::context::{Context, Frame};
 use crate::sasl;
 use crate::server::Server;
 use crate::session::{Login, Session, Stage};
@@ -135,21 +135,33 @@ impl Connection {
             let response = if is_bare {
                 let answer = sasl::step(&self.context(0, String::new()), &frame?).await;
                 let answer = answer.map_err(|_| io::ErrorKind::PermissionDenied)?;
-                [&(answer.len() as u32).to_be_bytes(), answer.as_bytes()].concat()
+                vec![Bytes::from(answer)]
             } else {
                 self.answer(Request::read(frame?).map_err(io::Error::other)?).await?
             };
             (self.reserve)(0);
-            let writing = async {
-                self.stream.write_all(&response).await?;
-                self.stream.flush().await
-            };
-            timeout(TRANSFER_MAX, writing).await??;
+            if !response.is_empty() {
+                timeout(TRANSFER_MAX, self.write_frame(&response)).await??;
+            }
             if matches!(self.session.login.lock().stage, Stage::Failed) {
                 break;
             }
         }
         Ok(())
+    }
+
+    async fn write_frame(&mut self, parts: &[Bytes]) -> io::Result<()> {
+        let length = (parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes();
+        let parts = std::iter::once(&length[..]).chain(parts.iter().map(Bytes::as_ref));
+        let mut slices = Vec::from_iter(parts.map(IoSlice::new));
+        let mut rest = &mut slices[..];
+        while !rest.is_empty() {
+            match self.stream.write_vectored(rest).await? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                written => IoSlice::advance_slices(&mut rest, written),
+            }
+        }
+        self.stream.flush().await
     }
 
     async fn read_frame(&mut self) -> io::Result<Bytes> {
@@ -198,7 +210,7 @@ impl Connection {
         Context { server, session, remote, version, client_id, caller: None, error, is_silent }
     }
 
-    async fn answer(&mut self, request: Request) -> io::Result<Vec<u8>> {
+    async fn answer(&mut self, request: Request) -> io::Result<Frame> {
         use ApiKey::{ApiVersions, Fetch, JoinGroup, SaslAuthenticate, SaslHandshake, SyncGroup};
         if let Some(response) = request.downgrade() {
             return response.map_err(io::Error::other);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
 
 use auth::{Access, Action, Asks, Kind, Named, Principal};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use kafka_protocol::error::ResponseError;
@@ -30,6 +31,14 @@ pub(crate) const DESCRIBE: &[Action] = &[Action::Pub, Action::Sub, Action::Get];
 pub(crate) trait Decode: Sized {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self>;
 }
+
+/// The body of a response.
+pub(crate) trait Encode {
+    fn frame(self, correlation: i32, version: i16) -> kafka_wire::Result<Frame>;
+}
+
+/// The parts of a response, without its length. If there are none, nothing is sent.
+pub(crate) type Frame = Vec<Bytes>;
 
 /// The parts of a request for each topic.
 pub(crate) type ByTopic<T> = Vec<(String, Vec<T>)>;

@@ -1,28 +1,27 @@
 //! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
 
+mod conversion;
+mod response;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Access, Action, Asks, CopyCheck};
-use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::FetchResponse;
-use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_wire::Reader;
-use kafka_wire::batch::Builder;
 use kafka_wire::codec::Codec;
 use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
-use protocol::record::Record as Stored;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use tracing::warn;
 
 use crate::context::{ByTopic, Context, Decode, by_topic, with_topics};
-use crate::error::{Refusal, text};
+use crate::error::Refusal;
 use crate::reads::Slice;
-use crate::records;
 use crate::topics::Topic;
+use conversion::encode;
+use response::{Partition, Response};
 
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 /// More stored bytes than these are converted in the blocking pool.
@@ -67,10 +66,12 @@ impl Decode for Fetch {
     }
 }
 
-pub(crate) async fn fetch(context: &Context, mut request: Fetch) -> FetchResponse {
+pub(crate) async fn fetch(context: &Context, mut request: Fetch) -> Response {
     if request.session != 0 {
-        return FetchResponse::default()
-            .with_error_code(ResponseError::FetchSessionIdNotFound.code());
+        return Response {
+            error: ResponseError::FetchSessionIdNotFound.code(),
+            topics: Vec::new(),
+        };
     }
     let parts = gather(context, &mut request).await;
     let bytes = stored_bytes(&parts);
@@ -83,21 +84,14 @@ pub(crate) async fn fetch(context: &Context, mut request: Fetch) -> FetchRespons
         0..INLINE_BYTES_MAX => work(),
         _ => spawn_blocking(work).await.unwrap_or_default(),
     };
-    let mut answers = encoded.into_iter().map(|(partition, slice)| {
+    let mut answers = encoded.into_iter().map(|(index, slice)| {
         let slice = slice.map_err(Refusal::for_partition);
-        let data = PartitionData::default().with_error_code(context.code(&slice));
-        let Slice { start, end, records, .. } = slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1));
-        data.with_partition_index(partition)
-            .with_log_start_offset(start)
-            .with_high_watermark(end)
-            .with_last_stable_offset(end)
-            .with_records(Some(records))
+        let error = context.code(&slice);
+        Partition { index, error, batches: slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1)) }
     });
-    let topics = request.topics.into_iter().map(|(name, parts)| {
-        let topic = FetchableTopicResponse::default().with_topic(text(name).into());
-        topic.with_partitions(answers.by_ref().take(parts.len()).collect())
-    });
-    FetchResponse::default().with_responses(topics.collect())
+    let topics = request.topics.into_iter();
+    let topics = topics.map(|(name, parts)| (name, answers.by_ref().take(parts.len()).collect()));
+    Response { error: 0, topics: topics.collect() }
 }
 
 /// Continues to read behind the records so far, until they have `fetch.min.bytes` or the wait has ended.
@@ -109,7 +103,7 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
     }
     // An error is reported at once, and so is a partition that has more than it may return.
     let can_wait = |(at, result): &Part| {
-        let has_room = |it: &Slice| it.records.len() < at.bytes_max as usize;
+        let has_room = |it: &Slice| it.bytes() < at.bytes_max as usize;
         result.as_ref().is_ok_and(|(_, it)| it.next >= it.end && has_room(it))
     };
     let mut has_failed = false;
@@ -135,7 +129,7 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
 }
 
 fn stored_bytes(parts: &[Part]) -> usize {
-    parts.iter().flat_map(|it| &it.1).map(|it| it.1.records.len()).sum()
+    parts.iter().flat_map(|it| &it.1).map(|it| it.1.bytes()).sum()
 }
 
 async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
@@ -192,7 +186,7 @@ async fn check_copies(context: &Context, topic: &Topic, slice: Slice) -> Result<
     let Some((key, user)) = caller else { return Ok(slice) };
     let prepare = |it: &Access| CopyCheck::new(it, user, &topic.name, &[Action::Sub], source);
     let check = Box::pin(backend.user(key, prepare)).await?;
-    let checked = check.and_then(|it| it.records(&[&slice.records]));
+    let checked = check.and_then(|it| it.records(&slice.records));
     checked.map_err(|it| Refusal::new(ResponseError::TopicAuthorizationFailed, it.remark))?;
     Ok(slice)
 }
@@ -207,7 +201,7 @@ fn encode_all(
     let mut convert = |at: Position, (topic, slice): (Arc<Topic>, Slice)| {
         let room = bytes_max.saturating_sub(used).min(at.bytes_max as usize);
         if slice.next <= at.offset || room == 0 {
-            return Ok(Slice { records: Bytes::new(), ..slice });
+            return Ok(Slice { records: Vec::new(), ..slice });
         }
         let codec = match Codec::named(topic.setting("compression.type")) {
             Codec::Zstd if version < 10 => Codec::None,
@@ -227,53 +221,4 @@ fn encode_all(
         Ok(Slice { records, ..slice })
     };
     parts.into_iter().map(|(at, it)| (at.partition, it.and_then(|it| convert(at, it)))).collect()
-}
-
-/// Encodes the messages that fit into `room`, and at least one if this is the first partition with records. Also returns
-/// the size before compression.
-fn encode(
-    topic: &Topic,
-    from: i64,
-    slice: &Slice,
-    (room, is_first): (usize, bool),
-    codec: Codec,
-) -> Result<(Bytes, usize), Refusal> {
-    let corrupt = |reason: String| Refusal::new(ResponseError::CorruptMessage, reason);
-    let buffer = worker::unpack(slice.records.clone(), from).map_err(corrupt)?;
-    let (has_append_time, is_compacted) = (topic.has_append_time(), topic.config.is_compacted());
-    let begin = |offset, capacity| {
-        let mut builder = Builder::new(offset, capacity);
-        builder.has_append_time = has_append_time;
-        builder
-    };
-    let (mut builder, mut out, mut done) = (begin(from, buffer.len().min(room)), Vec::new(), 0);
-    let (mut rest, mut next, mut is_empty) = (&buffer[..], slice.next, true);
-    while !rest.is_empty() {
-        let (stored, size) = Stored::decode(rest).map_err(|it| corrupt(it.to_string()))?;
-        rest = &rest[size..];
-        let mut record = match records::to_record(&buffer, &stored, is_compacted) {
-            Ok(it) if done + builder.bytes() + it.bytes() <= room || is_first && is_empty => it,
-            Err(error) if stored.queue_offset == from => return Err(corrupt(error.to_string())),
-            _ => {
-                next = stored.queue_offset;
-                break;
-            }
-        };
-        if has_append_time {
-            record.time_ms = stored.store_timestamp;
-        }
-        if !builder.accepts(&record) {
-            done += builder.bytes();
-            let full = std::mem::replace(&mut builder, begin(record.offset, 0));
-            out.extend(full.finish(record.offset, codec)?);
-        }
-        builder.push(record.offset, &record);
-        is_empty = false;
-    }
-    if next <= from {
-        return Ok((Bytes::new(), 0));
-    }
-    // A batch without records takes the consumer over a gap.
-    let (bytes, last) = (done + builder.bytes(), builder.finish(next, codec)?);
-    Ok((if out.is_empty() { last } else { [out, last].concat() }.into(), bytes))
 }

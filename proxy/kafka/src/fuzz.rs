@@ -1,9 +1,10 @@
 //! The entry points of the fuzz targets. Each function returns whether the input was decoded.
 
+use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
-use kafka_wire::batch::{Batch, Record};
+use kafka_wire::batch::{Batch, Record, RecordOf};
 use protocol::record::Record as Stored;
 
 use crate::apis::Request;
@@ -24,8 +25,6 @@ pub fn batch(bytes: &[u8]) -> bool {
 fn round_trip(record: Record) {
     let (mut buffer, host) = (Vec::new(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
     let message = to_message(record.clone(), true, &mut buffer);
-    let buffer = Bytes::from([&buffer[..], &message.body].concat());
-    let (properties, body) = buffer.split_at(message.properties.end);
     let stored = Stored {
         body_crc: 0,
         queue_id: 0,
@@ -39,9 +38,15 @@ fn round_trip(record: Record) {
         store_host: host,
         reconsume_times: 0,
         prepared_transaction_offset: 0,
-        body,
+        body: &message.body,
         topic: "",
-        properties,
+        properties: &buffer,
     };
-    assert_eq!(to_record(&buffer, &stored, false), Ok(record));
+    let (Record { offset, time_ms, key, value, headers }, field) =
+        (record, |it: Bytes| Cow::<[u8]>::Owned(it.to_vec()));
+    let headers =
+        headers.into_iter().map(|(name, value)| (field(name), value.map(field))).collect();
+    let expected =
+        RecordOf { offset, time_ms, key: key.map(field), value: value.map(field), headers };
+    assert_eq!(to_record(&stored, false), Ok(expected));
 }

@@ -149,7 +149,8 @@ async fn search(
         if next <= offset {
             return Err(Refusal::unavailable(format!("the offset {offset} cannot be read yet")));
         }
-        let records = worker::unpack(records, offset).map_err(Refusal::unavailable)?;
+        let records =
+            worker::unpack(records.concat().into(), offset).map_err(Refusal::unavailable)?;
         for it in worker::topics::decode(&records) {
             let own_ms =
                 if topic.has_append_time() { it.store_timestamp } else { records::time_ms(&it) };

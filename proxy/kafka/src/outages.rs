@@ -56,6 +56,10 @@ impl Outages {
     ) -> Result<F::Output, Failed> {
         loop {
             self.check(broker).map_err(|it| unavailable(&it.message))?;
+            // A broker in this process is the only group, and a short timer costs a system call.
+            if matches!(*self.backend, Backend::Local(_)) {
+                return Ok(call.await);
+            }
             match timeout(OVERDUE, call.as_mut()).await {
                 Ok(output) => return Ok(output),
                 Err(_) => self.probe(broker, false),

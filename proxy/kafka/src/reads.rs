@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Failed};
+use backend::Backend;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
 use protocol::reply::ReplyCode;
 use remoting::clock;
-use remoting::pool::successful;
 use worker::Queue;
 
 use crate::error::Refusal;
@@ -30,7 +29,8 @@ pub(crate) struct Slice {
     pub(crate) end: i64,
     /// The offset behind `records`.
     pub(crate) next: i64,
-    pub(crate) records: Bytes,
+    /// Each buffer has whole records.
+    pub(crate) records: Vec<Bytes>,
 }
 
 /// A queue and an offset in it.
@@ -39,15 +39,21 @@ pub(crate) type Slices = Vec<Result<Slice, Refusal>>;
 
 impl Slice {
     pub(crate) fn empty(start: i64, end: i64, next: i64) -> Self {
-        Self { start, end, next, records: Bytes::new() }
+        Self { start, end, next, records: Vec::new() }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.records.iter().map(Bytes::len).sum()
     }
 
     /// Adds the result of a read from `next`. An end of -1 means that its broker group has not answered yet.
     pub(crate) fn extend(&mut self, more: &Self) {
         if more.end >= 0 {
-            let mut records = Vec::from(std::mem::take(&mut self.records));
-            records.extend_from_slice(&more.records);
-            *self = Self { records: records.into(), ..*more };
+            // Without the copy, a few records would keep the whole response of each read in memory.
+            let mut last = Vec::from(self.records.pop().unwrap_or_default());
+            more.records.iter().for_each(|it| last.extend_from_slice(it));
+            self.records.push(last.into());
+            (self.start, self.end, self.next) = (more.start, more.end, more.next);
         }
     }
 }
@@ -59,30 +65,26 @@ pub(crate) fn read(
     request: &ReadQueues,
 ) -> BoxFuture<'static, Slices> {
     let (backend, outages, broker) = (backend.clone(), outages.clone(), broker.to_owned());
-    let (command, count) = (request.command(), request.queues.len());
+    let (request, count) = (request.clone(), request.queues.len());
     let timeout = Duration::from_millis(request.wait_ms.into()) + READ_TIMEOUT;
     let reading = async move {
         outages.check(&broker)?;
-        let reply = backend.poll(&broker, command, timeout).await;
-        let reply = successful(reply.inspect_err(|it| outages.report(&broker, it))?)?;
-        let body = Bytes::from(reply.body.into_owned());
-        let results = QueueResult::decode_all(&body, count);
-        let results = results.ok_or_else(|| Failed::Unreadable("it lacks queues".to_owned()))?;
-        Ok(results.iter().map(|it| slice(&body, it)).collect())
+        let results = backend.read_queues(&broker, request, timeout).await;
+        Ok(results.inspect_err(|it| outages.report(&broker, it))?.into_iter().map(slice).collect())
     };
     Box::pin(async move { reading.await.unwrap_or_else(|it: Refusal| vec![Err(it); count]) })
 }
 
-fn slice(body: &Bytes, result: &QueueResult<'_>) -> Result<Slice, Refusal> {
+fn slice(result: QueueResult) -> Result<Slice, Refusal> {
     let QueueResult { code, min_offset: start, max_offset: end, next_offset: next, records } =
-        *result;
+        result;
     match code {
-        ReplyCode::Success => Ok(Slice { start, end, next, records: body.slice_ref(records) }),
+        ReplyCode::Success => Ok(Slice { start, end, next, records }),
         ReplyCode::PullOffsetMoved => {
             let message = format!("the partition has the offsets from {start} to {end}");
             Err(Refusal::new(ResponseError::OffsetOutOfRange, message))
         }
-        _ => Err(Refusal::unavailable(String::from_utf8_lossy(records))),
+        _ => Err(Refusal::unavailable(String::from_utf8_lossy(&records.concat()))),
     }
 }
 

@@ -9,7 +9,7 @@ use std::ops::{Range, RangeInclusive};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use kafka_wire::batch::Record;
+use kafka_wire::batch::{Record, RecordOf};
 use kafka_wire::{Reader, put_field};
 use protocol::compression::{DecompressError, decompress};
 use protocol::hex;
@@ -82,14 +82,13 @@ pub(crate) fn key_text(key: &[u8]) -> Cow<'_, str> {
     headers::printable(key).filter(is_plain).map_or_else(encoded, Cow::Borrowed)
 }
 
-/// Converts a message that was decoded from `buffer`. Any producer can set the marks, so wrong ones are ignored.
-pub(crate) fn to_record(
-    buffer: &Bytes,
-    stored: &Stored<'_>,
+/// Any producer can set the marks of a message, so wrong ones are ignored.
+pub(crate) fn to_record<'a>(
+    stored: &Stored<'a>,
     is_compacted: bool,
-) -> Result<Record, DecompressError> {
+) -> Result<RecordOf<Cow<'a, [u8]>>, DecompressError> {
     let [mut mark, mut keys, mut group, mut id, mut others] = [None; 5];
-    let (slice, mut headers) = (|it: &[u8]| buffer.slice_ref(it), Vec::new());
+    let (slice, mut headers) = (Cow::<[u8]>::Borrowed, Vec::new());
     for (key, value) in properties::pairs(stored.properties) {
         match std::str::from_utf8(key).unwrap_or_default() {
             PROPERTY => mark = Some(value),
@@ -104,23 +103,25 @@ pub(crate) fn to_record(
     let key = if mark.is_some() || is_compacted { keys } else { group.or(keys) };
     if mark.is_none() {
         for (name, value) in [(name::KEYS, keys.filter(|_| keys != key)), (name::UNIQ_KEY, id)] {
-            headers.extend(value.map(|it| (Bytes::from(name), Some(slice(it)))));
+            headers.extend(value.map(|it| (slice(name.as_bytes()), Some(slice(it)))));
         }
     }
-    let mut body = slice(stored.body);
+    let mut body = stored.body;
     let [long_key, long_headers] = take_trailer(mark, &mut body).unwrap_or_default();
     let merged = long_headers.as_deref().or(others).and_then(|it| headers::merge(&headers, it));
     let binary =
         key.and_then(|it| BASE64.decode(it.strip_prefix(BINARY_KEY_PREFIX.as_bytes())?).ok());
-    if stored.sys_flag & sys_flag::COMPRESSED != 0 && !body.is_empty() {
-        body = if body == EMPTY_BODY { Bytes::new() } else { decompress(&body)?.into() };
-    }
+    let body = match body {
+        _ if stored.sys_flag & sys_flag::COMPRESSED == 0 || body.is_empty() => slice(body),
+        EMPTY_BODY => Cow::default(),
+        _ => Cow::Owned(decompress(body)?),
+    };
     let is_null =
         stored.body.is_empty() || body.is_empty() && mark.is_some_and(|it| it[0] == NULL_MARK);
-    Ok(Record {
+    Ok(RecordOf {
         offset: stored.queue_offset,
         time_ms: number(mark, 't').unwrap_or(stored.born_timestamp),
-        key: long_key.or_else(|| binary.map(Bytes::from)).or_else(|| key.map(slice)),
+        key: long_key.map(Vec::from).or(binary).map(Cow::Owned).or_else(|| key.map(slice)),
         value: (!is_null).then_some(body),
         headers: merged.unwrap_or(headers),
     })
@@ -132,12 +133,12 @@ pub(crate) fn time_ms(stored: &Stored<'_>) -> i64 {
 }
 
 /// Removes the long key and headers from the end of a body, unless the body was replaced after the conversion.
-fn take_trailer(mark: Option<&[u8]>, body: &mut Bytes) -> Option<[Option<Bytes>; 2]> {
+fn take_trailer(mark: Option<&[u8]>, body: &mut &[u8]) -> Option<[Option<Bytes>; 2]> {
     let (start, end) = (number(mark, 's')? as usize, number(mark, 'e')? as usize);
-    let mut reader =
-        (start < end && end == body.len()).then(|| Reader::new(body.slice(start..), false))?;
+    let mut reader = (start < end && end == body.len())
+        .then(|| Reader::new(Bytes::copy_from_slice(&body[start..]), false))?;
     let fields = [reader.field().ok()?, reader.field().ok()?];
-    body.truncate(start);
+    *body = &body[..start];
     Some(fields)
 }
 

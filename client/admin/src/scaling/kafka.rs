@@ -109,13 +109,14 @@ pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error>
         let request =
             ReadQueues { wait_ms: 0, bytes_max: READ_BYTES, queues: vec![read] }.command();
         let reply = cluster.plain(address, RequestCode::ReadQueues, request.body.to_vec()).await?;
-        let result = QueueResult::decode_all(&reply.body, 1).and_then(|mut it| it.pop());
+        let body = bytes::Bytes::from(reply.body.into_owned());
+        let result = QueueResult::decode_all(&body, 1).and_then(|mut it| it.pop());
         let Some(result) = result.filter(|it| it.code == ReplyCode::Success) else {
             let reason =
                 format!("it cannot read queue {} of `{}` at offset {offset}", queue.1, queue.0);
             return Err(Error::BrokerUnavailable { broker: name.clone(), reason });
         };
-        cursor = import(mover, cursor, result.records.to_vec()).await?;
+        cursor = import(mover, cursor, result.records.concat()).await?;
         (offset, end) = (result.next_offset, end.min(result.max_offset));
     }
     if cursor.offset < end {

@@ -1,5 +1,7 @@
 //! The headers that can be properties, and the JSON form of the others.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -66,10 +68,13 @@ pub(super) fn split(headers: &[Header], out: &mut Vec<u8>, end: usize) -> Option
 }
 
 /// Inserts the result of [`split`] between the headers from properties. Returns `None` if `json` is malformed.
-pub(super) fn merge(plain: &[Header], json: &[u8]) -> Option<Vec<Header>> {
+pub(super) fn merge<'a>(
+    plain: &[Header<Cow<'a, [u8]>>],
+    json: &[u8],
+) -> Option<Vec<Header<Cow<'a, [u8]>>>> {
     let bytes = |field| match field {
-        Field::Text(text) => Ok(Bytes::from(text)),
-        Field::Binary { base64 } => BASE64.decode(base64).map(Bytes::from),
+        Field::Text(text) => Ok(Cow::<[u8]>::Owned(text.into_bytes())),
+        Field::Binary { base64 } => BASE64.decode(base64).map(Cow::Owned),
     };
     let others: Vec<(usize, Field, Option<Field>)> = serde_json::from_slice(json).ok()?;
     let (mut plain, mut all) = (plain.iter().cloned(), Vec::new());

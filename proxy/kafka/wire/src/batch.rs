@@ -1,5 +1,7 @@
 //! Record batches in the format of Kafka 0.11 and later. Keys and values are slices of the batch.
 
+use std::ops::Deref;
+
 use bytes::{BufMut as _, Bytes};
 
 use crate::codec::Codec;
@@ -17,21 +19,24 @@ const PREFIX_BYTES: usize = 12;
 /// The checksum covers the batch from this byte on.
 const CHECKED_FROM: usize = 21;
 const HEADER_BYTES: usize = 61;
+const RECORD_BYTES_MIN: usize = 7;
 const CODEC_BITS: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 
-pub type Header = (Bytes, Option<Bytes>);
+pub type Header<F = Bytes> = (F, Option<F>);
+pub type Record = RecordOf<Bytes>;
 
+/// A record whose key, value and headers are byte strings of the type `F`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct RecordOf<F> {
     pub offset: i64,
     /// Negative if the record has no time.
     pub time_ms: i64,
-    pub key: Option<Bytes>,
-    pub value: Option<Bytes>,
-    pub headers: Vec<Header>,
+    pub key: Option<F>,
+    pub value: Option<F>,
+    pub headers: Vec<Header<F>>,
 }
 
 #[derive(Debug, Clone)]
@@ -58,6 +63,11 @@ pub struct Records {
 }
 
 impl Records {
+    /// The number of remaining records, limited to what the remaining bytes can hold.
+    pub fn count_max(&self) -> usize {
+        (self.batch.count.max(0) as usize).min(self.reader.len() / RECORD_BYTES_MIN)
+    }
+
     /// Whether all bytes of the batch have been decoded.
     pub fn is_exhausted(&self) -> bool {
         self.reader.is_empty()
@@ -75,10 +85,10 @@ impl Iterator for Records {
     }
 }
 
-impl Record {
+impl<F: Deref<Target = [u8]>> RecordOf<F> {
     /// An upper bound of the encoded size.
     pub fn bytes(&self) -> usize {
-        let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
+        let length = |field: &Option<F>| field.as_deref().map_or(0, <[u8]>::len);
         let headers = self.headers.iter().map(|(name, value)| 10 + name.len() + length(value));
         36 + length(&self.key) + length(&self.value) + headers.sum::<usize>()
     }
@@ -174,9 +184,11 @@ impl Batch {
         if count > HEADERS_MAX {
             return Err(Error::new(format!("a record has more than {HEADERS_MAX} headers")));
         }
-        let headers =
-            (0..count).map(|_| Ok((reader.field()?.unwrap_or_default(), reader.field()?)));
-        Ok(Record { offset, time_ms, key, value, headers: headers.collect::<Result<_>>()? })
+        let mut headers = Vec::new();
+        for _ in 0..count {
+            headers.push((reader.field()?.unwrap_or_default(), reader.field()?));
+        }
+        Ok(Record { offset, time_ms, key, value, headers })
     }
 }
 
@@ -220,12 +232,12 @@ impl Builder {
     }
 
     /// Whether the batch can represent the offset and the time of this record.
-    pub fn accepts(&self, record: &Record) -> bool {
+    pub fn accepts<F>(&self, record: &RecordOf<F>) -> bool {
         record.offset < self.end_max()
             && (!self.has_append_time || self.times_ms.is_none_or(|it| it.0 == record.time_ms))
     }
 
-    pub fn push(&mut self, offset: i64, record: &Record) {
+    pub fn push(&mut self, offset: i64, record: &RecordOf<impl Deref<Target = [u8]>>) {
         let (first_ms, latest_ms) = self.times_ms.get_or_insert((record.time_ms, record.time_ms));
         *latest_ms = record.time_ms.max(*latest_ms);
         let (time, delta) = (record.time_ms.saturating_sub(*first_ms), offset - self.base_offset);
@@ -236,7 +248,7 @@ impl Builder {
         let fields = fields.map(|it| it.map_or(1, |it| varint_bytes(it.len() as i64) + it.len()));
         let out = &mut self.out;
         put_varint(out, 1 + fields.chain(numbers.map(varint_bytes)).sum::<usize>() as i64);
-        out.put_u8(0);
+        out.push(0);
         put_varint(out, time);
         put_varint(out, delta);
         put_field(out, key);
@@ -274,6 +286,7 @@ impl Builder {
     }
 }
 
+#[inline]
 fn varint_bytes(value: i64) -> usize {
     (((value << 1) ^ (value >> 63)) as u64 | 1).ilog2() as usize / 7 + 1
 }

@@ -1,6 +1,6 @@
 //! Reads Kafka's primitive types. No length is trusted before the bytes are there.
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, Bytes};
 
 use crate::error::{Error, Result};
 
@@ -25,6 +25,10 @@ impl Reader {
     /// Continues with the body of a request, whose arrays may have `elements_max` elements in all.
     pub fn into_body(self, is_flexible: bool, elements_max: usize) -> Self {
         Self { is_flexible, elements_max, ..self }
+    }
+
+    pub fn len(&self) -> usize {
+        self.bytes.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -175,15 +179,21 @@ impl Reader {
     }
 }
 
+#[inline]
 pub fn put_varint(out: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
-    while rest >= 0x80 {
-        out.put_u8(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.put_u8(rest as u8);
+    put_unsigned(out, ((value << 1) ^ (value >> 63)) as u64);
 }
 
+#[inline]
+pub fn put_unsigned(out: &mut Vec<u8>, mut rest: u64) {
+    while rest >= 0x80 {
+        out.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    out.push(rest as u8);
+}
+
+#[inline]
 pub fn put_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
     put_varint(out, field.map_or(-1, |bytes| bytes.len() as i64));
     out.extend_from_slice(field.unwrap_or_default());

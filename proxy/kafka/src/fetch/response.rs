@@ -1,0 +1,73 @@
+//! Encodes the response to Fetch. The encoder of `kafka-protocol` would copy all record batches.
+
+use bytes::{BufMut as _, Bytes};
+use kafka_wire::put_unsigned;
+
+use crate::context::{ByTopic, Encode, Frame};
+use crate::reads::Slice;
+
+/// Batches up to this size are copied, which limits the number of parts in a frame.
+const COPY_BYTES_MAX: usize = 16 << 10;
+
+pub(crate) struct Response {
+    pub(super) error: i16,
+    pub(super) topics: ByTopic<Partition>,
+}
+
+pub(super) struct Partition {
+    pub(super) index: i32,
+    pub(super) error: i16,
+    pub(super) batches: Slice,
+}
+
+impl Encode for Response {
+    fn frame(self, correlation: i32, version: i16) -> kafka_wire::Result<Frame> {
+        let is_flexible = version >= 12;
+        let put_tags = |out: &mut Vec<u8>| out.put_bytes(0, is_flexible.into());
+        let put_length = |out: &mut Vec<u8>, length: usize, width| match is_flexible {
+            true => put_unsigned(out, length as u64 + 1),
+            false => out.put_uint(length as u64, width),
+        };
+        let (throttle_ms, session, aborted_transactions, preferred_replica) = (0, 0, 0, -1);
+        let (mut frame, mut out) = (Frame::new(), Vec::with_capacity(512));
+        out.put_i32(correlation);
+        put_tags(&mut out);
+        out.put_i32(throttle_ms);
+        if version >= 7 {
+            out.put_i16(self.error);
+            out.put_i32(session);
+        }
+        put_length(&mut out, self.topics.len(), 4);
+        for (name, partitions) in self.topics {
+            put_length(&mut out, name.len(), 2);
+            out.put_slice(name.as_bytes());
+            put_length(&mut out, partitions.len(), 4);
+            for Partition { index, error, batches } in partitions {
+                out.put_i32(index);
+                out.put_i16(error);
+                // The end is both the high watermark and the last stable offset.
+                out.put_i64(batches.end);
+                out.put_i64(batches.end);
+                if version >= 5 {
+                    out.put_i64(batches.start);
+                }
+                put_length(&mut out, aborted_transactions, 4);
+                if version >= 11 {
+                    out.put_i32(preferred_replica);
+                }
+                put_length(&mut out, batches.bytes(), 4);
+                for part in batches.records {
+                    match part.len() {
+                        0..=COPY_BYTES_MAX => out.put_slice(&part),
+                        _ => frame.extend([Bytes::from(std::mem::take(&mut out)), part]),
+                    }
+                }
+                put_tags(&mut out);
+            }
+            put_tags(&mut out);
+        }
+        put_tags(&mut out);
+        frame.push(out.into());
+        Ok(frame)
+    }
+}
