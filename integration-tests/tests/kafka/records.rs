@@ -2,18 +2,23 @@
 
 use bytes::Bytes;
 use integration_tests::cluster::wait_until;
-use integration_tests::scrape;
+use integration_tests::wire::Wire;
+use integration_tests::{ask, scrape, shell};
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::FetchRequest;
 use kafka_wire::batch::{self, Record};
 use kafka_wire::codec::Codec;
+use protocol::fields::Sink as _;
+use protocol::header::topic::CreateTopic;
+use protocol::message::BatchEntry;
 use protocol::properties::RESERVED;
+use protocol::request::RequestCode;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use remoting::clock;
 
-use crate::client::{decode, fetch_request, plain, produce_request, record, retry};
+use crate::client::{Client, decode, fetch_request, plain, produce_request, record, retry};
 use crate::setup::Site;
 
 fn field(random: &mut StdRng) -> Option<Bytes> {
@@ -145,6 +150,29 @@ fn every_version_of_fetch_returns_small_and_large_batches_and_errors() {
         let start = if version >= 5 { 0 } else { -1 };
         assert_eq!((parts[0].log_start_offset, parts[0].preferred_read_replica.0), (start, -1));
     }
+}
+
+#[test]
+fn a_fetch_begins_and_ends_inside_a_batch_that_is_stored_as_one_message() {
+    let ((server, _data), _) = shell::start(&[]);
+    let (mut wire, mut batch) = (Wire::connect(server.broker).unwrap(), Vec::new());
+    let attributes = Some("+queue.type=BatchCQ".to_owned());
+    wire.ask(&CreateTopic { attributes, ..ask::topic("t", 1) }).unwrap();
+    for body in [b"a", b"b", b"c"] {
+        BatchEntry { flag: 0, body, properties: b"" }.encode_into(&mut batch).unwrap();
+    }
+    for _ in 0..2 {
+        let mut request = ask::plain_send("t", 0, &batch);
+        request.code = RequestCode::SendBatchMessage.to_wire();
+        request.fields.put("i", b"UNIQ_KEY\x01whole\x02");
+        assert_eq!(wire.call(request).unwrap().fields.get("batchUniqId"), Some("whole"));
+    }
+    let mut client = Client::connect(server.proxy);
+    let values = retry(|| client.read("t", 0, 2)).into_iter().filter_map(|it| it.value);
+    assert_eq!(Vec::from_iter(values), ["c", "a", "b", "c"]);
+    let response = client.call(12, &fetch_request("t", &[(0, 1)]).with_max_bytes(1));
+    let (records, next) = decode(&response.responses[0].partitions[0]);
+    assert_eq!((records.len(), records[0].offset, next), (1, 1, Some(2)));
 }
 
 #[test]
