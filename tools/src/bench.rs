@@ -1,4 +1,4 @@
-//! `ferromq bench`: loads a server over plain RocketMQ remoting or gRPC, ours and the stock one alike.
+//! `ferromq bench`: loads a server over remoting, gRPC or Kafka's protocol, and compares FerroMQ with RocketMQ.
 
 use anyhow::Result;
 
@@ -10,7 +10,9 @@ mod floor;
 mod grpc;
 #[cfg(target_os = "linux")]
 mod instructions;
+mod kafka;
 mod loopback;
+mod pages;
 mod poll;
 mod process;
 mod pull;
@@ -47,6 +49,12 @@ enum Workload {
     GrpcE2e(grpc::E2eArgs),
     /// Measure the servers' memory use with idle gRPC push consumers
     GrpcIdle(grpc::IdleArgs),
+    /// Send records as an idempotent or transactional Kafka producer
+    KafkaSend(kafka::send::Args),
+    /// Read all records of a topic repeatedly, as a Kafka consumer
+    KafkaFetch(kafka::fetch::Args),
+    /// Run a benchmark after touching free memory, whose first use is slow in a virtual machine
+    WarmMemory(pages::Args),
     /// Measure the disk alone, with a loop of appends and fdatasync calls
     Disk(disk::Args),
     /// Measure the loopback round trip between two threads, without a server
@@ -77,6 +85,9 @@ pub(crate) fn run(args: Args) -> Result<()> {
         Workload::GrpcReceive(args) => grpc::receive(&args)?.print(args.target.json),
         Workload::GrpcE2e(args) => grpc::e2e(&args)?.print(args.target.json),
         Workload::GrpcIdle(args) => grpc::idle(&args)?.print(),
+        Workload::KafkaSend(args) => kafka::send::run(&args)?.print(args.target.is_json()),
+        Workload::KafkaFetch(args) => kafka::fetch::run(&args)?.print(args.target.is_json()),
+        Workload::WarmMemory(args) => pages::run(&args),
         Workload::Disk(args) => disk::run(&args)?.print(args.json),
         Workload::Loopback(args) => loopback::run(&args)?.print(args.json),
         Workload::Compare(args) => compare::run(&args),

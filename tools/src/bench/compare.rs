@@ -10,18 +10,21 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use remoting::clock;
 use serde::Serialize;
 
 use super::figures::Figures;
+use super::pages::WarmPages;
 use super::target::{Header, Target};
 use super::{disk, e2e, floor, process, pull, send, timers};
+use java_client::{LIBRARIES, Library};
 use rows::{ROWS, Row, Work};
 use servers::{Ground, Kind, Process, Server, Setting};
 use table::Runs;
 
 mod clusters;
 pub(super) mod grpc;
+mod java;
+mod java_client;
 mod lagging;
 mod rows;
 mod servers;
@@ -43,7 +46,7 @@ pub(crate) struct Args {
     /// Path of another FerroMQ binary to compare with, as in `--servers ferromq,before`
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
-    /// Run only these benchmarks (rows of the result table), such as pipelined, sync-128 or memory; an unknown name prints the full list
+    /// Run only these benchmarks (rows of the result table), such as java, java-grpc, pipelined or memory; an unknown name prints the full list
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<String>,
     /// Run fewer benchmarks in about three minutes, with little JVM warm-up
@@ -55,7 +58,7 @@ pub(crate) struct Args {
     /// Number of alternating runs of each server [default: 3, quick: 1]
     #[arg(long)]
     pairs: Option<usize>,
-    /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run; at most 2 s for FerroMQ [default: 30, quick: 3]
+    /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run; at most 2 s without a JVM [default: 30, quick: 3]
     #[arg(long, value_name = "DURATION", value_parser = cli::time::seconds)]
     warmup: Option<f64>,
     /// Duration of each run, in seconds or as in 1m30s [default: 8, quick: 2]
@@ -109,6 +112,14 @@ struct Measured {
     disk: Option<Figures>,
 }
 
+/// The rows that were asked for.
+#[derive(Default)]
+struct Selection {
+    rows: Vec<&'static Row>,
+    states: Vec<rows::State>,
+    libraries: Vec<&'static Library>,
+}
+
 struct Comparison {
     args: Args,
     effort: Effort,
@@ -124,15 +135,19 @@ pub(super) fn run(args: &Args) -> Result<()> {
     let ground =
         Ground { dir, port: args.port, heap: args.heap.clone(), before: args.before.clone() };
     servers::end_with_this_process()?;
-    let stock = args.servers.iter().any(|kind| kind.is_stock());
-    let mut nameserver = None;
-    if stock {
-        say("fetching the RocketMQ server with Maven");
-        ground.resolve_stock()?;
-        nameserver = Some(ground.stock_nameserver()?);
+    let mut comparison = Comparison { args: args.clone(), effort, ground, nameserver: None };
+    let Selection { rows, states, libraries } = comparison.selected()?;
+    for library in &libraries {
+        say(&format!("{}: fetching the client with Maven", library.row));
+        library.install(&comparison.ground)?;
     }
-    let mut comparison = Comparison { args: args.clone(), effort, ground, nameserver };
-    let (rows, states) = comparison.selected()?;
+    if args.servers.iter().any(|kind| kind.is_stock()) {
+        say("fetching the RocketMQ server with Maven");
+        comparison.ground.resolve_stock()?;
+        if !rows.is_empty() || !states.is_empty() {
+            comparison.nameserver = Some(comparison.ground.stock_nameserver()?);
+        }
+    }
     let mut runs = Vec::new();
     for row in rows {
         runs.extend(comparison.row(row).with_context(|| row.name)?);
@@ -145,6 +160,9 @@ pub(super) fn run(args: &Args) -> Result<()> {
         }
     }
     comparison.nameserver = None;
+    for library in libraries {
+        measured.runs.extend(java::row(&comparison, library).context(library.row)?);
+    }
     print(args, effort, &measured)
 }
 
@@ -214,8 +232,7 @@ fn say(text: &str) {
 }
 
 impl Comparison {
-    /// The rows that were asked for.
-    fn selected(&self) -> Result<(Vec<&'static Row>, Vec<rows::State>)> {
+    fn selected(&self) -> Result<Selection> {
         use clap::ValueEnum as _;
         use rows::State;
         let Args { only, quick, restart, .. } = &self.args;
@@ -228,23 +245,27 @@ impl Comparison {
             if *restart {
                 states.extend([State::RestartLog, State::RestartTopics]);
             }
-            return Ok((rows, states));
+            let libraries = LIBRARIES.iter().filter(|_| !quick).collect();
+            return Ok(Selection { rows, states, libraries });
         }
-        let (mut rows, mut states) = (Vec::new(), Vec::new());
+        let mut selection = Selection::default();
         for name in only {
             if let Some(row) = ROWS.iter().find(|row| row.name == name) {
-                rows.push(row);
+                selection.rows.push(row);
+            } else if let Some(library) = LIBRARIES.iter().find(|it| it.row == name) {
+                selection.libraries.push(library);
             } else if let Ok(state) = State::from_str(name, true) {
-                states.push(state);
+                selection.states.push(state);
             } else {
                 let known = ROWS.iter().map(|row| row.name.to_owned());
+                let known = known.chain(LIBRARIES.iter().map(|it| it.row.to_owned()));
                 let states = State::value_variants().iter().filter_map(State::to_possible_value);
                 let all: Vec<_> =
                     known.chain(states.map(|state| state.get_name().to_owned())).collect();
                 bail!("unknown row {name}; the rows are {}", all.join(", "));
             }
         }
-        Ok((rows, states))
+        Ok(selection)
     }
 
     /// Runs one load on all servers, in turns.
@@ -267,7 +288,13 @@ impl Comparison {
             let (workload, server) = (row.name.to_owned(), kind.name());
             all.push(Runs { workload, server, start_ms, ..Runs::default() });
         }
-        self.pairs(row, &servers, &mut all)?;
+        self.pairs(&mut all, |index| {
+            let server = &servers[index];
+            self.alone(server, &servers)?;
+            let _pages = WarmPages::for_messages(self.effort.messages_max)?;
+            let run = || self.work(row, server, RUN_WARMUP, self.effort.seconds);
+            process::with_others(&[server.process.id()], run)
+        })?;
         #[cfg(target_os = "linux")]
         for (server, runs) in servers.iter().zip(&mut all) {
             runs.instructions = self.instructions(row, server, &servers)?;
@@ -308,29 +335,30 @@ impl Comparison {
         let Some(load) = row.floor() else { return Ok(None) };
         let Effort { pairs, seconds, messages_max, .. } = self.effort;
         disk::write_back(&self.ground.dir)?;
+        let _pages = WarmPages::for_messages(messages_max)?;
         let costs =
             (0..pairs).map(|_| floor::measure(load, &self.ground.dir, seconds, messages_max));
         Ok(Some(table::median(costs.collect::<Result<Vec<f64>>>()?)))
     }
 
     /// Runs the load on each server in turn. A round that others disturbed is run again, as many
-    /// times as there are rounds; the quietest count.
-    fn pairs(&self, row: &Row, servers: &[Server], all: &mut [Runs]) -> Result<()> {
+    /// times as there are rounds; the quietest count. `run` takes an index of `all`, and also returns the cores that others used.
+    fn pairs(
+        &self,
+        all: &mut [Runs],
+        mut run: impl FnMut(usize) -> Result<(Figures, f64)>,
+    ) -> Result<()> {
         let pairs = self.effort.pairs;
         let most = if self.args.quick { pairs } else { 2 * pairs };
         let mut rounds: Vec<(f64, Vec<Figures>)> = Vec::new();
         let is_quiet = |round: &(f64, Vec<Figures>)| round.0 <= OTHERS_CORES_MAX;
         while rounds.len() < most && rounds.iter().filter(|round| is_quiet(round)).count() < pairs {
             let (mut disturbed, mut round) = (0.0f64, Vec::new());
-            for server in servers {
-                self.alone(server, servers)?;
-                let (figures, others) = self.watched(row, server)?;
+            for (index, Runs { workload, server, .. }) in all.iter().enumerate() {
+                let (figures, others) = run(index)?;
                 say(&format!(
-                    "{}: {} {:.0}/s, p50 {:.0} µs; others used {others:.2} cores",
-                    row.name,
-                    server.kind.name(),
-                    figures.per_second,
-                    figures.latency.p50
+                    "{workload}: {server} {:.0}/s, p50 {:.0} µs, client CPU {:.1} µs a message; others used {others:.2} cores",
+                    figures.per_second, figures.latency.p50, figures.client_us_per_message
                 ));
                 disturbed = disturbed.max(others);
                 round.push(figures);
@@ -364,19 +392,6 @@ impl Comparison {
             (Some(nameserver), Kind::Ferromq | Kind::Before) => nameserver.freeze(),
             (Some(nameserver), Kind::Stock | Kind::StockPwrite) => nameserver.thaw(),
         }
-    }
-
-    /// One run, and how many cores were taken by others meanwhile.
-    fn watched(&self, row: &Row, server: &Server) -> Result<(Figures, f64)> {
-        let used = || -> Result<f64> {
-            let server = process::of(server.process.id())?.cpu_seconds;
-            Ok(server + process::own()?.cpu_seconds)
-        };
-        let (start, busy, known) = (clock::instant(), process::machine_busy_seconds()?, used()?);
-        let figures = self.work(row, server, RUN_WARMUP, self.effort.seconds)?;
-        let seconds = (clock::instant() - start).as_secs_f64();
-        let others = (process::machine_busy_seconds()? - busy) - (used()? - known);
-        Ok((figures, (others / seconds).max(0.0)))
     }
 
     fn prepare(&self, row: &Row, server: &Server) -> Result<()> {

@@ -151,7 +151,7 @@ impl Producer {
         let encoding = args.target.header.into();
         let due = if args.delay > 0 { Due::AfterMs(args.delay) } else { Due::Now };
         let template =
-            |queue_id| Template::new(&args.topic, queue_id, encoding, &body, &id_prefix, due);
+            |queue_id| Template::new(&args.topic, queue_id, encoding, &body, &id_prefix, due, None);
         let templates = (0..args.queues).map(template).collect();
         let wire = Wire::connect(address)?;
         let period_ns = 1_000_000_000 / args.rate;

@@ -156,18 +156,7 @@ impl Target {
 
     /// What the servers have used so far, together.
     fn used(&self) -> Result<Option<Use>> {
-        if self.server_pids.is_empty() {
-            return Ok(None);
-        }
-        let mut all = Use::default();
-        for pid in &self.server_pids {
-            let one = process::of(*pid)?;
-            all.cpu_seconds += one.cpu_seconds;
-            all.rss_bytes += one.rss_bytes;
-            all.rss_anon_bytes += one.rss_anon_bytes;
-            all.threads += one.threads;
-        }
-        Ok(Some(all))
+        process::sum(&self.server_pids)
     }
 
     /// Runs the warm-up and the measured window; its length and what was used in it.

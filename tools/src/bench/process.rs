@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result};
+use remoting::clock;
 
 /// Since the start of the process, or now.
 #[derive(Debug, Clone, Copy, Default)]
@@ -40,8 +41,32 @@ pub(super) fn own() -> Result<Use> {
     of(std::process::id())
 }
 
+/// The total use of these processes, or `None` if the list is empty.
+pub(super) fn sum(pids: &[u32]) -> Result<Option<Use>> {
+    let mut all = Use::default();
+    for pid in pids {
+        let one = of(*pid)?;
+        all.cpu_seconds += one.cpu_seconds;
+        all.rss_bytes += one.rss_bytes;
+        all.rss_anon_bytes += one.rss_anon_bytes;
+        all.threads += one.threads;
+    }
+    Ok((!pids.is_empty()).then_some(all))
+}
+
+/// Returns the result of `run`, and the cores used meanwhile by processes other than this one and the `known` ones.
+pub(super) fn with_others<T>(known: &[u32], run: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
+    let others = || -> Result<f64> {
+        let known = sum(known)?.unwrap_or_default().cpu_seconds + own()?.cpu_seconds;
+        Ok(machine_busy_seconds()? - known)
+    };
+    let (start, before) = (clock::instant(), others()?);
+    let result = run()?;
+    Ok((result, ((others()? - before) / start.elapsed().as_secs_f64()).max(0.0)))
+}
+
 /// The seconds all cores together have been busy since the machine started.
-pub(super) fn machine_busy_seconds() -> Result<f64> {
+fn machine_busy_seconds() -> Result<f64> {
     let stat = fs::read_to_string("/proc/stat")
         .context("cannot read /proc/stat; this benchmark needs Linux")?;
     let all = stat.lines().next().unwrap_or_default();

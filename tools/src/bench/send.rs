@@ -72,6 +72,9 @@ pub(crate) struct Load {
     /// Send delayed messages, cycling through these delays; a plain number means milliseconds
     #[arg(long, value_delimiter = ',', value_name = "DURATION", value_parser = cli::time::milliseconds)]
     pub(super) delays: Vec<u64>,
+    /// Name this broker group in each request, as Java clients do, so that a proxy need not look it up
+    #[arg(long, value_name = "NAME")]
+    pub(super) broker_name: Option<String>,
     /// If set, all messages are delayed until this time.
     #[arg(skip)]
     pub(super) deliver_ms: Option<i64>,
@@ -92,6 +95,7 @@ impl Default for Load {
             duration: 10.0,
             count: None,
             delays: Vec::new(),
+            broker_name: None,
             deliver_ms: None,
         }
     }
@@ -191,12 +195,13 @@ impl Generator {
         let id_prefix =
             format!("7F000001{:04X}{:04X}", std::process::id() & 0xFFFF, epoch & 0xFFFF);
         let body = Body::new(load.size, load.batch, &id_prefix)?;
-        let encoding = args.target.header.into();
+        let (encoding, broker) = (args.target.header.into(), load.broker_name.as_deref());
         let mut templates = Vec::new();
         for topic in topics {
             for due in load.dues() {
                 for queue_id in 0..queues {
-                    let plain = Template::new(topic, queue_id, encoding, &body, &id_prefix, due);
+                    let plain =
+                        Template::new(topic, queue_id, encoding, &body, &id_prefix, due, broker);
                     templates.push(match &args.target.user {
                         Some(user) => plain.signed_by(user, &body)?,
                         None => plain,

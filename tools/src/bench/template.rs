@@ -113,6 +113,7 @@ impl Template {
         body: &Body,
         id_prefix: &str,
         due: Due,
+        broker_name: Option<&str>,
     ) -> Self {
         let batch = body.count() > 1;
         let mut properties = if batch { "WAIT\u{1}true".to_owned() } else { properties(id_prefix) };
@@ -135,7 +136,7 @@ impl Template {
             unit_mode: false,
             max_reconsume_times: None,
             batch,
-            broker_name: None,
+            broker_name,
         };
         let code = if batch { RequestCode::SendBatchMessage } else { RequestCode::SendMessageV2 };
         let head = Head {
@@ -251,7 +252,7 @@ mod tests {
     fn a_signature_fits_however_often_its_request_is_sent() {
         for encoding in [Encoding::Json, Encoding::Binary] {
             let body = Body::new(100, 1, "0123456789ABCDEF").unwrap();
-            let plain = Template::new("T", 7, encoding, &body, "0123456789ABCDEF", Due::Now);
+            let plain = Template::new("T", 7, encoding, &body, "0123456789ABCDEF", Due::Now, None);
             let signed = plain.signed_by(&Credentials::new("ann", "anns"), &body).unwrap();
             for number in 0..3 {
                 let opaque = OPAQUE_MIN + number;
@@ -271,7 +272,8 @@ mod tests {
         for encoding in [Encoding::Json, Encoding::Binary] {
             for batch in [1, 3] {
                 let body = Body::new(100, batch, "0123456789ABCDEF").unwrap();
-                let template = Template::new("T", 7, encoding, &body, "0123456789ABCDEF", Due::Now);
+                let template =
+                    Template::new("T", 7, encoding, &body, "0123456789ABCDEF", Due::Now, None);
                 let stamp = Stamp {
                     opaque: OPAQUE_MIN + 5,
                     born_ms: 1_700_000_000_123,

@@ -18,6 +18,9 @@ const TRY_EVERY: Duration = Duration::from_millis(5);
 /// The stock proxy ends when a broker is not ready for its topic yet.
 const PROXY_STARTS_MAX: usize = 5;
 
+/// The default Java heap size of RocketMQ's proxy.
+pub(super) const PROXY_HEAP: &str = "2g";
+
 /// How the roles are spread over processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Shape {
@@ -37,6 +40,7 @@ pub(crate) enum Shape {
 #[derive(Debug)]
 pub(super) struct Cluster {
     pub(super) shape: Shape,
+    pub(super) nameserver: String,
     pub(super) proxy: String,
     pub(super) broker: String,
     /// From the start of the first process to the first message accepted over gRPC.
@@ -88,11 +92,11 @@ struct Ports {
 }
 
 impl Cluster {
-    /// Starts on an empty store and waits for the first message.
+    /// Starts on an empty store and waits for the first message. Without `proxy_heap`, RocketMQ has no proxy.
     pub(super) fn start(
         ground: &Ground,
         shape: Shape,
-        proxy_heap: &str,
+        proxy_heap: Option<&str>,
         pretouch: bool,
     ) -> Result<Self> {
         let dir = ground.dir.join(shape.folder());
@@ -111,8 +115,9 @@ impl Cluster {
         ensure!(Wire::connect(&proxy).is_err(), "the proxy address {proxy} is in use");
         write_configuration(&dir, ports)?;
         let start = clock::instant();
+        let (nameserver, started_in) = (address(ports.nameserver), Duration::ZERO);
         let mut cluster =
-            Self { shape, proxy, broker, started_in: Duration::ZERO, processes: Vec::new() };
+            Self { shape, nameserver, proxy, broker, started_in, processes: Vec::new() };
         let program = ground.program(matches!(shape, Shape::OneBefore | Shape::TwoBefore))?;
         let commands = match shape {
             Shape::One | Shape::OneBefore => vec![("all", one(&program, &dir, ports))],
@@ -120,26 +125,20 @@ impl Cluster {
             Shape::Stock => stock(ground, &dir, proxy_heap, pretouch),
         };
         for (name, mut command) in commands {
-            cluster.start_process(name, &mut command, &dir, &address(ports.nameserver))?;
+            cluster.start_process(name, &mut command, &dir)?;
         }
         cluster.started_in = clock::instant() - start;
         Ok(cluster)
     }
 
-    fn start_process(
-        &mut self,
-        name: &str,
-        command: &mut Command,
-        dir: &Path,
-        nameserver: &str,
-    ) -> Result<()> {
+    fn start_process(&mut self, name: &str, command: &mut Command, dir: &Path) -> Result<()> {
         let log = dir.join(format!("{name}.log"));
         let start = clock::instant();
         for attempt in 1..=PROXY_STARTS_MAX {
             let mut process = Process::spawn(command, &log)?;
             loop {
                 let ready = match name {
-                    "nameserver" => Wire::connect(nameserver).map(|_| ()),
+                    "nameserver" => Wire::connect(&self.nameserver).map(|_| ()),
                     "broker" => first_send(&self.broker, None),
                     _ => grpc::first_send(&self.proxy, &self.broker),
                 };
@@ -228,7 +227,8 @@ fn one(program: &Path, dir: &Path, ports: Ports) -> Command {
     command.arg("standalone").arg("--data").arg(dir.join("data"));
     command.arg("--config").arg(dir.join("broker.conf"));
     command.args(["--nameserver-port", &ports.nameserver.to_string()]);
-    command.args(["--proxy-port", &ports.proxy.to_string()]);
+    command.arg("--proxy-config").arg(dir.join("conf/rmq-proxy.json"));
+    command.args(["--set", "httpPort=off"]);
     command
 }
 
@@ -252,7 +252,7 @@ fn two(program: &Path, dir: &Path, ports: Ports) -> Vec<(&'static str, Command)>
 fn stock(
     ground: &Ground,
     dir: &Path,
-    proxy_heap: &str,
+    proxy_heap: Option<&str>,
     pretouch: bool,
 ) -> Vec<(&'static str, Command)> {
     let mut nameserver = ground.java(dir);
@@ -260,6 +260,9 @@ fn stock(
     nameserver.args(["org.apache.rocketmq.namesrv.NamesrvStartup", "-c"]);
     nameserver.arg(dir.join("namesrv.conf"));
     let broker = ground.stock_broker(dir, &dir.join("broker.conf"), pretouch);
+    let Some(proxy_heap) = proxy_heap else {
+        return vec![("nameserver", nameserver), ("broker", broker)];
+    };
     let mut proxy = ground.java(dir);
     proxy.args([format!("-Xms{proxy_heap}"), format!("-Xmx{proxy_heap}")]);
     if pretouch {

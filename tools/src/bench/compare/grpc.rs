@@ -13,11 +13,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use remoting::clock;
 
-use super::clusters::{Cluster, Shape};
+use super::clusters::{Cluster, PROXY_HEAP, Shape};
 use super::servers::{self, Ground};
 use super::table::{self, Runs, State};
 use super::{NATIVE_WARMUP_MAX, PAUSE_AFTER_SYNC, say};
 use crate::bench::figures::Figures;
+use crate::bench::pages::WarmPages;
 use crate::bench::target::{self, Header, Target};
 use crate::bench::{grpc, process, send};
 
@@ -25,6 +26,8 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// Each run begins with so much of its load, unmeasured, after the other server ran.
 const RUN_WARMUP: f64 = 0.5;
 const TOPIC: &str = "bench-grpc";
+/// A run ends early after this number of messages.
+const MESSAGES_MAX: u64 = 1_000_000;
 /// Messages whose bytes in the log are counted.
 const LOGGED: u64 = 20_000;
 /// What a server may still write when the last answer has come.
@@ -72,7 +75,7 @@ pub(crate) struct Args {
     #[arg(long, default_value = "4g")]
     heap: String,
     /// Java heap size of the RocketMQ proxy
-    #[arg(long, default_value = "2g")]
+    #[arg(long, default_value = PROXY_HEAP)]
     proxy_heap: String,
     #[arg(long, hide = true, default_value_if("output", "json", "true"))]
     json: bool,
@@ -205,7 +208,7 @@ impl Comparison {
         let mut all = Vec::new();
         for &shape in &self.shapes {
             clusters.iter().try_for_each(Cluster::freeze)?;
-            let cluster = Cluster::start(&self.ground, shape, &self.proxy_heap, true)?;
+            let cluster = Cluster::start(&self.ground, shape, Some(&self.proxy_heap), true)?;
             let warmup = match shape {
                 Shape::Stock => self.warmup,
                 _ => self.warmup.min(NATIVE_WARMUP_MAX),
@@ -247,19 +250,12 @@ impl Comparison {
 
     /// One run, and how many cores were taken by others meanwhile.
     fn watched(&self, row: Row, cluster: &Cluster) -> Result<(Figures, f64)> {
-        let used = || -> Result<f64> {
-            let servers = cluster.all_pids();
-            let servers = servers.into_iter().map(|pid| Ok(process::of(pid)?.cpu_seconds));
-            Ok(servers.sum::<Result<f64>>()? + process::own()?.cpu_seconds)
-        };
         if matches!(row.work, Work::Receive) {
             self.fill(cluster, self.backlog)?;
         }
-        let (start, busy, known) = (clock::instant(), process::machine_busy_seconds()?, used()?);
-        let figures = self.work(row.work, cluster, RUN_WARMUP, self.seconds)?;
-        let seconds = (clock::instant() - start).as_secs_f64();
-        let others = (process::machine_busy_seconds()? - busy) - (used()? - known);
-        Ok((figures, (others / seconds).max(0.0)))
+        let _pages = WarmPages::for_messages(MESSAGES_MAX)?;
+        let run = || self.work(row.work, cluster, RUN_WARMUP, self.seconds);
+        process::with_others(&cluster.all_pids(), run)
     }
 
     /// Sends so many messages over remoting, as fast as it goes.
@@ -301,7 +297,6 @@ impl Comparison {
     }
 
     fn work(&self, work: Work, cluster: &Cluster, warmup: f64, seconds: f64) -> Result<Figures> {
-        const MESSAGES_MAX: u64 = 1_000_000;
         let mut target = self.target(cluster, warmup, seconds);
         target.count = Some(MESSAGES_MAX);
         let size = 1024;
@@ -343,7 +338,7 @@ impl Comparison {
         for &shape in &self.shapes {
             let rounds = if name == "start" { self.pairs } else { 1 };
             for _ in 0..rounds {
-                let cluster = Cluster::start(&self.ground, shape, &self.proxy_heap, false)?;
+                let cluster = Cluster::start(&self.ground, shape, Some(&self.proxy_heap), false)?;
                 let measured = match name {
                     "log-bytes" => self.log_bytes(&cluster),
                     "consumers" => self.idle_consumers(&cluster),

@@ -228,41 +228,19 @@ impl Ground {
         conf
     }
 
-    fn lib(&self) -> PathBuf {
-        self.dir.join(format!("stock-{STOCK}")).join("lib")
+    fn stock_folder(&self) -> PathBuf {
+        self.dir.join(format!("stock-{STOCK}"))
     }
 
     /// Resolves the stock server from Maven Central, once.
     pub(super) fn resolve_stock(&self) -> Result<()> {
-        let lib = self.lib();
-        if lib.join(format!("rocketmq-proxy-{STOCK}.jar")).exists() {
-            return Ok(());
-        }
-        let pom = self.dir.join("pom.xml");
-        fs::write(&pom, POM)?;
-        let mut mvn = Command::new("mvn");
-        mvn.args([
-            "-q",
-            "-B",
-            "-Dstyle.color=never",
-            "dependency:copy-dependencies",
-            "-DincludeScope=runtime",
-            "-f",
-        ]);
-        mvn.arg(&pom).arg(format!("-DoutputDirectory={}", lib.display()));
-        let status = mvn.stdout(Stdio::null()).status().context("cannot run mvn; install Maven")?;
-        if !status.success() {
-            // What came so far is not all of it.
-            let _ = fs::remove_dir_all(&lib);
-            bail!("Maven could not fetch the RocketMQ server: {status}");
-        }
-        Ok(())
+        fetch_jars(&self.stock_folder(), POM, &[])
     }
 
     pub(super) fn java(&self, dir: &Path) -> Command {
         let mut command = Command::new("java");
         command.arg(format!("-Duser.home={}", dir.display()));
-        command.arg("-cp").arg(self.lib().join("*")).env("ROCKETMQ_HOME", dir);
+        command.arg("-cp").arg(self.stock_folder().join("lib/*")).env("ROCKETMQ_HOME", dir);
         command
     }
 
@@ -303,6 +281,28 @@ impl Kind {
     }
 }
 
+/// Copies the dependencies of a Maven project into `folder/lib`, unless that exists.
+pub(super) fn fetch_jars(folder: &Path, pom: &str, properties: &[(&str, &str)]) -> Result<()> {
+    let (lib, incomplete) = (folder.join("lib"), folder.join("incomplete"));
+    if lib.exists() {
+        return Ok(());
+    }
+    fs::create_dir_all(folder)?;
+    fs::write(folder.join("pom.xml"), pom)?;
+    let mut mvn = Command::new("mvn");
+    mvn.current_dir(folder).args(["-q", "-B", "-Dstyle.color=never"]);
+    mvn.args([
+        "dependency:copy-dependencies",
+        "-DincludeScope=runtime",
+        "-DoverWriteReleases=true",
+    ]);
+    mvn.arg(format!("-DoutputDirectory={}", incomplete.display()));
+    mvn.args(properties.iter().map(|(name, value)| format!("-D{name}={value}")));
+    let status = mvn.stdout(std::io::stderr()).status().context("cannot run mvn; install Maven")?;
+    ensure!(status.success(), "Maven could not fetch the jar files for {}", folder.display());
+    Ok(fs::rename(incomplete, lib)?)
+}
+
 /// FerroMQ with all roles in one process, and a stock broker.conf.
 fn standalone(program: &Path, dir: &Path, conf: &Path, nameserver_port: u16) -> Command {
     let mut command = Command::new(program);
@@ -315,7 +315,11 @@ fn standalone(program: &Path, dir: &Path, conf: &Path, nameserver_port: u16) -> 
 impl Process {
     pub(super) fn spawn(command: &mut Command, log: &Path) -> Result<Self> {
         let log = File::create(log)?;
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        Self::spawn_redirected(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))
+    }
+
+    /// Starts a command whose input and output the caller has set.
+    pub(super) fn spawn_redirected(command: &mut Command) -> Result<Self> {
         let name = command.get_program().to_owned();
         let child = command.spawn().with_context(|| format!("cannot start {}", name.display()))?;
         let pid = Pid::from_child(&child);
