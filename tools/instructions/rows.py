@@ -1,0 +1,58 @@
+"""The loads whose instructions are counted."""
+
+from dataclasses import dataclass
+from enum import Enum, auto
+
+
+class Layout(Enum):
+    """The processes that serve a load. Separate nameservers and slaves are not counted."""
+
+    STANDALONE = auto()
+    SEPARATE_PROXY = auto()
+    TWO_SLAVES = auto()
+
+
+@dataclass(frozen=True)
+class Row:
+    """The commands are arguments of `ferromq bench`, with placeholders for the addresses."""
+
+    name: str
+    # The command ends with the flag that takes the size.
+    load: str
+    size: int
+    layout: Layout = Layout.STANDALONE
+    # This command runs before the counting starts, and only once for the rows that share it.
+    setup: str = ""
+
+
+BINARY = "send --broker {broker} --header binary"
+JSON = "send --broker {broker} --header json"
+RELAYED = "send --broker {proxy} --header json"
+GRPC = "grpc-send --proxy {proxy}"
+RECEIVE = "grpc-receive --proxy {proxy} --topic received --batch 1"
+PULL = "pull --broker {broker} --topic pulled"
+ONE = "--connections 1 --depth 1"
+MANY = "--connections 32 --depth 1"
+
+GRPC_TOPIC = f"{GRPC} --broker {{broker}} --limit 1"
+RECEIVE_BACKLOG = f"{RECEIVE} --broker {{broker}} --prefill 6000 --limit 1"
+PULL_BACKLOG = f"{BINARY} --topic pulled --limit 2048"
+
+# Consecutive rows with one layout share their servers, so rows that leave work behind come last.
+ROWS = [
+    Row("pipelined", f"{BINARY} --limit", 10240),
+    Row("pipelined-json", f"{JSON} --limit", 5120),
+    Row("one", f"{BINARY} {ONE} --limit", 3000),
+    Row("producers-32", f"{JSON} {MANY} --limit", 3840),
+    Row("pull", f"{PULL} --passes", 24, setup=PULL_BACKLOG),
+    Row("pull-one", f"{PULL} --batch 1 --passes", 3, setup=PULL_BACKLOG),
+    Row("grpc-unary", f"{GRPC} --limit", 1280, setup=GRPC_TOPIC),
+    Row("grpc-one", f"{GRPC} {ONE} --limit", 600, setup=GRPC_TOPIC),
+    Row("grpc-batch", f"{GRPC} --batch 32 --depth 1 --limit", 5120, setup=GRPC_TOPIC),
+    Row("grpc-receive", f"{RECEIVE} --limit", 480, setup=RECEIVE_BACKLOG),
+    Row("grpc-receive-one", f"{RECEIVE} {ONE} --limit", 300, setup=RECEIVE_BACKLOG),
+    Row("topics-1000", f"{BINARY} --topics 1000 --queues 4 --limit", 20480),
+    Row("proxy-grpc", f"{GRPC} --limit", 1280, Layout.SEPARATE_PROXY, GRPC_TOPIC),
+    Row("proxy-json", f"{RELAYED} {MANY} --limit", 1280, Layout.SEPARATE_PROXY),
+    Row("replicated", f"{BINARY} --limit", 10240, Layout.TWO_SLAVES),
+]
