@@ -1,6 +1,6 @@
 //! File systems in image files whose power can be cut: data that the kernel has not written to the image is lost.
 //!
-//! The images are in memory and are mounted in a private mount namespace, so nothing remains after the process ends.
+//! The images are in memory by default and are mounted in a private mount namespace, so nothing remains after the process ends.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
@@ -105,22 +105,24 @@ pub struct Image {
 
 impl Image {
     pub fn create(scratch: &Scratch, name: &str, file_system: FileSystem) -> Result<Self> {
-        Self::with_size(scratch, name, file_system, IMAGE_BYTES)
+        Self::in_folder(scratch, &scratch.0, name, file_system, IMAGE_BYTES)
     }
 
-    /// Like [`Image::create`], with a limit for the memory that the image can occupy.
-    pub fn with_size(
+    /// Like [`Image::create`], with a size, and with the image file in a folder that need not be in memory.
+    pub fn in_folder(
         scratch: &Scratch,
+        folder: &Path,
         name: &str,
         file_system: FileSystem,
         bytes: u64,
     ) -> Result<Self> {
         let mount_point = scratch.0.join(name);
         fs::create_dir(&mount_point)?;
-        let image = Self { file: scratch.0.join(format!("{name}.img")), mount_point };
+        let image = Self { file: folder.canonicalize()?.join(format!("{name}.img")), mount_point };
         File::create_new(&image.file)?.set_len(bytes)?;
+        let inodes = (bytes >> 17).max(8192).to_string();
         let (program, options): (_, &[&str]) = match file_system {
-            FileSystem::Ext4 => ("mkfs.ext4", &["-J", "size=8", "-N", "8192"]),
+            FileSystem::Ext4 => ("mkfs.ext4", &["-J", "size=8", "-N", inodes.as_str()]),
             FileSystem::Xfs => ("mkfs.xfs", &[]),
         };
         run(Command::new(program).arg("-q").args(options).arg(&image.file))?;

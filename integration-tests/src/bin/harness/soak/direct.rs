@@ -45,7 +45,7 @@ pub(crate) fn start(run: &Arc<Run>) -> Vec<JoinHandle<()>> {
 }
 
 /// A connection to the master of `broker-a`. After an error, the next nameserver is asked for the route.
-struct Master<'a> {
+pub(crate) struct Master<'a> {
     run: &'a Run,
     client: String,
     nameservers: Vec<SocketAddr>,
@@ -54,12 +54,12 @@ struct Master<'a> {
 }
 
 impl<'a> Master<'a> {
-    fn new(run: &'a Run, client: String, ports: &[u16], user: (&str, &str)) -> Self {
+    pub(crate) fn new(run: &'a Run, client: String, ports: &[u16], user: (&str, &str)) -> Self {
         let nameservers = ports.iter().copied().map(address).collect();
         Self { run, client, nameservers, user: Credentials::new(user.0, user.1), wire: None }
     }
 
-    fn attempt<T>(&mut self, work: impl FnOnce(&mut Wire) -> Result<T>) -> Option<T> {
+    pub(crate) fn attempt<T>(&mut self, work: impl FnOnce(&mut Wire) -> Result<T>) -> Option<T> {
         let outcome = self.wire.take().map_or_else(|| self.connect(), Ok).and_then(|mut wire| {
             let value = work(&mut wire)?;
             self.wire = Some(wire);

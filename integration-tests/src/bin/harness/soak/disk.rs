@@ -4,7 +4,8 @@
 //! delete log files when their disks fill, and a ballast file leaves the same room for the log at all times.
 
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt as _;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 
 use anyhow::Result;
@@ -14,6 +15,8 @@ pub(crate) const IMAGE_BYTES: u64 = 512 << 20;
 /// Brokers delete their oldest log files above this disk usage.
 pub(crate) const CLEANING_PERCENT: u64 = 50;
 pub(crate) const LOG_BYTES: u64 = 16 << 20;
+/// The end of the body of each bulk message. No other data contains it.
+pub(crate) const BULK_FILLER: [u8; 1000] = [b'~'; 1000];
 
 const LOG_FOLDER: &str = "data/store/commitlog";
 const BALLAST: &str = "ballast";
@@ -50,16 +53,42 @@ impl Contents {
 }
 
 /// Resizes the ballast on a broker's disk, which needs no memory because it is never written.
-pub(crate) fn adjust_ballast(disk: &Path) -> Result<()> {
+pub(crate) fn adjust_ballast(disk: &Path, log_bytes: u64) -> Result<()> {
     let Contents { log, checkpoint, queues, other, capacity } = Contents::of(disk)?;
     if log == 0 {
         return Ok(());
     }
-    let needed = LOG_BYTES + checkpoint + queues + other;
+    let needed = log_bytes + checkpoint + queues + other;
     let size = (capacity * CLEANING_PERCENT / 100).saturating_sub(needed).max(1);
     let ballast = File::options().create(true).append(true).open(disk.join(BALLAST))?;
     ballast.set_len(size)?;
     Ok(fallocate(&ballast, FallocateFlags::empty(), 0, size)?)
+}
+
+/// Frees the space of the bulk messages in the objects of tiered storage that begin at these log positions.
+///
+/// A broker deletes an object after two hours at the earliest, when the bulk messages would have filled the disk. A topic
+/// is contiguous in an object, so a hole inside it leaves the other topics and the index readable.
+pub(crate) fn discard_bulk(objects: &Path, positions: &Range<u64>) -> Result<()> {
+    /// Larger than a block of an object, which has one checksum and can contain several topics.
+    const STEP: u64 = 128 << 10;
+    for entry in fs::read_dir(objects)? {
+        let (entry, mut sample) = (entry?, [0; 2048]);
+        let position = entry.file_name().to_str().and_then(|it| it.split('.').next()?.parse().ok());
+        if !position.is_some_and(|it: u64| positions.contains(&it)) {
+            continue;
+        }
+        let file = File::options().read(true).write(true).open(entry.path())?;
+        let mut in_bulk = (0..file.metadata()?.len() / STEP).map(|it| it * STEP).filter(|at| {
+            file.read_exact_at(&mut sample, *at).is_ok()
+                && sample.chunks_exact(256).any(|it| BULK_FILLER.starts_with(it))
+        });
+        if let (Some(start), Some(end)) = (in_bulk.nth(1), in_bulk.nth_back(1)) {
+            let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            fallocate(&file, hole, start, end - start)?;
+        }
+    }
+    Ok(())
 }
 
 /// The first log position on a broker's disk.

@@ -1,7 +1,8 @@
-//! The soak test: a cluster with every feature runs under a light load and random faults. No acknowledged message may be
+//! The soak test: a cluster with every feature runs under load and random faults. No acknowledged message may be
 //! lost or reordered, and the resources of the processes must stay flat.
 //! `cargo run --release -p integration-tests -- soak`, as root.
 
+mod bulk;
 mod direct;
 mod disk;
 mod faults;
@@ -28,9 +29,10 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use remoting::clock;
 
+use crate::soak::bulk::{Bulk, RECORD_BYTES};
 use crate::soak::faults::Fault;
 use crate::soak::paths::Run;
-use crate::soak::site::Site;
+use crate::soak::site::{BulkStorage, Site};
 use crate::soak::usage::Usage;
 
 const TICK: Duration = Duration::from_millis(250);
@@ -40,6 +42,13 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(600);
 /// At the default rate or above, a run of this length must read messages from tiered storage.
 const ARCHIVE_READS_AFTER: Duration = Duration::from_secs(300);
 const DEFAULT_RATE: u32 = 5;
+/// The capacity is measured for this long, after a warm-up.
+const CAPACITY_WARM_UP: Duration = Duration::from_secs(3);
+const CAPACITY_DURATION: Duration = Duration::from_secs(15);
+/// A replica keeps the bulk messages of this many seconds, so that another one can catch up after the longest fault.
+const BULK_LOG_SECONDS: u64 = 45;
+/// The manifests in tiered storage grow with the square of the duration.
+const BULK_MINUTES_MAX: u64 = 120;
 
 /// Run a cluster with every feature under random faults, and check its messages and resources
 #[derive(Debug, Parser)]
@@ -57,6 +66,12 @@ struct Arguments {
     /// Messages per second from each of the two fastest producers
     #[arg(long, default_value_t = DEFAULT_RATE, value_parser = value_parser!(u32).range(1..=10))]
     rate: u32,
+    /// Measure how many messages the replicated group can take, and add half of that rate to the load
+    #[arg(long)]
+    half_capacity: bool,
+    /// Size of each replica's disk with --half-capacity; an hour needs up to six times this space in the folder of --logs
+    #[arg(long, value_name = "GIB", default_value_t = 4, requires = "half_capacity", value_parser = value_parser!(u64).range(2..=1024))]
+    disk: u64,
     /// Folder in which the run creates the folder for its logs [default: the temporary folder]
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
@@ -67,6 +82,10 @@ struct Arguments {
 
 pub(crate) fn main(arguments: &[String]) -> Result<ExitCode> {
     let arguments = crate::parse::<Arguments>(arguments);
+    ensure!(
+        !arguments.half_capacity || arguments.minutes <= BULK_MINUTES_MAX,
+        "with --half-capacity, --minutes must be at most {BULK_MINUTES_MAX}"
+    );
     // Controllers answer only requests with the credentials of the cluster.
     let user = access::members();
     let variables = [
@@ -89,7 +108,8 @@ fn run(arguments: &Arguments, scratch: &Scratch) -> Result<bool> {
         arguments.minutes,
         logs.display()
     );
-    let mut site = Site::new(scratch, &logs);
+    let storage = arguments.half_capacity.then(|| BulkStorage::new(&parent, arguments.disk << 30));
+    let mut site = Site::new(scratch, &logs, storage.transpose()?);
     let outcome = site.start().and_then(|()| soak(arguments, seed, &mut site, &logs));
     site.nodes.iter_mut().for_each(|node| node.process.kill());
     if let Err(error) = outcome {
@@ -119,10 +139,20 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let tasks = runtime.block_on(sdk::start(&run)).context("cannot start the clients")?;
-    let threads = Vec::from_iter(direct::start(&run).into_iter().chain(kafka::start(&run)));
+    let mut threads = Vec::from_iter(direct::start(&run).into_iter().chain(kafka::start(&run)));
+    let (bulk, producers) = arguments.half_capacity.then(|| Bulk::start(&run)).unzip();
+    threads.extend(producers.into_iter().flatten());
+    let bulk = bulk.as_deref();
     let usage = Usage::new(site, duration, &logs.join("samples.csv"))?;
-    let mut watch =
-        Watch { site, run: &run, usage, started: clock::instant(), next_report: REPORT_INTERVAL };
+    let mut watch = Watch {
+        site,
+        run: &run,
+        bulk,
+        usage,
+        started: clock::instant(),
+        next_report: REPORT_INTERVAL,
+    };
+    bulk.map_or(Ok(()), |bulk| watch.halve_rate(bulk))?;
     let interval = Duration::from_secs(arguments.fault_interval);
     let outcome = watch.inject_faults(seed, interval, duration).and_then(|()| {
         run.is_sending.store(false, Ordering::SeqCst);
@@ -137,6 +167,9 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
         while run.owed() > 0 {
             watch.pause(TICK)?;
         }
+        watch.until("the bulk readers", RECOVERY_MAX, |_| {
+            bulk.map_or(Ok(()), Bulk::check_complete)
+        })?;
         // A duplicate of the last messages would arrive now.
         watch.pause(Duration::from_secs(3))
     });
@@ -146,6 +179,11 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
     ensure!(
         has_read_archive || duration < ARCHIVE_READS_AFTER || arguments.rate < DEFAULT_RATE,
         "no message was read from tiered storage"
+    );
+    ensure!(
+        bulk.is_none_or(|it| it.archive_reads.load(Ordering::Relaxed) > 0)
+            || duration < ARCHIVE_READS_AFTER,
+        "no bulk message was read from tiered storage"
     );
     ensure!(
         run.refused_sends.load(Ordering::Relaxed) > 0,
@@ -168,12 +206,36 @@ pub(crate) fn check_log(log: &Path) -> Result<()> {
 struct Watch<'a, 'b> {
     site: &'a mut Site<'b>,
     run: &'a Run,
+    bulk: Option<&'a Bulk>,
     usage: Usage,
     started: Instant,
     next_report: Duration,
 }
 
 impl Watch<'_, '_> {
+    /// Measures the rate at which bulk messages are stored and read, and limits the producers to half of it.
+    fn halve_rate(&mut self, bulk: &Bulk) -> Result<()> {
+        let (arrived, room) = (|| bulk.total(|it| it.arrived), self.site.limit_bulk_logs(u64::MAX));
+        self.recover()?;
+        self.pause(CAPACITY_WARM_UP)?;
+        let (began, before) = (clock::instant(), arrived());
+        self.pause(TICK)?;
+        while began.elapsed() < CAPACITY_DURATION && arrived() * RECORD_BYTES < room {
+            self.pause(TICK)?;
+        }
+        let capacity = ((arrived() - before) as f64 / began.elapsed().as_secs_f64()) as u64;
+        let (rate, bytes) = (capacity / 2, capacity / 2 * RECORD_BYTES * BULK_LOG_SECONDS);
+        ensure!(rate > 0, "no bulk message has arrived during the measurement of the capacity");
+        println!("the capacity is {capacity} messages per second; continuing with {rate}");
+        ensure!(
+            self.site.limit_bulk_logs(bytes) >= bytes,
+            "the disks are too small for this rate; multiply --disk by {:.1} or more",
+            bytes as f64 / room as f64 + 0.1
+        );
+        bulk.rate.store(rate, Ordering::Relaxed);
+        Ok(())
+    }
+
     fn inject_faults(&mut self, seed: u64, interval: Duration, duration: Duration) -> Result<()> {
         let mut random = StdRng::seed_from_u64(seed);
         let mut next = interval;
@@ -210,7 +272,15 @@ impl Watch<'_, '_> {
 
     fn recover(&mut self) -> Result<()> {
         let (run, before) = (self.run, self.run.acknowledged());
+        let bulk = self.bulk.map(|bulk| (bulk, bulk.counts(|it| it.acknowledged)));
         self.until("the recovery", RECOVERY_MAX, |site| {
+            if let Some((bulk, before)) = bulk {
+                let mut counts = bulk.counts(|it| it.acknowledged).into_iter().zip(before);
+                ensure!(
+                    counts.all(|(now, before)| now > before),
+                    "no send to a bulk queue succeeds"
+                );
+            }
             if let Some(((path, producer), _)) =
                 run.acknowledged().iter().find(|(key, count)| before[*key] == **count)
             {
@@ -240,6 +310,10 @@ impl Watch<'_, '_> {
             std::thread::sleep(left.min(2 * TICK));
             self.site.check_processes()?;
             self.run.check()?;
+            if let Some(bulk) = self.bulk {
+                bulk.check()?;
+                self.site.discard_bulk(bulk.read_position())?;
+            }
             self.usage.sample(self.site, self.started.elapsed())?;
             if let Some(position) = self.site.local_log_start() {
                 self.run.local_log_start.store(position, Ordering::Relaxed);
@@ -251,6 +325,9 @@ impl Watch<'_, '_> {
     fn report(&self) -> Result<()> {
         println!("\nAfter {} s:", self.started.elapsed().as_secs());
         self.run.print();
+        if let Some(bulk) = self.bulk {
+            bulk.print(self.started.elapsed());
+        }
         self.usage.print(self.site, self.started.elapsed())
     }
 }

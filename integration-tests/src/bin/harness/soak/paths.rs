@@ -18,7 +18,7 @@ pub(crate) const PRODUCERS: usize = 2;
 /// The reader of the archive stays this far behind, which is longer than the local retention.
 pub(crate) const ARCHIVE_LAG_MS: i64 = 150_000;
 /// An acknowledged message that takes longer is lost.
-const DEADLINE_MS: i64 = 300_000;
+pub(crate) const DEADLINE_MS: i64 = 300_000;
 const PADDING_BYTES: usize = 4000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -12,8 +12,9 @@ use integration_tests::demo::{
 };
 use integration_tests::image::{FileSystem, Image, Scratch};
 use integration_tests::shell::{Shell, printed};
+use tempfile::TempDir;
 
-use crate::soak::disk::{self, CLEANING_PERCENT, IMAGE_BYTES};
+use crate::soak::disk::{self, CLEANING_PERCENT, IMAGE_BYTES, LOG_BYTES};
 
 // Every port is free in the network namespace of the run.
 pub(crate) const NAMESERVERS: [u16; 2] = [9876, 9877];
@@ -30,6 +31,9 @@ pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the 
 pub(crate) const GUEST: (&str, &str) = ("guest", "the secret of the guest");
 
 const LOG_FILE_BYTES: u64 = 1 << 20;
+const BULK_LOG_FILE_BYTES: u64 = 32 << 20;
+pub(crate) const BULK_TOPIC: &str = "bulk";
+pub(crate) const BULK_QUEUES: usize = 4;
 
 const DEFINITIONS: &str = include_str!("definitions.yaml");
 
@@ -58,6 +62,10 @@ pub(crate) struct Node {
     pub(crate) is_up: bool,
     pub(crate) restarts: u32,
     pub(crate) disk: Image,
+    /// The size of the disk, if this process stores the bulk messages.
+    pub(crate) bulk_disk_bytes: Option<u64>,
+    /// The room that the ballast leaves for the commit log.
+    pub(crate) log_bytes: u64,
     pub(crate) log: PathBuf,
     arguments: Vec<String>,
 }
@@ -82,11 +90,31 @@ pub(crate) struct Site<'a> {
     pub(crate) nodes: Vec<Node>,
     scratch: &'a Scratch,
     logs: &'a Path,
+    bulk: Option<BulkStorage>,
+}
+
+/// The disks of the replicas and tiered storage in a run with bulk messages, which would not fit into memory.
+#[derive(Debug)]
+pub(crate) struct BulkStorage {
+    folder: TempDir,
+    disk_bytes: u64,
+    /// The objects that begin before this log position have no bulk messages any more.
+    discarded: u64,
+}
+
+impl BulkStorage {
+    pub(crate) fn new(parent: &Path, disk_bytes: u64) -> Result<Self> {
+        Ok(Self {
+            folder: TempDir::with_prefix_in("soak-disks-", parent)?,
+            disk_bytes,
+            discarded: 0,
+        })
+    }
 }
 
 impl<'a> Site<'a> {
-    pub(crate) fn new(scratch: &'a Scratch, logs: &'a Path) -> Self {
-        Self { nodes: Vec::new(), scratch, logs }
+    pub(crate) fn new(scratch: &'a Scratch, logs: &'a Path, bulk: Option<BulkStorage>) -> Self {
+        Self { nodes: Vec::new(), scratch, logs, bulk }
     }
 
     pub(crate) fn start(&mut self) -> Result<()> {
@@ -102,6 +130,9 @@ impl<'a> Site<'a> {
         // These topics exist before `broker-b`, so each has one order, and the faults of `broker-a` affect it.
         for topic in ["orders -q 2", "forwarded -q 1", "counted -q 1", "steps -q 2 -k fifo"] {
             command(&main, &format!("topic create {topic}"), "")?;
+        }
+        if self.bulk.is_some() {
+            command(&main, &format!("topic create {BULK_TOPIC} -q {BULK_QUEUES}"), "")?;
         }
         let definitions = DEFINITIONS.replace("NAMESERVER", &address_list(&[MIRROR_NAMESERVER]));
         command(&main, "apply -f -", &definitions.replace("SECRET", ADMIN.1))?;
@@ -126,8 +157,15 @@ impl<'a> Site<'a> {
     fn add(&mut self, role: Role, ports: &[u16]) -> Result<()> {
         for (index, port) in ports.iter().enumerate() {
             let name = format!("{role:?}-{index}").to_lowercase();
-            let disk = Image::with_size(self.scratch, &name, FileSystem::Ext4, IMAGE_BYTES)?;
-            let arguments = arguments(role, *port, disk.path(), &self.archive());
+            let bulk = self.bulk.as_ref().filter(|_| role == Role::Replica);
+            let (folder, bytes, log_bytes) = match bulk {
+                Some(it) => {
+                    (it.folder.path(), it.disk_bytes, it.disk_bytes / 100 * (CLEANING_PERCENT - 5))
+                }
+                None => (self.scratch.path(), IMAGE_BYTES, LOG_BYTES),
+            };
+            let disk = Image::in_folder(self.scratch, folder, &name, FileSystem::Ext4, bytes)?;
+            let arguments = arguments(role, *port, disk.path(), &self.archive(), bulk.is_some());
             let log = self.logs.join(format!("{name}.log"));
             self.nodes.push(Node {
                 name,
@@ -138,6 +176,8 @@ impl<'a> Site<'a> {
                 is_up: true,
                 restarts: 0,
                 disk,
+                bulk_disk_bytes: bulk.map(|it| it.disk_bytes),
+                log_bytes,
                 log,
                 arguments,
             });
@@ -147,7 +187,39 @@ impl<'a> Site<'a> {
 
     /// The directory of tiered storage.
     pub(crate) fn archive(&self) -> PathBuf {
-        self.scratch.path().join("archive")
+        self.bulk
+            .as_ref()
+            .map_or_else(|| self.scratch.path(), |it| it.folder.path())
+            .join("archive")
+    }
+
+    /// Shortens the logs with the bulk messages to about `bytes`, unless they are shorter. Returns their size.
+    pub(crate) fn limit_bulk_logs(&mut self, bytes: u64) -> u64 {
+        let mut size = 0;
+        for node in self.nodes.iter_mut().filter(|it| it.bulk_disk_bytes.is_some()) {
+            // The current file and the next one are allocated as a whole.
+            size = node.log_bytes.min(bytes.saturating_add(2 * BULK_LOG_FILE_BYTES));
+            node.log_bytes = size;
+        }
+        size
+    }
+
+    /// Removes the bulk messages before this log position from tiered storage, and checks the size of the rest.
+    pub(crate) fn discard_bulk(&mut self, position: u64) -> Result<()> {
+        let (archive, local) = (self.archive(), self.local_log_start().unwrap_or(0));
+        let Some(bulk) = &mut self.bulk else { return Ok(()) };
+        let end = position.min(local) / BULK_LOG_FILE_BYTES * BULK_LOG_FILE_BYTES;
+        if end > bulk.discarded {
+            let objects = archive.join("DefaultCluster").join(GROUP).join("segments");
+            disk::discard_bulk(&objects, &(bulk.discarded..end))?;
+            bulk.discarded = end;
+        }
+        let behind = local.saturating_sub(position);
+        ensure!(
+            behind < bulk.disk_bytes / 2,
+            "a bulk reader has {behind} unread bytes in tiered storage"
+        );
+        Ok(())
     }
 
     /// Succeeds if all processes listen, all replicas are in sync, and all nameservers know the masters.
@@ -198,15 +270,20 @@ pub(crate) fn address_list(ports: &[u16]) -> String {
 }
 
 /// The command line of a process.
-fn arguments(role: Role, port: u16, disk: &Path, archive: &Path) -> Vec<String> {
+fn arguments(role: Role, port: u16, disk: &Path, archive: &Path, has_bulk: bool) -> Vec<String> {
     let (data, archive) = (disk.join("data"), archive.display());
     let (data, nameservers) = (data.display(), address_list(&NAMESERVERS));
+    // Objects with holes must not expire, because the broker would read them to rewrite them. A small cache is full early.
+    let (file_bytes, tier) = match has_bulk {
+        true => (BULK_LOG_FILE_BYTES, "readAheadCacheSizeThresholdRate=0.125"),
+        false => (LOG_FILE_BYTES, "tieredStoreFileReservedTime=1"),
+    };
     let store = format!(
-        "mappedFileSizeCommitLog={LOG_FILE_BYTES} diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
+        "mappedFileSizeCommitLog={file_bytes} diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
     );
     let broker = format!(
         "{store} listenPort={port} namesrvAddr={nameservers} storePathRootDir={data}/store \
-         transactionCheckInterval=10000 tieredStoreFilePath={archive} tieredStoreFileReservedTime=1 \
+         transactionCheckInterval=10000 tieredStoreFilePath={archive} {tier} \
          tieredStoreDeleteFileInterval=60000"
     );
     let (command, settings) = match role {

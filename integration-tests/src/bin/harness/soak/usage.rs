@@ -37,6 +37,19 @@ const RESOURCES: [(&str, Limit); 7] = [
     ("other files in MiB", Limit::Growth(4.0)),
 ];
 
+type Limits = [Limit; RESOURCES.len()];
+
+/// With bulk messages, a replica's buffers, cache and threads vary with its role. Its log grows while uploads are behind,
+/// and it keeps the index of each object.
+fn limits(bulk_disk_bytes: Option<u64>) -> Limits {
+    let Some(disk) = bulk_disk_bytes.map(|it| it as f64 / MIB) else {
+        return RESOURCES.map(|(_, limit)| limit);
+    };
+    let [memory, descriptors, threads, other] = [96.0, 64.0, 16.0, disk / 32.0].map(Limit::Growth);
+    let [log, checkpoint, queues] = [disk * 0.8, 48.0, 128.0 + disk / 64.0].map(Limit::Fixed);
+    [memory, descriptors, threads, log, checkpoint, queues, other]
+}
+
 type Sample = [f64; RESOURCES.len()];
 
 #[derive(Debug)]
@@ -73,7 +86,7 @@ impl Usage {
         let quarter = (4 * elapsed.as_millis() / self.duration.as_millis()) as usize;
         for (node, samples) in site.nodes.iter().zip(&mut self.samples).filter(|it| it.0.is_up) {
             let sample = measure(node)?;
-            disk::adjust_ballast(node.disk.path())?;
+            disk::adjust_ballast(node.disk.path(), node.log_bytes)?;
             let values = sample.map(|value| format!("{value:.1}")).join(",");
             writeln!(self.file, "{},{},{values}", elapsed.as_secs(), node.name)?;
             samples[quarter].push(sample);
@@ -116,7 +129,9 @@ impl Usage {
             let early: Vec<Sample> =
                 of_role.flat_map(|(_, quarters)| quarters[1].clone()).collect();
             findings.extend(
-                excess(&early, &quarters[3]).iter().map(|it| format!("{}: {it}", node.name)),
+                excess(limits(node.bulk_disk_bytes), &early, &quarters[3])
+                    .iter()
+                    .map(|it| format!("{}: {it}", node.name)),
             );
         }
         ensure!(findings.is_empty(), "resources do not stay flat:\n  {}", findings.join("\n  "));
@@ -125,16 +140,16 @@ impl Usage {
 }
 
 /// Describes the resources whose late level is above its limit.
-fn excess(early: &[Sample], late: &[Sample]) -> Vec<String> {
-    let findings = RESOURCES.iter().enumerate().filter_map(|(resource, (name, limit))| {
+fn excess(limits: Limits, early: &[Sample], late: &[Sample]) -> Vec<String> {
+    let findings = RESOURCES.iter().enumerate().filter_map(|(resource, (name, _))| {
         let Some((early, late)) =
             percentile(early, resource, 90).zip(percentile(late, resource, 50))
         else {
             return Some(format!("{name} has no samples; the run is too short"));
         };
-        let limit = match limit {
+        let limit = match limits[resource] {
             Limit::Growth(amount) => early * 1.1 + amount,
-            Limit::Fixed(limit) => *limit,
+            Limit::Fixed(limit) => limit,
         };
         (late > limit)
             .then(|| format!("{name} went from {early:.1} to {late:.1}; the limit is {limit:.1}"))
@@ -168,8 +183,8 @@ mod tests {
         for (resource, (name, _)) in RESOURCES.iter().enumerate() {
             let mut high = level;
             high[resource] = 70.0;
-            assert_eq!(excess(&[level], &[level, high, level]), [""; 0]);
-            let findings = excess(&[level], &[high, high, level]);
+            assert_eq!(excess(limits(None), &[level], &[level, high, level]), [""; 0]);
+            let findings = excess(limits(None), &[level], &[high, high, level]);
             assert!(findings.len() == 1 && findings[0].starts_with(name), "{findings:?}");
         }
     }
