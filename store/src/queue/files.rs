@@ -195,6 +195,17 @@ impl Files {
         }
     }
 
+    /// The size of the files that [`Self::delete_unused`] would delete.
+    pub(crate) fn unused_bytes(&self) -> u64 {
+        let (current, mut bytes) = (self.writer.lock().current, 0);
+        for (number, file) in self.open.read().iter() {
+            if *number < current && file.live_units.load(Ordering::Relaxed) == 0 {
+                bytes += file.file.metadata().map_or(0, |metadata| metadata.len());
+            }
+        }
+        bytes
+    }
+
     /// Deletes the queue files that have no used entries. The caller ensures that the state file no longer refers to
     /// them.
     pub(crate) fn delete_unused(&self) -> io::Result<usize> {

@@ -61,7 +61,7 @@ impl Core {
     ) -> io::Result<()> {
         let dirty = std::mem::take(&mut *self.dirty.lock());
         let snapshot_due = self.snapshot_due.swap(false, Ordering::AcqRel);
-        let done = if snapshot_due || file.needs_snapshot() {
+        let done = if snapshot_due || file.needs_snapshot(self.files.unused_bytes()) {
             self.write_snapshot(file, covered, store_timestamp)
         } else {
             self.write_changes(file, &dirty, covered, store_timestamp)
@@ -391,6 +391,30 @@ mod tests {
         let queue = store.queue("t", 0).unwrap();
         assert_eq!((store.min_offset(queue), store.max_offset(queue)), (min, 2000));
         assert_eq!(store.units(queue, 0, 2000).unwrap().1.len() as i64, 2000 - min);
+    }
+
+    #[test]
+    fn a_queue_file_is_deleted_at_the_checkpoint_after_its_messages() {
+        let dir = tempfile::tempdir().unwrap();
+        // Each start begins a new queue file.
+        let open_and_fill = || {
+            let store = Store::open(config(dir.path(), 64 * 1024)).unwrap();
+            store.checkpoint().unwrap();
+            let mut batch = Batch::new();
+            store.push(&mut batch, store.queue("t", 0).unwrap(), &message()).unwrap();
+            for _ in 0..2000 {
+                store.append(&mut batch, 0).unwrap();
+            }
+            store.flush().unwrap();
+            store.checkpoint().unwrap();
+            store
+        };
+        let one_file = open_and_fill().core.files.disk_bytes();
+        let store = open_and_fill();
+        assert!(store.core.files.disk_bytes() > one_file);
+        store.delete_expired(Cleaning::Manual, 1000 * 3_600_000).unwrap();
+        store.checkpoint().unwrap();
+        assert_eq!(store.core.files.disk_bytes(), one_file);
     }
 
     #[test]

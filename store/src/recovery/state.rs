@@ -338,8 +338,12 @@ impl StateFile {
 
     /// Whether a full snapshot is due: the state file has none, or the changes after it are much larger than the
     /// snapshot.
-    pub(crate) fn needs_snapshot(&self) -> bool {
-        self.file.is_none() || self.end > 32 << 20 && self.end > 3 * self.snapshot_bytes
+    ///
+    /// Only a snapshot lets unused queue files be deleted, so it is also due when it frees more bytes than it writes.
+    pub(crate) fn needs_snapshot(&self, unused_bytes: u64) -> bool {
+        self.file.is_none()
+            || unused_bytes > self.snapshot_bytes
+            || self.end > 32 << 20 && self.end > 3 * self.snapshot_bytes
     }
 
     /// Appends one checkpoint to the state file and makes it durable. After an error the file is no longer used.
