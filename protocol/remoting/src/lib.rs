@@ -22,6 +22,7 @@ pub mod process;
 pub mod reject;
 pub mod server;
 pub mod settings;
+pub mod thread_key;
 pub mod tls;
 pub mod unsigned;
 pub mod users;
