@@ -737,12 +737,14 @@ async fn how_a_group_consumes_is_told_and_kept() {
 #[tokio::test]
 async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
     const COUNT: usize = 640;
+    const RECORD_HEAD_BYTES: f64 = 125.0;
     for (batch_size, bytes_max) in [(32, 4.0), (1, 24.0)] {
         let stage = Stage::new().await;
         stage.topic(1).await;
         stage.send_all(0, (0..COUNT).map(|at| at.to_string())).await;
-        let store = &stage.broker.store;
-        let before = store.appended_position();
+        let (store, started) = (&stage.broker.store, remoting::clock::instant());
+        let journal = store.queue(broker::state::pops::journal::TOPIC, 0).unwrap();
+        let before = store.max_offset(journal);
         let pop = PopMessage { max_msg_nums: batch_size, ..pop_request() };
         for _ in 0..COUNT / batch_size as usize {
             let got = stage.pop(&pop).await;
@@ -752,7 +754,12 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
         assert_eq!(stage.committed(0).await, COUNT as i64);
         let broker = stage.broker.clone();
         broker.state.pops.write(&broker.store, remoting::clock::now_ms(), true).unwrap();
-        let bytes = (store.appended_position() - before) as f64 / COUNT as f64;
+        // The broker's other records depend on the time that has passed, and so does the number of the journal's records.
+        let (_, records) = store.units(journal, before, 2 * COUNT).unwrap();
+        let seconds = started.elapsed().as_secs() as usize;
+        assert!((1..=seconds + 3).contains(&records.len()), "{records:?} in {seconds} s");
+        let bytes: usize = records.iter().map(|it| it.size as usize).sum();
+        let bytes = (bytes as f64 - (records.len() - 1) as f64 * RECORD_HEAD_BYTES) / COUNT as f64;
         println!("in batches of {batch_size}: {bytes:.2} bytes of log a message");
         assert!(bytes <= bytes_max, "{bytes} bytes in batches of {batch_size}");
         stage.end().await;

@@ -30,14 +30,9 @@ fn of(colours: &[&str]) -> Option<Vec<String>> {
     Some(colours.iter().flat_map(|it| (0..8).map(move |number| format!("{it} {number}"))).collect())
 }
 
-#[test]
-fn a_selection_is_settled_once_and_the_rest_survives_a_retirement() {
-    let site = Site::start(&["a", "b"], &[]);
-    let http = &site.http;
-    wait_until("the event bridge", || http.try_get("buses"));
-    ["shop", "of-rule", "of-flow"].iter().for_each(|it| site.create_topic(it, "normal"));
-    http.put("buses/shop", json!({}));
-    save(http, true);
+/// Creates eight dead letters of each colour. The proxy chooses their broker groups. Unless `b` gets some that will be
+/// purged and some that will be moved, this purges all and returns false.
+fn create_dead_letters(http: &Http) -> bool {
     for number in 0..8 {
         for colour in ["amber", "blue", "cyan", "green", "lilac"] {
             http.publish("shop", "", format!("{colour} {number}").as_bytes());
@@ -46,6 +41,28 @@ fn a_selection_is_settled_once_and_the_rest_survives_a_retirement() {
     wait_until("the dead letters", || {
         [RULE, FLOW].iter().all(|it| http.try_get(it).is_some_and(|it| it["total"] == 40))
     });
+    let is_spread = [RULE, FLOW].iter().all(|path| {
+        let positions = |colour| column(&http.get(&format!("{path}?q={colour}")), "position");
+        ["blue", "amber"].map(positions).iter().all(|it| it.to_string().contains("b:"))
+    });
+    if !is_spread {
+        for path in [RULE, FLOW] {
+            assert_eq!(http.post(&format!("{path}/purge"), json!({}))["count"], 40, "{path}");
+            wait_until("the purge", || http.get(path)["total"] == 0);
+        }
+    }
+    is_spread
+}
+
+#[test]
+fn a_selection_is_settled_once_and_the_rest_survives_a_retirement() {
+    let site = Site::start(&["a", "b"], &[]);
+    let http = &site.http;
+    wait_until("the event bridge", || http.try_get("buses"));
+    ["shop", "of-rule", "of-flow"].iter().for_each(|it| site.create_topic(it, "normal"));
+    http.put("buses/shop", json!({}));
+    save(http, true);
+    wait_until("dead letters on the retiring group", || create_dead_letters(http));
     save(http, false);
     let (_other, other) = site.second_proxy();
     for (path, results) in [(RULE, "topics/of-rule/messages"), (FLOW, "topics/of-flow/messages")] {
@@ -60,7 +77,6 @@ fn a_selection_is_settled_once_and_the_rest_survives_a_retirement() {
             assert_eq!(count(verb, json!({"q": "green"})), expected, "{path} {verb}");
         }
         let ids = column(&http.get(&format!("{path}?q=blue")), "position");
-        assert!(ids.to_string().contains("b:"), "the retiring group must have some: {ids}");
         assert_eq!(count("purge", json!({"ids": ids})), 8, "{path}");
         wait_until("the results", || bodies(http, results) == of(&["green"]));
         assert_eq!(
