@@ -4,6 +4,7 @@
 
 #![expect(clippy::print_stdout, reason = "this is the output of the commands")]
 
+mod background;
 mod event_figures;
 mod failover;
 mod faults;
@@ -34,6 +35,7 @@ usage: harness COMMAND [ARGUMENT…]; docs/internals/testing.md lists the argume
   matrix         runs the official gRPC clients, and prints a table of results
   relay          records the traffic between RocketMQ's programs as golden files
   failover       measures how long producers wait for a new master
+  background     measures sends beside SQL scans, a backup and a flow
   operations     measures lists, metrics, quotas and the HTTP API
   scale          measures a cluster with very many topics, groups or connections
   tiering        measures tiered storage
@@ -50,6 +52,7 @@ fn main() -> Result<ExitCode> {
         "power" => return power::main(arguments),
         "sequences" => return sequences::main(arguments),
         "soak" => return soak::main(arguments),
+        "background" => background::main(arguments)?,
         "event-figures" => event_figures::main(arguments).map_err(|error| anyhow!("{error}"))?,
         "failover" => failover::main(arguments)?,
         "faults" => faults::main(arguments)?,

@@ -360,7 +360,7 @@ fn median(values: Vec<f64>) -> f64 {
     percentile(values, 50)
 }
 
-fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
+pub(crate) fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() * percent / 100]
 }

@@ -1,8 +1,6 @@
 //! Measures SQL on ten million messages of 1 KiB, or on `FERROMQ_SQL_MESSAGES` of them. It needs an optimized binary.
 
-use std::net::SocketAddr;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use integration_tests::ask;
@@ -22,9 +20,7 @@ fn figures() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[("httpPort", "off")]).unwrap();
     let mut wire = Wire::connect(server.broker).unwrap();
-    for topic in ["orders", "load"] {
-        wire.ask(&ask::topic(topic, QUEUES)).unwrap();
-    }
+    wire.ask(&ask::topic("orders", QUEUES)).unwrap();
     send_orders(server.broker, 0..count, BATCH);
     let sql = Sql::new(server.proxy);
     sql.wait_for("SELECT 1 FROM topic('orders') LIMIT 1", &json!([[1]]));
@@ -32,7 +28,6 @@ fn figures() {
     lookups(&sql, count);
     scans(&sql, &server, count.min(3_000_000));
     cancellation(&sql);
-    sends_beside_scans(&sql, server.broker);
     export(&sql, count.min(5_000_000));
 }
 
@@ -110,51 +105,6 @@ fn cancellation(sql: &Sql) {
     let (answer, took) = timed(sql, "SELECT 1");
     assert_eq!(answer.ok(), json!([[1]]));
     println!("a query ends {took:?} after its client has left (goal: 1 s)");
-}
-
-/// Sends `size` messages at once, at most once in each `interval`, for five seconds. Returns the sorted latencies.
-fn bursts(wire: &mut Wire, size: usize, interval: Duration) -> Vec<Duration> {
-    let (started, mut latencies) = (clock::instant(), Vec::new());
-    while started.elapsed() < Duration::from_secs(5) {
-        let sent = clock::instant();
-        for _ in 0..size {
-            wire.push(ask::plain_send("load", 0, &[b'x'; 1024]));
-        }
-        wire.flush().unwrap();
-        (0..size).for_each(|_| assert_eq!(wire.receive().unwrap().code, 0));
-        latencies.push(sent.elapsed());
-        std::thread::sleep(interval.saturating_sub(sent.elapsed()));
-    }
-    latencies.sort();
-    latencies
-}
-
-fn sends_beside_scans(sql: &Sql, broker: SocketAddr) {
-    let mut wire = Wire::connect(broker).unwrap();
-    let full_rate = bursts(&mut wire, 64, Duration::ZERO).len() * 64 / 5;
-    let size = (full_rate / 10 / 1000).max(1);
-    let mut p99 = || {
-        let latencies = bursts(&mut wire, size, Duration::from_millis(1));
-        latencies[latencies.len() * 99 / 100]
-    };
-    let (alone, is_done) = (p99(), AtomicBool::new(false));
-    let beside = std::thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                while !is_done.load(Ordering::Relaxed) {
-                    timed(sql, &format!("SELECT count(body ->> 'city') FROM {}", first(1_000_000)))
-                        .0
-                        .ok();
-                }
-            });
-        }
-        let beside = p99();
-        is_done.store(true, Ordering::Relaxed);
-        beside
-    });
-    println!(
-        "p99 of {size},000 sends a second: {alone:?} alone, {beside:?} beside two scans (goal: at most double)"
-    );
 }
 
 fn export(sql: &Sql, count: u64) {
