@@ -2,6 +2,9 @@
 
 pub(crate) mod sessions;
 
+use std::ops::Range;
+
+use machine::STEP_BYTES;
 use protocol::body::backup::{
     BackupBegin, BackupEnd, BackupPart, BackupRead, BackupSession, READ_BYTES_MAX,
 };
@@ -81,11 +84,7 @@ pub(crate) fn read(context: &Context<'_>) -> Outcome {
         all[range.start as usize..range.end as usize].to_vec()
     };
     let body: Vec<u8> = match part {
-        BackupPart::Log => {
-            let range = range(session.end);
-            let read = broker.store.log_bytes(range.start, (range.end - range.start) as usize);
-            read.map_err(unreadable)?.into()
-        }
+        BackupPart::Log => read_log(broker, range(session.end))?,
         BackupPart::Offsets => slice(&session.offsets),
         BackupPart::Archive => slice(&session.archive),
         BackupPart::UsersKey => slice(&session.users_key),
@@ -100,6 +99,22 @@ pub(crate) fn read(context: &Context<'_>) -> Outcome {
     // Check after the read, because a former master truncates its log.
     check_master(broker)?;
     Ok(Command::reply(&Empty {}).with_body(body))
+}
+
+/// Reads in steps, between which workers can take the core. The result ends early at the end of a log file.
+fn read_log(broker: &Broker, range: Range<u64>) -> Result<Vec<u8>, Refusal> {
+    let mut bytes = Vec::with_capacity((range.end - range.start) as usize);
+    for position in range.clone().step_by(STEP_BYTES) {
+        // One more byte shows whether the file continues after this step.
+        let wanted = (STEP_BYTES + 1).min((range.end - position) as usize);
+        let step = broker.store.log_bytes(position, wanted).map_err(unreadable)?;
+        bytes.extend_from_slice(&step[..step.len().min(STEP_BYTES)]);
+        if step.len() <= STEP_BYTES {
+            break;
+        }
+        machine::give_way();
+    }
+    Ok(bytes)
 }
 
 /// Code 300132.

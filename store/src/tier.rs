@@ -14,7 +14,6 @@ pub(crate) mod light;
 pub(crate) mod load;
 pub(crate) mod manifest;
 pub(crate) mod object;
-pub(crate) mod pace;
 mod parallel;
 pub(crate) mod piece;
 pub(crate) mod read;

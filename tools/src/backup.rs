@@ -106,6 +106,8 @@ pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
 }
 
 fn create(args: &Create, output: Format, out: &mut dyn Write) -> Result<()> {
+    // The command often runs on the machine of a broker.
+    machine::run_in_background();
     let cluster = args.target.cluster()?;
     let repository = Repository::open_or_create(&args.location.location()?).map_err(with_status)?;
     let options = CreateOptions {

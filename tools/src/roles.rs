@@ -24,12 +24,18 @@ use crate::{log, monitoring};
 
 /// How long a role that has ended waits for threads that look up a name, or read from an object store.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);
+/// After this time, a server releases the pages of the program that it has used. Most of them served only its start.
+const START_TIME: Duration = Duration::from_secs(5);
 
 /// Runs a role on a runtime of its own, with the log on standard error.
 pub(crate) fn run(role: impl Future<Output = Result<()>>) -> Result<()> {
     log::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.spawn(crate::allocator::release_free_memory());
+    runtime.spawn(async {
+        tokio::time::sleep(START_TIME).await;
+        remoting::blocking::spawn_blocking(machine::release_program_pages).await
+    });
     let ended = runtime.block_on(role);
     runtime.block_on(monitoring::flush());
     runtime.shutdown_timeout(LEFTOVERS_MAX);

@@ -35,7 +35,8 @@ impl DirectFile {
     pub(crate) fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let room = self.start + WRITE_BYTES - self.buffer.len();
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
+            let (now, later) = bytes.split_at(room.min(bytes.len()).min(machine::STEP_BYTES));
+            machine::give_way();
             self.buffer.extend_from_slice(now);
             bytes = later;
             if now.len() == room {

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use crate::tier::object::{Block, Index, Run};
-use crate::tier::pace::Pace;
 
 /// The adjacent blocks that one request reads. They belong to one queue or to adjacent queues of a topic.
 #[derive(Debug)]
@@ -75,9 +74,8 @@ impl<'a> Piece<'a> {
     /// Whether the bytes match the checksums of the piece's blocks.
     pub(crate) fn is_intact(&self, mut rest: &[u8]) -> bool {
         let mut blocks = self.parts.iter().flat_map(|part| &part.run.blocks[part.blocks.clone()]);
-        let mut pace = Pace::default();
         blocks.all(|block| {
-            pace.before(block.bytes as usize);
+            machine::give_way();
             rest.split_off(..block.bytes as usize)
                 .is_some_and(|it| crc32fast::hash(it) == block.crc)
         })

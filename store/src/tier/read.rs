@@ -19,7 +19,6 @@ use crate::tier::cursors::Share;
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::{Index, Run};
-use crate::tier::pace::Pace;
 use crate::tier::piece::Piece;
 use crate::tier::settings::Level;
 use crate::tier::state::{Failure, Tier};
@@ -326,12 +325,12 @@ impl Core {
         let mut records = Vec::new();
         let mut keys = Vec::new();
         let mut topic = None;
-        let (mut at, mut pace) = (0, Pace::default());
+        let mut at = 0;
         while at < data.len() {
             let (record, size) = Record::decode(&data[at..])
                 .map_err(|_| io::Error::from(Damaged("one of the object's records is invalid")))?;
             let topic = topic.get_or_insert_with(|| crate::queue::Topic::new(record.topic));
-            pace.before(size);
+            machine::give_way();
             keys.clear();
             let index_fields =
                 self.index_fields(topic, record.sys_flag, record.properties, &mut keys);

@@ -14,7 +14,6 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::log::segment::sync_dir;
 use crate::tier::direct::DirectFile;
-use crate::tier::pace::{Pace, STEP_BYTES};
 
 /// The maximum size of one read or write of an object.
 pub const PIECE_BYTES: u64 = 8 << 20;
@@ -161,11 +160,11 @@ impl Remote for Directory {
         if file.metadata()?.len() < range.end {
             return Err(RemoteError::Failed(format!("{name} ends before {}", range.end)));
         }
-        let (mut bytes, mut pace) = (Vec::with_capacity(length), Pace::default());
+        let mut bytes = Vec::with_capacity(length);
         while bytes.len() < length {
             let from = bytes.len();
-            let step = STEP_BYTES.min(length - from);
-            pace.before(step);
+            let step = machine::STEP_BYTES.min(length - from);
+            machine::give_way();
             bytes.resize(from + step, 0);
             file.read_exact_at(&mut bytes[from..], range.start + from as u64)?;
         }

@@ -181,8 +181,12 @@ pub(crate) struct Digest([u8; 32]);
 
 impl Digest {
     fn of(bytes: &[u8]) -> Self {
-        let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
-        Self(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+        let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
+        for step in bytes.chunks(machine::STEP_BYTES) {
+            digest.update(step);
+            machine::give_way();
+        }
+        Self(digest.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {

@@ -31,6 +31,7 @@ impl<'a> Chunk<'a> {
     pub(crate) fn cut(&self, mut see: impl FnMut(u64, Record<'a>)) -> Result<Cut, Need> {
         let mut cut = Cut::default();
         loop {
+            machine::give_way();
             let (rest, position) = (&self.bytes[cut.bytes..], self.position + cut.bytes as u64);
             cut.closes = self.file_end.saturating_sub(position) < BLANK_BYTES as u64;
             if cut.closes || rest.is_empty() {

@@ -483,6 +483,10 @@ impl Steps {
 
     /// Lets the other tasks of the thread run if this one has had its turn. Returns the current time.
     async fn take_turns(&mut self) -> Instant {
+        // A single event should not wait for the core.
+        if !self.cursor.backlog.is_empty() {
+            machine::give_way();
+        }
         let now = clock::instant();
         if now.duration_since(self.turn_started) >= TURN {
             tokio::task::yield_now().await;

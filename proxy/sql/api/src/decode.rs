@@ -48,6 +48,7 @@ impl<R: Records> Rows for DecodedRows<R> {
     fn next(&mut self) -> Result<Option<Row>, Error> {
         while self.rows.is_empty() {
             self.meter.check()?;
+            machine::give_way();
             let Some(stored) = self.records.next()? else { return Ok(None) };
             self.decode(&stored)?;
         }
