@@ -166,7 +166,8 @@ pub fn target_name(
 
 /// The mirrored group, the separator and the mirrored topic of a pop retry topic.
 fn pop_retry<'n>(definition: &Definition, name: &'n str) -> Option<(&'n str, char, &'n str)> {
-    let rest = retry_group(name)?;
+    // `%RETRY%KAFKA_WORKERS` does not belong to a group `KAFKA` that pops `WORKERS`.
+    let rest = retry_group(name).filter(|it| !protocol::internal::is_group(it))?;
     let separator = POP_SEPARATORS[usize::from(rest.contains('+'))];
     let splits = rest.match_indices(separator).map(|(at, _)| (&rest[..at], &rest[at + 1..]));
     let mut splits = splits.filter(|it| definition.has_group(it.0) && definition.has_topic(it.1));
