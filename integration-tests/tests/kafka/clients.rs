@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
-use integration_tests::cluster::{wait_until, workspace};
+use integration_tests::cluster::{self, Process, wait_until, workspace};
+use integration_tests::demo::free_ports;
 use integration_tests::shell::printed;
 use integration_tests::{kafka, scrape};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -122,6 +123,38 @@ fn check_library(server: SocketAddr, home: &Path, name: &str) {
     assert_eq!(run(program("kcat"), &next, ""), "committed\n", "{name}");
 }
 
+fn check_rebalances(server: SocketAddr) {
+    let python = program(path("connectors/target/kafka-python/bin/python"));
+    assert_eq!(run(python, &format!("rebalances.py {server} confluent"), ""), "ok\n");
+}
+
+#[test]
+#[ignore = "needs confluent-kafka"]
+fn eager_cooperative_and_static_members_lose_only_the_expected_partitions() {
+    check_rebalances(spread("confluent").shell.proxy);
+}
+
+#[test]
+#[ignore = "needs confluent-kafka"]
+fn librdkafka_with_the_setting_of_the_manual_adds_offsets_after_its_only_proxy_has_restarted() {
+    let (site, (port, _claim)) = (Site::cluster(1, 1), free_ports().unwrap());
+    retry(|| site.client().create("t", 1, &[]));
+    let start =
+        || cluster::proxy(site.shell.nameserver, &[("kafka.port", &port.to_string())]).unwrap();
+    let (mut proxy, _) = start();
+    let mut command = Command::new(path("connectors/target/kafka-python/bin/python"));
+    command.arg(path("connectors/kafka-clients/across_restart.py"));
+    command.arg(format!("127.0.0.1:{port}")).arg("none");
+    let client = Process::start(command).unwrap();
+    let prints = |text: &str| client.line(|it| (it.trim() == text).then_some(())).unwrap();
+    prints("committed 1");
+    proxy.kill();
+    prints("down");
+    let _proxy = start();
+    prints("committed 2");
+    assert_eq!(site.client().stable_offset("t"), Ok(2));
+}
+
 const GROUP_TOOL: &str = "consumer.group.ConsumerGroupCommand --group tools --timeout 120000";
 
 #[track_caller]
@@ -189,6 +222,7 @@ fn apache_kafka_passes_the_same_checks() {
     for name in LIBRARIES {
         check_library(server, data.path(), name);
     }
+    check_rebalances(server);
     check_tools(server, data.path());
 }
 
