@@ -47,6 +47,11 @@ pub(crate) fn serve(context: &Context<'_>, out: &mut Outbox) {
             }
             Call::Group(name, request) => answer(&broker, &name, request).await?,
             Call::Transactions(call) => return transact(&broker, &call).await,
+            Call::Staged => {
+                let keys = spawn_blocking(move || transactions::staged(&broker)).await;
+                let body = coordinator::encode(&keys.map_err(|_| defect())??);
+                return Ok(Command::reply(&Empty {}).with_body(body));
+            }
         };
         Ok(Command::reply(&Empty {}).with_body(coordinator::encode(&reply)))
     });

@@ -37,6 +37,9 @@ pub const EMPTY_BODY: &[u8] = b"\x78\x9c\x03\0\0\0\0\x01";
 /// The prefix of `KEYS` for a key that is not plain text. Standard Base64 with padding follows.
 pub const BINARY_KEY_PREFIX: &str = "base64:";
 
+/// The state under which a transaction that has lost confirmed writes is listed.
+pub const LOST_STATE: &str = "Lost";
+
 /// The flag of a producer's state that must not expire, because its transaction is not complete.
 pub const PENDING_FLAG: i32 = 1;
 /// The property of a producer's state that holds a [`Guard`] as JSON.

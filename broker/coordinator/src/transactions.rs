@@ -1,6 +1,7 @@
 //! All transactional ids. The coordinator decides each transaction, and a proxy then completes it.
 
 mod entry;
+mod losses;
 mod messages;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,12 @@ pub use entry::{BYTES_MAX, LEASE_MS, Now, TIMEOUT_MAX_MS};
 pub use messages::*;
 
 pub const IDS_MAX: usize = 1_000_000;
+/// The share of a user who is not a super user.
+pub const USER_IDS_MAX: usize = IDS_MAX / 4;
+/// How often a proxy repeats its receipts.
+pub const RECEIPT_PERIOD_MS: i64 = 500;
+/// How long a loss is shown.
+const LOSS_MS: i64 = 86_400_000;
 const EXPIRY_MS: i64 = 7 * 86_400_000;
 /// An id must also be idle for this running time, so that a clock that jumps does not expire the ids in use.
 const IDLE_MIN_MS: i64 = 3_600_000;
@@ -24,8 +31,14 @@ const LEASED_MAX: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
     all: BTreeMap<String, Entry>,
-    /// The ids whose transaction is open or has a problem.
+    /// The ids whose transaction is open, or that have a loss.
     pending: BTreeSet<String>,
+    /// The number of ids of each owner.
+    owned: BTreeMap<String, usize>,
+    /// The running time until which transactions neither grow nor commit.
+    paused_ms: i64,
+    /// The new losses, each with its id. The driver logs and removes them.
+    pub unreported: Vec<(String, Loss)>,
     /// The last id that was checked for expiry.
     scanned: String,
     /// The ids that have changed or expired. The driver stores them before it replies, and removes them from this set.
@@ -35,15 +48,23 @@ pub struct Transactions {
 impl Transactions {
     /// Continues a stored id. An open transaction gets its full timeout.
     pub fn restore(&mut self, stored: Transaction, now: Now) {
+        self.remove(&stored.id);
         let timeout_ms = if stored.state == State::Ongoing { stored.timeout_ms } else { 0 };
         self.insert(Entry { stored, due_ms: now.running_ms + i64::from(timeout_ms) });
+    }
+
+    /// Gives the proxies time to repeat their receipts, because the restored ids may lack their last changes.
+    pub fn await_receipts(&mut self, now: Now) {
+        if !self.all.is_empty() {
+            self.paused_ms = now.running_ms + 4 * RECEIPT_PERIOD_MS;
+        }
     }
 
     pub fn get(&self, id: &str) -> Option<&Transaction> {
         self.all.get(id).map(|it| &it.stored)
     }
 
-    /// The transactions that are open, or whose commit lacks records.
+    /// The transactions that are open, or that have a recent loss.
     pub fn pending(&self) -> impl Iterator<Item = &Transaction> {
         self.pending.iter().filter_map(|id| self.get(id))
     }
@@ -51,9 +72,16 @@ impl Transactions {
     pub fn handle(&mut self, call: &Call, now: Now) -> Result<Reply, Error> {
         Ok(match call {
             Call::Number(id) => Reply::Number(self.get(id).map_or(0, |it| it.number)),
-            Call::Change { id, user, number, request } => {
+            Call::Change { id, user, number, request, receipt } => {
+                if let Some(receipt) = receipt {
+                    self.receive(receipt, now);
+                }
                 self.change(id, user.as_ref(), *number, request, now)?
             }
+            Call::Receipts(all) => {
+                Reply::Open(all.iter().map(|it| self.receive(it, now)).collect())
+            }
+            Call::Orphan(orphan) => Reply::Commits(self.settle(orphan, now)?),
             Call::Due => Reply::Leased(self.lease_due(now)),
             Call::Describe(id) => Reply::Listed(page(self.get(id).into_iter())),
             Call::List { after, only_open: false, .. } => {
@@ -82,17 +110,27 @@ impl Transactions {
             entry.fence(Some(entry.stored.producer), now);
         }
         self.unsaved.extend(late.clone());
+        let is_old = |it: &&Transaction| {
+            it.loss.as_ref().is_some_and(|it| now.wall_ms - it.at_ms >= LOSS_MS)
+        };
+        for id in Vec::from_iter(self.pending().filter(is_old).map(|it| it.id.clone())) {
+            self.update(&id, |it| it.stored.loss = None);
+            self.unsaved.insert(id);
+        }
         let mut idle = Vec::from_iter(self.after(&self.scanned).take(SCANNED_MAX));
         let last = idle.last().map(|it| it.stored.id.clone()).unwrap_or_default();
         idle.retain(|Entry { stored, due_ms }| {
-            !stored.state.is_open()
+            !self.pending.contains(&stored.id)
                 && (now.wall_ms - stored.updated_ms >= EXPIRY_MS
-                    || self.all.len() > IDS_MAX / 10 * 9)
+                    || self.all.len() > IDS_MAX / 10 * 9
+                    || stored
+                        .owner
+                        .as_ref()
+                        .is_some_and(|it| self.owned_by(it) > USER_IDS_MAX / 10 * 9))
                 && now.running_ms - due_ms >= IDLE_MIN_MS
         });
         for id in Vec::from_iter(idle.into_iter().map(|it| it.stored.id.clone())) {
-            self.all.remove(&id);
-            self.pending.remove(&id);
+            self.remove(&id);
             self.unsaved.insert(id);
         }
         self.scanned = last;
@@ -117,37 +155,108 @@ impl Transactions {
             }
             (None, _) if !is_init => return Err(Error::UnknownProducer),
             (None, _) if self.all.len() >= IDS_MAX => return Err(Error::TooManyIds),
+            (None, _)
+                if user
+                    .is_some_and(|it| !it.is_super && self.owned_by(&it.name) >= USER_IDS_MAX) =>
+            {
+                return Err(Error::TooManyIds);
+            }
             _ => {}
         }
-        let mut entry = self.all.remove(id).unwrap_or_default();
-        let (before, reply) = (entry.stored.state, entry.handle(request, now));
-        // The other changes only explain failures, so they are stored with the next one. A renewal is stored, because
-        // only a confirmed write shows that this broker is still the coordinator.
-        let stores = match (&reply, request) {
-            (Err(_), _) | (_, Request::Write { .. } | Request::Release { .. }) => false,
-            (Ok(Reply::Leased(_)), _) | (_, Request::End { .. }) => entry.stored.state != before,
-            _ => true,
+        if now.running_ms < self.paused_ms
+            && matches!(
+                request,
+                Request::Add { .. } | Request::Offsets { .. } | Request::End { .. }
+            )
+        {
+            return Err(Error::Busy);
+        }
+        let (reply, stores) = self.update(id, |entry| {
+            let (before, reply) = (entry.stored.state, entry.handle(request, now));
+            // The other changes only explain failures, so they are stored with the next one. A renewal is stored,
+            // because only a confirmed write shows that this broker is still the coordinator.
+            let stores = match (&reply, request) {
+                (Err(_), _) | (_, Request::Write { .. }) => false,
+                (Ok(Reply::Leased(_)), _) | (_, Request::End { .. } | Request::Release { .. }) => {
+                    entry.stored.state != before
+                }
+                _ => true,
+            };
+            if stores {
+                let it = &mut entry.stored;
+                (it.id, it.updated_ms) = (id.to_owned(), now.wall_ms);
+                it.owner = it.owner.take().or_else(|| user.map(|it| it.name.clone()));
+            }
+            (reply, stores)
+        });
+        self.unsaved.extend(stores.then(|| id.to_owned()));
+        reply
+    }
+
+    /// Returns whether the receipt's transaction is open.
+    fn receive(&mut self, receipt: &Receipt, now: Now) -> bool {
+        let id = &receipt.id;
+        let Some(before) = self.get(id).filter(|it| it.number <= receipt.number).cloned() else {
+            return false;
         };
-        if stores {
-            let it = &mut entry.stored;
-            (it.id, it.updated_ms) = (id.to_owned(), now.wall_ms);
-            it.owner = it.owner.take().or_else(|| user.map(|it| it.name.clone()));
-            self.unsaved.insert(id.to_owned());
+        self.update(id, |it| it.receive(receipt, now));
+        if self.get(id) != Some(&before) {
+            self.unsaved.insert(id.clone());
+        }
+        before.number == receipt.number && before.state.is_open()
+    }
+
+    fn settle(&mut self, orphan: &Orphan, now: Now) -> Result<bool, Error> {
+        let producer = orphan.producer.0;
+        let known = self.all.values().find(|it| it.stored.producer.0 == producer);
+        let id =
+            known.map_or_else(|| format!("unknown-producer-{producer}"), |it| it.stored.id.clone());
+        if !self.all.contains_key(&id) {
+            let (id, producer) = (id.clone(), (producer, i16::MAX));
+            self.restore(Transaction { id, producer, number: 1, ..Transaction::default() }, now);
+        }
+        // The proxy deletes batches after this reply, so a confirmed write must show that this is the coordinator.
+        self.unsaved.insert(id.clone());
+        self.update(&id, |it| it.settle(orphan, now))
+    }
+
+    /// Changes or creates an entry, and keeps the indexes current.
+    fn update<T>(&mut self, id: &str, change: impl FnOnce(&mut Entry) -> T) -> T {
+        let mut entry = self.remove(id).unwrap_or_default();
+        let (before, result) = (entry.stored.loss.clone(), change(&mut entry));
+        if entry.stored.loss != before {
+            self.unreported.extend(entry.stored.loss.clone().map(|it| (id.to_owned(), it)));
         }
         if entry.stored.number > 0 {
             self.insert(entry);
         }
-        reply
+        result
     }
 
     fn insert(&mut self, entry: Entry) {
-        let Transaction { id, state, problem, .. } = &entry.stored;
-        if state.is_open() || problem.is_some() {
+        let Transaction { id, state, loss, owner, .. } = &entry.stored;
+        if state.is_open() || loss.is_some() {
             self.pending.insert(id.clone());
-        } else {
-            self.pending.remove(id);
+        }
+        if let Some(owner) = owner {
+            *self.owned.entry(owner.clone()).or_default() += 1;
         }
         self.all.insert(id.clone(), entry);
+    }
+
+    fn remove(&mut self, id: &str) -> Option<Entry> {
+        let entry = self.all.remove(id)?;
+        self.pending.remove(id);
+        if let Some((owner, count @ 2..)) =
+            entry.stored.owner.as_ref().and_then(|it| self.owned.remove_entry(it))
+        {
+            self.owned.insert(owner, count - 1);
+        }
+        Some(entry)
+    }
+
+    fn owned_by(&self, user: &str) -> usize {
+        self.owned.get(user).copied().unwrap_or(0)
     }
 
     fn lease_due(&mut self, now: Now) -> Vec<Transaction> {

@@ -71,7 +71,7 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
                 remaining.entry(name).or_insert_with(all).remove(&queue_id);
             }
         }
-        Ok((before, kafka::short_id(&topic.config.attributes)))
+        Ok((before, kafka::short_id(&topic.config.attributes).map(u64::cast_signed)))
     };
     let result = |entry| match apply(entry) {
         Ok((offset, topic_id)) => OffsetResult { code: 0, offset, at_ms, topic_id },

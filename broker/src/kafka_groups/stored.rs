@@ -59,6 +59,7 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
             group.notes.unsaved.clear();
         }
     }
+    table.transactions.await_receipts(now(broker));
     Ok(Some(table))
 }
 

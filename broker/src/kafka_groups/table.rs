@@ -11,7 +11,7 @@ pub(crate) struct Table {
     /// By their stored names.
     pub(super) groups: BTreeMap<String, Entry>,
     pub(crate) rebalances: i64,
-    /// The number of commits that lacked records.
+    /// The number of losses of transactions.
     pub(crate) losses: i64,
     pub(crate) transactions: Transactions,
     /// The end of the last record of any transaction in the log.

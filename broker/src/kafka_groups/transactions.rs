@@ -5,13 +5,18 @@ use std::collections::BTreeSet;
 use coordinator::Group;
 use coordinator::transactions::{Call, Error, Reply, Request, State, Transaction};
 use protocol::body::OpenTransaction;
-use protocol::kafka::stored_group;
+use protocol::kafka::{COORDINATOR_TOPIC, LOST_STATE, staged_topic, stored_group};
 use protocol::reply::Refusal;
 use tracing::{error, warn};
 
 use super::stored;
 use super::table::{Entry, Table};
 use crate::broker::Broker;
+use crate::error::unreadable;
+use crate::state::compaction::catch_up;
+
+/// The number of keys in one reply. Orphans beyond it are found when transactions have ended.
+const STAGED_MAX: usize = 10_000;
 
 pub(super) fn step(
     broker: &Broker,
@@ -33,12 +38,8 @@ pub(super) fn step(
                     return Ok(Err(Error::Group(error)));
                 }
             }
-            (Request::Release { problem }, Some(it)) if it.problem.is_none() => {
+            (Request::Release { problem, aborts: false }, Some(it)) if it.problem.is_none() => {
                 warn!(id, problem, "cannot complete a Kafka transaction yet");
-            }
-            (Request::Complete { loss: Some(loss) }, Some(_)) => {
-                error!(id, loss, "the commit of a Kafka transaction lacks records");
-                table.losses += 1;
             }
             (Request::Complete { loss: None }, Some(it)) if it.state == State::PrepareCommit => {
                 for (group, offsets) in &it.offsets {
@@ -59,20 +60,51 @@ pub(super) fn step(
         }
     }
     let reply = table.transactions.handle(call, now);
+    for (id, loss) in table.transactions.unreported.drain(..) {
+        error!(id, reason = loss.reason, "a Kafka transaction has lost confirmed writes");
+        table.losses += 1;
+    }
     stored::save_transactions(broker, table).map(|()| reply)
 }
 
-/// One row for each topic of each pending transaction, the oldest first. Negative offsets put them before half messages.
+/// The keys of the staged pieces, without their indexes. It blocks.
+pub(super) fn staged(broker: &Broker) -> Result<Vec<String>, Refusal> {
+    let (topic, mut all) = (staged_topic(&broker.config.load().name), BTreeSet::<String>::new());
+    for (_, queue) in broker.store.queues_of(&topic) {
+        let keys = broker.state.compaction.keys(queue);
+        catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled())
+            .map_err(unreadable)?;
+        for (key, _) in keys.lock().values() {
+            if let Some((state, _)) = String::from_utf8_lossy(key).rsplit_once('/')
+                && !all.contains(state)
+            {
+                all.insert(state.to_owned());
+            }
+        }
+    }
+    Ok(all.into_iter().take(STAGED_MAX).collect())
+}
+
+/// One row for each topic of each open transaction and loss, the oldest first. Negative offsets put them before half messages.
 pub(crate) fn rows(broker: &Broker) -> Vec<OpenTransaction> {
     let mut rows = Vec::new();
     for it in broker.kafka_groups.lock().iter().flat_map(|it| it.transactions.pending()) {
         let Transaction { id, state, problem, started_ms, .. } = it;
-        let mut topics = BTreeSet::from_iter(it.topics.values().map(|it| &*it.stored));
-        topics.extend(it.offsets.values().flatten().map(|it| &*it.1.note.topic));
+        if let Some(loss) = &it.loss {
+            let unknown = loss.topics.is_empty().then(|| COORDINATOR_TOPIC.to_owned());
+            rows.extend(loss.topics.iter().cloned().chain(unknown).map(|topic| OpenTransaction {
+                topic,
+                message_id: id.clone(),
+                begin_timestamp: loss.at_ms,
+                kafka_state: Some(LOST_STATE.to_owned()),
+                problem: Some(loss.reason.clone()),
+                ..OpenTransaction::default()
+            }));
+        }
         let groups = Vec::from_iter(it.offsets.keys().map(|it| stored_group(it))).join(" ");
-        rows.extend(topics.into_iter().map(|topic| OpenTransaction {
+        rows.extend(it.stored_topics().into_iter().map(|topic| OpenTransaction {
             keys: groups.clone(),
-            topic: topic.to_owned(),
+            topic,
             message_id: id.clone(),
             begin_timestamp: *started_ms,
             kafka_state: Some(format!("{state:?}")),

@@ -105,7 +105,10 @@ fn kafka(broker: &Broker, page: &mut Page, now_ms: i64) {
     page.one(&names::KAFKA_LOSSES, table.as_ref().map_or(0, |it| it.losses));
     page.one(&names::KAFKA_TRANSACTIONS, count(ages().count()));
     page.one(&names::KAFKA_TRANSACTION_AGE, ages().fold(0, i64::max));
-    page.one(&names::KAFKA_PROBLEMS, count(pending().filter(|it| it.problem.is_some()).count()));
+    page.one(
+        &names::KAFKA_PROBLEMS,
+        count(pending().filter(|it| it.problem.is_some() || it.loss.is_some()).count()),
+    );
 }
 
 fn count(many: usize) -> i64 {

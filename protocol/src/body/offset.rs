@@ -98,8 +98,8 @@ pub struct OffsetResult {
     pub offset: Option<i64>,
     /// The running time of the broker.
     pub at_ms: u64,
-    /// The low 64 bits of the topic's attribute `kafka.id`.
-    pub topic_id: Option<u64>,
+    /// The low 64 bits of the topic's attribute `kafka.id`. RocketMQ's JSON has only signed numbers.
+    pub topic_id: Option<i64>,
 }
 
 /// The answer to 303.

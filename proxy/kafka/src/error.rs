@@ -1,6 +1,7 @@
 //! The error that a client gets for a request, a topic or a partition.
 
 use backend::Failed;
+use backend::append::AppendError;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use worker::PutError;
@@ -45,6 +46,18 @@ impl From<Failed> for Refusal {
         match failed {
             Failed::Refused { remark, .. } => Self::unavailable(remark),
             failed => Self::unavailable(failed),
+        }
+    }
+}
+
+impl From<AppendError> for Refusal {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::Failed(failed) => failed.into(),
+            AppendError::Unknown(failed) => {
+                Self::unavailable(format!("the outcome is unknown: {}", Self::from(failed).message))
+            }
+            error => Self::unavailable(error),
         }
     }
 }

@@ -43,7 +43,7 @@ impl Server {
     /// Exchanges the advertised addresses with the other proxies, and completes abandoned transactions, until `shutdown`.
     pub fn run(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let sweep = shutdown.run_until_cancelled(Box::pin(transactions::sweep(self.clone())));
+            let sweep = shutdown.run_until_cancelled(Box::pin(transactions::run(&self)));
             tokio::join!(sweep, self.nodes.exchange(&self.backend, &self.store, shutdown.clone()));
         })
     }

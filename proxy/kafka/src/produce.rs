@@ -195,12 +195,14 @@ fn failure(context: &Context, topic: &Topic, queue: &Queue, error: AppendError) 
     }
     match error {
         // Clients take the codes about leaders as proof that nothing was stored.
-        AppendError::Unknown(_) => Refusal::new(ResponseError::RequestTimedOut, error),
+        AppendError::Unknown(_) => Refusal { code: ResponseError::RequestTimedOut, ..error.into() },
         AppendError::Invalid { reason, .. } => invalid(reason),
-        AppendError::Failed(it) if it.has_code(ReplyCode::MessageIllegal) => invalid(it),
+        AppendError::Failed(it) if it.has_code(ReplyCode::MessageIllegal) => {
+            invalid(Refusal::from(it).message)
+        }
         _ => {
             context.server.topics.doubt(&topic.kafka_name);
-            Refusal::unavailable(error)
+            error.into()
         }
     }
 }

@@ -24,9 +24,9 @@ use worker::{ConfigStore, PutError, Queue};
 
 use crate::error::Refusal;
 use crate::topics::Topic;
+use crate::topics::loader::Loader;
 use crate::topics::table::PRODUCER_EXPIRY_MS;
-use state::State;
-pub(crate) use state::{Sequence, Staging, Verdict};
+pub(crate) use state::{Sequence, Staging, State, Verdict};
 
 /// An id has the minute of its creation above these bits, and a counter in them.
 const COUNTER_BITS: u32 = 36;
@@ -37,12 +37,13 @@ const SKEW_MS: i64 = 600_000;
 /// Appends to one queue of a compacted topic are serialized.
 const STATE_QUEUES: i32 = 8;
 const CACHED_MAX: usize = 100_000;
-pub(crate) const ATTEMPTS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug)]
 pub(crate) struct Producers {
     backend: Arc<Backend>,
     store: Arc<ConfigStore>,
+    loader: Arc<Loader>,
     /// The counters that this proxy has reserved.
     block: tokio::sync::Mutex<Range<i64>>,
     /// The last confirmed write of each key on each broker group.
@@ -63,9 +64,44 @@ pub(crate) fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> S
     (group.to_owned(), format!("{producer}/{topic}/{partition}"))
 }
 
+/// Supplies the state for each attempt to store a batch: first from the cache, and after a conflict from the brokers.
+pub(crate) struct Attempts<'a> {
+    pub(crate) slot: StateSlot,
+    cached: Option<Row>,
+    left: Range<usize>,
+    producers: &'a Producers,
+    topic: &'a Topic,
+    queue: &'a Queue,
+    producer: i64,
+}
+
+impl Attempts<'_> {
+    /// The state, and whether it is complete.
+    pub(crate) async fn row(&mut self) -> Result<(Row, bool), AppendError> {
+        if self.left.next().is_none() {
+            return Err(AppendError::Conflict(
+                "other connections use the same producer id".to_owned(),
+            ));
+        }
+        match self.cached.take() {
+            Some(row) => Ok((row, true)),
+            None => {
+                Box::pin(self.producers.load(self.topic, self.queue, self.producer, &self.slot.1))
+                    .await
+            }
+        }
+    }
+}
+
 impl Producers {
-    pub(crate) fn new(backend: Arc<Backend>, store: Arc<ConfigStore>) -> Self {
-        Self { backend, store, block: tokio::sync::Mutex::default(), cache: Mutex::default() }
+    pub(crate) fn new(backend: Arc<Backend>, store: Arc<ConfigStore>, loader: Arc<Loader>) -> Self {
+        Self {
+            backend,
+            store,
+            loader,
+            block: tokio::sync::Mutex::default(),
+            cache: Mutex::default(),
+        }
     }
 
     pub(crate) async fn new_id(&self) -> Result<i64, PutError> {
@@ -97,16 +133,10 @@ impl Producers {
         batch: Sequence,
         copies: &[CopyEntry<'_>],
     ) -> Result<Verdict, AppendError> {
-        let (slot, id) =
-            (slot(batch.producer, &topic.name, partition, &queue.broker), topic.id as u64);
-        // Only an append proves that the cache is current, so all other verdicts need the stored state.
-        let mut cached = self.take(&slot).filter(|it| !it.state.is_pending());
-        cached.take_if(|it| it.state.judge(id, batch, true) != Verdict::Append);
-        for _ in 0..ATTEMPTS_MAX {
-            let (mut row, is_complete) = match cached.take() {
-                Some(row) => (row, true),
-                None => Box::pin(self.load(topic, queue, batch.producer, &slot.1)).await?,
-            };
+        let (mut attempts, id) = (self.attempts((topic, partition, queue), batch), topic.id as u64);
+        attempts.cached.take_if(|it| it.state.is_pending());
+        loop {
+            let (mut row, is_complete) = attempts.row().await?;
             match row.state.judge(id, batch, is_complete) {
                 _ if row.state.is_pending() => {
                     let message =
@@ -116,16 +146,29 @@ impl Producers {
                 Verdict::Append => row.state.push(id, batch),
                 verdict => return Ok(verdict),
             }
-            let appended = match self.write(&queue.broker, &slot.1, None, &row, copies).await {
-                Err(AppendError::Conflict(_)) => continue,
-                appended => appended?,
-            };
+            let appended =
+                match self.write(&queue.broker, &attempts.slot.1, None, &row, copies).await {
+                    Err(AppendError::Conflict(_)) => continue,
+                    appended => appended?,
+                };
             let offset = appended.messages[1].queue_offset;
             row.state.set_last_offset(offset);
-            self.keep(slot, Row { offset: appended.key_offset, ..row });
+            self.keep(attempts.slot, Row { offset: appended.key_offset, ..row });
             return Ok(Verdict::Stored(offset));
         }
-        Err(AppendError::Conflict("other connections use the same producer id".to_owned()))
+    }
+
+    pub(crate) fn attempts<'a>(
+        &'a self,
+        (topic, partition, queue): (&'a Topic, i32, &'a Queue),
+        batch: Sequence,
+    ) -> Attempts<'a> {
+        let (producer, id) = (batch.producer, topic.id as u64);
+        let slot = slot(producer, &topic.name, partition, &queue.broker);
+        // Only an append proves that the cache is current, so all other verdicts need the stored state.
+        let cached =
+            self.take(&slot).filter(|it| it.state.judge(id, batch, true) == Verdict::Append);
+        Attempts { slot, cached, left: 0..ATTEMPTS_MAX, producers: self, topic, queue, producer }
     }
 
     pub(crate) fn take(&self, slot: &StateSlot) -> Option<Row> {
@@ -159,16 +202,25 @@ impl Producers {
         let taker = row.state.moved.clone().filter(|it| *it != queue.broker);
         let mut is_known = topic.former.iter().any(|it| it.0 == taker);
         if let Some(taker) = taker.as_ref().filter(|_| !is_known) {
-            // The cached table may be older than a move to that group and back.
-            is_known = self.backend.own_brokers().await?.contains(taker);
+            // The cached table may be older than a move to that group and back. A group that is down still counts.
+            is_known = self
+                .loader
+                .groups()
+                .await
+                .map_err(|it| unavailable(&it.message))?
+                .contains_key(taker);
         }
         groups.extend(taker.map(|it| is_known.then_some(it)));
         let has_lost = groups.remove(&None);
         groups.remove(&Some(queue.broker.clone()));
         for group in groups.into_iter().flatten() {
             // This failure says nothing about the partition's own group.
-            let failed =
-                |it: AppendError| unavailable(&format!("{group} has the producer's state: {it}"));
+            let failed = |it: AppendError| {
+                unavailable(&format!(
+                    "{group} has the producer's state: {}",
+                    Refusal::from(it).message
+                ))
+            };
             let mut other = self.read(&group, key, queue).await.map_err(|it| failed(it.into()))?;
             if other.offset.is_some() && other.state.moved.is_none() {
                 // The mark invalidates all cached copies, in case the partition returns to that group.

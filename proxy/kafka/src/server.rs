@@ -20,6 +20,7 @@ use crate::outages::Outages;
 use crate::producers::Producers;
 use crate::session::KeyCache;
 use crate::topics::Topics;
+use crate::transactions::Receipts;
 
 const STORE: ConfigNames = ConfigNames {
     topic: CONFIG_TOPIC,
@@ -64,6 +65,7 @@ pub struct Server {
     pub(crate) nodes: Nodes,
     pub(crate) outages: Arc<Outages>,
     pub(crate) producers: Producers,
+    pub(crate) receipts: Receipts,
     pub(crate) scram_keys: KeyCache,
     pub(crate) large_batches: Semaphore,
     pub(crate) commit_steps: Semaphore,
@@ -79,10 +81,12 @@ impl Server {
     ) -> Arc<Self> {
         let store = Arc::new(ConfigStore::new(backend.clone(), STORE));
         let outages = Outages::new(backend.clone());
+        let topics = Topics::new(admin.cluster().clone(), store.clone(), outages.clone());
         Arc::new(Self {
-            topics: Topics::new(admin.cluster().clone(), store.clone(), outages.clone()),
             nodes: Nodes::new(config.advertised.clone()),
-            producers: Producers::new(backend.clone(), store.clone()),
+            producers: Producers::new(backend.clone(), store.clone(), topics.loader.clone()),
+            receipts: Receipts::default(),
+            topics,
             scram_keys: KeyCache::new(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
             commit_steps: Semaphore::new(COMMIT_STEPS_MAX),

@@ -1,6 +1,8 @@
 //! The rules for one transactional id.
 
-use super::messages::{Error, Producer, Reply, Request, State, Transaction};
+use std::collections::BTreeSet;
+
+use super::messages::{Error, Loss, Producer, Reply, Request, State, Transaction};
 use crate::messages::encode;
 
 /// Flink's default.
@@ -71,23 +73,53 @@ impl Entry {
                         .iter()
                         .map(|it| (format!("{}/{}", it.name, it.note.partition), it.clone())),
                 );
+                next.stored.offset_requests += 1;
                 *self = next.within_limit()?;
+                return Ok(Reply::Number(self.stored.offset_requests));
             }
             _ if !self.stored.state.is_decided() => return Err(Error::Stale),
             Request::Renew => self.due_ms = now.running_ms + LEASE_MS,
-            Request::Release { problem } => {
+            Request::Release { problem, aborts: true } => self.abandon(problem, now),
+            Request::Release { problem, .. } => {
                 (self.stored.problem, self.due_ms) =
                     (Some(problem.clone()), now.running_ms + RETRY_MS);
             }
-            Request::Complete { loss } => {
-                let (commits, it) = (self.stored.state == State::PrepareCommit, &mut self.stored);
-                it.state = if commits { State::CompleteCommit } else { State::CompleteAbort };
-                (it.problem, self.due_ms) = (loss.clone(), now.running_ms);
-                it.topics.retain(|_, _| loss.is_some());
-                it.offsets.clear();
-            }
+            Request::Complete { loss } => self.complete(loss.as_deref(), now),
         }
         Ok(Reply::Done)
+    }
+
+    fn complete(&mut self, loss: Option<&str>, now: Now) {
+        if let Some(loss) = loss {
+            let reason = format!("it may be committed only in part, because {loss}");
+            self.record_loss(self.stored.number, reason, self.stored.stored_topics(), now);
+        }
+        let (commits, it) = (self.stored.state == State::PrepareCommit, &mut self.stored);
+        it.state = if commits { State::CompleteCommit } else { State::CompleteAbort };
+        (it.problem, self.due_ms) = (loss.map(str::to_owned), now.running_ms);
+        (it.topics, it.offsets) = Default::default();
+    }
+
+    /// Aborts a transaction that has lost writes. Its producer sees the same as after a timeout.
+    pub(super) fn abandon(&mut self, cause: &str, now: Now) {
+        if self.stored.state != State::PrepareAbort {
+            let reason = format!("it was aborted, because {cause}");
+            self.record_loss(self.stored.number, reason, self.stored.stored_topics(), now);
+            self.fence(Some(self.stored.producer), now);
+        }
+    }
+
+    /// Several proxies can report the same loss.
+    pub(super) fn record_loss(
+        &mut self,
+        number: u64,
+        reason: String,
+        topics: BTreeSet<String>,
+        now: Now,
+    ) {
+        if self.stored.loss.as_ref().is_none_or(|it| (it.number, &it.reason) != (number, &reason)) {
+            self.stored.loss = Some(Loss { number, at_ms: now.wall_ms, reason, topics });
+        }
     }
 
     fn init(
@@ -155,7 +187,7 @@ impl Entry {
         // The time keeps a coordinator that was restored from a backup from using a number again.
         it.number = (it.number + 1).max(now.wall_ms.unsigned_abs() * 1000);
         (it.state, it.started_ms, self.due_ms) = (state, now.wall_ms, now.running_ms);
-        (it.previous, it.problem, it.topics) = Default::default();
+        (it.previous, it.problem, it.offset_requests, it.topics) = Default::default();
     }
 
     fn state_for(&self, (id, epoch): Producer) -> Result<State, Error> {

@@ -1,6 +1,6 @@
 //! The state of a transactional id, and the requests and responses about it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,54 @@ pub struct Transaction {
     pub offsets: BTreeMap<String, BTreeMap<String, Offset>>,
     /// The reason why a decided transaction is not complete, or why a complete one lacks records.
     pub problem: Option<String>,
+    /// The number of requests that have added offsets.
+    pub offset_requests: u64,
+    /// The last loss. Later transactions keep it, so that an operator can find it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss: Option<Loss>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Loss {
+    /// The number of the transaction.
+    pub number: u64,
+    pub at_ms: i64,
+    pub reason: String,
+    /// Stored names.
+    pub topics: BTreeSet<String>,
+}
+
+/// The number of staged pieces, by partition and then by the id of its topic.
+pub type Counts = BTreeMap<i32, BTreeMap<u64, u32>>;
+
+/// The writes of a transaction that one proxy has acknowledged. EndTxn does not say what the client has sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    pub id: String,
+    pub producer: Producer,
+    pub number: u64,
+    pub offset_requests: u64,
+    /// By Kafka name.
+    pub topics: BTreeMap<String, Counts>,
+}
+
+/// The staged batches of a partition whose transaction is not open.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Orphan {
+    pub producer: Producer,
+    pub number: u64,
+    /// The stored name.
+    pub topic: String,
+    pub partition: i32,
+}
+
+impl Transaction {
+    /// The stored names of the topics with its records or offsets.
+    pub fn stored_topics(&self) -> BTreeSet<String> {
+        let read = self.offsets.values().flatten().map(|it| &it.1.note.topic);
+        self.topics.values().map(|it| &it.stored).chain(read).cloned().collect()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +89,9 @@ pub struct Partitions {
     pub partitions: BTreeMap<i32, Option<u64>>,
     /// Batches were also staged for a deleted topic with this name.
     pub was_recreated: bool,
+    /// The highest counts in any receipt.
+    #[serde(default)]
+    pub acknowledged: Counts,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +136,12 @@ pub enum Call {
         user: Option<User>,
         number: Option<u64>,
         request: Box<Request>,
+        receipt: Option<Box<Receipt>>,
     },
+    /// Gets [`Reply::Open`].
+    Receipts(Vec<Receipt>),
+    /// Records a loss, and gets [`Reply::Commits`].
+    Orphan(Orphan),
     /// Leases some decided transactions on which no proxy works.
     Due,
     Describe(String),
@@ -126,7 +182,7 @@ pub enum Request {
         partition: i32,
         topic_id: u64,
     },
-    /// The driver first checks the sender with its group.
+    /// The driver first checks the sender with its group. The reply is the new value of `offset_requests`.
     Offsets {
         producer: Producer,
         group: String,
@@ -142,6 +198,9 @@ pub enum Request {
     /// Ends the lease after a failure.
     Release {
         problem: String,
+        /// The commit lacks batches and has copied none, so it becomes an abort.
+        #[serde(default)]
+        aborts: bool,
     },
     Complete {
         loss: Option<String>,
@@ -159,6 +218,10 @@ pub enum Reply {
     Listed(Vec<Transaction>),
     /// Kafka names with partitions.
     Unstable(Vec<(String, i32)>),
+    /// Whether the transaction of each receipt is still open.
+    Open(Vec<bool>),
+    /// Whether the batches of an orphan belong into their partition.
+    Commits(bool),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,13 @@ struct Broker {
 
 impl Broker {
     fn send(&mut self, number: Option<u64>, request: Request) -> Result<Reply, Error> {
-        let call = Call::Change { id: "p".into(), user: None, number, request: Box::new(request) };
+        let call = Call::Change {
+            id: "p".into(),
+            user: None,
+            number,
+            request: Box::new(request),
+            receipt: None,
+        };
         let reply = self.all.handle(&call, self.now);
         self.pass(0, 0);
         reply
@@ -95,6 +101,82 @@ fn an_id_expires_only_when_it_is_idle_by_both_clocks() {
     assert!(broker.log.is_none());
 }
 
+/// A coordinator with an open transaction in partition 0 of `t`, and a receipt for it.
+fn with_receipt() -> (Broker, Receipt) {
+    let mut broker = Broker::default();
+    broker.send(None, init(None, 1)).unwrap();
+    broker.send(None, add((1, 0), 1)).unwrap();
+    let topics = [("t".into(), [(0, [(u64::MAX, 2)].into())].into())].into();
+    (broker, Receipt { id: "p".into(), producer: (1, 0), number: 2, offset_requests: 0, topics })
+}
+
+#[test]
+fn a_receipt_for_lost_requests_fences_the_producer_and_is_shown_for_a_day() {
+    let losses: [fn(&mut Receipt); 3] = [
+        |it| it.number += 1,
+        |it| it.offset_requests += 1,
+        |it| drop(it.topics.insert("u".into(), it.topics["t"].clone())),
+    ];
+    for lose in losses {
+        let (mut broker, mut receipt) = with_receipt();
+        let end = || Request::End { producer: (1, 0), commits: true };
+        assert!(broker.all.receive(&receipt, broker.now));
+        broker.pass(0, 0);
+        broker.fail_over();
+        broker.all.await_receipts(broker.now);
+        assert_eq!(broker.all.get("p").unwrap().topics["t"].acknowledged, receipt.topics["t"]);
+        assert_eq!(broker.send(None, end()), Err(Error::Busy));
+        lose(&mut receipt);
+        broker.all.handle(&Call::Receipts(vec![receipt; 2]), broker.now).unwrap();
+        broker.pass(0, 4 * RECEIPT_PERIOD_MS);
+        assert_eq!(
+            (broker.send(None, end()), broker.all.unreported.len()),
+            (Err(Error::Fenced), 1)
+        );
+        broker.send(None, Request::Complete { loss: None }).unwrap();
+        broker.send(None, init(Some((1, 0)), 2)).unwrap();
+        broker.fail_over();
+        assert_eq!(broker.all.pending().count(), 1);
+        broker.pass(LOSS_MS, 0);
+        assert_eq!(broker.all.pending().count(), 0);
+    }
+}
+
+#[test]
+fn orphaned_batches_follow_a_known_outcome_and_are_reported_unless_it_is_an_abort() {
+    for (commits, producer, number, expected) in [
+        (None, 1, 2, (Err(Error::Busy), 0)),
+        (Some(false), 1, 2, (Ok(false), 0)),
+        (Some(true), 1, 2, (Ok(true), 1)),
+        (Some(true), 1, 3, (Ok(false), 1)),
+        (Some(true), 9, 2, (Ok(false), 1)),
+    ] {
+        let (mut broker, _) = with_receipt();
+        if let Some(commits) = commits {
+            broker.send(None, Request::End { producer: (1, 0), commits }).unwrap();
+            broker.send(None, Request::Complete { loss: None }).unwrap();
+        }
+        let orphan = Orphan { producer: (producer, 0), number, topic: "t".into(), partition: 0 };
+        assert_eq!((broker.all.settle(&orphan, broker.now), broker.all.unreported.len()), expected);
+    }
+}
+
+#[test]
+fn a_user_at_the_limit_blocks_no_other_user_and_loses_idle_ids_early() {
+    let mut all = Transactions::default();
+    all.owned.insert("greedy".into(), USER_IDS_MAX - 1);
+    let claim = |all: &mut Transactions, id: &str, name: &str| {
+        let user = User { name: name.into(), is_super: false };
+        all.change(id, Some(&user), None, &init(None, 1), Now::default()).err()
+    };
+    let errors = ["a", "a", "b"].map(|id| claim(&mut all, id, "greedy"));
+    assert_eq!(errors, [None, None, Some(Error::TooManyIds)]);
+    assert_eq!(claim(&mut all, "b", "other"), None);
+    all.tick(Now { wall_ms: 0, running_ms: IDLE_MIN_MS });
+    let errors = ["b", "c"].map(|id| claim(&mut all, id, "greedy"));
+    assert_eq!(errors, [Some(Error::NotOwner), None]);
+}
+
 /// The replies that the coordinator has sent to proxies and clients.
 #[derive(Default)]
 struct History {
@@ -164,7 +246,7 @@ fn simulate(seed: u64) {
             }
             8..=10 => (number, Request::End { producer, commits: random.random() }),
             11 => (leased, Request::Renew),
-            12 => (leased, Request::Release { problem: "down".into() }),
+            12 => (leased, Request::Release { problem: "down".into(), aborts: false }),
             _ => (leased, Request::Complete { loss: None }),
         };
         network.push((client, number, request));

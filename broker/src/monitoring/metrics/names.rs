@@ -103,11 +103,11 @@ pub const KAFKA_TRANSACTION_AGE: Metric =
         .in_unit(Unit::Milliseconds);
 pub const KAFKA_LOSSES: Metric = Metric::counter(
     "ferromq_kafka_incomplete_commits_total",
-    "Commits of Kafka transactions that lacked records",
+    "Losses of confirmed writes that were found in Kafka transactions",
 );
 pub const KAFKA_PROBLEMS: Metric = Metric::gauge(
     "ferromq_kafka_transaction_problems",
-    "Kafka transactions that cannot complete, or whose commit lacks records",
+    "Kafka transactions that cannot complete, or that have lost writes within a day",
 );
 pub const STORAGE_SIZE: Metric =
     Metric::gauge("rocketmq_storage_size", "Size of the log and the queues").in_unit(Unit::Bytes);

@@ -90,12 +90,15 @@ async fn exchange(server: &Server, call: &Call) -> Result<Command<'static>, Refu
     }
 }
 
+pub(crate) fn command(call: &Call) -> Command<'static> {
+    Command::request(RequestCode::Coordinate.to_wire(), &Empty {})
+        .with_body(coordinator::encode(call))
+}
+
 async fn send(server: &Server, call: &Call) -> Result<Command<'static>, Failed> {
     let (broker, mut retries) = (find(server).await?, 0..LOAD_RETRIES.0);
     loop {
-        let command = Command::request(RequestCode::Coordinate.to_wire(), &Empty {})
-            .with_body(coordinator::encode(call));
-        let polling = std::pin::pin!(server.backend.poll(&broker, command, TIMEOUT));
+        let polling = std::pin::pin!(server.backend.poll(&broker, command(call), TIMEOUT));
         let reply = match call {
             // A group's requests may be long polls, and clients send them on a separate connection.
             Call::Group(..) => polling.await?,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use admin::hazard::Severity;
 use auth::{Action, Kind};
 use coordinator::{Call, Description, MemberDescription, Reply, Request, State};
 use kafka_protocol::ResponseError;
@@ -145,7 +146,8 @@ async fn delete_one(context: &Context, group: &str) -> Result<(), Refusal> {
         return Err(Refusal::new(ResponseError::NonEmptyGroup, "the group has members"));
     }
     let plan = admin.plan_delete_group(&stored).await.map_err(unavailable)?;
-    if let Some(hazard) = plan.hazards.first() {
+    if let Some(hazard) = plan.hazards.iter().find(|it| it.summary().severity != Severity::Warning)
+    {
         return Err(unavailable(format_args!("the deletion would {}", hazard.summary().effect)));
     }
     plan.apply().await.into_result().map_err(unavailable)

@@ -143,8 +143,8 @@ pub(crate) async fn commit(
     apply(server, group, OffsetAction::Read, topics).await;
     slots(topics).zip(offsets).for_each(|(slot, offset)| slot.offset = offset);
     confirm.await?;
-    for slot in
-        slots(topics).filter(|it| it.seen.is_some_and(|seen| seen.topic_id != Some(it.topic_id)))
+    for slot in slots(topics)
+        .filter(|it| it.seen.is_some_and(|seen| seen.topic_id != Some(it.topic_id.cast_signed())))
     {
         slot.queue = Err(retry("the topic was created again"));
     }
@@ -205,12 +205,7 @@ async fn apply_all(server: &Server, request: GroupOffsets, slots: Vec<&mut Slot>
     for slot in slots {
         if let Ok(Some(Queue { topic, broker, id })) = slot.queue.clone() {
             by_broker.entry(broker).or_default().push((
-                OffsetEntry {
-                    topic,
-                    queue_id: id,
-                    offset: slot.offset,
-                    expected: slot.seen.map(|it| OffsetResult { topic_id: None, ..it }),
-                },
+                OffsetEntry { topic, queue_id: id, offset: slot.offset, expected: slot.seen },
                 slot,
             ));
         }
@@ -241,9 +236,7 @@ async fn apply_at(
     let mut call = Box::pin(server.backend.command(broker, command));
     let reply = server.outages.watch(broker, call.as_mut()).await.unwrap_or_else(Err);
     let results = reply.and_then(|it| {
-        // RocketMQ's dialect has no numbers above `i64::MAX`, which half of all topic ids are.
-        serde_json::from_slice::<Vec<OffsetResult>>(&it.body)
-            .map_err(|it| Failed::Unreadable(it.to_string()))
+        json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string()))
     });
     for (at, (_, slot)) in entries.iter_mut().enumerate() {
         slot.queue = Err(match results.as_ref().map(|it| it.get(at)) {

@@ -1,5 +1,6 @@
 //! The stored state of an idempotent producer in one partition, and the rules for its sequence numbers.
 
+use coordinator::transactions::Orphan;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
@@ -48,6 +49,9 @@ pub(crate) struct Staging {
     /// The transaction is decided, and accepts no further batch.
     pub(crate) is_closed: bool,
     pub(crate) is_lost: bool,
+    /// The decision with which the partition has closed the transaction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) commits: Option<bool>,
 }
 
 /// The numbers in the header of a batch.
@@ -122,6 +126,17 @@ impl State {
     pub(crate) fn is_pending(&self) -> bool {
         self.pieces > 0
             || self.transaction.as_ref().is_some_and(|it| !it.is_closed || it.copied < it.count)
+    }
+
+    /// The batches that were neither copied nor discarded, for a caller that knows that their transaction has ended.
+    pub(crate) fn orphan(&self, producer: i64, topic: &str, partition: i32) -> Option<Orphan> {
+        let number = self.transaction.as_ref().filter(|it| it.copied < it.count)?.number;
+        Some(Orphan {
+            producer: (producer, self.epoch),
+            number,
+            topic: topic.to_owned(),
+            partition,
+        })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

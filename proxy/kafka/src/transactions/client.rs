@@ -1,10 +1,11 @@
 //! Sends requests about transactions to the coordinator, and translates its errors.
 
-use auth::Asks;
+use auth::{Access, Action, Asks, Decision, Principal};
 use coordinator::transactions::{
-    BYTES_MAX, Call, Error, IDS_MAX, Reply, Request, TIMEOUT_MAX_MS, User,
+    BYTES_MAX, Call, Error, IDS_MAX, Orphan, Reply, Request, TIMEOUT_MAX_MS, USER_IDS_MAX, User,
 };
 use kafka_protocol::ResponseError as Code;
+use tracing::error;
 
 use crate::context::Context;
 use crate::error::Refusal;
@@ -22,11 +23,44 @@ pub(super) async fn ask_number(server: &Server, call: Call) -> Result<u64, Refus
     }
 }
 
+/// Reports the batches that a later transaction replaces.
+pub(super) async fn report_dropped(server: &Server, orphan: Option<Orphan>) {
+    if let Some(orphan) = orphan
+        && Box::pin(ask(server, Call::Orphan(orphan.clone()))).await.is_err()
+    {
+        error!(?orphan, "dropping the batches of a Kafka transaction whose outcome was lost");
+    }
+}
+
 /// A request in the name of a client.
 pub(super) fn change(context: &Context, id: &str, number: Option<u64>, request: Request) -> Call {
-    let caller = context.caller.as_ref().filter(|_| context.server.backend.asks() == Asks::Whether);
-    let user = caller.map(|(_, it)| User { name: it.name().to_owned(), is_super: it.is_super() });
-    Call::Change { id: id.to_owned(), user, number, request: Box::new(request) }
+    let user =
+        caller(context).map(|(_, it)| User { name: it.name().to_owned(), is_super: it.is_super() });
+    let is_write = matches!(request, Request::Write { .. });
+    let receipt = if is_write { None } else { context.server.receipts.get(id).map(Box::new) };
+    Call::Change { id: id.to_owned(), user, number, request: Box::new(request), receipt }
+}
+
+/// The caller, if permissions are checked.
+fn caller(context: &Context) -> Option<&(String, Principal)> {
+    context.caller.as_ref().filter(|_| context.server.backend.asks() == Asks::Whether)
+}
+
+/// Refuses a transactional id to a user who could add nothing to a transaction.
+pub(super) async fn permit_id(context: &Context) -> Result<(), Refusal> {
+    let Some((key, user)) = caller(context).filter(|it| !it.1.is_super()) else { return Ok(()) };
+    let may_add = |access: &Access| {
+        let acl = access.policies(user);
+        let entries = acl.policies.iter().flat_map(|it| &it.entries);
+        let mut actions =
+            entries.filter(|it| it.decision == Decision::Allow).flat_map(|it| &it.actions);
+        actions.any(|it| Action::named(it).is_some_and(|it| it.covers(&[Action::Pub, Action::Sub])))
+    };
+    if Box::pin(context.server.backend.user(key, may_add)).await.map_err(groups::unavailable)? {
+        return Ok(());
+    }
+    let message = "a transactional.id needs a policy that allows Pub or Sub";
+    Err(Refusal::new(Code::TransactionalIdAuthorizationFailed, message))
 }
 
 pub(super) fn unexpected() -> Refusal {
@@ -52,9 +86,10 @@ pub(super) fn refusal(error: Error) -> Refusal {
             Code::InvalidProducerIdMapping,
             "the transactional.id has expired, or has another producer id",
         ),
-        Error::Fenced => {
-            (Code::ProducerFenced, "the transaction has timed out, or another producer has its id")
-        }
+        Error::Fenced => (
+            Code::ProducerFenced,
+            "the transaction has timed out or lost writes, or another producer has its id",
+        ),
         Error::InvalidState => {
             (Code::InvalidTxnState, "the request is not part of an open transaction")
         }
@@ -72,7 +107,9 @@ pub(super) fn refusal(error: Error) -> Refusal {
         ),
         Error::TooManyIds => (
             Code::PolicyViolation,
-            &format!("the cluster has {IDS_MAX} transactional ids; use existing ids again"),
+            &format!(
+                "the cluster has {IDS_MAX} transactional ids, or the user {USER_IDS_MAX}; use existing ids again"
+            ),
         ),
         Error::Incomplete(loss) => return Refusal::new(Code::InvalidTxnState, loss),
         Error::Group(error) => return groups::refusal(error),

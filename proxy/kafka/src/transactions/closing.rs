@@ -1,6 +1,7 @@
 //! Ends a decided transaction in one partition. Each append also advances a cursor in the producer's state, so any proxy
 //! can continue, and none can repeat a batch.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +19,12 @@ use protocol::reply::ReplyCode;
 use remoting::blocking::spawn_blocking;
 use worker::Queue;
 
+use super::client::report_dropped;
 use super::staging::{append, guard, piece_key};
 use crate::batches::{BATCH_BYTES_MAX, Converted, INLINE_BYTES_MAX, convert};
 use crate::context::concurrently;
 use crate::error::Refusal;
-use crate::producers::{self, Row, Staging, StateSlot};
+use crate::producers::{self, Row, Staging, State, StateSlot};
 use crate::server::Server;
 use crate::topics::Topic;
 
@@ -43,39 +45,71 @@ pub(super) struct Closing<'a> {
     /// The id of the topic for which batches were staged, if the coordinator knows of any.
     pub(super) written: Option<u64>,
     pub(super) was_recreated: bool,
+    /// The number of pieces that proxies have acknowledged, by the id of the topic.
+    pub(super) acknowledged: Option<&'a BTreeMap<u64, u32>>,
 }
 
 /// A batch or a piece of one, with the address of its producer.
 type Piece = (Vec<u8>, SocketAddr);
 
-impl Closing<'_> {
-    /// Copies or discards the batches. Returns whether records of a commit are lost, other than with a deleted topic.
+impl<'a> Closing<'a> {
+    /// An abort without a number, and without any knowledge of the coordinator.
+    pub(super) fn new(
+        server: &'a Server,
+        producer: i64,
+        stored_topic: &'a str,
+        partition: i32,
+    ) -> Self {
+        let (number, commits, written, was_recreated, acknowledged) = Default::default();
+        Self {
+            server,
+            producer,
+            number,
+            commits,
+            stored_topic,
+            partition,
+            written,
+            was_recreated,
+            acknowledged,
+        }
+    }
+
+    /// Copies or discards the batches. Returns whether the partition may differ from the decision.
     pub(super) async fn run(&self, topic: Option<Arc<Topic>>) -> Result<bool, Refusal> {
         let is_replaced =
             self.written.is_some_and(|id| topic.as_ref().is_none_or(|it| it.id as u64 != id));
         let (is_lost, sources) = match topic.as_ref().map(|it| (it, it.queue(self.partition))) {
             Some((topic, Ok(queue))) => {
                 let mut closing = Box::pin(self.close(topic, queue));
-                let Staging { is_lost, mut sources, .. } =
-                    self.server.outages.watch(&queue.broker, closing.as_mut()).await??;
+                let state = self.server.outages.watch(&queue.broker, closing.as_mut()).await??;
+                let lacks = self.lacks(&state, topic.id as u64);
+                // The coordinator is behind, or else the transaction is complete and this result is ignored.
+                let Some(Staging { commits, mut sources, .. }) =
+                    state.transaction.filter(|it| it.number == self.number)
+                else {
+                    return Ok(true);
+                };
+                let is_lost = if self.commits { lacks } else { commits == Some(true) };
                 sources.retain(|it| it.0 != queue.broker);
                 (is_lost, Some(sources).filter(|_| !is_replaced && !self.was_recreated))
             }
             Some((_, Err(it))) if it.code == ResponseError::LeaderNotAvailable => return Err(it),
-            Some((topic, Err(_))) => (topic.is_removed(self.partition) && !is_replaced, None),
+            Some((topic, Err(_))) => {
+                (self.commits && topic.is_removed(self.partition) && !is_replaced, None)
+            }
             None => (false, None),
         };
         if sources.as_ref().is_none_or(|it| !it.is_empty()) {
             for group in self.server.topics.loader.groups().await?.into_keys() {
                 if sources.as_ref().is_none_or(|all| all.iter().any(|it| it.0 == group)) {
-                    Box::pin(self.discard(&group)).await.map_err(Refusal::unavailable)?;
+                    Box::pin(self.discard(&group)).await?;
                 }
             }
         }
-        Ok(is_lost && self.commits)
+        Ok(is_lost)
     }
 
-    async fn close(&self, topic: &Arc<Topic>, queue: &Queue) -> Result<Staging, Refusal> {
+    async fn close(&self, topic: &Arc<Topic>, queue: &Queue) -> Result<State, Refusal> {
         let (server, slot, guard) =
             (self.server, self.slot(&queue.broker), guard(topic, queue, None));
         let is_own = |it: &Row| it.state.number() == self.number;
@@ -90,11 +124,12 @@ impl Closing<'_> {
                 None => Box::pin(self.load(topic, queue, &slot.1)).await?,
             };
             let Some(mut staging) = row.state.transaction.clone().filter(|_| is_own(&row)) else {
-                return Ok(Staging::default());
+                return Ok(row.state);
             };
             if !row.state.is_pending() {
+                let state = row.state.clone();
                 server.producers.keep(slot, row);
-                return Ok(staging);
+                return Ok(state);
             }
             let (permit, mut batches) = (server.commit_steps.acquire().await, Vec::new());
             if self.commits && row.state.topic == guard.id {
@@ -110,6 +145,7 @@ impl Closing<'_> {
             } else {
                 staging.copied = staging.count;
             }
+            staging.commits.get_or_insert(self.commits);
             row.state.transaction = Some(Staging { is_closed: true, ..staging });
             (row.state.serial, row.state.moved) = (row.state.serial + 1, None);
             let copies =
@@ -123,7 +159,7 @@ impl Closing<'_> {
                 }
                 // Small log files may not have room for several batches.
                 Err(_) if batches.len() > 1 => batches_max = 1,
-                Err(error) => return Err(Refusal::unavailable(error)),
+                Err(error) => return Err(error.into()),
             }
         }
     }
@@ -131,23 +167,30 @@ impl Closing<'_> {
     /// Reads a state that has this transaction or a later one.
     async fn load(&self, topic: &Topic, queue: &Queue, key: &str) -> Result<Row, Refusal> {
         let loaded = self.server.producers.load(topic, queue, self.producer, key).await;
-        let (mut row, id) = (loaded.map_err(Refusal::unavailable)?.0, topic.id as u64);
-        let has_batches =
-            self.written == Some(id) || row.state.topic == id && row.state.is_in_transaction();
-        if row.state.number() < self.number && has_batches && self.commits {
+        let (mut row, id) = (loaded?.0, topic.id as u64);
+        let has_batches = self.lacks(&row.state, id);
+        if has_batches && self.commits {
             // After quick moves, or with wrong clocks, the partition table does not lead to the state.
-            for group in self.server.topics.loader.groups().await?.into_keys() {
-                let other = self.row_on(&group).await?.state;
-                if (other.number(), other.serial) > (row.state.number(), row.state.serial) {
-                    row.state.take_over(other);
-                }
-            }
+            self.find_newest(&mut row.state).await?;
         }
         if row.state.number() < self.number {
+            let orphan = row.state.orphan(self.producer, self.stored_topic, self.partition);
+            report_dropped(self.server, orphan.filter(|_| row.state.topic == id)).await;
             row.state.transaction =
                 Some(Staging { number: self.number, is_lost: has_batches, ..Staging::default() });
         }
         Ok(row)
+    }
+
+    /// Replaces a state if any broker group has a newer one.
+    pub(super) async fn find_newest(&self, state: &mut State) -> Result<(), Refusal> {
+        for group in self.server.topics.loader.groups().await?.into_keys() {
+            let other = self.row_on(&group).await?.state;
+            if (other.number(), other.serial) > (state.number(), state.serial) {
+                state.take_over(other);
+            }
+        }
+        Ok(())
     }
 
     /// Reads the next batches, and advances the cursor. If one is missing, the cursor skips all the rest.
@@ -178,7 +221,7 @@ impl Closing<'_> {
         Ok(batches)
     }
 
-    async fn piece(
+    pub(super) async fn piece(
         &self,
         key: &str,
         staging: &Staging,
@@ -209,7 +252,7 @@ impl Closing<'_> {
     }
 
     /// Deletes the batches on a broker group that no longer has the partition.
-    async fn discard(&self, group: &str) -> Result<(), AppendError> {
+    pub(super) async fn discard(&self, group: &str) -> Result<(), AppendError> {
         let mut row = self.row_on(group).await?;
         while row.state.is_pending() && row.state.number() <= self.number {
             let it = row.state.transaction.get_or_insert_default();
@@ -241,12 +284,12 @@ impl Closing<'_> {
         Ok(())
     }
 
-    async fn row_on(&self, group: &str) -> Result<Row, Failed> {
+    pub(super) async fn row_on(&self, group: &str) -> Result<Row, Failed> {
         let elsewhere = Queue { topic: self.stored_topic.to_owned(), broker: String::new(), id: 0 };
         Box::pin(self.server.producers.read(group, &self.slot(group).1, &elsewhere)).await
     }
 
-    fn slot(&self, group: &str) -> StateSlot {
+    pub(super) fn slot(&self, group: &str) -> StateSlot {
         producers::slot(self.producer, self.stored_topic, self.partition, group)
     }
 }

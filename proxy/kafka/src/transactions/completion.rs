@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::client::ask;
 use super::closing::Closing;
+use super::verification::Condition;
 use crate::context::concurrently;
 use crate::error::Refusal;
 use crate::groups::queues::{self, RETRY, Slot, Topics};
@@ -23,7 +24,7 @@ const UNUSED_PAUSE: Duration = Duration::from_secs(9);
 const SWEPT_MAX: usize = 256;
 
 /// Completes the transactions that have timed out, or whose proxy has failed. It never returns.
-pub(crate) async fn sweep(server: Arc<Server>) {
+pub(super) async fn sweep(server: Arc<Server>) {
     let mut running = JoinSet::new();
     loop {
         tokio::time::sleep(SWEEP_PERIOD).await;
@@ -51,9 +52,8 @@ pub(super) fn complete(server: Arc<Server>, it: Transaction) -> BoxFuture<'stati
         };
         let request = tokio::select! {
             () = renewing => return,
-            outcome = Box::pin(apply(&server, &it)) => match outcome {
-                Ok(loss) => Request::Complete { loss },
-                Err(refusal) => Request::Release { problem: refusal.message },
+            outcome = Box::pin(apply(&server, &it)) => {
+                outcome.unwrap_or_else(|it| Request::Release { problem: it.message, aborts: false })
             }
         };
         // Without the report, the lease ends, and the next attempt finds the work done.
@@ -63,54 +63,89 @@ pub(super) fn complete(server: Arc<Server>, it: Transaction) -> BoxFuture<'stati
 
 async fn report(server: &Server, it: &Transaction, request: Request) -> Result<(), Refusal> {
     let (id, request) = (it.id.clone(), Box::new(request));
-    ask(server, Call::Change { id, user: None, number: Some(it.number), request }).await.map(drop)
+    ask(server, Call::Change { id, user: None, number: Some(it.number), request, receipt: None })
+        .await
+        .map(drop)
 }
 
-/// Returns the description of a loss. The offsets are then not committed, so that the input is processed again.
-async fn apply(server: &Server, it: &Transaction) -> Result<Option<String>, Refusal> {
-    let (commits, mut all) = (it.state == State::PrepareCommit, Vec::new());
-    for (name, added) in &it.topics {
-        for (&partition, &written) in &added.partitions {
-            let (producer, number, was_recreated) = (it.producer.0, it.number, added.was_recreated);
-            let stored_topic = &added.stored;
-            all.push((
-                name,
-                Closing {
-                    server,
-                    producer,
-                    number,
-                    commits,
-                    stored_topic,
-                    partition,
-                    written,
-                    was_recreated,
-                },
-            ));
-        }
+/// Returns the report for the coordinator. After a loss, the offsets are not committed, so that the input is read again.
+async fn apply(server: &Server, it: &Transaction) -> Result<Request, Refusal> {
+    let commits = it.state == State::PrepareCommit;
+    // Another proxy deletes the batches that it has committed. A second look sees that it has begun.
+    if commits
+        && verify(server, it).await?.is_some()
+        && let Some(place) = verify(server, it).await?
+    {
+        let problem = format!("{place} has lost its queue or its staged batches");
+        return Ok(Request::Release { problem, aborts: true });
     }
-    let outcomes = concurrently(all, |(name, closing)| async move {
+    let outcomes = concurrently(partitions(server, it), |(name, closing)| async move {
         let Closing { partition, written, .. } = closing;
         let closed = async { closing.run(find(server, name, partition, written).await?).await };
-        let is_lost = Box::pin(closed).await.map_err(|it| {
-            server.topics.doubt(name);
-            Refusal::unavailable(format!("partition {partition} of `{name}`: {}", it.message))
-        })?;
-        Ok::<_, Refusal>(is_lost.then(|| {
-            format!("partition {partition} of `{name}` has lost its queue or its staged batches")
-        }))
+        located(server, name, partition, Box::pin(closed).await)
     });
-    let losses = outcomes.await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let loss = losses.into_iter().flatten().next();
+    let outcomes = outcomes.await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let loss = outcomes
+        .into_iter()
+        .find(|it| it.0)
+        .map(|(_, place)| format!("{place} has lost records, or is ahead of the coordinator"));
     if commits && loss.is_none() {
         for (group, offsets) in &it.offsets {
             Box::pin(commit_offsets(server, it, group, offsets)).await?;
         }
     }
-    Ok(loss)
+    Ok(Request::Complete { loss })
+}
+
+/// Names a partition that lacks batches, unless the commit has begun in any partition.
+async fn verify(server: &Server, it: &Transaction) -> Result<Option<String>, Refusal> {
+    let outcomes = concurrently(partitions(server, it), |(name, closing)| async move {
+        let Closing { partition, written, .. } = closing;
+        let verified = async {
+            closing.verify(find(server, name, partition, written).await?.as_deref()).await
+        };
+        located(server, name, partition, Box::pin(verified).await)
+    });
+    let outcomes = outcomes.await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    Ok(outcomes.into_iter().max().filter(|it| it.0 == Condition::Lacking).map(|it| it.1))
+}
+
+/// The partitions of a transaction, each with the Kafka name of its topic.
+fn partitions<'a>(server: &'a Server, it: &'a Transaction) -> Vec<(&'a String, Closing<'a>)> {
+    let mut all = Vec::new();
+    for (name, added) in &it.topics {
+        for (&partition, &written) in &added.partitions {
+            let closing = Closing {
+                number: it.number,
+                commits: it.state == State::PrepareCommit,
+                written,
+                was_recreated: added.was_recreated,
+                acknowledged: added.acknowledged.get(&partition),
+                ..Closing::new(server, it.producer.0, &added.stored, partition)
+            };
+            all.push((name, closing));
+        }
+    }
+    all
+}
+
+/// Adds the description of a partition to its outcome. After a failure, its topic is looked up again.
+fn located<T>(
+    server: &Server,
+    name: &str,
+    partition: i32,
+    outcome: Result<T, Refusal>,
+) -> Result<(T, String), Refusal> {
+    let place = format!("partition {partition} of `{name}`");
+    let value = outcome.map_err(|it| {
+        server.topics.doubt(name);
+        Refusal::unavailable(format!("{place}: {}", it.message))
+    })?;
+    Ok((value, place))
 }
 
 /// Looks up a topic. Only a fresh lookup may find that it, or its partition, is gone.
-async fn find(
+pub(super) async fn find(
     server: &Server,
     name: &str,
     partition: i32,

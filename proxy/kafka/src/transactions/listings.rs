@@ -66,7 +66,7 @@ impl Decode for Partitions {
 }
 
 /// Reads all ids, or the open transactions of any or one topic, and keeps what `select` returns.
-async fn scan<T>(
+pub(super) async fn scan<T>(
     server: &Server,
     only_open: bool,
     topic: Option<&str>,

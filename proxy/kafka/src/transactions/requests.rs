@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
 use kafka_wire::Reader;
 use remoting::clock;
 
-use super::client::{ask, ask_number, change, refusal, unexpected, without_fenced};
+use super::client::{ask, ask_number, change, permit_id, refusal, unexpected, without_fenced};
 use super::completion::complete;
 use crate::context::{Context, Decode};
 use crate::error::{Refusal, text};
@@ -104,6 +104,14 @@ async fn submit(context: &Context, id: &str, request: Request) -> Result<Reply, 
             Err(it) if it.code == Code::ConcurrentTransactions => {
                 tokio::time::sleep(BUSY_PAUSE).await
             }
+            Ok(Reply::Number(count)) => {
+                if let (Request::Offsets { producer, .. }, Some(number)) = (&request, number) {
+                    server.receipts.update(id, *producer, number, |it| {
+                        it.offset_requests = it.offset_requests.max(count)
+                    });
+                }
+                return Ok(Reply::Done);
+            }
             reply => return reply,
         }
     }
@@ -127,6 +135,7 @@ pub(crate) async fn init_producer(
         let new_id =
             context.server.producers.new_id().await.map_err(|it| Refusal::new(RETRY, it))?;
         let Some(id) = id else { return Ok((new_id, 0)) };
+        permit_id(context).await?;
         match submit(context, &id, Request::Init { current, new_id, timeout_ms }).await? {
             Reply::Producer(producer) => Ok(producer),
             _ => Err(unexpected()),
@@ -155,7 +164,7 @@ pub(crate) async fn add_partitions(
             let stored = slots.iter().find_map(|it| it.queue.clone().ok()?)?.topic;
             let slots = slots.iter().filter(|it| matches!(it.queue, Ok(Some(_))));
             let partitions = slots.map(|it| (it.partition, None)).collect();
-            Some((name.clone(), Partitions { stored, partitions, was_recreated: false }))
+            Some((name.clone(), Partitions { stored, partitions, ..Partitions::default() }))
         };
         let topics = topics.iter().filter_map(added).collect();
         submit(context, &id, Request::Add { producer, topics, group: None }).await

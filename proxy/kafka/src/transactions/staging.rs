@@ -7,15 +7,14 @@ use protocol::header::topic::CreateTopic;
 use protocol::kafka::{Guard, staged_topic};
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
-use tracing::error;
 use worker::Queue;
 use worker::topics::{create_on, unavailable};
 
-use super::client::{ask_number, change, without_fenced};
+use super::client::{ask_number, change, report_dropped, without_fenced};
 use crate::batches::Converted;
 use crate::context::Context;
 use crate::error::Refusal;
-use crate::producers::{ATTEMPTS_MAX, Row, Sequence, Staging, StateSlot, Verdict};
+use crate::producers::{Row, Sequence, Staging, StateSlot, Verdict};
 use crate::server::Server;
 use crate::topics::Topic;
 
@@ -47,19 +46,14 @@ pub(crate) async fn stage(
     batch: StagedBatch<'_>,
 ) -> Result<Verdict, AppendError> {
     let (server, sequence, id) = (&context.server, batch.sequence, topic.id as u64);
-    let slot = crate::producers::slot(sequence.producer, &topic.name, partition, &queue.broker);
-    let mut cached = server
-        .producers
-        .take(&slot)
-        .filter(|it| it.state.judge(id, sequence, true) == Verdict::Append);
-    for _ in 0..ATTEMPTS_MAX {
-        let (mut row, is_complete) = match cached.take() {
-            Some(row) => (row, true),
-            None => {
-                Box::pin(server.producers.load(topic, queue, sequence.producer, &slot.1)).await?
-            }
-        };
-        let state = &mut row.state;
+    let mut attempts = server.producers.attempts((topic, partition, queue), sequence);
+    let producer = (sequence.producer, sequence.epoch);
+    loop {
+        let (mut row, is_complete) = attempts.row().await?;
+        let (state, mut orphan) = (&mut row.state, None);
+        // The state of an open transaction cannot have expired.
+        let is_complete =
+            is_complete || server.receipts.has(batch.transactional_id, topic, partition);
         match state.judge(id, sequence, is_complete) {
             Verdict::Append => {}
             // The coordinator decides, because its epochs go back when it is restored from a backup.
@@ -67,12 +61,8 @@ pub(crate) async fn stage(
             verdict => return Ok(verdict),
         }
         if (state.topic, state.epoch) != (id, sequence.epoch) || !state.is_in_transaction() {
-            // If the transaction ends after this question, it changes the key, and the append fails.
-            let (producer, name) = ((sequence.producer, sequence.epoch), topic.kafka_name.clone());
-            let request = Request::Write { producer, topic: name, partition, topic_id: id };
-            let asking = ask_number(server, change(context, batch.transactional_id, None, request));
             let (number, end) = tokio::join!(
-                Box::pin(asking),
+                Box::pin(announce(context, topic, partition, &batch)),
                 Box::pin(worker::offsets::max(&server.backend, queue))
             );
             let number = match number {
@@ -89,17 +79,9 @@ pub(crate) async fn stage(
             {
                 return Err(unavailable("the partition has already ended this transaction").into());
             }
-            if state.topic == id
-                && state.transaction.as_ref().is_some_and(|it| it.copied < it.count)
-            {
-                let (id, topic) = (batch.transactional_id, &topic.name);
-                error!(
-                    id,
-                    topic,
-                    partition,
-                    "dropping the batches of a Kafka transaction whose outcome was lost"
-                );
-            }
+            orphan = state
+                .orphan(producer.0, &topic.name, partition)
+                .filter(|it| it.number < number && state.topic == id);
             state.transaction = Some(Staging { number, next_offset: end?, ..Staging::default() });
         }
         if state.transaction.as_ref().is_some_and(|it| it.count >= PIECES_MAX) {
@@ -110,21 +92,43 @@ pub(crate) async fn stage(
         }
         let guard =
             guard(topic, queue, batch.converted.messages.iter().map(|it| it.body.len()).max());
-        match write(context, &slot, &guard, row, &batch).await {
-            Err(AppendError::Conflict(_)) => {}
-            offset => return offset.map(Verdict::Stored),
-        }
+        let number = state.number();
+        let (offset, count) = match write(context, &attempts.slot, &guard, row, &batch).await {
+            Err(AppendError::Conflict(_)) => continue,
+            written => written?,
+        };
+        server.receipts.update(batch.transactional_id, producer, number, |it| {
+            let counts = it.topics.entry(topic.kafka_name.clone()).or_default();
+            let known = counts.entry(partition).or_default().entry(id).or_default();
+            *known = count.max(*known);
+        });
+        // Only the append has shown that the state was current.
+        report_dropped(server, orphan).await;
+        return Ok(Verdict::Stored(offset));
     }
-    Err(AppendError::Conflict("other connections use the same producer id".to_owned()))
 }
 
+/// Gets the transaction's number. If the transaction ends after this question, it changes the key, and the append fails.
+async fn announce(
+    context: &Context,
+    topic: &Topic,
+    partition: i32,
+    batch: &StagedBatch<'_>,
+) -> Result<u64, Refusal> {
+    let (producer, name) =
+        ((batch.sequence.producer, batch.sequence.epoch), topic.kafka_name.clone());
+    let request = Request::Write { producer, topic: name, partition, topic_id: topic.id as u64 };
+    ask_number(&context.server, change(context, batch.transactional_id, None, request)).await
+}
+
+/// Returns the offset of the batch, and the new number of pieces.
 async fn write(
     context: &Context,
     slot: &StateSlot,
     guard: &Guard,
     mut row: Row,
     batch: &StagedBatch<'_>,
-) -> Result<i64, AppendError> {
+) -> Result<(i64, u32), AppendError> {
     let (pieces, topic) = (batch.bytes.chunks(PIECE_BYTES_MAX), staged_topic(&slot.0));
     let staging = row.state.transaction.as_mut().expect("the caller has begun it");
     let (first, offset, tag) = (staging.count, staging.next_offset, staging.number.to_string());
@@ -142,12 +146,13 @@ async fn write(
         born_host: Some(context.remote),
         ..GroupEntry::plain(&topic, -1, piece, keys).into()
     }));
-    row.state.pieces = row.state.pieces.max(staging.count);
+    let count = staging.count;
+    row.state.pieces = row.state.pieces.max(count);
     row.state.push(guard.id, batch.sequence);
     row.state.set_last_offset(offset);
     row.offset = append(&context.server, slot, Some(guard), &row, &copies).await?;
     context.server.producers.keep(slot.clone(), row);
-    Ok(offset)
+    Ok((offset, count))
 }
 
 /// Appends messages with the producer's state, and returns its offset. Creates the topic for staged batches if needed.

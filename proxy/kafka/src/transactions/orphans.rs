@@ -1,0 +1,96 @@
+//! Finds and ends the staged batches that no open transaction has. They remain when a broker group loses the end of a
+//! transaction, or the coordinator its beginning, and would hold back purges and retirements.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordinator::transactions::{Call, Reply};
+use protocol::kafka::COORDINATOR_TOPIC;
+use tracing::debug;
+
+use super::client::ask;
+use super::closing::Closing;
+use super::completion::find;
+use super::listings::scan;
+use super::staging::append;
+use crate::error::Refusal;
+use crate::groups::client::command;
+use crate::producers::slot;
+use crate::server::Server;
+
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// It never returns.
+pub(super) async fn sweep(server: &Server) {
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        if matches!(server.backend.route(COORDINATOR_TOPIC).await, Ok(Some(_))) {
+            for group in server.backend.own_brokers().await.unwrap_or_default() {
+                if let Err(it) = Box::pin(search(server, &group)).await {
+                    debug!(group, reason = it.message, "cannot end orphaned Kafka transactions");
+                }
+            }
+        }
+    }
+}
+
+async fn search(server: &Server, group: &str) -> Result<(), Refusal> {
+    let reply = server.backend.command(group, command(&coordinator::Call::Staged)).await?;
+    let mut keys: BTreeSet<String> =
+        serde_json::from_slice(&reply.body).map_err(Refusal::unavailable)?;
+    if keys.is_empty() {
+        return Ok(());
+    }
+    for it in scan(server, true, None, Some).await? {
+        for added in it.topics.values() {
+            for partition in added.partitions.keys() {
+                keys.remove(&slot(it.producer.0, &added.stored, *partition, group).1);
+            }
+        }
+    }
+    let (mut suspects, mut outcome) = (Vec::new(), Ok(()));
+    for key in &keys {
+        let Some(closing) = of_key(server, key) else { continue };
+        suspects.push(Closing { number: closing.row_on(group).await?.state.number(), ..closing });
+    }
+    if !suspects.is_empty() {
+        // Each transaction had begun before this listing, so one that it lacks has ended.
+        let open = BTreeSet::from_iter(
+            scan(server, true, None, |it| Some((it.producer.0, it.number))).await?,
+        );
+        suspects.retain(|it| !open.contains(&(it.producer, it.number)));
+    }
+    for closing in suspects {
+        outcome = outcome.and(Box::pin(settle(closing, group)).await);
+    }
+    outcome
+}
+
+fn of_key<'a>(server: &'a Server, key: &'a str) -> Option<Closing<'a>> {
+    let mut parts = key.split('/');
+    Some(Closing::new(
+        server,
+        parts.next()?.parse().ok()?,
+        parts.next()?,
+        parts.next()?.parse().ok()?,
+    ))
+}
+
+async fn settle(mut closing: Closing<'_>, group: &str) -> Result<(), Refusal> {
+    let Closing { server, producer, stored_topic, partition, number, .. } = closing;
+    let mut row = closing.row_on(group).await?;
+    if let Some(orphan) =
+        row.state.orphan(producer, stored_topic, partition).filter(|it| it.number == number)
+    {
+        closing.commits = ask(server, Call::Orphan(orphan)).await? == Reply::Commits(true);
+        // This fails if a batch has arrived since the question.
+        row.state.transaction.get_or_insert_default().is_closed = true;
+        append(server, &closing.slot(group), None, &row, &[]).await?;
+        if let Some(name) = server.topics.kafka_name(stored_topic).filter(|_| closing.commits) {
+            server.topics.doubt(&name);
+            closing.written = Some(row.state.topic);
+            Box::pin(closing.run(find(server, &name, partition, closing.written).await?)).await?;
+        }
+    }
+    Ok(Box::pin(closing.discard(group)).await?)
+}
