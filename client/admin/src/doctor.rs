@@ -7,6 +7,7 @@ mod finding;
 mod groups;
 mod mirrors;
 mod replicas;
+mod transactions;
 mod trust;
 mod writes;
 
@@ -123,7 +124,16 @@ impl Admin {
             if info.broker_addr_table.is_empty() { info } else { cluster.with_missing(info).await };
         let health =
             ask_each(&info, |master| async move { cluster.health_at(&master.address).await });
-        let ((reports, of_controllers), of_brokers, health, mut closed, rules, of_groups, dead) = tokio::join!(
+        let (
+            (reports, of_controllers),
+            of_brokers,
+            health,
+            mut closed,
+            rules,
+            of_groups,
+            dead,
+            of_kafka,
+        ) = tokio::join!(
             Box::pin(brokers(reader, &info, findings)),
             Box::pin(reader.of_brokers(&info)),
             Box::pin(health),
@@ -131,11 +141,12 @@ impl Admin {
             Box::pin(events::stored_rules(cluster, &info)),
             Box::pin(groups::check(self, cluster, stock_time)),
             Box::pin(groups::dead_letters(cluster, &info)),
+            Box::pin(transactions::check(cluster, &info)),
         );
         closed.extend(reports.iter().filter(|it| it.is_read_only()).map(|it| it.name.clone()));
         findings.extend(writes::drained(&info, &closed));
         findings.extend(events::missing_rules(rules, of_groups.has_readers));
-        findings.extend(of_groups.findings.into_iter().chain(dead.1));
+        findings.extend(of_groups.findings.into_iter().chain(dead.1).chain(of_kafka));
         checkup.group_dead_letters = dead.0;
         for (subject, missing) in [
             ("groups", &of_groups.missing),

@@ -15,6 +15,7 @@ use crate::cluster::{Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::kafka_transactions::Change;
 use crate::query::{backlog, known_time, last_consumed};
 use crate::update::{attribute_edits, put_group};
 use crate::validate;
@@ -185,6 +186,7 @@ impl Admin {
         let lag = progress.offset_table.values().map(backlog).sum();
         let info = self.cluster.known_info().await?;
         hazards.extend(Object::Group(group).revival(&self.cluster, &info).await);
+        hazards.extend(Change::Offsets(&[group], None).hazard(&self.cluster).await);
         Ok(GroupDeletion { group: group.to_owned(), members, lag, hazards, admin: self.clone() })
     }
 

@@ -123,6 +123,11 @@ pub enum Hazard {
         messages: String,
         topics: Vec<String>,
     },
+    /// Kafka transactions that may still commit, and the consequence for them.
+    OpenTransactions {
+        ids: Vec<String>,
+        effect: &'static str,
+    },
     /// The number of popped messages that consumer groups have not acknowledged.
     DiscardedRetries {
         count: i64,
@@ -180,18 +185,6 @@ impl Hazard {
     pub fn summary(&self) -> Summary {
         use Severity::{Confirmation, Incomplete, Refusal, Repair, Warning};
 
-        let keys = |topics| {
-            format!(
-                "move order keys to other queues in {}, so that a new message can overtake an unread one with the same key",
-                listed(topics, ", ")
-            )
-        };
-        let skipped = |brokers: &[String]| {
-            format!(
-                "be incomplete: {} is skipped because it has no master that answers; repeat the change when it has one",
-                listed(brokers, " is skipped, ")
-            )
-        };
         #[rustfmt::skip]
         let (kind, severity, effect) = match self {
             Self::HiddenMessages { places, .. } => ("hidesMessages", Confirmation,
@@ -235,6 +228,8 @@ impl Hazard {
                     if compacted.is_empty() { String::new() } else { format!(", and its compacted topics ({})", listed(compacted, ", ")) })),
             Self::OrphanedMessages { messages, topics } => ("orphansMessages", Warning,
                 format!("leave {messages} of {} without a topic; each is lost when it becomes due or is committed, unless the topic has been created again and receives it", listed(topics, ", "))),
+            Self::OpenTransactions { ids, effect } => ("affectsTransactions", Warning,
+                format!("affect open Kafka transactions ({}): {effect}", listed(ids, ", "))),
             Self::DiscardedRetries { count } => ("discardsRetries", Warning,
                 format!("discard {count} popped message{} an acknowledgement or a retry", if *count == 1 { " that awaits" } else { "s that await" })),
             Self::SkippedQueues { brokers } => ("skipsQueues", Warning,
@@ -291,6 +286,20 @@ impl From<Hazard> for Summary {
     fn from(hazard: Hazard) -> Self {
         hazard.summary()
     }
+}
+
+fn keys(topics: &[String]) -> String {
+    format!(
+        "move order keys to other queues in {}, so that a new message can overtake an unread one with the same key",
+        listed(topics, ", ")
+    )
+}
+
+fn skipped(brokers: &[String]) -> String {
+    format!(
+        "be incomplete: {} is skipped because it has no master that answers; repeat the change when it has one",
+        listed(brokers, " is skipped, ")
+    )
 }
 
 /// Joins the first names, and counts the others.

@@ -16,6 +16,7 @@ use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::kafka_transactions::Change::{DeleteTopics, Offsets};
 use crate::query::is_internal;
 use crate::setup::{self, Kind, Setup};
 use crate::static_topics::import as static_topics;
@@ -104,9 +105,14 @@ impl Admin {
             *action != Action::Delete
                 || !(*kind == Kind::Topic && is_internal(&info, name) || keeps(*kind, name))
         });
-        let deleted =
-            plan.changes.iter().filter(|it| (it.kind, it.action) == (Kind::Topic, Action::Delete));
-        let deleted: Vec<&str> = deleted.map(|it| it.name.as_str()).collect();
+        let [deleted, groups] = [Kind::Topic, Kind::Group].map(|kind| {
+            let all =
+                plan.changes.iter().filter(|it| (it.kind, it.action) == (kind, Action::Delete));
+            Vec::from_iter(all.map(|it| it.name.as_str()))
+        });
+        for change in [DeleteTopics(&deleted), Offsets(&groups, None)] {
+            plan.hazards.extend(change.hazard(&plan.cluster).await);
+        }
         if !deleted.is_empty() {
             plan.hazards.extend(review::emptying(&plan.cluster, &info, &deleted).await?);
             let waiting = Box::pin(Waiting::count(&plan.cluster, &masters, &deleted)).await;

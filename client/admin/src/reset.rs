@@ -16,6 +16,7 @@ use crate::cluster::{Cluster, Master, body, static_leaders};
 use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::kafka_transactions::Change;
 use crate::masters::{Answers, MissingBroker};
 use crate::offsets::END;
 
@@ -117,10 +118,11 @@ impl Admin {
             Target::End => Some(END),
             Target::Offsets(_) => None,
         };
+        let open = Change::Offsets(&[group], Some(topic)).hazard(&self.cluster).await;
         let effect = OffsetMove {
             group: group.to_owned(),
             topic: topic.to_owned(),
-            hazards: Vec::from_iter(Hazard::of_group(group)),
+            hazards: Hazard::of_group(group).into_iter().chain(open).collect(),
             dry_run: true,
             ..Default::default()
         };

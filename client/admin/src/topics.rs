@@ -23,6 +23,7 @@ use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::kafka_transactions::Change;
 use crate::query::{backlog, is_closed, is_internal, known_time, last_consumed, message_count};
 use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
 use crate::validate;
@@ -249,6 +250,7 @@ impl Admin {
         let masters = Vec::from_iter(route.broker_datas.iter().filter_map(Master::of));
         let waiting = Box::pin(Waiting::count(&self.cluster, &masters, &[topic])).await;
         hazards.extend(waiting.hazard());
+        hazards.extend(Change::DeleteTopics(&[topic]).hazard(&self.cluster).await);
         let names = groups.iter().cloned().collect();
         let popped = Box::pin(waiting::unacknowledged(&self.cluster, &masters, topic, names)).await;
         hazards.extend(Hazard::of_unacknowledged(&popped));

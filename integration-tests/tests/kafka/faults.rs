@@ -76,6 +76,31 @@ fn a_producer_follows_a_partition_that_moves_away_and_back() {
 }
 
 #[test]
+fn a_repeated_batch_waits_for_the_group_that_had_its_partition_in_between() {
+    let mut site = Site::cluster(2, 2);
+    let [mut unaware, mut other] = [0, 1].map(|it| Client::connect(site.proxies[it].1));
+    retry(|| unaware.create("t", 1, &[]));
+    let id = unaware.producer_id().unwrap();
+    confirm(&mut unaware, "t", id, 0);
+    site.shell.ok("topic move t --queue 0 --to broker-1 --yes", "");
+    confirm(&mut other, "t", id, 1);
+    site.shell.ok("topic move t --queue 0 --to broker-0 --yes", "");
+    retry(|| unaware.create("elsewhere", 1, &[]));
+    site.brokers[1].kill();
+    // The proxy learns that the group is down, and keeps its old table of `t`.
+    unaware.produce("elsewhere", 0, plain(&[record(0)])).unwrap_err();
+    for _ in 0..3 {
+        let response = unaware.call(9, &produce_request("t", 0, numbered(id, 1)));
+        let part = &response.responses[0].partition_responses[0];
+        assert_eq!(part.error_code, NotLeaderOrFollower.code());
+        assert!(!part.error_message.as_ref().unwrap().contains("with code"), "{part:?}");
+    }
+    site.brokers[1] = site.start_broker(1);
+    (1..3).for_each(|it| confirm(&mut unaware, "t", id, it));
+    assert_eq!(other.values("t", 0), numbers(3));
+}
+
+#[test]
 fn a_producer_continues_in_a_topic_that_is_created_again_on_another_group() {
     let site = Site::cluster(2, 1);
     let mut client = site.client();
@@ -165,7 +190,10 @@ fn a_master_that_hangs_is_given_up_before_the_timeout_of_its_request() {
         freeze(&[&site.brokers[down as usize]]).unwrap();
         let response = client.call(9, &produce_request("t", down, batch.clone()));
         let message = response.responses[0].partition_responses[0].error_message.clone().unwrap();
-        assert!(message.contains("does not respond"), "{message:?}");
+        assert!(
+            message.contains("does not respond") && !message.contains("with code"),
+            "{message:?}"
+        );
         assert_eq!(client.produce("t", down, batch.clone()), Err(NotLeaderOrFollower));
         assert_eq!(retry(|| client.produce("t", up, batch.clone())), i64::from(down));
         wait_until("one leader", || client.leaders("t") == Ok(vec![up == 0, up == 1]));

@@ -92,6 +92,38 @@ fn sql_the_catalogue_and_the_metrics_see_records_and_groups() {
 }
 
 #[test]
+fn the_metrics_count_connections_requests_rebalances_and_transactions() {
+    let (site, mut client) = with_orders();
+    let port = scrape::port(&site.process).unwrap();
+    let value = |parts: &[&str]| scrape::value(&scrape::get(port, "/metrics").unwrap(), parts);
+    let becomes = |parts: &[&str], count: f64| wait_until(parts[0], || value(parts) == Some(count));
+    let mut producer = Producer::start(site.client(), "p");
+    producer.send("a.t", 0, "x");
+    retry(|| client.join(""));
+    client.produce("a.t", 9, plain(&[record(0)])).unwrap_err();
+    for (error, count) in [("None", 2.0), ("UnknownTopicOrPartition", 1.0)] {
+        becomes(&["ferromq_kafka_request_time_microseconds_count", "\"Produce\"", error], count);
+    }
+    becomes(&["ferromq_kafka_connections"], 2.0);
+    becomes(&["ferromq_kafka_rebalances_total"], 1.0);
+    becomes(&["ferromq_kafka_open_transactions"], 1.0);
+    wait_until("an age", || value(&["ferromq_kafka_transaction_age"]) > Some(0.0));
+    producer.end(true).unwrap();
+    drop((producer, client));
+    for name in ["connections", "open_transactions", "transaction_age", "transaction_problems"] {
+        becomes(&[&format!("ferromq_kafka_{name}")], 0.0);
+    }
+}
+
+#[test]
+fn a_command_that_gets_a_kafka_name_suggests_the_stored_one() {
+    let (site, _) = with_orders();
+    for line in ["topic show a.t", "topic delete a.t --yes", "group show a.t"] {
+        site.shell.fails(line, "", &["use `a%t`"]);
+    }
+}
+
+#[test]
 fn a_flow_filters_records_into_another_topic_of_kafka_clients() {
     let (site, mut client) = with_orders();
     retry(|| client.create("large", 1, &[]));
@@ -158,7 +190,7 @@ fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_afte
     mirror(&format!("create m {sites} --topics * --read-only"));
     target.shell.wait_for("a%t", 4);
     let topics = target.shell.ok("admin topicList", "");
-    assert!(topics.contains("a%t") && !topics.contains("\nKAFKA_"), "{topics}");
+    assert!(topics.contains("a%t") && !topics.contains("KAFKA_"), "{topics}");
     assert_eq!(retry(|| to.read("a.t", 0, 0)), retry(|| from.read("a.t", 0, 0)));
     mirror("promote m --yes");
     retry(|| to.leaders("a.t"));
@@ -183,23 +215,11 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_transactions_of_it
         }
         producer
     });
-    let backups = site.data.path().join("backups").display().to_string();
-    site.shell.ok(&format!("backup create {backups}"), "");
+    site.back_up();
     retry(|| client.produce("a.t", 0, numbered(id, 1)));
     open.iter_mut().for_each(|it| it.end(true).unwrap());
     retry(|| client.create("later", 1, &[]));
-    site.brokers.clear();
-    for name in ["broker-0", "broker-1"] {
-        let (data, file) = (site.data.path().join(name), site.data.path().join("broker.conf"));
-        std::fs::remove_dir_all(&data).unwrap();
-        let settings = format!(
-            "brokerName={name}\nstorePathRootDir={}\nmappedFileSizeCommitLog=67108864\n",
-            data.display()
-        );
-        std::fs::write(&file, settings).unwrap();
-        site.shell.ok(&format!("backup restore {backups} --config {}", file.display()), "");
-    }
-    site.brokers = vec![site.start_broker(0), site.start_broker(1)];
+    site.restore(&[0, 1]);
     // The proxy has kept running, with caches from after the backup.
     retry(|| client.heartbeat(&member));
     assert_eq!(retry(|| client.committed(Some("a.t"))), "1note -1");

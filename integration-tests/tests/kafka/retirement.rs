@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use integration_tests::ask;
 use integration_tests::cluster::{a_moment, ferromq, wait_until};
-use integration_tests::demo::master_address_of;
+use integration_tests::demo::{Demo, master_address_of};
 use integration_tests::link::Link;
-use integration_tests::shell::printed;
+use integration_tests::shell::{Shell, printed};
 use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError as E;
 use protocol::fields::Sink as _;
@@ -17,6 +17,7 @@ use protocol::header::send::{Send, SendMessageReply};
 use protocol::header::transaction::EndTransaction;
 use protocol::record::sys_flag;
 use protocol::request::RequestCode;
+use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
 use crate::changes::{COMPACT, RETIRE, UNLIMITED};
@@ -382,4 +383,52 @@ fn a_retirement_waits_for_the_open_transactions_of_both_protocols_which_end_once
         assert_eq!(aborted.send(topic, 0, 6), 6, "{topic}");
     }
     assert_eq!(late.client.values("single", 1), ["half"]);
+}
+
+#[test]
+#[ignore = "it starts a replicated cluster"]
+fn producers_offsets_and_a_transaction_survive_failovers_of_both_groups_during_a_retirement() {
+    let demo = Demo::start(&[]).unwrap();
+    let masters = ["broker-a", "broker-b"].map(|it| demo.master_of(it, "").unwrap());
+    let shell = Shell { nameserver: demo.nameserver, proxy: demo.proxy, user: None };
+    let (mut client, topics) =
+        (Client::connect(demo.proxy), ["shared", "static", "table", "history"]);
+    shell.ok("broker drain broker-b --yes", "");
+    for (topic, settings) in [("static", &[][..]), ("table", COMPACT), ("history", UNLIMITED)] {
+        retry(|| client.create(topic, 2, settings));
+    }
+    let mut open = Producer::start(Client::connect(demo.proxy), "open");
+    shell.ok("broker resume broker-b --yes", "");
+    shell.ok("topic create shared --queues 2", "");
+    let id = retry(|| client.producer_id());
+    for topic in topics {
+        (0..3).for_each(|it| send(&mut client, topic, id, it));
+        retry(|| client.commit(OUTSIDER, topic, 0, 3));
+        open.send(topic, 1, "before");
+    }
+    let retire = "broker retire broker-a --grace 0s --wait --timeout 120s --yes";
+    let on_target =
+        |topic| printed(&shell.run(&format!("topic show {topic}"), "")).contains("broker-b");
+    assert!(!on_target("static") && !on_target("KAFKA_COORDINATOR"));
+    std::thread::scope(|scope| {
+        // The open transaction keeps the retirement from ending before the kills.
+        scope.spawn(|| shell.run(retire, ""));
+        wait_until("the first move", || on_target("static"));
+        masters.iter().for_each(|it| kill_process(it.pid, Signal::KILL).unwrap());
+        for (group, old) in ["broker-a", "broker-b"].into_iter().zip(&masters) {
+            demo.master_of(group, &old.name).unwrap();
+        }
+        for topic in topics {
+            (2..4).for_each(|it| send(&mut client, topic, id, it));
+            open.send(topic, 1, "after");
+            open.offset(topic, 4);
+        }
+        open.end(true).unwrap();
+    });
+    shell.ok(retire, "");
+    for topic in topics {
+        assert_continues(&mut client, topic, id, 4);
+        assert_eq!(client.values(topic, 1), ["before", "after"], "{topic}");
+    }
+    assert!(!printed(&shell.run("doctor", "")).contains("Kafka transaction"));
 }

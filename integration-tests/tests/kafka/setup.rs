@@ -39,12 +39,41 @@ impl Site {
     /// Starts a broker, or starts it again on its data.
     pub(crate) fn start_broker(&self, number: usize) -> Process {
         let (name, nameserver) = (format!("broker-{number}"), self.shell.nameserver);
-        let (data, settings) = (self.data.path().join(&name), [("brokerName", name.as_str())]);
+        let (data, settings) =
+            (self.data.path().join(&name), [("brokerName", name.as_str()), ("httpPort", "0")]);
         let (process, at) = cluster::broker(&data, &nameserver.to_string(), &settings).unwrap();
         let is_listed =
             || master_address_of(nameserver, &name).is_ok_and(|it| it.port() == at.port());
         wait_until("the registration", is_listed);
         process
+    }
+
+    pub(crate) fn back_up(&self) {
+        self.shell.ok(&format!("backup create {}/backups", self.data.path().display()), "");
+    }
+
+    /// Returns these broker groups to the last backup. The others, and the proxies, keep running.
+    pub(crate) fn restore(&mut self, groups: &[usize]) {
+        let folder = self.data.path().display();
+        for &number in groups {
+            self.brokers[number].kill();
+            let data = format!("{folder}/broker-{number}");
+            std::fs::remove_dir_all(&data).unwrap();
+            let settings = format!(
+                "brokerName=broker-{number}\nstorePathRootDir={data}\nmappedFileSizeCommitLog=67108864\n"
+            );
+            std::fs::write(format!("{folder}/conf"), settings).unwrap();
+            self.shell.ok(&format!("backup restore {folder}/backups --config {folder}/conf"), "");
+        }
+        for &number in groups {
+            self.brokers[number] = self.start_broker(number);
+        }
+    }
+
+    /// Waits until a command prints a text, whatever its exit status.
+    #[track_caller]
+    pub(crate) fn wait_for_text(&self, line: &str, text: &str) {
+        wait_until(text, || shell::printed(&self.shell.run(line, "")).contains(text));
     }
 
     pub(crate) fn client(&self) -> Client {

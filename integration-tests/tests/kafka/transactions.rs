@@ -2,6 +2,7 @@
 
 mod changes;
 mod faults;
+mod losses;
 pub(crate) mod producer;
 
 use integration_tests::cluster::wait_until;
@@ -175,7 +176,10 @@ fn every_request_needs_its_permission_and_an_id_belongs_to_its_first_user() {
             ),
             "",
         );
-        let mut it = Producer::start(signed_in(&site, name), name);
+        let mut it = Producer::resume(signed_in(&site, name), name, (-1, -1));
+        let denial =
+            (!["Pub", "Sub"].contains(&name)).then_some(TransactionalIdAuthorizationFailed);
+        assert_eq!(it.init(600_000).err(), denial);
         for (row, (actions, call)) in table.into_iter().enumerate() {
             match (call(&mut it), actions.contains(name)) {
                 (Ok(()), true)

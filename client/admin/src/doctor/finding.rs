@@ -154,6 +154,10 @@ pub enum FindingCode {
     SubscriptionsDiffer,
     /// `group`
     GroupMixesProtocols,
+    /// `id`, `error`
+    TransactionBlocked,
+    /// `id`, `error`
+    TransactionLost,
     /// `group`, `count`
     GroupDeadLetters,
     /// `bus`, `count`

@@ -78,17 +78,8 @@ pub(super) async fn add_rows(
         }
     }
     if producers::has_staged(source).await? {
-        let detail = format!(
-            "they end at their commit, abort or timeout; if `ferromq transaction list` lacks them after a restore, delete \
-             the topic {}",
-            protocol::kafka::staged_topic(&source.name)
-        );
-        rows.add(
-            DependentKind::Transactions,
-            "of Kafka producers",
-            None,
-            (Handling::Wait, &detail),
-        );
+        let detail = "they end at their commit, abort or timeout, which needs a running proxy";
+        rows.add(DependentKind::Transactions, "of Kafka producers", None, (Handling::Wait, detail));
     }
     Ok(())
 }

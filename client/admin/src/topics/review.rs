@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::attributes::is_compacted;
 use protocol::body::{ClusterInfo, TopicConfig};
-use protocol::{flows, internal, mirrors};
+use protocol::{flows, internal, mirrors, perm};
 
 use super::copies;
 use crate::archives::losses::{self, Reduction};
@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::hidden;
+use crate::kafka_transactions::Change;
 use crate::mirrors::describe_uncopied;
 use crate::order_keys::QueueChange;
 use crate::scaling::flows::{Configuration, Flow};
@@ -28,6 +29,8 @@ pub(crate) struct Review {
     /// The old and the new type of each topic whose type changes.
     types: BTreeMap<String, (String, String)>,
     reductions: Vec<Reduction>,
+    /// The topics that lose queues or the write permission.
+    restricted: Vec<String>,
     pub(crate) queues: BTreeMap<String, QueueChange>,
 }
 
@@ -44,6 +47,11 @@ impl Review {
         self.queues.entry(topic.clone()).or_default().add(&master.name, old, new);
         let Some((old, new)) = old.zip(new) else { return Ok(()) };
         self.reductions.extend(Reduction::of(cluster, master, old, new));
+        if new.write_queue_nums < old.write_queue_nums
+            || perm::may_write(old.perm) && !perm::may_write(new.perm)
+        {
+            self.restricted.push(topic.clone());
+        }
         let remaining = hidden::remaining(old, new.read_queue_nums, new.perm);
         // The broker will refuse to remove queues of a compacted topic, so that hides nothing.
         if (remaining == 0 || !is_compacted(&old.attributes))
@@ -72,6 +80,7 @@ impl Review {
         let mut hazards = Vec::from_iter(hidden);
         hazards.extend(Hazard::if_any(self.uncopied, |places| Hazard::UncopiedMessages { places }));
         hazards.extend(losses::reducing(&admin.cluster, &self.reductions).await);
+        hazards.extend(Change::RestrictTopics(&self.restricted).hazard(&admin.cluster).await);
         for (topic, (from, to)) in self.types {
             if admin.may_have_messages(&topic).await {
                 hazards.push(Hazard::ChangedType { topic, from, to });

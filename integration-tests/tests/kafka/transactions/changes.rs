@@ -83,20 +83,24 @@ fn a_commit_waits_with_a_reason_while_its_topic_is_read_only_and_an_abort_does_n
         site.shell.ok("transaction list -o json", "").contains("not writable")
     });
     drop(waiting);
+    site.shell.fails("doctor -o json", "", &["transactionBlocked", "not writable"]);
     site.shell.ok("topic update t --access read-write --yes", "");
     wait_until("the commit", || kept.state().unwrap() == "CompleteCommit");
     assert_eq!((kept.end(true), kept.client.values("t", 0).join("")), (Ok(()), "kept".into()));
+    assert!(!printed(&site.shell.run("doctor", "")).contains("Kafka transaction"));
 }
 
 #[test]
 fn a_commit_that_has_lost_batches_fails_and_commits_no_offsets() {
     let site = Site::cluster(1, 1);
     let mut producer = begin(&site);
-    for topic in ["KAFKA_STAGED_broker-0", "KAFKA_PRODUCERS_broker-0"] {
+    for (topic, error) in
+        [("KAFKA_STAGED_broker-0", InvalidTxnState), ("KAFKA_PRODUCERS_broker-0", ProducerFenced)]
+    {
         producer.send("t", 0, "lost");
         producer.offset("t", 1);
         site.shell.ok(&format!("topic delete {topic} --yes"), "");
-        assert_eq!(producer.end(true), Err(InvalidTxnState), "{topic}");
+        assert_eq!(producer.end(true), Err(error), "{topic}");
         assert!(
             site.shell.ok("transaction list -o json", "").contains("partition 0 of `t` has lost")
         );
@@ -106,6 +110,34 @@ fn a_commit_that_has_lost_batches_fails_and_commits_no_offsets() {
     producer.send("t", 0, "again");
     producer.end(true).unwrap();
     assert_eq!(producer.client.values("t", 0), ["again"]);
+}
+
+#[test]
+fn a_change_of_a_topic_or_group_names_the_open_transactions_that_it_affects() {
+    let site = Site::cluster(2, 1);
+    let mut producer = begin(&site);
+    // This topic is not on the coordinator's group.
+    retry(|| producer.client.create("out", 1, &[]));
+    site.shell.ok("topic create other", "");
+    site.shell.ok("group create other", "");
+    producer.send("out", 0, "x");
+    producer.offset("t", 1);
+    let warns = |line: &str| {
+        let output = site.shell.run(&format!("{line} --dry-run"), "");
+        assert!(output.status.success(), "{line}: {}", printed(&output));
+        printed(&output).contains("open Kafka transactions (p)")
+    };
+    let changes = [
+        "topic delete out",
+        "topic delete t",
+        "topic update out --access read",
+        "group delete g",
+        "group reset g -t t --to start",
+    ];
+    let others = ["topic delete other", "group delete other", "group reset g -t other --to start"];
+    assert_eq!((changes.map(warns), others.map(warns)), ([true; 5], [false; 3]));
+    producer.end(true).unwrap();
+    assert_eq!(changes.map(warns), [false; 5]);
 }
 
 #[test]

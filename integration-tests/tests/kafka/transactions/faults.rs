@@ -52,8 +52,7 @@ fn a_broker_refuses_the_offset_of_a_proxy_that_has_stalled_after_its_read() {
         let reply = wire.call(request.with_body(body.to_string().into_bytes())).unwrap();
         serde_json::from_slice::<Value>(&reply.body).unwrap()[0].take()
     };
-    let mut seen = ask("read", Value::Null);
-    seen.as_object_mut().unwrap().remove("topicId").unwrap();
+    let seen = ask("read", Value::Null);
     retry(|| client.commit(OUTSIDER, "t", 0, 2));
     assert_eq!(ask("commit", seen)["code"], 42800);
     assert_eq!(client.stable_offset("t"), Ok(2));

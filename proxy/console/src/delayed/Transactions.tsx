@@ -43,7 +43,9 @@ export function Transactions() {
     <PendingList<Transaction>
       label={t.transactions}
       list={list}
-      rowKey={({ broker, offset, kafkaState, topic, id }) => (kafkaState ? `${topic}/${id}` : `${broker}:${offset}`)}
+      rowKey={({ broker, offset, kafkaState, topic, id }) =>
+        kafkaState ? `${topic}/${id}${kafkaState === "Lost" ? "/lost" : ""}` : `${broker}:${offset}`
+      }
       columns={[
         { title: t.begun(format.zone()), cell: (transaction) => <Time ms={transaction.beginMs} /> },
         { title: t.producerGroup, class: "mono", optional: true, cell: (transaction) => transaction.producerGroup },

@@ -111,6 +111,8 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `${v("group")} has both Kafka and RocketMQ consumers`,
     "They overwrite each other's offsets. Give the consumers of each protocol their own group.",
   ],
+  transactionBlocked: (v) => [`The Kafka transaction ${v("id")} cannot complete`, v("error")],
+  transactionLost: (v) => [`The Kafka transaction ${v("id")} has lost confirmed writes`, v("error")],
   groupDeadLetters: (v, n) => [
     `${v("group")} gave up on ${plural(n("count"), "message")}`,
     "No delivery was acknowledged. They are kept as dead letters, which can be delivered again.",

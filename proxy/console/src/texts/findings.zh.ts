@@ -93,6 +93,8 @@ const sentences: typeof en = {
     `${v("group")} 同时有 Kafka 和 RocketMQ 消费者`,
     "它们会互相覆盖消费位点。请为每种协议的消费者使用单独的消费组。",
   ],
+  transactionBlocked: (v) => [`Kafka 事务 ${v("id")} 无法完成`, v("error")],
+  transactionLost: (v) => [`Kafka 事务 ${v("id")} 丢失了已确认的写入`, v("error")],
   groupDeadLetters: (v, n) => [
     `${v("group")} 有 ${count(n("count"))} 条死信`,
     "这些消息的所有投递均未被确认。请在排除原因后重新投递。",

@@ -1,0 +1,44 @@
+//! Checks the transactions of Kafka producers.
+
+use std::collections::BTreeSet;
+
+use protocol::body::ClusterInfo;
+use protocol::kafka::LOST_STATE;
+use serde_json::json;
+
+use super::finding::{Finding, FindingCode as Code};
+use crate::cluster::Cluster;
+use crate::error::ErrorKind;
+use crate::kafka_transactions;
+
+pub(super) async fn check(cluster: &Cluster, info: &ClusterInfo) -> Vec<Finding> {
+    if info.broker_addr_table.is_empty() {
+        return Vec::new();
+    }
+    let rows = match kafka_transactions::rows(cluster).await {
+        Ok(rows) => rows,
+        // The server has its own finding.
+        Err(it) if matches!(it.kind(), ErrorKind::Unreachable | ErrorKind::PermissionDenied) => {
+            return Vec::new();
+        }
+        Err(error) => return vec![Finding::unchecked("Kafka transactions", &error)],
+    };
+    let problems = rows
+        .into_iter()
+        .filter_map(|it| Some((it.message_id, it.kafka_state? == LOST_STATE, it.problem?)));
+    let finding = |(id, is_lost, error): (String, bool, String)| {
+        let (subject, values) =
+            (format!("Kafka transaction {id}"), json!({"id": id, "error": error}));
+        if is_lost {
+            let advice = "check the application's output, and process its input again if records are missing; this warning ends after a day";
+            Finding::warning(subject, format!("has lost confirmed writes: {error}"), advice)
+                .coded(Code::TransactionLost, values)
+        } else {
+            let advice =
+                "remove the cause; until then, its producer and the consumers of its groups wait";
+            Finding::problem(subject, format!("cannot complete: {error}"), advice)
+                .coded(Code::TransactionBlocked, values)
+        }
+    };
+    BTreeSet::from_iter(problems).into_iter().map(finding).collect()
+}
