@@ -21,7 +21,11 @@ fn compile_services() -> Result<(), Box<dyn Error>> {
         "apache/rocketmq/v2/service.proto",
         "apache/rocketmq/v2/admin.proto",
     ];
-    let descriptors = protox::compile(files, [include])?;
+    let mut descriptors = protox::compile(files, [include])?;
+    // `grpc.rs` serves the messaging service without generated code.
+    for file in &mut descriptors.file {
+        file.service.retain(|service| service.name() == "Admin");
+    }
     tonic_prost_build::configure()
         .build_client(false)
         .build_server(true)

@@ -135,10 +135,9 @@ impl admin_server::Admin for Admin {
         request: Request<AdminSendMessageRequest>,
     ) -> Answer<AdminSendMessageResponse> {
         let (metadata, extensions, request) = request.into_parts();
-        let outcome = match Context::read_any(&metadata, &extensions) {
-            Ok(context) => topics::send(&self.0, &context, request).await,
-            Err(failure) => Err(failure),
-        };
+        let connection = extensions.get().expect("each request has its connection");
+        let context = Context::read_any(metadata.as_ref(), connection);
+        let outcome = topics::send(&self.0, &context, request).await;
         answered!(AdminSendMessageResponse, outcome)
     }
 

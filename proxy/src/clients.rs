@@ -333,18 +333,8 @@ mod tests {
 
     fn context() -> Context {
         let nobody = ([127, 0, 0, 1], 1).into();
-        let connection = Connection { remote: nobody, local: nobody, advertise: None };
-        Context {
-            client_id: "c".to_owned(),
-            language: String::new(),
-            version: String::new(),
-            namespace: String::new(),
-            user: None,
-            timeout: None,
-            copies: auth::CopyCheck::default(),
-            receive_id: None,
-            connection: Arc::new(connection),
-        }
+        let connection = Arc::new(Connection::new(nobody, nobody, None));
+        Context { client_id: "c".to_owned(), ..Context::anonymous(connection) }
     }
 
     /// A client that has spoken, at `now`.

@@ -1,12 +1,12 @@
 //! The protobuf codec, with buffers that start small. A message that would take too much memory for its size is rejected
 //! before it is decoded.
 //!
-//! Each stream has a buffer for either way from its first moment on, and most streams are polls that wait. A
+//! Each stream has a buffer for either way from its first moment on, and most streams are idle. A
 //! buffer grows with what it has to hold.
 
 use std::marker::PhantomData;
 
-use bytes::Buf as _;
+use bytes::{Buf as _, Bytes};
 use prost::Message;
 use protocol::grpc::*;
 use tonic::Status as Refused;
@@ -16,6 +16,12 @@ use tonic_prost::ProstCodec;
 const BUFFER_BYTES: usize = 512;
 /// What an answer in many parts gathers before it is passed on.
 const YIELD_BYTES: usize = 32 * 1024;
+
+/// Decodes a request. The bodies of its messages share the memory of `bytes`.
+pub(crate) fn decode<Q: Asked + Message + Default>(bytes: Bytes) -> Result<Q, Refused> {
+    check(&bytes, &Q::PARTS, Q::FIELDS_MAX)?;
+    Q::decode(bytes).map_err(|error| Refused::internal(error.to_string()))
+}
 
 /// As `ProstCodec`, whose buffers have 8 KiB each, and which reads whatever it gets.
 #[derive(Debug)]
@@ -151,6 +157,10 @@ const RECOVERED: Parts = Parts(&[(1, MESSAGE)]);
 const VERIFIED: Parts = Parts(&[(2, MESSAGE)]);
 
 fn check(bytes: &[u8], parts: &Parts, own_max: usize) -> Result<(), Refused> {
+    // A field has at least one byte.
+    if bytes.len() <= own_max {
+        return Ok(());
+    }
     let (mut own, mut within) = (0, 0);
     count(
         bytes,

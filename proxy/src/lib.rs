@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 pub mod admin;
-mod authority;
 pub mod broker_clocks;
 pub mod broker_requests;
 pub mod clients;
@@ -10,10 +9,10 @@ pub mod config;
 mod connectors;
 mod console;
 mod console_links;
-mod gather;
 pub mod grpc;
 pub mod half_messages;
 mod http;
+mod http2;
 mod kafka_host;
 mod known_groups;
 pub mod listener;
@@ -31,11 +30,12 @@ pub mod receives;
 pub mod relay;
 pub mod renewal;
 mod reports;
+mod services;
 
 pub use http::Routes;
 pub use rules::make_key as make_event_key;
 
-/// The services of the gRPC protocol.
+/// The generated server of the gRPC service for operators.
 pub mod service {
     #![allow(
         clippy::all,

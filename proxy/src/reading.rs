@@ -8,16 +8,18 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::Sleep;
 use tonic::Status;
+
+use crate::http2::stream::RequestBody;
 
 /// All requests together; one alone may be larger if that is configured.
 const READING_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// So many bytes of each message are not counted: most have no more.
 const UNCOUNTED_BYTES: usize = 4 * 1024;
 /// What stands before each message: whether it is compressed, and its length.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 /// How long a message that is counted may take to arrive, so that nobody keeps others out with what never ends.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(120);
 
@@ -37,7 +39,7 @@ pub(crate) struct Share {
 
 /// The body of a request, counted as it comes.
 #[derive(Debug)]
-pub(crate) struct Counted<B = Incoming> {
+pub(crate) struct Counted<B = RequestBody> {
     body: B,
     share: Arc<Share>,
     message: Progress,

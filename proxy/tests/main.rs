@@ -10,6 +10,7 @@ mod append;
 mod brokers;
 mod client_metrics;
 mod custom_sink;
+mod framing;
 mod lite;
 mod receipts;
 mod rpcs;

@@ -10,7 +10,6 @@ use protocol::frame::Command;
 use protocol::grpc::*;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
-use tonic::metadata::MetadataMap;
 
 use super::context::Context;
 use super::status::Failure;
@@ -35,7 +34,7 @@ type Check<'c> = dyn FnMut(Kind, &Option<Resource>, &'static [Action]) -> Result
 /// Refuses a call that is not signed by a user who may make it.
 pub(super) async fn admit(
     proxy: &Proxy,
-    metadata: &MetadataMap,
+    metadata: &HeaderMap,
     context: &mut Context,
     request: &impl Asked,
 ) -> Result<(), Failure> {
@@ -126,10 +125,10 @@ fn name_of<T>(_: &T) -> &'static str {
 /// Asks `question` of whoever signed a call; nothing where nobody did who is known, and that is allowed yet.
 async fn prove<T>(
     proxy: &Proxy,
-    metadata: &MetadataMap,
+    metadata: &HeaderMap,
     question: impl FnOnce(&Access, &Principal) -> T,
 ) -> Result<Option<T>, Failure> {
-    let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
+    let text = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
     let (authorization, date_time) = (text("authorization"), text("x-mq-date-time"));
     let claim = match signature::of_grpc(authorization, date_time, clock::now_ms()) {
         Err(Wrong::Missing) if proxy.backend.is_permissive() => return Ok(None),
@@ -156,7 +155,7 @@ fn unproven(wrong: Wrong) -> Failure {
 /// Refuses a call that nobody signed whom we know; tells who it is, if that was asked.
 pub(crate) async fn authenticate(
     proxy: &Proxy,
-    metadata: &MetadataMap,
+    metadata: &HeaderMap,
 ) -> Result<Option<Principal>, Failure> {
     if proxy.backend.asks() == Asks::Nothing {
         return Ok(None);
@@ -176,7 +175,7 @@ pub(crate) async fn may_publish(proxy: &Proxy, publisher: &Publisher) -> bool {
 /// Whether a caller may ask what only operators ask.
 pub(crate) async fn may_administer(
     proxy: &Proxy,
-    metadata: &MetadataMap,
+    metadata: &HeaderMap,
     source: IpAddr,
 ) -> Result<(), Failure> {
     if proxy.backend.asks() == Asks::Nothing {

@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::HeaderMap;
 use protocol::grpc::{Code, Endpoints, RECEIVE_ID_HEADER};
-use tonic::Extensions;
-use tonic::metadata::MetadataMap;
 
 use super::status::Failure;
 
@@ -17,6 +16,14 @@ pub struct Connection {
     pub local: SocketAddr,
     /// What the listener tells clients of itself; without it they get back what they dialled.
     pub advertise: Option<Endpoints>,
+    /// The client's IP address as text.
+    pub host: String,
+}
+
+impl Connection {
+    pub fn new(remote: SocketAddr, local: SocketAddr, advertise: Option<Endpoints>) -> Self {
+        Self { remote, local, advertise, host: remote.ip().to_string() }
+    }
 }
 
 /// One request's circumstances.
@@ -25,7 +32,6 @@ pub struct Context {
     pub client_id: String,
     pub language: String,
     pub version: String,
-    pub namespace: String,
     /// The authenticated user of a send.
     pub user: Option<String>,
     /// The check for the messages that the call returns.
@@ -41,9 +47,23 @@ pub struct Context {
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Context {
+    /// The context of a client without an id, for which the proxy keeps no state.
+    pub fn anonymous(connection: Arc<Connection>) -> Self {
+        Self {
+            client_id: String::new(),
+            language: String::new(),
+            version: String::new(),
+            user: None,
+            timeout: None,
+            copies: auth::CopyCheck::default(),
+            receive_id: None,
+            connection,
+        }
+    }
+
     /// Reads the metadata; a client has to say who it is.
-    pub fn read(metadata: &MetadataMap, extensions: &Extensions) -> Result<Self, Failure> {
-        let context = Self::read_any(metadata, extensions)?;
+    pub fn read(metadata: &HeaderMap, connection: &Arc<Connection>) -> Result<Self, Failure> {
+        let context = Self::read_any(metadata, connection);
         if context.client_id.trim().is_empty() {
             let message = "the header x-mq-client-id is missing";
             return Err(Failure::new(Code::ClientIdRequired, message));
@@ -52,23 +72,28 @@ impl Context {
     }
 
     /// Reads the metadata of an operator, too, who need not say who it is.
-    pub fn read_any(metadata: &MetadataMap, extensions: &Extensions) -> Result<Self, Failure> {
-        let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
-        let owned = |name| text(name).unwrap_or_default().to_owned();
-        let connection = extensions.get::<Arc<Connection>>().ok_or_else(|| {
-            Failure::new(Code::InternalServerError, "the connection of this request is unknown")
-        })?;
-        Ok(Self {
-            client_id: owned("x-mq-client-id"),
-            language: owned("x-mq-language"),
-            version: owned("x-mq-client-version"),
-            namespace: owned("x-mq-namespace"),
-            user: None,
-            timeout: text("grpc-timeout").and_then(timeout),
-            copies: auth::CopyCheck::default(),
-            receive_id: text(RECEIVE_ID_HEADER).map(str::to_owned),
-            connection: connection.clone(),
-        })
+    pub fn read_any(metadata: &HeaderMap, connection: &Arc<Connection>) -> Self {
+        let [mut id, mut language, mut version, mut time, mut receive_id] = [None::<&str>; 5];
+        // One pass is cheaper than hashing each name.
+        for (name, value) in metadata {
+            let slot = match name.as_str() {
+                "x-mq-client-id" => &mut id,
+                "x-mq-language" => &mut language,
+                "x-mq-client-version" => &mut version,
+                "grpc-timeout" => &mut time,
+                RECEIVE_ID_HEADER => &mut receive_id,
+                _ => continue,
+            };
+            *slot = slot.or_else(|| value.to_str().ok());
+        }
+        Self {
+            client_id: id.unwrap_or_default().to_owned(),
+            language: language.unwrap_or_default().to_owned(),
+            version: version.unwrap_or_default().to_owned(),
+            timeout: time.and_then(timeout),
+            receive_id: receive_id.map(str::to_owned),
+            ..Self::anonymous(connection.clone())
+        }
     }
 }
 

@@ -41,12 +41,9 @@ impl Formats {
         }
     }
 
-    /// Gives the message a body that the client reads.
+    /// Gives a compressed message a body that the client reads.
     pub(super) async fn adapt(self, message: &mut Message) {
         let Some(system) = &mut message.system_properties else { return };
-        if system.body_encoding() != Encoding::Gzip {
-            return;
-        }
         let is_gzip = message.body.starts_with(GZIP_MAGIC);
         let is_zlib = message.body.first() == Some(&ZLIB_START);
         let is_read = match self {

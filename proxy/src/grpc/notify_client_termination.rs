@@ -2,11 +2,18 @@
 
 use std::sync::Arc;
 
+use protocol::grpc::{NotifyClientTerminationRequest, NotifyClientTerminationResponse};
+
 use super::context::Context;
+use super::status::{Failure, ok};
 use super::sync_lite_subscription;
 use crate::proxy::{Proxy, Return};
 
-pub(super) async fn notify(proxy: &Arc<Proxy>, context: &Context) {
+pub(super) async fn notify(
+    proxy: &Arc<Proxy>,
+    context: &Context,
+    _: NotifyClientTerminationRequest,
+) -> Result<NotifyClientTerminationResponse, Failure> {
     let client_id = context.client_id.clone();
     proxy.receives.end(&client_id, None);
     let client = proxy.clients.remove(&client_id);
@@ -22,4 +29,5 @@ pub(super) async fn notify(proxy: &Arc<Proxy>, context: &Context) {
         }
     });
     let _ = returned.await;
+    Ok(NotifyClientTerminationResponse { status: Some(ok()) })
 }

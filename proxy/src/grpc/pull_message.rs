@@ -1,5 +1,6 @@
 //! `PullMessage`: reads a queue from an offset, without making messages invisible.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use backend::PullResult;
@@ -30,6 +31,14 @@ pub(super) fn failed(failure: Failure) -> Vec<PullMessageResponse> {
 }
 
 pub(super) async fn pull_message(
+    proxy: &Arc<Proxy>,
+    context: &Context,
+    request: PullMessageRequest,
+) -> Vec<PullMessageResponse> {
+    pull(proxy, context, request).await.unwrap_or_else(failed)
+}
+
+async fn pull(
     proxy: &Proxy,
     context: &Context,
     request: PullMessageRequest,

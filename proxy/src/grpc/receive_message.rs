@@ -15,7 +15,6 @@ use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::PopMessage;
 use remoting::clock;
 use remoting::process::Shutdown;
-use tokio_stream::Stream;
 
 use super::context::Context;
 use super::status::{Failure, ok, status};
@@ -432,18 +431,15 @@ fn found(proxy: &Arc<Proxy>, given: Given) -> Answers {
     Answers { rest, held, owner: Some((proxy.clone(), given.wanted)) }
 }
 
-impl Stream for Answers {
-    type Item = Result<ReceiveMessageResponse, tonic::Status>;
+impl Iterator for Answers {
+    type Item = ReceiveMessageResponse;
 
-    fn poll_next(
-        mut self: Pin<&mut Self>,
-        _: &mut std::task::Context<'_>,
-    ) -> Poll<Option<Self::Item>> {
+    fn next(&mut self) -> Option<Self::Item> {
         let next = self.rest.pop_front();
         if matches!(&next, Some(ReceiveMessageResponse { content: Some(Content::Message(_)) })) {
             self.held.pop_front();
         }
-        Poll::Ready(next.map(Ok))
+        next
     }
 }
 

@@ -73,10 +73,10 @@ pub(crate) async fn send_message(
     }
     let count = request.messages.len();
     proxy.stats.messages_in.fetch_add(count as u64, Ordering::Relaxed);
-    let remote = context.connection.remote.ip().to_string();
+    let remote = &context.connection.host;
     let client = match &context.user {
         Some(user) => ["u", user].concat(),
-        None => ["a", remote.strip_prefix("::ffff:").unwrap_or(&remote)].concat(),
+        None => ["a", remote.strip_prefix("::ffff:").unwrap_or(remote)].concat(),
     };
     let ids: Vec<(String, MessageType)> = request.messages.iter().map(id_and_kind).collect();
     let mut entries = vec![SendResultEntry::default(); count];
@@ -86,7 +86,7 @@ pub(crate) async fn send_message(
     let turn = proxy.turn.fetch_add(1, Ordering::Relaxed);
     // Later messages of a key must not overtake those that the client sends again.
     let mut stopped: HashMap<String, Code> = HashMap::new();
-    let parts = parts(request.messages, &topic, &remote, &delays);
+    let parts = parts(request.messages, &topic, remote, &delays);
     if let Some(check) = proxy.send_check() {
         check_schemas(check, &topic, &parts).await?;
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use auth::Principal;
 use backend::Failed;
-use futures_util::{Stream, StreamExt as _};
+use futures_util::StreamExt as _;
+use http::header::CONTENT_TYPE;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::grpc::settings::PubSub;
 use protocol::grpc::telemetry_command::Command;
@@ -14,26 +15,44 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
+use tonic::codec::{Codec as _, EncodeBody};
+use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Status, Streaming};
 use tracing::debug;
 
-use super::check;
-use super::context::Context;
+use super::context::{Connection, Context};
 use super::settings::{merged, metric};
 use super::status::{Failure, ok};
+use super::{access, check};
 use crate::clients::{CLIENTS_MAX, COMMANDS_MAX, Commands, Told};
+use crate::codec::Lean;
 use crate::lite;
 use crate::proxy::Proxy;
+use crate::reading::Counted;
 
-pub(super) fn telemetry(
-    proxy: Arc<Proxy>,
-    context: Context,
-    principal: Option<Principal>,
-    commands: Streaming<TelemetryCommand>,
-) -> impl Stream<Item = Result<TelemetryCommand, Status>> {
-    let (out, stream) = mpsc::channel(COMMANDS_MAX);
-    tokio::spawn(serve(proxy, context, principal, commands, out));
-    ReceiverStream::new(stream).map(|command| command.map(|command| *command))
+/// Admits a client, and returns the response that carries the proxy's commands.
+pub(crate) async fn open(
+    proxy: &Arc<Proxy>,
+    connection: &Arc<Connection>,
+    request: http::Request<Counted>,
+) -> Result<http::Response<Body>, Status> {
+    let context = Context::read(request.headers(), connection)
+        .map_err(|failure| Status::invalid_argument(failure.to_string()))?;
+    // What a client subscribes to is looked at when it asks for messages, what it publishes to when it is asked.
+    let principal = access::authenticate(proxy, request.headers())
+        .await
+        .map_err(|failure| Status::permission_denied(failure.to_string()))?;
+    let mut codec = Lean::<TelemetryCommand, TelemetryCommand>::default();
+    let limit = Some(proxy.config.request_bytes_max);
+    let commands = Streaming::new_request(codec.decoder(), request.into_body(), None, limit);
+    let (out, answers) = mpsc::channel(COMMANDS_MAX);
+    tokio::spawn(serve(proxy.clone(), context, principal, commands, out));
+    let answers = ReceiverStream::new(answers).map(|command| command.map(|command| *command));
+    let body = EncodeBody::new_server(codec.encoder(), answers, None, Default::default(), None);
+    let mut response = http::Response::new(Body::new(body));
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    Ok(response)
 }
 
 /// Reads what the client says until it ends its stream.

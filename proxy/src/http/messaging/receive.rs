@@ -8,7 +8,6 @@ use std::time::Duration;
 use api::{Call, Error, Json, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::StreamExt as _;
 use protocol::compression::{PLAIN_BYTES_MAX, decompress};
 use protocol::grpc::receive_message_response::Content;
 use protocol::grpc::{
@@ -251,8 +250,8 @@ async fn pop(
     request.long_polling_timeout = Some(time::duration(wait.as_millis() as i64));
     let mut context = context(&call.request, Some(wait + GRACE));
     context.copies = call.caller.copy_check(&call.query.topic);
-    let (mut answers, mut messages) = (receive_message(proxy, &context, request).await, Vec::new());
-    while let Some(Ok(answer)) = answers.next().await {
+    let mut messages = Vec::new();
+    for answer in receive_message(proxy, &context, request).await {
         match answer.content {
             Some(Content::Status(it)) if it.code() != Code::MessageNotFound => checked(Some(it))?,
             Some(Content::Message(message)) => messages.push(message),

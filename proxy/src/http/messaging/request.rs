@@ -10,20 +10,9 @@ use remoting::http::{Request, StatusCode};
 use crate::grpc::context::{Connection, Context};
 use crate::grpc::status::Failure;
 
-/// The context of a client without an id, for which the proxy keeps no state.
 pub(super) fn context(request: &Request, timeout: Option<Duration>) -> Context {
-    let connection = Connection { remote: request.peer, local: request.local, advertise: None };
-    Context {
-        client_id: String::new(),
-        language: String::new(),
-        version: String::new(),
-        namespace: String::new(),
-        user: None,
-        timeout,
-        copies: auth::CopyCheck::default(),
-        receive_id: None,
-        connection: Arc::new(connection),
-    }
+    let connection = Arc::new(Connection::new(request.peer, request.local, None));
+    Context { timeout, ..Context::anonymous(connection) }
 }
 
 pub(super) fn resource(name: &str) -> Option<Resource> {

@@ -7,8 +7,10 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use parking_lot::Mutex;
+use remoting::clock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes that wait for the end of a turn.
@@ -30,14 +32,25 @@ struct Inner<S> {
     held: Vec<u8>,
     /// How much of it the stream has taken.
     written: usize,
+    last_read: Instant,
 }
 
 pub(crate) fn gather<S>(stream: S) -> (Gathered<S>, Turns<S>) {
-    let inner = Arc::new(Mutex::new(Inner { stream, held: Vec::new(), written: 0 }));
+    let inner = Arc::new(Mutex::new(Inner {
+        stream,
+        held: Vec::new(),
+        written: 0,
+        last_read: clock::instant(),
+    }));
     (Gathered(inner.clone()), Turns(inner))
 }
 
 impl<S: AsyncWrite + Unpin> Turns<S> {
+    /// When the client last sent something.
+    pub(crate) fn last_read(&self) -> Instant {
+        self.0.lock().last_read
+    }
+
     /// Polls `user`, and writes what it has said each time. Whoever ends has to shut the stream down before.
     pub(crate) fn of<F: Future>(&self, mut user: Pin<&mut F>) -> impl Future<Output = F::Output> {
         std::future::poll_fn(move |cx| {
@@ -77,7 +90,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.lock().stream).poll_read(cx, buffer)
+        let mut inner = self.0.lock();
+        ready!(Pin::new(&mut inner.stream).poll_read(cx, buffer))?;
+        inner.last_read = clock::instant();
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -1,0 +1,177 @@
+//! One call of the messaging service: reads its request, admits its caller, and writes its response.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use http::HeaderMap;
+use protocol::grpc::*;
+use remoting::clock;
+
+use super::access;
+use super::context::{Connection, Context};
+use super::encoding::Formats;
+use super::framing::{self, Writer};
+use super::status::Failure;
+use crate::codec;
+use crate::http2::stream::{Gone, Responder};
+use crate::proxy::Proxy;
+use crate::reading::Counted;
+
+/// What the calls of one connection share.
+#[derive(Debug)]
+pub(crate) struct Channel {
+    pub(crate) proxy: Arc<Proxy>,
+    pub(crate) connection: Arc<Connection>,
+    /// The user whom the certificate of the connection names.
+    pub(crate) certified: Option<Arc<str>>,
+}
+
+/// A call whose request message has not been read yet.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) channel: Arc<Channel>,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Counted,
+    pub(crate) bytes_max: usize,
+    pub(crate) responder: Responder,
+}
+
+/// The request message of a call.
+pub(super) trait Request: access::Asked + codec::Asked + prost::Message + Default {}
+
+impl<T: access::Asked + codec::Asked + prost::Message + Default> Request for T {}
+
+impl Call {
+    /// Serves a call with one response message, whose status reports any failure. `metadata` goes into the response.
+    pub(super) async fn unary<Q: Request, A: Reply>(
+        &mut self,
+        metadata: HeaderMap,
+        handle: impl AsyncFnOnce(&Arc<Proxy>, &Context, Q) -> Result<A, Failure>,
+    ) -> Result<(), Gone> {
+        let Some(request) = self.request::<Q>().await? else { return Ok(()) };
+        let (begun, proxy) = (clock::instant(), &self.channel.proxy);
+        let outcome = match self.channel.admit(&mut self.headers, &request).await {
+            Ok(ref context) => {
+                let outcome =
+                    self.responder.await_work(pin!(handle(proxy, context, request))).await?;
+                outcome.map_err(|failure| failure.told_to(&context.version))
+            }
+            Err(failure) => Err(failure),
+        };
+        let code = outcome.as_ref().err().map_or(Code::Ok, |failure| failure.code);
+        proxy.stats.requests.answered(A::NAME, code, begun.elapsed());
+        let mut writer = Writer::begin(&mut self.responder, metadata)?;
+        writer.push(&outcome.unwrap_or_else(|failure| A::failed(failure.status())));
+        writer.end()
+    }
+
+    /// Serves a call that returns stored messages. The parts that a client did not get remain in their iterator.
+    pub(super) async fn streaming<Q: Request, A: IntoIterator<Item: Part>>(
+        &mut self,
+        handle: impl AsyncFnOnce(&Arc<Proxy>, &Context, Q) -> A,
+        failed: fn(Failure) -> A,
+    ) -> Result<(), Gone> {
+        let Some(request) = self.request::<Q>().await? else { return Ok(()) };
+        let context = self.channel.admit(&mut self.headers, &request).await;
+        // Thousands of these calls may wait for messages.
+        self.headers = HeaderMap::new();
+        let parts = match &context {
+            Ok(context) => {
+                self.responder
+                    .await_work(pin!(handle(&self.channel.proxy, context, request)))
+                    .await?
+            }
+            Err(failure) => failed(failure.clone()),
+        };
+        let mut writer = Writer::begin(&mut self.responder, HeaderMap::new())?;
+        // One message at a time, so that only one decompressed body is in memory.
+        for mut part in parts {
+            if let (Ok(context), Some(message)) = (&context, part.message())
+                && message
+                    .system_properties
+                    .as_ref()
+                    .is_some_and(|it| it.body_encoding() == Encoding::Gzip)
+            {
+                Formats::of(context).adapt(message).await;
+            }
+            writer.push(&part);
+            drop(part);
+            writer.make_room().await?;
+        }
+        writer.end()
+    }
+
+    /// Reads the request message, or ends the call with the reason why it is unreadable.
+    async fn request<Q: Request>(&mut self) -> Result<Option<Q>, Gone> {
+        match framing::read(&mut self.body, self.bytes_max).await.and_then(codec::decode) {
+            Ok(request) => Ok(Some(request)),
+            Err(status) => self.responder.end(status.into_http()).map(|()| None),
+        }
+    }
+}
+
+impl Channel {
+    async fn admit(
+        &self,
+        headers: &mut HeaderMap,
+        request: &impl access::Asked,
+    ) -> Result<Context, Failure> {
+        if let Some(user) = &self.certified {
+            Box::pin(access::sign_for(&self.proxy, user, headers)).await;
+        }
+        let mut context = Context::read(headers, &self.connection)?;
+        access::admit(&self.proxy, headers, &mut context, request).await?;
+        Ok(context)
+    }
+}
+
+/// A response message that has a status.
+pub(super) trait Reply: prost::Message + Default {
+    /// The name of the type, which labels the metrics.
+    const NAME: &str;
+
+    fn failed(status: Status) -> Self;
+}
+
+macro_rules! replies {
+    ($($reply:ident)*) => {$(
+        impl Reply for $reply {
+            const NAME: &str = stringify!($reply);
+
+            #[allow(clippy::needless_update, reason = "some answers have nothing but a status")]
+            fn failed(status: Status) -> Self {
+                Self { status: Some(status), ..Self::default() }
+            }
+        }
+    )*};
+}
+
+replies! {
+    QueryRouteResponse HeartbeatResponse SendMessageResponse QueryAssignmentResponse AckMessageResponse
+    ForwardMessageToDeadLetterQueueResponse UpdateOffsetResponse GetOffsetResponse QueryOffsetResponse
+    EndTransactionResponse NotifyClientTerminationResponse ChangeInvisibleDurationResponse
+    RecallMessageResponse SyncLiteSubscriptionResponse
+}
+
+/// One response message of a stream, which may carry a stored message.
+pub(super) trait Part: prost::Message {
+    fn message(&mut self) -> Option<&mut Message>;
+}
+
+impl Part for ReceiveMessageResponse {
+    fn message(&mut self) -> Option<&mut Message> {
+        match &mut self.content {
+            Some(receive_message_response::Content::Message(message)) => Some(message),
+            _ => None,
+        }
+    }
+}
+
+impl Part for PullMessageResponse {
+    fn message(&mut self) -> Option<&mut Message> {
+        match &mut self.content {
+            Some(pull_message_response::Content::Message(message)) => Some(message),
+            _ => None,
+        }
+    }
+}

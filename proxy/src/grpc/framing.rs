@@ -1,0 +1,107 @@
+//! The framing of gRPC on an HTTP/2 stream, for calls that have one request message.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Response};
+use hyper::body::Body as _;
+use prost::Message;
+use tonic::Status;
+use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataValue};
+
+use crate::http2::stream::{Gone, Responder, ResponseBody};
+use crate::reading::{Counted, PREFIX_BYTES};
+
+/// The first buffer of a response, which holds the result of a send or an acknowledgement.
+const FIRST_BYTES: usize = 256;
+/// A response with many messages is passed on in pieces of about this size.
+const PIECE_BYTES: usize = 32 * 1024;
+
+/// Reads the only message of a request. A message that arrives in one frame is not copied.
+pub(super) async fn read(body: &mut Counted, bytes_max: usize) -> Result<Bytes, Status> {
+    let (mut first, mut joined, mut expected) = (Bytes::new(), BytesMut::new(), None);
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await {
+        let piece = frame.map_err(Status::from_error)?.into_data().unwrap_or_default();
+        if first.is_empty() && joined.is_empty() {
+            first = piece;
+        } else if !piece.is_empty() {
+            joined.reserve(expected.map_or(0, |all| all - joined.len()));
+            joined.extend_from_slice(&std::mem::take(&mut first));
+            joined.extend_from_slice(&piece);
+        }
+        let received: &[u8] = if joined.is_empty() { &first } else { &joined };
+        expected = received.first_chunk().map(|prefix| length(*prefix, bytes_max)).transpose()?;
+        if expected.is_some_and(|all| received.len() > all) {
+            return Err(Status::internal("the call has more than one request message"));
+        }
+    }
+    let mut message = if joined.is_empty() { first } else { joined.freeze() };
+    if expected != Some(message.len()) {
+        return Err(Status::internal("the request message is missing or incomplete"));
+    }
+    message.advance(PREFIX_BYTES);
+    Ok(message)
+}
+
+/// The length of a message with its prefix.
+fn length([flag, length @ ..]: [u8; PREFIX_BYTES], bytes_max: usize) -> Result<usize, Status> {
+    if flag != 0 {
+        let mut status = Status::unimplemented(
+            "compressed requests are not supported; turn off gRPC's compression",
+        );
+        status
+            .metadata_mut()
+            .insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
+        return Err(status);
+    }
+    match u32::from_be_bytes(length) as usize {
+        length if length <= bytes_max => Ok(PREFIX_BYTES + length),
+        length => Err(Status::out_of_range(format!(
+            "the request is too large: it has {length} bytes, and the limit is {bytes_max}; send less in one call"
+        ))),
+    }
+}
+
+/// The messages of a response that ends with gRPC's status OK.
+#[derive(Debug)]
+pub(super) struct Writer {
+    body: ResponseBody,
+    buffer: Vec<u8>,
+}
+
+impl Writer {
+    pub(super) fn begin(responder: &mut Responder, metadata: HeaderMap) -> Result<Self, Gone> {
+        let mut head = Response::new(());
+        *head.headers_mut() = metadata;
+        head.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        Ok(Self { body: responder.begin(head)?, buffer: Vec::with_capacity(FIRST_BYTES) })
+    }
+
+    pub(super) fn push(&mut self, message: &impl Message) {
+        let length = message.encoded_len();
+        if self.buffer.capacity() - self.buffer.len() < PREFIX_BYTES + length {
+            // A small message usually follows a large one.
+            self.buffer.reserve(PREFIX_BYTES + length + FIRST_BYTES);
+        }
+        self.buffer.push(0);
+        self.buffer.extend_from_slice(&(length as u32).to_be_bytes());
+        // `encode` would compute the length again.
+        message.encode_raw(&mut self.buffer);
+    }
+
+    /// Sends the buffer if it is full, so that a slow client holds back the next message.
+    pub(super) async fn make_room(&mut self) -> Result<(), Gone> {
+        if self.buffer.len() < PIECE_BYTES {
+            return Ok(());
+        }
+        self.body.send(std::mem::take(&mut self.buffer).into()).await
+    }
+
+    pub(super) fn end(self) -> Result<(), Gone> {
+        let mut trailers = HeaderMap::new();
+        trailers.insert(Status::GRPC_STATUS, const { HeaderValue::from_static("0") });
+        self.body.end(self.buffer.into(), trailers)
+    }
+}
