@@ -137,6 +137,11 @@ pub enum FrameError {
 impl Frame {
     /// The frame's first bytes, and those of the log that follow them, which are not copied.
     pub fn encode(&self) -> (BytesMut, Bytes) {
+        self.encode_with(&|range| crc32fast::hash(&range.bytes))
+    }
+
+    /// Like [`Self::encode`], with a function that returns the CRC32 of a part of the log.
+    pub(crate) fn encode_with(&self, checksum: &dyn Fn(&LogRange) -> u32) -> (BytesMut, Bytes) {
         let mut out = BytesMut::with_capacity(HEAD_BYTES_MAX);
         out.put_u32(0);
         let mut tail = Bytes::new();
@@ -180,7 +185,7 @@ impl Frame {
                 out.put_u64(range.position);
                 out.put_u64(range.file.base);
                 out.put_u64(range.file.bytes);
-                out.put_u32(crc32fast::hash(&range.bytes));
+                out.put_u32(checksum(range));
                 tail = range.bytes.clone();
             }
             Self::Beat { confirmed, held_from, end } => {

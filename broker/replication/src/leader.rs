@@ -1,10 +1,12 @@
 //! The master's side of replication: sends the log to every follower and tracks their positions.
 
 mod admission;
+mod checksums;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -25,6 +27,7 @@ use tokio::time::Timeout;
 use tracing::{debug, info, warn};
 
 use self::admission::Admitted;
+use self::checksums::Checksums;
 use crate::authentication::Entry;
 use crate::frame::{Frame, GREETING, PROBE, Start};
 use crate::replica_set::{InSync, Limits, Progress, ReplicaSet, Rule};
@@ -35,6 +38,8 @@ use crate::{BEAT, SILENCE_MAX, history, intact, stock};
 
 /// Bytes of the log in one frame; one record or group may be larger.
 const DATA_BYTES_MAX: usize = 1 << 20;
+/// For fewer bytes of the log, a checksum and a copy cost less than avoiding them.
+const SHARED_BYTES_MIN: usize = 32 << 10;
 /// How often a master looks at its own log while followers say what they have, and at theirs when it ends.
 const A_MOMENT: Duration = Duration::from_millis(5);
 /// How long a master that hands over waits for followers to have all.
@@ -98,6 +103,7 @@ pub struct Leader {
     /// The newest connection of each follower.
     connections: Mutex<HashMap<i64, Link>>,
     next_connection: AtomicU64,
+    checksums: Checksums,
     /// The in-sync set is too small.
     lacks: AtomicBool,
     /// Another broker is about to lead: until when nothing new is taken, or 0.
@@ -150,6 +156,7 @@ impl Leader {
             seen: Box::new(seen),
             connections: Mutex::default(),
             next_connection: AtomicU64::new(0),
+            checksums: Checksums::default(),
             lacks: AtomicBool::new(false),
             entry: Mutex::new(settings.entry.clone()),
             hands_over_until_ms: AtomicU64::new(0),
@@ -547,9 +554,13 @@ impl Leader {
             .insert(hello.id, Link { number: connection, remote, transfer: Transfer::default() });
         let progress = Progress { received: from, synced: 0 };
         self.change(|set, now_ms| set.joined(hello.id, progress, now_ms));
+        let plain = match &stream.stream {
+            Stream::Plain(socket) => socket.as_fd().try_clone_to_owned().ok(),
+            Stream::Tls(_) => None,
+        };
         let (mut reader, mut writer) = tokio::io::split(stream);
         let outcome = tokio::select! {
-            outcome = self.give(&mut writer, from) => outcome,
+            outcome = self.give(&mut writer, plain, from) => outcome,
             outcome = self.listen(&mut reader, input, hello.id, connection) => outcome,
         };
         if self.link(hello.id).is_some_and(|link| link.number == connection) {
@@ -573,12 +584,15 @@ impl Leader {
         Ok(epochs.clone())
     }
 
-    /// Sends the log from a position on, as it grows.
+    /// Sends the log from a position on, as it grows. `plain` is the socket of `writer`, unless that uses TLS.
     async fn give(
         &self,
         writer: &mut (impl AsyncWrite + Unpin),
+        plain: Option<OwnedFd>,
         mut from: u64,
     ) -> Result<(), LeaderError> {
+        // The follower may have disconnected because of a checksum from before a repair of the log.
+        self.checksums.clear();
         loop {
             let end = self.store.appended_position();
             if end > from {
@@ -588,8 +602,7 @@ impl Leader {
                     continue;
                 };
                 from = range.end();
-                let (confirmed, held_from) = (self.confirmed(), self.store.held_from());
-                send(writer, &Frame::Data { confirmed, held_from, range }).await?;
+                self.send_range(writer, plain.as_ref(), range).await?;
                 continue;
             }
             tokio::select! {
@@ -602,6 +615,29 @@ impl Leader {
                 }
             }
         }
+    }
+
+    /// Sends one frame of the log. If the log is truncated while the kernel still refers to its pages, the follower
+    /// rejects the frame by its checksum.
+    async fn send_range(
+        &self,
+        writer: &mut (impl AsyncWrite + Unpin),
+        plain: Option<&OwnedFd>,
+        range: LogRange,
+    ) -> std::io::Result<()> {
+        let (confirmed, held_from) = (self.confirmed(), self.store.held_from());
+        let frame = Frame::Data { confirmed, held_from, range: range.clone() };
+        if range.bytes.len() < SHARED_BYTES_MIN {
+            return send(writer, &frame).await;
+        }
+        let (head, tail) = frame.encode_with(&|it| self.checksums.of(it.position, &it.bytes));
+        let sent = plain.map_or(0, |socket| self.store.send_log(socket.as_fd(), &head, &range));
+        let mut rest = head.freeze().chain(tail);
+        rest.advance(sent);
+        writer.write_all_buf(&mut rest).await?;
+        // Tokio does not see the direct write, and this task must also read the acknowledgements.
+        tokio::task::coop::consume_budget().await;
+        writer.flush().await
     }
 
     /// Takes a follower's word for what it has.

@@ -19,7 +19,7 @@ use rustix::io::{Errno, retry_on_intr};
 use linux as system;
 #[cfg(target_os = "macos")]
 use macos as system;
-pub use system::{evict, read_ahead, read_cached, set_direct, sync_tree};
+pub use system::{evict, read_ahead, read_cached, send, set_direct, sync_tree};
 
 /// Extends the file to `bytes`, and preallocates its blocks if the file system supports that.
 pub fn reserve(file: &File, bytes: u64) -> io::Result<()> {
@@ -61,6 +61,32 @@ mod tests {
     use std::os::unix::fs::FileExt as _;
 
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_send_stops_at_a_full_or_closed_socket_and_at_the_end_of_the_file() {
+        use std::io::Read as _;
+        use std::os::fd::AsFd as _;
+
+        let path = std::env::temp_dir().join(format!("ferromq-send-{}", std::process::id()));
+        let bytes: Vec<u8> = (0..1_000_000).map(|at| (at % 251) as u8).collect();
+        std::fs::write(&path, &bytes).unwrap();
+        let file = File::open(&path).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        let (ours, mut theirs) = std::os::unix::net::UnixStream::pair().unwrap();
+        ours.set_nonblocking(true).unwrap();
+        socket2::SockRef::from(&ours).set_send_buffer_size(64 << 10).unwrap();
+        for (range, expected) in
+            [(7..17, 12..13), (999_995..1_000_005, 7..8), (1..900_000, 3..900_000)]
+        {
+            let mut received = vec![0; send(ours.as_fd(), b"ab", &file, range.clone())];
+            assert!(expected.contains(&received.len()), "{range:?}: {}", received.len());
+            theirs.read_exact(&mut received).unwrap();
+            assert!([b"ab", &bytes[range.start as usize..]].concat().starts_with(&received));
+        }
+        drop(theirs);
+        assert_eq!(send(ours.as_fd(), b"ab", &file, 0..10), 0);
+    }
 
     #[test]
     fn a_wiped_file_keeps_its_length_and_its_first_bytes() {

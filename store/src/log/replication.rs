@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::pin::Pin;
@@ -109,6 +110,16 @@ impl Store {
         access: Access,
     ) -> Result<Option<LogRange>, CopyError> {
         self.core.log(position, bytes_max, access)
+    }
+
+    /// Writes `head` and a range from [`Store::log`] to a socket, as [`machine::file::send`] does. Sends nothing unless the
+    /// range is recent, because the call could otherwise wait for the disk.
+    pub fn send_log(&self, socket: BorrowedFd<'_>, head: &[u8], range: &LogRange) -> usize {
+        let is_recent = range.position >= self.core.hot_from();
+        self.core.segments.find(range.position).filter(|_| is_recent).map_or(0, |segment| {
+            let in_file = range.position - segment.base..range.end() - segment.base;
+            machine::file::send(socket, head, &segment.file, in_file)
+        })
     }
 
     /// Reads up to `bytes_max` raw bytes of a log file from `position` on, including the padding after its last record.

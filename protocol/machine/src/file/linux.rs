@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 
 use rustix::fs::{Advice, OFlags, StatFs};
@@ -41,6 +42,19 @@ pub fn read_cached(file: &File, at: u64, buffer: &mut [u8]) -> io::Result<bool> 
         }
     }
     Ok(true)
+}
+
+/// Writes `head` and a range of the file to a non-blocking socket, without copying the range. Returns the number of bytes
+/// that the socket took. The caller sends the rest with an ordinary write, which also reports a broken connection.
+///
+/// The peer may receive later changes of the range. SIGPIPE must be ignored, as it is by default in Rust.
+pub fn send(socket: BorrowedFd<'_>, head: &[u8], file: &File, mut range: Range<u64>) -> usize {
+    let sent = socket2::SockRef::from(&socket).send_with_flags(head, libc::MSG_MORE).unwrap_or(0);
+    if sent < head.len() {
+        return sent;
+    }
+    let length = (range.end - range.start) as usize;
+    sent + rustix::fs::sendfile(socket, file, Some(&mut range.start), length).unwrap_or(0)
 }
 
 /// Makes writes bypass the page cache, or use it again. Direct writes must be aligned to the blocks of the disk.

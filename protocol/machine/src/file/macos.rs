@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 
 use rustix::fs::StatFs;
@@ -16,6 +17,11 @@ pub fn read_ahead(_file: &File, _range: Range<u64>) {}
 /// Always returns false, because macOS has no non-blocking file read. The caller then reads on a thread that may block.
 pub fn read_cached(_file: &File, _at: u64, _buffer: &mut [u8]) -> io::Result<bool> {
     Ok(false)
+}
+
+/// Always returns 0, so that the caller sends everything with an ordinary write.
+pub fn send(_socket: BorrowedFd<'_>, _head: &[u8], _file: &File, _range: Range<u64>) -> usize {
+    0
 }
 
 /// Makes writes bypass the page cache, or use it again.

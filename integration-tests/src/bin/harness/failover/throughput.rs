@@ -27,29 +27,35 @@ const DURATION: &str = "4";
 /// Measures one group after the other, and has each line of the table said.
 pub(crate) fn measure(with_stock: bool, say: fn(&str)) -> Result<()> {
     say(
-        "| brokers | 1 KiB messages a second, 8 × 256 in flight | of one alone | CPU of all servers a message | p50 of single sends | errors |",
+        "| brokers | 1 KiB messages a second, 8 × 256 in flight | of one alone | CPU of all servers a message | CPU of the master | p50 of single sends | errors |",
     );
-    say("| --- | --- | --- | --- | --- | --- |");
-    let mut alone = None;
-    let mut row = |name: &str, broker, warmup| {
+    say("| --- | --- | --- | --- | --- | --- | --- |");
+    let (mut alone, mut cpu_alone) = (None, None);
+    let mut row = |name: &str, broker, master: Option<u32>, warmup| {
+        let cpu_of_master = || master.map(cluster::cpu_seconds).transpose();
         bench(broker, warmup, &["--depth", "256"])?;
-        let before = cpu_of_descendants(std::process::id())?;
+        let (before, master_before) = (cpu_of_descendants(std::process::id())?, cpu_of_master()?);
         let many = bench(broker, DURATION, &["--depth", "256"])?;
         let seconds = cpu_of_descendants(std::process::id())? - before;
-        let cpu = seconds * 1e6 / many["messages"].as_f64().context("no count")?;
+        let millions = many["messages"].as_f64().context("no count")? / 1e6;
+        let cpu = seconds / millions;
+        let cpu_alone = *cpu_alone.get_or_insert(cpu);
+        let master = cpu_of_master()?.zip(master_before).map(|(now, then)| (now - then) / millions);
+        let master = master.map(|it| format!("{it:.1} µs = {:.2}× one alone", it / cpu_alone));
+        let master = master.unwrap_or_default();
         let single = bench(broker, DURATION, &["--connections", "1", "--depth", "1"])?;
         let rate = many["per_second"].as_f64().context("no rate")?;
         let p50 = single["latency"]["p50"].as_f64().context("no latency")?;
         let (share, errors) = (100.0 * rate / *alone.get_or_insert(rate), &many["errors"]);
         say(&format!(
-            "| {name} | {rate:.0} | {share:.0} % | {cpu:.1} µs | {p50:.0} µs | {errors} |"
+            "| {name} | {rate:.0} | {share:.0} % | {cpu:.1} µs | {master} | {p50:.0} µs | {errors} |"
         ));
         anyhow::Ok(())
     };
     {
         let data = tempfile::tempdir()?;
         let one = Standalone::start(data.path(), &SETTINGS)?;
-        row("FerroMQ, one", one.broker, WARMUP)?;
+        row("FerroMQ, one", one.broker, None, WARMUP)?;
     }
     for (name, host) in
         [("FerroMQ, three", "127.0.0.1"), ("FerroMQ, three, 2 ms round trip", RELAY_HOST)]
@@ -58,13 +64,18 @@ pub(crate) fn measure(with_stock: bool, say: fn(&str)) -> Result<()> {
         if host == RELAY_HOST {
             (0..3).try_for_each(|at| relay(demo.broker(at).port() + 1))?;
         }
-        demo.master()?;
-        row(name, until("a route", || master_address(demo.nameserver).ok())?, WARMUP)?;
+        let master = demo.master()?.pid.as_raw_nonzero().get().cast_unsigned();
+        row(
+            name,
+            until("a route", || master_address(demo.nameserver).ok())?,
+            Some(master),
+            WARMUP,
+        )?;
     }
     if with_stock {
         let stock = Stock::start(3, Under::Stock)?;
         stock.master()?;
-        row("RocketMQ 5.5.0, three", master_address(stock.nameserver.1)?, WARMUP_OF_STOCK)?;
+        row("RocketMQ 5.5.0, three", master_address(stock.nameserver.1)?, None, WARMUP_OF_STOCK)?;
     }
     Ok(())
 }
