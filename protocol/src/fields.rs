@@ -7,6 +7,9 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
+/// The space that is reserved for a header, so that its buffer does not grow in many steps.
+pub(crate) const USUAL_HEADER_BYTES: usize = 384;
+
 /// The `extFields` of a command, in wire order.
 #[derive(Clone, Default)]
 pub struct Fields<'a> {
@@ -49,14 +52,23 @@ impl<'a> Fields<'a> {
     }
 
     /// The pairs as they were sent.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.pairs.iter().map(|pair| (self.slice(pair.key), self.slice(pair.value)))
     }
 
     /// The value of `name`, if it was sent and is text.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let (_, value) = self.iter().find(|(key, _)| *key == name.as_bytes())?;
-        std::str::from_utf8(value).ok()
+        std::str::from_utf8(self.bytes(name)?).ok()
+    }
+
+    /// The value of `name`, if it was sent.
+    #[inline]
+    pub fn bytes(&self, name: &str) -> Option<&[u8]> {
+        // Many names have one letter, for which a call of `memcmp` is too slow.
+        let is_name = |key: &[u8]| key.first() == name.as_bytes().first() && key == name.as_bytes();
+        let mut candidates = self.pairs.iter().filter(|pair| pair.key.1 as usize == name.len());
+        candidates.find(|pair| is_name(self.slice(pair.key))).map(|pair| self.slice(pair.value))
     }
 
     pub fn len(&self) -> usize {
@@ -82,6 +94,7 @@ impl<'a> Fields<'a> {
         Fields { text: Cow::Owned(self.text.into_owned()), pairs: self.pairs, sent: self.sent }
     }
 
+    #[inline]
     fn slice(&self, (start, len): (u32, u32)) -> &[u8] {
         &self.text[start as usize..][..len as usize]
     }
@@ -105,6 +118,9 @@ impl Fields<'static> {
 impl Sink for Fields<'_> {
     fn put(&mut self, name: &str, value: &[u8]) {
         let text = self.text.to_mut();
+        if text.is_empty() {
+            text.reserve(USUAL_HEADER_BYTES);
+        }
         let start = u32::try_from(text.len()).expect("headers are below 16 MiB");
         text.extend_from_slice(name.as_bytes());
         text.extend_from_slice(value);
@@ -147,7 +163,7 @@ fn unreadable(name: &'static str, text: &[u8]) -> FieldError {
 impl<'f> Value<'f> for &'f str {
     #[inline]
     fn read(name: &'static str, text: Option<&'f [u8]>) -> Result<Self, FieldError> {
-        let text = text.ok_or(FieldError::Missing(name))?;
+        let Some(text) = text else { return Err(FieldError::Missing(name)) };
         std::str::from_utf8(text).map_err(|_| unreadable(name, text))
     }
     fn write(&self, name: &str, sink: &mut impl Sink) {
@@ -169,7 +185,7 @@ macro_rules! integers {
         impl<'f> Value<'f> for $ty {
             #[inline]
             fn read(name: &'static str, text: Option<&'f [u8]>) -> Result<Self, FieldError> {
-                let text = text.ok_or(FieldError::Missing(name))?;
+                let Some(text) = text else { return Err(FieldError::Missing(name)) };
                 let number = decimal(text).ok_or_else(|| unreadable(name, text))?;
                 Self::try_from(number).map_err(|_| unreadable(name, text))
             }
@@ -183,7 +199,8 @@ macro_rules! integers {
 integers!(i32, i64);
 
 /// A signed decimal number that fits 64 bits.
-fn decimal(text: &[u8]) -> Option<i64> {
+#[inline]
+pub(crate) fn decimal(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),
         [b'+', digits @ ..] => (false, digits),
@@ -192,20 +209,20 @@ fn decimal(text: &[u8]) -> Option<i64> {
     if digits.is_empty() {
         return None;
     }
-    let mut number = 0i64;
+    let mut number = 0u64;
     for &digit in digits {
-        let digit = i64::from(digit.wrapping_sub(b'0'));
-        if digit > 9 {
+        let digit = digit.wrapping_sub(b'0');
+        if digit > 9 || number > i64::MAX.cast_unsigned() / 10 {
             return None;
         }
-        let tens = number.checked_mul(10)?;
-        number = if negative { tens.checked_sub(digit)? } else { tens.checked_add(digit)? };
+        number = number * 10 + u64::from(digit);
     }
-    Some(number)
+    if negative { 0i64.checked_sub_unsigned(number) } else { number.try_into().ok() }
 }
 
 /// As Java's `Boolean.parseBoolean`: whatever is not "true" is false.
 impl<'f> Value<'f> for bool {
+    #[inline]
     fn read(name: &'static str, text: Option<&'f [u8]>) -> Result<Self, FieldError> {
         Ok(text.ok_or(FieldError::Missing(name))?.eq_ignore_ascii_case(b"true"))
     }
@@ -215,6 +232,7 @@ impl<'f> Value<'f> for bool {
 }
 
 impl<'f, T: Value<'f>> Value<'f> for Option<T> {
+    #[inline]
     fn read(name: &'static str, text: Option<&'f [u8]>) -> Result<Self, FieldError> {
         text.map(|text| T::read(name, Some(text))).transpose()
     }
@@ -282,7 +300,7 @@ macro_rules! wire_name {
     ($field:ident) => {{
         const NAME: $crate::fields::CamelCase<{ stringify!($field).len() }> =
             $crate::fields::CamelCase::of(stringify!($field));
-        NAME.as_str()
+        const { NAME.as_str() }
     }};
     ($field:ident $wire:literal) => {
         $wire

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
-use crate::fields::{Fields, Header, Pair, Sink};
+use crate::fields::{Fields, Header, Pair, Sink, USUAL_HEADER_BYTES};
 use crate::language::{Language, version};
 use crate::reply::{Refusal, ReplyCode};
 
@@ -103,13 +103,11 @@ impl<'a> Command<'a> {
             return Err(FrameError::HeaderOverrun { claimed, present: rest.len() });
         }
         let (header, body) = rest.split_at_mut(claimed);
-        let mut command = match form {
-            0 => json::decode(header)?,
-            1 => binary::decode(header)?,
-            other => return Err(FrameError::UnknownEncoding(other)),
-        };
-        command.body = Cow::Borrowed(body);
-        Ok(command)
+        match form {
+            0 => json::decode(header, body),
+            1 => binary::decode(header, body),
+            other => Err(FrameError::UnknownEncoding(other)),
+        }
     }
 
     /// A request of ours.
@@ -214,7 +212,7 @@ impl<'a> Command<'a> {
             |sink| {
                 sink.keep_empty = self.fields.was_sent();
                 for (name, value) in self.fields.iter() {
-                    sink.put(&String::from_utf8_lossy(name), value);
+                    sink.put_bytes(name, value);
                 }
             },
             self.body.len(),
@@ -250,6 +248,14 @@ pub struct FieldWriter<'o> {
 impl Sink for FieldWriter<'_> {
     #[inline]
     fn put(&mut self, name: &str, value: &[u8]) {
+        self.put_bytes(name.as_bytes(), value);
+    }
+}
+
+impl FieldWriter<'_> {
+    /// Like [`Sink::put`], but always inlined, so that the compiler checks and copies a constant name.
+    #[inline(always)]
+    pub fn put_bytes(&mut self, name: &[u8], value: &[u8]) {
         match self.encoding {
             Encoding::Json => json::put_field(self.out, self.count == 0, name, value),
             Encoding::Binary => binary::put_field(self.out, name, value),
@@ -266,6 +272,7 @@ pub fn encode(
     body_len: usize,
 ) {
     let start = out.len();
+    out.reserve(USUAL_HEADER_BYTES);
     out.extend_from_slice(&[0; 8]);
     match head.encoding {
         Encoding::Json => json::encode(out, head, fields),
@@ -280,21 +287,6 @@ pub fn encode(
     out[start..start + 4].copy_from_slice(&frame_len.to_be_bytes());
     let marked = u32::try_from(header_len).expect("headers are below 16 MiB") | form;
     out[start + 4..start + 8].copy_from_slice(&marked.to_be_bytes());
-}
-
-/// A command with nothing in it yet, for the decoders to fill.
-fn blank<'a>(encoding: Encoding) -> Command<'a> {
-    Command {
-        code: 0,
-        language: Language::Unknown,
-        version: 0,
-        opaque: 0,
-        flag: 0,
-        remark: None,
-        fields: Fields::default(),
-        body: Cow::Borrowed(&[]),
-        encoding,
-    }
 }
 
 type Pairs = SmallVec<[Pair; 20]>;

@@ -667,16 +667,16 @@ impl Answer {
         });
         let mut digits = itoa::Buffer::new();
         let fields = |sink: &mut protocol::frame::FieldWriter<'_>| {
-            sink.put("queueId", digits.format(queue_id).as_bytes());
-            sink.put("TRACE_ON", trace.as_bytes());
-            sink.put("MSG_REGION", suffix.region.as_bytes());
-            sink.put("msgId", ids.as_bytes());
-            sink.put("queueOffset", digits.format(self.first.queue_offset).as_bytes());
+            sink.put_bytes(b"queueId", digits.format(queue_id).as_bytes());
+            sink.put_bytes(b"TRACE_ON", trace.as_bytes());
+            sink.put_bytes(b"MSG_REGION", suffix.region.as_bytes());
+            sink.put_bytes(b"msgId", ids.as_bytes());
+            sink.put_bytes(b"queueOffset", digits.format(self.first.queue_offset).as_bytes());
             if let Some(offsets) = &offsets {
                 sink.put(protocol::header::send::QUEUE_OFFSETS, offsets.as_bytes());
             }
             if key.0 < key.1 {
-                sink.put("transactionId", &keys[key.0..key.1]);
+                sink.put_bytes(b"transactionId", &keys[key.0..key.1]);
                 if whole {
                     sink.put("batchUniqId", &keys[key.0..key.1]);
                 }

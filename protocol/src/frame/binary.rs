@@ -2,29 +2,23 @@
 
 use std::borrow::Cow;
 
-use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs, blank};
+use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs};
 use crate::fields::{Fields, Pair};
 use crate::language::Language;
 
 /// Codes that do not fit the header's 16 bits travel cut to them; these get their value back.
 const CUT_CODES: [i32; 8] = [42_800, 200_050, 200_051, 200_052, 200_053, 200_054, 200_055, 200_151];
 
-pub(super) fn decode(header: &[u8]) -> Result<Command<'_>, FrameError> {
+pub(super) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>, FrameError> {
     let mut reader = Reader { header, at: 0 };
-    let mut command = blank(Encoding::Binary);
-    command.code = i32::from(i16::from_be_bytes(reader.array()?));
-    if let Some(code) = CUT_CODES.iter().find(|code| i32::from(**code as i16) == command.code) {
-        command.code = *code;
-    }
-    command.language = Language::from_ordinal(u8::from_be_bytes(reader.array()?));
-    command.version = i32::from(i16::from_be_bytes(reader.array()?));
-    command.opaque = i32::from_be_bytes(reader.array()?);
-    command.flag = i32::from_be_bytes(reader.array()?);
+    let cut = i16::from_be_bytes(reader.array()?);
+    let code = CUT_CODES.into_iter().find(|code| *code as i16 == cut).unwrap_or_else(|| cut.into());
+    let language = Language::from_ordinal(u8::from_be_bytes(reader.array()?));
+    let version = i32::from(i16::from_be_bytes(reader.array()?));
+    let opaque = i32::from_be_bytes(reader.array()?);
+    let flag = i32::from_be_bytes(reader.array()?);
     let (at, len) = reader.text_32()?;
-    if len > 0 {
-        let remark = String::from_utf8_lossy(&header[at..at + len]);
-        command.remark = Some(Cow::Owned(remark.into_owned()));
-    }
+    let remark = (len > 0).then(|| String::from_utf8_lossy(&header[at..at + len]));
     let (start, len) = reader.text_32()?;
     let mut fields = Reader { header: &header[..start + len], at: start };
     let mut pairs = Pairs::new();
@@ -35,8 +29,9 @@ pub(super) fn decode(header: &[u8]) -> Result<Command<'_>, FrameError> {
         let narrow = |(at, len): (usize, usize)| (at as u32, len as u32);
         pairs.push(Pair { key: narrow(key), value: narrow(value) });
     }
-    command.fields = Fields::from_parts(header, pairs, true);
-    Ok(command)
+    let (fields, body) = (Fields::from_parts(header, pairs, true), Cow::Borrowed(body));
+    let encoding = Encoding::Binary;
+    Ok(Command { code, language, version, opaque, flag, remark, fields, body, encoding })
 }
 
 struct Reader<'a> {
@@ -93,9 +88,9 @@ pub(super) fn encode(
     out[at..at + 4].copy_from_slice(&len.to_be_bytes());
 }
 
-#[inline]
-pub(super) fn put_field(out: &mut Vec<u8>, name: &str, value: &[u8]) {
-    let name = &name.as_bytes()[..name.len().min(i16::MAX as usize)];
+#[inline(always)]
+pub(super) fn put_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    let name = &name[..name.len().min(i16::MAX as usize)];
     out.extend_from_slice(&(name.len() as i16).to_be_bytes());
     out.extend_from_slice(name);
     out.extend_from_slice(&length(value.len()).to_be_bytes());

@@ -4,14 +4,14 @@ mod scan;
 
 use std::borrow::Cow;
 
-use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs, blank};
-use crate::fields::{Fields, Pair, Value};
+use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs};
+use crate::fields::{Fields, Pair, decimal};
 use crate::language::Language;
 
 /// How deep an unknown member may nest before the header is refused.
 const DEPTH_MAX: usize = 32;
 
-pub(super) fn decode(header: &mut [u8]) -> Result<Command<'_>, FrameError> {
+pub(super) fn decode<'a>(header: &'a mut [u8], body: &'a [u8]) -> Result<Command<'a>, FrameError> {
     let mut parser = Parser { text: header, at: 0 };
     let mut parsed = HeaderFields::default();
     parser.object(|parser, key| match parser.slice(key) {
@@ -30,22 +30,22 @@ pub(super) fn decode(header: &mut [u8]) -> Result<Command<'_>, FrameError> {
     }
     let header: &[u8] = header;
     let slice = |(at, len): (usize, usize)| &header[at..at + len];
-    let mut command = blank(Encoding::Json);
-    command.code = parsed.code;
-    command.version = parsed.version;
-    command.opaque = parsed.opaque;
-    command.flag = parsed.flag;
-    command.language = match parsed.language.map(slice) {
-        // C++ clients send the ordinal.
-        Some(text) => match i32::read("language", Some(text)) {
-            Ok(ordinal) => Language::from_ordinal(u8::try_from(ordinal).unwrap_or(u8::MAX)),
-            Err(_) => Language::from_name(text),
-        },
-        None => Language::Unknown,
+    // C++ clients send the ordinal.
+    let language = |text| match decimal(text) {
+        Some(ordinal) => Language::from_ordinal(u8::try_from(ordinal).unwrap_or(u8::MAX)),
+        None => Language::from_name(text),
     };
-    command.remark = parsed.remark.map(slice).map(String::from_utf8_lossy);
-    command.fields = Fields::from_parts(header, parsed.pairs, parsed.sent);
-    Ok(command)
+    Ok(Command {
+        code: parsed.code,
+        language: parsed.language.map(slice).map_or(Language::Unknown, language),
+        version: parsed.version,
+        opaque: parsed.opaque,
+        flag: parsed.flag,
+        remark: parsed.remark.map(slice).map(String::from_utf8_lossy),
+        fields: Fields::from_parts(header, parsed.pairs, parsed.sent),
+        body: Cow::Borrowed(body),
+        encoding: Encoding::Json,
+    })
 }
 
 type Span = (usize, usize);
@@ -76,23 +76,32 @@ impl Parser<'_> {
         &self.text[at..at + len]
     }
 
-    fn peek(&mut self) -> Result<u8, FrameError> {
-        self.blanks();
-        self.text.get(self.at).copied().ok_or_else(|| self.error())
-    }
-
     fn blanks(&mut self) {
         while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
         }
     }
 
-    fn expect(&mut self, byte: u8) -> Result<(), FrameError> {
-        if self.peek()? != byte {
-            return Err(self.error());
+    /// Consumes `byte` if it is the next one after any blanks.
+    #[inline(always)]
+    fn accept(&mut self, byte: u8) -> bool {
+        match self.text.get(self.at) {
+            Some(next) if *next == byte => {}
+            Some(b'!'..) | None => return false,
+            Some(_) => {
+                self.blanks();
+                if self.text.get(self.at) != Some(&byte) {
+                    return false;
+                }
+            }
         }
         self.at += 1;
-        Ok(())
+        true
+    }
+
+    #[inline(always)]
+    fn expect(&mut self, byte: u8) -> Result<(), FrameError> {
+        if self.accept(byte) { Ok(()) } else { Err(self.error()) }
     }
 
     fn object(
@@ -100,29 +109,35 @@ impl Parser<'_> {
         mut member: impl FnMut(&mut Self, Span) -> Result<(), FrameError>,
     ) -> Result<(), FrameError> {
         self.expect(b'{')?;
-        if self.peek()? == b'}' {
-            self.at += 1;
+        if self.accept(b'}') {
             return Ok(());
         }
         loop {
-            self.peek()?;
-            let key = self.string()?;
-            self.expect(b':')?;
-            self.peek()?;
+            let key = self.key()?;
             member(self, key)?;
-            match self.peek()? {
-                b',' => self.at += 1,
-                b'}' => {
-                    self.at += 1;
-                    return Ok(());
-                }
-                _ => return Err(self.error()),
+            if !self.accept(b',') {
+                return self.expect(b'}');
             }
         }
     }
 
+    /// The name of a member, and its colon.
+    #[inline(always)]
+    fn key(&mut self) -> Result<Span, FrameError> {
+        // The fields of a send have one letter.
+        if let [b'"', b'a'..=b'z', b'"', b':', ..] = self.text[self.at..] {
+            self.at += 4;
+            return Ok((self.at - 3, 1));
+        }
+        self.expect(b'"')?;
+        let key = self.string()?;
+        self.expect(b':')?;
+        Ok(key)
+    }
+
     /// Whether there is a list, and not null in its place.
     fn fields(&mut self, pairs: &mut Pairs) -> Result<bool, FrameError> {
+        self.blanks();
         if self.text[self.at..].starts_with(b"null") {
             self.at += 4;
             return Ok(false);
@@ -139,18 +154,18 @@ impl Parser<'_> {
     }
 
     /// A string, number or boolean as text; `None` for null.
-    #[inline]
+    #[inline(always)]
     fn scalar(&mut self) -> Result<Option<Span>, FrameError> {
-        if self.peek()? == b'"' {
-            return self.string().map(Some);
-        }
+        if self.accept(b'"') { self.string().map(Some) } else { self.word() }
+    }
+
+    /// A value without quotes; `None` for null.
+    #[inline]
+    fn word(&mut self) -> Result<Option<Span>, FrameError> {
         let start = self.at;
-        while matches!(
-            self.text.get(self.at),
-            Some(b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'-' | b'+' | b'.')
-        ) {
-            self.at += 1;
-        }
+        let is_part =
+            |byte: &&u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
+        self.at += self.text[start..].iter().take_while(is_part).count();
         match &self.text[start..self.at] {
             b"" => Err(self.error()),
             b"null" => Ok(None),
@@ -159,16 +174,13 @@ impl Parser<'_> {
     }
 
     fn number(&mut self) -> Result<i32, FrameError> {
-        match self.scalar()? {
-            None => Ok(0),
-            Some(span) => i32::read("", Some(self.slice(span))).map_err(|_| self.error()),
-        }
+        let Some(span) = self.scalar()? else { return Ok(0) };
+        decimal(self.slice(span)).and_then(|it| it.try_into().ok()).ok_or_else(|| self.error())
     }
 
-    /// A string, unescaped in place (what is unescaped is never longer).
-    #[inline]
+    /// The rest of a string after its opening quote, unescaped in place (what is unescaped is never longer).
+    #[inline(always)]
     fn string(&mut self) -> Result<Span, FrameError> {
-        self.expect(b'"')?;
         let start = self.at;
         self.skip_plain()?;
         let end = if self.text[self.at] == b'"' { self.at } else { self.unescape()? };
@@ -177,7 +189,7 @@ impl Parser<'_> {
     }
 
     /// Advances to the next quote or backslash.
-    #[inline]
+    #[inline(always)]
     fn skip_plain(&mut self) -> Result<(), FrameError> {
         self.at += scan::quote_or_backslash(&self.text[self.at..]).ok_or_else(|| self.error())?;
         Ok(())
@@ -248,27 +260,21 @@ impl Parser<'_> {
         if depth == 0 {
             return Err(self.error());
         }
-        match self.peek()? {
-            b'{' => self.object(|parser, _| parser.skip(depth - 1)),
-            b'[' => {
-                self.at += 1;
-                if self.peek()? == b']' {
-                    self.at += 1;
-                    return Ok(());
-                }
-                loop {
-                    self.skip(depth - 1)?;
-                    match self.peek()? {
-                        b',' => self.at += 1,
-                        b']' => {
-                            self.at += 1;
-                            return Ok(());
-                        }
-                        _ => return Err(self.error()),
-                    }
-                }
+        self.blanks();
+        if self.text.get(self.at) == Some(&b'{') {
+            return self.object(|parser, _| parser.skip(depth - 1));
+        }
+        if !self.accept(b'[') {
+            return self.scalar().map(drop);
+        }
+        if self.accept(b']') {
+            return Ok(());
+        }
+        loop {
+            self.skip(depth - 1)?;
+            if !self.accept(b',') {
+                return self.expect(b']');
             }
-            _ => self.scalar().map(drop),
         }
     }
 }
@@ -299,30 +305,27 @@ pub(super) fn encode(
     out.extend_from_slice(digits.format(head.opaque).as_bytes());
     if let Some(remark) = head.remark {
         out.extend_from_slice(b",\"remark\":");
-        put_string(out, remark.as_bytes());
+        put_escaped(out, remark.as_bytes());
     }
     out.extend_from_slice(b",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":");
     out.extend_from_slice(digits.format(head.version).as_bytes());
     out.push(b'}');
 }
 
-#[inline]
-pub(super) fn put_field(out: &mut Vec<u8>, first: bool, name: &str, value: &[u8]) {
+#[inline(always)]
+pub(super) fn put_field(out: &mut Vec<u8>, first: bool, name: &[u8], value: &[u8]) {
     if !first {
         out.push(b',');
     }
-    put_string(out, name.as_bytes());
-    out.push(b':');
-    put_string(out, value);
-}
-
-#[inline]
-fn put_string(out: &mut Vec<u8>, text: &[u8]) {
-    if !scan::is_plain_ascii(text) {
-        return put_escaped(out, text);
+    if !(scan::is_plain_ascii(name) && scan::is_plain_ascii(value)) {
+        put_escaped(out, name);
+        out.push(b':');
+        return put_escaped(out, value);
     }
     out.push(b'"');
-    out.extend_from_slice(text);
+    out.extend_from_slice(name);
+    out.extend_from_slice(b"\":\"");
+    out.extend_from_slice(value);
     out.push(b'"');
 }
 

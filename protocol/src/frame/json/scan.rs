@@ -4,7 +4,7 @@ const ONES: u64 = u64::from_le_bytes([1; 8]);
 const HIGH_BITS: u64 = ONES << 7;
 
 /// The position of the first quote or backslash.
-#[inline]
+#[inline(always)]
 pub(super) fn quote_or_backslash(text: &[u8]) -> Option<usize> {
     let (words, rest) = text.as_chunks::<8>();
     for (index, word) in words.iter().enumerate() {
@@ -17,7 +17,7 @@ pub(super) fn quote_or_backslash(text: &[u8]) -> Option<usize> {
 }
 
 /// Whether the text is ASCII and needs no escape.
-#[inline]
+#[inline(always)]
 pub(super) fn is_plain_ascii(text: &[u8]) -> bool {
     let (words, rest) = text.as_chunks::<8>();
     let is_plain = |word: u64| (word & HIGH_BITS) | below(word, b' ') | delimiters(word) == 0;
