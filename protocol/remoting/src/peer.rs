@@ -1,6 +1,7 @@
 //! A handle on the remote side of a connection, for pushes and calls while it is connected.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,7 +33,7 @@ pub struct Peer {
     /// The user named in the peer's verified certificate.
     pub(crate) certified: Option<Arc<str>>,
     outgoing: mpsc::Sender<Command<'static>>,
-    waiting: Mutex<HashMap<i32, oneshot::Sender<Command<'static>>>>,
+    waiting: Mutex<HashMap<i32, oneshot::Sender<Command<'static>>, BuildHasherDefault<IdHasher>>>,
     next_opaque: AtomicI32,
     closed: AtomicBool,
     /// Counts the reads that returned data.
@@ -40,6 +41,20 @@ pub struct Peer {
     unanswered: Mutex<Option<Unanswered>>,
     /// The task of a connection that this process has opened.
     pub(crate) task: OnceLock<AbortHandle>,
+}
+
+/// Hashes the ids of calls. This process chooses them, so a peer cannot cause collisions.
+#[derive(Default)]
+struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().rfold(self.0, |id, byte| id << 8 | u64::from(*byte));
+    }
+
+    fn finish(&self) -> u64 {
+        self.0.wrapping_mul(0x9E37_79B9_7F4A_7C15)
+    }
 }
 
 /// A call that ended without an answer.

@@ -1,6 +1,6 @@
 //! A connection pool by address, with typed calls. It connects on first use, and again after a connection is lost.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ type Attempt = Shared<BoxFuture<'static, Result<Arc<Peer>, CallError>>>;
 pub struct Pool {
     /// Expands a name with several addresses, for callers that have to reach each server behind it.
     pub names: Names,
-    attempts: Mutex<HashMap<String, Attempt>>,
+    attempts: Mutex<BTreeMap<String, Attempt>>,
     incoming: Arc<Incoming>,
     tls: Option<Connector>,
     own: Option<Credentials>,
@@ -118,7 +118,7 @@ impl Pool {
         request: Command<'static>,
         timeout: Duration,
     ) -> Result<Command<'static>, CallError> {
-        self.forward(address, self.signed(request), timeout).await
+        self.peer_within(address, timeout).await?.call(self.signed(request), timeout).await
     }
 
     /// Like [`Self::call`], but does not sign. A forwarded request keeps the signature of its original sender.
@@ -128,8 +128,12 @@ impl Pool {
         request: Command<'static>,
         timeout: Duration,
     ) -> Result<Command<'static>, CallError> {
+        self.peer_within(address, timeout).await?.call(request, timeout).await
+    }
+
+    async fn peer_within(&self, address: &str, timeout: Duration) -> Result<Arc<Peer>, CallError> {
         let attempt = self.attempt(address);
-        let connected = match attempt.peek() {
+        match attempt.peek() {
             Some(connected) => connected.clone(),
             // An unreachable host does not refuse the connection, so limit the wait.
             // The attempt continues for the next caller.
@@ -137,8 +141,7 @@ impl Pool {
                 let reason = format!("the connection attempt timed out after {timeout:?}");
                 Err(CallError::Connect { address: address.to_owned(), reason })
             }),
-        };
-        connected?.call(request, timeout).await
+        }
     }
 
     /// Signs `request` with the credentials of this pool, if it has any.
@@ -222,7 +225,7 @@ impl Pool {
 /// Whether an attempt is in progress or its connection is usable.
 /// This polls the attempt, because it may have finished while no caller was waiting.
 fn is_usable(attempt: &Attempt) -> bool {
-    let ended = attempt.clone().now_or_never();
+    let ended = attempt.peek().cloned().or_else(|| attempt.clone().now_or_never());
     ended.is_none_or(|ended| ended.is_ok_and(|peer| peer.is_usable()))
 }
 

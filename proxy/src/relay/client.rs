@@ -1,6 +1,6 @@
 //! One remoting client: its connections to brokers, and the heartbeat that registers it there.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasher as _;
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use backend::{Failed, overdue};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::body::{ConsumerConnection, HeartbeatData};
-use protocol::frame::Command;
+use protocol::frame::{Command, Encoding};
 use protocol::header::Empty;
 use protocol::header::client::GetConsumerConnectionList;
 use protocol::json::{self, Dialect};
@@ -53,7 +53,7 @@ const REPEATED_MAX: usize = 1024;
 
 /// Connections by broker name. The first request for a broker connects, and concurrent requests
 /// wait for that attempt.
-type Links = HashMap<String, Arc<OnceCell<Link>>>;
+type Links = BTreeMap<String, Arc<OnceCell<Link>>>;
 
 /// A connection to a broker, and the master's address at the time of connecting.
 #[derive(Debug, Clone)]
@@ -97,6 +97,7 @@ impl Client {
         self.ended.cancel();
     }
 
+    /// Answers a request. Every send allocates and copies this future, so its rare branches are boxed.
     pub(super) async fn serve(&self, mut request: Command<'static>) -> Outcome {
         use RequestCode as Code;
         let Some(code) = Code::from_wire(request.code) else {
@@ -105,7 +106,7 @@ impl Client {
         super::polls::clear_born_time(code, &mut request);
         if let Some(user) = self.peer.certified_user(&request)
             && let Some(credentials) =
-                access::credentials_of(&self.remoting_service.proxy, user).await
+                Box::pin(access::credentials_of(&self.remoting_service.proxy, user)).await
         {
             credentials.sign(&mut request);
         }
@@ -113,21 +114,25 @@ impl Client {
         if schemas::has_messages(code)
             && let Some(check) = proxy.send_check()
             && let Some(refusal) =
-                schemas::check(proxy, check, &request, self.peer.remote.ip()).await?
+                Box::pin(schemas::check(proxy, check, &request, self.peer.remote.ip())).await?
         {
             return Ok(refusal);
         }
         match code {
-            Code::GetRouteInfo => route::answer(self, request).await,
-            Code::Heartbeat => self.heartbeat(request).await,
-            Code::UnregisterClient => self.unregister(request).await,
+            Code::GetRouteInfo => Box::pin(route::answer(self, request)).await,
+            Code::Heartbeat => Box::pin(self.heartbeat(request)).await,
+            Code::UnregisterClient => Box::pin(self.unregister(request)).await,
             // Any broker can validate a filter. If the client has no broker connection yet, it is
             // safe to skip the check.
             Code::CheckClientConfig => match self.linked().pop_first() {
-                Some(broker) => self.ask(&broker, request, ANSWER_MAX).await.map_err(gone),
+                Some(broker) => {
+                    Box::pin(self.ask(&broker, request, ANSWER_MAX)).await.map_err(gone)
+                }
                 None => Ok(Command::reply(&Empty {})),
             },
-            code if code.server() == Server::NameServer => self.ask_nameserver(request).await,
+            code if code.server() == Server::NameServer => {
+                Box::pin(self.ask_nameserver(request)).await
+            }
             code => {
                 let target = target::find(self, code, &request).await;
                 // The client does not wait for the response to this request, so only the log can report the failure.
@@ -137,18 +142,26 @@ impl Client {
                 }
                 let broker = match target? {
                     Target::One(broker) => broker,
-                    Target::Members(brokers) => return self.list_members(&brokers, request).await,
-                    Target::Queues(brokers) => {
-                        return self.list_queues(&brokers, code, request).await;
+                    Target::Members(brokers) => {
+                        return Box::pin(self.list_members(&brokers, request)).await;
                     }
-                    Target::Any(brokers) => return self.ask_any(&brokers, code, request).await,
-                    Target::All(brokers) => return self.ask_all(&brokers, request).await,
+                    Target::Queues(brokers) => {
+                        return Box::pin(self.list_queues(&brokers, code, request)).await;
+                    }
+                    Target::Any(brokers) => {
+                        return Box::pin(self.ask_any(&brokers, code, request)).await;
+                    }
+                    Target::All(brokers) => return Box::pin(self.ask_all(&brokers, request)).await,
                 };
                 if target::expects_reply(code, &request) {
-                    self.register_everywhere().await;
+                    Box::pin(self.register_everywhere()).await;
                 }
                 let timeout = ANSWER_MAX + target::waits(code, &request);
                 let half_message = target::unnamed_half_message(code, &request);
+                // A binary header costs both sides less. RocketMQ reads an empty field of one as null, though.
+                if target::is_send(code) && request.fields.iter().all(|(_, it)| !it.is_empty()) {
+                    request.encoding = Encoding::Binary;
+                }
                 let reply = self.ask(&broker, request, timeout).await.map_err(gone)?;
                 if let Some(unique_id) = half_message {
                     self.remoting_service.proxy.half_messages.stored(&broker, &unique_id, &reply);
@@ -348,7 +361,7 @@ impl Client {
     ) -> Result<Command<'static>, CallError> {
         let Link { address, peer: link } = self.link(broker).await?;
         if request.is_oneway() {
-            link.tell(request, timeout).await?;
+            Box::pin(link.tell(request, timeout)).await?;
             return Ok(Command::reply(&Empty {}));
         }
         let (backend, answer) =
@@ -358,7 +371,7 @@ impl Client {
             tokio::select! {
                 biased;
                 called = answer => called,
-                error = backend.master_replaced(broker, &address) => Err(error),
+                error = Box::pin(backend.master_replaced(broker, &address)) => Err(error),
             }
         } else {
             overdue::watch(answer, || backend.invalidate_masters()).await
@@ -384,13 +397,16 @@ impl Client {
                 link.get()
                     .is_none_or(|link| link.peer.is_usable() && !has_moved(name.as_str(), link))
             });
+            if let Some(link) = links.get(broker).and_then(|link| link.get()) {
+                return Ok(link.clone());
+            }
             if links.len() >= LINKS_MAX && !links.contains_key(broker) {
                 let reason = format!("the client uses too many brokers; the limit is {LINKS_MAX}");
                 return Err(CallError::Connect { address: broker.to_owned(), reason });
             }
             links.entry(broker.to_owned()).or_default().clone()
         };
-        let link = cell.get_or_try_init(|| self.connect(broker, address)).await;
+        let link = cell.get_or_try_init(|| Box::pin(self.connect(broker, address))).await;
         let link = link.cloned();
         if link.is_err() {
             // Forget the broker, so that heartbeats are not forwarded to one that may be gone for

@@ -164,27 +164,36 @@ fn field<'r>(
     name: &str,
     short: &str,
 ) -> Option<&'r str> {
-    let get = |name| request.fields.get(name).filter(|value| !value.is_empty());
+    std::str::from_utf8(field_bytes(code, request, name, short)?).ok()
+}
+
+fn field_bytes<'r>(
+    code: RequestCode,
+    request: &'r Command<'_>,
+    name: &str,
+    short: &str,
+) -> Option<&'r [u8]> {
+    let get = |name| request.fields.bytes(name).filter(|value| !value.is_empty());
     get(name).or_else(|| get(short).filter(|_| has_short_names(code)))
 }
 
 /// Whether a request sends a message whose producer waits for a reply.
 pub(super) fn expects_reply(code: RequestCode, request: &Command<'_>) -> bool {
-    let all = field(code, request, "properties", "i").filter(|_| is_send(code)).unwrap_or_default();
-    properties::get_str(all.as_bytes(), properties::name::MESSAGE_REPLY_TO_CLIENT).is_some()
+    let all = field_bytes(code, request, "properties", "i").filter(|_| is_send(code));
+    all.is_some_and(|all| properties::contains(all, properties::name::MESSAGE_REPLY_TO_CLIENT))
 }
 
 /// The unique id of the message, if a request sends a half message without naming its broker.
 pub(super) fn unnamed_half_message(code: RequestCode, request: &Command<'_>) -> Option<String> {
-    if !is_send(code) || field(code, request, "bname", "n").is_some() {
+    if !is_send(code) || field_bytes(code, request, "bname", "n").is_some() {
         return None;
     }
-    let all = field(code, request, "properties", "i")?.as_bytes();
+    let all = field_bytes(code, request, "properties", "i")?;
     properties::get_str(all, properties::name::TRANSACTION_PREPARED)?;
     properties::get_str(all, properties::name::UNIQ_KEY).map(str::to_owned)
 }
 
-fn is_send(code: RequestCode) -> bool {
+pub(super) fn is_send(code: RequestCode) -> bool {
     use RequestCode as Code;
     matches!(code, Code::SendMessage | Code::SendMessageV2 | Code::SendBatchMessage)
 }
