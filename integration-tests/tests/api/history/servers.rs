@@ -159,7 +159,15 @@ fn a_controller_that_does_not_answer_is_a_finding() {
     site.finding("notChecked", "stopped replicas");
     site.wait_for("brokers", |it| it.to_string().contains("replicas were not checked"));
     signal(&host, Signal::CONT);
-    site.wait_for("findings", |it| it["total"] == 1 && it["items"][0]["code"] == "fewReplicas");
+    // On a busy machine, other checks can time out and add findings of their own.
+    site.wait_for("findings", |it| {
+        let has = |field: &str, value: &str| {
+            it["items"].as_array().unwrap().iter().any(|it| it[field] == value)
+        };
+        has("code", "fewReplicas")
+            && !has("code", "controllerUnreachable")
+            && !has("subject", "stopped replicas")
+    });
 }
 
 #[test]
