@@ -170,7 +170,7 @@ def total(profile: Path) -> int:
 
 def broker_flags(port: int) -> str:
     settings = {
-        "brokerName": "bench",
+        "brokerName": "broker-a",
         "brokerIP1": "127.0.0.1",
         "listenPort": port,
         "haListenPort": port + 1,
