@@ -504,12 +504,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
         while self.written < self.out.now.len() {
-            let stream = Pin::new(&mut self.stream);
+            let (stream, mut is_step) = (Pin::new(&mut self.stream), false);
             let count = if let Some(bytes) = self.out.now.in_one_piece() {
                 ready!(stream.poll_write(cx, &bytes[self.written..]))?
             } else {
                 let mut slices: Vec<IoSlice<'_>> = Vec::new();
-                self.out.now.slices(self.written, &mut slices);
+                is_step = self.out.now.slices(self.written, &mut slices);
                 ready!(stream.poll_write_vectored(cx, &slices))?
             };
             if count == 0 {
@@ -518,6 +518,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 );
             }
             self.written += count;
+            if is_step {
+                // This wakes the task after the runtime has polled for I/O.
+                ready!(std::pin::pin!(tokio::task::yield_now()).poll(cx));
+            }
         }
         // A TLS stream may buffer data that the socket has not accepted.
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;

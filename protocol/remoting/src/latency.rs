@@ -4,13 +4,14 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::thread::{self, ThreadId};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use telemetry::{Histogram, Metric, Page, Unit};
+
+use crate::thread_key::ThreadKey;
 
 /// The number of histograms that a connection caches, to find them without a lock.
 const KNOWN_MAX: usize = 64;
@@ -90,7 +91,7 @@ impl Tally {
 #[derive(Debug)]
 pub struct Latencies {
     bounds_us: &'static [u64],
-    times: Mutex<HashMap<(ThreadId, Answer), Arc<Histogram>>>,
+    times: Mutex<HashMap<(ThreadKey, Answer), Arc<Histogram>>>,
 }
 
 /// The count in each histogram bucket, and the sum of all latencies in microseconds.
@@ -112,7 +113,7 @@ impl Latencies {
         // Unknown codes share one series, so that clients cannot create an unlimited number of series.
         let request = RequestCode::from_wire(answer.request).map_or(-1, RequestCode::to_wire);
         let reply = ReplyCode::from_wire(answer.reply).map_or(-1, ReplyCode::to_wire);
-        let key = (thread::current().id(), Answer { request, reply, ..answer });
+        let key = (ThreadKey::current(), Answer { request, reply, ..answer });
         let new = || Arc::new(Histogram::of(&Metric::histogram("", self.bounds_us, "")));
         self.times.lock().entry(key).or_insert_with(new).clone()
     }

@@ -170,7 +170,7 @@ impl Chunk {
     pub fn answer(&mut self, to: ReplyTo, reply: Command<'_>) {
         self.count(to, reply.code);
         if !to.oneway {
-            reply.answering(to.opaque, to.encoding).encode(&mut self.text);
+            self.command(reply.answering(to.opaque, to.encoding));
         }
     }
 
@@ -218,25 +218,33 @@ impl Chunk {
     }
 
     /// Fills `slices` for a vectored write, starting at byte offset `written`. Stops at `PARTS_MAX` slices.
-    pub(crate) fn slices<'a>(&'a self, mut written: usize, slices: &mut Vec<IoSlice<'a>>) {
+    ///
+    /// Writing a huge body at once would delay the thread's other connections. Returns true if the slices end inside one.
+    pub(crate) fn slices<'a>(&'a self, mut written: usize, slices: &mut Vec<IoSlice<'a>>) -> bool {
+        const HUGE_BYTES: usize = 2 << 20;
+        const STEP_BYTES: usize = 128 << 10;
         const PARTS_MAX: usize = 64;
+        let mut is_step = false;
         let mut push = |part: &'a [u8]| {
             if written >= part.len() {
                 written -= part.len();
             } else {
-                slices.push(IoSlice::new(&part[written..]));
+                let rest = &part[written..];
+                is_step = part.len() > HUGE_BYTES && rest.len() > STEP_BYTES;
+                slices.push(IoSlice::new(if is_step { &rest[..STEP_BYTES] } else { rest }));
                 written = 0;
             }
-            slices.len() < PARTS_MAX
+            slices.len() < PARTS_MAX && !is_step
         };
         let mut text_at = 0;
         for (at, body) in &self.bodies {
             if !(push(&self.text[text_at..*at]) && push(body)) {
-                return;
+                return is_step;
             }
             text_at = *at;
         }
         push(&self.text[text_at..]);
+        is_step
     }
 
     /// Empties the chunk for reuse, and releases the excess capacity that a large batch left.
@@ -266,7 +274,7 @@ mod tests {
     #[test]
     fn a_large_command_is_written_like_a_small_one() {
         let (mut chunk, mut expected) = (Chunk::default(), Vec::new());
-        for bytes in [0, COMMAND_COPY_BYTES_MAX + 1, COMMAND_COPY_BYTES_MAX, 1 << 20] {
+        for bytes in [0, COMMAND_COPY_BYTES_MAX + 1, COMMAND_COPY_BYTES_MAX, 3 << 20] {
             let command =
                 Command::reply(&protocol::header::Empty {}).with_body(vec![bytes as u8; bytes]);
             command.encode(&mut expected);
