@@ -158,6 +158,12 @@ impl Cluster {
         Self { scope, ..self.clone() }
     }
 
+    /// A client that shares no connection with this one. A connection runs on the runtime that first uses it.
+    pub fn with_own_connections(&self) -> Self {
+        let pool = Arc::new(Pool::new(Shutdown::new()).with_tls(self.tls.clone()));
+        Self { pool, ..self.clone() }
+    }
+
     /// A new connection pool with this client's TLS setting and credentials.
     pub fn connections(&self) -> Pool {
         let mut pool = Pool::new(Shutdown::new()).with_tls(self.tls.clone());

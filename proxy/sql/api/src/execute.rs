@@ -11,12 +11,12 @@ use remoting::http::StatusCode;
 use rules::Bridge;
 use sql::{ErrorKind, Meter, Options};
 use tokio::sync::mpsc::{self, Receiver, Sender};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::binary::Decoding;
 use crate::output::LineOutput;
-use crate::requests::Requests;
+use crate::requests::{Background, Requests};
 use crate::source::ClusterSource;
 use crate::types::{SqlLine, SqlProgress, SqlRequest, SqlSummary};
 
@@ -41,13 +41,15 @@ pub(crate) struct State {
     bridge: Option<Arc<Bridge>>,
     slots: Arc<Semaphore>,
     threads: Arc<Semaphore>,
+    /// The first query starts it.
+    background: OnceCell<Background>,
 }
 
 impl State {
     pub(crate) fn new(context: Context, bridge: Option<Arc<Bridge>>) -> Self {
         let [slots, threads] =
             [QUERIES_MAX, QUERIES_MAX + ABANDONED_MAX].map(|it| Arc::new(Semaphore::new(it)));
-        Self { context, bridge, slots, threads }
+        Self { context, bridge, slots, threads, background: OnceCell::new() }
     }
 }
 
@@ -77,13 +79,16 @@ pub(crate) async fn execute(
     let slot = permit(&state.slots, QUERIES_MAX, "concurrent SQL queries").await?;
     let running =
         permit(&state.threads, ABANDONED_MAX, "stopped SQL queries that are still ending").await?;
+    let not_started =
+        |error: std::io::Error| Error::unavailable(format!("cannot start the query: {error}"));
+    let background = state.background.get_or_try_init(|| Background::start(cluster)).await;
     let meter = Arc::new(Meter::default());
     let formats = match &state.bridge {
         Some(bridge) => bridge.formats().await,
         None => Arc::default(),
     };
     let source = Arc::new(ClusterSource {
-        requests: Arc::new(Requests::new(cluster, meter.clone())),
+        requests: Arc::new(Requests::new(background.map_err(not_started)?, meter.clone())),
         caller: call.caller,
         bridge: state.bridge.clone(),
         without_brokers: request.without_brokers.clone().into(),
@@ -95,7 +100,7 @@ pub(crate) async fn execute(
     let started = clock::instant();
     let thread = std::thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
     let spawned = thread.spawn(move || run(&request, &source, to_supervisor, running, started));
-    spawned.map_err(|error| Error::unavailable(format!("cannot start the query: {error}")))?;
+    spawned.map_err(not_started)?;
     tokio::spawn(supervise(slot, meter, from_query, to_client, started, timeout_ms));
     // An error before the first line gets its own HTTP status.
     let first = receive(&mut lines).await?;

@@ -1,4 +1,4 @@
-//! Runs requests to the cluster on the proxy's runtime, for a query thread that waits for them.
+//! Runs requests to the cluster on a background thread, for a query thread that waits for them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -6,9 +6,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use admin::cluster::Cluster;
+use remoting::process::{DropGuard, Shutdown};
 use sql::{Error, ErrorKind, Meter};
-use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::AbortHandle;
 
 /// The requests of one query that run at the same time.
@@ -17,6 +18,36 @@ pub(crate) const IN_FLIGHT_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a waiting query checks whether it has been stopped.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The thread and the connections for the requests of all queries. On a worker, their large replies would delay sends.
+/// Nothing else uses these connections, so no other request waits for this thread.
+#[derive(Debug)]
+pub(crate) struct Background {
+    cluster: Cluster,
+    runtime: Handle,
+    _stop: DropGuard,
+}
+
+impl Background {
+    pub(crate) async fn start(cluster: &Cluster) -> std::io::Result<Self> {
+        let (stop, (sender, started)) = (Shutdown::new(), oneshot::channel());
+        let stopped = stop.clone();
+        // The thread builds the runtime, because the caller must not drop one if the thread cannot start.
+        std::thread::Builder::new().name("sql-requests".to_owned()).spawn(move || {
+            match Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => {
+                    let _ = sender.send(Ok(runtime.handle().clone()));
+                    machine::run_in_background();
+                    runtime.block_on(stopped.cancelled());
+                }
+                Err(error) => drop(sender.send(Err(error))),
+            }
+        })?;
+        let runtime = started.await.map_err(std::io::Error::other)??;
+        let cluster = cluster.with_own_connections().with_timeout(TIMEOUT);
+        Ok(Self { cluster, runtime, _stop: stop.drop_guard() })
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct Requests {
@@ -34,13 +65,12 @@ pub(crate) struct Pending<T> {
 }
 
 impl Requests {
-    /// It must be called on the runtime.
-    pub(crate) fn new(cluster: &Cluster, meter: Arc<Meter>) -> Self {
+    pub(crate) fn new(background: &Background, meter: Arc<Meter>) -> Self {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         Self {
             meter,
-            cluster: cluster.with_timeout(TIMEOUT),
-            runtime: Handle::current(),
+            cluster: background.cluster.clone(),
+            runtime: background.runtime.clone(),
             in_flight,
         }
     }
