@@ -18,6 +18,8 @@ const LATENCY_NS_MAX: u64 = 120_000_000_000;
 pub(super) struct Figures {
     pub(super) workload: String,
     pub(super) messages: u64,
+    /// Messages that were in flight at the end of the window, and were acknowledged later.
+    pub(super) drained: u64,
     pub(super) bytes: u64,
     pub(super) seconds: f64,
     pub(super) per_second: f64,

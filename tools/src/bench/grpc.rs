@@ -227,7 +227,7 @@ pub(super) fn send(args: &SendArgs) -> Result<Figures> {
     let (sent, latency) = ((tally.sent, size), ("send", &tally.send_ns));
     let figures = window.figures(workload, sent, latency, tally.errors.clone());
     engine.drain()?;
-    Ok(figures)
+    Ok(Figures { drained: engine.tally.sent - figures.messages, ..figures })
 }
 
 pub(super) fn receive(args: &ReceiveArgs) -> Result<Figures> {
@@ -254,7 +254,7 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<Figures> {
     let (got, latency) = ((tally.acknowledged, size), ("receive+ack", &tally.cycle_ns));
     let figures = window.figures(workload, got, latency, tally.errors.clone());
     engine.drain()?;
-    Ok(figures)
+    Ok(Figures { drained: engine.tally.acknowledged - figures.messages, ..figures })
 }
 
 pub(super) fn e2e(args: &E2eArgs) -> Result<Figures> {

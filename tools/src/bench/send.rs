@@ -263,6 +263,7 @@ impl Generator {
                 load.rate.map(|rate| format!(", {rate} requests/s")).unwrap_or_default()
             ),
             messages,
+            drained: self.tally.messages,
             bytes: messages * load.size as u64,
             seconds,
             timed: "send",
