@@ -16,8 +16,10 @@ const PURGE_DELAY: c_int = 15;
 /// With mimalloc's default of one second, the memory that a checkpoint frees is still resident at the next one.
 const PURGE_DELAY_MS: c_long = 100;
 const RELEASE_INTERVAL: Duration = Duration::from_secs(15);
+const WORD_BYTES: usize = size_of::<usize>();
 
 unsafe extern "C" {
+    safe fn mi_malloc(size: usize) -> *mut u8;
     safe fn mi_malloc_aligned(size: usize, alignment: usize) -> *mut u8;
     safe fn mi_zalloc_aligned(size: usize, alignment: usize) -> *mut u8;
     fn mi_realloc_aligned(block: *mut u8, size: usize, alignment: usize) -> *mut u8;
@@ -31,7 +33,11 @@ struct Mimalloc;
 // SAFETY: mimalloc returns null or a block of the requested size and alignment, and any thread may free it.
 unsafe impl GlobalAlloc for Mimalloc {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        mi_malloc_aligned(layout.size(), layout.align())
+        match layout.align() {
+            // Every block is aligned to a word, and the function for other alignments is slower.
+            ..=WORD_BYTES => mi_malloc(layout.size()),
+            alignment => mi_malloc_aligned(layout.size(), alignment),
+        }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
