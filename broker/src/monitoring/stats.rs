@@ -95,7 +95,7 @@ impl Stats {
 
     /// Counts what a group was given of a topic.
     pub fn given(&self, group: &str, topic: &str, messages: usize, bytes: usize) {
-        let key = format!("{}@{}", counted_as(topic), counted_as(group));
+        let key = [counted_as(topic), "@", counted_as(group)].concat();
         self.counter(kind::GROUP_GET_NUMS, &key).add(messages as u64);
         self.counter(kind::GROUP_GET_SIZE, &key).add(bytes as u64);
     }

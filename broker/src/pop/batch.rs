@@ -1,6 +1,5 @@
 //! The messages of one pop reply by queue, and the header fields from which clients make receipt handles.
 
-use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -178,14 +177,18 @@ impl OffsetInfo {
             let of_queue =
                 messages.iter().filter(|it| (it.retry, it.queue_id) == (retry, queue_id));
             let start = of_queue.clone().map(|it| it.offset).min().unwrap_or_default();
-            append(&mut info.starts, format_args!("{flag} {queue_id} {start}"));
-            append(&mut info.offsets, format_args!("{flag} {queue_id} "));
+            let [mut queue, mut digits] = [itoa::Buffer::new(); 2];
+            let queue = queue.format(queue_id);
+            append(&mut info.starts, &[flag, " ", queue, " ", digits.format(start)]);
+            append(&mut info.offsets, &[flag, " ", queue, " "]);
             for (index, Message { offset, times, .. }) in of_queue.enumerate() {
-                let comma = if index == 0 { "" } else { "," };
-                write!(info.offsets, "{comma}{offset}").expect("a string takes any text");
+                let offset = digits.format(*offset);
+                info.offsets.extend([if index == 0 { "" } else { "," }, offset]);
                 if order && *times > 0 {
-                    let count = format_args!("{flag} qo{queue_id}%{offset} {times}");
-                    append(&mut info.order_counts, count);
+                    append(
+                        &mut info.order_counts,
+                        &[flag, " qo", queue, "%", offset, " ", &times.to_string()],
+                    );
                 }
             }
         }
@@ -193,9 +196,12 @@ impl OffsetInfo {
     }
 }
 
-fn append(list: &mut String, entry: fmt::Arguments<'_>) {
-    let separator = if list.is_empty() { "" } else { ";" };
-    write!(list, "{separator}{entry}").expect("a string takes any text");
+fn append(list: &mut String, entry: &[&str]) {
+    list.reserve(32);
+    if !list.is_empty() {
+        list.push(';');
+    }
+    list.extend(entry.iter().copied());
 }
 
 /// A copy of a record that says it was delivered `more` times before, beyond what it says already.

@@ -64,11 +64,11 @@ pub fn is_retry(flag: &str) -> bool {
 
 /// The retry flag of a message that was popped from `topic`, or from the group's retries if `retry` is set.
 /// The Java client derives the same flag from the topic in the record, so it also flags a retry topic that is popped by name.
-pub fn retry_flag(retry: bool, topic: &str) -> u8 {
+pub fn retry_flag(retry: bool, topic: &str) -> &'static str {
     match topic.strip_prefix(RETRY_PREFIX) {
-        Some(rest) if rest.contains('+') => 2,
-        Some(_) => 1,
-        None => retry.into(),
+        Some(rest) if rest.contains('+') => "2",
+        None if !retry => "0",
+        _ => "1",
     }
 }
 

@@ -433,6 +433,32 @@ impl Pop {
         if !is_readable || self.room_in(pop_queue, &ledger) == 0 {
             offer.fresh = 0;
         }
+        // A pop visits every queue, and most of them have nothing for it.
+        if !offer.again.is_empty() || offer.fresh > 0 && ledger.next() < max_offset {
+            self.hand_out(batch, pop_queue, &mut ledger, &offer, max_offset)?;
+        }
+        if let Some(due_ms) = ledger.due_ms(now_ms) {
+            batch.due_ms = Some(batch.due_ms.map_or(due_ms, |earlier| earlier.min(due_ms)));
+        }
+        if is_readable && !(self.order && ledger.is_blocked(now_ms, 0)) {
+            batch.rest += (max_offset - ledger.next()).max(0);
+        }
+        if ledger.committed() != committed {
+            self.publish(pop_queue, &ledger);
+        }
+        Ok(())
+    }
+
+    /// Reads the messages of an offer into `batch`, and records their delivery.
+    fn hand_out(
+        &self,
+        batch: &mut PopBatch,
+        pop_queue: &Arc<PopQueue>,
+        ledger: &mut Ledger,
+        offer: &Offer,
+        max_offset: i64,
+    ) -> Result<(), Refusal> {
+        let now_ms = batch.now_ms;
         let mut taken = Taken::default();
         for (run, attempts) in &offer.again {
             if self.order && !batch.cold.is_empty() {
@@ -443,12 +469,12 @@ impl Pop {
         let full = batch.bytes + taken.bytes >= batch.bytes_max;
         let mut next = ledger.next();
         if offer.fresh > 0 && next < max_offset && !full && batch.cold.is_empty() {
-            next = self.fresh(batch, pop_queue, &mut ledger, offer.fresh, &mut taken)?;
+            next = self.fresh(batch, pop_queue, ledger, offer.fresh, &mut taken)?;
         }
         if !taken.gone.is_empty() {
-            self.report_gap(pop_queue, &ledger);
+            self.report_gap(pop_queue, ledger);
             let gone = Event::Acked(std::mem::take(&mut taken.gone));
-            self.broker.state.pops.record(pop_queue, &mut ledger, &gone, now_ms)?;
+            self.broker.state.pops.record(pop_queue, ledger, &gone, now_ms)?;
         }
         let from = ledger.next();
         if next != from || !taken.again.is_empty() || !taken.fresh.is_empty() {
@@ -461,19 +487,11 @@ impl Pop {
                 fresh: std::mem::take(&mut taken.fresh),
                 next,
             });
-            self.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
+            self.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
             let passage = if pop_queue.kind == Kind::Topic { &self.passage } else { &Passage::All };
             pop_queue.deliveries.lock().record(from..next, passage);
         }
-        self.keep_dead(batch, pop_queue, &mut ledger, std::mem::take(&mut taken.dead))?;
-        batch.due_ms = [batch.due_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
-        if is_readable && !(self.order && ledger.is_blocked(now_ms, 0)) {
-            batch.rest += (max_offset - next).max(0);
-        }
-        if ledger.committed() != committed {
-            self.publish(pop_queue, &ledger);
-        }
-        drop(ledger);
+        self.keep_dead(batch, pop_queue, ledger, std::mem::take(&mut taken.dead))?;
         batch.put(pop_queue, taken);
         Ok(())
     }

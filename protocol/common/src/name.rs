@@ -127,7 +127,7 @@ pub fn is_system_group(name: &str) -> bool {
 
 /// Where a group's messages come back to.
 pub fn retry_topic(group: &str) -> String {
-    format!("{RETRY_PREFIX}{group}")
+    [RETRY_PREFIX, group].concat()
 }
 
 /// Where a group's messages end that were retried too often.
