@@ -37,6 +37,12 @@ pub fn decode_offset_id(id: &str) -> Result<(SocketAddr, i64), IdError> {
     Ok((SocketAddr::new(ip, port), offset))
 }
 
+/// The position in the commit log that an offset id ends with.
+pub fn position(id: &str) -> Option<i64> {
+    let digits = id.get(id.len().checked_sub(16)?..)?;
+    u64::from_str_radix(digits, 16).ok().map(u64::cast_signed)
+}
+
 /// What a remoting client writes into the `UNIQ_KEY` property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UniqueId {

@@ -1,10 +1,12 @@
 //! Connects `backend` to a broker in this process.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use auth::{Access, Asks, Mode};
 use backend::handle::{Handle, Retry};
 use backend::local::{Local, LocalBroker, failed};
+use backend::message_types::{self, MessageTypes};
 use backend::route::{Holder, Route};
 use backend::{Backend, Failed, PoppedMessages, refused};
 use broker::access::quotas;
@@ -14,7 +16,7 @@ use broker::consume::read_queues;
 use broker::pop::{self, ack, take};
 use broker::state::pops::ledger::{Run, Runs};
 use futures_util::future::BoxFuture;
-use parking_lot::RwLockReadGuard;
+use parking_lot::{Mutex, RwLockReadGuard};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::pop::PopMessage;
@@ -32,72 +34,95 @@ pub fn backend(
     shutdown: Shutdown,
 ) -> (Backend, mpsc::Receiver<Command<'static>>) {
     let threads = Arc::new(Semaphore::new(THREADS_PER_CONNECTION_MAX));
-    let (local, requests) = Local::new(Box::new(Direct(broker, threads)), shutdown);
+    let direct = Direct { broker, threads, routes: Mutex::default() };
+    let (local, requests) = Local::new(Box::new(direct), shutdown);
     (Backend::Local(local), requests)
 }
 
-/// The broker, and the permits for reads that wait for its disk.
-struct Direct(Arc<Broker>, Arc<Semaphore>);
+/// The limit for the different routes that are kept.
+const ROUTES_MAX: usize = 64;
+
+struct Direct {
+    broker: Arc<Broker>,
+    /// The permits for reads that wait for the disk.
+    threads: Arc<Semaphore>,
+    /// Topics with the same read queues, write queues and permission have the same route.
+    routes: Mutex<BTreeMap<[i32; 3], Arc<Route>>>,
+}
 
 impl LocalBroker for Direct {
     fn connect(&self, shutdown: Shutdown) -> (InProcess, mpsc::Receiver<Command<'static>>) {
-        InProcess::open(&self.0, shutdown)
+        InProcess::open(&self.broker, shutdown)
     }
 
     fn name(&self) -> String {
-        self.0.config.load().name.clone()
+        self.broker.config.load().name.clone()
     }
 
     fn address(&self) -> String {
-        self.0.store_host.to_string()
+        self.broker.store_host.to_string()
     }
 
     fn nameservers(&self) -> Vec<String> {
-        self.0.config.load().nameservers.clone()
+        self.broker.config.load().nameservers.clone()
     }
 
     fn pool(&self) -> &Pool {
-        &self.0.pool
+        &self.broker.pool
     }
 
     fn asks(&self) -> Asks {
-        let config = self.0.config.load();
+        let config = self.broker.config.load();
         Asks::of(config.authenticates, config.authorizes)
     }
 
     fn mode(&self) -> Mode {
-        self.0.config.load().mode
+        self.broker.config.load().mode
     }
 
     fn access(&self) -> RwLockReadGuard<'_, Access> {
-        self.0.state.users.access()
+        self.broker.state.users.access()
     }
 
     fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
-        quotas::user_sends(&self.0, user, messages, bytes).map_err(failed)
+        quotas::user_sends(&self.broker, user, messages, bytes).map_err(failed)
     }
 
     fn route(&self, topic: &str) -> Option<Arc<Route>> {
-        let config = &self.0.state.topics.get(topic)?.config;
-        let ours = self.0.config.load();
+        let config = &self.broker.state.topics.get(topic)?.config;
+        let ours = self.broker.config.load();
+        let key = [config.read_queue_nums, config.write_queue_nums, config.perm & ours.permission];
+        let mut routes = self.routes.lock();
+        if let Some(route) = routes.get(&key).filter(|it| it.brokers[0].cluster == ours.cluster) {
+            return Some(route.clone());
+        }
         let holder = Holder {
             broker: ours.name.clone(),
             cluster: ours.cluster.clone(),
-            address: self.0.store_host.to_string(),
+            address: self.broker.store_host.to_string(),
             read_queues: config.read_queue_nums.max(0),
             write_queues: config.write_queue_nums.max(0),
             readable: config.perm & ours.permission & perm::READ != 0,
             writable: config.perm & ours.permission & perm::WRITE != 0,
         };
-        Some(Arc::new(Route::of(vec![holder])))
+        if routes.len() >= ROUTES_MAX {
+            routes.clear();
+        }
+        let route = Arc::new(Route::of(vec![holder]));
+        routes.insert(key, route.clone());
+        Some(route)
+    }
+
+    fn message_types(&self, topic: &str) -> Option<MessageTypes> {
+        message_types::of(&self.broker.state.topics.get(topic)?.config)
     }
 
     fn topic(&self, topic: &str) -> Option<Arc<TopicConfig>> {
-        self.0.state.topics.get(topic).map(|topic| Arc::new(topic.config.clone()))
+        self.broker.state.topics.get(topic).map(|topic| Arc::new(topic.config.clone()))
     }
 
     fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
-        self.0.group(group).map_err(failed)
+        self.broker.group(group).map_err(failed)
     }
 
     fn pop<'a>(
@@ -106,7 +131,7 @@ impl LocalBroker for Direct {
         gone: &'a Shutdown,
     ) -> BoxFuture<'a, Result<PoppedMessages, Refusal>> {
         Box::pin(async move {
-            let reply = take::Pop::check(&self.0, request)?.serve_until(gone).await?;
+            let reply = take::Pop::check(&self.broker, request)?.serve_until(gone).await?;
             match reply.code {
                 ReplyCode::Success => {
                     Ok(PoppedMessages { header: reply.header, records: reply.slices })
@@ -117,7 +142,7 @@ impl LocalBroker for Direct {
     }
 
     fn read_queues(&self, request: ReadQueues) -> BoxFuture<'_, Result<Vec<QueueResult>, Refusal>> {
-        read_queues::read_inside(self.0.clone(), self.1.clone(), request)
+        read_queues::read_inside(self.broker.clone(), self.threads.clone(), request)
     }
 
     fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>> {
@@ -126,7 +151,7 @@ impl LocalBroker for Direct {
             let acknowledge = |indexes: &[usize]| {
                 let messages = runs(indexes.iter().map(|index| handles[*index].offset).collect());
                 let ack = ack::Ack { messages, ..ack::Ack::of(&delivery, group, topic, 0) };
-                match ack::ack(&self.0, &ack).map_err(failed)? {
+                match ack::ack(&self.broker, &ack).map_err(failed)? {
                     0 if !ack.messages.is_empty() => Ok(()),
                     _ => {
                         let remark = "the receipt handle is outdated: the message has been redelivered, or was never delivered";
@@ -141,7 +166,7 @@ impl LocalBroker for Direct {
                 }
             }
         }
-        match ack::keep(&self.0) {
+        match ack::keep(&self.broker) {
             Ok(()) => outcomes,
             Err(refusal) => vec![Err(failed(refusal)); handles.len()],
         }

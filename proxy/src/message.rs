@@ -1,5 +1,8 @@
 //! Converts between the gRPC form of a message and its stored form.
 
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+
 use backend::Entry;
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
@@ -23,6 +26,16 @@ const INTERNAL: [&str; 9] = [
     name::LITE_TOPIC,
     name::INNER_MULTI_DISPATCH,
     name::REDIRECT,
+];
+
+/// Reserved properties that nearly every message has and that no consumer gets. They are skipped before any decoding.
+const UNUSED: [&str; 6] = [
+    name::PRODUCER_GROUP,
+    name::BORN_TIMESTAMP,
+    name::WAIT_STORE_MSG_OK,
+    name::MSG_REGION,
+    name::TRACE_SWITCH,
+    name::CLUSTER,
 ];
 
 /// The bits a message is stored with.
@@ -57,9 +70,10 @@ impl Delays<'_> {
 }
 
 /// The stored form of a message that passed every check.
-pub fn to_entry(message: Message, topic: &str, remote: &str, delays: &Delays<'_>) -> Entry {
-    let kind = check::kind(&message);
-    let system = message.system_properties.unwrap_or_default();
+pub fn to_entry(message: &Message, topic: &str, remote: &str, delays: &Delays<'_>) -> Entry {
+    static NONE: LazyLock<SystemProperties> = LazyLock::new(SystemProperties::default);
+    let kind = check::kind(message);
+    let system = message.system_properties.as_ref().unwrap_or(&NONE);
     let mut stored = Vec::with_capacity(256);
     let mut put = |name: &str, value: &str| {
         if !value.is_empty() {
@@ -82,7 +96,7 @@ pub fn to_entry(message: Message, topic: &str, remote: &str, delays: &Delays<'_>
         }
     }
     if let Some(at) = &system.delivery_timestamp {
-        let delay_ms = check::delay_ms(&system, delays.now_ms).unwrap_or(0);
+        let delay_ms = check::delay_ms(system, delays.now_ms).unwrap_or(0);
         if let Some(level) = delays.level(delay_ms) {
             put(name::DELAY_TIME_LEVEL, itoa::Buffer::new().format(level));
         }
@@ -107,7 +121,7 @@ pub fn to_entry(message: Message, topic: &str, remote: &str, delays: &Delays<'_>
     if let Some(born) = &system.born_timestamp {
         put(name::BORN_TIMESTAMP, itoa::Buffer::new().format(time::timestamp_ms(born)));
     }
-    Entry { body: message.body, properties: stored, reconsume_times }
+    Entry { body: message.body.clone(), properties: stored, reconsume_times }
 }
 
 /// How a message came to its consumer.
@@ -127,7 +141,7 @@ pub fn from_record(record: &Record<'_>, records: &Bytes, delivery: Delivery) -> 
         body_encoding: encoding(record.sys_flag).into(),
         born_timestamp: Some(time::timestamp(record.born_timestamp)),
         store_timestamp: Some(time::timestamp(record.store_timestamp)),
-        store_host: record.store_host.to_string(),
+        store_host: address(record.store_host),
         receipt_handle: delivery.handle,
         queue_id: record.queue_id,
         queue_offset: Some(record.queue_offset),
@@ -142,6 +156,9 @@ pub fn from_record(record: &Record<'_>, records: &Bytes, delivery: Delivery) -> 
     };
     let mut seen = ExtraProperties::default();
     for (name, value) in properties::pairs(record.properties) {
+        if UNUSED.iter().any(|unused| unused.as_bytes() == name) {
+            continue;
+        }
         let (name, value) = (String::from_utf8_lossy(name), String::from_utf8_lossy(value));
         seen.property(&name, &value, &mut system);
         if !properties::is_reserved(&name) && !INTERNAL.contains(&name.as_ref()) {
@@ -162,6 +179,17 @@ pub fn from_record(record: &Record<'_>, records: &Bytes, delivery: Delivery) -> 
     };
     message.system_properties = Some(system);
     message
+}
+
+/// The text of an address. For IPv4, `to_string` takes several times as long.
+fn address(address: SocketAddr) -> String {
+    let SocketAddr::V4(v4) = address else { return address.to_string() };
+    let mut text = String::with_capacity(21);
+    for (octet, after) in v4.ip().octets().into_iter().zip(['.', '.', '.', ':']) {
+        text.push_str(itoa::Buffer::new().format(octet));
+        text.push(after);
+    }
+    text + itoa::Buffer::new().format(v4.port())
 }
 
 /// The values of stored properties that have no field of their own in a gRPC message.
@@ -239,7 +267,7 @@ mod tests {
             };
             let message = Message { system_properties: Some(system), ..Message::default() };
             let delays = Delays { levels_ms: Some(&[1_000, 5_000]), now_ms: 10_000 };
-            let stored = to_entry(message, "t", "", &delays).properties;
+            let stored = to_entry(&message, "t", "", &delays).properties;
             let found = [name::TIMER_DELAY_MS, name::DELAY_TIME_LEVEL];
             assert_eq!(found.map(|it| properties::get_number::<i64>(&stored, it)), expected);
         }
@@ -304,7 +332,7 @@ mod tests {
 
     #[test]
     fn what_a_producer_says_reaches_the_consumer() {
-        let records = stored(&to_entry(sent(), "t", "10.0.0.1:5", &NONE));
+        let records = stored(&to_entry(&sent(), "t", "10.0.0.1:5", &NONE));
         let record = Record::decode(&records).unwrap().0;
         let got = from_record(&record, &records, Delivery { attempt: 1, ..Delivery::default() });
         assert_eq!(got.user_properties, sent().user_properties);
@@ -331,14 +359,14 @@ mod tests {
         {
             let mut message = sent();
             message.system_properties.as_mut().unwrap().delivery_attempt = Some(attempt);
-            let entry = to_entry(message, topic, "", &NONE);
+            let entry = to_entry(&message, topic, "", &NONE);
             assert_eq!(entry.reconsume_times, times, "{topic} {attempt}");
         }
     }
 
     #[test]
     fn a_body_is_not_copied_on_its_way_out() {
-        let records = stored(&to_entry(sent(), "t", "", &NONE));
+        let records = stored(&to_entry(&sent(), "t", "", &NONE));
         let record = Record::decode(&records).unwrap().0;
         let got = from_record(&record, &records, Delivery::default());
         assert_eq!(got.body.as_ptr(), record.body.as_ptr());

@@ -1,6 +1,6 @@
 //! The messages that a pop returned, each with its receipt handle.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use backend::PoppedMessages;
 use backend::handle::{self, Handle, Retry};
@@ -33,9 +33,9 @@ pub fn messages(
     let starts = starts(popped.header.start_offset_info.as_deref().unwrap_or_default());
     let counts = match &popped.header.order_count_info {
         Some(info) if in_order => counts(info),
-        _ => HashMap::new(),
+        _ => BTreeMap::new(),
     };
-    let mut taken = Vec::new();
+    let mut taken = Vec::with_capacity(popped.records.len());
     for piece in &popped.records {
         read(popped, piece.clone(), &mut taken, |record, records| {
             message(popped, record, records, broker, topic, &starts, &counts)
@@ -114,8 +114,7 @@ fn read(
             }
         };
         taken.extend(message(&record, &rest));
-        let next = rest.slice(bytes..);
-        rest = next;
+        bytes::Buf::advance(&mut rest, bytes);
     }
 }
 
@@ -125,8 +124,8 @@ fn message(
     records: &bytes::Bytes,
     broker: &str,
     topic: &Resource,
-    starts: &HashMap<(&str, i32), i64>,
-    counts: &HashMap<(&str, i32, Option<i64>), i32>,
+    starts: &BTreeMap<(&str, i32), i64>,
+    counts: &BTreeMap<(&str, i32, Option<i64>), i32>,
 ) -> Option<Taken> {
     let header = &popped.header;
     let (queue, offset) = (record.queue_id, record.queue_offset);
@@ -166,18 +165,18 @@ fn message(
 }
 
 /// `retry queue offset;…` by retry flag and queue.
-fn starts(info: &str) -> HashMap<(&str, i32), i64> {
-    info.split(';')
-        .filter_map(|entry| {
-            let mut words = entry.split(' ');
-            let retry = words.next()?;
-            Some(((retry, words.next()?.parse().ok()?), words.next()?.parse().ok()?))
-        })
-        .collect()
+fn starts(info: &str) -> BTreeMap<(&str, i32), i64> {
+    let mut starts = BTreeMap::new();
+    starts.extend(info.split(';').filter_map(|entry| {
+        let mut words = entry.split_ascii_whitespace();
+        let retry = words.next()?;
+        Some(((retry, words.next()?.parse::<i32>().ok()?), words.next()?.parse::<i64>().ok()?))
+    }));
+    starts
 }
 
 /// `retry queue times;…` for whole queues and `retry qo<queue>%<offset> times` for one message.
-fn counts<'i>(info: &'i str) -> HashMap<(&'i str, i32, Option<i64>), i32> {
+fn counts<'i>(info: &'i str) -> BTreeMap<(&'i str, i32, Option<i64>), i32> {
     let read = |entry: &'i str| {
         let mut words = entry.split(' ');
         let (retry, position, times) = (words.next()?, words.next()?, words.next()?.parse().ok()?);

@@ -14,7 +14,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream;
 use parking_lot::Mutex;
-use protocol::grpc::{Code, MessageType, TelemetryCommand};
+use protocol::grpc::{Code, TelemetryCommand};
 use protocol::header::pop::ChangeInvisibleTimeReply;
 use protocol::reply::ReplyCode;
 use remoting::audit::PendingChanges;
@@ -106,9 +106,6 @@ impl Stats {
 /// broker has to answer within what is left.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 
-/// How long brokers may take to say what a topic is for. Without it a message still finds its way.
-const KINDS_WAIT: Duration = Duration::from_millis(1500);
-
 /// How soon messages come back whose consumer is gone.
 pub const RETURN_MS: i64 = 1000;
 
@@ -170,16 +167,6 @@ impl Proxy {
         })
     }
 
-    /// What kinds of messages a topic takes, by its attribute `message.type`; nothing if nobody can say so in
-    /// time.
-    pub async fn accepted(&self, topic: &str) -> Option<Vec<MessageType>> {
-        let asking = self.backend.topic(topic);
-        let config = tokio::time::timeout(KINDS_WAIT, asking).await.ok()?.ok()??;
-        let attributes = &config.attributes;
-        let named = attributes.get("message.type").or_else(|| attributes.get("+message.type"));
-        accepted(named.map(String::as_str))
-    }
-
     /// The newest handles of messages whose receipts may have been renewed; renewed no more from here on.
     /// One whose renewal does not end stays what it is, and its client may ask again.
     pub async fn release_receipts(
@@ -237,6 +224,10 @@ impl Proxy {
         topic: &str,
         handles: &[Handle<'_>],
     ) -> Vec<Result<(), Failure>> {
+        if let [Handle { broker, .. }] = handles {
+            let answers = self.backend.ack(broker, group, topic, handles).await.into_iter();
+            return answers.map(|it| it.map_err(|it| self.receipt_failure(broker, it))).collect();
+        }
         let mut outcomes: Vec<Result<(), Failure>> = vec![Ok(()); handles.len()];
         let mut done = vec![false; handles.len()];
         while let Some(first) = done.iter().position(|done| !done) {
@@ -330,21 +321,3 @@ impl Proxy {
         self.clients.tell(client_id, command)
     }
 }
-
-/// What the attribute `message.type` stands for; topics without it are for plain messages.
-fn accepted(attribute: Option<&str>) -> Option<Vec<MessageType>> {
-    Some(match attribute {
-        None | Some("NORMAL") => vec![MessageType::Normal],
-        Some("FIFO") => vec![MessageType::Fifo],
-        Some("DELAY") => vec![MessageType::Delay],
-        Some("TRANSACTION") => vec![MessageType::Transaction],
-        Some("LITE") => vec![MessageType::Lite],
-        Some("PRIORITY") => vec![MessageType::Priority],
-        Some("MIXED") => MIXED.to_vec(),
-        Some(_) => return None,
-    })
-}
-
-/// What a topic for everything takes.
-pub const MIXED: [MessageType; 4] =
-    [MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];

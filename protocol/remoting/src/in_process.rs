@@ -1,7 +1,7 @@
 //! An in-process connection. Requests go directly to a session, without a socket and without encoding.
 //! Only the responses are decoded, because the session writes them as frames.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::error;
 
 use crate::connection::Session;
+use crate::handoff;
 use crate::outbox::{Chunk, Later, Outbox};
 use crate::peer::{CallError, Peer};
 use crate::process::Shutdown;
@@ -32,11 +33,14 @@ pub struct InProcess {
     opaques: Arc<AtomicI32>,
 }
 
+/// A command is large, and each step through a channel or a future would copy it.
+type Boxed = Box<Command<'static>>;
+
 #[derive(Debug)]
 struct Asked {
-    request: Command<'static>,
+    request: Boxed,
     /// `None` for a one-way request.
-    answer: Option<oneshot::Sender<Command<'static>>>,
+    answer: Option<oneshot::Sender<Boxed>>,
 }
 
 /// The placeholder address of an in-process peer.
@@ -55,7 +59,7 @@ impl InProcess {
         tokio::spawn(async move {
             let mut serving = Serving {
                 session,
-                waiting: HashMap::new(),
+                waiting: BTreeMap::new(),
                 out: Outbox::default(),
                 later: FuturesUnordered::new(),
             };
@@ -70,31 +74,35 @@ impl InProcess {
     }
 
     /// Sends a request and waits for the response.
-    pub async fn call(
+    pub fn call(
         &self,
-        mut request: Command<'static>,
+        request: Command<'static>,
         timeout: Duration,
-    ) -> Result<Command<'static>, CallError> {
-        request.opaque = self.opaques.fetch_add(1, Ordering::Relaxed);
-        let oneway = request.is_oneway();
-        let (answer, answered) = oneshot::channel();
-        let asked = Asked { request, answer: (!oneway).then_some(answer) };
-        // Earlier requests may be waiting for the disk, and this one queues behind them.
-        let exchange = async {
-            self.requests.send(asked).await.map_err(drop)?;
-            answered.await.map_err(drop)
-        };
-        match tokio::time::timeout(timeout, exchange).await {
-            Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(_)) => Err(CallError::Closed(NOWHERE)),
-            Err(_) => Err(CallError::Timeout { address: NOWHERE, timeout }),
+    ) -> impl Future<Output = Result<Command<'static>, CallError>> {
+        let mut request = Box::new(request);
+        async move {
+            request.opaque = self.opaques.fetch_add(1, Ordering::Relaxed);
+            let (answer, answered) = oneshot::channel();
+            let asked = Asked { answer: (!request.is_oneway()).then_some(answer), request };
+            let exchange = async {
+                if let Err(full) = self.requests.try_send(asked) {
+                    // Earlier requests may be waiting for the disk, and this one queues behind them.
+                    Box::pin(self.requests.send(full.into_inner())).await.ok()?;
+                }
+                answered.await.ok()
+            };
+            match tokio::time::timeout(timeout, exchange).await {
+                Ok(Some(reply)) => Ok(*reply),
+                Ok(None) => Err(CallError::Closed(NOWHERE)),
+                Err(_) => Err(CallError::Timeout { address: NOWHERE, timeout }),
+            }
         }
     }
 }
 
 struct Serving<S> {
     session: S,
-    waiting: HashMap<i32, oneshot::Sender<Command<'static>>>,
+    waiting: BTreeMap<i32, oneshot::Sender<Boxed>>,
     out: Outbox,
     later: FuturesUnordered<Later>,
 }
@@ -109,7 +117,7 @@ impl<S: Session> Serving<S> {
                 first = asked.recv() => {
                     let Some(first) = first else { return };
                     // Let other tasks submit their requests, so that they share one append.
-                    tokio::task::yield_now().await;
+                    handoff::give_way().await;
                     self.serve(first, &mut asked).await;
                 }
             }
@@ -127,7 +135,7 @@ impl<S: Session> Serving<S> {
             if let Some(answer) = answer {
                 self.waiting.insert(request.opaque, answer);
             }
-            self.session.request(request, &mut self.out);
+            self.session.request(*request, &mut self.out);
             count += 1;
             next = if count < GROUP_MAX && self.out.pause.is_none() {
                 asked.try_recv().ok()
@@ -158,7 +166,7 @@ impl<S: Session> Serving<S> {
             };
             if let Some(waiting) = self.waiting.remove(&reply.opaque) {
                 // The caller may have just stopped waiting.
-                let _ = waiting.send(reply.into_owned());
+                let _ = waiting.send(Box::new(reply.into_owned()));
             }
         }
     }

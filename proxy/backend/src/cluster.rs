@@ -1,10 +1,8 @@
 //! The backend for remote brokers, found through nameservers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::ThreadId;
 use std::time::Duration;
 
 use auth::{Access, Asks, Credentials, Mode};
@@ -32,6 +30,7 @@ use remoting::outbox::Outbox;
 use remoting::peer::CallError;
 use remoting::pool::{Failed, Finds, Pool, read_reply, successful};
 use remoting::process::Shutdown;
+use remoting::thread_key::ThreadKey;
 use remoting::tls::Connector;
 use remoting::users::{self, Users};
 
@@ -42,7 +41,6 @@ use super::changes::MasterChanges;
 use super::commands::{ack, batch_ack, popped, popped_lite, pulled, send_command, stored};
 use super::directory::{BrokerDirectory, Brokers};
 use super::membership::Membership;
-use super::overdue;
 use super::route::Route;
 use super::waiting::LongPollPools;
 use crate::handle::Handle;
@@ -58,7 +56,7 @@ pub struct Cluster {
     pool: Pool,
     /// Per-thread connections for sends, polls and acknowledgements. Waking another thread would cost more than the
     /// request.
-    connections: Mutex<HashMap<ThreadId, Arc<ThreadConnections>>>,
+    connections: Mutex<HashMap<ThreadKey, Arc<ThreadConnections>>>,
     tls: Option<Connector>,
     other_cluster: Option<OtherCluster>,
     /// The nameserver addresses are those of proxies, which also receive the requests for brokers.
@@ -255,7 +253,7 @@ impl Cluster {
         };
         let open =
             || Arc::new(ThreadConnections { pool: pool(), waiting: LongPollPools::new(pool) });
-        self.connections.lock().entry(std::thread::current().id()).or_insert_with(open).clone()
+        self.connections.lock().entry(ThreadKey::current()).or_insert_with(open).clone()
     }
 
     pub(super) async fn route(self: &Arc<Self>, topic: &str) -> Result<Option<Arc<Route>>, Failed> {
@@ -549,14 +547,13 @@ impl Cluster {
                 // Stock brokers decode an empty field of a binary header as null, and then reject the signature.
                 command.encoding = protocol::frame::Encoding::Json;
             }
-            let answer = pin!(connections.pool.call(&address, command, ANSWER_TIMEOUT));
-            match overdue::watch(answer, || self.invalidate_masters()).await {
+            match connections.pool.call(&address, command, ANSWER_TIMEOUT).await {
                 Ok(reply) => {
                     if reply.code == ReplyCode::ServiceNotAvailable.to_wire() {
                         self.invalidate_masters();
                         // A replica rejects sends. The group is probably electing a master, so retry shortly.
                         if started.elapsed() < NO_MASTER_TIMEOUT
-                            && !self.is_master(broker, &address).await
+                            && !Box::pin(self.is_master(broker, &address)).await
                         {
                             tokio::time::sleep(RETRY_DELAY).await;
                             continue;

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use protocol::body::catalog::CLIENT_FIELD;
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
-use protocol::fields::{Fields, Header, Sink as _};
+use protocol::fields::{Header, Sink as _, Value};
 use protocol::frame::{Command, Encoding};
 use protocol::header::lite::PopLiteMessageReply;
 use protocol::header::pop::{AckMessage, PopMessageReply};
 use protocol::header::pull::PullMessageReply;
-use protocol::header::send::{QUEUE_OFFSETS, Send, SendMessageReply};
+use protocol::header::send::{QUEUE_OFFSETS, Send};
 use protocol::id;
 use protocol::json::{self, Dialect};
 use protocol::message::BatchEntry;
@@ -27,36 +27,43 @@ pub(super) fn send_command(
     outgoing: &SendRequest<'_>,
     client: &str,
 ) -> Result<Command<'static>, Failed> {
-    let mut command = match outgoing.messages {
-        [message] => single(outgoing, message),
-        _ => batch(outgoing)?,
+    let (code, header, body) = match outgoing.messages {
+        [Entry { body, properties, reconsume_times }] => {
+            // The proxy encodes properties from strings, so they are valid UTF-8.
+            let properties = std::str::from_utf8(properties).unwrap_or_default();
+            (
+                RequestCode::SendMessageV2,
+                header(outgoing, properties, *reconsume_times, false),
+                body.to_vec(),
+            )
+        }
+        messages => (
+            RequestCode::SendBatchMessage,
+            header(outgoing, "WAIT\u{1}true\u{2}", 0, true),
+            batch(messages)?,
+        ),
     };
+    let mut command = Command::request(code.to_wire(), &protocol::header::Empty {});
+    // The binary encoding costs a tenth of JSON, and every broker supports it.
+    (command.encoding, command.body) = (Encoding::Binary, body.into());
+    header.write_letters(&mut command.fields);
     if !client.is_empty() {
         command.fields.put(CLIENT_FIELD, client.as_bytes());
     }
     Ok(command)
 }
 
-/// Builds the command for a single message.
-fn single(outgoing: &SendRequest<'_>, message: &Entry) -> Command<'static> {
-    // The proxy encodes properties from strings, so they are valid UTF-8.
-    let properties = std::str::from_utf8(&message.properties).unwrap_or_default();
-    let header = header(outgoing, properties, message.reconsume_times, false);
-    command(RequestCode::SendMessageV2, &header).with_body(message.body.to_vec())
-}
-
-/// Builds the command for a batch.
-fn batch(outgoing: &SendRequest<'_>) -> Result<Command<'static>, Failed> {
-    let bytes = outgoing.messages.iter().map(|m| m.body.len() + m.properties.len() + 22).sum();
+/// Encodes the body of a batch.
+fn batch(messages: &[Entry]) -> Result<Vec<u8>, Failed> {
+    let bytes = messages.iter().map(|m| m.body.len() + m.properties.len() + 22).sum();
     let mut body = Vec::with_capacity(bytes);
-    for message in outgoing.messages {
+    for message in messages {
         let entry = BatchEntry { flag: 0, body: &message.body, properties: &message.properties };
         entry
             .encode_into(&mut body)
             .map_err(|error| refused(ReplyCode::MessageIllegal, error.to_string()))?;
     }
-    let header = header(outgoing, "WAIT\u{1}true\u{2}", 0, true);
-    Ok(command(RequestCode::SendBatchMessage, &header).with_body(body))
+    Ok(body)
 }
 
 fn header<'h>(
@@ -84,16 +91,6 @@ fn header<'h>(
     }
 }
 
-fn command(code: RequestCode, header: &Send<'_>) -> Command<'static> {
-    let mut fields = Fields::default();
-    header.write_letters(&mut fields);
-    let mut command = Command::request(code.to_wire(), &protocol::header::Empty {});
-    command.fields = fields;
-    // The binary encoding costs a tenth of JSON, and every broker supports it.
-    command.encoding = Encoding::Binary;
-    command
-}
-
 /// Decodes the response to a send of `count` messages.
 pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<SendResult>, Failed> {
     let code = reply.code;
@@ -107,22 +104,28 @@ pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<SendR
         let remark = reply.remark.as_deref().unwrap_or_default().to_owned();
         return Err(Failed::Refused { code, remark });
     }
-    let unreadable = |text: String| Failed::Unreadable(text);
-    let header = SendMessageReply::read(&reply.fields).map_err(|e| unreadable(e.to_string()))?;
-    let ids: Vec<&str> = header.msg_id.split(',').collect();
-    if ids.len() != count {
-        let text = format!("the response has {} message ids for {count} messages", ids.len());
-        return Err(unreadable(text));
+    let (ids, first): (&str, i64) = (field(reply, "msgId")?, field(reply, "queueOffset")?);
+    let mut listed = reply.fields.get(QUEUE_OFFSETS).map(|offsets| offsets.split(','));
+    let recall_handle = reply.fields.get("recallHandle").filter(|_| count == 1);
+    let mut results = Vec::with_capacity(count);
+    for (id, next) in ids.split(',').zip(first..=i64::MAX) {
+        results.push(SendResult {
+            code,
+            queue_offset: listed.as_mut().and_then(|it| it.next()?.parse().ok()).unwrap_or(next),
+            position: id::position(id).unwrap_or(-1),
+            recall_handle: recall_handle.map(str::to_owned),
+        });
     }
-    let listed = reply.fields.get(QUEUE_OFFSETS).into_iter().flat_map(|it| it.split(','));
-    let offsets: Vec<i64> = listed.map_while(|it| it.parse().ok()).collect();
-    let stored_at = |(at, id): (usize, &&str)| SendResult {
-        code,
-        queue_offset: offsets.get(at).copied().unwrap_or(header.queue_offset + at as i64),
-        position: id::decode_offset_id(id).map_or(-1, |(_, position)| position),
-        recall_handle: header.recall_handle.clone().filter(|_| count == 1),
-    };
-    Ok(ids.iter().enumerate().map(stored_at).collect())
+    if results.len() != count {
+        let text = format!("the response has {} message ids for {count} messages", results.len());
+        return Err(Failed::Unreadable(text));
+    }
+    Ok(results)
+}
+
+/// Reads one field of a response without copying the others.
+fn field<'r, T: Value<'r>>(reply: &'r Command<'_>, name: &'static str) -> Result<T, Failed> {
+    T::read(name, reply.fields.bytes(name)).map_err(|error| Failed::Unreadable(error.to_string()))
 }
 
 /// Builds the acknowledgement of one message.

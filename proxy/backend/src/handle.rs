@@ -86,13 +86,14 @@ pub struct HandleFields<'a> {
 impl<'a> Handle<'a> {
     /// Parses the eight required fields and the two optional ones.
     pub fn parse(text: &'a str) -> Result<Self, MalformedHandle> {
-        let mut ends = text.match_indices(' ').map(|(at, _)| at).skip(7);
-        let extra_info = ends.next().map_or(text, |end| &text[..end]);
-        let mut more = text[extra_info.len()..].split(' ').skip(1);
-        let position = more.next().map(number).transpose()?;
-        let lite_topic = more.next().filter(|name| !name.is_empty());
-        let mut words = extra_info.split(' ');
-        let mut word = || words.next().ok_or(MalformedHandle);
+        // The fields are too short for the search of `split` to pay off.
+        let mut start = 0;
+        let mut words = text.as_bytes().split(|byte| *byte == b' ').map(|word| {
+            let range = start..start + word.len();
+            start = range.end + 1;
+            (range.end, &text[range])
+        });
+        let mut word = || words.next().map(|(_, word)| word).ok_or(MalformedHandle);
         let start_offset = number(word()?)?;
         let pop_time_ms = number(word()?)?;
         let invisible_ms = number(word()?)?;
@@ -108,7 +109,10 @@ impl<'a> Handle<'a> {
             return Err(MalformedHandle);
         }
         let queue_id = number(word()?)?;
-        let offset = number(word()?)?;
+        let (end, offset) = words.next().ok_or(MalformedHandle)?;
+        let (extra_info, offset) = (&text[..end], number(offset)?);
+        let position = words.next().map(|(_, word)| number(word)).transpose()?;
+        let lite_topic = words.next().map(|(_, name)| name).filter(|name| !name.is_empty());
         Ok(Self {
             extra_info,
             start_offset,
@@ -166,11 +170,17 @@ impl<'a> Handle<'a> {
 impl HandleFields<'_> {
     /// Formats the handle of the message at `position` in the commit log.
     pub fn handle(&self, position: i64) -> String {
-        let Self { start_offset, pop_time_ms, invisible_ms, revive_queue_id, .. } = self;
-        let (retry, Self { broker, queue_id, offset, .. }) = (self.retry.flag(), self);
-        format!(
-            "{start_offset} {pop_time_ms} {invisible_ms} {revive_queue_id} {retry} {broker} {queue_id} {offset} {position}"
-        )
+        let (mut text, mut digits) = (String::with_capacity(96), itoa::Buffer::new());
+        for number in
+            [self.start_offset, self.pop_time_ms, self.invisible_ms, self.revive_queue_id.into()]
+        {
+            text.extend([digits.format(number), " "]);
+        }
+        text.extend([self.retry.flag(), " ", self.broker]);
+        for number in [self.queue_id.into(), self.offset, position] {
+            text.extend([" ", digits.format(number)]);
+        }
+        text
     }
 }
 

@@ -11,13 +11,15 @@ pub mod handle;
 mod leaders;
 pub mod local;
 mod membership;
+pub mod message_types;
 pub mod overdue;
 pub mod route;
 pub mod waiting;
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use auth::{Access, Asks, Mode};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
@@ -85,26 +87,36 @@ impl Backend {
         broker: &str,
         messages: SendRequest<'_>,
     ) -> Result<Vec<SendResult>, Failed> {
-        self.send_for(broker, messages, "").await
+        self.send_for(broker, messages, "", None).await.expect("only a deadline leaves no result")
     }
 
     /// Like [`Backend::send`], for a client of this proxy. The catalogue lists `client` as the producer; see
-    /// [`protocol::body::catalog::CLIENT_FIELD`].
+    /// [`protocol::body::catalog::CLIENT_FIELD`]. Returns `None` if there is no result by `until`.
     pub async fn send_for(
         &self,
         broker: &str,
         messages: SendRequest<'_>,
         client: &str,
-    ) -> Result<Vec<SendResult>, Failed> {
+        until: Option<Instant>,
+    ) -> Option<Result<Vec<SendResult>, Failed>> {
+        let left = until.map(|until| until.saturating_duration_since(remoting::clock::instant()));
+        if left == Some(Duration::ZERO) {
+            return None;
+        }
         match self {
             Self::Cluster(cluster) => {
                 let topic = messages.topic;
-                cluster
-                    .send(broker, messages, client)
-                    .await
-                    .inspect_err(|it| cluster.doubt(topic, it))
+                let sending = pin!(cluster.send(broker, messages, client));
+                let sent = overdue::watch_until(sending, until, || cluster.invalidate_masters());
+                Some(sent.await?.inspect_err(|it| cluster.doubt(topic, it)))
             }
-            Self::Local(local) => local.send(broker, messages, client).await,
+            Self::Local(local) => {
+                let timeout = left.map_or(ANSWER_TIMEOUT, |left| left.min(ANSWER_TIMEOUT));
+                match local.send(broker, messages, client, timeout).await {
+                    Err(Failed::Call(CallError::Timeout { .. })) if until.is_some() => None,
+                    sent => Some(sent),
+                }
+            }
         }
     }
 
@@ -210,7 +222,7 @@ impl Backend {
         gone: &Shutdown,
     ) -> Result<PopResult, Failed> {
         match self {
-            Self::Cluster(cluster) => cluster.pop(broker, request, timeout).await,
+            Self::Cluster(cluster) => Box::pin(cluster.pop(broker, request, timeout)).await,
             Self::Local(local) => local.pop(broker, request, gone).await,
         }
     }
@@ -253,10 +265,10 @@ impl Backend {
         handles: &[Handle<'_>],
     ) -> Vec<Result<(), Failed>> {
         if handles.iter().any(|handle| handle.lite_topic.is_some()) {
-            return self.ack_each(broker, group, topic, handles).await;
+            return Box::pin(self.ack_each(broker, group, topic, handles)).await;
         }
         match self {
-            Self::Cluster(cluster) => cluster.ack(broker, group, topic, handles).await,
+            Self::Cluster(cluster) => Box::pin(cluster.ack(broker, group, topic, handles)).await,
             Self::Local(local) => local.ack(broker, group, topic, handles),
         }
     }

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
-use std::thread::ThreadId;
 use std::time::Duration;
 
 use auth::{Access, Asks, Mode};
@@ -20,6 +19,7 @@ use protocol::request::Request;
 use remoting::in_process::InProcess;
 use remoting::pool::{Failed, Pool, read_reply, successful};
 use remoting::process::Shutdown;
+use remoting::thread_key::ThreadKey;
 use tokio::sync::mpsc;
 
 use super::append::{self, AppendError};
@@ -29,6 +29,7 @@ use super::calls::{
 use super::commands::{popped, popped_lite, pulled, send_command, stored};
 use super::route::Route;
 use crate::handle::Handle;
+use crate::message_types::MessageTypes;
 
 /// The parts of a broker that a proxy in the same process uses directly.
 ///
@@ -50,6 +51,7 @@ pub trait LocalBroker: Send + Sync {
     fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed>;
     fn route(&self, topic: &str) -> Option<Arc<Route>>;
     fn topic(&self, topic: &str) -> Option<Arc<TopicConfig>>;
+    fn message_types(&self, topic: &str) -> Option<MessageTypes>;
     fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed>;
     /// Waits for messages until `gone` is cancelled. An empty result is a refusal, as it is over the network.
     fn pop<'a>(
@@ -69,7 +71,7 @@ pub struct Local {
     name: String,
     inside: InProcess,
     /// One connection per sending thread. Waking another thread would cost more than storing the message.
-    senders: Mutex<HashMap<ThreadId, InProcess>>,
+    senders: Mutex<HashMap<ThreadKey, InProcess>>,
     shutdown: Shutdown,
 }
 
@@ -93,7 +95,7 @@ impl Local {
     fn sender(&self) -> InProcess {
         let mut senders = self.senders.lock();
         let open = || self.broker.connect(self.shutdown.clone()).0;
-        senders.entry(std::thread::current().id()).or_insert_with(open).clone()
+        senders.entry(ThreadKey::current()).or_insert_with(open).clone()
     }
 
     /// Fails unless `broker` is the local broker's name. Any other name comes from an outdated receipt handle.
@@ -109,11 +111,13 @@ impl Local {
         broker: &str,
         outgoing: SendRequest<'_>,
         client: &str,
+        timeout: Duration,
     ) -> Result<Vec<SendResult>, Failed> {
         self.check(broker)?;
         let count = outgoing.messages.len();
-        let reply = self.sender().call(send_command(&outgoing, client)?, ANSWER_TIMEOUT).await?;
-        stored(&reply, count)
+        let sender = self.sender();
+        let call = sender.call(send_command(&outgoing, client)?, timeout);
+        stored(&call.await?, count)
     }
 
     pub(super) async fn call_master(

@@ -34,7 +34,7 @@ pub(super) async fn describe(
 ) -> Result<DescribeTopicStatusResponse, Failure> {
     let topic = check::topic(request.topic.as_ref())?;
     proxy.route(topic).await?;
-    let kind = match proxy.accepted(topic).await.as_deref() {
+    let kind = match proxy.backend.message_types(topic).await {
         Some([one]) => *one,
         // The protocol has no word for topics that take several kinds.
         _ => MessageType::Unspecified,

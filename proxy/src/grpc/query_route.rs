@@ -1,5 +1,6 @@
 //! `QueryRoute`: the queues of a topic. Their address is the one at which the client reached this proxy.
 
+use backend::message_types::MIXED;
 use backend::route::Holder;
 use protocol::grpc::{
     Address, AddressScheme, Broker, Code, Endpoints, MessageQueue, Permission, QueryRouteRequest,
@@ -9,7 +10,7 @@ use protocol::grpc::{
 use super::check;
 use super::context::Context;
 use super::status::{Failure, ok};
-use crate::proxy::{MIXED, Proxy};
+use crate::proxy::Proxy;
 
 pub(super) async fn query_route(
     proxy: &Proxy,
@@ -40,8 +41,8 @@ pub(super) async fn query_route(
 /// The kinds of messages a route names. If nobody can say what the topic takes its broker decides: clients would
 /// refuse by themselves what is not named, until they ask for the route again.
 pub(super) async fn accepted(proxy: &Proxy, topic: &str) -> Vec<i32> {
-    let known = proxy.accepted(topic).await;
-    known.as_deref().unwrap_or(&MIXED).iter().map(|kind| i32::from(*kind)).collect()
+    let known = proxy.backend.message_types(topic).await;
+    known.unwrap_or(MIXED).iter().map(|kind| i32::from(*kind)).collect()
 }
 
 /// Queues of one broker that are told to a client.

@@ -1,6 +1,5 @@
 //! `ReceiveMessage`: pops messages; waits when there are none, but never longer than the client does.
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,14 +9,16 @@ use std::time::Duration;
 use backend::handle::Handle;
 use backend::{self, Failed};
 use protocol::grpc::receive_message_response::Content;
-use protocol::grpc::{ClientType, Code, Message, ReceiveMessageRequest, ReceiveMessageResponse};
+use protocol::grpc::{
+    ClientType, Code, Message, ReceiveMessageRequest, ReceiveMessageResponse, Status,
+};
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::PopMessage;
 use remoting::clock;
 use remoting::process::Shutdown;
 
 use super::context::Context;
-use super::status::{Failure, ok, status};
+use super::status::{Failure, ok};
 use super::{check, settings, time};
 use crate::lite;
 use crate::popped::{self, Taken};
@@ -314,7 +315,7 @@ async fn pop(
             born_time,
             attempt_id: wanted.attempt_id.clone(),
         };
-        return proxy.backend.pop_lite(&wanted.broker, &request, polling + GRACE).await;
+        return Box::pin(proxy.backend.pop_lite(&wanted.broker, &request, polling + GRACE)).await;
     }
     let request = PopMessage {
         consumer_group: wanted.group.clone(),
@@ -377,23 +378,16 @@ fn dispose_of_unwanted(
 
 /// A status, the messages, and when they were delivered.
 pub(crate) struct Answers {
-    rest: VecDeque<ReceiveMessageResponse>,
-    /// Messages not yet handed over: their handles in order, and to whom they belong.
-    held: VecDeque<String>,
+    status: Option<Status>,
+    /// The messages that have not been handed over yet.
+    held: std::vec::IntoIter<Taken>,
+    delivered_ms: Option<i64>,
     owner: Option<(Arc<Proxy>, Arc<ReceiveRequest>)>,
 }
 
-fn content(content: Content) -> ReceiveMessageResponse {
-    ReceiveMessageResponse { content: Some(content) }
-}
-
 pub(super) fn failed(failure: Failure) -> Answers {
-    let delivered = time::timestamp(clock::now_ms());
-    let rest = [
-        content(Content::Status(status(failure.code, failure.message))),
-        content(Content::DeliveryTimestamp(delivered)),
-    ];
-    Answers { rest: rest.into(), held: VecDeque::new(), owner: None }
+    let (status, delivered_ms) = (Some(failure.status()), Some(clock::now_ms()));
+    Answers { status, held: Vec::new().into_iter(), delivered_ms, owner: None }
 }
 
 /// Renews the receipts from now on. Not for a client that has left while the pop went on: nobody would ever
@@ -420,37 +414,37 @@ fn found(proxy: &Arc<Proxy>, given: Given) -> Answers {
         return failed(nothing());
     }
     proxy.stats.messages_out.fetch_add(given.taken.len() as u64, Ordering::Relaxed);
-    let mut rest = VecDeque::with_capacity(given.taken.len() + 2);
-    let mut held = VecDeque::with_capacity(given.taken.len());
-    rest.push_back(content(Content::Status(ok())));
-    for taken in given.taken {
-        rest.push_back(content(Content::Message(taken.message)));
-        held.push_back(taken.handle);
+    Answers {
+        status: Some(ok()),
+        held: given.taken.into_iter(),
+        delivered_ms: Some(clock::now_ms()),
+        owner: Some((proxy.clone(), given.wanted)),
     }
-    rest.push_back(content(Content::DeliveryTimestamp(time::timestamp(clock::now_ms()))));
-    Answers { rest, held, owner: Some((proxy.clone(), given.wanted)) }
 }
 
 impl Iterator for Answers {
     type Item = ReceiveMessageResponse;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let next = self.rest.pop_front();
-        if matches!(&next, Some(ReceiveMessageResponse { content: Some(Content::Message(_)) })) {
-            self.held.pop_front();
-        }
-        next
+        let content = if let Some(status) = self.status.take() {
+            Content::Status(status)
+        } else if let Some(taken) = self.held.next() {
+            Content::Message(taken.message)
+        } else {
+            Content::DeliveryTimestamp(time::timestamp(self.delivered_ms.take()?))
+        };
+        Some(ReceiveMessageResponse { content: Some(content) })
     }
 }
 
 /// The client has gone before it could read everything.
 impl Drop for Answers {
     fn drop(&mut self) {
-        if self.held.is_empty() {
+        if self.held.as_slice().is_empty() {
             return;
         }
         let Some((proxy, wanted)) = self.owner.take() else { return };
-        give_back(&proxy, &wanted, self.held.drain(..));
+        give_back(&proxy, &wanted, self.held.by_ref().map(|taken| taken.handle));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Stores one or many messages of one topic; as many entries in the answer as messages were sent.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -29,12 +29,12 @@ const MESSAGES_MAX: usize = 1024;
 const PART_BYTES_MAX: usize = 1 << 20;
 
 /// Messages that go to the broker together.
-struct Part {
+struct Part<'m> {
     /// Their places in the request.
     indexes: Vec<usize>,
     entries: Vec<Entry>,
     /// What decides on the queue, if anything does: their message group or lite topic.
-    key: Option<String>,
+    key: Option<&'m str>,
     priority: Option<i32>,
     flags: i32,
     /// The born time of the first message.
@@ -57,8 +57,8 @@ pub(crate) async fn send_message(
         let message = format!("the request has too many messages; the limit is {MESSAGES_MAX}");
         return Err(Failure::new(Code::BadRequest, message));
     }
-    let topic = check::topic(first.topic.as_ref())?.to_owned();
-    if request.messages.iter().any(|message| message.topic != first.topic) {
+    let topic = check::topic(first.topic.as_ref())?;
+    if request.messages[1..].iter().any(|message| message.topic != first.topic) {
         return Err(Failure::new(
             Code::MessageCorrupted,
             "all messages of a request must have the same topic",
@@ -67,9 +67,9 @@ pub(crate) async fn send_message(
     for message in &request.messages {
         check::message(&proxy.config, message, now_ms)?;
     }
-    let route = proxy.route(&topic).await?;
+    let route = proxy.route(topic).await?;
     if proxy.config.check_message_type {
-        check_kinds(proxy, &topic, &request.messages).await?;
+        check_kinds(proxy, topic, &request.messages).await?;
     }
     let count = request.messages.len();
     proxy.stats.messages_in.fetch_add(count as u64, Ordering::Relaxed);
@@ -78,33 +78,31 @@ pub(crate) async fn send_message(
         Some(user) => ["u", user].concat(),
         None => ["a", remote.strip_prefix("::ffff:").unwrap_or(remote)].concat(),
     };
-    let ids: Vec<(String, MessageType)> = request.messages.iter().map(id_and_kind).collect();
     let mut entries = vec![SendResultEntry::default(); count];
     let levels_ms = proxy.config.delay_levels_ms.as_deref();
     let delays = Delays { levels_ms, now_ms };
     // All messages without a key go to the same queue, so that they stay in order too.
     let turn = proxy.turn.fetch_add(1, Ordering::Relaxed);
     // Later messages of a key must not overtake those that the client sends again.
-    let mut stopped: HashMap<String, Code> = HashMap::new();
-    let parts = parts(request.messages, &topic, remote, &delays);
+    let mut stopped: BTreeMap<&str, Code> = BTreeMap::new();
+    let parts = parts(&request.messages, topic, remote, &delays);
     if let Some(check) = proxy.send_check() {
-        check_schemas(check, &topic, &parts).await?;
+        Box::pin(check_schemas(check, topic, &parts)).await?;
     }
-    for part in parts {
-        let outcome = match part.key.as_ref().and_then(|key| stopped.get(key)) {
+    for part in &parts {
+        let outcome = match part.key.and_then(|key| stopped.get(key)) {
             Some(code) => {
                 let message = "an earlier message of the same message group or lite topic failed";
                 Err(Failure::new(*code, message))
             }
-            None => send_part(proxy, &topic, &route, turn, &part, &client, until).await,
+            None => send_part(proxy, topic, &route, turn, part, &client, until).await,
         };
-        if let (Some(key), Err(failure)) = (&part.key, &outcome) {
-            stopped.insert(key.clone(), failure.code);
+        if let (Some(key), Err(failure)) = (part.key, &outcome) {
+            stopped.insert(key, failure.code);
         }
         for (at, index) in part.indexes.iter().enumerate() {
-            let (id, kind) = &ids[*index];
             entries[*index] = match &outcome {
-                Ok((broker, stored)) => entry(id, *kind, broker, &stored[at]),
+                Ok((broker, stored)) => entry(&request.messages[*index], broker, &stored[at]),
                 Err(failure) => SendResultEntry {
                     status: Some(failure.clone().status()),
                     ..SendResultEntry::default()
@@ -119,7 +117,7 @@ pub(crate) async fn send_message(
 async fn check_schemas(
     mut check: rules::SendCheck<'_>,
     topic: &str,
-    parts: &[Part],
+    parts: &[Part<'_>],
 ) -> Result<(), Failure> {
     if check.applies_to(topic).await? {
         for part in parts {
@@ -137,16 +135,10 @@ fn born_ms(message: &Message, now_ms: i64) -> i64 {
     born.filter(|born| *born > 0).unwrap_or(now_ms)
 }
 
-fn id_and_kind(message: &Message) -> (String, MessageType) {
-    let system = message.system_properties.as_ref();
-    let id = system.map(|system| system.message_id.clone()).unwrap_or_default();
-    (id, check::kind(message))
-}
-
 /// Whether the topic takes messages like these.
 async fn check_kinds(proxy: &Proxy, topic: &str, messages: &[Message]) -> Result<(), Failure> {
     // If nobody can say what the topic takes the broker decides.
-    let Some(accepted) = proxy.accepted(topic).await else { return Ok(()) };
+    let Some(accepted) = proxy.backend.message_types(topic).await else { return Ok(()) };
     for message in messages {
         let kind = check::kind(message);
         if !accepted.contains(&kind) {
@@ -164,25 +156,30 @@ async fn check_kinds(proxy: &Proxy, topic: &str, messages: &[Message]) -> Result
 
 /// Splits a request into sends. The messages of one key keep their order. A message goes alone if a batch cannot carry
 /// it, also on a RocketMQ broker or an earlier release.
-fn parts(messages: Vec<Message>, topic: &str, remote: &str, delays: &Delays<'_>) -> Vec<Part> {
-    let mut parts: Vec<Part> = Vec::new();
-    for (index, message) in messages.into_iter().enumerate() {
-        let flags = message::sys_flags(&message);
-        let kind = check::kind(&message);
+fn parts<'m>(
+    messages: &'m [Message],
+    topic: &str,
+    remote: &str,
+    delays: &Delays<'_>,
+) -> Vec<Part<'m>> {
+    let mut parts: Vec<Part<'_>> = Vec::new();
+    for (index, message) in messages.iter().enumerate() {
+        let flags = message::sys_flags(message);
+        let kind = check::kind(message);
         let system = message.system_properties.as_ref();
-        let said = |key: &Option<String>| key.clone().filter(|key| !key.is_empty());
+        let said = |key: &'m Option<String>| key.as_deref().filter(|key| !key.is_empty());
         let key = system.and_then(|it| said(&it.message_group).or_else(|| said(&it.lite_topic)));
         let priority = system.and_then(|system| system.priority);
         let priority = priority.filter(|_| kind == MessageType::Priority);
         let alone = !matches!(kind, MessageType::Normal | MessageType::Fifo)
             || message.user_properties.contains_key(EXPECTED_KEY_OFFSET)
             || name::retry_group(topic).is_some();
-        let born_ms = born_ms(&message, delays.now_ms);
+        let born_ms = born_ms(message, delays.now_ms);
         let entry = message::to_entry(message, topic, remote, delays);
         let bytes = entry.body.len() + entry.properties.len() + BATCH_ENTRY_OVERHEAD;
         // Only the last part of a key may grow.
         let last = parts.iter_mut().rfind(|part| part.key == key);
-        let fits = |part: &&mut Part| {
+        let fits = |part: &&mut Part<'_>| {
             !alone && !part.alone && part.flags == flags && part.bytes + bytes <= PART_BYTES_MAX
         };
         match last.filter(fits) {
@@ -209,15 +206,15 @@ fn answered_within(timeout: Duration) -> Duration {
 const REPLY_MARGIN: Duration = Duration::from_millis(200);
 
 /// Sends to the queue of the key, or to any; to another broker only if the first has not stored it.
-async fn send_part(
+async fn send_part<'r>(
     proxy: &Proxy,
     topic: &str,
-    route: &Route,
+    route: &'r Route,
     mut turn: usize,
-    part: &Part,
+    part: &Part<'_>,
     client: &str,
     until: Option<Instant>,
-) -> Result<(String, Vec<SendResult>), Failure> {
+) -> Result<(&'r str, Vec<SendResult>), Failure> {
     let mut failure = None;
     let mut unwilling = Vec::new();
     for attempt in 0..ATTEMPTS_MAX {
@@ -231,8 +228,7 @@ async fn send_part(
             messages: &part.entries,
         };
         let watch = Watch::new(&proxy.faults, broker);
-        let sending = proxy.backend.send_for(broker, messages, client);
-        let Some(outcome) = in_time(until, sending).await else {
+        let Some(outcome) = proxy.backend.send_for(broker, messages, client, until).await else {
             let message = format!("the broker `{broker}` did not respond in time");
             return Err(Failure::new(Code::ProxyTimeout, message));
         };
@@ -242,7 +238,7 @@ async fn send_part(
             Err(_) => false,
         });
         match outcome {
-            Ok(stored) => return Ok((broker.clone(), stored)),
+            Ok(stored) => return Ok((broker, stored)),
             // The broker has more to do than it can; in a moment it may take the message.
             Err(error) if is_busy(&error) => {
                 failure = Some(error.into());
@@ -271,15 +267,6 @@ async fn send_part(
     }))
 }
 
-/// What `asking` ends with, unless the time is over before.
-async fn in_time<T>(until: Option<Instant>, asking: impl Future<Output = T>) -> Option<T> {
-    match until {
-        Some(until) if clock::instant() >= until => None,
-        Some(until) => tokio::time::timeout_at(until.into(), asking).await.ok(),
-        None => Some(asking.await),
-    }
-}
-
 /// A send that is under way. One that is given up late, by us or by its client, says as much of its broker as
 /// one without an answer.
 struct Watch<'a> {
@@ -296,14 +283,18 @@ impl<'a> Watch<'a> {
 
     fn ended(mut self, answered: bool) {
         self.ended = true;
-        self.faults.record(self.broker, self.started.elapsed(), answered, clock::instant());
+        let now = clock::instant();
+        self.faults.record(self.broker, now - self.started, answered, now);
     }
 }
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
+        if self.ended {
+            return;
+        }
         let took = self.started.elapsed();
-        if !self.ended && took >= faults::LATE {
+        if took >= faults::LATE {
             self.faults.record(self.broker, took, false, clock::instant());
         }
     }
@@ -337,7 +328,7 @@ fn not_sent(failed: &Failed) -> bool {
 fn queue(
     proxy: &Proxy,
     route: &Route,
-    part: &Part,
+    part: &Part<'_>,
     turn: usize,
     unwilling: &[usize],
 ) -> Option<(usize, i32)> {
@@ -345,7 +336,7 @@ fn queue(
     if count == 0 {
         return None;
     }
-    if let Some(key) = &part.key {
+    if let Some(key) = part.key {
         return route.queue_of(key);
     }
     // Of a broker's queues the higher ones are read first.
@@ -366,12 +357,7 @@ fn queue(
 }
 
 /// What is said of a message that the broker has.
-fn entry(
-    message_id: &str,
-    kind: MessageType,
-    broker: &str,
-    stored: &SendResult,
-) -> SendResultEntry {
+fn entry(message: &Message, broker: &str, stored: &SendResult) -> SendResultEntry {
     let code = match ReplyCode::from_wire(stored.code) {
         Some(ReplyCode::Success) => None,
         Some(ReplyCode::FlushDiskTimeout) => Some(Code::MasterPersistenceTimeout),
@@ -383,7 +369,8 @@ fn entry(
             status(code, "the message is stored, but the disk or the slaves did not confirm it");
         return SendResultEntry { status: Some(status), ..SendResultEntry::default() };
     }
-    let transaction_id = match kind {
+    let message_id = message.system_properties.as_ref().map_or("", |system| &system.message_id);
+    let transaction_id = match check::kind(message) {
         MessageType::Transaction => TransactionId {
             message_id,
             broker,

@@ -22,11 +22,11 @@ pub struct Requests(pub(super) RwLock<BTreeMap<(&'static str, &'static str), Arc
 impl Requests {
     pub fn answered(&self, answer: &'static str, code: Code, took: Duration) {
         let key = (answer, code.as_str_name());
-        let known = self.0.read().get(&key).cloned();
-        let times = known.unwrap_or_else(|| {
-            let new = || Arc::new(Histogram::of(&REQUEST_TIME));
-            self.0.write().entry(key).or_insert_with(new).clone()
-        });
-        times.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        if let Some(times) = self.0.read().get(&key) {
+            return times.observe(micros);
+        }
+        let new = || Arc::new(Histogram::of(&REQUEST_TIME));
+        self.0.write().entry(key).or_insert_with(new).observe(micros);
     }
 }
