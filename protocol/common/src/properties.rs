@@ -190,6 +190,7 @@ pub fn contains(properties: &[u8], name: &str) -> bool {
 }
 
 /// Adds a pair at the end, closing a last pair that was left open. Does not look for an older value.
+#[inline]
 pub fn append(properties: &mut Vec<u8>, name: &str, value: &[u8]) {
     if properties.last().is_some_and(|last| *last != VALUE_END) {
         properties.push(VALUE_END);
@@ -262,16 +263,17 @@ fn next_pair<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
 #[inline]
 fn position(bytes: &[u8], wanted: u8) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
-    let (words, rest) = bytes.as_chunks::<8>();
-    for (index, word) in words.iter().enumerate() {
+    let mut at = 0;
+    while let Some(word) = bytes[at..].first_chunk() {
         let word = u64::from_le_bytes(*word) ^ (ONES * u64::from(wanted));
         // The lowest bit that is set lies in the first byte that is zero.
         let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
         if zeros != 0 {
-            return Some(index * 8 + zeros.trailing_zeros() as usize / 8);
+            return Some(at | (zeros.trailing_zeros() as usize / 8));
         }
+        at += 8;
     }
-    rest.iter().position(|byte| *byte == wanted).map(|at| words.len() * 8 + at)
+    (at..bytes.len()).find(|at| bytes[*at] == wanted)
 }
 
 #[cfg(test)]

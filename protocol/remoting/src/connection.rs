@@ -26,6 +26,7 @@ use crate::outbox::{Chunk, Later, Outbox, Pause, ReplyTo};
 use crate::oversized;
 use crate::peer::Peer;
 use crate::process::Shutdown;
+use crate::rare_event::RareEvent;
 
 /// A connection is closed after this time without traffic, unless it is paused or has pending responses.
 /// Unit tests use a shorter time.
@@ -243,12 +244,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         peer: &Peer,
         shutdown: &Shutdown,
     ) -> Result<(), Failure> {
-        let mut idle = tokio::time::interval(IDLE_MAX / 4);
+        let mut ticks = tokio::time::interval(IDLE_MAX / 4);
+        let mut idle = RareEvent::new(poll_fn(|cx| ticks.poll_tick(cx)));
         self.begun = !self.input.is_empty();
         self.go_on(session, peer, shutdown).await?;
         self.measure(clock::instant(), false);
-        // Polling a token takes its lock. A child token avoids contention between threads for that lock.
-        let mut ended = std::pin::pin!(shutdown.child_token().cancelled_owned());
+        let ended = std::pin::pin!(shutdown.cancelled());
+        let mut ended = RareEvent::new(ended);
         loop {
             self.reserve();
             let polls = self.busy_poll.is_on() && self.goes_on_polling(peer);
@@ -285,7 +287,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                         handoff::give_way().await;
                     }
                 }
-                _ = idle.tick() => {
+                _ = &mut idle => {
                     let waits = !self.later.is_empty() || self.out.pause.is_some();
                     if self.busy_poll.silence(clock::instant()) >= IDLE_MAX && !waits {
                         return Ok(());
@@ -421,6 +423,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     /// Collects the responses and commands that are ready, so that they share one write.
     fn take_ready(&mut self) {
         while self.out.now.len() < WRITE_BYTES_MAX
+            && !self.later.is_empty()
             && let Some(Some(answer)) = self.later.next().now_or_never()
         {
             self.take(answer);

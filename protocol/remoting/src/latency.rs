@@ -194,12 +194,13 @@ impl Meter {
     /// Records the latencies of the deferred responses and of `tally`, whose requests arrived at `arrived`.
     /// `lost` means that the connection failed before the responses were written.
     pub(crate) fn ended(&mut self, tally: &mut Tally, arrived: Instant, now: Instant, lost: bool) {
-        let Self { all, known, later } = self;
+        let Self { all: Some(all), known, later } = self else {
+            return tally.take().for_each(drop);
+        };
         let mut count = |then: Instant, tally: &mut Tally| {
             let took = now.saturating_duration_since(then).as_micros();
             let took = u64::try_from(took).unwrap_or(u64::MAX);
             for (mut answer, count) in tally.take() {
-                let Some(all) = all else { continue };
                 if lost && answer.fate == Fate::Written {
                     answer.fate = Fate::Lost;
                 }

@@ -19,6 +19,7 @@ pub mod peer;
 pub mod peer_clock;
 pub mod pool;
 pub mod process;
+mod rare_event;
 pub mod reject;
 pub mod server;
 pub mod settings;

@@ -150,7 +150,7 @@ impl Server {
                 }
                 Ok((stream, remote)) => {
                     let Ok(stream) = stream.into_std() else { continue };
-                    // Each connection checks its token after every read, so a shared token would be contended.
+                    // Connections take the lock of their token, so a shared token would be contended.
                     let shutdown = shutdown.child_token();
                     let (service, tls) = (service.clone(), self.tls.clone());
                     let handed_over = self.handed_over.clone();

@@ -53,6 +53,27 @@ fn numbers_booleans_and_nulls_are_taken_where_text_is_expected() {
 }
 
 #[test]
+fn numbers_are_read_as_by_the_standard_library() {
+    let limits = [i64::MIN.into(), 0, i64::MAX.into(), i128::from(u64::MAX)];
+    let near = limits.into_iter().flat_map(|it| it - 12..it + 12).map(|it| it.to_string());
+    for text in near.chain(["", "-", "+7", "-0", "1x", "0000000000000000000001"].map(String::from))
+    {
+        assert_eq!(crate::fields::decimal(text.as_bytes()), text.parse().ok(), "{text}");
+    }
+}
+
+#[test]
+fn blanks_may_stand_between_all_tokens() {
+    let header =
+        r#"~{~"code"~:~7~,~"x"~:~[~{~}~,~[~]~,~"s"~]~,~"extFields"~:~{~"a"~:~"1"~,~"b":~2~}~}~"#;
+    for blanks in ["", " ", "\r\n\t"] {
+        let mut frame = json_frame(&header.replace('~', blanks), b"");
+        let Command { code, fields, .. } = Command::decode(&mut frame).unwrap();
+        assert_eq!((code, fields.get("a"), fields.get("b")), (7, Some("1"), Some("2")));
+    }
+}
+
+#[test]
 fn an_empty_list_of_fields_and_none_stay_apart() {
     for (header, sent) in [
         (

@@ -6,23 +6,35 @@ const HIGH_BITS: u64 = ONES << 7;
 /// The position of the first quote or backslash.
 #[inline(always)]
 pub(super) fn quote_or_backslash(text: &[u8]) -> Option<usize> {
-    let (words, rest) = text.as_chunks::<8>();
-    for (index, word) in words.iter().enumerate() {
+    let mut at = 0;
+    while let Some(word) = text[at..].first_chunk() {
         let found = delimiters(u64::from_le_bytes(*word));
         if found != 0 {
-            return Some(index * 8 + found.trailing_zeros() as usize / 8);
+            return Some(at | (found.trailing_zeros() as usize / 8));
         }
+        at += 8;
     }
-    rest.iter().position(|byte| matches!(byte, b'"' | b'\\')).map(|at| words.len() * 8 + at)
+    in_last_bytes(text, at)
+}
+
+#[cold]
+fn in_last_bytes(text: &[u8], from: usize) -> Option<usize> {
+    (from..text.len()).find(|at| matches!(text[*at], b'"' | b'\\'))
 }
 
 /// Whether the text is ASCII and needs no escape.
 #[inline(always)]
 pub(super) fn is_plain_ascii(text: &[u8]) -> bool {
-    let (words, rest) = text.as_chunks::<8>();
-    let is_plain = |word: u64| (word & HIGH_BITS) | below(word, b' ') | delimiters(word) == 0;
-    words.iter().all(|word| is_plain(u64::from_le_bytes(*word)))
-        && rest.iter().all(|byte| (b' '..0x80).contains(byte) && !matches!(byte, b'"' | b'\\'))
+    let is_plain = |word: &[u8; 8]| {
+        let word = u64::from_le_bytes(*word);
+        (word & HIGH_BITS) | below(word, b' ') | delimiters(word) == 0
+    };
+    match text.last_chunk() {
+        Some(last) => is_plain(last) && text[..text.len() - 1].as_chunks().0.iter().all(is_plain),
+        None => {
+            text.iter().all(|byte| (b' '..0x80).contains(byte) && !matches!(byte, b'"' | b'\\'))
+        }
+    }
 }
 
 #[inline]
@@ -49,6 +61,7 @@ mod tests {
             assert_eq!(quote_or_backslash(&text), first, "{text:?}");
             let is_plain = first.is_none() && text.iter().all(|byte| (32..128).contains(byte));
             assert_eq!(is_plain_ascii(&text), is_plain, "{text:?}");
+            assert_eq!(is_plain_ascii(&text[at..at + 2]), is_plain, "{text:?}");
         }
     }
 }
