@@ -113,7 +113,7 @@ class Cluster:
         result = json.loads(self.run(str(self.generator), *arguments.split()).splitlines()[-1])
         if result["errors"] or not result["messages"]:
             raise self.error(f"'bench {load}' failed: {result}")
-        return int(result["messages"])
+        return int(result["messages"] + result.get("drained", 0))
 
     def tell_callgrind(self, *command: str) -> None:
         for name in self.counted:

@@ -44,7 +44,7 @@ class Counter:
         # The first load fills the caches, and lets Valgrind translate the code.
         cluster.bench(f"{row.load} {max(row.size // 4, 1)}")
         # The difference of two loads omits the cost of connecting and of creating topics.
-        short, long = sample(cluster, row, 1), sample(cluster, row, row.size)
+        short, long = cheapest(cluster, row, 1), cheapest(cluster, row, row.size)
         count = (long.instructions - short.instructions) // (long.messages - short.messages)
         print(f"{row.name}: {count}", file=sys.stderr)
         if self.profiles:
@@ -52,6 +52,12 @@ class Counter:
             for process, profile in long.profiles.items():
                 shutil.copy(profile, self.profiles / f"{row.name}.{process}.{long.messages}.out")
         return count
+
+
+def cheapest(cluster: Cluster, row: Row, size: int) -> Sample:
+    """Periodic work, such as a checkpoint, falls into only some of the samples."""
+    samples = [sample(cluster, row, size) for _ in range(row.samples)]
+    return min(samples, key=lambda it: it.instructions / it.messages)
 
 
 def sample(cluster: Cluster, row: Row, size: int) -> Sample:
