@@ -113,7 +113,7 @@ impl Backend {
             Self::Local(local) => {
                 let timeout = left.map_or(ANSWER_TIMEOUT, |left| left.min(ANSWER_TIMEOUT));
                 match local.send(broker, messages, client, timeout).await {
-                    Err(Failed::Call(CallError::Timeout { .. })) if until.is_some() => None,
+                    Err(Failed::Call(CallError::Timeout { .. })) if left == Some(timeout) => None,
                     sent => Some(sent),
                 }
             }

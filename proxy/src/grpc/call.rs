@@ -49,8 +49,9 @@ impl Call {
         handle: impl AsyncFnOnce(&Arc<Proxy>, &Context, Q) -> Result<A, Failure>,
     ) -> Result<(), Gone> {
         let Some(request) = self.request::<Q>().await? else { return Ok(()) };
-        let (begun, proxy) = (clock::instant(), &self.channel.proxy);
-        let outcome = match self.channel.admit(&mut self.headers, &request).await {
+        let begun = clock::instant();
+        let (context, proxy) = (self.admit(&request).await?, &self.channel.proxy);
+        let outcome = match context {
             Ok(ref context) => {
                 let outcome =
                     self.responder.await_work(pin!(handle(proxy, context, request))).await?;
@@ -72,7 +73,7 @@ impl Call {
         failed: fn(Failure) -> A,
     ) -> Result<(), Gone> {
         let Some(request) = self.request::<Q>().await? else { return Ok(()) };
-        let context = self.channel.admit(&mut self.headers, &request).await;
+        let context = self.admit(&request).await?;
         // Thousands of these calls may wait for messages.
         self.headers = HeaderMap::new();
         let parts = match &context {
@@ -108,20 +109,19 @@ impl Call {
             Err(status) => self.responder.end(status.into_http()).map(|()| None),
         }
     }
-}
 
-impl Channel {
-    async fn admit(
-        &self,
-        headers: &mut HeaderMap,
-        request: &impl access::Asked,
-    ) -> Result<Context, Failure> {
-        if let Some(user) = &self.certified {
-            Box::pin(access::sign_for(&self.proxy, user, headers)).await;
-        }
-        let mut context = Context::read(headers, &self.connection)?;
-        access::admit(&self.proxy, headers, &mut context, request).await?;
-        Ok(context)
+    /// Identifies the caller and checks its permissions, which may need a request to a broker.
+    async fn admit(&mut self, request: &impl Request) -> Result<Result<Context, Failure>, Gone> {
+        let Channel { proxy, connection, certified } = &*self.channel;
+        let admitting = pin!(async {
+            if let Some(user) = certified {
+                Box::pin(access::sign_for(proxy, user, &mut self.headers)).await;
+            }
+            let mut context = Context::read(&self.headers, connection)?;
+            access::admit(proxy, &self.headers, &mut context, request).await?;
+            Ok(context)
+        });
+        self.responder.await_work(admitting).await
     }
 }
 

@@ -14,6 +14,8 @@ use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataValue};
 use crate::http2::stream::{Gone, Responder, ResponseBody};
 use crate::reading::{Counted, PREFIX_BYTES};
 
+/// The buffer of a request grows by at most this factor, whatever length the request claims.
+const GROWTH: usize = 16;
 /// The first buffer of a response, which holds the result of a send or an acknowledgement.
 const FIRST_BYTES: usize = 256;
 /// A response with many messages is passed on in pieces of about this size.
@@ -27,7 +29,10 @@ pub(super) async fn read(body: &mut Counted, bytes_max: usize) -> Result<Bytes, 
         if first.is_empty() && joined.is_empty() {
             first = piece;
         } else if !piece.is_empty() {
-            joined.reserve(expected.map_or(0, |all| all - joined.len()));
+            let received = first.len() + joined.len() + piece.len();
+            if let Some(all) = expected.filter(|_| received > joined.capacity()) {
+                joined.reserve(usize::min(all, GROWTH * received) - joined.len());
+            }
             joined.extend_from_slice(&std::mem::take(&mut first));
             joined.extend_from_slice(&piece);
         }

@@ -5,7 +5,7 @@ use futures_util::stream;
 use h2::client::{ResponseFuture, SendRequest};
 use http::Response;
 use remoting::http::Body;
-use tokio::io::{AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -40,16 +40,30 @@ async fn get(server: &mut Server, client: &SendRequest<Bytes>) -> (ResponseFutur
     (response, server.responders.recv().await.unwrap())
 }
 
+/// The preface of a client, with empty settings.
+const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
 #[tokio::test]
 async fn only_a_client_that_ignores_pings_is_disconnected() {
-    let short = Duration::from_millis(100);
-    let (mut alive, client) = connected(Timeouts { silence: short, ping: LONG, drain: LONG }).await;
-    let (silent, mut stream) = server(Timeouts { silence: short, ping: 3 * short, drain: LONG });
-    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+    const PING: u8 = 6;
+    let silence = Duration::from_millis(50);
+    let (silent, mut stream) = server(Timeouts { silence, ping: silence, drain: LONG });
+    stream.write_all(HELLO).await.unwrap();
     assert!(matches!(silent.ended.await.unwrap(), Err(Error::Silent)));
-    let (response, mut responder) = get(&mut alive, &client).await;
-    responder.end(Response::new(())).unwrap();
-    assert_eq!(response.await.unwrap().status(), 200);
+    // The next ping follows only when the server has seen the answer to the last.
+    let (alive, mut stream) = server(Timeouts { silence, ping: LONG, drain: LONG });
+    stream.write_all(HELLO).await.unwrap();
+    let (mut head, mut pings) = ([0; 9], 0);
+    while pings < 3 {
+        stream.read_exact(&mut head).await.unwrap();
+        let mut payload = vec![0; head[2].into()];
+        stream.read_exact(&mut payload).await.unwrap();
+        if head[3] == PING {
+            (head[4], pings) = (1, pings + 1);
+            stream.write_all(&[&head[..], &payload].concat()).await.unwrap();
+        }
+    }
+    assert!(!alive.ended.is_finished());
 }
 
 #[tokio::test]
