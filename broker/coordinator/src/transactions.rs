@@ -196,14 +196,14 @@ impl Transactions {
     /// Returns whether the receipt's transaction is open.
     fn receive(&mut self, receipt: &Receipt, now: Now) -> bool {
         let id = &receipt.id;
-        let Some(before) = self.get(id).filter(|it| it.number <= receipt.number).cloned() else {
-            return false;
-        };
-        self.update(id, |it| it.receive(receipt, now));
-        if self.get(id) != Some(&before) {
+        let is_own =
+            |it: &&Transaction| it.producer.0 == receipt.producer.0 && it.number <= receipt.number;
+        let Some(known) = self.get(id).filter(is_own) else { return false };
+        let is_open = known.number == receipt.number && known.state.is_open();
+        if self.update(id, |it| it.receive(receipt, now)) {
             self.unsaved.insert(id.clone());
         }
-        before.number == receipt.number && before.state.is_open()
+        is_open
     }
 
     fn settle(&mut self, orphan: &Orphan, now: Now) -> Result<bool, Error> {

@@ -1,6 +1,6 @@
 //! Serves the requests about Kafka transactions, and shows these transactions to operators.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use coordinator::Group;
 use coordinator::transactions::{Call, Error, Reply, Request, State, Transaction};
@@ -69,20 +69,19 @@ pub(super) fn step(
 
 /// The keys of the staged pieces, without their indexes. It blocks.
 pub(super) fn staged(broker: &Broker) -> Result<Vec<String>, Refusal> {
-    let (topic, mut all) = (staged_topic(&broker.config.load().name), BTreeSet::<String>::new());
+    let (topic, mut all) = (staged_topic(&broker.config.load().name), HashSet::<Vec<u8>>::new());
     for (_, queue) in broker.store.queues_of(&topic) {
         let keys = broker.state.compaction.keys(queue);
         catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled())
             .map_err(unreadable)?;
         for (key, _) in keys.lock().values() {
-            if let Some((state, _)) = String::from_utf8_lossy(key).rsplit_once('/')
-                && !all.contains(state)
-            {
-                all.insert(state.to_owned());
+            let state = &key[..key.iter().rposition(|it| *it == b'/').unwrap_or(0)];
+            if all.len() < STAGED_MAX && !all.contains(state) {
+                all.insert(state.to_vec());
             }
         }
     }
-    Ok(all.into_iter().take(STAGED_MAX).collect())
+    Ok(all.into_iter().filter_map(|it| String::from_utf8(it).ok()).collect())
 }
 
 /// One row for each topic of each open transaction and loss, the oldest first. Negative offsets put them before half messages.

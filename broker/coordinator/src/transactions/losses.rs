@@ -5,9 +5,11 @@ use super::entry::{Entry, Now};
 use super::messages::{Error, Orphan, Producer, Receipt, State};
 
 impl Entry {
-    /// Keeps the counts for the commit, and stops a producer whose requests the coordinator has lost.
-    pub(super) fn receive(&mut self, receipt: &Receipt, now: Now) {
+    /// Keeps the counts for the commit, and stops a producer whose requests the coordinator has lost. Returns whether
+    /// the entry has changed.
+    pub(super) fn receive(&mut self, receipt: &Receipt, now: Now) -> bool {
         let it = &mut self.stored;
+        let mut has_changed = receipt.number > it.number;
         if receipt.number > it.number {
             let reason =
                 "its producer was fenced, because the coordinator has lost the transaction";
@@ -30,13 +32,16 @@ impl Entry {
                 for (id, count) in counts {
                     let known =
                         own.acknowledged.entry(*partition).or_default().entry(*id).or_default();
+                    has_changed |= *count > *known;
                     *known = u32::max(*known, *count);
                 }
             }
             if !is_whole && it.state == State::Ongoing {
                 self.abandon("the coordinator has lost some of its partitions or offsets", now);
+                has_changed = true;
             }
         }
+        has_changed
     }
 
     /// Returns whether the batches must be committed. Only the outcome of the last transaction is known.

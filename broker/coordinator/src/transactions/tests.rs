@@ -120,6 +120,11 @@ fn a_receipt_for_lost_requests_fences_the_producer_and_is_shown_for_a_day() {
     for lose in losses {
         let (mut broker, mut receipt) = with_receipt();
         let end = || Request::End { producer: (1, 0), commits: true };
+        assert!(
+            !broker
+                .all
+                .receive(&Receipt { producer: (9, 0), number: 9, ..receipt.clone() }, broker.now)
+        );
         assert!(broker.all.receive(&receipt, broker.now));
         broker.pass(0, 0);
         broker.fail_over();

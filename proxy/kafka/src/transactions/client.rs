@@ -12,6 +12,8 @@ use crate::error::Refusal;
 use crate::groups::client as groups;
 use crate::server::Server;
 
+const ID_BYTES_MAX: usize = 1024;
+
 pub(super) async fn ask(server: &Server, call: Call) -> Result<Reply, Refusal> {
     groups::call_transactions(server, call).await?.map_err(refusal)
 }
@@ -36,14 +38,26 @@ pub(super) async fn report_dropped(server: &Server, orphan: Option<Orphan>) {
 pub(super) fn change(context: &Context, id: &str, number: Option<u64>, request: Request) -> Call {
     let user =
         caller(context).map(|(_, it)| User { name: it.name().to_owned(), is_super: it.is_super() });
-    let is_write = matches!(request, Request::Write { .. });
-    let receipt = if is_write { None } else { context.server.receipts.get(id).map(Box::new) };
+    let receipt = match &request {
+        Request::Add { producer, .. }
+        | Request::Offsets { producer, .. }
+        | Request::End { producer, .. } => context.server.receipts.get(producer.0).map(Box::new),
+        _ => None,
+    };
     Call::Change { id: id.to_owned(), user, number, request: Box::new(request), receipt }
 }
 
 /// The caller, if permissions are checked.
 fn caller(context: &Context) -> Option<&(String, Principal)> {
     context.caller.as_ref().filter(|_| context.server.backend.asks() == Asks::Whether)
+}
+
+pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
+    if id.len() > ID_BYTES_MAX {
+        let message = format!("transactional.id has more than {ID_BYTES_MAX} bytes");
+        return Err(Refusal::new(Code::InvalidRequest, message));
+    }
+    Ok(())
 }
 
 /// Refuses a transactional id to a user who could add nothing to a transaction.

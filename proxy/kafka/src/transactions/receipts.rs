@@ -13,18 +13,19 @@ use super::client::ask;
 use crate::server::Server;
 use crate::topics::Topic;
 
-/// The receipt for the last transaction of each transactional id.
+/// The receipt for the last transaction of each producer id. The transactional id in a Produce request is not checked.
 #[derive(Debug, Default)]
-pub(crate) struct Receipts(Mutex<HashMap<String, Receipt>>);
+pub(crate) struct Receipts(Mutex<HashMap<i64, Receipt>>);
 
 impl Receipts {
-    pub(super) fn get(&self, id: &str) -> Option<Receipt> {
-        self.0.lock().get(id).cloned()
+    pub(super) fn get(&self, producer: i64) -> Option<Receipt> {
+        self.0.lock().get(&producer).cloned()
     }
 
-    pub(super) fn has(&self, id: &str, topic: &Topic, partition: i32) -> bool {
+    pub(super) fn has(&self, producer: i64, topic: &Topic, partition: i32) -> bool {
         let all = self.0.lock();
-        let counts = all.get(id).and_then(|it| it.topics.get(&topic.kafka_name)?.get(&partition));
+        let counts =
+            all.get(&producer).and_then(|it| it.topics.get(&topic.kafka_name)?.get(&partition));
         counts.is_some_and(|it| it.contains_key(&(topic.id as u64)))
     }
 
@@ -36,13 +37,13 @@ impl Receipts {
         change: impl FnOnce(&mut Receipt),
     ) {
         let mut all = self.0.lock();
-        if all.get(id).map_or(all.len() < IDS_MAX, |it| it.number < number) {
+        if all.get(&producer.0).map_or(all.len() < IDS_MAX, |it| it.number < number) {
             all.insert(
-                id.to_owned(),
+                producer.0,
                 Receipt { id: id.to_owned(), producer, number, ..Receipt::default() },
             );
         }
-        if let Some(receipt) = all.get_mut(id).filter(|it| it.number == number) {
+        if let Some(receipt) = all.get_mut(&producer.0).filter(|it| it.number == number) {
             change(receipt);
         }
     }
@@ -64,8 +65,8 @@ pub(super) async fn repeat(server: &Server) {
             };
             let mut all = server.receipts.0.lock();
             for (sent, is_open) in page.iter().zip(open) {
-                if !is_open && all.get(&sent.id) == Some(sent) {
-                    all.remove(&sent.id);
+                if !is_open && all.get(&sent.producer.0) == Some(sent) {
+                    all.remove(&sent.producer.0);
                 }
             }
         }

@@ -19,7 +19,9 @@ use kafka_protocol::messages::{
 use kafka_wire::Reader;
 use remoting::clock;
 
-use super::client::{ask, ask_number, change, permit_id, refusal, unexpected, without_fenced};
+use super::client::{
+    ask, ask_number, change, check_id, permit_id, refusal, unexpected, without_fenced,
+};
 use super::completion::complete;
 use crate::context::{Context, Decode};
 use crate::error::{Refusal, text};
@@ -27,7 +29,6 @@ use crate::groups::client::permit;
 use crate::groups::queues::{self, RETRY, Slot, Topics, slots};
 use crate::groups::{members, offsets};
 
-const ID_BYTES_MAX: usize = 1024;
 /// How long a request waits for the completion of a transaction. The client then repeats the request.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
@@ -81,10 +82,7 @@ impl Decode for End {
 /// Sends a request to the coordinator, and completes the transaction for which it has to wait.
 async fn submit(context: &Context, id: &str, request: Request) -> Result<Reply, Refusal> {
     let (server, started, mut number) = (&context.server, clock::instant(), None);
-    if id.len() > ID_BYTES_MAX {
-        let message = format!("transactional.id has more than {ID_BYTES_MAX} bytes");
-        return Err(Refusal::new(Code::InvalidRequest, message));
-    }
+    check_id(id)?;
     if !matches!(request, Request::Add { .. }) {
         // A client closes the connection before it repeats a request elsewhere, and the connection then drops this
         // future. If it is still open after the number was read, the client had not begun its next transaction.

@@ -10,7 +10,7 @@ use protocol::reply::ReplyCode;
 use worker::Queue;
 use worker::topics::{create_on, unavailable};
 
-use super::client::{ask_number, change, report_dropped, without_fenced};
+use super::client::{ask_number, change, check_id, report_dropped, without_fenced};
 use crate::batches::Converted;
 use crate::context::Context;
 use crate::error::Refusal;
@@ -46,14 +46,16 @@ pub(crate) async fn stage(
     batch: StagedBatch<'_>,
 ) -> Result<Verdict, AppendError> {
     let (server, sequence, id) = (&context.server, batch.sequence, topic.id as u64);
+    if let Err(refusal) = check_id(batch.transactional_id) {
+        return Ok(Verdict::Refused(refusal));
+    }
     let mut attempts = server.producers.attempts((topic, partition, queue), sequence);
     let producer = (sequence.producer, sequence.epoch);
     loop {
         let (mut row, is_complete) = attempts.row().await?;
         let (state, mut orphan) = (&mut row.state, None);
         // The state of an open transaction cannot have expired.
-        let is_complete =
-            is_complete || server.receipts.has(batch.transactional_id, topic, partition);
+        let is_complete = is_complete || server.receipts.has(producer.0, topic, partition);
         match state.judge(id, sequence, is_complete) {
             Verdict::Append => {}
             // The coordinator decides, because its epochs go back when it is restored from a backup.

@@ -22,13 +22,15 @@ impl Closing<'_> {
         let Some(topic) = topic else { return Ok(Condition::Whole) };
         let (server, id) = (self.server, topic.id as u64);
         let group = match topic.queue(self.partition) {
-            Ok(queue) => &queue.broker,
+            Ok(queue) => Some(&queue.broker),
             Err(it) if it.code == ResponseError::LeaderNotAvailable => return Err(it),
-            Err(_) if self.has_written(id) => return Ok(Condition::Lacking),
+            Err(_) if self.has_written(id) => None,
             Err(_) => return Ok(Condition::Whole),
         };
-        let mut state =
-            server.outages.watch(group, Box::pin(self.row_on(group)).as_mut()).await??.state;
+        let mut state = match group {
+            Some(it) => server.outages.watch(it, Box::pin(self.row_on(it)).as_mut()).await??.state,
+            None => State::default(),
+        };
         if self.lacks(&state, id) {
             // The partition may have moved.
             self.find_newest(&mut state).await?;
@@ -39,6 +41,7 @@ impl Closing<'_> {
         {
             return Ok(Condition::Begun);
         }
+        let Some(group) = group else { return Ok(Condition::Lacking) };
         let mut lacks = self.lacks(&state, id);
         if let Some(staging) = own.filter(|_| state.topic == id) {
             // The state proves the pieces on its own group. Another group loses its last piece first.
