@@ -195,30 +195,26 @@ impl Files {
         }
     }
 
-    /// The size of the files that [`Self::delete_unused`] would delete.
-    pub(crate) fn unused_bytes(&self) -> u64 {
-        let (current, mut bytes) = (self.writer.lock().current, 0);
+    /// The numbers and the total size of the closed queue files that have no used entries.
+    pub(crate) fn unused(&self) -> (Vec<u32>, u64) {
+        let (current, mut numbers, mut bytes) = (self.writer.lock().current, Vec::new(), 0);
         for (number, file) in self.open.read().iter() {
             if *number < current && file.live_units.load(Ordering::Relaxed) == 0 {
+                numbers.push(*number);
                 bytes += file.file.metadata().map_or(0, |metadata| metadata.len());
             }
         }
-        bytes
+        (numbers, bytes)
     }
 
-    /// Deletes the queue files that have no used entries. The caller ensures that the state file no longer refers to
-    /// them.
-    pub(crate) fn delete_unused(&self) -> io::Result<usize> {
-        let current = self.writer.lock().current;
-        let is_unused = |number: &u32, file: &mut Arc<QueueFile>| {
-            *number < current && file.live_units.load(Ordering::Relaxed) == 0
-        };
-        // Readers need the lock, so the files are deleted and closed after it is released.
-        let unused: Vec<_> = self.open.write().extract_if(is_unused).collect();
-        for (_, file) in &unused {
-            std::fs::remove_file(&file.path)?;
+    /// Deletes unused queue files. The caller ensures that the state file no longer refers to them.
+    pub(crate) fn delete(&self, numbers: &[u32]) -> io::Result<()> {
+        for number in numbers {
+            // Readers need the lock, so the file is deleted and closed after it is released.
+            let file = self.open.write().remove(number);
+            file.map_or(Ok(()), |file| std::fs::remove_file(&file.path))?;
         }
-        Ok(unused.len())
+        Ok(())
     }
 
     /// Appends `count` entries from a queue file to `out`, after skipping `skip`. Returns false if they are not cached

@@ -61,8 +61,10 @@ impl Core {
     ) -> io::Result<()> {
         let dirty = std::mem::take(&mut *self.dirty.lock());
         let snapshot_due = self.snapshot_due.swap(false, Ordering::AcqRel);
-        let done = if snapshot_due || file.needs_snapshot(self.files.unused_bytes()) {
-            self.write_snapshot(file, covered, store_timestamp)
+        // A file that becomes unused during a snapshot must stay, because the snapshot may refer to it.
+        let (unused, unused_bytes) = self.files.unused();
+        let done = if snapshot_due || file.needs_snapshot(unused_bytes) {
+            self.write_snapshot(file, &unused, covered, store_timestamp)
         } else {
             self.write_changes(file, &dirty, covered, store_timestamp)
         };
@@ -252,6 +254,7 @@ impl Core {
     fn write_snapshot(
         &self,
         file: &mut StateFile,
+        unused: &[u32],
         covered: u64,
         store_timestamp: i64,
     ) -> io::Result<()> {
@@ -306,7 +309,7 @@ impl Core {
         self.wait_for_deletion(deleted_at)?;
         file.finish_snapshot(snapshot)?;
         // Unused queue files can be deleted only now, because the previous state file referred to them.
-        self.files.delete_unused()?;
+        self.files.delete(unused)?;
         self.keys.delete_unknown()
     }
 

@@ -13,9 +13,6 @@ const TICK: Duration = Duration::from_secs(1);
 /// The shorter maintenance interval while the key buffer is full. At full load, one second fills several key files.
 const KEYS_TICK: Duration = Duration::from_millis(20);
 const CLEANING_PERIOD_MS: u64 = 10_000;
-/// A cleanup deletes a limited number of files. If they had less than this size, the next one follows at once, because
-/// small files can be written faster than that.
-const CLEANING_BYTES_MIN: u64 = 1 << 30;
 const UNMAPPING_PERIOD_MS: u64 = 2_000;
 
 impl Core {
@@ -52,20 +49,11 @@ impl Core {
                 last_unmapping_ms = now_ms;
                 self.unmap_cold();
             }
-            if now_ms.abs_diff(last_cleaning_ms) >= CLEANING_PERIOD_MS && self.clean(now_ms) {
+            if now_ms.abs_diff(last_cleaning_ms) >= CLEANING_PERIOD_MS {
                 last_cleaning_ms = now_ms;
-            }
-        }
-    }
-
-    /// Runs a scheduled cleanup. Returns false if it should continue at the next tick.
-    fn clean(&self, now_ms: i64) -> bool {
-        let files_max = self.retention.lock().files_per_round;
-        match self.delete_expired(Cleaning::Scheduled, now_ms) {
-            Ok(cleaned) => cleaned.files < files_max || cleaned.bytes >= CLEANING_BYTES_MIN,
-            Err(error) => {
-                warn!(%error, "cannot delete expired log files");
-                true
+                if let Err(error) = self.delete_expired(Cleaning::Scheduled, now_ms) {
+                    warn!(%error, "cannot delete expired log files");
+                }
             }
         }
     }

@@ -31,7 +31,8 @@ pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the 
 pub(crate) const GUEST: (&str, &str) = ("guest", "the secret of the guest");
 
 const LOG_FILE_BYTES: u64 = 1 << 20;
-const BULK_LOG_FILE_BYTES: u64 = 32 << 20;
+/// A disk with bulk messages has room for this many log files. A broker deletes at most one file a second on average.
+const BULK_DISK_FILES: u64 = 64;
 pub(crate) const BULK_TOPIC: &str = "bulk";
 pub(crate) const BULK_QUEUES: usize = 4;
 
@@ -165,7 +166,7 @@ impl<'a> Site<'a> {
                 None => (self.scratch.path(), IMAGE_BYTES, LOG_BYTES),
             };
             let disk = Image::in_folder(self.scratch, folder, &name, FileSystem::Ext4, bytes)?;
-            let arguments = arguments(role, *port, disk.path(), &self.archive(), bulk.is_some());
+            let arguments = arguments(role, *port, disk.path(), &self.archive(), bulk);
             let log = self.logs.join(format!("{name}.log"));
             self.nodes.push(Node {
                 name,
@@ -196,9 +197,10 @@ impl<'a> Site<'a> {
     /// Shortens the logs with the bulk messages to about `bytes`, unless they are shorter. Returns their size.
     pub(crate) fn limit_bulk_logs(&mut self, bytes: u64) -> u64 {
         let mut size = 0;
-        for node in self.nodes.iter_mut().filter(|it| it.bulk_disk_bytes.is_some()) {
+        for node in &mut self.nodes {
+            let Some(disk_bytes) = node.bulk_disk_bytes else { continue };
             // The current file and the next one are allocated as a whole.
-            size = node.log_bytes.min(bytes.saturating_add(2 * BULK_LOG_FILE_BYTES));
+            size = node.log_bytes.min(bytes.saturating_add(2 * disk_bytes / BULK_DISK_FILES));
             node.log_bytes = size;
         }
         size
@@ -208,7 +210,8 @@ impl<'a> Site<'a> {
     pub(crate) fn discard_bulk(&mut self, position: u64) -> Result<()> {
         let (archive, local) = (self.archive(), self.local_log_start().unwrap_or(0));
         let Some(bulk) = &mut self.bulk else { return Ok(()) };
-        let end = position.min(local) / BULK_LOG_FILE_BYTES * BULK_LOG_FILE_BYTES;
+        let file_bytes = bulk.disk_bytes / BULK_DISK_FILES;
+        let end = position.min(local) / file_bytes * file_bytes;
         if end > bulk.discarded {
             let objects = archive.join("DefaultCluster").join(GROUP).join("segments");
             disk::discard_bulk(&objects, &(bulk.discarded..end))?;
@@ -270,13 +273,19 @@ pub(crate) fn address_list(ports: &[u16]) -> String {
 }
 
 /// The command line of a process.
-fn arguments(role: Role, port: u16, disk: &Path, archive: &Path, has_bulk: bool) -> Vec<String> {
+fn arguments(
+    role: Role,
+    port: u16,
+    disk: &Path,
+    archive: &Path,
+    bulk: Option<&BulkStorage>,
+) -> Vec<String> {
     let (data, archive) = (disk.join("data"), archive.display());
     let (data, nameservers) = (data.display(), address_list(&NAMESERVERS));
     // Objects with holes must not expire, because the broker would read them to rewrite them. A small cache is full early.
-    let (file_bytes, tier) = match has_bulk {
-        true => (BULK_LOG_FILE_BYTES, "readAheadCacheSizeThresholdRate=0.125"),
-        false => (LOG_FILE_BYTES, "tieredStoreFileReservedTime=1"),
+    let (file_bytes, tier) = match bulk {
+        Some(it) => (it.disk_bytes / BULK_DISK_FILES, "readAheadCacheSizeThresholdRate=0.125"),
+        None => (LOG_FILE_BYTES, "tieredStoreFileReservedTime=1"),
     };
     let store = format!(
         "mappedFileSizeCommitLog={file_bytes} diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
