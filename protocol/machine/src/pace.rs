@@ -24,7 +24,9 @@ thread_local! {
 pub fn give_way() {
     let now = Instant::now();
     let (last, left) = PACE.get().unwrap_or((now, TURN));
-    if let Some(left) = left.checked_sub((now - last).min(LONG)) {
+    // A thread that has just got the core back begins a new turn.
+    let left = if now - last > LONG { Some(left.max(TURN)) } else { left.checked_sub(now - last) };
+    if let Some(left) = left {
         return PACE.set(Some((now, left)));
     }
     std::thread::yield_now();
