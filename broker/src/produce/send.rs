@@ -554,7 +554,7 @@ impl SendBatch {
         let committed = commit::wait(broker, &self.waiters, end, self.flushes);
         // Who learns that a first message is stored may look for its topic at once.
         let announced = std::mem::take(&mut self.made_topic).then(|| caught_up(broker));
-        let mut waiting = Vec::new();
+        let mut waiting = Vec::with_capacity(committed.as_ref().map_or(0, |_| self.pending.len()));
         let mut entries = self.batch.entries();
         for pending in &self.pending {
             let mut stored_entries = entries.by_ref().take(pending.messages);

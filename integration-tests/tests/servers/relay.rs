@@ -1,5 +1,6 @@
 //! Remoting clients through the proxy, in front of two broker groups: FerroMQ's or RocketMQ's.
 
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use protocol::body::{
     Connection, ConsumeStats, ConsumerConnection, GetConsumerListByGroupResponseBody,
     HeartbeatData, ProducerData, ResetOffsetBody, TopicRouteData, TopicStatsTable,
 };
-use protocol::frame::Command;
+use protocol::frame::{Command, Encoding};
 use protocol::header::client::{
     GetConsumerConnectionList, GetConsumerListByGroup, GetProducerConnectionList,
 };
@@ -114,6 +115,28 @@ fn what_a_request_names_is_asked_and_nothing_else_is_shown() {
     }
     assert_eq!(send(&mut wire, None), Some(ReplyCode::VersionNotSupported.to_wire()));
     assert_eq!(send(&mut wire, Some("c")), Some(ReplyCode::ServiceNotAvailable.to_wire()));
+}
+
+#[test]
+fn a_send_with_a_json_header_gets_a_json_reply_whatever_its_fields_contain() {
+    let cluster = cluster();
+    cluster.create_on_both("t");
+    let mut wire = Wire::connect(cluster.proxy).unwrap();
+    for properties in ["KEYS\u{1}k", "KEYS\u{1}\"ü", "", "KEYS\u{1}\u{FFFD}"] {
+        let plain = Send::plain("tests", "t", 0);
+        let header = Send { broker_name: Some("a"), properties: Some(properties), ..plain };
+        let mut request = ask::send(RequestCode::SendMessageV2, &header, b"hello".to_vec());
+        wire.user.iter().for_each(|user| user.sign(&mut request));
+        let mut frame = Vec::new();
+        request.encode(&mut frame);
+        // A truncated character takes the place of its replacement.
+        if let Some(at) = frame.windows(3).position(|it| it == "\u{FFFD}".as_bytes()) {
+            frame[at..at + 3].copy_from_slice(b"\xF0\x9F\x98");
+        }
+        wire.stream.write_all(&frame).unwrap();
+        let reply = success(request.code, wire.receive().unwrap()).unwrap();
+        assert_eq!(reply.encoding, Encoding::Json, "{properties:?}");
+    }
 }
 
 /// Sends a message to queue 0 of topic `t` on a broker; what is answered.

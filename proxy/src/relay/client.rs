@@ -158,8 +158,8 @@ impl Client {
                 }
                 let timeout = ANSWER_MAX + target::waits(code, &request);
                 let half_message = target::unnamed_half_message(code, &request);
-                // A binary header costs both sides less. RocketMQ reads an empty field of one as null, though.
-                if target::is_send(code) && request.fields.iter().all(|(_, it)| !it.is_empty()) {
+                // A binary header costs the proxy and the broker less.
+                if target::is_send(code) && means_the_same_in_binary(&request) {
                     request.encoding = Encoding::Binary;
                 }
                 let reply = self.ask(&broker, request, timeout).await.map_err(gone)?;
@@ -450,6 +450,12 @@ impl Client {
         }
         Ok(Link { address: address.into(), peer })
     }
+}
+
+/// RocketMQ reads an empty field of a binary header as null, and only the JSON encoder replaces invalid UTF-8.
+fn means_the_same_in_binary(request: &Command<'_>) -> bool {
+    let is_text = |value: &[u8]| value.is_ascii() || std::str::from_utf8(value).is_ok();
+    request.fields.iter().all(|(_, value)| !value.is_empty() && is_text(value))
 }
 
 /// Succeeds if any broker succeeded, or if no broker was asked. Otherwise returns the last failure.
