@@ -13,7 +13,7 @@ use protocol::body::scaling::Phase;
 use protocol::header::Empty;
 use protocol::header::pull::PullMessage;
 use protocol::perm;
-use protocol::read_queues::{BYTES_MAX, QueueRead, QueueResult, ReadQueues};
+use protocol::read_queues::{BYTES_MAX, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -68,6 +68,7 @@ pub fn read_inside(
     threads: Arc<Semaphore>,
     mut request: ReadQueues,
 ) -> BoxFuture<'static, Result<Vec<QueueResult>, Refusal>> {
+    request.wait_ms = request.wait_ms.min(WAIT_MAX_MS);
     request.bytes_max = request.bytes_max.min(BYTES_MAX);
     Box::pin(Reader { broker, threads, request, copies: None }.serve())
 }
@@ -141,13 +142,14 @@ impl Reader {
         {
             return Ok(round);
         }
-        let _permit = self.threads.acquire().await.expect("it is never closed");
+        let permit = self.threads.clone().acquire_owned().await.expect("it is never closed");
         let this = self.clone();
-        spawn_blocking(move || this.read_all(Access::Blocking))
-            .await
-            .ok()
-            .flatten()
-            .ok_or_else(defect)
+        let read = move || {
+            // The thread continues if the caller leaves.
+            let _permit = permit;
+            this.read_all(Access::Blocking)
+        };
+        spawn_blocking(read).await.ok().flatten().ok_or_else(defect)
     }
 
     /// Returns `None` if a queue needs a thread that may block.

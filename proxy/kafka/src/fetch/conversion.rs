@@ -65,8 +65,10 @@ fn take_while(
         while !rest.is_empty() {
             let (stored, size) = Stored::decode(rest).map_err(corrupt)?;
             if stored.sys_flag & sys_flag::INNER_BATCH != 0 {
-                let batch =
-                    worker::unpack(buffer.slice_ref(&rest[..size]), from).map_err(corrupt)?;
+                let batch = match worker::unpack(buffer.slice_ref(&rest[..size]), from) {
+                    Err(_) if stored.queue_offset > from => return Ok(stored.queue_offset),
+                    batch => batch.map_err(corrupt)?,
+                };
                 for inner in worker::topics::decode(&batch) {
                     if !take(&inner)? {
                         return Ok(inner.queue_offset);
