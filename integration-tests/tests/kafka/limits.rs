@@ -85,3 +85,23 @@ fn an_invalid_batch_is_refused_and_stores_nothing() {
     assert_eq!(client.produce("t", 0, plain(&[sized(4 << 20)])), Ok(0));
     assert!(client.read("t", 0, 0) == Ok(vec![sized(4 << 20)]));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_server_does_not_listen_on_the_port_of_kafka_by_default() {
+    let site = Site::standalone(&[]);
+    let process = format!("/proc/{}", site.process.id());
+    let files = std::fs::read_dir(format!("{process}/fd")).unwrap().flatten();
+    let own = Vec::from_iter(files.flat_map(|it| std::fs::read_link(it.path())));
+    let read =
+        |table| std::fs::read_to_string(format!("{process}/net/{table}")).unwrap_or_default();
+    let listens = |port: u16| {
+        ["tcp", "tcp6"].map(read).concat().lines().any(|line| {
+            let fields = Vec::from_iter(line.split_whitespace());
+            fields[1].ends_with(&format!(":{port:04X}"))
+                && own.contains(&format!("socket:[{}]", fields[9]).into())
+        })
+    };
+    integration_tests::cluster::wait_until("the proxy's port", || listens(site.shell.proxy.port()));
+    assert!(!listens(9092));
+}

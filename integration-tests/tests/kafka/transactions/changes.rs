@@ -83,7 +83,7 @@ fn a_commit_waits_with_a_reason_while_its_topic_is_read_only_and_an_abort_does_n
         site.shell.ok("transaction list -o json", "").contains("not writable")
     });
     drop(waiting);
-    site.shell.fails("doctor -o json", "", &["transactionBlocked", "not writable"]);
+    site.shell.fails("doctor -o json", "", &["cannot complete", "not writable"]);
     site.shell.ok("topic update t --access read-write --yes", "");
     wait_until("the commit", || kept.state().unwrap() == "CompleteCommit");
     assert_eq!((kept.end(true), kept.client.values("t", 0).join("")), (Ok(()), "kept".into()));

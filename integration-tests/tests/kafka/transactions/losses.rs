@@ -31,7 +31,7 @@ fn values(site: &Site) -> [String; 2] {
 #[track_caller]
 fn assert_reported(site: &Site, reason: &str) {
     site.wait_for_text("doctor -o json", reason);
-    site.wait_for_text("doctor -o json", "transactionLost");
+    site.wait_for_text("doctor -o json", "has lost confirmed writes");
     wait_until("the log line", || site.brokers[0].said().contains(reason));
     let page = scrape::get(scrape::port(&site.brokers[0]).unwrap(), "/metrics").unwrap();
     for name in ["ferromq_kafka_incomplete_commits_total", "ferromq_kafka_transaction_problems"] {
