@@ -48,4 +48,5 @@ fn figures() {
         }
     }
     assert!(client.status().unwrap().success());
+    drop(running);
 }
