@@ -286,7 +286,12 @@ impl Broker {
 
     /// A unique key for a message that came without one.
     pub fn unique_id(&self) -> String {
-        self.unique_ids.lock().next(clock::now_ms()).encode()
+        self.reserve_ids(1)
+    }
+
+    /// The first of `count` unique keys with consecutive counters.
+    pub(crate) fn reserve_ids(&self, count: u16) -> String {
+        self.unique_ids.lock().reserve(clock::now_ms(), count).encode()
     }
 
     pub fn queue(&self, topic: &str, queue_id: i32) -> Result<QueueRef, Refusal> {

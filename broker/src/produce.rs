@@ -10,3 +10,4 @@ pub mod read_key;
 pub mod reply;
 pub mod rounds;
 pub mod send;
+mod unique_keys;

@@ -97,9 +97,16 @@ impl<'a> GroupEntry<'a> {
         Some(())
     }
 
-    pub(crate) fn decode(rest: &mut &'a [u8]) -> Option<Self> {
+    /// Most messages have the topic of the previous one, which need not be validated again.
+    #[inline]
+    pub(crate) fn decode(rest: &mut &'a [u8], previous: &'a str) -> Option<Self> {
         let length = u16::from_be_bytes(take(rest)?);
-        let topic = std::str::from_utf8(rest.split_off(..usize::from(length))?).ok()?;
+        let topic = rest.split_off(..usize::from(length))?;
+        let topic = if topic == previous.as_bytes() {
+            previous
+        } else {
+            std::str::from_utf8(topic).ok()?
+        };
         let queue_id = i32::from_be_bytes(take(rest)?);
         let flag = i32::from_be_bytes(take(rest)?);
         let sys_flag = i32::from_be_bytes(take(rest)?);
@@ -149,12 +156,12 @@ pub fn encode(messages: &[GroupEntry<'_>]) -> Result<Vec<u8>, GroupError> {
 /// Decodes the body of a request.
 pub fn decode(mut body: &[u8]) -> Result<Vec<GroupEntry<'_>>, GroupError> {
     check_size(body.len())?;
-    let mut messages = Vec::new();
+    let mut messages = Vec::<GroupEntry<'_>>::new();
     while !body.is_empty() {
         if messages.len() == GROUP_MESSAGES_MAX {
             return Err(GroupError::TooMany);
         }
-        let message = GroupEntry::decode(&mut body);
+        let message = GroupEntry::decode(&mut body, messages.last().map_or("", |it| it.topic));
         messages.push(message.ok_or(GroupError::Malformed(messages.len()))?);
     }
     Ok(messages)

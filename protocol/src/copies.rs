@@ -74,8 +74,8 @@ impl<'a> CopyEntry<'a> {
         out.extend_from_slice(&self.born_host.map_or(0, |host| host.port()).to_be_bytes());
     }
 
-    fn decode(rest: &mut &'a [u8]) -> Option<Self> {
-        let message = GroupEntry::decode(rest)?;
+    fn decode(rest: &mut &'a [u8], previous_topic: &'a str) -> Option<Self> {
+        let message = GroupEntry::decode(rest, previous_topic)?;
         let born_ms = i64::from_be_bytes(take(rest)?);
         let due_ms = Some(i64::from_be_bytes(take(rest)?)).filter(|due_ms| *due_ms != 0);
         let reconsume_times = i32::from_be_bytes(take(rest)?);
@@ -120,12 +120,12 @@ pub fn encode(copies: &[CopyEntry<'_>]) -> Result<Vec<u8>, GroupError> {
 /// Decodes the body of a request.
 pub fn decode(mut body: &[u8]) -> Result<Vec<CopyEntry<'_>>, GroupError> {
     check_size(body.len())?;
-    let mut copies = Vec::new();
+    let mut copies = Vec::<CopyEntry<'_>>::with_capacity((body.len() / 128).min(256));
     while !body.is_empty() {
         if copies.len() == GROUP_MESSAGES_MAX {
             return Err(GroupError::TooMany);
         }
-        let copy = CopyEntry::decode(&mut body);
+        let copy = CopyEntry::decode(&mut body, copies.last().map_or("", |it| it.message.topic));
         copies.push(copy.ok_or(GroupError::Malformed(copies.len()))?);
     }
     Ok(copies)

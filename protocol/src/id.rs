@@ -92,10 +92,29 @@ impl UniqueIds {
     }
 
     pub fn next(&mut self, now_ms: i64) -> UniqueId {
+        self.reserve(now_ms, 1)
+    }
+
+    /// Returns the first of `count` ids with consecutive counters.
+    pub fn reserve(&mut self, now_ms: i64, count: u16) -> UniqueId {
         self.next.ms_since_month_start = ms_since_month_start(now_ms);
         let id = self.next;
-        self.next.counter = id.counter.wrapping_add(1);
+        self.next.counter = id.counter.wrapping_add(count);
         id
+    }
+}
+
+/// Changes the encoded [`UniqueId`] at the end of `text` to the one with the next counter.
+pub fn advance_counter(text: &mut [u8]) {
+    for digit in text.iter_mut().rev().take(4) {
+        *digit = match *digit {
+            b'9' => b'A',
+            b'F' => b'0',
+            other => other + 1,
+        };
+        if *digit != b'0' {
+            break;
+        }
     }
 }
 
@@ -174,6 +193,19 @@ mod tests {
         assert_eq!(decode_offset_id(&"x".repeat(32)), Err(IdError::Digit));
         assert_eq!(decode_offset_id(&"é".repeat(16)), Err(IdError::Digit));
         assert_eq!(decode_offset_id(&"F".repeat(32)), Err(IdError::Port(-1)));
+    }
+
+    #[test]
+    fn reserved_ids_equal_those_that_are_made_one_by_one() {
+        let mut single = UniqueIds::new(Ipv4Addr::LOCALHOST.into(), 1, 2);
+        let mut blocks = single.clone();
+        for _ in 0..2 {
+            let mut text = blocks.reserve(7, 40_000).encode().into_bytes();
+            for _ in 0..40_000 {
+                assert_eq!(text, single.next(7).encode().into_bytes());
+                advance_counter(&mut text);
+            }
+        }
     }
 
     #[test]

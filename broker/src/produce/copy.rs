@@ -9,12 +9,13 @@ use protocol::copies::CopyEntry;
 use protocol::kafka::STAGED_PREFIX;
 use protocol::mirrors::is_of_mirrors;
 use protocol::name;
-use protocol::properties::{self, NAME_END, VALUE_END, name as property};
+use protocol::properties::{self, name as property};
 use protocol::record::sys_flag;
 use protocol::reply::Refusal;
-use store::{Batch, NewMessage};
+use store::{Batch, NewMessage, QueueRef};
 
 use super::properties::{SendProperties, separator};
+use super::unique_keys::UniqueKeys;
 use super::{checks, destination};
 use crate::broker::Broker;
 use crate::config::Config;
@@ -43,6 +44,14 @@ pub(super) struct Defaults {
     pub opaque: i32,
 }
 
+/// The state that consecutive messages for one topic share.
+pub(super) struct Run<'a> {
+    pub topic: &'a Topic,
+    pub unique_keys: &'a mut UniqueKeys,
+    /// The queue of the last copy, which this broker leads.
+    pub last_queue: Option<(i32, QueueRef)>,
+}
+
 /// Where a copy was added.
 pub(super) struct Added {
     /// The timer topic, if the message waits there.
@@ -63,12 +72,12 @@ pub(super) fn push(
     broker: &Broker,
     config: &Config,
     batch: &mut Batch,
-    topic: &Topic,
+    run: &mut Run<'_>,
     copy: &CopyEntry<'_>,
     props: &SendProperties<'_>,
     defaults: Defaults,
 ) -> Result<Added, Refusal> {
-    let message = &copy.message;
+    let (topic, message) = (run.topic, &copy.message);
     check(config, topic, copy)?;
     let by_key = if topic.is_compacted { destination::queue_of(topic, props)? } else { None };
     // Kafka's producers choose the partition, and not all of them use Java's hash.
@@ -76,7 +85,11 @@ pub(super) fn push(
         .filter(|_| message.queue_id < 0 || !topic.config.attributes.contains_key(KEY_PARTITIONER));
     let named = || checks::queue_id(topic, message.queue_id, defaults.opaque);
     let queue_id = by_key.map_or_else(named, Ok)?;
-    topic.check_leads(queue_id)?;
+    let queue = match run.last_queue {
+        Some((id, queue)) if id == queue_id => queue,
+        _ => topic.check_leads(queue_id).and_then(|()| topic.queue(&broker.store, queue_id))?,
+    };
+    run.last_queue = Some((queue_id, queue));
     let mut text = Cow::Borrowed(message.properties);
     // A receipt handle of the source would acknowledge another message here.
     if props.broker_only && properties::contains(&text, "POP_CK") {
@@ -88,10 +101,8 @@ pub(super) fn push(
         schedule(broker, config, text.to_mut(), topic, queue_id, due_ms)?;
         waits_in = Some(broker.topic(name::TIMER_TOPIC)?);
     }
-    let id = props.unique_key.is_none().then(|| broker.unique_id());
-    let (key, value) =
-        (property::UNIQ_KEY.as_bytes(), id.as_deref().unwrap_or_default().as_bytes());
-    let parts: [&[u8]; 6] = [&text, separator(&text), key, &[NAME_END], value, &[VALUE_END]];
+    let added: &[u8] = if props.unique_key.is_none() { run.unique_keys.next(broker) } else { &[] };
+    let between = if added.is_empty() { &[] } else { separator(&text) };
     let new = NewMessage {
         flag: message.flag,
         sys_flag: message.sys_flag,
@@ -101,12 +112,12 @@ pub(super) fn push(
         reconsume_times: copy.reconsume_times,
         prepared_transaction_offset: 0,
         body: message.body,
-        properties: if id.is_some() { &parts[..] } else { &parts[..1] },
+        properties: &[&*text, between, added],
     };
     let (queue, kind) = match &waits_in {
         Some(timers) => (timers.queue(&broker.store, 0)?, MessageType::Delay),
-        None if props.in_order => (topic.queue(&broker.store, queue_id)?, MessageType::Fifo),
-        None => (topic.queue(&broker.store, queue_id)?, MessageType::Normal),
+        None if props.in_order => (queue, MessageType::Fifo),
+        None => (queue, MessageType::Normal),
     };
     broker.store.push(batch, queue, &new).map_err(not_pushed)?;
     Ok(Added { waits_in, queue_id, kind })
@@ -120,15 +131,17 @@ fn check(config: &Config, topic: &Topic, copy: &CopyEntry<'_>) -> Result<(), Ref
         "a batch in one record cannot be copied; send each of its messages"
     } else if flags & !COPY_FLAGS != 0 {
         "the system flag has bits that are reserved for brokers"
-    } else if std::str::from_utf8(copy.message.properties).is_err() {
+    } else if !copy.message.properties.is_ascii()
+        && std::str::from_utf8(copy.message.properties).is_err()
+    {
         "the properties are not UTF-8"
     } else if copy.reconsume_times < 0 {
         "the reconsume count is negative"
-    } else if is_of_mirrors(&topic.name) || topic.name.starts_with(STAGED_PREFIX) {
-        // The body is a whole record, or a part of a batch. The limit of the store leaves room for that.
-        return Ok(());
     } else {
-        return checks::size(config, &topic.name, copy.message.body.len());
+        // Such a body is a whole record, or a part of a batch. The limit of the store leaves room for that.
+        let is_wrapped = || is_of_mirrors(&topic.name) || topic.name.starts_with(STAGED_PREFIX);
+        let checked = checks::size(config, &topic.name, copy.message.body.len());
+        return if checked.is_err() && is_wrapped() { Ok(()) } else { checked };
     };
     Err(illegal(remark.to_owned()))
 }

@@ -1,5 +1,6 @@
 //! Handles APPEND_GROUP and APPEND_COPIES: stores messages for any queues of this broker, either all of them or none.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use crate::state::compaction::keys::Expected;
@@ -10,7 +11,7 @@ use protocol::flows::is_of_flows;
 use protocol::frame::Command;
 use protocol::header::send::{AppendGroup, AppendGroupReply, Send};
 use protocol::mirrors::is_of_mirrors;
-use protocol::properties::{self, name as property};
+use protocol::properties;
 use protocol::record::sys_flag;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -23,6 +24,7 @@ use store::{Batch, NewMessage};
 use super::properties::{SendProperties, separator};
 use super::read_key::queue_of_key;
 use super::send::{Suffix, blank_message, count};
+use super::unique_keys::UniqueKeys;
 use super::{checks, copy, destination};
 use crate::access::quotas;
 use crate::access::requests::takes_super;
@@ -114,10 +116,13 @@ impl From<Refusal> for Refused {
     }
 }
 
+/// The topics of a group in their order, each with its number of consecutive messages.
+type Runs = Vec<(Arc<Topic>, usize)>;
+
 /// A message that was added to the batch.
 struct Pushed<'a> {
-    /// The topic of its record. For a delayed message, this is the timer topic.
-    topic: Arc<Topic>,
+    /// The timer topic, if the message waits there.
+    waits_in: Option<Arc<Topic>>,
     queue_id: i32,
     kind: MessageType,
     /// It is a value or the deletion of the condition's key.
@@ -137,11 +142,11 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         context,
         config: &config,
         header: &header,
-        suffix: Suffix::new(&config),
+        suffix: OnceCell::new(),
         is_of_mirror,
     };
     copies.first().map_or(Ok(()), |it| encoder.check_guard(&it.message))?;
-    let (mut batch, pushed) = encoder.encode(&messages, &copies)?;
+    let (mut batch, pushed, runs) = encoder.encode(&messages, &copies)?;
     let key_index = pushed.iter().rposition(|message| message.has_key);
     if condition.is_some() && key_index.is_none() {
         let remark = "the group must contain a message for the topic and key of its condition";
@@ -164,7 +169,7 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     quotas::group_sent(broker, context.principal, &messages);
     broker.stats.flow.put(batch.len(), batch.bytes());
     broker.stats.flow.sent.add(batch.len() as u64);
-    count_traffic(&pushed, &batch);
+    count_traffic(runs, &pushed, &batch);
     let (mut body, mut key_offset) = (Vec::with_capacity(pushed.len() * PLACEMENT_BYTES), None);
     for (index, (message, stored)) in pushed.iter().zip(batch.entries()).enumerate() {
         let queue_offset =
@@ -184,16 +189,21 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
 }
 
 /// Updates the shared counters of a topic once for each run of its messages.
-fn count_traffic(pushed: &[Pushed<'_>], batch: &Batch) {
-    let mut sizes = batch.entries().map(|it| u64::from(it.size));
-    for run in pushed.chunk_by(|a, b| Arc::ptr_eq(&a.topic, &b.topic)) {
-        let (topic, mut uncounted, mut bytes) = (&run[0].topic, Uncounted::default(), 0);
-        for (message, size) in run.iter().zip(&mut sizes) {
-            uncounted.add(&topic.traffic, message.kind, 1, size);
-            bytes += size;
+fn count_traffic(runs: Runs, pushed: &[Pushed<'_>], batch: &Batch) {
+    let mut all = pushed.iter().zip(batch.entries().map(|it| u64::from(it.size)));
+    for (topic, length) in runs {
+        let (mut uncounted, mut messages, mut bytes) = (Uncounted::default(), 0, 0);
+        for (message, size) in all.by_ref().take(length) {
+            if let Some(timers) = &message.waits_in {
+                count(timers, 1, 1, size);
+                timers.traffic.add(message.kind, size);
+            } else {
+                uncounted.add(&topic.traffic, message.kind, 1, size);
+                (messages, bytes) = (messages + 1, bytes + size);
+            }
         }
         uncounted.count(&topic.traffic);
-        count(topic, run.len() as u64, run.len() as u64, bytes);
+        count(&topic, messages, messages, bytes);
     }
 }
 
@@ -280,7 +290,8 @@ struct Encoder<'a> {
     context: &'a Context<'a>,
     config: &'a Config,
     header: &'a AppendGroup,
-    suffix: Suffix,
+    /// Copies do not need it.
+    suffix: OnceCell<Suffix>,
     is_of_mirror: bool,
 }
 
@@ -289,24 +300,27 @@ impl Encoder<'_> {
         &self,
         messages: &[GroupEntry<'m>],
         copies: &[CopyEntry<'m>],
-    ) -> Result<(Batch, Vec<Pushed<'m>>), Refused> {
+    ) -> Result<(Batch, Vec<Pushed<'m>>, Runs), Refused> {
         let mut batch = Batch::with_limit(STORED_BYTES_MAX);
         let bytes: usize = messages.iter().map(|it| it.encoded_bytes() + RECORD_OVERHEAD).sum();
         batch.reserve(messages.len(), bytes.min(STORED_BYTES_MAX));
         let mut pushed = Vec::with_capacity(messages.len());
+        let (mut runs, mut keys) = (Runs::new(), UniqueKeys::new(messages.len()));
         for run in messages.chunk_by(|a, b| a.topic == b.topic) {
             let topic = self.topic(run[0].topic, !copies.is_empty());
             let topic = topic.map_err(|it| Refused(Some(pushed.len()), it))?;
+            let mut shared = copy::Run { topic: &topic, unique_keys: &mut keys, last_queue: None };
             for message in run {
                 let added = match copies.get(pushed.len()) {
-                    Some(copy) => self.push_copy(&mut batch, &topic, copy),
-                    None => self.push(&mut batch, &topic, message),
+                    Some(copy) => self.push_copy(&mut batch, &mut shared, copy),
+                    None => self.push(&mut batch, &mut shared, message),
                 };
                 pushed.push(added.map_err(|it| Refused(Some(pushed.len()), it))?);
             }
+            runs.push((topic, run.len()));
         }
         batch.make_group(0);
-        Ok((batch, pushed))
+        Ok((batch, pushed, runs))
     }
 
     fn topic(&self, topic: &str, is_copy: bool) -> Result<Arc<Topic>, Refusal> {
@@ -354,10 +368,10 @@ impl Encoder<'_> {
     fn push<'m>(
         &self,
         batch: &mut Batch,
-        topic: &Arc<Topic>,
+        run: &mut copy::Run<'_>,
         message: &GroupEntry<'m>,
     ) -> Result<Pushed<'m>, Refusal> {
-        let Context { broker, peer, request, .. } = *self.context;
+        let (Context { broker, peer, request, .. }, topic) = (*self.context, run.topic);
         let text = std::str::from_utf8(message.properties);
         let text = text.map_err(|_| illegal("the properties are not UTF-8".to_owned()))?;
         let props = SendProperties::of(message.properties);
@@ -374,22 +388,21 @@ impl Encoder<'_> {
             properties: Some(text),
             ..Send::plain("", message.topic, queue_id)
         };
-        let mut added = Vec::new();
-        if props.unique_key.is_none() {
-            properties::append(&mut added, property::UNIQ_KEY, broker.unique_id().as_bytes());
-        }
+        let added: &[u8] =
+            if props.unique_key.is_none() { run.unique_keys.next(broker) } else { &[] };
+        let suffix = self.suffix.get_or_init(|| Suffix::new(self.config));
         // Only a transactional message needs its unique key here.
         let to =
             destination::choose(broker, self.config, request, &send, &props, topic, queue_id, b"")?;
-        let parts = [&*to.properties, separator(&to.properties), &added, &self.suffix.text];
+        let parts = [&*to.properties, separator(&to.properties), added, &suffix.text];
         let new =
             NewMessage { properties: &parts, ..blank_message(broker, peer, &send, message.body) };
-        let stored_in = to.other.as_ref().unwrap_or(topic);
+        let stored_in = to.other.as_deref().unwrap_or(topic);
         let queue = stored_in.queue(&broker.store, to.queue_id)?;
         broker.store.push(batch, queue, &new).map_err(not_pushed)?;
         let has_key = self.has_key(message, &props, to.other.is_some())?;
         Ok(Pushed {
-            topic: stored_in.clone(),
+            waits_in: to.other.clone(),
             queue_id,
             kind: to.message_type(&props),
             has_key,
@@ -400,15 +413,15 @@ impl Encoder<'_> {
     fn push_copy<'m>(
         &self,
         batch: &mut Batch,
-        topic: &Arc<Topic>,
+        run: &mut copy::Run<'_>,
         entry: &CopyEntry<'m>,
     ) -> Result<Pushed<'m>, Refusal> {
-        let Context { broker, peer, request, .. } = *self.context;
+        let (Context { broker, peer, request, .. }, topic) = (*self.context, run.topic);
         let (born_ms, opaque) = (self.header.born_timestamp, request.opaque);
         let defaults = copy::Defaults { born_ms, born_host: peer.remote, opaque };
         let props = SendProperties::of(entry.message.properties);
         let copy::Added { waits_in, queue_id, kind } =
-            copy::push(broker, self.config, batch, topic, entry, &props, defaults)?;
+            copy::push(broker, self.config, batch, run, entry, &props, defaults)?;
         let named = entry.message.queue_id;
         if named != queue_id && !self.is_of_mirror && !kafka::is_of_kafka(&topic.name) {
             return Err(illegal(format!(
@@ -417,13 +430,7 @@ impl Encoder<'_> {
             )));
         }
         let has_key = self.has_key(&entry.message, &props, waits_in.is_some())?;
-        Ok(Pushed {
-            topic: waits_in.unwrap_or_else(|| topic.clone()),
-            queue_id,
-            kind,
-            has_key,
-            labels: props.labels,
-        })
+        Ok(Pushed { waits_in, queue_id, kind, has_key, labels: props.labels })
     }
 
     /// Whether a message is a value or the deletion of the condition's key.
