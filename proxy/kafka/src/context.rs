@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
 use auth::{Access, Action, Asks, Kind, Named, Principal};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use kafka_protocol::error::ResponseError;
 use kafka_wire::Reader;
 use protocol::frame::Command;
@@ -155,7 +155,13 @@ pub(crate) fn concurrently<'a, T, F: Future<Output: Send> + Send + 'a>(
     items: impl IntoIterator<Item = T, IntoIter: Send + 'a>,
     serve: impl FnMut(T) -> F + Send + 'a,
 ) -> BoxFuture<'a, Vec<F::Output>> {
-    Box::pin(stream::iter(items.into_iter().map(serve)).buffered(CONCURRENT_MAX).collect())
+    let mut futures = items.into_iter().map(serve);
+    if futures.size_hint() == (1, Some(1))
+        && let Some(only) = futures.next()
+    {
+        return Box::pin(only.map(|it| vec![it]));
+    }
+    Box::pin(stream::iter(futures).buffered(CONCURRENT_MAX).collect())
 }
 
 pub(crate) fn by_topic<T>(

@@ -45,7 +45,7 @@ pub(crate) fn to_message(record: Record, is_ordered: bool, out: &mut Vec<u8>) ->
             properties::append(out, name::SHARDING_KEY, text.as_bytes());
         }
     }
-    let mut others = headers::split(&headers, out, end);
+    let mut others = if headers.is_empty() { None } else { headers::split(&headers, out, end) };
     if let Some(json) = others.take_if(|it| out.len() + it.len() < end) {
         properties::append(out, HEADERS_PROPERTY, &json);
     }
@@ -90,13 +90,15 @@ pub(crate) fn to_record<'a>(
     let [mut mark, mut keys, mut group, mut id, mut others] = [None; 5];
     let (slice, mut headers) = (Cow::<[u8]>::Borrowed, Vec::new());
     for (key, value) in properties::pairs(stored.properties) {
-        match std::str::from_utf8(key).unwrap_or_default() {
-            PROPERTY => mark = Some(value),
-            HEADERS_PROPERTY => others = Some(value),
-            name::KEYS => keys = Some(value),
-            name::SHARDING_KEY => group = Some(value),
-            name::UNIQ_KEY => id = Some(value),
-            text if headers::is_shared(text) => headers.push((slice(key), Some(slice(value)))),
+        match key {
+            _ if key == PROPERTY.as_bytes() => mark = Some(value),
+            _ if key == HEADERS_PROPERTY.as_bytes() => others = Some(value),
+            _ if key == name::KEYS.as_bytes() => keys = Some(value),
+            _ if key == name::SHARDING_KEY.as_bytes() => group = Some(value),
+            _ if key == name::UNIQ_KEY.as_bytes() => id = Some(value),
+            _ if headers::is_shared(std::str::from_utf8(key).unwrap_or_default()) => {
+                headers.push((slice(key), Some(slice(value))))
+            }
             _ => {}
         }
     }

@@ -171,7 +171,8 @@ impl Batch {
     }
 
     fn record(&self, reader: &mut Reader) -> Result<Record> {
-        let mut reader = Reader::new(reader.field()?.ok_or(Error::Malformed)?, false);
+        let length = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
+        let Some(after) = reader.len().checked_sub(length) else { return Err(Error::Malformed) };
         reader.skip(1)?;
         let created_ms = self.base_time_ms.saturating_add(reader.varint()?);
         let time_ms =
@@ -188,6 +189,8 @@ impl Batch {
         for _ in 0..count {
             headers.push((reader.field()?.unwrap_or_default(), reader.field()?));
         }
+        // This fails if the fields are longer than their record.
+        reader.skip(reader.len().checked_sub(after).unwrap_or(usize::MAX))?;
         Ok(Record { offset, time_ms, key, value, headers })
     }
 }
