@@ -1,5 +1,7 @@
 //! Records come back unchanged, and are ordinary messages for everything else.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use integration_tests::cluster::wait_until;
 use integration_tests::wire::Wire;
@@ -88,6 +90,20 @@ fn each_protocol_reads_the_messages_of_the_other() {
     let value = |parts: &[&str]| scrape::value(&metrics, parts);
     assert_eq!(value(&["ferromq_kafka_request_time_microseconds_count", "\"Produce\""]), Some(1.0));
     assert_eq!(value(&["rocketmq_messages_in_total", "shop%orders"]), Some(3.0));
+}
+
+#[test]
+fn every_record_gets_its_own_message_id() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[]));
+    for count in [1, 129, 70] {
+        client.produce("t", 0, plain(&vec![record(1); count])).unwrap();
+    }
+    let printed = site.shell.ok("sub t --from start --no-follow -o json", "");
+    let id =
+        |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap()["id"].to_string();
+    assert_eq!(BTreeSet::from_iter(printed.lines().map(id)).len(), 200);
 }
 
 #[test]
