@@ -1,4 +1,4 @@
-"""Commits an offset of the topic `t` in a transaction, and another one after the server has stopped.
+"""Commits an offset of `t` in a transaction, and another one after the server has stopped.
 
 The second argument is `metadata.recovery.strategy`. With `rebootstrap`, librdkafka 2.16 hangs.
 """

@@ -16,6 +16,7 @@ use backend::{Backend, Failed, PullResult, SendRequest};
 use json::Exact;
 use parking_lot::Mutex;
 use protocol::header::pull::PullMessage;
+use protocol::header::send::ReadKey;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::reply::ReplyCode;
 use remoting::clock;
@@ -239,10 +240,12 @@ impl ConfigStore {
             return Err(PutError::Conflict);
         }
         let compacted = self.is_compacted().await?;
+        let newest = self.table.lock().newest;
         let offset = match self.send(broker, self.names.topic, change, compacted).await {
             Err(failed) if is_revision_mismatch(&failed) => {
                 // Load the other writer's change, so that the caller can retry with the current revision.
                 self.read_all().await?;
+                Box::pin(self.check_conflict(broker, change, newest)).await?;
                 return Err(PutError::Conflict);
             }
             outcome => outcome?,
@@ -308,6 +311,39 @@ impl ConfigStore {
                 "the broker has lost configuration changes; reloading the configuration from its topic"
             );
             table.reset();
+        }
+        Ok(())
+    }
+
+    /// Reloads the local copy if no record after `newest` explains a conflict. The broker has then lost the revision
+    /// that the copy has, and every further attempt would fail too.
+    async fn check_conflict(
+        &self,
+        broker: &str,
+        change: &Change,
+        newest: Option<(i64, i64)>,
+    ) -> Result<(), Failed> {
+        let (topic, key) = (self.names.topic, &change.key);
+        let is_unexplained = || {
+            let table = self.table.lock();
+            table.newest == newest && table.entries.get(key).map(|it| it.revision) == change.after
+        };
+        // The response waits until the replicas have confirmed another writer's record, which a pull then returns.
+        let request = ReadKey {
+            broker_name: Some(broker.to_owned()),
+            topic: topic.to_owned(),
+            key: key.clone(),
+        };
+        if is_unexplained() && self.backend.ask(broker, &request, Vec::new()).await.is_ok() {
+            self.read_all().await?;
+            if is_unexplained() {
+                warn!(
+                    topic,
+                    "the broker has lost a revision; reloading the configuration from its topic"
+                );
+                self.table.lock().reset();
+                self.read_all().await?;
+            }
         }
         Ok(())
     }
