@@ -21,6 +21,7 @@ mod outages;
 mod produce;
 mod producers;
 mod reads;
+mod receipts;
 mod records;
 mod sasl;
 mod server;

@@ -18,9 +18,9 @@ use crate::metrics::Metrics;
 use crate::nodes::Nodes;
 use crate::outages::Outages;
 use crate::producers::Producers;
+use crate::receipts::Receipts;
 use crate::session::KeyCache;
 use crate::topics::Topics;
-use crate::transactions::Receipts;
 
 const STORE: ConfigNames = ConfigNames {
     topic: CONFIG_TOPIC,

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use crate::server::Server;
 pub(crate) use listings::{describe, describe_producers, list, unsettled};
-pub(crate) use receipts::Receipts;
 pub(crate) use requests::{add_offsets, add_partitions, commit_offsets, end, init_producer};
 pub(crate) use staging::{StagedBatch, stage};
 
