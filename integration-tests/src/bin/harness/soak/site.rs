@@ -31,8 +31,8 @@ pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the 
 pub(crate) const GUEST: (&str, &str) = ("guest", "the secret of the guest");
 
 const LOG_FILE_BYTES: u64 = 1 << 20;
-/// A disk with bulk messages has room for this many log files. A broker deletes at most one file a second on average.
-const BULK_DISK_FILES: u64 = 64;
+/// A disk with bulk messages has room for this many log files. They are large, because retention limits the files per cleanup.
+const BULK_DISK_FILES: u64 = 32;
 pub(crate) const BULK_TOPIC: &str = "bulk";
 pub(crate) const BULK_QUEUES: usize = 4;
 
