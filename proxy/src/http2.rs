@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use h2::server::{Builder, Connection};
 use h2::{Ping, PingPong};
-use http::Request;
+use http::{Method, Request};
 use remoting::process::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
@@ -93,9 +93,10 @@ async fn accept(
     start: &impl Fn(Request<RequestBody>, Responder),
 ) -> Result<(), Error> {
     while let Some(accepted) = connection.accept().await {
-        let (request, responder) = accepted?;
+        let (request, stream) = accepted?;
         let length = stream::content_length(request.headers());
-        start(request.map(|data| RequestBody { data, length }), Responder(responder));
+        let responder = Responder { stream, is_head: request.method() == Method::HEAD };
+        start(request.map(|data| RequestBody { data, length }), responder);
     }
     Ok(())
 }

@@ -61,7 +61,11 @@ impl From<h2::Error> for Gone {
 
 /// A response that has not begun. Dropping it resets the stream.
 #[derive(Debug)]
-pub(crate) struct Responder(pub(super) SendResponse<Bytes>);
+pub(crate) struct Responder {
+    pub(super) stream: SendResponse<Bytes>,
+    /// The response to a HEAD request has the headers of its body, but not the body.
+    pub(super) is_head: bool,
+}
 
 impl Responder {
     /// Awaits `work` for as long as the client waits for the response.
@@ -71,19 +75,19 @@ impl Responder {
     ) -> Result<F::Output, Gone> {
         poll_fn(|cx| match work.as_mut().poll(cx) {
             Poll::Ready(output) => Poll::Ready(Ok(output)),
-            Poll::Pending => self.0.poll_reset(cx).map(|_| Err(Gone)),
+            Poll::Pending => self.stream.poll_reset(cx).map(|_| Err(Gone)),
         })
         .await
     }
 
     /// Sends the head of a response that has a body.
     pub(crate) fn begin(&mut self, head: Response<()>) -> Result<ResponseBody, Gone> {
-        Ok(ResponseBody(self.0.send_response(head, false)?))
+        Ok(ResponseBody(self.stream.send_response(head, false)?))
     }
 
     /// Sends a response without a body.
     pub(crate) fn end(&mut self, head: Response<()>) -> Result<(), Gone> {
-        Ok(self.0.send_response(head, true).map(drop)?)
+        Ok(self.stream.send_response(head, true).map(drop)?)
     }
 
     /// Sends any response. Its body is read only as fast as the client receives it.
@@ -97,11 +101,11 @@ impl Responder {
         }
         let now = UNIX_EPOCH + Duration::from_millis(clock::now_ms().unsigned_abs());
         head.headers.extend(httpdate::fmt_http_date(now).parse().ok().map(|date| (DATE, date)));
-        if body.is_end_stream() {
-            return self.end(Response::from_parts(head, ()));
-        }
-        if let Some(length) = body.size_hint().exact() {
+        if let Some(length) = body.size_hint().exact().filter(|length| *length > 0) {
             head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+        }
+        if self.is_head || body.is_end_stream() {
+            return self.end(Response::from_parts(head, ()));
         }
         self.begin(Response::from_parts(head, ()))?.copy(pin!(body)).await
     }

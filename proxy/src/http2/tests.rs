@@ -113,3 +113,16 @@ async fn a_body_is_read_as_the_client_reads_and_its_failure_is_no_end() {
     }
     assert!(received > 90 * PIECE);
 }
+
+#[tokio::test]
+async fn a_head_request_gets_the_length_of_the_body_without_the_body() {
+    let (mut server, client) = connected(Timeouts::with_drain(LONG)).await;
+    let mut client = client.ready().await.unwrap();
+    let request = Request::head("http://localhost/").body(()).unwrap();
+    let (response, _) = client.send_request(request, true).unwrap();
+    let mut responder = server.responders.recv().await.unwrap();
+    responder.send(Response::new(Body::whole("body".into()))).await.unwrap();
+    let response = response.await.unwrap();
+    assert_eq!(response.headers()["content-length"], "4");
+    assert!(response.body().is_end_stream());
+}
