@@ -60,6 +60,13 @@ pub async fn run(
             if let (Output::Table(_, warnings), Some(_)) = (&mut output, page.next) {
                 warnings.push(format!("the list stops after {max} transactions; raise --limit"));
             }
+            if let (Output::Table(_, warnings), Some(key)) = (&mut output, key)
+                && rows.is_empty()
+                && key.contains('.')
+            {
+                let stored = protocol::kafka::stored_group(key);
+                warnings.push(format!("if `{key}` is a Kafka group, search for `{stored}`"));
+            }
             Ok(output)
         }
         Command::Check { topic, key } => check(admin, topic, key, common.dry_run).await,
