@@ -190,9 +190,9 @@ impl Core {
     /// Unlinks log files in order, and stops at the first one that is still needed.
     fn unlink(&self, segments: &[Arc<Segment>], cleaned: &mut CleanupResult) -> io::Result<()> {
         let held = self.holds.first();
-        for segment in segments {
+        for (at, segment) in segments.iter().enumerate() {
             if segment.end() > held {
-                self.holds.wanted.store(segment.end(), Ordering::Release);
+                self.ask_holders(&segments[at..]);
                 break;
             }
             // A hold moves when its records are copied to the end of the log, and a power loss must not take both. If
@@ -213,6 +213,16 @@ impl Core {
             cleaned.bytes += segment.bytes;
         }
         Ok(())
+    }
+
+    /// Asks the holders to leave these files, so that the next cleanup can delete more than one. They may have to copy
+    /// every record, so the files after the first are included only while the disk has twice the room for that.
+    fn ask_holders(&self, segments: &[Arc<Segment>]) {
+        let (first, full_ratio) = (&segments[0], self.retention.lock().full_ratio);
+        let spare = |room: DiskSpace| (full_ratio - room.used_ratio()) * room.total_bytes as f64;
+        let limit = first.base + self.disk_monitor.room().map_or(0.0, spare) as u64 / 2;
+        let last = segments.iter().rfind(|it| it.end() <= limit).unwrap_or(first);
+        self.holds.wanted.store(last.end(), Ordering::Release);
     }
 
     /// Removes the queue and key entries of the messages before `position`.
@@ -381,6 +391,36 @@ mod tests {
                 assert!(!all[..min].iter().any(is_live), "{what:?}");
                 assert!(!all[min..].iter().any(is_gone), "{what:?}");
             }
+        }
+    }
+
+    #[test]
+    fn holders_are_asked_for_as_many_files_as_the_disk_could_copy() {
+        const FILE: u64 = 64 << 10;
+        for (free_files, expected) in [(101, 1), (107, 3), (900, 10)] {
+            let dir = tempfile::tempdir().unwrap();
+            let room = DiskSpace { total_bytes: 1000 * FILE, available_bytes: free_files * FILE };
+            let config = Config {
+                segment_bytes: FILE,
+                maintenance: false,
+                disk: crate::config::Disk::new(move |_| Ok(room)),
+                retention: Retention { free_bytes_min: 0, ..Retention::default() },
+                ..Config::new(dir.path(), Clock::new(|| 0, || 0))
+            };
+            let (store, mut batch) = (Store::open(config).unwrap(), crate::Batch::new());
+            let message = crate::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[0; 10_000]);
+            store.push(&mut batch, store.queue("t", 0).unwrap(), &message).unwrap();
+            for _ in 0..100 {
+                store.append(&mut batch, NOW).unwrap();
+            }
+            store.observe_disk();
+            let clean = || store.delete_expired(Cleaning::Manual, 2 * NOW).unwrap().files;
+            let hold = store.hold(0);
+            assert_eq!(clean(), 0);
+            while store.is_wanted(&hold) {
+                hold.move_to(hold.position() + FILE);
+            }
+            assert_eq!(clean(), expected, "{room:?}");
         }
     }
 

@@ -83,12 +83,12 @@ fn what_is_held_stays_and_it_is_said_that_it_is_in_the_way() {
     let clean = || store.delete_expired(Cleaning::Manual, now).unwrap().files;
     assert!(clean() > 0);
     assert!((100..=200).contains(&store.min_offset(queue)));
-    assert!(store.is_wanted(&one) && !store.is_wanted(&other));
+    assert!(store.is_wanted(&one));
     assert_eq!(clean(), 0);
     one.move_to(starts[400]);
     assert!(clean() > 0);
     assert!((200..=300).contains(&store.min_offset(queue)));
-    assert!(store.is_wanted(&other) && !store.is_wanted(&one));
+    assert!(store.is_wanted(&other));
     drop(other);
     assert!(clean() > 0);
     assert!((300..=400).contains(&store.min_offset(queue)));
