@@ -84,6 +84,8 @@ class Cluster:
         if counted:
             self.counted.append(name)
             options = ["--instr-atstart=no", f"--callgrind-out-file={name}.counts"]
+            # The scan for corruption runs by the clock, so its share of a sample would vary.
+            options += ["--toggle-collect=*repairs::damaged_in", "--collect-atstart=yes"]
             command = ["valgrind", "--quiet", "--tool=callgrind", *options, *command]
         with (self.folder / f"{name}.log").open("w") as log:
             self.processes[name] = subprocess.Popen(

@@ -62,5 +62,5 @@ ROWS = [
     Row("topics-1000", f"{BINARY} --topics 1000 --queues 4 --limit", 4608, samples=5),
     Row("proxy-grpc", f"{GRPC} --limit", 640, Layout.SEPARATE_PROXY, GRPC_TOPIC),
     Row("proxy-json", f"{RELAYED} {MANY} --limit", 640, Layout.SEPARATE_PROXY),
-    Row("replicated", f"{BINARY} --limit", 5632, Layout.TWO_SLAVES),
+    Row("replicated", f"{BINARY} --limit", 5632, Layout.TWO_SLAVES, samples=4),
 ]
