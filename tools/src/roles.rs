@@ -22,6 +22,9 @@ use crate::monitoring::Monitoring;
 use crate::reload::{self, Reloads};
 use crate::{log, monitoring};
 
+/// Periodic tasks use idle threads in rotation. With Tokio's default of 10 s, they would keep the threads of a burst alive.
+const BLOCKING_THREAD_IDLE_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// How long a role that has ended waits for threads that look up a name, or read from an object store.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);
 /// After this time, a server releases the pages of the program that it has used. Most of them served only its start.
@@ -30,7 +33,10 @@ const START_TIME: Duration = Duration::from_secs(5);
 /// Runs a role on a runtime of its own, with the log on standard error.
 pub(crate) fn run(role: impl Future<Output = Result<()>>) -> Result<()> {
     log::start()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
+        .build()?;
     runtime.spawn(crate::allocator::release_free_memory());
     runtime.spawn(async {
         tokio::time::sleep(START_TIME).await;
