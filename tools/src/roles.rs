@@ -12,6 +12,7 @@ use broker::monitoring::metrics::Metrics;
 use broker::process::current::CurrentBroker;
 use broker::process::registration::first_attempt;
 use remoting::process::Shutdown;
+use remoting::workers::BLOCKING_THREAD_IDLE_MAX;
 use remoting::{clock, http, process, tls};
 use tracing::{info, warn};
 
@@ -21,9 +22,6 @@ use crate::flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, 
 use crate::monitoring::Monitoring;
 use crate::reload::{self, Reloads};
 use crate::{log, monitoring};
-
-/// Periodic tasks use idle threads in rotation. With Tokio's default of 10 s, they would keep the threads of a burst alive.
-const BLOCKING_THREAD_IDLE_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// How long a role that has ended waits for threads that look up a name, or read from an object store.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use crate::process::{DropGuard, Shutdown};
 const BLOCKING_THREADS_MAX: usize = 512;
 /// Tokio wakes idle blocking threads in rotation. With its default of 10 s, a few tasks per second would keep all the
 /// threads of a burst alive.
-const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
+pub const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// The period of a timer that always runs. Tokio wakes its own driver whenever a new timer expires before all
 /// others, which costs a system call and an iteration of the event loop. Request timeouts expire after this timer,

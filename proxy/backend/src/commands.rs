@@ -11,7 +11,7 @@ use protocol::header::pull::PullMessageReply;
 use protocol::header::send::{QUEUE_OFFSETS, Send};
 use protocol::id;
 use protocol::json::{self, Dialect};
-use protocol::message::BatchEntry;
+use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::pool::Failed;
@@ -55,7 +55,8 @@ pub(super) fn send_command(
 
 /// Encodes the body of a batch.
 fn batch(messages: &[Entry]) -> Result<Vec<u8>, Failed> {
-    let bytes = messages.iter().map(|m| m.body.len() + m.properties.len() + 22).sum();
+    let bytes =
+        messages.iter().map(|m| m.body.len() + m.properties.len() + BATCH_ENTRY_OVERHEAD).sum();
     let mut body = Vec::with_capacity(bytes);
     for message in messages {
         let entry = BatchEntry { flag: 0, body: &message.body, properties: &message.properties };
