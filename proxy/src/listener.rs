@@ -41,7 +41,7 @@ pub struct Listener {
 /// The server of the Kafka protocol, and the name of a listener in it.
 type Kafka = (Arc<kafka::Server>, Arc<str>);
 
-/// What the connections of one listener share.
+/// The state that all connections of a listener share.
 #[derive(Clone)]
 struct Port {
     proxy: Arc<Proxy>,

@@ -17,7 +17,7 @@ use crate::http2::stream::{Gone, Responder};
 use crate::proxy::Proxy;
 use crate::reading::Counted;
 
-/// What the calls of one connection share.
+/// The state that all calls of a connection share.
 #[derive(Debug)]
 pub(crate) struct Channel {
     pub(crate) proxy: Arc<Proxy>,

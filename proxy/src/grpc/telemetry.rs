@@ -39,7 +39,7 @@ pub(crate) async fn open(
 ) -> Result<http::Response<Body>, Status> {
     let context = Context::read(request.headers(), connection)
         .map_err(|failure| Status::invalid_argument(failure.to_string()))?;
-    // What a client subscribes to is looked at when it asks for messages, what it publishes to when it is asked.
+    // Permissions are checked later: at each receive call, and before the client gets a transaction check.
     let principal = access::authenticate(proxy, request.headers())
         .await
         .map_err(|failure| Status::permission_denied(failure.to_string()))?;
