@@ -279,12 +279,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     let mut woken = handoff::woken();
                     self.take_requests(session, peer)?;
                     if !self.out.is_paused() && session.joins_others(&self.out) {
-                        handoff::give_way().await;
+                        handoff::yield_to_ready().await;
                         woken = handoff::woken();
                     }
                     self.flush(session);
                     if handoff::woken() != woken && self.busy_poll.silence(self.arrived) >= UNHURRIED {
-                        handoff::give_way().await;
+                        handoff::yield_to_ready().await;
                     }
                 }
                 _ = &mut idle => {

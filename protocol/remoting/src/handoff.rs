@@ -122,10 +122,10 @@ pub(crate) fn has_guests() -> bool {
 }
 
 /// Yields to the ready tasks of this thread. Unlike `yield_now`, it does not poll the kernel for I/O events.
-pub(crate) async fn give_way() {
-    let mut gave_way = false;
+pub(crate) async fn yield_to_ready() {
+    let mut has_yielded = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut gave_way, true) {
+        if std::mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
         cx.waker().wake_by_ref();

@@ -117,7 +117,7 @@ impl<S: Session> Serving<S> {
                 first = asked.recv() => {
                     let Some(first) = first else { return };
                     // Let other tasks submit their requests, so that they share one append.
-                    handoff::give_way().await;
+                    handoff::yield_to_ready().await;
                     self.serve(first, &mut asked).await;
                 }
             }

@@ -133,7 +133,7 @@ fn no_wake_up_is_lost_while_threads_compete_for_a_task() {
     let (ask, mut asked) = mpsc::unbounded_channel::<sync::Sender<ThreadId>>();
     let answering = async move {
         while let Some(answer) = asked.recv().await {
-            give_way().await;
+            yield_to_ready().await;
             answer.send(thread::current().id()).unwrap();
         }
     };
