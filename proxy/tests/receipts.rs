@@ -87,9 +87,11 @@ async fn what_was_not_read_is_held_by_nobody(stage: Stage) {
     let mut answers = owner.stream::<_, ReceiveMessageResponse>("ReceiveMessage", request).await;
     assert!(answers.message().await.unwrap().is_some(), "the status");
     drop(answers);
-    // One or two are on their way, as far as anybody can know.
-    let back = stage.gather("t", "g", SENT - 2).await.len();
-    assert!(stage.proxy.proxy.receipts.lock().len() <= SENT - back);
+    // The client's window has never had room for a whole message.
+    for message in stage.gather("t", "g", SENT).await {
+        assert_eq!(message.system_properties.unwrap().delivery_attempt, Some(1));
+    }
+    assert!(stage.proxy.proxy.receipts.lock().is_empty());
     stage.end().await;
 }
 

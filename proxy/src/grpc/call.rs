@@ -10,7 +10,7 @@ use remoting::clock;
 use super::access;
 use super::context::{Connection, Context};
 use super::encoding::Formats;
-use super::framing::{self, Writer};
+use super::framing::{self, Unsent, Writer};
 use super::status::Failure;
 use crate::codec;
 use crate::http2::stream::{Gone, Responder};
@@ -63,11 +63,11 @@ impl Call {
         proxy.stats.requests.answered(A::NAME, code, begun.elapsed());
         let mut writer = Writer::begin(&mut self.responder, metadata)?;
         writer.push(&outcome.unwrap_or_else(|failure| A::failed(failure.status())));
-        writer.end()
+        writer.end().map_err(|_| Gone)
     }
 
-    /// Serves a call that returns stored messages. The parts that a client did not get remain in their iterator.
-    pub(super) async fn streaming<Q: Request, A: IntoIterator<Item: Part>>(
+    /// Serves a call that returns stored messages.
+    pub(super) async fn streaming<Q: Request, A: IntoIterator<IntoIter: Parts, Item: Part>>(
         &mut self,
         handle: impl AsyncFnOnce(&Arc<Proxy>, &Context, Q) -> A,
         failed: fn(Failure) -> A,
@@ -85,8 +85,9 @@ impl Call {
             Err(failure) => failed(failure.clone()),
         };
         let mut writer = Writer::begin(&mut self.responder, HeaderMap::new())?;
+        let mut parts = parts.into_iter();
         // One message at a time, so that only one decompressed body is in memory.
-        for mut part in parts {
+        while let Some(mut part) = parts.next() {
             if let (Ok(context), Some(message)) = (&context, part.message())
                 && message
                     .system_properties
@@ -97,9 +98,9 @@ impl Call {
             }
             writer.push(&part);
             drop(part);
-            writer.make_room().await?;
+            writer.make_room().await.map_err(|unsent| parts.take_back(unsent))?;
         }
-        writer.end()
+        writer.end().map_err(|unsent| parts.take_back(unsent))
     }
 
     /// Reads the request message, or ends the call with the reason why it is unreadable.
@@ -151,6 +152,19 @@ replies! {
     ForwardMessageToDeadLetterQueueResponse UpdateOffsetResponse GetOffsetResponse QueryOffsetResponse
     EndTransactionResponse NotifyClientTerminationResponse ChangeInvisibleDurationResponse
     RecallMessageResponse SyncLiteSubscriptionResponse
+}
+
+/// The response messages of a stream. Those that the client did not get remain in this iterator.
+pub(super) trait Parts: Iterator {
+    /// Counts the last messages as not yet returned. The iteration ends with this call.
+    fn take_back(&mut self, unsent: Unsent) -> Gone;
+}
+
+/// A pull hides no messages, so there is nothing to undo.
+impl Parts for std::vec::IntoIter<PullMessageResponse> {
+    fn take_back(&mut self, _: Unsent) -> Gone {
+        Gone
+    }
 }
 
 /// One response message of a stream, which may carry a stored message.

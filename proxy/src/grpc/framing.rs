@@ -74,14 +74,21 @@ fn length([flag, length @ ..]: [u8; PREFIX_BYTES], bytes_max: usize) -> Result<u
 pub(super) struct Writer {
     body: ResponseBody,
     buffer: Vec<u8>,
+    /// The number of messages in `buffer`.
+    buffered: usize,
 }
+
+/// The client has gone, and cannot have received this number of the last messages.
+#[derive(Debug)]
+pub(super) struct Unsent(pub(super) usize);
 
 impl Writer {
     pub(super) fn begin(responder: &mut Responder, metadata: HeaderMap) -> Result<Self, Gone> {
         let mut head = Response::new(());
         *head.headers_mut() = metadata;
         head.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-        Ok(Self { body: responder.begin(head)?, buffer: Vec::with_capacity(FIRST_BYTES) })
+        let buffer = Vec::with_capacity(FIRST_BYTES);
+        Ok(Self { body: responder.begin(head)?, buffer, buffered: 0 })
     }
 
     pub(super) fn push(&mut self, message: &impl Message) {
@@ -94,19 +101,48 @@ impl Writer {
         self.buffer.extend_from_slice(&(length as u32).to_be_bytes());
         // `encode` would compute the length again.
         message.encode_raw(&mut self.buffer);
+        self.buffered += 1;
     }
 
     /// Sends the buffer if it is full, so that a slow client holds back the next message.
-    pub(super) async fn make_room(&mut self) -> Result<(), Gone> {
+    pub(super) async fn make_room(&mut self) -> Result<(), Unsent> {
         if self.buffer.len() < PIECE_BYTES {
             return Ok(());
         }
-        self.body.send(std::mem::take(&mut self.buffer).into()).await
+        let piece = Bytes::from(std::mem::take(&mut self.buffer));
+        let (mut rest, messages) = (piece.clone(), std::mem::take(&mut self.buffered));
+        let outcome = self.body.send(&mut rest).await;
+        outcome
+            .map_err(|Gone| Unsent(messages - whole_messages(&piece[..piece.len() - rest.len()])))
     }
 
-    pub(super) fn end(self) -> Result<(), Gone> {
+    pub(super) fn end(self) -> Result<(), Unsent> {
         let mut trailers = HeaderMap::new();
         trailers.insert(Status::GRPC_STATUS, const { HeaderValue::from_static("0") });
-        self.body.end(self.buffer.into(), trailers)
+        self.body.end(self.buffer.into(), trailers).map_err(|Gone| Unsent(self.buffered))
+    }
+}
+
+/// Counts the messages of a response that end within these bytes.
+fn whole_messages(mut bytes: &[u8]) -> usize {
+    let mut count = 0;
+    while let Some(([_, length @ ..], rest)) = bytes.split_first_chunk::<PREFIX_BYTES>()
+        && let Some(next) = rest.get(u32::from_be_bytes(*length) as usize..)
+    {
+        (bytes, count) = (next, count + 1);
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_counts_when_its_last_byte_is_sent() {
+        let bytes = b"\0\0\0\0\x02ab\0\0\0\0\0\0\0\0\0\x01c";
+        for (sent, count) in [(0, 0), (4, 0), (6, 0), (7, 1), (11, 1), (12, 2), (17, 2), (18, 3)] {
+            assert_eq!(whole_messages(&bytes[..sent]), count, "{sent}");
+        }
     }
 }

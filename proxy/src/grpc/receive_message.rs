@@ -17,9 +17,12 @@ use protocol::header::pop::PopMessage;
 use remoting::clock;
 use remoting::process::Shutdown;
 
+use super::call::Parts;
 use super::context::Context;
+use super::framing::Unsent;
 use super::status::{Failure, ok};
 use super::{check, settings, time};
+use crate::http2::stream::Gone;
 use crate::lite;
 use crate::popped::{self, Taken};
 use crate::proxy::{Proxy, Return};
@@ -379,15 +382,16 @@ fn dispose_of_unwanted(
 /// A status, the messages, and when they were delivered.
 pub(crate) struct Answers {
     status: Option<Status>,
-    /// The messages that have not been handed over yet.
-    held: std::vec::IntoIter<Taken>,
+    taken: Vec<Taken>,
+    /// The number of parts that were handed over. The status is the first, and the messages follow.
+    handed_over: usize,
     delivered_ms: Option<i64>,
     owner: Option<(Arc<Proxy>, Arc<ReceiveRequest>)>,
 }
 
 pub(super) fn failed(failure: Failure) -> Answers {
     let (status, delivered_ms) = (Some(failure.status()), Some(clock::now_ms()));
-    Answers { status, held: Vec::new().into_iter(), delivered_ms, owner: None }
+    Answers { status, taken: Vec::new(), handed_over: 0, delivered_ms, owner: None }
 }
 
 /// Renews the receipts from now on. Not for a client that has left while the pop went on: nobody would ever
@@ -416,7 +420,8 @@ fn found(proxy: &Arc<Proxy>, given: Given) -> Answers {
     proxy.stats.messages_out.fetch_add(given.taken.len() as u64, Ordering::Relaxed);
     Answers {
         status: Some(ok()),
-        held: given.taken.into_iter(),
+        taken: given.taken,
+        handed_over: 0,
         delivered_ms: Some(clock::now_ms()),
         owner: Some((proxy.clone(), given.wanted)),
     }
@@ -428,23 +433,32 @@ impl Iterator for Answers {
     fn next(&mut self) -> Option<Self::Item> {
         let content = if let Some(status) = self.status.take() {
             Content::Status(status)
-        } else if let Some(taken) = self.held.next() {
-            Content::Message(taken.message)
+        } else if let Some(taken) = self.taken.get_mut(self.handed_over - 1) {
+            Content::Message(std::mem::take(&mut taken.message))
         } else {
             Content::DeliveryTimestamp(time::timestamp(self.delivered_ms.take()?))
         };
+        self.handed_over += 1;
         Some(ReceiveMessageResponse { content: Some(content) })
+    }
+}
+
+impl Parts for Answers {
+    fn take_back(&mut self, Unsent(count): Unsent) -> Gone {
+        self.handed_over -= count;
+        Gone
     }
 }
 
 /// The client has gone before it could read everything.
 impl Drop for Answers {
     fn drop(&mut self) {
-        if self.held.as_slice().is_empty() {
+        let sent = self.handed_over.saturating_sub(1);
+        if sent >= self.taken.len() {
             return;
         }
         let Some((proxy, wanted)) = self.owner.take() else { return };
-        give_back(&proxy, &wanted, self.held.by_ref().map(|taken| taken.handle));
+        give_back(&proxy, &wanted, self.taken.drain(sent..).map(|taken| taken.handle));
     }
 }
 

@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, UNIX_EPOCH};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_LENGTH, DATE};
@@ -116,16 +116,19 @@ impl Responder {
 pub(crate) struct ResponseBody(SendStream<Bytes>);
 
 impl ResponseBody {
-    /// Waits until the client's window has room, because `h2` buffers any amount of data.
-    pub(crate) async fn send(&mut self, bytes: Bytes) -> Result<(), Gone> {
-        if bytes.is_empty() {
-            return Ok(());
+    /// Sends as fast as the client's window allows, because `h2` buffers any amount of data. After an error, `bytes` has the
+    /// part that was not sent.
+    pub(crate) async fn send(&mut self, bytes: &mut Bytes) -> Result<(), Gone> {
+        while !bytes.is_empty() {
+            self.0.reserve_capacity(bytes.len());
+            while self.0.capacity() == 0 {
+                poll_fn(|cx| self.0.poll_capacity(cx)).await.ok_or(Gone)??;
+            }
+            let count = self.0.capacity().min(bytes.len());
+            self.0.send_data(bytes.slice(..count), false)?;
+            bytes.advance(count);
         }
-        self.0.reserve_capacity(1);
-        while self.0.capacity() == 0 {
-            poll_fn(|cx| self.0.poll_capacity(cx)).await.ok_or(Gone)??;
-        }
-        Ok(self.0.send_data(bytes, false)?)
+        Ok(())
     }
 
     /// Sends the last bytes and the trailers. The stream counts towards the connection's limit until they are written.
@@ -146,7 +149,7 @@ impl ResponseBody {
                 Some(Ok(Ok(bytes))) if body.is_end_stream() => {
                     return Ok(self.0.send_data(bytes, true)?);
                 }
-                Some(Ok(Ok(bytes))) => self.send(bytes).await?,
+                Some(Ok(Ok(mut bytes))) => self.send(&mut bytes).await?,
                 Some(Ok(Err(trailers))) => {
                     return self.end(Bytes::new(), trailers.into_trailers().unwrap_or_default());
                 }
