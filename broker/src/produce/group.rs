@@ -19,6 +19,7 @@ use protocol::{internal, kafka, name, perm};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Outbox, shown};
+use remoting::workers::give_way_in_bulk;
 use store::{Batch, NewMessage};
 
 use super::properties::{SendProperties, separator};
@@ -132,6 +133,8 @@ struct Pushed<'a> {
 
 fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     let (broker, header) = (context.broker, context.header::<AppendGroup>()?);
+    let give_way = || give_way_in_bulk(context.request.body.len());
+    give_way();
     let config = broker.config.load();
     checks::accepts_sends(&config)?;
     let (messages, copies) = decode(broker, context.request)?;
@@ -152,6 +155,7 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         let remark = "the group must contain a message for the topic and key of its condition";
         return Err(illegal(remark.to_owned()).into());
     }
+    give_way();
     let (now_ms, begun) = (clock::now_ms(), traces::begin());
     let appended = match &condition {
         Some(it) => broker.state.compaction.append(&broker.store, &mut batch, it, now_ms)?,
@@ -165,6 +169,7 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     if pushed.iter().any(|message| message.kind == MessageType::Delay) {
         broker.timers.arrived();
     }
+    give_way();
     discover(context, &messages, &pushed, now_ms);
     quotas::group_sent(broker, context.principal, &messages);
     broker.stats.flow.put(batch.len(), batch.bytes());

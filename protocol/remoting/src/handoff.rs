@@ -116,6 +116,10 @@ pub(crate) fn woken() -> u64 {
     with_here(|here| here.woken.get()).unwrap_or(0)
 }
 
+pub(crate) fn is_worker() -> bool {
+    with_here(|_| ()).is_some()
+}
+
 /// Whether a task of another worker runs on this thread, or waits for it.
 pub(crate) fn has_guests() -> bool {
     with_here(|here| here.guest_count.get() > 0).unwrap_or(false)

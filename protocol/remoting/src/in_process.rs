@@ -20,6 +20,7 @@ use crate::outbox::{Chunk, Later, Outbox};
 use crate::peer::{CallError, Peer};
 use crate::process::Shutdown;
 use crate::server::Service;
+use crate::workers::give_way_in_bulk;
 
 /// The capacity of the session's request queue.
 const WAITING_MAX: usize = 4096;
@@ -155,11 +156,13 @@ impl<S: Session> Serving<S> {
 
     /// Passes each response in a chunk to its waiting caller.
     fn answer(&mut self, chunk: Chunk) {
+        give_way_in_bulk(chunk.len());
         let mut bytes = chunk.into_bytes();
         let mut rest = bytes.as_mut_slice();
         while let Ok(Some(len)) = frame::frame_len(rest) {
             let (one, after) = rest.split_at_mut(len);
             rest = after;
+            give_way_in_bulk(len);
             let Ok(reply) = Command::decode(one) else {
                 error!("cannot decode a response on an in-process connection");
                 return;

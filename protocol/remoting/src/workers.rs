@@ -74,6 +74,20 @@ pub fn claim_thread() -> Option<Claim> {
     })
 }
 
+/// Lets workers take the core between two steps of work on this many bytes. Call it without holding a lock.
+///
+/// Flows and mirrors move their backlogs at the normal priority, so a worker that wakes would wait for the end of their time
+/// slice. A worker never yields, because its connections would wait. Small work does not yield, so that its latency stays low.
+pub fn give_way_in_bulk(bytes: usize) {
+    if is_bulk_beside_workers(bytes) {
+        machine::give_way();
+    }
+}
+
+fn is_bulk_beside_workers(bytes: usize) -> bool {
+    bytes >= machine::STEP_BYTES && !handoff::is_worker()
+}
+
 impl Drop for Claim {
     fn drop(&mut self) {
         self.0.store(NONE, Ordering::SeqCst);
@@ -188,6 +202,14 @@ mod tests {
         tasks.close();
         Builder::new_current_thread().build().unwrap().block_on(tasks.wait());
         assert_eq!(loads(), vec![0; count], "a connection that ends is no longer counted");
+    }
+
+    #[test]
+    fn only_bulk_work_outside_the_workers_gives_way() {
+        let decide = || [machine::STEP_BYTES - 1, machine::STEP_BYTES].map(is_bulk_beside_workers);
+        let (workers, (tell, told)) = (Workers::start().unwrap(), std::sync::mpsc::channel());
+        workers.spawn(&TaskTracker::new(), async move { tell.send(decide()).unwrap() });
+        assert_eq!((decide(), told.recv().unwrap()), ([false, true], [false, false]));
     }
 
     #[test]

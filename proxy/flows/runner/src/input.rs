@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
+use remoting::workers::give_way_in_bulk;
 use tracing::warn;
 use worker::{Queue, first_replaced, offsets, topics};
 
@@ -103,6 +104,7 @@ impl Input {
             }
             PullResult::Nothing { .. } | PullResult::Moved { .. } => return Ok(None),
         };
+        give_way_in_bulk(records.len());
         let mut position = self.position.clone();
         let mut rest = &records[..];
         while !rest.is_empty() {
@@ -112,6 +114,7 @@ impl Input {
             rest = &rest[bytes..];
         }
         self.position = Position { offset: next_offset, ..position };
+        give_way_in_bulk(records.len());
         Ok(Some((records, 0)))
     }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use flow::api::Failure;
 use parking_lot::Mutex;
 use protocol::reply::ReplyCode;
+use remoting::workers::give_way_in_bulk;
 use worker::{CheckpointTable, Commit, CommitError, Outcome, Output};
 
 use crate::checkpoint::Checkpoint;
@@ -131,10 +132,13 @@ impl Log for BrokerLog {
         let (key, value) = &values[0];
         let commit =
             Commit { key, expected, value, others: &others, output: Output::Messages(&output) };
+        let bytes = messages.iter().map(|it| it.body.len() + it.properties.len()).sum();
+        give_way_in_bulk(bytes);
         let outcome = match self.create_topics(messages).await {
             Ok(()) => self.table.commit(self.backend(), commit).await,
             Err(failed) => Err(AppendError::Failed(failed).into()),
         };
+        give_way_in_bulk(bytes);
         if outcome.as_ref().is_err_and(|it| it.refusal(ReplyCode::NotLeaderForQueue).is_some()) {
             for topic in target_topics(messages) {
                 self.backend().refresh_route(topic).await;
