@@ -225,11 +225,12 @@ impl Copier<'_> {
         file_end: u64,
         upload: Uploader<'_>,
     ) -> Result<Piece, Error> {
-        let (mut bytes, mut wanted) = (Vec::new(), READ_BYTES_MAX.min(until - position));
+        let (mut bytes, mut wanted) = (Vec::<u8>::new(), READ_BYTES_MAX.min(until - position));
         let readable_end = file_end.min(self.session.log.end);
         let cut = loop {
             let have = bytes.len() as u64;
-            bytes.extend(self.session.read(&BackupPart::Log, position + have, wanted - have)?);
+            let read = self.session.read(&BackupPart::Log, position + have, wanted - have)?;
+            bytes = if have == 0 { read } else { [bytes, read].concat() };
             if bytes.len() as u64 != wanted {
                 let broker = &self.session.log.broker;
                 return Err(Error::Interrupted(format!("the log of {broker} has become shorter")));

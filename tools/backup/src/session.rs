@@ -1,5 +1,6 @@
 //! The requests of a backup to one master.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use admin::cluster::{Cluster, Master};
@@ -17,6 +18,9 @@ use crate::error::Error;
 /// Allows a read of 4 MiB over a slow connection, or from the broker's object store.
 const TIMEOUT: Duration = Duration::from_secs(45);
 const END_TIMEOUT: Duration = Duration::from_secs(2);
+const LOG_READ_BYTES_MIN: u64 = 256 << 10;
+/// The size of a read for each microsecond of the round trip. The round trips then cost at most half a second per gigabyte.
+const LOG_READ_BYTES_PER_US: u64 = 2048;
 
 /// An open backup session. Dropping it lets the broker delete old log files again.
 #[derive(Debug)]
@@ -26,6 +30,8 @@ pub(crate) struct Session {
     pub(crate) keep_from: u64,
     /// When the first request was sent, and when it was answered.
     pub(crate) request_ms: (i64, i64),
+    /// The duration of the fastest read.
+    round_trip: Cell<Duration>,
     link: Link,
 }
 
@@ -53,7 +59,8 @@ impl Session {
         let refusal = (log.broker != *name).then(|| {
             format!("the address {address} of the group {name} belongs to the group {}", log.broker)
         });
-        let session = Self { log, keep_from: 0, request_ms: (sent_ms, clock::now_ms()), link };
+        let (request_ms, round_trip) = ((sent_ms, clock::now_ms()), Cell::new(TIMEOUT));
+        let session = Self { log, keep_from: 0, request_ms, round_trip, link };
         refusal.map_or(Ok(session), |refusal| Err(Error::Interrupted(refusal)))
     }
 
@@ -66,19 +73,25 @@ impl Session {
     ) -> Result<Vec<u8>, Error> {
         let mut all = Vec::new();
         while (all.len() as u64) < bytes {
+            let left = bytes - all.len() as u64;
             let request = BackupRead {
                 session: self.log.session,
                 part: part.clone(),
                 position: position + all.len() as u64,
-                bytes: READ_BYTES_MAX.min(bytes - all.len() as u64),
+                bytes: read_bytes(part, self.round_trip.get()).min(left),
                 keep_from: self.keep_from,
             };
+            let sent = clock::instant();
             let reply = self.link.call(RequestCode::ReadBackup, &request, TIMEOUT)?;
+            self.round_trip.update(|fastest| fastest.min(sent.elapsed()));
             let is_end = (reply.len() as u64) < request.bytes;
-            if all.is_empty() {
-                all = reply;
-            } else {
-                all.extend(reply);
+            if all.is_empty() && (is_end || request.bytes == left) {
+                return Ok(reply);
+            }
+            all.reserve(left.min(READ_BYTES_MAX) as usize);
+            for step in reply.chunks(machine::STEP_BYTES) {
+                machine::give_way();
+                all.extend_from_slice(step);
             }
             if is_end {
                 break;
@@ -86,6 +99,14 @@ impl Session {
         }
         Ok(all)
     }
+}
+
+/// A large response keeps a core busy for a millisecond at both ends, and delays the broker's clients. The log of a near broker
+/// is therefore read in small steps. Each read of an archived object costs a request to the object store.
+fn read_bytes(part: &BackupPart, round_trip: Duration) -> u64 {
+    let BackupPart::Log = part else { return READ_BYTES_MAX };
+    let bytes = (round_trip.as_micros() as u64).saturating_mul(LOG_READ_BYTES_PER_US);
+    bytes.clamp(LOG_READ_BYTES_MIN, READ_BYTES_MAX)
 }
 
 impl Drop for Session {
@@ -115,6 +136,24 @@ impl Link {
                 )))
             }
             Err(source) => Err(Error::Broker { broker: name.clone(), source }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_log_of_a_near_broker_is_read_in_small_steps() {
+        let object = BackupPart::ArchivedObject("name".to_owned());
+        for (part, micros, bytes) in [
+            (&BackupPart::Log, 100, LOG_READ_BYTES_MIN),
+            (&BackupPart::Log, 512, 1 << 20),
+            (&BackupPart::Log, 30_000, READ_BYTES_MAX),
+            (&object, 100, READ_BYTES_MAX),
+        ] {
+            assert_eq!(read_bytes(part, Duration::from_micros(micros)), bytes, "{part:?}");
         }
     }
 }
