@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from statistics import median_low
 
+from auxv import hide_auxiliary_vector
 from baseline import ATTEMPTS, GROWTH_PERCENT_MAX, Baseline, Counts
 from cluster import CountError, run_in_lock_step
 from counter import Counter
@@ -52,6 +53,8 @@ def main() -> int:
         return (verify if options.verify else record)(RECORDED, platform_of(program), names, count)
     counts, earlier = count(names), None
     if options.before:
+        if not hide_auxiliary_vector():
+            say("Old releases will crash in reads, because no system call filter can be set.")
         profiles = options.profiles and options.profiles / "before"
         earlier = count_supported(
             replace(counter, program=options.before, profiles=profiles), names
@@ -95,7 +98,7 @@ def record(file: Path, built_for: str, names: list[str], count: Count) -> int:
 
 
 def count_supported(counter: Counter, names: list[str]) -> Counts:
-    """Omits the rows that fail: old releases lack Kafka, and crash in reads under Valgrind."""
+    """Omits the rows that fail: old releases lack Kafka."""
     counts: Counts = {}
     try:
         counts.update(counter.count(select(names)))
