@@ -134,6 +134,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
     let dir = fs::canonicalize(&args.dir)?;
     let ground =
         Ground { dir, port: args.port, heap: args.heap.clone(), before: args.before.clone() };
+    ground.program(args.servers.contains(&Kind::Before))?;
     servers::end_with_this_process()?;
     let mut comparison = Comparison { args: args.clone(), effort, ground, nameserver: None };
     let Selection { rows, states, libraries } = comparison.selected()?;

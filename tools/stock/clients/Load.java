@@ -16,6 +16,8 @@ import java.util.stream.LongStream;
  * and the latencies of the others in nanoseconds.
  */
 abstract class Load {
+    private static final int FIRST_SENDS_MAX = 10;
+
     abstract void connect(String address, String topic) throws Exception;
 
     abstract void send(String topic, byte[] body) throws Exception;
@@ -37,6 +39,7 @@ abstract class Load {
     private void serve(PrintStream results, String topic, int threads, int size) throws Exception {
         byte[] body = new byte[size];
         new Random(1).nextBytes(body);
+        sendFirst(topic, body);
         ExecutorService pool = Executors.newFixedThreadPool(threads);
         for (Scanner input = new Scanner(System.in); input.hasNextLong(); ) {
             long end = System.nanoTime() + input.nextLong() * 1_000_000;
@@ -49,6 +52,21 @@ abstract class Load {
                 latencies.get().forEach(latency -> line.append(latency).append(' '));
             }
             results.println(line);
+        }
+    }
+
+    /** The first send loads classes and finds the route, which can exceed the client's timeout on a slow machine. */
+    private void sendFirst(String topic, byte[] body) throws Exception {
+        for (int attempt = 1; ; attempt++) {
+            try {
+                send(topic, body);
+                return;
+            } catch (Exception error) {
+                if (attempt == FIRST_SENDS_MAX) {
+                    throw error;
+                }
+                Thread.sleep(1000);
+            }
         }
     }
 

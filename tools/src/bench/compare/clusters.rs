@@ -204,13 +204,16 @@ fn write_configuration(dir: &Path, ports: Ports) -> Result<()> {
     let store = dir.join("store");
     let broker = format!(
         "brokerClusterName=DefaultCluster\nbrokerName=bench\nbrokerId=0\nbrokerIP1=127.0.0.1\n\
-         listenPort={broker}\nnamesrvAddr=127.0.0.1:{nameserver}\nautoCreateTopicEnable=true\n\
+         bindAddress=127.0.0.1\nlistenPort={broker}\nnamesrvAddr=127.0.0.1:{nameserver}\nautoCreateTopicEnable=true\n\
          storePathRootDir={}\nstorePathCommitLog={}\nflushDiskType=ASYNC_FLUSH\n",
         store.display(),
         store.join("commitlog").display(),
     );
     fs::write(dir.join("broker.conf"), broker)?;
-    fs::write(dir.join("namesrv.conf"), format!("listenPort={nameserver}\n"))?;
+    fs::write(
+        dir.join("namesrv.conf"),
+        format!("bindAddress=127.0.0.1\nlistenPort={nameserver}\n"),
+    )?;
     let proxy = serde_json::json!({
         "rocketMQClusterName": "DefaultCluster",
         "namesrvAddr": format!("127.0.0.1:{nameserver}"),

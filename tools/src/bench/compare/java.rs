@@ -1,6 +1,6 @@
 //! The rows in which an official Java client generates the load.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use super::clusters::{Cluster, PROXY_HEAP, Shape};
 use super::java_client::{Client, Library, TOPIC};
@@ -38,7 +38,7 @@ pub(super) fn row(comparison: &Comparison, library: &Library) -> Result<Vec<Runs
         say(&format!("{workload}: {server} is up, warming up for {} s", effort.warmup));
         let start_ms = cluster.started_in.as_secs_f64() * 1000.0;
         let mut side = Side { cluster, client };
-        side.client.run(effort.warmup, &[])?;
+        side.client.run(effort.warmup, &[]).context(server)?;
         side.freeze()?;
         sides.push(side);
         all.push(Runs { workload, server, start_ms, ..Runs::default() });
@@ -46,7 +46,8 @@ pub(super) fn row(comparison: &Comparison, library: &Library) -> Result<Vec<Runs
     comparison.pairs(&mut all, |index| {
         disk::write_back(&ground.dir)?;
         let _pages = WarmPages::for_messages(effort.messages_max / 3)?;
-        sides[index].run(effort.seconds)
+        let side = &mut sides[index];
+        side.run(effort.seconds).context(side.cluster.shape.name())
     })?;
     sides.into_iter().try_for_each(|side| side.cluster.end(ground))?;
     Ok(all)

@@ -175,7 +175,7 @@ impl Ground {
         fs::create_dir_all(&dir)?;
         let port = self.port + 30;
         let conf = dir.join("namesrv.conf");
-        fs::write(&conf, format!("listenPort={port}\n"))?;
+        fs::write(&conf, format!("bindAddress=127.0.0.1\nlistenPort={port}\n"))?;
         let mut command = self.java(&dir);
         command.args(["-server", "-Xms512m", "-Xmx512m", "-XX:+UseG1GC"]);
         command.args(["org.apache.rocketmq.namesrv.NamesrvStartup", "-c"]).arg(&conf);
@@ -217,7 +217,7 @@ impl Ground {
         let (store, log) = (store.display(), self.commit_log(kind));
         let mut conf = format!(
             "brokerClusterName=DefaultCluster\nbrokerName={}\nbrokerId=0\nbrokerIP1=127.0.0.1\n\
-             listenPort={port}\nnamesrvAddr=127.0.0.1:{namesrv}\nautoCreateTopicEnable=true\n\
+             bindAddress=127.0.0.1\nlistenPort={port}\nnamesrvAddr=127.0.0.1:{namesrv}\nautoCreateTopicEnable=true\n\
              storePathRootDir={store}\nstorePathCommitLog={}\nflushDiskType={flush}\n",
             kind.folder(),
             log.display(),

@@ -47,7 +47,7 @@ const COLUMNS: [Column; 5] = [
     ("p50 µs", |run| run.latency.p50),
     ("p99 µs", |run| run.latency.p99),
     // A server that got no message through has no cost for one.
-    ("server CPU s per million", |run| {
+    ("server CPU µs a message", |run| {
         run.server.filter(|_| run.messages > 0).map_or(0.0, |server| server.us_per_message)
     }),
     ("server RSS MiB", |run| run.server.map_or(0.0, |server| server.rss_bytes as f64 / MIB)),
@@ -77,7 +77,7 @@ pub(super) fn workloads(all: &[Runs]) -> String {
         let _ = write!(text, " {name} |");
     }
     text.push_str(
-        " floor CPU s per million | instructions a message | start ms | errors | others, cores |\n|---|---|---|---|---|---|---|---|---|---|---|---|\n",
+        " floor CPU µs a message | instructions a message | start ms | errors | others, cores |\n|---|---|---|---|---|---|---|---|---|---|---|---|\n",
     );
     for group in all.chunk_by(|a, b| a.workload == b.workload) {
         let Some((subject, rivals)) = group.split_first() else { continue };
