@@ -13,6 +13,7 @@ both_ways! {
     a_stream_that_ends_takes_nothing_from_its_client
     what_nobody_received_is_held_by_nobody
     what_was_not_read_is_held_by_nobody
+    an_unread_response_ends_at_its_deadline
     who_has_left_gets_nothing_more
     a_proxy_that_ends_gives_back_what_it_renewed
     a_client_that_shuts_down_uses_up_no_attempt
@@ -75,6 +76,19 @@ async fn what_nobody_received_is_held_by_nobody(stage: Stage) {
     stage.send(vec![message("t", "free")]).await;
     assert_eq!(body(&stage.gather("t", "g", 1).await[0]), "free");
     assert!(stage.proxy.proxy.receipts.lock().is_empty());
+    stage.end().await;
+}
+
+async fn an_unread_response_ends_at_its_deadline(stage: Stage) {
+    let owner = Caller::narrow(stage.proxy.addresses[0], "owner", 1024).await;
+    stage.send(vec![message("t", &"x".repeat(200_000))]).await;
+    let deadline = Duration::from_secs(4);
+    let request = owner.request(renewing(5_000), Some(deadline));
+    let _unread = owner.stream::<_, ReceiveMessageResponse>("ReceiveMessage", request).await;
+    assert_eq!(stage.proxy.proxy.receipts.lock().len(), 1);
+    tokio::time::sleep(deadline).await;
+    let released = stage.gather("t", "g", 1).await.remove(0);
+    assert_eq!(released.system_properties.unwrap().delivery_attempt, Some(1));
     stage.end().await;
 }
 

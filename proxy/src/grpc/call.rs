@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::HeaderMap;
 use protocol::grpc::*;
@@ -16,6 +17,9 @@ use crate::codec;
 use crate::http2::stream::{Gone, Responder};
 use crate::proxy::Proxy;
 use crate::reading::Counted;
+
+/// A response that the client has not read after this time is given up, even if the call has a later deadline or none.
+const READ_WITHIN: Duration = Duration::from_secs(600);
 
 /// The state that all calls of a connection share.
 #[derive(Debug)]
@@ -73,6 +77,7 @@ impl Call {
         failed: fn(Failure) -> A,
     ) -> Result<(), Gone> {
         let Some(request) = self.request::<Q>().await? else { return Ok(()) };
+        let begun = clock::instant();
         let context = self.admit(&request).await?;
         // Thousands of these calls may wait for messages.
         self.headers = HeaderMap::new();
@@ -86,6 +91,9 @@ impl Call {
         };
         let mut writer = Writer::begin(&mut self.responder, HeaderMap::new())?;
         let mut parts = parts.into_iter();
+        let latest = begun.elapsed() + READ_WITHIN;
+        let timeout = context.as_ref().ok().and_then(|context| context.timeout);
+        let deadline = begun + timeout.map_or(latest, |timeout| timeout.min(latest));
         // One message at a time, so that only one decompressed body is in memory.
         while let Some(mut part) = parts.next() {
             if let (Ok(context), Some(message)) = (&context, part.message())
@@ -98,7 +106,7 @@ impl Call {
             }
             writer.push(&part);
             drop(part);
-            writer.make_room().await.map_err(|unsent| parts.take_back(unsent))?;
+            writer.make_room(deadline).await.map_err(|unsent| parts.take_back(unsent))?;
         }
         writer.end().map_err(|unsent| parts.take_back(unsent))
     }

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::time::Instant;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
@@ -104,16 +105,19 @@ impl Writer {
         self.buffered += 1;
     }
 
-    /// Sends the buffer if it is full, so that a slow client holds back the next message.
-    pub(super) async fn make_room(&mut self) -> Result<(), Unsent> {
+    /// Sends the buffer if it is full, so that a slow client holds back the next message. It counts as gone at `deadline`.
+    pub(super) async fn make_room(&mut self, deadline: Instant) -> Result<(), Unsent> {
         if self.buffer.len() < PIECE_BYTES {
             return Ok(());
         }
         let piece = Bytes::from(std::mem::take(&mut self.buffer));
         let (mut rest, messages) = (piece.clone(), std::mem::take(&mut self.buffered));
-        let outcome = self.body.send(&mut rest).await;
-        outcome
-            .map_err(|Gone| Unsent(messages - whole_messages(&piece[..piece.len() - rest.len()])))
+        if let Ok(Ok(())) =
+            tokio::time::timeout_at(deadline.into(), self.body.send(&mut rest)).await
+        {
+            return Ok(());
+        }
+        Err(Unsent(messages - whole_messages(&piece[..piece.len() - rest.len()])))
     }
 
     pub(super) fn end(self) -> Result<(), Unsent> {
