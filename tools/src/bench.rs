@@ -11,6 +11,7 @@ mod grpc;
 #[cfg(target_os = "linux")]
 mod instructions;
 mod kafka;
+mod limits;
 mod loopback;
 mod pages;
 mod poll;

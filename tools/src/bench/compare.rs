@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::figures::Figures;
 use super::pages::WarmPages;
 use super::target::{Header, Target};
-use super::{disk, e2e, floor, process, pull, send, timers};
+use super::{disk, e2e, floor, limits, process, pull, send, timers};
 use java_client::{LIBRARIES, Library};
 use rows::{ROWS, Row, Work};
 use servers::{Ground, Kind, Process, Server, Setting};
@@ -59,10 +59,10 @@ pub(crate) struct Args {
     #[arg(long)]
     pairs: Option<usize>,
     /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run; at most 2 s without a JVM [default: 30, quick: 3]
-    #[arg(long, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = limits::seconds)]
     warmup: Option<f64>,
     /// Duration of each run, in seconds or as in 1m30s [default: 8, quick: 2]
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = limits::seconds)]
     seconds: Option<f64>,
     /// Size of the commit log for the restart measurement, in GB
     #[arg(long, default_value_t = 2.0)]
@@ -74,7 +74,7 @@ pub(crate) struct Args {
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
     /// The first of 100 consecutive ports to use
-    #[arg(long, default_value_t = 19_600)]
+    #[arg(long, default_value_t = 19_600, value_parser = limits::first_port())]
     port: u16,
     /// Java heap size of the RocketMQ broker
     #[arg(long, default_value = "4g")]

@@ -9,7 +9,7 @@ use remoting::clock;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::figures::{self, Errors, Figures};
-use super::process;
+use super::{limits, process};
 
 /// What a message of 1 KiB takes in the log.
 pub(super) const RECORD_BYTES: usize = 1280;
@@ -21,7 +21,7 @@ pub(crate) struct Args {
     #[arg(long, default_value = ".")]
     pub(super) dir: PathBuf,
     /// Duration of the measurement, in seconds or as in 1m30s
-    #[arg(long, default_value_t = 5.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 5.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
     #[arg(long, hide = true, default_value_if("output", "json", "true"))]
     pub(super) json: bool,

@@ -17,13 +17,13 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 
 use super::figures::{self, Errors, Figures};
-use super::poll;
 use super::process;
 use super::pull;
 use super::record;
 use super::target::{self, Target};
 use super::template::{self, Body, Due, OPAQUE_MIN, Stamp, Template};
 use super::wire::{Wire, glance};
+use super::{limits, poll};
 
 /// Hold the pull until a message comes.
 const SYS_FLAG_SUSPEND: i32 = 1 << 1;
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 500)]
     pub(super) rate: u64,
     /// Message size in bytes
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     pub(super) size: usize,
     /// Topic name
     #[arg(long, default_value = "bench-e2e")]
@@ -55,10 +55,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", default_value_t = 0, value_parser = cli::time::milliseconds)]
     pub(super) delay: u64,
     /// Duration of the warm-up load, in seconds or as in 1m30s, before the measurement
-    #[arg(long, default_value_t = 2.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 2.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) warmup: f64,
     /// Duration of the measurement, in seconds or as in 1m30s
-    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
 }
 

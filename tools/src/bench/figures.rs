@@ -125,6 +125,9 @@ impl fmt::Display for Figures {
             0 => writeln!(f, "errors       none")?,
             _ => writeln!(f, "errors       {:?}", self.errors)?,
         }
+        if self.messages == 0 {
+            return writeln!(f, "result       no message succeeded, so nothing was measured");
+        }
         writeln!(f, "client       {:.3} µs CPU a message", self.client_us_per_message)?;
         if let Some(server) = &self.server {
             let mib = |bytes: u64| bytes as f64 / (1024.0 * 1024.0);

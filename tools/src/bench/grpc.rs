@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use super::figures::{Errors, Figures};
 use super::process::{self, Use};
 use super::wire::Wire;
-use super::{poll, target};
+use super::{limits, poll, target};
 use engine::{Destination, Engine, Receiving, Sending};
 
 mod calls;
@@ -38,10 +38,10 @@ pub(crate) struct Target {
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub(super) server_pids: Vec<u32>,
     /// Duration of the warm-up load, in seconds or as in 1m30s, before the measurement
-    #[arg(long, default_value_t = WARMUP, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = WARMUP, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) warmup: f64,
     /// Duration of the measurement, in seconds or as in 1m30s
-    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
     /// Stop after this number of messages
     #[arg(long = "limit", alias = "count", value_name = "N")]
@@ -68,7 +68,7 @@ pub(crate) struct SendArgs {
     #[arg(long, default_value_t = 1)]
     pub(super) batch: usize,
     /// Message size in bytes
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     pub(super) size: usize,
     /// Send this total number of requests per second, instead of as many as possible
     #[arg(long)]
@@ -93,7 +93,7 @@ pub(crate) struct ReceiveArgs {
     #[arg(long)]
     pub(super) prefill: Option<u64>,
     /// Size of the --prefill messages in bytes
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     pub(super) size: usize,
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct E2eArgs {
     #[arg(long, default_value_t = 1)]
     pub(super) depth: usize,
     /// Message size in bytes
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     pub(super) size: usize,
 }
 
@@ -216,6 +216,7 @@ pub(super) fn send(args: &SendArgs) -> Result<Figures> {
         connections > 0 && depth > 0 && batch > 0,
         "--connections, --depth and --batch must be at least 1"
     );
+    limits::check_sends(batch, size, rate)?;
     target.prepare()?;
     let sending = Sending { connections, depth, batch, size, rate };
     let mut engine = Engine::new(target.destination(), Some(sending), None)?;
@@ -241,6 +242,7 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<Figures> {
     let receiving = Receiving { connections, depth, batch, push: false };
     if let Some(prefill) = prefill {
         let sending = Sending { connections: 4, depth: 4, batch: 32, size, rate: None };
+        limits::check_sends(sending.batch, size, None)?;
         let mut engine = Engine::new(target.destination(), Some(sending), None)?;
         engine.run(600.0, |tally| tally.sent >= prefill)?;
         engine.drain()?;
@@ -263,6 +265,7 @@ pub(super) fn e2e(args: &E2eArgs) -> Result<Figures> {
         producers > 0 && consumers > 0 && depth > 0,
         "--producers, --consumers and --depth must be at least 1"
     );
+    limits::check_sends(1, size, Some(rate))?;
     target.prepare()?;
     let sending = Sending { connections: producers, depth: 64, batch: 1, size, rate: Some(rate) };
     let receiving = Receiving { connections: consumers, depth, batch: 32, push: true };

@@ -5,7 +5,7 @@ use hdrhistogram::Histogram;
 use remoting::clock;
 
 use super::figures::{self, Figures};
-use super::process;
+use super::{limits, process};
 
 mod connection;
 pub(super) mod fetch;
@@ -28,10 +28,10 @@ pub(crate) struct Target {
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     server_pids: Vec<u32>,
     /// Duration of the warm-up load, in seconds or as in 1m30s, before the measurement
-    #[arg(long, default_value_t = 2.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 2.0, value_name = "DURATION", value_parser = limits::seconds)]
     warmup: f64,
     /// Duration of the measurement, in seconds or as in 1m30s
-    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = limits::seconds)]
     duration: f64,
     /// Stop after this number of records
     #[arg(long, value_name = "N")]

@@ -10,7 +10,7 @@ use remoting::clock;
 
 use super::disk::RECORD_BYTES;
 use super::figures::{self, Figures};
-use super::process;
+use super::{limits, process};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
     /// Duration of the measurement, in seconds or as in 1m30s
-    #[arg(long, default_value_t = 5.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 5.0, value_name = "DURATION", value_parser = limits::seconds)]
     duration: f64,
     #[arg(long, hide = true, default_value_if("output", "json", "true"))]
     pub(super) json: bool,

@@ -14,11 +14,11 @@ use remoting::clock;
 
 use super::figures::{self, Errors, Figures};
 use super::poll::Poll;
-use super::process;
 use super::record;
 use super::target::{self, Target};
 use super::template::OPAQUE_MIN;
 use super::wire::{Wire, glance};
+use super::{limits, process};
 
 /// The subscription travels with each pull, so that no heartbeat is needed.
 pub(super) const SYS_FLAG_SUBSCRIPTION: i32 = 1 << 2;
@@ -49,10 +49,10 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(super) passes: Option<u64>,
     /// Duration of the warm-up load, in seconds or as in 1m30s, before the measurement
-    #[arg(long, default_value_t = 0.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 0.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) warmup: f64,
     /// Duration of the measurement, in seconds or as in 1m30s
-    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
 }
 
@@ -169,7 +169,9 @@ impl Reader {
                 }
                 ensure!(
                     !queues.is_empty(),
-                    "fewer than {streams} queues have messages; reduce --connections or --depth"
+                    "fewer than {streams} queues of the topic `{}` have messages; run `ferromq bench send` first, \
+                     or reduce --connections or --depth",
+                    args.topic
                 );
                 cursors.push(Cursor { queues, at: 0, passes: 0, since: clock::instant() });
             }

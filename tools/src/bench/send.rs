@@ -11,10 +11,10 @@ use remoting::clock;
 
 use super::figures::{self, Errors, Figures};
 use super::poll::{self, Poll};
-use super::process;
 use super::target::{self, Target};
 use super::template::{Body, Due, OPAQUE_MIN, Stamp, Template};
 use super::wire::{Wire, glance};
+use super::{limits, process};
 
 /// Requests in flight on one connection; their slots are part of the opaque.
 const DEPTH_MAX: usize = 4096;
@@ -43,7 +43,7 @@ pub(crate) struct Load {
     #[arg(long, default_value_t = 64)]
     pub(super) depth: usize,
     /// Message size in bytes
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     pub(super) size: usize,
     /// Messages per request; more than one are sent as a batch
     #[arg(long, default_value_t = 1)]
@@ -61,10 +61,10 @@ pub(crate) struct Load {
     #[arg(long)]
     pub(super) rate: Option<u64>,
     /// Duration of the warm-up load, in seconds or as in 1m30s, before the measurement
-    #[arg(long, default_value_t = 2.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 2.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) warmup: f64,
     /// Duration of the measurement, in seconds or as in 1m30s
-    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
     /// Stop after this number of messages
     #[arg(long = "limit", alias = "count", value_name = "N")]
@@ -127,7 +127,7 @@ fn run_queues(args: &Args, queues_used: i32) -> Result<Figures> {
         "--connections, --batch and --topics must be at least 1"
     );
     ensure!((1..=DEPTH_MAX).contains(&load.depth), "--depth must be between 1 and {DEPTH_MAX}");
-    ensure!(load.rate != Some(0), "--rate must be at least 1");
+    limits::check_sends(load.batch, load.size, load.rate)?;
     let address = args.target.address()?;
     let topics = target::topic_names(&load.topic, load.topics);
     let mut wire = Wire::connect(&address)?.signing_as(args.target.user.as_ref());

@@ -9,7 +9,7 @@ use remoting::clock;
 use super::figures::{self, Figures};
 use super::target::{self, Target};
 use super::wire::Wire;
-use super::{process, send};
+use super::{limits, process, send};
 
 const QUEUES: i32 = 8;
 /// How often the ends of the queues are asked for.
@@ -28,7 +28,7 @@ pub(crate) struct Args {
     #[arg(long = "messages", alias = "count", value_name = "N", default_value_t = 200_000)]
     pub(super) count: u64,
     /// Message size in bytes
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     pub(super) size: usize,
     /// Topic name
     #[arg(long, default_value = "bench-timers")]

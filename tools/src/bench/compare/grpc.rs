@@ -20,7 +20,7 @@ use super::{NATIVE_WARMUP_MAX, PAUSE_AFTER_SYNC, say};
 use crate::bench::figures::Figures;
 use crate::bench::pages::WarmPages;
 use crate::bench::target::{self, Header, Target};
-use crate::bench::{grpc, process, send};
+use crate::bench::{grpc, limits, process, send};
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// Each run begins with so much of its load, unmeasured, after the other server ran.
@@ -51,10 +51,10 @@ pub(crate) struct Args {
     #[arg(long)]
     pairs: Option<usize>,
     /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run; at most 2 s for FerroMQ [default: 30, quick: 3]
-    #[arg(long, value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = limits::seconds)]
     warmup: Option<f64>,
     /// Duration of each run, in seconds or as in 1m30s [default: 8, quick: 2]
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = cli::time::seconds)]
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = limits::seconds)]
     seconds: Option<f64>,
     /// Minimum number of messages for the `receive` benchmark [default: 1000000, quick: 400000]
     #[arg(long)]
@@ -69,7 +69,7 @@ pub(crate) struct Args {
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
     /// The first of 100 consecutive ports to use
-    #[arg(long, default_value_t = 19_700)]
+    #[arg(long, default_value_t = 19_700, value_parser = limits::first_port())]
     port: u16,
     /// Java heap size of the RocketMQ broker
     #[arg(long, default_value = "4g")]

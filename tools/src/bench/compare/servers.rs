@@ -308,7 +308,7 @@ fn standalone(program: &Path, dir: &Path, conf: &Path, nameserver_port: u16) -> 
     let mut command = Command::new(program);
     command.arg("standalone").arg("--data").arg(dir).arg("--config").arg(conf);
     command.arg("--nameserver-port").arg(nameserver_port.to_string());
-    command.args(["--proxy-port", "0"]);
+    command.args(["--proxy-port", "0", "--set", "httpPort=0"]);
     command
 }
 

@@ -70,11 +70,24 @@ pub(super) struct Connection {
     streams_max: usize,
     open: usize,
     /// Requests that wait for room in the window.
-    waiting: VecDeque<(u32, Vec<u8>, Vec<u8>, bool)>,
+    waiting: VecDeque<Waiting>,
     /// Messages of which only a part has come.
     partial: HashMap<u32, Vec<u8>>,
     received_since_update: u32,
     headers: Headers,
+}
+
+/// A request that is sent as far as the windows allow. Only the first one in the queue can have begun.
+struct Waiting {
+    stream: u32,
+    /// The header block, until it is sent.
+    block: Option<Vec<u8>>,
+    /// The message with its head.
+    data: Vec<u8>,
+    sent: usize,
+    /// The bytes that the peer has added to the initial window of the stream.
+    granted: i64,
+    more: bool,
 }
 
 /// Header fields the peer has been told before.
@@ -138,6 +151,12 @@ fn frame_head(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32
     out.extend_from_slice(&stream.to_be_bytes());
 }
 
+fn message_head(message: &[u8]) -> [u8; MESSAGE_HEAD] {
+    let mut head = [0; MESSAGE_HEAD];
+    head[1..].copy_from_slice(&(message.len() as u32).to_be_bytes());
+    head
+}
+
 impl Connection {
     /// Connects and waits for the peer's settings; blocking from here on until polled.
     pub(super) fn connect(address: &str) -> Result<Self> {
@@ -185,8 +204,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Begins a call of a kind, whose fields never differ on a connection; `message` is the request without its head. With `more`, the call stays open for
-    /// [`Connection::say`].
+    /// Begins a call of a kind, whose fields never differ on a connection; `message` is the request without its head. With `more`, the call stays open.
     pub(super) fn call(
         &mut self,
         kind: &'static str,
@@ -211,7 +229,9 @@ impl Connection {
                 text(&mut block, name);
                 text(&mut block, value);
             }
-            self.waiting.push_back((stream, block, message.to_vec(), more));
+            let (block, data) = (Some(block), [&message_head(message)[..], message].concat());
+            self.waiting.push_back(Waiting { stream, block, data, sent: 0, granted: 0, more });
+            self.send_waiting();
         }
         stream
     }
@@ -224,19 +244,12 @@ impl Connection {
     fn begin(&mut self, stream: u32, block: &[u8], message: &[u8], more: bool) {
         frame_head(&mut self.out, block.len(), frame::HEADERS, frame::END_HEADERS, stream);
         self.out.extend_from_slice(block);
-        self.say(stream, message, more);
-    }
-
-    /// One more message of an open call.
-    pub(super) fn say(&mut self, stream: u32, message: &[u8], more: bool) {
-        let mut head = [0; MESSAGE_HEAD];
-        head[1..].copy_from_slice(&(message.len() as u32).to_be_bytes());
         self.window -= (message.len() + MESSAGE_HEAD) as i64;
         let end = |last: bool| if last && !more { frame::END_STREAM } else { 0 };
         let first = message.len().min(FRAME_BYTES_MAX - MESSAGE_HEAD);
         let (now, mut rest) = message.split_at(first);
         frame_head(&mut self.out, first + MESSAGE_HEAD, frame::DATA, end(rest.is_empty()), stream);
-        self.out.extend_from_slice(&head);
+        self.out.extend_from_slice(&message_head(message));
         self.out.extend_from_slice(now);
         while !rest.is_empty() {
             let (now, later) = rest.split_at(rest.len().min(FRAME_BYTES_MAX));
@@ -298,17 +311,32 @@ impl Connection {
         self.input = input;
         self.input.copy_within(at..self.filled, 0);
         self.filled -= at;
-        self.begin_waiting();
+        self.send_waiting();
         Ok(true)
     }
 
-    fn begin_waiting(&mut self) {
-        while let Some((_, _, message, _)) = self.waiting.front()
-            && self.fits(message.len())
-            && self.open - self.waiting.len() < self.streams_max
+    fn send_waiting(&mut self) {
+        while self.open < self.streams_max.saturating_add(self.waiting.len())
+            && let Some(first) = self.waiting.front_mut()
         {
-            let Some((stream, block, message, more)) = self.waiting.pop_front() else { return };
-            self.begin(stream, &block, &message, more);
+            let stream = first.stream;
+            if let Some(block) = first.block.take() {
+                frame_head(&mut self.out, block.len(), frame::HEADERS, frame::END_HEADERS, stream);
+                self.out.extend_from_slice(&block);
+            }
+            let room = self.window.min(self.stream_window + first.granted - first.sent as i64);
+            let Ok(room @ 1..) = usize::try_from(room) else { return };
+            let rest = &first.data[first.sent..];
+            let count = rest.len().min(room).min(FRAME_BYTES_MAX);
+            let is_last = count == rest.len();
+            let flags = if is_last && !first.more { frame::END_STREAM } else { 0 };
+            frame_head(&mut self.out, count, frame::DATA, flags, stream);
+            self.out.extend_from_slice(&rest[..count]);
+            self.window -= count as i64;
+            first.sent += count;
+            if is_last {
+                self.waiting.pop_front();
+            }
         }
     }
 
@@ -346,9 +374,15 @@ impl Connection {
                 let reason = String::from_utf8_lossy(payload.get(8..).unwrap_or_default());
                 bail!("the server sent GOAWAY: {reason}");
             }
-            frame::WINDOW_UPDATE if stream == 0 => {
+            frame::WINDOW_UPDATE => {
                 let more = payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
-                self.window += i64::from(more);
+                if stream == 0 {
+                    self.window += i64::from(more);
+                } else if let Some(first) =
+                    self.waiting.front_mut().filter(|it| it.stream == stream)
+                {
+                    first.granted += i64::from(more);
+                }
             }
             _ => {}
         }
@@ -395,6 +429,10 @@ impl Connection {
     fn end(&mut self, stream: u32, on: &mut impl FnMut(u32, Event<'_>)) {
         self.open = self.open.saturating_sub(1);
         self.partial.remove(&stream);
+        // A server can refuse a request before it has all of it.
+        if self.waiting.front().is_some_and(|first| first.stream == stream) {
+            self.waiting.pop_front();
+        }
         on(stream, Event::End);
     }
 }

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use super::super::figures::{self, Errors, Figures};
 use super::super::process;
 use super::{Target, Window};
+use crate::bench::limits;
 
 /// Send messages with the Rust SDK, from tasks that each wait for one response at a time.
 #[derive(Debug, Clone, clap::Args)]
@@ -22,7 +23,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 64)]
     tasks: usize,
     /// Message size in bytes
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     size: usize,
     /// Number of runtime threads of the client
     #[arg(long, default_value_t = 1)]
