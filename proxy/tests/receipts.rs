@@ -81,7 +81,8 @@ async fn what_nobody_received_is_held_by_nobody(stage: Stage) {
 
 async fn an_unread_response_ends_at_its_deadline(stage: Stage) {
     let owner = Caller::narrow(stage.proxy.addresses[0], "owner", 1024).await;
-    stage.send(vec![message("t", &"x".repeat(200_000))]).await;
+    let large = Message { body: vec![b'x'; 200_000].into(), ..message("t", "large") };
+    assert_eq!(codes([stage.send(vec![large]).await.status]), [OK]);
     let deadline = Duration::from_secs(4);
     let request = owner.request(renewing(5_000), Some(deadline));
     let _unread = owner.stream::<_, ReceiveMessageResponse>("ReceiveMessage", request).await;
