@@ -54,12 +54,7 @@ struct Port {
 impl Listener {
     /// Listens on `address`; the error names it.
     pub fn bind(address: SocketAddr, advertise: Option<Endpoints>) -> std::io::Result<Self> {
-        let named = |error: std::io::Error| {
-            std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
-        };
-        let socket = std::net::TcpListener::bind(address).map_err(named)?;
-        socket.set_nonblocking(true)?;
-        let socket = TcpListener::from_std(socket)?;
+        let socket = TcpListener::from_std(remoting::server::listen(address)?)?;
         let address = socket.local_addr()?;
         Ok(Self { socket, address, advertise, kafka: None })
     }

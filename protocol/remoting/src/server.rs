@@ -78,18 +78,26 @@ struct HandedOver {
     runtime: Handle,
 }
 
+/// Returns a nonblocking socket that listens on `address`. An error includes the address.
+pub fn listen(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
+    /// The connections that may wait to be accepted. A client beyond them waits a second for its next attempt.
+    const BACKLOG: i32 = 1024;
+    let named = |error: std::io::Error| {
+        std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
+    };
+    let domain = socket2::Domain::for_address(address);
+    let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None).map_err(named)?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into()).map_err(named)?;
+    socket.listen(BACKLOG).map_err(named)?;
+    Ok(socket.into())
+}
+
 impl HeldPort {
     /// Listens on `address`. A bind or listen error includes the address.
     pub fn take(address: SocketAddr) -> std::io::Result<Self> {
-        let named = |error: std::io::Error| {
-            std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
-        };
-        let domain = socket2::Domain::for_address(address);
-        let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&address.into()).map_err(named)?;
-        socket.listen(1024).map_err(named)?;
+        let socket = socket2::Socket::from(listen(address)?);
         let address = socket.local_addr()?.as_socket().unwrap_or(address);
         Ok(Self { socket, address, handed_over: Arc::default() })
     }
@@ -332,6 +340,16 @@ pub(crate) async fn speak(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// macOS limits every backlog to 128.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_burst_of_clients_connects_before_any_is_accepted() {
+        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let (address, timeout) = (listener.local_addr().unwrap(), Duration::from_secs(10));
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, timeout);
+        assert_eq!((0..300).map(connect).take_while(Result::is_ok).count(), 300);
+    }
 
     #[test]
     fn connections_have_room_in_memory_and_leave_descriptors_for_files() {

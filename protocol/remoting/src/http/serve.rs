@@ -54,11 +54,7 @@ pub struct HttpServer {
 impl HttpServer {
     /// Listens on `address` and starts answering probes. A bind error includes the address.
     pub fn start(address: SocketAddr, health: &Arc<Health>) -> io::Result<Self> {
-        let named = |error: io::Error| {
-            io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
-        };
-        let socket = std::net::TcpListener::bind(address).map_err(named)?;
-        socket.set_nonblocking(true)?;
+        let socket = crate::server::listen(address)?;
         let address = socket.local_addr()?;
         let router = Arc::new(ArcSwap::from_pointee(health.routes()));
         let stop = Shutdown::new();
