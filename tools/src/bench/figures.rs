@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Write;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
@@ -95,13 +95,15 @@ impl Figures {
         self
     }
 
-    /// Prints itself, and as one line of JSON at the end if asked.
+    /// Prints itself, and as one line of JSON at the end if asked. Fails if no request succeeded.
     pub(super) fn print(&self, json: bool) -> Result<()> {
         let mut out = std::io::stdout().lock();
         write!(out, "{self}")?;
         if json {
             writeln!(out, "{}", serde_json::to_string(self)?)?;
         }
+        let has_succeeded = self.messages + self.drained > 0;
+        ensure!(has_succeeded || self.errors.is_empty(), "every request failed: {:?}", self.errors);
         Ok(())
     }
 }
@@ -143,5 +145,18 @@ impl fmt::Display for Figures {
             )?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_fails_only_if_every_request_failed() {
+        let failed = Figures { errors: [("17".to_owned(), 3)].into(), ..Figures::default() };
+        assert!(failed.print(false).is_err());
+        assert!(Figures { messages: 1, ..failed }.print(false).is_ok());
+        assert!(Figures::default().print(false).is_ok());
     }
 }
