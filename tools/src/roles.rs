@@ -34,6 +34,9 @@ pub(crate) fn run(role: impl Future<Output = Result<()>>) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
+        // Bulk work lengthens the slice of its thread; see `give_way_in_bulk`.
+        .on_thread_start(machine::time_slice::reset)
+        .on_thread_park(machine::time_slice::reset_if_unused)
         .build()?;
     runtime.spawn(crate::allocator::release_free_memory());
     runtime.spawn(async {

@@ -7,6 +7,7 @@ mod memory;
 mod pace;
 mod priority;
 mod program;
+pub mod time_slice;
 
 pub use descriptors::descriptors_max;
 pub use memory::memory_bytes;

@@ -74,12 +74,13 @@ pub fn claim_thread() -> Option<Claim> {
     })
 }
 
-/// Lets workers take the core between two steps of work on this many bytes. Call it without holding a lock.
+/// Lets workers take the core now, and preempt the following work on this many bytes. Call it without holding a lock.
 ///
 /// Flows and mirrors move their backlogs at the normal priority, so a worker that wakes would wait for the end of their time
 /// slice. A worker never yields, because its connections would wait. Small work does not yield, so that its latency stays low.
 pub fn give_way_in_bulk(bytes: usize) {
     if is_bulk_beside_workers(bytes) {
+        machine::time_slice::lengthen();
         machine::give_way();
     }
 }
