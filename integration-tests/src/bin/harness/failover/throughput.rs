@@ -23,33 +23,41 @@ const DELAY: Duration = Duration::from_millis(1);
 const WARMUP: &str = "1";
 const WARMUP_OF_STOCK: &str = "30";
 const DURATION: &str = "4";
+/// The name of each load, and its flags for `bench send`.
+const LOADS: [(&str, &[&str]); 3] = [
+    ("8 × 256 in flight", &["--depth", "256"]),
+    ("32 producers", &["--connections", "32", "--depth", "1"]),
+    ("one producer", &["--connections", "1", "--depth", "1"]),
+];
 
-/// Measures one group after the other, and has each line of the table said.
+/// Measures one group after the other, and passes each line of the table to `say`.
 pub(crate) fn measure(with_stock: bool, say: fn(&str)) -> Result<()> {
     say(
-        "| brokers | 1 KiB messages a second, 8 × 256 in flight | of one alone | CPU of all servers a message | CPU of the master | p50 of single sends | errors |",
+        "| brokers | load | 1 KiB messages a second | of one alone | CPU of all servers a message | CPU of the master | p50 | errors |",
     );
-    say("| --- | --- | --- | --- | --- | --- | --- |");
-    let (mut alone, mut cpu_alone) = (None, None);
+    say("| --- | --- | --- | --- | --- | --- | --- | --- |");
+    let mut of_first_group = [None; LOADS.len()];
     let mut row = |name: &str, broker, master: Option<u32>, warmup| {
         let cpu_of_master = || master.map(cluster::cpu_seconds).transpose();
-        bench(broker, warmup, &["--depth", "256"])?;
-        let (before, master_before) = (cpu_of_descendants(std::process::id())?, cpu_of_master()?);
-        let many = bench(broker, DURATION, &["--depth", "256"])?;
-        let seconds = cpu_of_descendants(std::process::id())? - before;
-        let millions = many["messages"].as_f64().context("no count")? / 1e6;
-        let cpu = seconds / millions;
-        let cpu_alone = *cpu_alone.get_or_insert(cpu);
-        let master = cpu_of_master()?.zip(master_before).map(|(now, then)| (now - then) / millions);
-        let master = master.map(|it| format!("{it:.1} µs = {:.2}× one alone", it / cpu_alone));
-        let master = master.unwrap_or_default();
-        let single = bench(broker, DURATION, &["--connections", "1", "--depth", "1"])?;
-        let rate = many["per_second"].as_f64().context("no rate")?;
-        let p50 = single["latency"]["p50"].as_f64().context("no latency")?;
-        let (share, errors) = (100.0 * rate / *alone.get_or_insert(rate), &many["errors"]);
-        say(&format!(
-            "| {name} | {rate:.0} | {share:.0} % | {cpu:.1} µs | {master} | {p50:.0} µs | {errors} |"
-        ));
+        let cpu_of_all = || cpu_of_descendants(std::process::id());
+        bench(broker, warmup, LOADS[0].1)?;
+        for ((load, flags), alone) in LOADS.into_iter().zip(&mut of_first_group) {
+            let (before, master_before) = (cpu_of_all()?, cpu_of_master()?);
+            let figures = bench(broker, DURATION, flags)?;
+            let millions = figures["messages"].as_f64().context("no count")? / 1e6;
+            let cpu = (cpu_of_all()? - before) / millions;
+            let rate = figures["per_second"].as_f64().context("no rate")?;
+            let (rate_alone, cpu_alone) = *alone.get_or_insert((rate, cpu));
+            let master =
+                cpu_of_master()?.zip(master_before).map(|(now, then)| (now - then) / millions);
+            let master = master.map(|it| format!("{it:.1} µs = {:.2}× one alone", it / cpu_alone));
+            let master = master.unwrap_or_default();
+            let p50 = figures["latency"]["p50"].as_f64().context("no latency")?;
+            let (share, errors) = (100.0 * rate / rate_alone, &figures["errors"]);
+            say(&format!(
+                "| {name} | {load} | {rate:.0} | {share:.0} % | {cpu:.1} µs | {master} | {p50:.0} µs | {errors} |"
+            ));
+        }
         anyhow::Ok(())
     };
     {
