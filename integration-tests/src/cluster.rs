@@ -379,6 +379,9 @@ pub fn nameserver_with(data: &Path, settings: &[(&str, &str)]) -> Result<(Proces
 /// A broker preallocates two log files. With the default size, tests that run side by side would fill a disk.
 static HAS_SMALL_LOG_FILES: AtomicBool = AtomicBool::new(true);
 
+/// The size that [`broker`] gives its log files. A stock broker needs the same setting to open that store.
+pub const SMALL_LOG_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "67108864");
+
 /// Lets [`broker`] keep the default size of log files, as a measurement needs.
 pub fn use_default_log_files() {
     HAS_SMALL_LOG_FILES.store(false, Ordering::Relaxed);
@@ -394,7 +397,7 @@ pub fn broker(
     command.args(["broker", "--namesrv", namesrv, "--set", "listenPort=0", "--set"]);
     command.arg(format!("storePathRootDir={}", data.display()));
     if HAS_SMALL_LOG_FILES.load(Ordering::Relaxed) {
-        set(&mut command, &[("mappedFileSizeCommitLog", 64 << 20)]);
+        set(&mut command, &[SMALL_LOG_FILES]);
     }
     set(&mut command, settings);
     if let Some(user) = access::user() {

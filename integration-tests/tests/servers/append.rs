@@ -156,7 +156,8 @@ fn rocketmq_reads_a_store_with_groups_and_refuses_the_request() {
     stop(process);
     assert!(cluster::ferromq().args(["store", "export"]).arg(&root).status().unwrap().success());
 
-    let (process, address) = stock::broker(home.path(), namesrv, "one").unwrap();
+    let (process, address) =
+        stock::broker_with(home.path(), namesrv, "one", &[cluster::SMALL_LOG_FILES]).unwrap();
     let mut wire = Wire::connect(address).unwrap();
     assert_eq!(groups::stored(&mut wire, TOPIC).unwrap(), [[1, 3].into(), [2].into()]);
     let request = append::request("one", None, &[GroupEntry::plain(TOPIC, 0, b"x", b"")], 0);

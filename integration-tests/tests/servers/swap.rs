@@ -148,7 +148,8 @@ fn there_and_back(release: Release) {
     assert!(exported.success());
 
     // Stock: finds all that, adds to it, ends one transaction and begins another.
-    let (mut process, address) = release.broker(home.path(), namesrv, "one", &[]).unwrap();
+    let (mut process, address) =
+        release.broker(home.path(), namesrv, "one", &[cluster::SMALL_LOG_FILES]).unwrap();
     let mut wire = Wire::connect(address).unwrap();
     sent.are_there(&mut wire);
     assert_eq!(wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset, 5);
