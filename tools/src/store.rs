@@ -11,6 +11,7 @@ use ::store::tier::{Progress, restore as restore_store};
 use ::store::{Comparison, Store};
 use anyhow::{Result, bail, ensure};
 use broker::config::Config;
+use broker::migration::export::{export, log_size_warning};
 use broker::migration::layout::Layout;
 use clap::{Args as ClapArgs, Subcommand};
 use cli::output::{Format, Table};
@@ -85,7 +86,9 @@ pub(crate) fn run(args: Args) -> Result<()> {
         Command::Export(offline) => {
             let config = checked_config(&offline)?;
             let store = open(&config)?;
-            let warnings = broker::migration::export::export(config, &store)?;
+            let layout = layout(&config);
+            let mut warnings = export(config, &store)?;
+            warnings.extend(log_size_warning(&layout)?);
             let done = format!("{} can be opened by a stock broker", offline.root.display());
             changed([vec![done], warnings].concat().join(". Warning: "))?;
         }
@@ -200,7 +203,7 @@ fn checked_config(args: &StoreArgs) -> Result<Config> {
     let mut given = crate::flags::flag_pairs(&args.settings)?;
     given.push(("storePathRootDir".to_owned(), args.root.display().to_string()));
     let config = Config::new(given.clone())?;
-    let layout = Layout::new(&args.root, |key| config.values.get(key).cloned());
+    let layout = layout(&config);
     layout.require_store()?;
     broker::migration::check(&config)?;
     let Some(first) = layout.log_files()?.into_iter().next() else {
@@ -216,6 +219,10 @@ fn checked_config(args: &StoreArgs) -> Result<Config> {
     given.push((LOG_FILE_BYTES.to_owned(), first.bytes.to_string()));
     // A stock broker can have smaller log files than this one accepts.
     Ok(Config::new(given).unwrap_or(config))
+}
+
+fn layout(config: &Config) -> Layout {
+    Layout::new(&config.store_root, |key| config.values.get(key).cloned())
 }
 
 fn open(config: &Config) -> Result<Arc<Store>> {

@@ -43,6 +43,35 @@ fn a_command_on_a_wrong_folder_fails_and_writes_nothing() {
 }
 
 #[test]
+fn an_export_names_the_size_of_the_log_files_and_fails_if_they_differ() {
+    let data = tempfile::tempdir().unwrap();
+    let send_and_export = |file_bytes, first_offset: i64| {
+        let settings = [("mappedFileSizeCommitLog", file_bytes)];
+        let (process, address) = cluster::broker(data.path(), "", &settings).unwrap();
+        let mut wire = Wire::connect(address).unwrap();
+        wire.ask(&ask::topic("t", 1)).unwrap();
+        for offset in first_offset..first_offset + 20 {
+            let reply = wire.call(ask::plain_send("t", 0, &vec![b'x'; 200_000])).unwrap();
+            assert_eq!(
+                reply.fields.get("queueOffset"),
+                Some(offset.to_string().as_str()),
+                "{reply:?}"
+            );
+        }
+        stop(process);
+        store("export", &[data.path()])
+    };
+    let (succeeded, said) = send_and_export("1048576", 0);
+    assert!(succeeded && said.contains("only with mappedFileSizeCommitLog=1048576"), "{said}");
+    // The second round shows that the failed export has lost nothing.
+    for first_offset in [20, 40] {
+        let (succeeded, said) = send_and_export("2097152", first_offset);
+        let sizes = "has 1048576 bytes, and the later files have 2097152";
+        assert!(!succeeded && said.contains(sizes), "{said}");
+    }
+}
+
+#[test]
 fn a_slave_keeps_the_tables_of_a_stock_broker_until_a_master_replaces_them() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
