@@ -46,7 +46,7 @@ pub trait Service: Send + Sync + 'static {
 /// accepted by the second.
 #[derive(Debug)]
 pub struct HeldPort {
-    socket: socket2::Socket,
+    socket: std::net::TcpListener,
     pub address: SocketAddr,
     handed_over: Arc<LeftOpen>,
 }
@@ -97,13 +97,13 @@ pub fn listen(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
 impl HeldPort {
     /// Listens on `address`. A bind or listen error includes the address.
     pub fn take(address: SocketAddr) -> std::io::Result<Self> {
-        let socket = socket2::Socket::from(listen(address)?);
-        let address = socket.local_addr()?.as_socket().unwrap_or(address);
+        let socket = listen(address)?;
+        let address = socket.local_addr()?;
         Ok(Self { socket, address, handed_over: Arc::default() })
     }
 
     pub fn server(&self) -> std::io::Result<Server> {
-        let listener = TcpListener::from_std(self.socket.try_clone()?.into())?;
+        let listener = TcpListener::from_std(self.socket.try_clone()?)?;
         let handed_over = self.handed_over.clone();
         Ok(Server { listener, address: self.address, tls: Acceptor::disabled(), handed_over })
     }
