@@ -294,6 +294,7 @@ pub const TABLE: &[Request] = &[
         .routine(),
     // Consuming by popping
     consume(Code::PopMessage, Own(pop::pop)).writes_progress().not_on_fast_port(),
+    consume(Code::CancelPop, AtOnce(pop::cancel)).not_on_fast_port(),
     consume(Code::PeekMessage, Own(pop::peek)).not_on_fast_port(),
     consume(Code::Notification, Own(pop::notification)).not_on_fast_port(),
     consume(Code::AckMessage, AtOnce(pop::ack)).writes_progress().names(AckHeader),

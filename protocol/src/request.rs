@@ -298,6 +298,7 @@ requests! {
     300162  Coordinate:                        Empty                            => Empty,                     Broker;
     300170  ListRoles:                         Empty                            => Empty,                     Broker;
     300171  ReplaceRole:                       Empty                            => Empty,                     Broker;
+    300180  CancelPop:                         CancelPop                        => Empty,                     Broker;
 }
 
 impl RequestCode {

@@ -131,7 +131,7 @@ impl LocalBroker for Direct {
         gone: &'a Shutdown,
     ) -> BoxFuture<'a, Result<PoppedMessages, Refusal>> {
         Box::pin(async move {
-            let reply = take::Pop::check(&self.broker, request)?.serve_until(gone).await?;
+            let reply = take::Pop::check(&self.broker, request)?.serve(gone.cancelled()).await?;
             match reply.code {
                 ReplyCode::Success => {
                     Ok(PoppedMessages { header: reply.header, records: reply.slices })

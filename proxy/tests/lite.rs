@@ -201,6 +201,7 @@ async fn subscribed(caller: &Caller, topic: &str, group: &str, wanted: &[&str]) 
 }
 
 both_ways! {
+    a_cancelled_receive_stops_waiting_at_the_broker
     a_lite_topic_is_read_by_whoever_asked_for_it_last
 }
 
@@ -258,6 +259,13 @@ async fn a_lite_topic_is_read_by_whoever_asked_for_it_last(stage: Stage) {
     let rest = second.gather("chats", "g", 1).await;
     // It asked for the three messages before, and there were two.
     assert_eq!(rest.iter().map(body).collect::<Vec<_>>(), ["r1", "r2", "r3"]);
+    stage.end().await;
+}
+
+async fn a_cancelled_receive_stops_waiting_at_the_broker(stage: Stage) {
+    let _described = stage.telemetry(lite_consumer()).await;
+    assert_eq!(subscribed(&stage, "chats", "g", &["red"]).await, OK);
+    stage.cancel_all_receives_but_one(&stage, "chats", to_lite_topic("red", "r1")).await;
     stage.end().await;
 }
 

@@ -10,6 +10,7 @@ use crate::common::*;
 
 // Each runs in two ways; each has servers of its own.
 both_ways! {
+    a_cancelled_receive_stops_waiting_at_the_broker
     a_stream_that_ends_takes_nothing_from_its_client
     what_nobody_received_is_held_by_nobody
     what_was_not_read_is_held_by_nobody
@@ -76,6 +77,11 @@ async fn what_nobody_received_is_held_by_nobody(stage: Stage) {
     stage.send(vec![message("t", "free")]).await;
     assert_eq!(body(&stage.gather("t", "g", 1).await[0]), "free");
     assert!(stage.proxy.proxy.receipts.lock().is_empty());
+    stage.end().await;
+}
+
+async fn a_cancelled_receive_stops_waiting_at_the_broker(stage: Stage) {
+    stage.cancel_all_receives_but_one(&stage, "t", message("t", "wanted")).await;
     stage.end().await;
 }
 

@@ -30,6 +30,7 @@ use crate::error::{invalid, unreadable};
 use crate::pop::ack::{self, Ack};
 use crate::pop::handle::{Handle, ORDER_REVIVE_QUEUE, client_ahead_ms};
 use crate::pop::lite::LitePop;
+use crate::pop::requests::cancelled;
 use crate::state::clients::CLIENT_ID_BYTES_MAX;
 use crate::state::events::Event;
 use crate::state::pops::ledger::Change;
@@ -44,11 +45,11 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     };
     let ahead_ms = client_ahead_ms(&context.request.fields, clock::now_ms());
     let to = if pop.waits() { to.polling() } else { to };
-    let reader = Reader::of(context.request);
+    let (reader, cancelled) = (Reader::of(context.request), cancelled(context));
     out.later(async move {
         let mut chunk = Chunk::default();
         let served = async {
-            let mut reply = pop.serve().await?;
+            let mut reply = pop.serve(cancelled).await?;
             reply.slices = Reader::converted(reader, reply.slices, 0).await?;
             reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
             Ok::<_, Refusal>(reply)

@@ -253,9 +253,10 @@ impl LitePop {
         }
     }
 
-    /// Takes what there is, or waits for it.
-    pub async fn serve(self) -> Result<LitePopReply, Refusal> {
+    /// Takes what there is, or waits for it until the time is up or `gone` resolves.
+    pub async fn serve(self, gone: impl Future<Output = ()>) -> Result<LitePopReply, Refusal> {
         let this = Arc::new(self);
+        let mut gone = std::pin::pin!(gone);
         let most = Duration::from_millis(u64::try_from(this.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(most));
         quotas::turn_of_group(&this.broker, &this.group, most).await?;
@@ -298,6 +299,7 @@ impl LitePop {
                 () = tokio::time::sleep(until_due(due_in_ms)) => true,
                 () = &mut time_up => false,
                 () = shutdown.cancelled() => false,
+                () = &mut gone => false,
             };
             if !go_on {
                 return ends(ReplyCode::PollingTimeout);

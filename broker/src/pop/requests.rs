@@ -6,8 +6,8 @@ use protocol::frame::{Command, Head};
 use protocol::header::Empty;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{
-    AckMessage, ChangeInvisibleTime, KEEP_HANDLE_FIELD, Notification, PollingInfo,
-    PollingInfoReply, PopMessage, PopMessageReply, STALE_COUNT_FIELD,
+    AckMessage, CancelPop, ChangeInvisibleTime, KEEP_HANDLE_FIELD, Notification, POLL_ID_FIELD,
+    PollingInfo, PollingInfoReply, PopMessage, PopMessageReply, STALE_COUNT_FIELD,
 };
 use protocol::header::pull::PeekMessage;
 use protocol::reply::{Refusal, ReplyCode};
@@ -67,12 +67,26 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         }
     }
     let to = if pop.waits() { to.polling() } else { to };
+    let cancelled = cancelled(context);
     out.later(async move {
-        match pop.serve().await.and_then(|it| copies.records(&it.slices).map(|()| it)) {
+        match pop.serve(cancelled).await.and_then(|it| copies.records(&it.slices).map(|()| it)) {
             Ok(reply) => give_converted(to, reader, for_client(reply)).await,
             Err(refusal) => Chunk::refusal(to, &refusal),
         }
     });
+}
+
+/// Returns a future that resolves when the sender of this pop cancels it.
+pub fn cancelled(context: &Context<'_>) -> impl Future<Output = ()> + use<> {
+    let poll_id = context.request.fields.get(POLL_ID_FIELD).and_then(|id| id.parse().ok());
+    context.broker.state.pops.cancellations.register(context.peer.id, poll_id)
+}
+
+/// Code 300180: ends the wait of a pop of the same connection, as if its time were up.
+pub fn cancel(context: &Context<'_>) -> Outcome {
+    let request: CancelPop = context.header()?;
+    context.broker.state.pops.cancellations.cancel(context.peer.id, request.poll_id);
+    Ok(Command::reply(&Empty {}))
 }
 
 async fn give_converted(to: ReplyTo, reader: Option<Reader>, reply: PopReply) -> Chunk {

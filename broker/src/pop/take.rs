@@ -84,11 +84,6 @@ pub struct PopReply {
     pub messages: Vec<Message>,
 }
 
-/// Takes messages, or waits for them as long as the request says.
-pub async fn pop(broker: &Arc<Broker>, request: &PopMessage) -> Result<PopReply, Refusal> {
-    Pop::check(broker, request)?.serve().await
-}
-
 /// The result of one attempt to take messages.
 #[derive(Debug)]
 pub enum Attempt {

@@ -9,7 +9,6 @@ use protocol::header::pop::NotificationReply;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use remoting::process::Shutdown;
 use store::{Access, Limits};
 
 use super::batch::Cold;
@@ -143,15 +142,10 @@ impl Pop {
         }
     }
 
-    /// Takes what there is, or waits for it.
-    pub async fn serve(self) -> Result<PopReply, Refusal> {
-        Arc::new(self).wait(std::future::pending()).await
-    }
-
-    /// The same for somebody who may go away and then does not want to wait any more. Dropping this future
-    /// instead could lose messages that it has just taken.
-    pub async fn serve_until(self, gone: &Shutdown) -> Result<PopReply, Refusal> {
-        Arc::new(self).wait(gone.cancelled()).await
+    /// Takes messages, or waits for them until the time is up or `gone` resolves. Dropping this future instead
+    /// would hide the messages that it has just taken.
+    pub async fn serve(self, gone: impl Future<Output = ()>) -> Result<PopReply, Refusal> {
+        Arc::new(self).wait(gone).await
     }
 
     async fn wait(self: Arc<Self>, gone: impl Future<Output = ()>) -> Result<PopReply, Refusal> {

@@ -1,5 +1,6 @@
 //! The pop state: one [`ledger::Ledger`] for each group, topic and queue, and the journal that persists them.
 
+pub mod cancellations;
 pub mod event;
 pub mod journal;
 pub mod last_request;
@@ -27,6 +28,7 @@ use tracing::warn;
 use crate::error::unwritten;
 use crate::state::deliveries::Deliveries;
 use crate::state::journal::JournalError;
+use cancellations::Cancellations;
 use event::{Event, put};
 use journal::Journal;
 use last_request::LastRequest;
@@ -48,7 +50,8 @@ pub struct Pops {
     by_topic: RwLock<HashMap<Box<str>, Vec<Arc<PopSubscription>>>>,
     last_id: AtomicU32,
     ledgers: AtomicUsize,
-    pub(crate) waiting: Arc<AtomicUsize>,
+    pub waiting: Arc<AtomicUsize>,
+    pub(crate) cancellations: Cancellations,
     /// Groups that have acknowledged retries since their offset was last seen to.
     pub(crate) acked_retries: Mutex<BTreeSet<Box<str>>>,
     pub journal: Journal,
@@ -109,6 +112,7 @@ impl Pops {
             last_id: AtomicU32::new(0),
             ledgers: AtomicUsize::new(0),
             waiting: Arc::default(),
+            cancellations: Cancellations::default(),
             acked_retries: Mutex::default(),
             journal: Journal::open(store, root, host)?,
         })

@@ -8,6 +8,8 @@ pub const KEEP_HANDLE_FIELD: &str = "ferromqKeepHandle";
 pub const STALE_COUNT_FIELD: &str = "ferromqStaleCount";
 /// FerroMQ's field of a pop whose `bornTime` a proxy has cleared: the original value.
 pub const CLIENT_TIME_FIELD: &str = "ferromqClientTime";
+/// FerroMQ's field of a pop: the number by which [`CancelPop`] names it.
+pub const POLL_ID_FIELD: &str = "ferromqPollId";
 
 header! {
     pub struct AckMessage {
@@ -17,6 +19,14 @@ header! {
         pub extra_info: String,
         pub offset: i64,
         pub lite_topic: Option<String>,
+    }
+}
+
+header! {
+    pub struct CancelPop {
+        pub consumer_group: String,
+        pub topic: String,
+        pub poll_id: i64,
     }
 }
 

@@ -37,6 +37,7 @@ use remoting::users::{self, Users};
 use super::append::{self, AppendError};
 use super::calls::{ANSWER_TIMEOUT, PopResult, PullResult, SendRequest, SendResult};
 use super::calls::{refused, too_many_polls};
+use super::cancellation::Cancellation;
 use super::changes::MasterChanges;
 use super::commands::{ack, batch_ack, popped, popped_lite, pulled, send_command, stored};
 use super::directory::{BrokerDirectory, Brokers};
@@ -615,8 +616,10 @@ impl Cluster {
         broker: &str,
         request: &PopMessage,
         timeout: Duration,
+        gone: &Shutdown,
     ) -> Result<PopResult, Failed> {
-        match self.long_poll(broker, request, timeout).await? {
+        let cancellation = Cancellation::new(&request.consumer_group, &request.topic, gone);
+        match self.poll(broker, cancellation.pop(request), timeout, Some(&cancellation)).await? {
             Some(reply) => popped(read_reply::<PopMessage>(reply)),
             None => Ok(PopResult::Full),
         }
@@ -627,34 +630,28 @@ impl Cluster {
         broker: &str,
         request: &PopLiteMessage,
         timeout: Duration,
+        gone: &Shutdown,
     ) -> Result<PopResult, Failed> {
-        match self.long_poll(broker, request, timeout).await? {
+        let cancellation = Cancellation::new(&request.consumer_group, &request.topic, gone);
+        match self.poll(broker, cancellation.pop(request), timeout, Some(&cancellation)).await? {
             Some(reply) => popped_lite(read_reply::<PopLiteMessage>(reply)),
             None => Ok(PopResult::Full),
         }
     }
 
     /// Sends a long poll. Returns `None` if too many polls are waiting already.
-    async fn long_poll<R: Request>(
-        self: &Arc<Self>,
-        broker: &str,
-        request: &R,
-        timeout: Duration,
-    ) -> Result<Option<Command<'static>>, Failed> {
-        self.poll(broker, Command::request(R::CODE.to_wire(), request), timeout).await
-    }
-
     pub(super) async fn poll(
         self: &Arc<Self>,
         broker: &str,
         command: Command<'static>,
         timeout: Duration,
+        cancellation: Option<&Cancellation<'_>>,
     ) -> Result<Option<Command<'static>>, Failed> {
         let (address, command) = (self.address(broker).await?, self.addressed(broker, command));
         let connections = self.connections();
         let called = tokio::select! {
             biased;
-            called = connections.waiting.call(&address, command, timeout) => called,
+            called = connections.waiting.call(&address, command, timeout, cancellation) => called,
             error = self.master_replaced(broker, &address) => Err(error),
         };
         Ok(called.inspect_err(|_| self.invalidate_masters())?)
@@ -780,7 +777,8 @@ impl Cluster {
         request: &PullMessage,
         polling: Duration,
     ) -> Result<PullResult, Failed> {
-        let reply = self.long_poll(broker, request, polling + ANSWER_TIMEOUT).await?;
+        let command = Command::request(PullMessage::CODE.to_wire(), request);
+        let reply = self.poll(broker, command, polling + ANSWER_TIMEOUT, None).await?;
         pulled(reply.ok_or_else(too_many_polls)?)
     }
 

@@ -2,6 +2,7 @@
 
 pub mod append;
 mod calls;
+mod cancellation;
 mod changes;
 pub mod cluster;
 mod commands;
@@ -164,7 +165,8 @@ impl Backend {
     ) -> Result<Command<'static>, Failed> {
         match self {
             Self::Cluster(cluster) => {
-                cluster.poll(broker, command, timeout).await?.ok_or_else(calls::too_many_polls)
+                let reply = cluster.poll(broker, command, timeout, None).await?;
+                reply.ok_or_else(calls::too_many_polls)
             }
             Self::Local(local) => local.poll(broker, command, timeout).await,
         }
@@ -212,7 +214,7 @@ impl Backend {
     }
 
     /// Pops messages, and waits as long as the request allows. `timeout` limits the whole call to a remote broker. A
-    /// local broker stops waiting when `gone` is cancelled, but completes a pop that it has started, because those
+    /// FerroMQ broker stops waiting when `gone` is cancelled, but completes a pop that it has started, because those
     /// messages would otherwise not reach the caller.
     pub async fn pop(
         &self,
@@ -222,7 +224,7 @@ impl Backend {
         gone: &Shutdown,
     ) -> Result<PopResult, Failed> {
         match self {
-            Self::Cluster(cluster) => Box::pin(cluster.pop(broker, request, timeout)).await,
+            Self::Cluster(cluster) => Box::pin(cluster.pop(broker, request, timeout, gone)).await,
             Self::Local(local) => local.pop(broker, request, gone).await,
         }
     }
@@ -233,10 +235,11 @@ impl Backend {
         broker: &str,
         request: &PopLiteMessage,
         timeout: Duration,
+        gone: &Shutdown,
     ) -> Result<PopResult, Failed> {
         match self {
-            Self::Cluster(cluster) => cluster.pop_lite(broker, request, timeout).await,
-            Self::Local(local) => local.pop_lite(broker, request, timeout).await,
+            Self::Cluster(cluster) => cluster.pop_lite(broker, request, timeout, gone).await,
+            Self::Local(local) => local.pop_lite(broker, request, timeout, gone).await,
         }
     }
 

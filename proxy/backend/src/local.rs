@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use super::append::{self, AppendError};
 use super::calls::{
     ANSWER_TIMEOUT, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
 };
+use super::cancellation::Cancellation;
 use super::commands::{popped, popped_lite, pulled, send_command, stored};
 use super::route::Route;
 use crate::handle::Handle;
@@ -148,9 +150,13 @@ impl Local {
         broker: &str,
         request: &PopLiteMessage,
         timeout: Duration,
+        gone: &Shutdown,
     ) -> Result<PopResult, Failed> {
         self.check(broker)?;
-        popped_lite(self.ask(request, Vec::new(), timeout).await)
+        let cancellation = Cancellation::new(&request.consumer_group, &request.topic, gone);
+        let call = |command| self.inside.call(command, timeout);
+        let reply = cancellation.during(pin!(call(cancellation.pop(request))), call).await?;
+        popped_lite(read_reply::<PopLiteMessage>(reply))
     }
 
     pub(super) fn ack(

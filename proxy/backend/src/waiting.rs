@@ -3,11 +3,14 @@
 //! A broker stops reading from a connection that has too many waiting requests. If acknowledgements, sends and renewals
 //! shared that connection, they would be blocked behind the polls.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use protocol::frame::Command;
 use remoting::peer::CallError;
 use remoting::pool::Pool;
+
+use crate::cancellation::Cancellation;
 
 /// The limit of waiting requests per connection. It is well below the number at which a broker stops reading.
 pub const WAITING_MAX: usize = 8192;
@@ -32,11 +35,15 @@ impl LongPollPools {
         address: &str,
         request: Command<'static>,
         timeout: Duration,
+        cancellation: Option<&Cancellation<'_>>,
     ) -> Result<Option<Command<'static>>, CallError> {
         for pool in &self.pools {
             let peer = pool.peer(address).await?;
             if peer.outstanding() < WAITING_MAX {
-                return peer.call(pool.signed(request), timeout).await.map(Some);
+                let response = pin!(peer.call(pool.signed(request), timeout));
+                let Some(cancellation) = cancellation else { return response.await.map(Some) };
+                let send = |cancel| peer.tell(pool.signed(cancel), timeout);
+                return cancellation.during(response, send).await.map(Some);
             }
         }
         Ok(None)

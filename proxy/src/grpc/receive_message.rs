@@ -318,7 +318,8 @@ async fn pop(
             born_time,
             attempt_id: wanted.attempt_id.clone(),
         };
-        return Box::pin(proxy.backend.pop_lite(&wanted.broker, &request, polling + GRACE)).await;
+        let pop = proxy.backend.pop_lite(&wanted.broker, &request, polling + GRACE, gone);
+        return Box::pin(pop).await;
     }
     let request = PopMessage {
         consumer_group: wanted.group.clone(),

@@ -171,6 +171,39 @@ impl Stage {
         Self { way, broker_process, proxy, pool, caller, shutdown, proxy_shutdown, _folder: folder }
     }
 
+    /// Starts receive calls of the group `g` and cancels all but one, which must get `message` as its first delivery.
+    pub async fn cancel_all_receives_but_one(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        message: Message,
+    ) {
+        const CANCELLED: usize = 50;
+        let waiting = &self.broker_process.broker.state.pops.waiting;
+        let until_waiting = async |count| {
+            while waiting.load(std::sync::atomic::Ordering::SeqCst) != count {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let call = || caller.receive(receive(topic, "g", 20_000), None);
+        let others = async {
+            until_waiting(1).await;
+            tokio::select! {
+                _ = futures_util::future::join_all((0..CANCELLED).map(|_| call())) => panic!("too few calls waited"),
+                () = until_waiting(1 + CANCELLED) => {}
+            }
+            until_waiting(1).await;
+            assert_eq!(codes([self.send(vec![message]).await.status]), [OK]);
+        };
+        // The first call times out before the others, so it fails unless their cancellation reaches the broker.
+        let first = async {
+            let (status, mut messages) = call().await;
+            assert_eq!((status.code, messages.len()), (OK, 1), "{}", status.message);
+            assert_eq!(messages.remove(0).system_properties.unwrap().delivery_attempt, Some(1));
+        };
+        tokio::join!(first, others);
+    }
+
     /// Another client.
     pub async fn caller(&self, id: &str) -> Caller {
         Caller::new(self.proxy.addresses[0], id).await
