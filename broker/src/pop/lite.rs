@@ -19,8 +19,7 @@ use tracing::warn;
 use super::batch::{Cold, PopBatch};
 use super::handle::ORDER_REVIVE_QUEUE;
 use super::take::{ANSWER_EARLIER_MS, INVISIBLE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count};
-use super::wait::{COLD_MAX, RETRY_PAUSE, until_due, warm};
-use crate::access::quotas;
+use super::wait::{COLD_MAX, RETRY_PAUSE, until_due, wait_for_quota, warm};
 use crate::broker::Broker;
 use crate::consume::filter::{MessageFilter, Tags};
 use crate::lite::Rules;
@@ -259,7 +258,7 @@ impl LitePop {
         let mut gone = std::pin::pin!(gone);
         let most = Duration::from_millis(u64::try_from(this.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(most));
-        quotas::turn_of_group(&this.broker, &this.group, most).await?;
+        wait_for_quota(&this.broker, &this.group, most, &mut gone).await?;
         let shutdown = this.broker.shutdown.clone();
         let mut permit: Option<WaitPermit> = None;
         let mut colds = 0;
@@ -295,11 +294,12 @@ impl LitePop {
                 }
             }
             let go_on = tokio::select! {
+                biased;
+                () = &mut gone => false,
+                () = &mut time_up => false,
                 () = arrived => true,
                 () = tokio::time::sleep(until_due(due_in_ms)) => true,
-                () = &mut time_up => false,
                 () = shutdown.cancelled() => false,
-                () = &mut gone => false,
             };
             if !go_on {
                 return ends(ReplyCode::PollingTimeout);

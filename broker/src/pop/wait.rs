@@ -154,7 +154,7 @@ impl Pop {
         let mut ticket: Option<Ticket> = None;
         let most = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(most));
-        quotas::turn_of_group(&self.broker, &self.subscription.group, most).await?;
+        wait_for_quota(&self.broker, &self.subscription.group, most, &mut gone).await?;
         let shutdown = self.broker.shutdown.clone();
         let mut full = false;
         let mut colds = 0;
@@ -201,12 +201,13 @@ impl Pop {
             // Nobody says what others take meanwhile. Hidden for as long as this one asks, it is not due before.
             let unseen = until_due(Some(self.invisible_ms)).max(RETRY_PAUSE);
             let go_on = tokio::select! {
+                biased;
+                () = &mut gone => false,
+                () = &mut time_up => false,
                 () = arrived => true,
                 () = tokio::task::yield_now(), if more => true,
                 () = tokio::time::sleep(until_due(due_in_ms).min(unseen)) => true,
-                () = &mut time_up => false,
                 () = shutdown.cancelled() => false,
-                () = &mut gone => false,
             };
             if !go_on {
                 return Ok(reply);
@@ -219,6 +220,20 @@ impl Pop {
         let pop = self.clone();
         let attempt = spawn_blocking(move || pop.try_take(Access::Blocking));
         attempt.await.unwrap_or_else(|_| Err(crate::error::defect()))
+    }
+}
+
+/// Waits until the quota of the group allows a pop. A cancelled pop must not spend that quota.
+pub(super) async fn wait_for_quota(
+    broker: &Broker,
+    group: &str,
+    most: Duration,
+    gone: impl Future<Output = ()>,
+) -> Result<(), Refusal> {
+    tokio::select! {
+        biased;
+        turn = quotas::turn_of_group(broker, group, most) => turn,
+        () = gone => Err(Refusal::new(ReplyCode::PollingTimeout, "the pop was cancelled")),
     }
 }
 

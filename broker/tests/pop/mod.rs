@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
 use protocol::fields::Fields;
 use protocol::frame::Command;
-use protocol::header::pop::PopMessage;
+use protocol::header::pop::{CancelPop, POLL_ID_FIELD, PopMessage};
 use protocol::header::pull::PeekMessage;
 use protocol::json::{self, Dialect};
 use protocol::record::Record;
@@ -165,6 +165,25 @@ async fn waiting(stage: &Stage) -> u32 {
         Fields::default().with("consumerGroup", GROUP).with("topic", TOPIC).with("queueId", "-1");
     let reply = stage.call(request(200_055, fields, b"")).await;
     reply.fields.get("pollingNum").unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn a_pop_that_is_cancelled_while_it_waits_for_its_quota_takes_nothing() {
+    let stage = Stage::new().await;
+    stage.topic(1).await;
+    for _ in 0..33 {
+        stage.send(0, "message", "t").await;
+    }
+    let quota = [("quotas".to_owned(), format!("Group:{GROUP} messages=1"))];
+    stage.broker.config.store(stage.broker.config.load().updated(quota).unwrap().into());
+    assert_eq!(stage.pop(&pop_request()).await.len(), 32);
+    let mut pop = Command::request(200_050, &PopMessage { poll_time: 50_000, ..pop_request() });
+    pop.fields = pop.fields.with(POLL_ID_FIELD, "7");
+    let cancel = CancelPop { consumer_group: GROUP.into(), topic: TOPIC.into(), poll_id: 7 };
+    let cancel = Command::request(300_180, &cancel);
+    let (popped, cancelled) = tokio::join!(biased; stage.call(pop), stage.call(cancel));
+    assert_eq!((popped.code, cancelled.code), (ReplyCode::PollingTimeout.to_wire(), 0));
+    stage.end().await;
 }
 
 #[tokio::test]

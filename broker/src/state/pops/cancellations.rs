@@ -9,9 +9,9 @@ use tokio::sync::oneshot;
 /// The id of a connection, and the id that its peer gave to a pop.
 type Key = (u64, i64);
 
-/// One entry for each such pop. The removal of an entry cancels its pop.
+/// One entry for each such pop. Dropping the sender cancels the pop.
 #[derive(Debug, Default, Clone)]
-pub struct Cancellations(Arc<Mutex<HashMap<Key, oneshot::Sender<()>>>>);
+pub struct Cancellations(Arc<Mutex<HashMap<Key, Option<oneshot::Sender<()>>>>>);
 
 impl Cancellations {
     /// Returns a future that resolves when the pop is cancelled. It never resolves if the pop has no id, or an id
@@ -20,20 +20,20 @@ impl Cancellations {
         let registration = poll.and_then(|poll| {
             let (key, mut all) = ((peer, poll), self.0.lock());
             (!all.contains_key(&key)).then(|| {
-                let (sender, removed) = oneshot::channel();
-                all.insert(key, sender);
-                Registration { all: self.clone(), key, removed }
+                let (sender, cancelled) = oneshot::channel();
+                all.insert(key, Some(sender));
+                Registration { all: self.clone(), key, cancelled }
             })
         });
         async move {
             let Some(mut registration) = registration else { return std::future::pending().await };
-            let _ = (&mut registration.removed).await;
+            let _ = (&mut registration.cancelled).await;
         }
     }
 
     /// Does nothing if the pop has been answered.
     pub fn cancel(&self, peer: u64, poll: i64) {
-        self.0.lock().remove(&(peer, poll));
+        self.0.lock().entry((peer, poll)).and_modify(|sender| *sender = None);
     }
 }
 
@@ -41,7 +41,7 @@ impl Cancellations {
 struct Registration {
     all: Cancellations,
     key: Key,
-    removed: oneshot::Receiver<()>,
+    cancelled: oneshot::Receiver<()>,
 }
 
 impl Drop for Registration {
