@@ -33,6 +33,9 @@ use replicas::{BrokerRole, Replicas};
 pub use table::{Effect, Key, OUR_DEFAULTS, SECRETS, keys};
 use table::{KEPT_PROMISES, PROMISES, PROTECTED, is_old, known};
 
+/// The smallest `mappedFileSizeCommitLog`.
+pub(crate) const LOG_FILE_BYTES_MIN: u64 = 64 * 1024;
+
 /// The values in force, by key, and the typed view of those we act on.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -475,7 +478,11 @@ impl Config {
             commit_log: Some(read.text("storePathCommitLog"))
                 .filter(|path| !path.is_empty() && path != "null")
                 .map(PathBuf::from),
-            segment_bytes: read.number("mappedFileSizeCommitLog", 64 * 1024, 1 << 40)? as u64,
+            segment_bytes: read.number(
+                "mappedFileSizeCommitLog",
+                LOG_FILE_BYTES_MIN.cast_signed(),
+                1 << 40,
+            )? as u64,
             sync_flush: read.one_of("flushDiskType", &["ASYNC_FLUSH", "SYNC_FLUSH"])? == 1,
             sync_flush_timeout: read.millis("syncFlushTimeout")?,
             flush_interval: read.millis("flushIntervalCommitLog")?,

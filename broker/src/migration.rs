@@ -5,6 +5,7 @@ pub mod export;
 pub mod import;
 pub mod inspect;
 pub mod layout;
+pub mod log_sizes;
 mod obstacles;
 mod rocksdb;
 pub(crate) mod tables;

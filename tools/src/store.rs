@@ -11,7 +11,6 @@ use ::store::tier::{Progress, restore as restore_store};
 use ::store::{Comparison, Store};
 use anyhow::{Result, bail, ensure};
 use broker::config::Config;
-use broker::migration::export::{export, log_size_warning};
 use broker::migration::layout::Layout;
 use clap::{Args as ClapArgs, Subcommand};
 use cli::output::{Format, Table};
@@ -84,11 +83,7 @@ pub(crate) fn run(args: Args) -> Result<()> {
         Command::Inspect(source) => migration::inspect(&source, output)?,
         Command::Import(args) => changed(migration::import(&args)?)?,
         Command::Export(offline) => {
-            let config = checked_config(&offline)?;
-            let store = open(&config)?;
-            let layout = layout(&config);
-            let mut warnings = export(config, &store)?;
-            warnings.extend(log_size_warning(&layout)?);
+            let warnings = export(checked_config(&offline)?)?;
             let done = format!("{} can be opened by a stock broker", offline.root.display());
             changed([vec![done], warnings].concat().join(". Warning: "))?;
         }
@@ -117,6 +112,21 @@ pub(crate) fn run(args: Args) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Prepares the store for a stock broker, and returns the warnings.
+fn export(config: Config) -> Result<Vec<String>> {
+    let store = open(&config)?;
+    let mut files = layout(&config).log_files()?;
+    // A preallocated file is removed when the store closes.
+    files.retain(|file| file.base <= store.last_file().base);
+    let size_warning = broker::migration::log_sizes::check(&files);
+    if size_warning.is_err() {
+        store.close()?;
+    }
+    let mut warnings = Vec::from_iter(size_warning?);
+    warnings.extend(broker::migration::export::export(config, &store)?);
+    Ok(warnings)
 }
 
 /// Compares a stock broker's consume queues with the queues that FerroMQ builds from the log.
@@ -213,9 +223,7 @@ fn checked_config(args: &StoreArgs) -> Result<Config> {
         );
     };
     // An export can start a log file, and a stock broker does not open a log whose files differ in size.
-    if given.iter().any(|(key, _)| key == LOG_FILE_BYTES) {
-        return Ok(config);
-    }
+    given.retain(|(key, _)| key != LOG_FILE_BYTES);
     given.push((LOG_FILE_BYTES.to_owned(), first.bytes.to_string()));
     // A stock broker can have smaller log files than this one accepts.
     Ok(Config::new(given).unwrap_or(config))

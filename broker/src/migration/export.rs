@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use protocol::name::OWN_PREFIX;
 use remoting::clock;
 use remoting::pool::Pool;
@@ -12,7 +12,6 @@ use remoting::process::Shutdown;
 use store::{Exported, StockFiles, Store};
 
 use super::compacted;
-use super::layout::Layout;
 use crate::config::Config;
 use crate::state::{files, topics};
 use crate::{delay, process};
@@ -48,25 +47,6 @@ pub fn export(config: Config, store: &Arc<Store>) -> Result<Vec<String>> {
     let unlimited = unlimited.map(|it| it.topic_name.clone()).collect();
     let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
     Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted, unlimited))
-}
-
-/// Names the size of log files that a stock broker must be configured with, unless it is the default. Fails if no size
-/// fits. With a wrong size, a stock broker exits and gives the reason only in its log file.
-pub fn log_size_warning(layout: &Layout) -> Result<Option<String>> {
-    const STOCK_DEFAULT_BYTES: u64 = 1 << 30;
-    let files = layout.log_files()?;
-    let Some(bytes) = files.last().map(|it| it.bytes) else { return Ok(None) };
-    if let Some(other) = files.iter().rfind(|it| it.bytes != bytes) {
-        bail!(
-            "RocketMQ cannot open this store, because its log files differ in size: {} has {} bytes, and the later \
-             files have {bytes}. Run FerroMQ with mappedFileSizeCommitLog={bytes} until retention has deleted that \
-             file, and export again",
-            other.path.display(),
-            other.bytes
-        );
-    }
-    Ok((bytes != STOCK_DEFAULT_BYTES)
-        .then(|| format!("RocketMQ starts only with mappedFileSizeCommitLog={bytes}")))
 }
 
 /// The files the stock broker is configured to have.

@@ -62,12 +62,13 @@ fn an_export_names_the_size_of_the_log_files_and_fails_if_they_differ() {
         store("export", &[data.path()])
     };
     let (succeeded, said) = send_and_export("1048576", 0);
-    assert!(succeeded && said.contains("only with mappedFileSizeCommitLog=1048576"), "{said}");
+    assert!(succeeded && said.contains("Set mappedFileSizeCommitLog=1048576"), "{said}");
     // The second round shows that the failed export has lost nothing.
     for first_offset in [20, 40] {
         let (succeeded, said) = send_and_export("2097152", first_offset);
-        let sizes = "has 1048576 bytes, and the later files have 2097152";
+        let sizes = "differ in size (1048576 and 2097152 bytes)";
         assert!(!succeeded && said.contains(sizes), "{said}");
+        assert!(!data.path().join("consumequeue").exists());
     }
 }
 
