@@ -108,12 +108,7 @@ fn the_code_for_an_avro_topic_exchanges_messages() {
             "",
         );
         std::os::unix::fs::symlink(sources().join("target"), folder.join("_tools")).unwrap();
-        let constant = if language == "go" {
-            "GoEvent".to_owned()
-        } else {
-            format!("{}_EVENT", language.to_uppercase())
-        };
-        let project = Project { language, folder, constants: vec![constant], shell: boss };
+        let project = Project { language, folder, constants: Vec::new(), shell: boss };
         let [_, producer, consumer] = compile(&project);
         let id = project.run(&producer, "{\"id\":7}\n");
         assert_eq!(
@@ -140,7 +135,7 @@ fn sources() -> PathBuf {
 struct Project {
     language: &'static str,
     folder: PathBuf,
-    /// The constants of the event types, in the order of the cases.
+    /// The constants of the event types, in the order of the cases. Empty for the code of another schema.
     constants: Vec<String>,
     /// The programs run as this user.
     shell: Shell,
@@ -182,7 +177,11 @@ impl Project {
     }
 
     /// Copies a program into the project. Its line with `@@event@@` is repeated for each event type.
-    fn add(&self, path: &str) {
+    fn add_round_trip(&self, path: &str) {
+        // The programs also name types of the cases.
+        if self.constants.is_empty() {
+            return;
+        }
         let name = path.rsplit('/').next().unwrap();
         let template = fs::read_to_string(sources().join(format!("programs/{name}.in"))).unwrap();
         let expand = |line: &str| match line.contains("@@event@@") {
@@ -239,36 +238,36 @@ impl Project {
 }
 
 fn java(project: &Project) -> Programs {
-    project.add("RoundTrip.java");
+    project.add_round_trip("RoundTrip.java");
     let flags =
         "--release 8 -Xlint:all,-options -Werror -encoding UTF-8 -cp '_tools/jars/*' -d classes";
-    project.run(&format!("javac {flags} RoundTrip.java src/main/java/events/*.java"), "");
+    project.run(&format!("javac {flags} $(find . -name '*.java')"), "");
     ["RoundTrip", "events.ExampleProducer", "events.ExampleConsumer"]
         .map(|class| format!("java -cp 'classes:_tools/jars/*' {class}"))
 }
 
 fn go(project: &Project) -> Programs {
-    project.add("cmd/round_trip/round_trip.go");
+    project.add_round_trip("cmd/round_trip/round_trip.go");
     project
         .run("go vet -trimpath ./... && go build -trimpath -buildvcs=false -o bin/ ./cmd/...", "");
     ["round_trip", "producer", "consumer"].map(|name| format!("bin/{name}"))
 }
 
 fn python(project: &Project) -> Programs {
-    project.add("round_trip.py");
+    project.add_round_trip("round_trip.py");
     project.run("_tools/python/bin/python -m mypy --strict events *.py", "");
     ["round_trip", "producer", "consumer"].map(|name| format!("python3 -W error {name}.py"))
 }
 
 fn typescript(project: &Project) -> Programs {
-    project.add("src/round_trip.ts");
+    project.add_round_trip("src/round_trip.ts");
     project
         .run("ln -s _tools/node_modules . && node_modules/.bin/tsc --strict --noUnusedLocals", "");
     ["round_trip", "producer", "consumer"].map(|name| format!("node dist/{name}.js"))
 }
 
 fn rust(project: &Project) -> Programs {
-    project.add("examples/round_trip.rs");
+    project.add_round_trip("examples/round_trip.rs");
     project.run(r#"printf '[lints.rust]\nwarnings = "deny"\n[workspace]\n' >>Cargo.toml"#, "");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // The TLS library would double the time of the build.
