@@ -294,6 +294,11 @@ impl Group<'_> {
         }
         let mut memory = self.memory.queues.remove(&queue).unwrap_or_default();
         let mut figures = consumers.progress(queue, position, &mut memory);
+        if topic.has_moved(queue_id) {
+            // The queue in the store also spans the segments of other brokers, which count them.
+            let own = topic.count_own(queue_id, &(figures.committed.max(0)..figures.end));
+            figures.progress.offset_lag = figures.progress.offset_lag.min(own);
+        }
         if figures.progress.offset_lag > 0 {
             self.memory.queues.insert(queue, memory);
         }

@@ -5,12 +5,12 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use integration_tests::ask;
 use integration_tests::cluster::{a_moment, ferromq, wait_until};
 use integration_tests::demo::{Demo, master_address_of};
 use integration_tests::link::Link;
 use integration_tests::shell::{Shell, printed};
 use integration_tests::wire::Wire;
+use integration_tests::{ask, scrape};
 use kafka_protocol::error::ResponseError as E;
 use protocol::fields::Sink as _;
 use protocol::header::send::{Send, SendMessageReply};
@@ -162,6 +162,33 @@ fn partitions_offsets_and_order_survive_every_change_under_load() {
     }
     // Only `broker add` has added partitions.
     assert_eq!(counts(&mut client), [6, 4, 2, 2, 2, 6]);
+}
+
+#[test]
+fn a_queue_that_has_returned_counts_each_offset_once_and_can_be_retired() {
+    let mut site = start(2, 1);
+    let mut client = site.client();
+    let (id, moved) = (fill(&mut client, 3), ["static", "history"]);
+    for topic in moved {
+        site.shell.ok(&format!("topic move {topic} --queue 0 --to broker-1 --yes"), "");
+        (3..7).for_each(|it| send(&mut client, topic, id, it));
+        // The new segment stays empty, so the retirement removes it from the mapping.
+        site.shell.ok(&format!("topic move {topic} --queue 0 --to broker-0 --yes"), "");
+    }
+    wait_until("a lag of four in each topic", || {
+        scrape::get(site.shell.proxy, "/v1/groups/g").unwrap().matches(r#""offsetLag":4,"#).count()
+            == 2
+    });
+    for topic in moved {
+        retry(|| client.commit(OUTSIDER, topic, 0, 7));
+    }
+    site.shell.ok(RETIRE, "");
+    keep_last(&mut site);
+    for topic in moved {
+        assert_eq!(committed(&mut client, topic), 7, "{topic}");
+        send(&mut client, topic, id, 7);
+    }
+    assert_eq!(client.values("history", 0), numbers(8));
 }
 
 #[test]
