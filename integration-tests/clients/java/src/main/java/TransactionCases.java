@@ -9,6 +9,7 @@ import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.function.Function;
+import org.apache.rocketmq.client.impl.MQClientManager;
 import org.apache.rocketmq.client.producer.LocalTransactionState;
 import org.apache.rocketmq.client.producer.SendStatus;
 import org.apache.rocketmq.client.producer.TransactionListener;
@@ -140,6 +141,9 @@ final class TransactionCases {
         Message message = new Message(topic, "tag", "key", Stage.bytes("commit-late"));
         message.putUserProperty("colour", "red");
         TransactionSendResult late = send(producer, message);
+        // Behind a proxy, a producer that had no route in its first second registers only after 30 s. RocketMQ counts
+        // the checks that it cannot deliver meanwhile.
+        MQClientManager.getInstance().getOrCreateMQClientInstance(producer).sendHeartbeatToAllBrokerWithLock();
         send(producer, Stage.message(topic, "commit-thrown"));
         send(producer, Stage.message(topic, "rollback"));
         Check.eventually(CHECK_SECONDS, "the questions", () -> listener.asked.size() >= 3);
