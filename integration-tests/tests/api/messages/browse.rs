@@ -300,7 +300,9 @@ fn the_lists_merge_two_brokers_and_name_one_that_is_gone() {
         std::process::Command::new("kill").args([name, &brokers[1].0.id().to_string()]).status()
     };
     assert!(signal("-STOP").unwrap().success());
-    let page = api.get(ORDERS).ok();
+    // The threads of the broker stop some time after the signal.
+    let partial = || Some(api.get(ORDERS).ok()).filter(|it| it["missing"].get(0).is_some());
+    let page = wait_until("a page without the stopped broker", partial);
     assert_eq!(
         (column(&page["items"], "body"), column(&page["missing"], "broker")),
         ("8 6 4 2 0".into(), "b".into())
