@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use integration_tests::cluster::{self, Standalone};
+use integration_tests::image::freeze;
 use integration_tests::lists::LargeCluster;
 use integration_tests::stock;
 use integration_tests::wire::Wire;
 use remoting::clock;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::shop::{Shop, assert_has, commit, send};
@@ -30,8 +30,7 @@ fn a_frozen_broker_is_named_and_changes_are_refused() {
         commit(&mut shop.wire(broker), "billing", 0, 0);
     }
     shop.wait_for("groups", json!({"items": [{"lag": 2}]}));
-    let pid = Pid::from_raw(shop.brokers[1].0.id().cast_signed()).unwrap();
-    kill_process(pid, Signal::STOP).unwrap();
+    freeze(&[&shop.brokers[1].0]).unwrap();
     let missing = json!([{"broker": "b"}]);
     std::thread::scope(|scope| {
         let views = "overview findings history history?topic=orders changes topics groups search?q=k brokers \
@@ -67,7 +66,7 @@ fn a_frozen_broker_is_named_and_changes_are_refused() {
     );
     let one = json!({"topic": "orders", "offsets": [{"broker": "a", "queue": 0, "offset": 1}]});
     shop.change("POST", "groups/billing/reset", one);
-    kill_process(pid, Signal::CONT).unwrap();
+    shop.brokers[1].0.resume().unwrap();
     shop.wait_for("groups", json!({"items": [{"lag": 1}], "missing": []}));
 }
 

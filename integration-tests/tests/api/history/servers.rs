@@ -4,17 +4,14 @@ use std::net::SocketAddr;
 
 use integration_tests::cluster::{self, Process, Standalone};
 use integration_tests::demo::{self, Demo};
+use integration_tests::image::freeze;
 use integration_tests::{ask, queues, stock};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::site::{SETTINGS, Site};
 use crate::client::Api;
-
-fn signal(process: &Process, signal: Signal) {
-    kill_process(Pid::from_raw(process.id().cast_signed()).unwrap(), signal).unwrap();
-}
 
 #[test]
 fn findings_about_servers_come_and_go() {
@@ -44,7 +41,7 @@ fn findings_about_servers_come_and_go() {
     assert_eq!(site.finding("brokerDrained", "a")["action"]["command"], "ferromq broker resume a");
     site.wait_for("overview", |it| it["brokers"][0]["state"] == "drained");
     site.set("brokerPermission=6\nfileReservedTime=72");
-    signal(&slave, Signal::STOP);
+    freeze(&[&slave]).unwrap();
     // The master stores the message, and then waits for the slave in vain.
     site.wire().call(ask::plain_send("orders", 0, b"only on the master")).unwrap();
     assert_eq!(site.finding("brokerUnreachable", "replica")["values"]["broker"], "a");
@@ -55,7 +52,7 @@ fn findings_about_servers_come_and_go() {
         ["serving", "unreachable"],
         "{overview}"
     );
-    signal(&slave, Signal::CONT);
+    slave.resume().unwrap();
     site.healthy();
 
     master.kill();
@@ -97,9 +94,9 @@ fn findings_about_nameservers_come_and_go() {
     broker.kill();
     let _broker = start(&both);
     site.healthy();
-    signal(&second, Signal::STOP);
+    freeze(&[&second]).unwrap();
     site.finding("nameserverUnreachable", &other.to_string());
-    signal(&second, Signal::CONT);
+    second.resume().unwrap();
     site.healthy();
 }
 
@@ -154,11 +151,11 @@ fn a_controller_that_does_not_answer_is_a_finding() {
         cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &settings).unwrap();
     let site = Site { api: Api::new(proxy), broker };
     assert_eq!(site.finding("fewReplicas", "group")["values"]["count"], 1);
-    signal(&host, Signal::STOP);
+    freeze(&[&host]).unwrap();
     site.finding("controllerUnreachable", &controller);
     site.finding("notChecked", "stopped replicas");
     site.wait_for("brokers", |it| it.to_string().contains("replicas were not checked"));
-    signal(&host, Signal::CONT);
+    host.resume().unwrap();
     // On a busy machine, other checks can time out and add findings of their own.
     site.wait_for("findings", |it| {
         let has = |field: &str, value: &str| {

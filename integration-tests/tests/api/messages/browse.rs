@@ -4,6 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use client::{Message, Options, Producer};
 use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
+use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
 use protocol::header::query::ViewMessage;
 use protocol::header::send::{ConsumerSendMsgBack, SendMessageReply};
@@ -296,13 +297,8 @@ fn the_lists_merge_two_brokers_and_name_one_that_is_gone() {
         assert_eq!(bodies.join(" "), numbers(0..10), "{path}");
     }
 
-    let signal = |name: &str| {
-        std::process::Command::new("kill").args([name, &brokers[1].0.id().to_string()]).status()
-    };
-    assert!(signal("-STOP").unwrap().success());
-    // The threads of the broker stop some time after the signal.
-    let partial = || Some(api.get(ORDERS).ok()).filter(|it| it["missing"].get(0).is_some());
-    let page = wait_until("a page without the stopped broker", partial);
+    freeze(&[&brokers[1].0]).unwrap();
+    let page = api.get(ORDERS).ok();
     assert_eq!(
         (column(&page["items"], "body"), column(&page["missing"], "broker")),
         ("8 6 4 2 0".into(), "b".into())

@@ -3,11 +3,11 @@
 use client::{Filter, SimpleConsumer};
 use integration_tests::cluster::{ferromq, wait_until};
 use integration_tests::demo::{Demo, GROUP, master_address};
+use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
 use protocol::body::{ConsumerData, HeartbeatData};
 use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::site::{Http, Site, column};
@@ -76,8 +76,7 @@ fn a_setting_and_a_drain_show_in_the_list_and_dry_runs_change_nothing() {
 #[test]
 fn every_list_names_a_frozen_broker_and_shows_the_others() {
     let site = Site::start(&["a", "b"], &[]);
-    let pid = Pid::from_raw(site.brokers[1].0.id().cast_signed()).unwrap();
-    kill_process(pid, Signal::STOP).unwrap();
+    freeze(&[&site.brokers[1].0]).unwrap();
     std::thread::scope(|scope| {
         for path in [
             "brokers",

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use integration_tests::ask::send;
-use integration_tests::cluster::{self, Process, wait_until};
+use integration_tests::cluster::{self, wait_until};
+use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
 use protocol::header::send::Send;
 use protocol::request::RequestCode;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::target::{TAKES, Target, rule, try_ask};
@@ -41,30 +41,26 @@ fn what_is_stored_at_the_offsets_of_lost_messages_is_read() {
     };
     put(0);
     target.wait_for(1);
-    signal(&first, Signal::STOP);
+    freeze(&[&first]).unwrap();
     let copied = Command::new("cp").current_dir(data.path()).args(["-R", "store", "old"]).status();
     assert!(copied.unwrap().success());
-    signal(&first, Signal::CONT);
+    first.resume().unwrap();
     (1..3).for_each(put);
     target.wait_for(3);
     make_bus("lost");
     wait_until("bus", || has_bus("lost").then_some(()));
 
-    signal(&reader, Signal::STOP);
+    freeze(&[&reader]).unwrap();
     first.kill();
     let _second = start("old", &broker.port().to_string());
     (3..6).for_each(put);
     make_bus("new");
     make_bus("newer");
-    signal(&reader, Signal::CONT);
+    reader.resume().unwrap();
     target.wait_for(6);
     wait_until("buses as the broker has them", || {
         (has_bus("new") && !has_bus("lost")).then_some(())
     });
-}
-
-fn signal(process: &Process, signal: Signal) {
-    kill_process(Pid::from_raw(process.id().cast_signed()).unwrap(), signal).unwrap();
 }
 
 pub(crate) fn store(broker: SocketAddr, topic: &str, properties: &str, body: &str) {
