@@ -34,6 +34,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 use self::find_master::MasterFinder;
+use self::stock_master::handover::StopRequest;
 use crate::broker::{Broker, Master};
 use crate::config::Config;
 use crate::config::replicas::BrokerRole;
@@ -68,7 +69,7 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
         ports,
         replica: replica.clone(),
         orders,
-        told: told.clone(),
+        stop: StopRequest::new(told.clone()),
         shutdown: shutdown.clone(),
         led: None,
         follower_tables: None,
@@ -99,8 +100,9 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
             Order::Wait
         }
         role => {
+            let stop = host.stop.clone();
             tokio::spawn(async move {
-                told.cancelled().await;
+                stop.granted().await;
                 shutdown.cancel();
             });
             match role {
@@ -150,7 +152,7 @@ struct Host {
     replica: Replica,
     orders: mpsc::UnboundedReceiver<Ordered>,
     /// The process is to end, which this broker does with `shutdown`.
-    told: Shutdown,
+    stop: StopRequest,
     shutdown: Shutdown,
     /// The newest epoch that this process was master of.
     led: Option<i32>,
@@ -352,9 +354,10 @@ impl Host {
             epoch,
             tls,
             pool: pool.signing_as(self.config.members.clone()),
+            stop: self.stop.clone(),
         };
         // Who is about to end copies no more: the master would wait for it.
-        let is_leaving = self.told.is_cancelled();
+        let is_leaving = self.stop.signal.is_cancelled();
         let hold = self.ports.hold_log(store);
         let seeking = async {
             if is_leaving { std::future::pending().await } else { finder.run(&hold, life).await }

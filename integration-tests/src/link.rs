@@ -56,9 +56,10 @@ impl Link {
         Self::open(server, round_trip, true)
     }
 
-    /// Opens a link to a proxy for gRPC clients, whose routes name the address that they have dialled.
-    pub fn for_grpc(proxy: SocketAddr, round_trip: Duration) -> Result<Self> {
-        Self::open(proxy, round_trip, false)
+    /// Opens a link that replaces no addresses: for replication, or for gRPC clients, whose routes name the address that
+    /// they have dialled.
+    pub fn transparent(server: SocketAddr, round_trip: Duration) -> Result<Self> {
+        Self::open(server, round_trip, false)
     }
 
     fn open(server: SocketAddr, round_trip: Duration, has_routes: bool) -> Result<Self> {

@@ -290,6 +290,23 @@ impl Leader {
         }
     }
 
+    /// Names the slaves that lack the end of the log. With fixed roles, nothing prevents their promotion.
+    pub fn warn_of_incomplete_slaves(&self) {
+        let end = self.store.appended_position();
+        let slaves: Vec<i64> = self.ask(|set| {
+            let behind = set.followers().filter(|(_, progress, _)| progress.received < end);
+            behind.map(|(id, ..)| id).collect()
+        });
+        if !slaves.is_empty() && !self.is_of_an_epoch() {
+            warn!(
+                ?slaves,
+                end,
+                "these slaves have not confirmed the end of the log; before you promote one of them, start this \
+                 master again and let the slave catch up"
+            );
+        }
+    }
+
     /// Another broker leads `within` this time: whoever wants something written waits for that one. Resolves when those
     /// who came before have their answers, so that nobody has to send again what is stored.
     pub async fn hand_over(&self, within: Duration) {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 pub use replica::{Order, OrderError, Replica, Role, Status};
 pub use replica_set::InSync;
-pub use stock::StockLog;
+pub use stock::{StockLog, has_whole_log};
 
 /// A master that has nothing to send says so this often.
 pub const BEAT: Duration = Duration::from_millis(200);

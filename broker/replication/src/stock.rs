@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, BytesMut};
 use protocol::record::{self, BLANK_BYTES, RecordError};
 use remoting::blocking::spawn_blocking;
+use remoting::socket;
 use store::{LogFile, LogRange, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -176,6 +177,25 @@ async fn take(
             return Ok(());
         }
     }
+}
+
+/// Whether the stock master with this replication address confirms that its log ends where the store's does.
+///
+/// The protocol has no such request. But a master sends all that it has of a file, up to `haTransferBatchSize`. If a
+/// second connection asks for the store's last byte and gets only that, nothing follows it.
+pub async fn has_whole_log(store: &Store, address: &str) -> bool {
+    let end = store.appended_position();
+    // An empty log has no last byte, and the answer says nothing about the next file.
+    if end == store.min_position() || end.is_multiple_of(store.last_file().bytes) {
+        return false;
+    }
+    let first_piece = async {
+        let (mut stream, _) = socket::dial(address).await?;
+        stream.write_u64(end - 1).await?;
+        Ok::<_, Ended>((stream.read_u64().await?, stream.read_u32().await?))
+    };
+    let answer = tokio::time::timeout(crate::SILENCE_MAX, first_piece).await;
+    matches!(answer, Ok(Ok(piece)) if piece == (end - 1, 1))
 }
 
 /// Finds the records in bytes that are cut anywhere.

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::stock_master::StockMaster;
+use super::stock_master::handover::{Handover, StopRequest};
 use super::{commits, members};
 use crate::broker::{Broker, Master};
 
@@ -37,6 +38,7 @@ pub(super) struct MasterFinder {
     pub(super) tls: Option<Connector>,
     /// Not the broker's: a new master holds a pull that was forwarded, and all behind it, until it has followers.
     pub(super) pool: Pool,
+    pub(super) stop: StopRequest,
 }
 
 impl MasterFinder {
@@ -125,11 +127,13 @@ impl MasterFinder {
             }
             News::Visible(queues) => broker.seen(&queues),
         };
-        let tables = async {
+        let stock_tasks = async {
             is_stocks.notified().await;
-            match &clients {
-                Some(clients) => stock.copy_state(broker, clients).await,
-                None => std::future::pending().await,
+            let Some(clients) = &clients else { return std::future::pending().await };
+            let handover = Handover::new(broker, stock, clients, address);
+            tokio::select! {
+                never = stock.copy_state(broker, clients) => never,
+                never = handover.watch(&self.stop) => never,
             }
         };
         let offsets = async {
@@ -139,7 +143,7 @@ impl MasterFinder {
         tokio::select! {
             never = offsets => match never {},
             ended = follow(&broker.store, &target, hold, told, life) => ended,
-            never = tables => match never {},
+            never = stock_tasks => match never {},
         }
     }
 

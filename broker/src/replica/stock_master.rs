@@ -1,6 +1,7 @@
 //! Copies the state that a stock master keeps outside its log: tables, the ends of queues, and compacted topics.
 
 mod compacted;
+pub(super) mod handover;
 
 use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
@@ -133,6 +134,10 @@ impl StockMaster {
         Ok(StockLog { min, max, file_bytes, has_state: self.has_state.subscribe() })
     }
 
+    fn enables(&self, key: &str) -> bool {
+        self.settings.get(key).is_some_and(|value| value == "true")
+    }
+
     /// Copies the state once in each period.
     pub(super) async fn copy_state(&mut self, broker: &Arc<Broker>, master: &str) -> Infallible {
         if self.file_bytes != broker.store.file_bytes() {
@@ -151,8 +156,7 @@ impl StockMaster {
         let mut logged = None;
         loop {
             let copied = async {
-                let pages = self.settings.get("enableSplitMetadata").is_some_and(|it| it == "true");
-                copy_tables(broker, master, pages).await?;
+                copy_tables(broker, master, self.enables("enableSplitMetadata")).await?;
                 self.copy_compacted(broker, master).await?;
                 self.copy_queues(broker, master).await
             };

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use integration_tests::ask;
 use integration_tests::cluster::{self, Process, wait_until};
+use integration_tests::image::freeze;
 use integration_tests::scrape;
 use integration_tests::wire::{Refused, Wire};
 use protocol::reply::ReplyCode;
@@ -180,6 +181,25 @@ fn without_its_slave_a_sync_master_says_that_there_is_no_copy() {
     assert_eq!(bodies(&mut wire, "t"), BTreeSet::from(["alone".to_owned()]));
     let unknown = wire.ask_plain(RequestCode::GetBrokerHaStatus, Vec::new());
     assert!(unknown.is_ok(), "{:?}", unknown.map_err(|error| error.downcast::<Refused>()));
+}
+
+#[test]
+fn a_master_that_shuts_down_names_a_slave_that_lacks_messages() {
+    let data = tempfile::tempdir().unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let (mut master, address) =
+        cluster::broker(&data.path().join("a"), &namesrv.to_string(), &[NAME]).unwrap();
+    let (slave, copy) = slave(&data.path().join("b"), namesrv);
+    let (mut wire, mut at_copy) = (Wire::connect(address).unwrap(), Wire::connect(copy).unwrap());
+    let sent = send(&mut wire, "t", 0, 1);
+    wait_until("the copy", || bodies(&mut at_copy, "t") == sent);
+    freeze(&[&slave]).unwrap();
+    send(&mut wire, "t", 1, 2);
+    master.terminate().unwrap();
+    master
+        .line(|it| (it.contains("not confirmed") && it.contains("slaves=[1]")).then_some(()))
+        .unwrap();
+    assert!(master.ended().unwrap().success());
 }
 
 #[test]

@@ -48,7 +48,7 @@ fn records_are_decoded_and_encoded_with_an_outside_registry() {
     cluster.apply(
         "connections: [{name: boss, auth: {type: basic, username: boss, password: open-sesame}}]",
     );
-    let link = Link::for_grpc(outside.proxy, Duration::ZERO).unwrap();
+    let link = Link::transparent(outside.proxy, Duration::ZERO).unwrap();
     let (none, item) = (json!([]), json!([{"name": "Item", "subject": "shop/item", "version": 1}]));
     register(&outside, "shop%2Fitem", 1, &record("Item", "n", "int"), &none);
     register(&outside, "avro-value", 2, &record("Order", "item", "Item"), &item);

@@ -2,6 +2,7 @@
 //! `FERROMQ_PRODUCERS` says how many there are; each sends up to 50 messages a second.
 
 mod dledger;
+mod handover;
 mod history;
 mod stores;
 
@@ -119,16 +120,10 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
             String::from_utf8_lossy(&all).contains("t0@readers\":{0:7}")
         });
         leave_timers(&mut at_old, &folder);
-        // It takes no more at once, and ends much later; the slave gets the rest meanwhile.
         old.terminate().unwrap();
         wait_until("closing the old port", || TcpStream::connect(address).is_err());
-        let mut last = end_of_log(&mut at_copy);
-        wait_until("copying the rest", || {
-            std::thread::sleep(Duration::from_millis(200));
-            let before = std::mem::replace(&mut last, end_of_log(&mut at_copy));
-            before == last
-        });
-        history::stop(slave);
+        slave.terminate().unwrap();
+        handover::assert_exits(slave, true);
         let port = address.port().to_string();
         let (new, address) = ours(&folder, namesrv, &[("listenPort", &port)]);
         wait_until("sending to the old address", || {

@@ -27,7 +27,7 @@ async fn an_ordered_stream_gets_every_message_through_24_restarts() -> Result<()
         producer.send(&message.message_group(format!("order-{}", number % 8)).build()?).await?;
     }
     // The delay keeps responses in flight when the shutdowns begin.
-    let link = Link::for_grpc(ground.endpoints.parse()?, Duration::from_millis(10))?;
+    let link = Link::transparent(ground.endpoints.parse()?, Duration::from_millis(10))?;
     let (options, mut seen) =
         (Options::new(&link.address.to_string())?.plaintext(), BTreeSet::new());
     for restart in 0..24 {
@@ -80,7 +80,7 @@ async fn a_response_in_flight_is_released() -> Result<()> {
 
 async fn interrupt(ground: &Ground, topic: &str, how: Interruption) -> Result<()> {
     let group = ground.group(&format!("{how:?}"), false, 0)?;
-    let link = Link::for_grpc(ground.endpoints.parse()?, Duration::from_millis(200))?;
+    let link = Link::transparent(ground.endpoints.parse()?, Duration::from_millis(200))?;
     let options = Options::new(&link.address.to_string())?.plaintext().request_timeout(PATIENCE);
     let holds_response = timeout(PATIENCE, async {
         while link.received_bytes() < 10_000 {
