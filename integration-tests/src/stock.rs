@@ -9,9 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use auth::Credentials;
+use protocol::body::ClusterInfo;
+use protocol::request::RequestCode;
 use serde_json::json;
 
-use crate::cluster::{Process, workspace};
+use crate::cluster::{Process, until_ok, workspace};
+use crate::wire::Wire;
 
 /// States that the official clients are available: `1` runs every case of their suites, and `sample` a fixed part.
 pub const SWITCH: &str = "FERROMQ_CLIENT_SUITES";
@@ -213,8 +216,24 @@ fn broker_of(
     command.arg("-XX:MaxDirectMemorySize=1g").args(tls_options(settings));
     command.arg("org.apache.rocketmq.broker.BrokerStartup").arg("-c").arg(conf);
     let process = Process::start(command)?;
-    process.line_within(PATIENCE, |line| line.contains("boot success").then_some(()))?;
+    let advertised = process.line_within(PATIENCE, |line| {
+        Some(line.split_once("] boot success")?.0.rsplit_once(", ")?.1.to_owned())
+    })?;
+    await_registration(namesrv, &advertised)?;
     Ok((process, address))
+}
+
+/// RocketMQ 5 skips the registration at its start if it has not connected to the nameserver yet. It reports success
+/// all the same, and registers ten seconds later.
+fn await_registration(namesrv: SocketAddr, broker: &str) -> Result<()> {
+    until_ok("the registration of a RocketMQ broker", || {
+        let info =
+            Wire::connect(namesrv)?.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new())?;
+        let groups = protocol::json::read::<ClusterInfo>(&info)?.broker_addr_table;
+        let mut addresses = groups.values().flat_map(|group| group.broker_addrs.values());
+        ensure!(addresses.any(|address| address == broker), "{namesrv} does not list {broker}");
+        Ok(())
+    })
 }
 
 /// The stock proxy in cluster mode; its files go below `home`.

@@ -35,6 +35,18 @@ fn end_of_log(wire: &mut Wire) -> u64 {
     cluster::until_ok("the end of the log", || ask::status(wire, "commitLogMaxOffset")).unwrap()
 }
 
+/// Waits until the producers have added `count` messages to each topic.
+fn await_messages(wire: &mut Wire, topics: &[String], count: i64) {
+    let mut end_of_queue = |topic: &String| {
+        let request = GetMaxOffset { topic: topic.clone(), queue_id: 0, committed: true };
+        wire.ask(&request).unwrap().0.offset
+    };
+    let ends: Vec<i64> = topics.iter().map(&mut end_of_queue).collect();
+    for (topic, before) in topics.iter().zip(ends) {
+        wait_until("messages of a producer", || end_of_queue(topic) >= before + count);
+    }
+}
+
 /// Stops the producers when the test panics. Otherwise their scope would never end.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
@@ -106,6 +118,8 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
         let stop = StopOnDrop(&end);
         let producing: Vec<_> =
             topics.iter().map(|topic| scope.spawn(|| produce(topic, way, &end))).collect();
+        // The offset that is committed below must exist.
+        await_messages(&mut at_old, &topics, 7);
         let folder = data.path().join("ours");
         let role = [("brokerRole", "SLAVE"), ("brokerId", "1")];
         let (mut slave, copy) = ours(&folder, namesrv, &role);
@@ -130,13 +144,7 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
             let request = ask::plain_send("after", 0, b"x");
             Wire::connect(address).is_ok_and(|mut wire| wire.call(request).is_ok())
         });
-        let mut at_new = Wire::connect(address).unwrap();
-        for topic in &topics {
-            let request = GetMaxOffset { topic: topic.clone(), queue_id: 0, committed: true };
-            let mut end_of_queue = || at_new.ask(&request).unwrap().0.offset;
-            let before = end_of_queue();
-            wait_until("the return of the producer", || end_of_queue() > before + 1);
-        }
+        await_messages(&mut Wire::connect(address).unwrap(), &topics, 2);
         drop(stop);
         (producing.into_iter().map(|it| it.join().unwrap()).collect::<Vec<_>>(), new, address)
     });
