@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use protocol::record::{self, BLANK_BYTES, RecordError};
-use remoting::blocking::spawn_blocking;
+use remoting::blocking::{in_place, spawn_blocking};
 use remoting::socket;
 use store::{LogFile, LogRange, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,6 +18,8 @@ use crate::leader::LeaderError;
 const HEAD_BYTES: usize = 12;
 /// `haTransferBatchSize`.
 const PIECE_BYTES: usize = 32 * 1024;
+/// How much of its log a slave requests again, to compare it. A record ends with its properties, which hold its id.
+const OVERLAP_BYTES: u64 = 32 * 1024;
 /// `haSendHeartbeatInterval`.
 const HEARTBEAT: std::time::Duration = std::time::Duration::from_secs(5);
 /// `haHousekeepingInterval`.
@@ -118,15 +120,23 @@ pub(crate) async fn follow(
     let (is_empty, end) =
         (store.min_position() == store.appended_position(), store.appended_position());
     let from = if is_empty { master.min } else { end };
-    let mut pieces =
-        Pieces { at: from, log: BytesMut::new(), skip: 0, file_bytes: master.file_bytes };
+    let mut pieces = Pieces::new(from, master.file_bytes);
     let asked = if from == 0 {
         // A stock master takes 0 for "only the newest file". The first byte of a log is the highest of the size of
         // a record, which is 0.
         pieces.log.put_u8(0);
         1
-    } else {
+    } else if is_empty {
         from
+    } else {
+        // A master that has lost the end of its log may have written other messages there.
+        let first = store.last_file().base.max(store.min_position()).max(master.min).max(1);
+        let begin = end.saturating_sub(OVERLAP_BYTES).max(first);
+        match in_place(|| store.log_bytes(begin, usize::MAX)) {
+            Ok(bytes) => pieces.overlap = bytes,
+            Err(error) => return error.into(),
+        }
+        begin
     };
     match take(store, &mut stream, &mut pieces, asked, heard).await {
         Ok(()) => Ended::Lost("the master has closed the connection".into()),
@@ -163,7 +173,7 @@ async fn take(
                 break;
             }
             input.advance(HEAD_BYTES);
-            pieces.log.put(input.split_to(length));
+            pieces.add(&input.split_to(length))?;
             next += length as u64;
         }
         while let Some(range) = pieces.next()? {
@@ -171,7 +181,7 @@ async fn take(
         }
         heard();
         // Also a sign of life.
-        stream.write_u64(pieces.at.max(asked)).await?;
+        stream.write_u64(pieces.at.clamp(asked, next)).await?;
         let read = tokio::time::timeout(SILENCE_MAX, stream.read_buf(&mut input)).await;
         if read.map_err(|_| LeaderError::Silent)?? == 0 {
             return Ok(());
@@ -207,9 +217,29 @@ struct Pieces {
     /// Bytes of the blank rest of a file that are still to come.
     skip: u64,
     file_bytes: u64,
+    /// The slave's bytes before `at` that the master has yet to repeat.
+    overlap: Bytes,
 }
 
 impl Pieces {
+    fn new(at: u64, file_bytes: u64) -> Self {
+        Self { at, log: BytesMut::new(), skip: 0, file_bytes, overlap: Bytes::new() }
+    }
+
+    /// Takes the master's next bytes.
+    fn add(&mut self, bytes: &[u8]) -> Result<(), Ended> {
+        let (repeated, new) = bytes.split_at(self.overlap.len().min(bytes.len()));
+        if self.overlap.split_to(repeated.len()) != repeated {
+            return Err(Ended::Refused(format!(
+                "the master's log differs from this slave's before position {}; keep this store, which has messages \
+                 that the master lacks, and start the slave with an empty one",
+                self.at
+            )));
+        }
+        self.log.put(new);
+        Ok(())
+    }
+
     /// The whole records there are, as far as they lie in one file.
     fn next(&mut self) -> Result<Option<LogRange>, Ended> {
         loop {
@@ -264,10 +294,23 @@ impl Pieces {
 mod tests {
     use std::net::SocketAddr;
 
-    use bytes::Bytes;
     use store::{Access, Batch, Clock, Config, NewMessage};
 
     use super::*;
+
+    #[test]
+    fn the_master_must_repeat_the_end_of_the_slaves_log() {
+        for size in 1..=8 {
+            let receive = |sent: &[u8]| {
+                let mut pieces = Pieces { overlap: "known".into(), ..Pieces::new(100, 1024) };
+                sent.chunks(size).try_for_each(|piece| pieces.add(piece)).map(|()| pieces.log)
+            };
+            assert_eq!(receive(b"knownnew").unwrap(), "new");
+            for other in [b"Knownnew", b"knowNnew"] {
+                assert!(matches!(receive(other), Err(Ended::Refused(_))), "pieces of {size}");
+            }
+        }
+    }
 
     #[test]
     fn records_are_found_in_a_log_that_is_cut_anywhere() {
@@ -287,7 +330,7 @@ mod tests {
             master.append(&mut batch, 0).unwrap();
         }
         copy.follow();
-        let mut pieces = Pieces { at: 0, log: BytesMut::new(), skip: 0, file_bytes: 64 * 1024 };
+        let mut pieces = Pieces::new(0, 64 * 1024);
         let (mut at, mut size) = (0, 1);
         loop {
             let bytes: Bytes = master.log_bytes(at, size).unwrap();
@@ -308,7 +351,7 @@ mod tests {
         assert!(copy.log(0, 1 << 20, Access::Blocking).unwrap().is_some());
 
         let log = BytesMut::from(master.log_bytes(0, 1 << 20).unwrap());
-        let mut larger = Pieces { at: 0, log, skip: 0, file_bytes: 256 * 1024 };
+        let mut larger = Pieces { log, ..Pieces::new(0, 256 * 1024) };
         assert!(larger.next().unwrap().is_some());
         assert!(matches!(larger.next(), Err(Ended::Refused(_))), "no part of the log is skipped");
 

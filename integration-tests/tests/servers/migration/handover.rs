@@ -14,16 +14,13 @@ use super::{end_of_log, history, ours};
 const COMPLETE: &str = "this slave has its whole log";
 const INCOMPLETE: &str = "this slave may lack messages";
 
-/// Waits for a slave to exit, and checks what it has logged about its copy.
+/// Waits for a slave to exit, and checks its last statement about its copy.
 #[track_caller]
 pub(super) fn assert_exits(mut slave: Process, is_complete: bool) {
     let (status, said) = (slave.ended().unwrap(), slave.said());
     assert!(status.success(), "{said}");
-    assert_eq!(
-        (said.contains(COMPLETE), said.contains(INCOMPLETE)),
-        (is_complete, !is_complete),
-        "{said}"
-    );
+    let last = said.lines().rfind(|line| line.contains(COMPLETE) || line.contains(INCOMPLETE));
+    assert_eq!(last.map(|line| line.contains(COMPLETE)), Some(is_complete), "{said}");
 }
 
 #[test]
@@ -51,6 +48,17 @@ fn a_stopping_slave_waits_for_the_end_of_the_log_and_warns_without_it() {
     });
     early.terminate().unwrap();
     assert_exits(early, false);
+
+    // As a master without nameservers, the same store gets a message that RocketMQ does not have.
+    let (alone, its_address) = cluster::broker(&folder("1"), "", &[history::STOCK_FILES]).unwrap();
+    history::send(&mut Wire::connect(its_address).unwrap(), || {
+        ask::plain_send("orders", 0, b"other")
+    });
+    history::stop(alone);
+    wire.ask(&ask::topic("padding", 1)).unwrap();
+    history::send(&mut wire, || ask::plain_send("padding", 0, &[b'x'; 200_000]));
+    let (diverged, _) = ours(&folder("1"), namesrv, &[("brokerRole", "SLAVE"), ("brokerId", "1")]);
+    diverged.line(|line| line.contains("log differs from this slave's").then_some(())).unwrap();
 
     slow.cut();
     broken.heal_for_new_connections();
