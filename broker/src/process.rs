@@ -411,7 +411,7 @@ impl Running {
         if let Some((end, serving)) = self.leading {
             if let Some(leader) = self.broker.leader.get() {
                 let _ = tokio::time::timeout(LAST_WORDS_MAX, leader.given()).await;
-                leader.warn_of_incomplete_slaves();
+                leader.report_slaves();
             }
             end.cancel();
             serving.await?;

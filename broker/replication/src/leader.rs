@@ -290,20 +290,23 @@ impl Leader {
         }
     }
 
-    /// Names the slaves that lack the end of the log. With fixed roles, nothing prevents their promotion.
-    pub fn warn_of_incomplete_slaves(&self) {
+    /// Logs which slaves can be promoted without loss. With fixed roles, the operator has to choose.
+    pub fn report_slaves(&self) {
+        if self.is_of_an_epoch() {
+            return;
+        }
         let end = self.store.appended_position();
-        let slaves: Vec<i64> = self.ask(|set| {
-            let behind = set.followers().filter(|(_, progress, _)| progress.received < end);
-            behind.map(|(id, ..)| id).collect()
-        });
-        if !slaves.is_empty() && !self.is_of_an_epoch() {
-            warn!(
-                ?slaves,
-                end,
-                "these slaves have not confirmed the end of the log; before you promote one of them, start this \
-                 master again and let the slave catch up"
-            );
+        for (slave, progress, _) in self.ask(|set| set.followers().collect::<Vec<_>>()) {
+            if progress.received >= end {
+                info!(slave, end, "a slave has the whole log");
+            } else {
+                warn!(
+                    slave,
+                    end,
+                    "a slave has not confirmed the end of the log; before you promote it, start this master again \
+                     and let the slave catch up"
+                );
+            }
         }
     }
 

@@ -138,6 +138,19 @@ impl StockMaster {
         self.settings.get(key).is_some_and(|value| value == "true")
     }
 
+    /// How long an acknowledged message can stay in the master's write buffer, where replication does not see it.
+    fn buffer_time(&self) -> Duration {
+        const DEFAULT_MS: u32 = 200;
+        if !self.enables("transientStorePoolEnable") {
+            return Duration::ZERO;
+        }
+        let interval = |key: &str| {
+            let ms = self.settings.get(key).and_then(|value| value.parse().ok());
+            Duration::from_millis(ms.unwrap_or(DEFAULT_MS).into())
+        };
+        interval("commitIntervalCommitLog") + interval("commitCommitLogThoroughInterval")
+    }
+
     /// Copies the state once in each period.
     pub(super) async fn copy_state(&mut self, broker: &Arc<Broker>, master: &str) -> Infallible {
         if self.file_bytes != broker.store.file_bytes() {

@@ -184,22 +184,28 @@ fn without_its_slave_a_sync_master_says_that_there_is_no_copy() {
 }
 
 #[test]
-fn a_master_that_shuts_down_names_a_slave_that_lacks_messages() {
-    let data = tempfile::tempdir().unwrap();
-    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
-    let (mut master, address) =
-        cluster::broker(&data.path().join("a"), &namesrv.to_string(), &[NAME]).unwrap();
-    let (slave, copy) = slave(&data.path().join("b"), namesrv);
-    let (mut wire, mut at_copy) = (Wire::connect(address).unwrap(), Wire::connect(copy).unwrap());
-    let sent = send(&mut wire, "t", 0, 1);
-    wait_until("the copy", || bodies(&mut at_copy, "t") == sent);
-    freeze(&[&slave]).unwrap();
-    send(&mut wire, "t", 1, 2);
-    master.terminate().unwrap();
-    master
-        .line(|it| (it.contains("not confirmed") && it.contains("slaves=[1]")).then_some(()))
-        .unwrap();
-    assert!(master.ended().unwrap().success());
+fn a_master_that_shuts_down_reports_whether_its_slave_has_the_whole_log() {
+    for (is_frozen, report) in [(false, "has the whole log"), (true, "has not confirmed")] {
+        let data = tempfile::tempdir().unwrap();
+        let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+        let start = |folder: &str, settings: &[(&str, &str)]| {
+            cluster::broker(&data.path().join(folder), &namesrv.to_string(), settings).unwrap()
+        };
+        let (mut master, address) = start("a", &[NAME]);
+        let (slave, copy) = start("b", &[NAME, ("brokerRole", "SLAVE"), ("brokerId", "1")]);
+        let (mut wire, mut at_copy) =
+            (Wire::connect(address).unwrap(), Wire::connect(copy).unwrap());
+        send(&mut wire, "t", 0, 1);
+        let end = |wire: &mut Wire| -> u64 { ask::status(wire, "commitLogMaxOffset").unwrap() };
+        wait_until("the copy", || end(&mut at_copy) == end(&mut wire));
+        if is_frozen {
+            freeze(&[&slave]).unwrap();
+            send(&mut wire, "t", 1, 2);
+        }
+        master.terminate().unwrap();
+        master.line(|it| (it.contains(report) && it.contains("slave=1")).then_some(())).unwrap();
+        assert!(master.ended().unwrap().success());
+    }
 }
 
 #[test]

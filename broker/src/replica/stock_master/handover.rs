@@ -1,6 +1,6 @@
 //! Confirms that a slave has the whole log of a stock master that shuts down, and delays the slave's shutdown until then.
 //!
-//! A stock master closes its client port first, and its replication port some seconds later. It does not wait for its
+//! A stock master closes its client port first, and stops replicating up to some seconds later. It does not wait for its
 //! slaves in between, and does not tell them where its log ends.
 
 use std::convert::Infallible;
@@ -20,8 +20,6 @@ use crate::broker::Broker;
 
 /// How often the master's client port is checked.
 const PERIOD: Duration = Duration::from_millis(200);
-/// With `transientStorePoolEnable`, a master keeps acknowledged messages from its slaves for up to 400 ms by default.
-const BUFFERED_MAX: Duration = Duration::from_secs(1);
 /// How long a master that got its signal together with the slave may take to close its client port.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
 /// The longest delay of a shutdown. Kubernetes allows 30 seconds by default.
@@ -76,7 +74,7 @@ impl<'a> Handover<'a> {
         clients: &'a str,
         replicas: &'a str,
     ) -> Self {
-        let quiet = if master.enables("transientStorePoolEnable") { BUFFERED_MAX } else { PERIOD };
+        let quiet = PERIOD + master.buffer_time();
         Self { broker, clients, replicas, quiet, state: State::Serving }
     }
 
@@ -86,10 +84,12 @@ impl<'a> Handover<'a> {
             self.check().await;
             stop.signal.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
         }
-        info!(
-            master = self.clients,
-            "checking the copy of the RocketMQ master's log before stopping"
-        );
+        if self.state != State::Complete {
+            info!(
+                master = self.clients,
+                "checking the copy of the RocketMQ master's log before stopping"
+            );
+        }
         let signalled = clock::instant();
         loop {
             self.check().await;
@@ -107,6 +107,13 @@ impl<'a> Handover<'a> {
         let is_closed = self.is_closed().await;
         let copied = self.broker.store.appended_position();
         match self.state {
+            State::Complete if !is_closed => {
+                warn!(
+                    master = self.clients,
+                    "the RocketMQ master answers clients again, so this slave may lack messages"
+                );
+                self.state = State::Serving;
+            }
             _ if !is_closed => self.state = State::Serving,
             State::Complete => {}
             State::Closed { end, since } if end == copied => {
@@ -116,7 +123,7 @@ impl<'a> Handover<'a> {
                     info!(
                         master = self.clients,
                         end,
-                        "the RocketMQ master has closed its client port, and this slave has its whole log"
+                        "the RocketMQ master no longer answers clients, and this slave has its whole log"
                     );
                     self.state = State::Complete;
                 }
@@ -125,7 +132,7 @@ impl<'a> Handover<'a> {
         }
     }
 
-    /// Whether the master's client port is closed. A master that refuses a request or is slow to answer still serves.
+    /// Whether the master's client port is closed or unreachable. A master that refuses a request or is slow to answer still serves.
     async fn is_closed(&self) -> bool {
         // All releases know this request, and its reply is short.
         let code = RequestCode::GetAllDelayOffset;
