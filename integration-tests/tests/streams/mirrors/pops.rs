@@ -138,7 +138,7 @@ fn a_switch_and_the_way_back_repeat_no_acknowledged_message() {
             consumer.drain(|_| true);
             consumer.ledger(false).filter(|it| it.1.first() == Some(&(0, 2)))
         });
-        consumer.reject(kept.last().unwrap(), 1);
+        consumer.reject(kept.iter().find(|it| it.text == "70").unwrap(), 1);
         a.send(TOPIC, consumer.queue, "new");
     }
     let report = b.ok("mirror promote m --yes", "");
