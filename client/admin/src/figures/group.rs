@@ -251,11 +251,15 @@ async fn members(
 fn tried_offset(queue: &ProcessQueueInfo) -> Option<i64> {
     /// The client's default pause after a failure is one second.
     const PAUSE_MS: i64 = 1500;
+    /// Just before a renewal, the lock is as old as a stuck message. Pulls are at most about 15 seconds apart.
+    const BEFORE_PULL_MAX_MS: i64 = 10_000;
     // The messages that the listener has are in the "transaction". Between two attempts they are in the cache, like those
     // that only wait for a thread. The lock is renewed every 20 seconds, so it dates the last attempt on the client's clock.
     let in_listener = (queue.transaction_msg_count > 0).then_some(queue.transaction_msg_min_offset);
     let is_retried = queue.cached_msg_count > 0
-        && queue.last_consume_timestamp.saturating_add(PAUSE_MS) > queue.last_lock_timestamp;
+        && queue.last_consume_timestamp.saturating_add(PAUSE_MS) > queue.last_lock_timestamp
+        && queue.last_consume_timestamp.saturating_add(BEFORE_PULL_MAX_MS)
+            > queue.last_pull_timestamp;
     let cached = is_retried.then_some(queue.cached_msg_min_offset);
     in_listener.or(cached).filter(|_| !queue.droped)
 }
@@ -282,4 +286,29 @@ async fn describe(cluster: &Cluster, master: &Master, head: &mut UnackedMessage)
     head.keys = message.keys().map(str::to_owned);
     head.order_key = message.property(SHARDING_KEY).map(str::to_owned);
     head.stored_ms = Some(message.store_timestamp);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cached_message_counts_as_tried_only_after_a_recent_attempt() {
+        for (attempt, lock, pull, tried) in [
+            (19_500, 1000, 15_000, Some(7)),
+            (18_000, 1000, 20_000, Some(7)),
+            (0, 1000, 15_000, None),
+            (0, 5000, 100, None),
+        ] {
+            let queue = ProcessQueueInfo {
+                cached_msg_count: 1,
+                cached_msg_min_offset: 7,
+                last_consume_timestamp: attempt,
+                last_lock_timestamp: lock,
+                last_pull_timestamp: pull,
+                ..ProcessQueueInfo::default()
+            };
+            assert_eq!(tried_offset(&queue), tried, "{queue:?}");
+        }
+    }
 }
