@@ -107,6 +107,8 @@ public final class Steady {
         }
         consumer.setConsumeThreadMin(2);
         consumer.setConsumeThreadMax(2);
+        // By default, a shutdown commits the offsets without waiting for running listeners.
+        consumer.setAwaitTerminationMillisWhenShutdown(5000);
         if (flags.has("retries")) {
             consumer.setMaxReconsumeTimes(Integer.parseInt(flags.need("retries")));
         }
