@@ -19,6 +19,7 @@ const INCOMPLETE: &str = "this slave may lack messages";
 pub(super) fn assert_exits(mut slave: Process, is_complete: bool) {
     let (status, said) = (slave.ended().unwrap(), slave.said());
     assert!(status.success(), "{said}");
+    assert_eq!(said.contains(COMPLETE), is_complete, "{said}");
     let last = said.lines().rfind(|line| line.contains(COMPLETE) || line.contains(INCOMPLETE));
     assert_eq!(last.map(|line| line.contains(COMPLETE)), Some(is_complete), "{said}");
 }
