@@ -119,6 +119,13 @@ impl Demo {
     }
 }
 
+/// The brokers that a nameserver lists.
+pub(crate) fn cluster_info(nameserver: SocketAddr) -> Result<ClusterInfo> {
+    let info =
+        Wire::connect(nameserver)?.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new())?;
+    Ok(json::read(&info)?)
+}
+
 /// Where a nameserver says that the master of [`GROUP`] is.
 pub fn master_address(nameserver: SocketAddr) -> Result<SocketAddr> {
     master_address_of(nameserver, GROUP)
@@ -126,9 +133,7 @@ pub fn master_address(nameserver: SocketAddr) -> Result<SocketAddr> {
 
 /// Like [`master_address`], for any group.
 pub fn master_address_of(nameserver: SocketAddr, group: &str) -> Result<SocketAddr> {
-    let mut wire = Wire::connect(nameserver)?;
-    let info = wire.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new())?;
-    let info: ClusterInfo = json::read(&info)?;
+    let info = cluster_info(nameserver)?;
     let group = info.broker_addr_table.get(group).context("the group is not known")?;
     Ok(group.broker_addrs.get(&0).context("the group has no master")?.parse()?)
 }

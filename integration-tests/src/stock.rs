@@ -9,12 +9,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use auth::Credentials;
-use protocol::body::ClusterInfo;
-use protocol::request::RequestCode;
 use serde_json::json;
 
 use crate::cluster::{Process, until_ok, workspace};
-use crate::wire::Wire;
+use crate::demo::cluster_info;
 
 /// States that the official clients are available: `1` runs every case of their suites, and `sample` a fixed part.
 pub const SWITCH: &str = "FERROMQ_CLIENT_SUITES";
@@ -227,9 +225,7 @@ fn broker_of(
 /// all the same, and registers ten seconds later.
 fn await_registration(namesrv: SocketAddr, broker: &str) -> Result<()> {
     until_ok("the registration of a RocketMQ broker", || {
-        let info =
-            Wire::connect(namesrv)?.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new())?;
-        let groups = protocol::json::read::<ClusterInfo>(&info)?.broker_addr_table;
+        let groups = cluster_info(namesrv)?.broker_addr_table;
         let mut addresses = groups.values().flat_map(|group| group.broker_addrs.values());
         ensure!(addresses.any(|address| address == broker), "{namesrv} does not list {broker}");
         Ok(())

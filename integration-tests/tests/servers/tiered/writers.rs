@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use integration_tests::cluster::wait_until;
+use integration_tests::image::freeze;
 use integration_tests::s3::{self, S3};
-use rustix::process::Pid;
 
 use super::*;
 
@@ -18,13 +18,6 @@ fn objects(root: &Path) -> BTreeMap<PathBuf, (u64, u64, i64, i64)> {
     let whole = files.filter(|file| file.path().extension().is_none_or(|it| it != "part"));
     let described = whole.map(|file| (file.path(), file.metadata().unwrap()));
     described.map(|(path, it)| (path, (it.ino(), it.len(), it.mtime(), it.mtime_nsec()))).collect()
-}
-
-fn is_stopped(process: &Process) -> bool {
-    let mut threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap().flatten();
-    threads.all(|it| {
-        std::fs::read_to_string(it.path().join("stat")).is_ok_and(|it| it.contains(") T "))
-    })
 }
 
 /// With an S3 server if the environment names one, and with a directory otherwise.
@@ -54,9 +47,7 @@ fn a_writer_that_was_stopped_and_replaced_changes_no_object() {
     for round in 1..=kills() {
         send(&mut wire, round * ROUND..(round + 1) * ROUND);
         std::thread::sleep(Duration::from_millis(round.unsigned_abs() * 577 % 1300));
-        let old = Pid::from_raw(server.process.id().cast_signed()).unwrap();
-        kill_process(old, Signal::STOP).unwrap();
-        wait_until("it does not stop", || is_stopped(&server.process));
+        freeze(&[&server.process]).unwrap();
         let mut copy = std::process::Command::new("cp");
         assert!(copy.arg("-a").args([data(round - 1), data(round)]).status().unwrap().success());
         let epochs =
@@ -69,7 +60,7 @@ fn a_writer_that_was_stopped_and_replaced_changes_no_object() {
         known.extend(objects(&archive));
 
         // Its log goes another way from here.
-        kill_process(old, Signal::CONT).unwrap();
+        server.process.resume().unwrap();
         send(&mut wire, -ROUND..0);
         wait_until("the old one goes on", || {
             server.process.said().contains("another broker has taken")
