@@ -26,6 +26,8 @@ use crate::soak::site::{APPLICATION, BULK_QUEUES, BULK_TOPIC, NAMESERVERS};
 
 /// The approximate size of a message in the log.
 pub(crate) const RECORD_BYTES: u64 = 1250;
+/// A replica keeps the messages of this many seconds, so that another one can catch up after the longest fault.
+pub(crate) const LOG_SECONDS: u64 = 45;
 /// The producers of one queue. They share a connection, and each has one send in flight.
 const PRODUCERS: usize = 16;
 /// Producers wait while the live reader of their queue is this far behind, which bounds the ledgers.
@@ -245,9 +247,37 @@ impl Progress {
     }
 }
 
+/// Returns half of `capacity`. If a log of `room` bytes is too short for that, `fit_disk` allows a lower rate.
+pub(crate) fn choose_rate(capacity: u64, room: u64, fit_disk: bool) -> Result<u64> {
+    let (half, rate_max) = (capacity / 2, room / (RECORD_BYTES * LOG_SECONDS));
+    ensure!(half > 0, "no bulk message has arrived during the measurement of the capacity");
+    ensure!(
+        fit_disk || half <= rate_max,
+        "half of the capacity is {half} messages per second, but the disks suffice for {rate_max}; \
+         multiply --disk by {:.1} or more, or pass --fit-disk",
+        half as f64 / rate_max as f64 + 0.1
+    );
+    Ok(half.min(rate_max))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rate_above_the_limit_of_the_disks_is_lowered_only_on_request() {
+        let room = 10_000 * RECORD_BYTES * LOG_SECONDS;
+        for (capacity, strict, fitted) in [
+            (0, None, None),
+            (8_000, Some(4_000), Some(4_000)),
+            (20_000, Some(10_000), Some(10_000)),
+            (20_002, None, Some(10_000)),
+            (2_000_000, None, Some(10_000)),
+        ] {
+            assert_eq!(choose_rate(capacity, room, false).ok(), strict, "{capacity}");
+            assert_eq!(choose_rate(capacity, room, true).ok(), fitted, "{capacity}");
+        }
+    }
 
     #[test]
     fn a_loss_a_duplicate_or_another_order_in_tiered_storage_is_detected() {

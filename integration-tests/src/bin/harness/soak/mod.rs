@@ -29,7 +29,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use remoting::clock;
 
-use crate::soak::bulk::{Bulk, RECORD_BYTES};
+use crate::soak::bulk::{Bulk, LOG_SECONDS, RECORD_BYTES};
 use crate::soak::faults::Fault;
 use crate::soak::paths::Run;
 use crate::soak::site::{BulkStorage, Site};
@@ -45,8 +45,6 @@ const DEFAULT_RATE: u32 = 5;
 /// The capacity is measured for this long, after a warm-up.
 const CAPACITY_WARM_UP: Duration = Duration::from_secs(3);
 const CAPACITY_DURATION: Duration = Duration::from_secs(15);
-/// A replica keeps the bulk messages of this many seconds, so that another one can catch up after the longest fault.
-const BULK_LOG_SECONDS: u64 = 45;
 /// The manifests in tiered storage grow with the square of the duration.
 const BULK_MINUTES_MAX: u64 = 120;
 
@@ -72,6 +70,9 @@ struct Arguments {
     /// Size of each replica's disk with --half-capacity; an hour needs up to six times this space in the folder of --logs
     #[arg(long, value_name = "GIB", default_value_t = 4, requires = "half_capacity", value_parser = value_parser!(u64).range(2..=64))]
     disk: u64,
+    /// If the disks are too small for half of the capacity, lower the rate instead of stopping
+    #[arg(long, requires = "half_capacity")]
+    fit_disk: bool,
     /// Folder in which the run creates the folder for its logs [default: the temporary folder]
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
@@ -152,7 +153,7 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
         started: clock::instant(),
         next_report: REPORT_INTERVAL,
     };
-    bulk.map_or(Ok(()), |bulk| watch.halve_rate(bulk))?;
+    bulk.map_or(Ok(()), |bulk| watch.halve_rate(bulk, arguments.fit_disk))?;
     let interval = Duration::from_secs(arguments.fault_interval);
     let outcome = watch.inject_faults(seed, interval, duration).and_then(|()| {
         run.is_sending.store(false, Ordering::SeqCst);
@@ -214,7 +215,7 @@ struct Watch<'a, 'b> {
 
 impl Watch<'_, '_> {
     /// Measures the rate at which bulk messages are stored and read, and limits the producers to half of it.
-    fn halve_rate(&mut self, bulk: &Bulk) -> Result<()> {
+    fn halve_rate(&mut self, bulk: &Bulk, fit_disk: bool) -> Result<()> {
         let (arrived, room) = (|| bulk.total(|it| it.arrived), self.site.limit_bulk_logs(u64::MAX));
         self.recover()?;
         self.pause(CAPACITY_WARM_UP)?;
@@ -224,14 +225,10 @@ impl Watch<'_, '_> {
             self.pause(TICK)?;
         }
         let capacity = ((arrived() - before) as f64 / began.elapsed().as_secs_f64()) as u64;
-        let (rate, bytes) = (capacity / 2, capacity / 2 * RECORD_BYTES * BULK_LOG_SECONDS);
-        ensure!(rate > 0, "no bulk message has arrived during the measurement of the capacity");
-        println!("the capacity is {capacity} messages per second; continuing with {rate}");
-        ensure!(
-            self.site.limit_bulk_logs(bytes) >= bytes,
-            "the disks are too small for this rate; multiply --disk by {:.1} or more",
-            bytes as f64 / room as f64 + 0.1
-        );
+        let rate = bulk::choose_rate(capacity, room, fit_disk)?;
+        let reason = if rate < capacity / 2 { ", the limit of the disks" } else { "" };
+        println!("the capacity is {capacity} messages per second; continuing with {rate}{reason}");
+        self.site.limit_bulk_logs(rate * RECORD_BYTES * LOG_SECONDS);
         bulk.rate.store(rate, Ordering::Relaxed);
         Ok(())
     }
