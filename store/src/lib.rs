@@ -32,7 +32,7 @@ pub use queue::backlog::Backlog;
 pub use queue::deletion::{DeleteError, SYSTEM_TOPIC, deleted_topic};
 pub use queue::{QueueRef, UNIT, Unit};
 pub use read::types::{Access, All, Boundary, Entry, Filter, Limits, Read, ReadError, Status};
-pub use retention::hold::Hold;
+pub use retention::hold::{Hold, TrailingHold};
 pub use retention::{Cleaning, CleanupResult};
 pub use shared::Store;
 pub use stats::Stats;

@@ -126,7 +126,7 @@ impl Store {
 
     /// Runs retention once, which deletes log files and their queue and key entries. Reads and writes the disk.
     pub fn delete_expired(&self, cleaning: Cleaning, now_ms: i64) -> io::Result<CleanupResult> {
-        self.core.delete_expired(cleaning, now_ms)
+        self.core.delete_expired(cleaning, u64::MAX, now_ms)
     }
 
     /// Changes how long messages are kept.
@@ -145,30 +145,56 @@ impl Store {
 }
 
 impl Core {
-    pub(crate) fn delete_expired(
+    /// Runs a cleanup that treats the position `held` as one more hold.
+    fn delete_expired(
         &self,
         cleaning: Cleaning,
+        held: u64,
+        now_ms: i64,
+    ) -> io::Result<CleanupResult> {
+        let hour = self.config.clock.hour(now_ms);
+        let due = cleaning == Cleaning::Manual || self.retention.lock().hours.contains(&hour);
+        self.delete_before(u64::MAX, held, due, now_ms)
+    }
+
+    /// Continues a cleanup that a hold has stopped, if the hold has moved and disk space is low. It deletes only files that
+    /// the cleanup had selected, which limits the copying when holders keep every record.
+    fn resume_cleanup(&self, held: u64, now_ms: i64) -> io::Result<CleanupResult> {
+        let end = self.holds.postponed.load(Ordering::Acquire);
+        if end == 0 || self.segments.all().first().is_none_or(|first| first.end() > held) {
+            return Ok(CleanupResult::default());
+        }
+        self.delete_before(end, held, false, now_ms)
+    }
+
+    /// Deletes the files that [`plan`] selects, up to the log position `end`.
+    fn delete_before(
+        &self,
+        end: u64,
+        held: u64,
+        due: bool,
         now_ms: i64,
     ) -> io::Result<CleanupResult> {
         let _cleaning = self.cleaning.lock();
+        self.holds.postponed.store(0, Ordering::Release);
         let retention = self.retention.lock().clone();
         let all = self.segments.all();
         let first_time = |file: usize| all[file].first_time();
         let newest = newest(all.len(), retention.files_per_round, first_time, now_ms);
-        // Skip the last log file, which is still being written.
-        let candidates: Vec<_> = all[..all.len() - 1]
+        // The last log file is still being written. A new replica has none while it replaces its first file.
+        let Some((last, closed)) = all.split_last() else { return Ok(CleanupResult::default()) };
+        let candidates: Vec<_> = closed
             .iter()
             .zip(newest)
             .map(|(segment, newest_ms)| Candidate { bytes: segment.bytes, newest_ms })
             .collect();
-        let has_space = all.last().is_some_and(|last| self.allocator.has_space(last.end()));
+        let has_space = self.allocator.has_space(last.end());
         let next_bytes = if has_space { 0 } else { self.config.segment_bytes };
         let room = self.disk_monitor.room();
-        let hour = self.config.clock.hour(now_ms);
-        let due = cleaning == Cleaning::Manual || retention.hours.contains(&hour);
         let count = plan(&candidates, &retention, room, next_bytes, due, now_ms);
+        let count = all[..count].partition_point(|segment| segment.end() <= end);
         let mut cleaned = CleanupResult::default();
-        let unlinked = self.unlink(&all[..count], &mut cleaned);
+        let unlinked = self.unlink(&all[..count], held.min(self.holds.first()), &mut cleaned);
         if cleaned.files > 0 {
             let position = all[cleaned.files].base;
             self.holds.trimmed_ms.fetch_max(self.log.lock().store_timestamp, Ordering::AcqRel);
@@ -188,8 +214,12 @@ impl Core {
     }
 
     /// Unlinks log files in order, and stops at the first one that is still needed.
-    fn unlink(&self, segments: &[Arc<Segment>], cleaned: &mut CleanupResult) -> io::Result<()> {
-        let held = self.holds.first();
+    fn unlink(
+        &self,
+        segments: &[Arc<Segment>],
+        held: u64,
+        cleaned: &mut CleanupResult,
+    ) -> io::Result<()> {
         for (at, segment) in segments.iter().enumerate() {
             if segment.end() > held {
                 self.ask_holders(&segments[at..]);
@@ -215,7 +245,7 @@ impl Core {
         Ok(())
     }
 
-    /// Asks the holders to leave these files, so that the next cleanup can delete more than one. They may have to copy
+    /// Asks the holders to leave these files, so that the cleanup can continue with more than one. They may have to copy
     /// every record, so the files after the first are included only while the disk has twice the room for that.
     fn ask_holders(&self, segments: &[Arc<Segment>]) {
         let (first, full_ratio) = (&segments[0], self.retention.lock().full_ratio);
@@ -223,6 +253,7 @@ impl Core {
         let limit = first.base + self.disk_monitor.room().map_or(0.0, spare) as u64 / 2;
         let last = segments.iter().rfind(|it| it.end() <= limit).unwrap_or(first);
         self.holds.wanted.store(last.end(), Ordering::Release);
+        self.holds.postponed.store(segments.last().unwrap_or(first).end(), Ordering::Release);
     }
 
     /// Removes the queue and key entries of the messages before `position`.
@@ -316,12 +347,19 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::sync::atomic::AtomicU64;
+    use std::time::Duration;
+
     use super::*;
+    use crate::config::Disk;
     use crate::queue::Unit;
+    use crate::retention::maintenance::Cleaner;
     use crate::{Clock, Config};
 
     const NOW: i64 = 1_700_000_000_000;
     const HOUR_MS: i64 = 3_600_000;
+    const FILE: u64 = 64 << 10;
 
     fn check(newest_hours_ago: &[i64], used: f64, due: bool) -> usize {
         let files: Vec<_> = newest_hours_ago
@@ -394,34 +432,111 @@ mod tests {
         }
     }
 
+    /// A store with 17 log files, on a disk for 1,000 that reports `free_files`. Its clock stands still.
+    fn filled(dir: &Path, free_files: &Arc<AtomicU64>, maintenance: bool) -> Arc<Store> {
+        let free_files = free_files.clone();
+        let disk = Disk::new(move |_| {
+            let available_bytes = free_files.load(Ordering::SeqCst) * FILE;
+            Ok(DiskSpace { total_bytes: 1000 * FILE, available_bytes })
+        });
+        let config = Config {
+            segment_bytes: FILE,
+            maintenance,
+            disk,
+            retention: Retention { free_bytes_min: 0, ..Retention::default() },
+            ..Config::new(dir, Clock::new(|| NOW, || 0))
+        };
+        let store = Store::open(config).unwrap();
+        append(&store, 100);
+        store.observe_disk();
+        store
+    }
+
+    fn append(store: &Store, count: usize) {
+        let mut batch = crate::Batch::new();
+        let message = crate::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[0; 10_000]);
+        store.push(&mut batch, store.queue("t", 0).unwrap(), &message).unwrap();
+        for _ in 0..count {
+            store.append(&mut batch, NOW).unwrap();
+        }
+    }
+
+    fn leave_wanted_files(store: &Store, hold: &Hold) {
+        while store.is_wanted(hold) {
+            hold.move_to(hold.position() + FILE);
+        }
+    }
+
     #[test]
     fn holders_are_asked_for_as_many_files_as_the_disk_could_copy() {
-        const FILE: u64 = 64 << 10;
         for (free_files, expected) in [(101, 1), (107, 3), (900, 10)] {
             let dir = tempfile::tempdir().unwrap();
-            let room = DiskSpace { total_bytes: 1000 * FILE, available_bytes: free_files * FILE };
-            let config = Config {
-                segment_bytes: FILE,
-                maintenance: false,
-                disk: crate::config::Disk::new(move |_| Ok(room)),
-                retention: Retention { free_bytes_min: 0, ..Retention::default() },
-                ..Config::new(dir.path(), Clock::new(|| 0, || 0))
-            };
-            let (store, mut batch) = (Store::open(config).unwrap(), crate::Batch::new());
-            let message = crate::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[0; 10_000]);
-            store.push(&mut batch, store.queue("t", 0).unwrap(), &message).unwrap();
-            for _ in 0..100 {
-                store.append(&mut batch, NOW).unwrap();
-            }
-            store.observe_disk();
+            let store = filled(dir.path(), &Arc::new(free_files.into()), false);
             let clean = || store.delete_expired(Cleaning::Manual, 2 * NOW).unwrap().files;
             let hold = store.hold(0);
             assert_eq!(clean(), 0);
-            while store.is_wanted(&hold) {
-                hold.move_to(hold.position() + FILE);
-            }
-            assert_eq!(clean(), expected, "{room:?}");
+            leave_wanted_files(&store, &hold);
+            assert_eq!(clean(), expected, "{free_files}");
         }
+    }
+
+    #[test]
+    fn a_stopped_cleanup_resumes_for_its_own_files_while_space_is_low() {
+        for (free_before, free_later, expected) in [
+            (101, 101, [1; 5]),
+            (107, 107, [3, 3, 3, 1, 0]),
+            (130, 130, [10, 0, 0, 0, 0]),
+            (101, 900, [0; 5]),
+        ] {
+            let (dir, free_files) = (tempfile::tempdir().unwrap(), Arc::new(free_before.into()));
+            let store = filled(dir.path(), &free_files, false);
+            let hold = store.hold(0);
+            assert_eq!(store.delete_expired(Cleaning::Scheduled, NOW).unwrap().files, 0);
+            free_files.store(free_later, Ordering::SeqCst);
+            store.observe_disk();
+            let resume = || store.core.resume_cleanup(hold.position(), NOW).unwrap().files;
+            let deleted = expected.map(|_| {
+                assert_eq!(resume(), 0, "the hold has not moved");
+                leave_wanted_files(&store, &hold);
+                resume()
+            });
+            assert_eq!(deleted, expected, "{free_before} {free_later}");
+        }
+    }
+
+    #[test]
+    fn a_file_stays_until_the_copies_are_confirmed_or_a_whole_period_has_passed() {
+        for (is_confirmed, expected_second) in [(true, 12), (false, 30)] {
+            let dir = tempfile::tempdir().unwrap();
+            let store = filled(dir.path(), &Arc::new(101.into()), false);
+            let (hold, mut cleaner) = (store.hold(0), Cleaner::new(NOW));
+            let mut clean =
+                |second: i64| cleaner.step(&store.core, NOW + second * 1000).unwrap().files;
+            store.wait_for_confirmation();
+            assert_eq!(clean(10), 0);
+            append(&store, 1);
+            leave_wanted_files(&store, &hold);
+            assert_eq!(clean(11), 0);
+            if is_confirmed {
+                store.confirm(u64::MAX);
+            }
+            assert_eq!((12..60).find(|second| clean(*second) > 0), Some(expected_second));
+        }
+    }
+
+    #[test]
+    fn maintenance_resumes_a_cleanup_before_the_next_one_is_due() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = filled(dir.path(), &Arc::new(101.into()), true);
+        let hold = store.hold(0);
+        assert_eq!(store.delete_expired(Cleaning::Scheduled, NOW).unwrap().files, 0);
+        let is_done = (0..6000).any(|_| {
+            leave_wanted_files(&store, &hold);
+            store.core.sleep.wake();
+            std::thread::sleep(Duration::from_millis(10));
+            store.min_position() == 10 * FILE
+        });
+        assert!(is_done, "the log begins at {}", store.min_position());
     }
 
     #[test]

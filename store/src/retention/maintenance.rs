@@ -1,12 +1,14 @@
 //! Background maintenance: checkpoints, disk monitoring, and deletion of expired data.
 
+use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tracing::{error, warn};
 
 use crate::log::segment::mapped;
-use crate::retention::Cleaning;
+use crate::retention::hold::TrailingHold;
+use crate::retention::{Cleaning, CleanupResult};
 use crate::shared::Core;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -20,7 +22,7 @@ impl Core {
     pub(crate) fn run_maintenance(&self) {
         let mut can_map = true;
         let mut last_checkpoint_ms = self.config.clock.now_ms();
-        let mut last_cleaning_ms = last_checkpoint_ms;
+        let mut cleaner = Cleaner::new(last_checkpoint_ms);
         let mut last_unmapping_ms = last_checkpoint_ms;
         let mut pause = TICK;
         while self.sleep.wait(pause) {
@@ -49,11 +51,8 @@ impl Core {
                 last_unmapping_ms = now_ms;
                 self.unmap_cold();
             }
-            if now_ms.abs_diff(last_cleaning_ms) >= CLEANING_PERIOD_MS {
-                last_cleaning_ms = now_ms;
-                if let Err(error) = self.delete_expired(Cleaning::Scheduled, now_ms) {
-                    warn!(%error, "cannot delete expired log files");
-                }
+            if let Err(error) = cleaner.step(self, now_ms) {
+                warn!(%error, "cannot delete expired log files");
             }
         }
     }
@@ -73,5 +72,32 @@ impl Core {
         for segment in self.segments.all().iter().filter(|segment| segment.end() <= hot_from) {
             segment.unmap_if_unused();
         }
+    }
+}
+
+/// Starts the periodic cleanups, and resumes them in between.
+#[derive(Debug)]
+pub(super) struct Cleaner {
+    last_ms: i64,
+    /// The end of the log at the last periodic cleanup.
+    last_end: u64,
+    hold: TrailingHold,
+}
+
+impl Cleaner {
+    pub(super) fn new(now_ms: i64) -> Cleaner {
+        Cleaner { last_ms: now_ms, last_end: 0, hold: TrailingHold::new(0) }
+    }
+
+    pub(super) fn step(&mut self, core: &Core, now_ms: i64) -> io::Result<CleanupResult> {
+        let (held, end) = (core.holds.first(), core.durable.appended());
+        let confirmed = core.visible_end();
+        if now_ms.abs_diff(self.last_ms) < CLEANING_PERIOD_MS {
+            return core.resume_cleanup(self.hold.follow(held, end, confirmed), now_ms);
+        }
+        // Copies that have waited for a whole period count as replicated, so that a missing replica cannot fill the disk.
+        let held = self.hold.follow(held, end, confirmed.max(self.last_end));
+        (self.last_ms, self.last_end) = (now_ms, end);
+        core.delete_expired(Cleaning::Scheduled, held, now_ms)
     }
 }
