@@ -19,7 +19,7 @@ use remoting::clock;
 use remoting::detect::{self, Prefixed, Refused, Stream};
 use remoting::process::Shutdown;
 use remoting::tls::Acceptor;
-use store::{Access, CopyError, Epochs, LogRange, QueueRef, Store};
+use store::{Access, CopyError, Epochs, LogRange, QueueRef, Store, TrailingHold};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -613,6 +613,12 @@ impl Leader {
     ) -> Result<(), LeaderError> {
         // The follower may have disconnected because of a checksum from before a repair of the log.
         self.checksums.clear();
+        // A follower whose disk is too full for the copies connects again, and must then be able to make room.
+        let mut hold = TrailingHold::new(self.store.held_from());
+        let mut held_from = |sent: u64| {
+            let (held, end) = (self.store.held_from(), self.store.appended_position());
+            hold.follow(held, end, sent.min(self.confirmed()))
+        };
         loop {
             let end = self.store.appended_position();
             if end > from {
@@ -622,7 +628,7 @@ impl Leader {
                     continue;
                 };
                 from = range.end();
-                self.send_range(writer, plain.as_ref(), range).await?;
+                self.send_range(writer, plain.as_ref(), range, held_from(from)).await?;
                 continue;
             }
             tokio::select! {
@@ -630,7 +636,7 @@ impl Leader {
                     return Err(LeaderError::Closed);
                 },
                 () = tokio::time::sleep(BEAT) => {
-                    let (confirmed, held_from) = (self.confirmed(), self.store.held_from());
+                    let (confirmed, held_from) = (self.confirmed(), held_from(from));
                     send(writer, &Frame::Beat { confirmed, held_from, end: from }).await?;
                 }
             }
@@ -644,9 +650,9 @@ impl Leader {
         writer: &mut (impl AsyncWrite + Unpin),
         plain: Option<&OwnedFd>,
         range: LogRange,
+        held_from: u64,
     ) -> std::io::Result<()> {
-        let (confirmed, held_from) = (self.confirmed(), self.store.held_from());
-        let frame = Frame::Data { confirmed, held_from, range: range.clone() };
+        let frame = Frame::Data { confirmed: self.confirmed(), held_from, range: range.clone() };
         if range.bytes.len() < SHARED_BYTES_MIN {
             return send(writer, &frame).await;
         }

@@ -292,7 +292,8 @@ fn put_group(store: &Store, count: usize, body: &[u8]) -> u64 {
 }
 
 /// Follows through a relay that closes the connection after `limit` bytes from the master, or when `end` is reached.
-async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: u64) {
+/// Returns the position of the follower's hold.
+async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: u64) -> u64 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let relay = async {
@@ -310,6 +311,32 @@ async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: 
     let (target, hold, stop) =
         (Target { address, ..master.target(2, None) }, store.hold(0), Shutdown::new());
     within(async { tokio::join!(follow(store, &target, &hold, |_| (), &stop), relay) }).await;
+    hold.position()
+}
+
+#[tokio::test]
+async fn a_follower_holds_the_originals_until_it_has_their_copies() {
+    for (limit, has_copies) in [(400_000, false), (1_500_000, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+        let master = Master::start(&a, 1, Rule::Copies(2), None).await;
+        let (hold, originals_end) = (a.hold(0), put(&a, 1, "original"));
+        let copy = async {
+            master.leader.until_safe(originals_end).await.unwrap();
+            let end = put(&a, 100, &"copy".repeat(2500));
+            hold.move_to(originals_end);
+            if has_copies {
+                master.leader.until_safe(end).await.unwrap();
+                put(&a, 100, &"more".repeat(2500));
+            }
+            end
+        };
+        let following = follow_until_cut(&b, &master, limit, u64::MAX);
+        let (held, copies_end) = within(async { tokio::join!(following, copy) }).await;
+        assert_eq!(b.appended_position() >= copies_end, has_copies);
+        assert_eq!(held, if has_copies { originals_end } else { 0 });
+        master.stop().await;
+    }
 }
 
 #[tokio::test]
