@@ -26,8 +26,9 @@ use crate::soak::site::{APPLICATION, BULK_QUEUES, BULK_TOPIC, NAMESERVERS};
 
 /// The approximate size of a message in the log.
 pub(crate) const RECORD_BYTES: u64 = 1250;
-/// A replica keeps the messages of this many seconds, so that another one can catch up after the longest fault.
-pub(crate) const LOG_SECONDS: u64 = 45;
+/// A replica keeps the messages of this many seconds, so that another one can catch up after the longest fault:
+/// a terminated master forwards sends for 31 s without replicating, and then stays down for up to 20 s.
+pub(crate) const LOG_SECONDS: u64 = 65;
 /// The producers of one queue. They share a connection, and each has one send in flight.
 const PRODUCERS: usize = 16;
 /// Producers wait while the live reader of their queue is this far behind, which bounds the ledgers.

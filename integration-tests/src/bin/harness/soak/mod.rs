@@ -68,7 +68,7 @@ struct Arguments {
     #[arg(long)]
     half_capacity: bool,
     /// Size of each replica's disk with --half-capacity; an hour needs up to six times this space in the folder of --logs
-    #[arg(long, value_name = "GIB", default_value_t = 4, requires = "half_capacity", value_parser = value_parser!(u64).range(2..=64))]
+    #[arg(long, value_name = "GIB", default_value_t = 6, requires = "half_capacity", value_parser = value_parser!(u64).range(2..=64))]
     disk: u64,
     /// If the disks are too small for half of the capacity, lower the rate instead of stopping
     #[arg(long, requires = "half_capacity")]

@@ -194,16 +194,17 @@ impl<'a> Site<'a> {
             .join("archive")
     }
 
-    /// Shortens the logs with the bulk messages to about `bytes`, unless they are shorter. Returns their size.
+    /// Shortens the logs with the bulk messages to about `bytes`, unless they are shorter. Returns their room for messages.
     pub(crate) fn limit_bulk_logs(&mut self, bytes: u64) -> u64 {
-        let mut size = 0;
+        let mut room = 0;
         for node in &mut self.nodes {
             let Some(disk_bytes) = node.bulk_disk_bytes else { continue };
             // The current file and the next one are allocated as a whole.
-            size = node.log_bytes.min(bytes.saturating_add(2 * disk_bytes / BULK_DISK_FILES));
-            node.log_bytes = size;
+            let allocated = 2 * disk_bytes / BULK_DISK_FILES;
+            room = bytes.min(node.log_bytes - allocated);
+            node.log_bytes = room + allocated;
         }
-        size
+        room
     }
 
     /// Removes the bulk messages before this log position from tiered storage, and checks the size of the rest.

@@ -41,12 +41,14 @@ type Limits = [Limit; RESOURCES.len()];
 
 /// With bulk messages, a replica's buffers, cache and threads vary with its role. Its log grows while uploads are behind,
 /// and it keeps the index of each object.
-fn limits(bulk_disk_bytes: Option<u64>) -> Limits {
+fn limits(bulk_disk_bytes: Option<u64>, is_permanent: bool) -> Limits {
     let Some(disk) = bulk_disk_bytes.map(|it| it as f64 / MIB) else {
         return RESOURCES.map(|(_, limit)| limit);
     };
     let [memory, descriptors, threads, other] = [96.0, 64.0, 16.0, disk / 32.0].map(Limit::Growth);
-    let [log, checkpoint, queues] = [disk * 0.8, 48.0, 128.0 + disk / 64.0].map(Limit::Fixed);
+    // A restarted replica catches up before its first cleanup. If its disk stays full, the recovery fails.
+    let log = if is_permanent { disk * 0.75 } else { disk };
+    let [log, checkpoint, queues] = [log, 48.0, 128.0 + disk / 64.0].map(Limit::Fixed);
     [memory, descriptors, threads, log, checkpoint, queues, other]
 }
 
@@ -129,7 +131,7 @@ impl Usage {
             let early: Vec<Sample> =
                 of_role.flat_map(|(_, quarters)| quarters[1].clone()).collect();
             findings.extend(
-                excess(limits(node.bulk_disk_bytes), &early, &quarters[3])
+                excess(limits(node.bulk_disk_bytes, node.is_permanent), &early, &quarters[3])
                     .iter()
                     .map(|it| format!("{}: {it}", node.name)),
             );
@@ -183,8 +185,8 @@ mod tests {
         for (resource, (name, _)) in RESOURCES.iter().enumerate() {
             let mut high = level;
             high[resource] = 70.0;
-            assert_eq!(excess(limits(None), &[level], &[level, high, level]), [""; 0]);
-            let findings = excess(limits(None), &[level], &[high, high, level]);
+            assert_eq!(excess(limits(None, true), &[level], &[level, high, level]), [""; 0]);
+            let findings = excess(limits(None, true), &[level], &[high, high, level]);
             assert!(findings.len() == 1 && findings[0].starts_with(name), "{findings:?}");
         }
     }
