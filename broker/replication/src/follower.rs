@@ -147,6 +147,8 @@ async fn following(
             if let Some(reason) = from.mismatch(store) {
                 return Err(Ended::Refused(reason));
             }
+            // RocketMQ has no holds, so each of its slaves applies its own retention.
+            hold.move_to(u64::MAX);
             told(News::FollowingStock);
             return Err(stock::follow(store, stream, from, || told(News::Heard)).await);
         }
@@ -349,9 +351,11 @@ impl<T: FnMut(News)> Copy<'_, T> {
         match frame {
             Frame::Data { confirmed, held_from, range } => {
                 let start = range.position.saturating_sub(self.receiver.held_bytes());
-                self.begin_epochs(start, writer).await?;
-                self.end = self.receiver.append(self.store, range)?.unwrap_or(self.end);
+                let begun = self.begin_epochs(start, writer).await;
+                let appended = begun.and_then(|()| Ok(self.receiver.append(self.store, range)?));
+                // The hold also moves after a failure, or a full disk could never get free space.
                 self.hold.move_to(held_from);
+                self.end = appended?.unwrap_or(self.end);
                 self.confirm(confirmed);
                 let epoch_start = self.theirs.last().map_or(0, |epoch| epoch.start);
                 self.check_caught_up(self.master_end.unwrap_or_else(|| confirmed.max(epoch_start)));

@@ -331,7 +331,7 @@ async fn a_follower_holds_the_originals_until_it_has_their_copies() {
             }
             end
         };
-        let following = follow_until_cut(&b, &master, limit, u64::MAX);
+        let following = Box::pin(follow_until_cut(&b, &master, limit, u64::MAX));
         let (held, copies_end) = within(async { tokio::join!(following, copy) }).await;
         assert_eq!(b.appended_position() >= copies_end, has_copies);
         assert_eq!(held, if has_copies { originals_end } else { 0 });
@@ -371,5 +371,18 @@ async fn a_group_that_needs_several_frames_is_appended_only_after_the_last() {
     assert_eq!((b.appended_position(), master.leader.safe_position()), (0, 0));
     follow_until(&b, &master, &master.target(2, None), end).await;
     assert_eq!(b.max_offset(b.queue("t", 0).unwrap()), 40);
+    master.stop().await;
+}
+
+#[tokio::test]
+async fn a_follower_that_cannot_append_still_learns_what_it_may_delete() {
+    let dir = tempfile::tempdir().unwrap();
+    let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+    let master = Master::start(&a, 1, Rule::Copies(2), None).await;
+    let (masters, hold) = (a.hold(put(&a, 1, "no longer needed")), b.hold(0));
+    // A store that leads refuses replicated data, as one with a full disk does.
+    let refuse_appends = |_| b.lead();
+    within(follow(&b, &master.target(2, None), &hold, refuse_appends, &Shutdown::new())).await;
+    assert_eq!((b.appended_position(), hold.position()), (0, masters.position()));
     master.stop().await;
 }

@@ -41,7 +41,7 @@ impl TrailingHold {
     /// Returns the position before which the log may be deleted. `end` is the end of the log, read after `held`.
     pub fn follow(&mut self, held: u64, end: u64, replicated: u64) -> u64 {
         (self.position, self.next) = (self.position.min(held), self.next.min(held));
-        if self.copies_end <= replicated {
+        if self.next == self.position || self.copies_end <= replicated {
             self.position = if end <= replicated { held } else { self.next };
             (self.next, self.copies_end) = (held, end);
         }
@@ -90,6 +90,7 @@ mod tests {
     fn a_trailing_hold_advances_after_replication_and_retreats_at_once() {
         let mut hold = TrailingHold::new(1);
         for (held, end, replicated, expected) in [
+            (1, 95, 80, 1),
             (2, 100, 90, 1),
             (3, 110, 99, 1),
             // Replication need not reach the current end, which never happens under load.

@@ -4,6 +4,7 @@
 mod dledger;
 mod handover;
 mod history;
+mod retention;
 mod stores;
 
 use std::collections::BTreeSet;
