@@ -147,10 +147,8 @@ async fn following(
             if let Some(reason) = from.mismatch(store) {
                 return Err(Ended::Refused(reason));
             }
-            // RocketMQ has no holds, so each of its slaves applies its own retention.
-            hold.move_to(u64::MAX);
             told(News::FollowingStock);
-            return Err(stock::follow(store, stream, from, || told(News::Heard)).await);
+            return Err(stock::follow(store, stream, from, hold, || told(News::Heard)).await);
         }
     }
     match &target.tls {

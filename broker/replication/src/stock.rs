@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use protocol::record::{self, BLANK_BYTES, RecordError};
 use remoting::blocking::{in_place, spawn_blocking};
 use remoting::socket;
-use store::{LogFile, LogRange, Store};
+use store::{Hold, LogFile, LogRange, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -112,6 +112,7 @@ pub(crate) async fn follow(
     store: &Arc<Store>,
     mut stream: TcpStream,
     mut master: StockLog,
+    hold: &Hold,
     heard: impl FnMut(),
 ) -> Ended {
     if let Err(error) = master.has_state.wait_for(|has_state| *has_state).await {
@@ -138,7 +139,7 @@ pub(crate) async fn follow(
         }
         begin
     };
-    match take(store, &mut stream, &mut pieces, asked, heard).await {
+    match take(store, &mut stream, &mut pieces, asked, hold, heard).await {
         Ok(()) => Ended::Lost("the master has closed the connection".into()),
         Err(ended) => ended,
     }
@@ -149,6 +150,7 @@ async fn take(
     stream: &mut TcpStream,
     pieces: &mut Pieces,
     asked: u64,
+    hold: &Hold,
     mut heard: impl FnMut(),
 ) -> Result<(), Ended> {
     stream.write_u64(asked).await?;
@@ -172,6 +174,8 @@ async fn take(
             if input.len() < HEAD_BYTES + length {
                 break;
             }
+            // A slave of RocketMQ applies its own retention. Before a valid block, the master could be a slow FerroMQ broker.
+            hold.move_to(u64::MAX);
             input.advance(HEAD_BYTES);
             pieces.add(&input.split_to(length))?;
             next += length as u64;

@@ -268,7 +268,11 @@ async fn a_follower_speaks_the_protocol_of_stock_brokers_too() {
     let target = Target { address, stock_from: Some(log), ..master.target(2, None) };
     let mut told = Vec::new();
     let (stop, hold) = (Shutdown::new(), b.hold(0));
-    let following = follow(&b, &target, &hold, |news| told.push(news), &stop);
+    let tell = |news| {
+        assert!(told.len() >= 2 || hold.position() == 0, "silence has released the hold");
+        told.push(news);
+    };
+    let following = follow(&b, &target, &hold, tell, &stop);
     let safe = async {
         master.leader.until_safe(end).await.unwrap();
         stop.cancel();
@@ -277,6 +281,7 @@ async fn a_follower_speaks_the_protocol_of_stock_brokers_too() {
     assert!(matches!(told[..], [News::FollowingStock, News::Heard, ..]), "{told:?}");
     let queue = b.queue("t", 0).unwrap();
     assert_eq!((b.appended_position(), b.max_offset(queue)), (end, 3000));
+    assert_eq!(hold.position(), u64::MAX);
     master.stop().await;
 }
 
