@@ -3,13 +3,12 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use integration_tests::ask;
 use integration_tests::cluster::{self, Process, wait_until};
-use integration_tests::demo::GROUP;
 use integration_tests::link::Link;
 use integration_tests::wire::Wire;
-use integration_tests::{ask, stock};
 
-use super::{end_of_log, history, ours};
+use super::{end_of_log, history, ours, stock_master};
 
 const COMPLETE: &str = "this slave has its whole log";
 const INCOMPLETE: &str = "this slave may lack messages";
@@ -30,9 +29,7 @@ fn a_stopping_slave_waits_for_the_end_of_the_log_and_warns_without_it() {
     let data = tempfile::tempdir().unwrap();
     let folder = |name: &str| data.path().join(name);
     let (_nameserver, namesrv) = cluster::nameserver(&folder("nameserver")).unwrap();
-    let settings = [history::STOCK_FILES, ("brokerIP2", "127.0.0.1")];
-    let (master, address) =
-        stock::broker_with(&folder("stock"), namesrv, GROUP, &settings).unwrap();
+    let (master, address) = stock_master(&folder("stock"), namesrv);
     let mut wire = Wire::connect(address).unwrap();
     wire.ask(&ask::topic("orders", 1)).unwrap();
     history::send(&mut wire, || ask::plain_send("orders", 0, b"first"));

@@ -30,6 +30,11 @@ fn ours(data: &Path, namesrv: SocketAddr, role: &[(&str, &str)]) -> (Process, So
     cluster::broker(data, &namesrv.to_string(), &settings).unwrap()
 }
 
+fn stock_master(home: &Path, namesrv: SocketAddr) -> (Process, SocketAddr) {
+    let settings = [history::STOCK_FILES, ("brokerIP2", "127.0.0.1")];
+    stock::broker_with(home, namesrv, GROUP, &settings).unwrap()
+}
+
 /// Where a broker's log ends.
 fn end_of_log(wire: &mut Wire) -> u64 {
     // A stock broker rejects this request until it has taken its first sample of statistics.
@@ -162,12 +167,11 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
 
 /// A stock master whose first log file is gone, with all messages of some queues.
 fn stock_with_expired_queues(home: &Path, namesrv: SocketAddr) -> (Process, SocketAddr) {
-    let settings = [history::STOCK_FILES, ("brokerIP2", "127.0.0.1")];
-    let (first, address) = stock::broker_with(home, namesrv, GROUP, &settings).unwrap();
+    let (first, address) = stock_master(home, namesrv);
     history::write(&mut Wire::connect(address).unwrap());
     history::stop(first);
     history::expire(&home.join("store/commitlog"));
-    stock::broker_with(home, namesrv, GROUP, &settings).unwrap()
+    stock_master(home, namesrv)
 }
 
 /// The other way to move: FerroMQ opens the store of the stopped stock broker.

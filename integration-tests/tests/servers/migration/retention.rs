@@ -1,12 +1,11 @@
 //! A slave of a RocketMQ master deletes log files by its own retention, so a long migration does not fill its disk.
 
+use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
-use integration_tests::demo::GROUP;
 use integration_tests::wire::Wire;
-use integration_tests::{ask, stock};
 use protocol::request::RequestCode;
 
-use super::{end_of_log, history, ours};
+use super::{end_of_log, history, ours, stock_master};
 
 #[test]
 #[ignore = "needs the official clients; see docs/internals/testing.md"]
@@ -14,9 +13,7 @@ fn a_slave_of_a_stock_master_deletes_expired_files_and_can_be_promoted() {
     let data = tempfile::tempdir().unwrap();
     let folder = |name: &str| data.path().join(name);
     let (_nameserver, namesrv) = cluster::nameserver(&folder("nameserver")).unwrap();
-    let settings = [history::STOCK_FILES, ("brokerIP2", "127.0.0.1")];
-    let (master, address) =
-        stock::broker_with(&folder("stock"), namesrv, GROUP, &settings).unwrap();
+    let (master, address) = stock_master(&folder("stock"), namesrv);
     let mut wire = Wire::connect(address).unwrap();
     for topic in ["padding", "orders"] {
         wire.ask(&ask::topic(topic, 1)).unwrap();
