@@ -1,5 +1,5 @@
 # Every value is a plain text, a number or a list of texts: deploy/kubernetes/base has the same objects with these values.
-image: ferromq:0.1.0
+image: ferromq:0.5.0
 clusterName: DefaultCluster
 clusterDomain: cluster.local
 flushDiskType: ASYNC_FLUSH

@@ -56,7 +56,7 @@ spec:
                   matchLabels: {app.kubernetes.io/component: broker, ferromq/group: broker-a}
       containers:
         - name: broker
-          image: ferromq:0.1.0
+          image: ferromq:0.5.0
           args: [broker, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:

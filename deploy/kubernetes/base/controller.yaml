@@ -52,7 +52,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
       containers:
         - name: controller
-          image: ferromq:0.1.0
+          image: ferromq:0.5.0
           args: [controller, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:

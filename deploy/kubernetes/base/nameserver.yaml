@@ -55,7 +55,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
       containers:
         - name: nameserver
-          image: ferromq:0.1.0
+          image: ferromq:0.5.0
           args: [nameserver, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           ports: [{name: remoting, containerPort: 9876}, {name: http, containerPort: 5559}]

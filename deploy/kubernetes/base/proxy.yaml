@@ -47,7 +47,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
       containers:
         - name: proxy
-          image: ferromq:0.1.0
+          image: ferromq:0.5.0
           args: [proxy, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:
