@@ -26,9 +26,12 @@ mod timer;
 
 use flags::{BrokerRole, ControllerRole, ProxyRole, Role, Standalone};
 
+/// Such as `0.5.0 (1a2b3c4d)`. `build.rs` finds the commit.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SOURCE_COMMIT"), ")");
+
 /// A message broker that is compatible with RocketMQ clients.
 #[derive(Debug, Parser)]
-#[command(name = "ferromq", version, about)]
+#[command(name = "ferromq", version = VERSION, about)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -135,6 +138,17 @@ mod tests {
     #[test]
     fn the_command_line_holds_together() {
         Cli::command().debug_assert();
+    }
+
+    /// `deploy/download/archive.py` reads the first two words.
+    #[test]
+    fn the_version_is_followed_by_the_commit() {
+        let line = Cli::command().render_version();
+        let start = concat!("ferromq ", env!("CARGO_PKG_VERSION"), " (");
+        let commit = line.strip_prefix(start).and_then(|rest| rest.strip_suffix(")\n")).unwrap();
+
+        let is_hash = commit.len() >= 8 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
+        assert!(is_hash || commit == "unknown commit", "{line}");
     }
 
     /// The arguments of each call of this program in the shell examples of a page.
