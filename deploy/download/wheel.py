@@ -27,7 +27,7 @@ def write_wheel(inputs: Inputs, out: Path) -> Path:
             "Metadata-Version: 2.4",
             "Name: ferromq",
             f"Version: {version}",
-            "Summary: A message broker that is compatible with Apache RocketMQ",
+            "Summary: A message broker for the clients of Apache RocketMQ and Apache Kafka",
             f"License-Expression: {inputs.license_expression}",
             *(f"License-File: {name}" for name in inputs.licenses),
             # PyPI rejects a wheel with this classifier. The project does not own the name there.

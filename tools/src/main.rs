@@ -47,7 +47,7 @@ enum Command {
     Controller(ControllerRole),
     /// Run a broker, or manage running brokers.
     Broker(BrokerRole),
-    /// Run a stateless proxy for gRPC, remoting and HTTP clients.
+    /// Run a stateless proxy for gRPC, remoting, Kafka and HTTP clients.
     Proxy(ProxyRole),
     #[command(flatten)]
     Clusters(cli::Command),

@@ -1,5 +1,5 @@
 apiVersion: v2
 name: ferromq
-description: Nameservers, brokers and proxies that speak RocketMQ's protocols
+description: Nameservers, brokers and proxies that speak RocketMQ's and Kafka's protocols
 version: 0.5.0
 appVersion: 0.5.0
