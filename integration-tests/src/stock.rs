@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::cluster::{Process, until_ok, workspace};
 use crate::demo::cluster_info;
+use crate::foreign;
 
 /// States that the official clients are available: `1` runs every case of their suites, and `sample` a fixed part.
 pub const SWITCH: &str = "FERROMQ_CLIENT_SUITES";
@@ -133,9 +134,8 @@ fn nameserver_of(
     let mut command = java(pom, home, "512m")?;
     command.args(tls_options(tls));
     command.arg("org.apache.rocketmq.namesrv.NamesrvStartup").arg("-c").arg(conf);
-    let process = Process::start(command)?;
-    let ready = |line: &str| line.contains("Name Server boot success").then_some(());
-    process.line_within(PATIENCE, ready)?;
+    let process =
+        foreign::start("RocketMQ's nameserver", || launch(&command, "Name Server boot success"))?;
     Ok((process, address))
 }
 
@@ -213,10 +213,14 @@ fn broker_of(
     let mut command = java(pom, home, "1g")?;
     command.arg("-XX:MaxDirectMemorySize=1g").args(tls_options(settings));
     command.arg("org.apache.rocketmq.broker.BrokerStartup").arg("-c").arg(conf);
-    let process = Process::start(command)?;
-    let advertised = process.line_within(PATIENCE, |line| {
-        Some(line.split_once("] boot success")?.0.rsplit_once(", ")?.1.to_owned())
-    })?;
+
+    // FerroMQ may have written an existing store, so a failure to open it is a result of the test.
+    let has_store = store.exists() || settings.iter().any(|(key, _)| key.starts_with("storePath"));
+    let start = || launch(&command, "] boot success");
+    let process = if has_store { start()? } else { foreign::start("RocketMQ's broker", start)? };
+
+    let advertised = process
+        .line(|line| Some(line.split_once("] boot success")?.0.rsplit_once(", ")?.1.to_owned()))?;
     await_registration(namesrv, &advertised)?;
     Ok((process, address))
 }
@@ -253,9 +257,19 @@ pub fn proxy_with_remoting(
     let mut command = java(selected(PROXY_POM)?, home, "512m")?;
     command.args(["org.apache.rocketmq.proxy.ProxyStartup", "-pm", "cluster", "-n"]);
     command.arg(namesrv.to_string()).arg("-pc").arg(conf);
-    let process = Process::start(command)?;
-    process.line_within(PATIENCE, |line| line.contains("startup successfully").then_some(()))?;
+    let process = foreign::start("RocketMQ's proxy", || launch(&command, "startup successfully"))?;
     Ok((process, address, SocketAddr::new(address.ip(), remoting)))
+}
+
+/// Starts a server with the arguments and variables of `template`, and waits until it prints `ready`.
+fn launch(template: &Command, ready: &str) -> Result<Process> {
+    let mut command = Command::new(template.get_program());
+    command.args(template.get_args());
+    command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
+
+    let process = Process::start(command)?;
+    process.line_within(PATIENCE, |line| line.contains(ready).then_some(()))?;
+    Ok(process)
 }
 
 /// What `mqadmin` prints; an error if it says that it failed.

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use anyhow::{Context as _, Result, bail};
+use integration_tests::foreign;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, geteuid, kill_process, kill_process_group};
 use tempfile::TempDir;
@@ -147,6 +149,13 @@ impl Daemon {
 
     /// Starts the server after [`Self::stop`] or [`Self::kill`].
     pub(crate) fn start_again(&self) {
+        let name = self.command.get_program().to_string_lossy();
+        let running = foreign::start(&name, || self.launch()).unwrap();
+        *self.running() = Some(running);
+    }
+
+    /// Starts the server, and waits until its port accepts connections.
+    fn launch(&self) -> Result<Running> {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let mut command = self.folder.command("sh");
         command.args(["-c", GUARD, "sh"]).arg(self.command.get_program());
@@ -160,14 +169,17 @@ impl Daemon {
         command.stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
         let mut child = command.spawn().unwrap();
         let mut running = Running { _guard: child.stdin.take().unwrap(), child };
-        let program = self.command.get_program();
-        let listens = try_wait(|| {
-            let status = running.child.try_wait().unwrap();
-            assert!(status.is_none(), "{program:?} ended with {status:?}:\n{}", self.log_tail());
-            TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).is_ok()
+
+        let mut exit_status = None;
+        let waited = try_wait(|| {
+            exit_status = running.child.try_wait().unwrap();
+            exit_status.is_some() || TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).is_ok()
         });
-        assert!(listens.is_some(), "{program:?} does not listen on port {}", self.port);
-        *self.running() = Some(running);
+        if let Some(status) = exit_status {
+            bail!("the server ended with {status}:\n{}", self.log_tail());
+        }
+        waited.with_context(|| format!("the server does not listen on port {}", self.port))?;
+        Ok(running)
     }
 
     /// Everything that the server has printed.

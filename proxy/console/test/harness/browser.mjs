@@ -16,12 +16,23 @@ export async function closeBrowser() {
   [browser, spare] = [undefined, undefined];
 }
 
-async function newContext(options) {
-  browser ??= chromium.launch({
+/** Starts Chromium, and starts it once more after a failure. `.ci/run` lists the `REPEATED` line at its end. */
+async function launch() {
+  const options = {
     executablePath: CHROMIUM,
     // A tab ends before optimized code repays its compilation.
     args: ["--disable-gpu", "--font-render-hinting=none", "--process-per-site", "--js-flags=--no-turbofan --no-maglev"],
-  });
+  };
+  try {
+    return await chromium.launch(options);
+  } catch (error) {
+    console.error(`REPEATED the start of Chromium: ${error}`);
+    return chromium.launch(options);
+  }
+}
+
+async function newContext(options) {
+  browser ??= launch();
   const context = await (await browser).newContext({
     viewport: { width: 1440, height: 900 },
     locale: "en-US",
