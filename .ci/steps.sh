@@ -7,7 +7,7 @@ touch "$logs/"{durations,failed,repeated,skipped}
 # skip TEXT: records a check that does not run, with the reason.
 skip() { echo "$1" >>"$logs/skipped"; }
 
-# record NAME COMMAND…: runs a command, and records its duration, its failure and the tests that it has repeated.
+# record NAME COMMAND…: runs a command, and records its duration, its failure and the starts that it has repeated.
 # Status 77 means that this machine cannot run the command.
 record() {
   local name=$1 started=$SECONDS output status
@@ -17,7 +17,7 @@ record() {
   (set -e; "${@:2}") 2>&1 | tee "$output"
   status=${PIPESTATUS[0]}
   set -e
-  sed -n 's/^ *REPEATED //p; s/^ *FLAKY [^]]*\] *\(([^)]*) \)\{0,1\}//p' "$output" >>"$logs/repeated"
+  sed -n 's/^ *REPEATED //p' "$output" >>"$logs/repeated"
   printf '%5d s  %s\n' $((SECONDS - started)) "$name" >>"$logs/durations"
   case $status in
     0) ;;

@@ -298,27 +298,8 @@ fn mqadmin_at(home: &Path, args: &[&str]) -> Result<String> {
 }
 
 /// Runs an official client suite, `clients/run ARGS`; an error holds all that it printed.
-///
-/// A case that fails is tried once more by itself: the clients have timers of their own (a first rebalance
-/// that is skipped comes 20 s later), and on a busy machine a case may run out of patience. What is wrong
-/// with a server fails twice.
 pub fn suite(args: &[&str], environment: &[(&str, &str)]) -> Result<String> {
-    let first = match script("run", args, environment) {
-        Ok(said) => return Ok(said),
-        Err(error) => error,
-    };
-    let said = format!("{first:#}");
-    let failed: Vec<&str> = said
-        .lines()
-        .filter_map(|line| line.strip_prefix("FAIL ")?.split_once(':'))
-        .map(|(case, _)| case)
-        .collect();
-    const TRIED_AGAIN_MAX: usize = 3;
-    ensure!((1..=TRIED_AGAIN_MAX).contains(&failed.len()), "{said}");
-    let only = failed.join(",");
-    let without_only = args.iter().take_while(|argument| **argument != "--only");
-    let again: Vec<&str> = without_only.copied().chain(["--only", &only]).collect();
-    script("run", &again, environment).with_context(|| format!("failed before:\n{said}"))
+    script("run", args, environment)
 }
 
 /// The same in surroundings that differ from others a little: a part of the cases is enough for a sample.

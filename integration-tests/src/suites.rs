@@ -39,8 +39,6 @@ const SUITE_SECONDS_MAX: &str = "400";
 const LANES: usize = 2;
 /// How the reason of an exception begins if the case may also pass.
 const SOMETIMES: &str = "sometimes: ";
-/// How many cases that failed are tried once more; with more than these something is wrong.
-const TRIED_AGAIN_MAX: usize = 4;
 /// Queues of a topic: several, so that order and balance have something to get wrong.
 const QUEUES: i32 = 4;
 /// When a failed message comes again; the default of 10 s and more only costs patience.
@@ -146,10 +144,7 @@ fn exception(side: Side, client: &str, case: &str) -> Option<&'static str> {
     })
 }
 
-/// Runs a client's suite, or the cases of it that are named; a case that fails is tried once more by itself.
-///
-/// The clients have timers of their own (a first rebalance that is skipped comes much later), and on a busy
-/// machine a case may run out of patience. What is wrong with a server fails twice.
+/// Runs a client's suite, or the cases of it that are named. Each case runs once.
 pub fn run(
     client: &str,
     deployment: &Deployment,
@@ -160,20 +155,7 @@ pub fn run(
     let applies = |case: &Case| deployment.side == Side::Ours || !is_stored(case);
     let wanted = |case: &&Case| applies(case) && (only.is_empty() || only.contains(&case.name));
     let wanted: Vec<Case> = offered.iter().filter(wanted).copied().collect();
-    let mut outcomes = attempt(client, deployment, &wanted)?;
-    let failed = |case: &&Case| matches!(outcomes.get(case.name), Some(Outcome::Failed(_)));
-    let failed: Vec<Case> = wanted.iter().filter(failed).copied().collect();
-    if (1..=TRIED_AGAIN_MAX).contains(&failed.len()) {
-        for case in &failed {
-            // `.ci/run` lists these lines at its end.
-            #[expect(clippy::print_stdout, reason = "a repeated case must be visible")]
-            {
-                println!("REPEATED {client} {}: {}", case.name, outcomes[case.name]);
-            }
-        }
-        outcomes.extend(attempt(client, deployment, &failed)?);
-    }
-    Ok(outcomes)
+    run_cases(client, deployment, &wanted)
 }
 
 /// Runs these clients' suites, `LANES` of them at a time, in the order given.
@@ -212,7 +194,7 @@ pub fn offered(client: &str) -> Result<Vec<Case>> {
     lines.map(|name| named(name).with_context(|| format!("{client}: no case {name}"))).collect()
 }
 
-fn attempt(
+fn run_cases(
     client: &str,
     deployment: &Deployment,
     cases: &[Case],

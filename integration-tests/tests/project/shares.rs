@@ -1,4 +1,5 @@
 //! Every long suite belongs to a share of `.ci/shares.toml`, and the table names nothing that is gone.
+//! No share repeats a failed test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -92,4 +93,24 @@ fn every_browser_test_is_in_a_share() {
     let files = fs::read_dir(workspace().join("proxy/console/test")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     assert_eq!(shared, names.filter(|name| name.ends_with(".test.mjs")).collect());
+}
+
+#[test]
+fn nextest_repeats_no_failed_test() {
+    let read = |file: &str| fs::read_to_string(workspace().join(file)).unwrap();
+    let advice = "a retry hides a race; repeat only a start, with `foreign::start`";
+
+    let settings = read(".config/nextest.toml");
+    for line in settings.lines().filter(|line| !line.starts_with('#')) {
+        assert!(!line.contains("retries"), ".config/nextest.toml has `{line}`: {advice}");
+    }
+
+    let callers =
+        ["tools/test", ".ci/run", ".ci/shares.py", ".ci/shares.toml", ".github/workflows/ci.yml"];
+    for file in callers {
+        let text = read(file);
+        for option in ["--retries", "NEXTEST_RETRIES"] {
+            assert!(!text.contains(option), "{file} has `{option}`: {advice}");
+        }
+    }
 }
