@@ -4,10 +4,13 @@
 shares.py list           prints each share with its minutes and its subject
 shares.py names          prints the names of all shares but the core
 shares.py order          prints `NAME MINUTES changed|rotation` lines, the most urgent share first
+shares.py matrix change  prints, as JSON, the core, the shares of the change and some in rotation
+shares.py matrix whole   prints, as JSON, the core and every share
 shares.py install NAME   installs what a share needs
 shares.py run NAME       runs a share; exits with status 77 if this machine cannot run all of it
 """
 
+import json
 import os
 import re
 import shutil
@@ -26,6 +29,8 @@ CANNOT_RUN = 77
 COMMAND_MINUTES_MAX = 30
 # Without CI_BASE, the change consists of the commits of this many hours before the last one.
 CHANGE_HOURS = 12
+# The number of shares that the workflow runs in addition to those that cover the change.
+ROTATION_SHARES = 4
 STORES = "$PWD/integration-tests/clients/target/object-stores"
 ENVIRONMENT = {
     "FERROMQ_CLIENT_SUITES": "1",
@@ -50,6 +55,7 @@ class Share:
     setup: list[str] = field(default_factory=list)
     environment: dict[str, str] = field(default_factory=dict)
     privileged: bool = False
+    own_job: bool = False
 
     def covers(self, path: str) -> bool:
         def holds(folder: str) -> bool:
@@ -74,6 +80,10 @@ def git(*arguments: str) -> str:
         ["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False
     )
     return done.stdout.strip() if done.returncode == 0 else ""
+
+
+def commit_count() -> int:
+    return int(git("rev-list", "--count", "HEAD") or 0)
 
 
 def changed_files() -> set[str]:
@@ -115,6 +125,19 @@ def order(shares: dict[str, Share], changed: set[str], turn: int) -> list[tuple[
             points[name] += files / len(names)
     names_in_turn = list(shares)[turn % len(shares) :] + list(shares)[: turn % len(shares)]
     return [(name, points[name] > 0) for name in sorted(names_in_turn, key=lambda it: -points[it])]
+
+
+def matrix(shares: dict[str, Share], changed: set[str], commits: int) -> list[str]:
+    """Returns every share that covers a changed file, and then the next ones in rotation.
+
+    >>> shares = {name: Share("", 1, [name]) for name in "abcdefghij"}
+    >>> ["".join(matrix(shares, {"b/x.rs", "j/y.rs"}, commits)) for commits in range(3)]
+    ['bjacde', 'jbefgh', 'jbiacd']
+    """
+    ordered = order(shares, changed, commits * ROTATION_SHARES)
+    covering = [name for name, is_changed in ordered if is_changed]
+    others = [name for name, is_changed in ordered if not is_changed]
+    return covering + others[:ROTATION_SHARES]
 
 
 def filterset(tests: list[str]) -> str:
@@ -183,6 +206,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     shares = read_table()
     others = {name: share for name, share in shares.items() if name != CORE}
+    in_matrix = {name: share for name, share in others.items() if not share.own_job}
     match sys.argv[1:]:
         case ["list"]:
             for name, share in shares.items():
@@ -190,9 +214,12 @@ def main() -> int:
         case ["names"]:
             print("\n".join(others))
         case ["order"]:
-            turn = int(git("rev-list", "--count", "HEAD") or 0)
-            for name, changed in order(others, changed_files(), turn):
+            for name, changed in order(others, changed_files(), commit_count()):
                 print(name, shares[name].minutes, "changed" if changed else "rotation")
+        case ["matrix", "whole"]:
+            print(json.dumps([CORE, *in_matrix]))
+        case ["matrix", "change"]:
+            print(json.dumps([CORE, *matrix(in_matrix, changed_files(), commit_count())]))
         case ["install", name] if name in shares:
             return install(shares[name])
         case ["run", name] if name in shares:
