@@ -45,6 +45,7 @@ func lite(s *stage) {
 	consumer, err := rmq.NewLitePushConsumer(s.config(s.group), rmq.NewLitePushConsumerConfig(s.topic, 3*invisible),
 		rmq.WithPushMessageListener(listener))
 	must(err, "a lite consumer")
+	consumer.SetRequestTimeout(requestTimeout)
 	must(consumer.Start(), "its start")
 	s.stopAtEnd(consumer.GracefulStop)
 	producer := s.producer()

@@ -19,6 +19,8 @@ const (
 	patienceSeconds = 60
 	// The shortest a server allows; the longest a test wants to wait.
 	invisible = 10 * time.Second
+	// As in the other suites. A busy machine can exceed the default of three seconds.
+	requestTimeout = 10 * time.Second
 	// How long a client may take to stop.
 	stopSeconds = 10
 	// What the server says when a receive ends with nothing.
@@ -82,6 +84,7 @@ func (s *stage) tryProducer(options ...rmq.ProducerOption) (rmq.Producer, error)
 	if err != nil {
 		return nil, err
 	}
+	producer.SetRequestTimeout(requestTimeout)
 	if err := producer.Start(); err != nil {
 		return nil, err
 	}
@@ -133,6 +136,7 @@ func (s *stage) trySimple(group, topic string, filter *rmq.FilterExpression) (rm
 	if err != nil {
 		return nil, err
 	}
+	consumer.SetRequestTimeout(requestTimeout)
 	if err := consumer.Start(); err != nil {
 		return nil, err
 	}
@@ -222,6 +226,7 @@ func (s *stage) push(filter *rmq.FilterExpression, listener func(*rmq.MessageVie
 			return rmq.FAILURE
 		}}))
 	must(err, "a push consumer")
+	consumer.SetRequestTimeout(requestTimeout)
 	must(consumer.Start(), "a push consumer's start")
 	return got, s.stopAtEnd(consumer.GracefulStop)
 }

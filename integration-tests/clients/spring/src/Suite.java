@@ -41,6 +41,8 @@ public final class Suite {
     }
 
     public static void main(String[] args) {
+        // On a busy machine, the first connection of a JVM can exceed the default of three seconds.
+        System.setProperty("com.rocketmq.remoting.client.connect.timeout", "30000");
         try {
             System.exit(run(Flags.parse(args)) ? 0 : 1);
         } catch (Throwable failure) {

@@ -49,6 +49,8 @@ public final class Suite {
     }
 
     public static void main(String[] args) throws Exception {
+        // On a busy machine, the first connection of a JVM can exceed the default of three seconds.
+        System.setProperty("com.rocketmq.remoting.client.connect.timeout", "30000");
         Flags flags = Flags.parse(args);
         Suite suite = all();
         if (flags.has("list")) {
