@@ -36,7 +36,7 @@ def versions() -> dict[str, str]:
 
     # A build script that embeds the commit watches some of Git's own files.
     commit = git("rev-parse", "HEAD").strip()
-    for pattern in ["HEAD", "packed-refs", "logs/HEAD", "refs", "refs/**/*"]:
+    for pattern in ["HEAD", "packed-refs", "logs/**/*", "refs/**/*", "reftable", "reftable/*"]:
         for file in (ROOT / ".git").glob(pattern):
             result[str(file.relative_to(ROOT))] = commit
     return result
