@@ -10,6 +10,7 @@ use crate::close::TIER_THREAD;
 use crate::config::Config;
 use crate::error::OpenError;
 use crate::index::keys::Keys;
+use crate::log::append::Origin;
 use crate::log::confirmed::Confirmed;
 use crate::log::durable::Durable;
 use crate::log::end::Log;
@@ -72,7 +73,7 @@ impl Core {
         let abort = Abort::read(&config.root);
         let mut list = recovery::segments(&config.commit_log, abort.flushed_before)?;
         if list.is_empty() {
-            let made = Segment::create(&config.commit_log, 0, config.segment_bytes);
+            let made = Segment::create_first(&config.commit_log, config.segment_bytes);
             let made = made.map_err(OpenError::io("create a log file in", &config.commit_log))?;
             list.push_back(Arc::new(made));
         }
@@ -130,7 +131,18 @@ impl Core {
         core.take_over_stock_queues()?;
         core.open_tier().map_err(OpenError::io("read", &core.config.root))?;
         core.observe();
+        core.check_reserve();
         Ok(core)
+    }
+
+    /// Completes the reserve of the first log file if the disk has room, and warns if the disk is too small.
+    fn check_reserve(&self) {
+        let log = self.log.lock();
+        if let Some(remark) = self.small_disk_remark(&log) {
+            warn!("{remark}");
+        }
+        // The store also opens on a full disk, which the disk monitor reports.
+        let _ = self.allocate(&log, log.position, Origin::Own);
     }
 
     fn recover(&mut self) -> Result<(), OpenError> {

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use machine::file::wipe;
 use protocol::light;
 use protocol::record::{BLANK_BYTES, FIXED_HEAD, Record, RecordError, at};
 use tracing::{debug, error, info, warn};
@@ -272,7 +271,7 @@ impl Core {
                 }
                 Err(error) => return Err(io("quarantine the end of")(error)),
             }
-            wipe(&last.file, end - last.base, last.bytes).map_err(io("truncate"))?;
+            last.wipe_from(end).map_err(io("truncate"))?;
             last.file.sync_all().map_err(io("sync"))?;
         }
         sync_dir(&self.segments.dir).map_err(OpenError::io("sync", &self.segments.dir))?;

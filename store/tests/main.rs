@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
+mod allocation;
 mod append_and_read;
 mod common;
 mod crash;

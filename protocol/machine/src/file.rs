@@ -19,7 +19,7 @@ use rustix::io::{Errno, retry_on_intr};
 use linux as system;
 #[cfg(target_os = "macos")]
 use macos as system;
-pub use system::{evict, read_ahead, read_cached, send, set_direct, sync_tree};
+pub use system::{allocate, evict, read_ahead, read_cached, send, set_direct, sync_tree};
 
 /// Extends the file to `bytes`, and preallocates its blocks if the file system supports that.
 pub fn reserve(file: &File, bytes: u64) -> io::Result<()> {
@@ -29,16 +29,26 @@ pub fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Zeroes a file of `bytes` bytes from `from` on. It keeps the blocks if possible, because a full disk might not grant
-/// them again.
-pub fn wipe(file: &File, from: u64, bytes: u64) -> io::Result<()> {
+/// Zeroes a file of `bytes` bytes from `from` on. It keeps the blocks before `allocated` if possible, because a full disk
+/// might not grant them again. The rest of the file becomes a hole.
+pub fn wipe(file: &File, from: u64, allocated: u64, bytes: u64) -> io::Result<()> {
+    let allocated = allocated.max(from);
+
     #[cfg(target_os = "linux")]
-    if retry_on_intr(|| fallocate(file, FallocateFlags::ZERO_RANGE, from, bytes - from)).is_ok() {
-        return Ok(());
+    {
+        let zero = |mode, start: u64, end: u64| {
+            start == end || retry_on_intr(|| fallocate(file, mode, start, end - start)).is_ok()
+        };
+        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        if zero(hole, allocated, bytes) && zero(FallocateFlags::ZERO_RANGE, from, allocated) {
+            return Ok(());
+        }
     }
+
     file.set_len(from)?;
     // If preallocation fails, use a sparse file: reads must work on a full disk, and only later writes fail.
-    reserve(file, bytes).or_else(|_| file.set_len(bytes))
+    let _ = reserve(file, allocated);
+    file.set_len(bytes)
 }
 
 /// Whether files in this folder may be memory-mapped. On network and FUSE file systems, pages can become unreadable at
@@ -95,11 +105,15 @@ mod tests {
             let path = folder.join(format!("ferromq-wipe-{}", std::process::id()));
             let file = File::create(&path).unwrap();
             reserve(&file, 100_000).unwrap();
-            file.write_all_at(&[7; 70_000], 0).unwrap();
-            wipe(&file, 5, 100_000).unwrap();
-            let bytes = std::fs::read(&path).unwrap();
+            let wiped = [100_000, 30_000, 0].map(|allocated| {
+                file.write_all_at(&[7; 70_000], 0).unwrap();
+                wipe(&file, 5, allocated, 100_000).unwrap();
+                std::fs::read(&path).unwrap()
+            });
             std::fs::remove_file(&path).unwrap();
-            assert!(bytes == [vec![7; 5], vec![0; 99_995]].concat(), "in {folder:?}");
+
+            let expected = [vec![7; 5], vec![0; 99_995]].concat();
+            assert!(wiped.iter().all(|bytes| *bytes == expected), "in {folder:?}");
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::index::keys::KeyItem;
 use crate::log::batch::Batch;
 use crate::log::confirmed::PendingOffset;
 use crate::log::end::{Log, STORE_TIME_LEAD_MAX_MS};
-use crate::log::segment::Segment;
+use crate::log::segment::{RESERVE_BYTES, Segment};
 use crate::queue::{QueueRef, State, Unit};
 use crate::shared::{Core, Store};
 
@@ -140,6 +140,7 @@ impl Core {
             return Ok(Appended { start: log.position, end: log.position, store_timestamp });
         }
         self.make_room(log, batch.bytes.len())?;
+        self.allocate(log, log.position + batch.bytes.len() as u64, origin)?;
         self.begin_new_queues(batch, now_ms);
         let start = log.position;
         for index in 0..batch.items.len() {
@@ -167,6 +168,7 @@ impl Core {
         self.add_to_key_index(batch, store_timestamp);
         if !log.next_prepared
             && end - log.segment.base > log.segment.bytes / 2
+            && log.segment.unallocated_bytes() == 0
             && (self.disk_monitor.full().is_none() || self.has_room_for(self.config.segment_bytes))
         {
             log.next_prepared = true;
@@ -245,7 +247,9 @@ impl Core {
         {
             return Err(match full {
                 AppendError::DiskFull { used_percent, available_bytes, .. } => {
-                    let waits_for = self.waits_for_upload();
+                    let waits_for = self.waits_for_upload().or_else(|| {
+                        self.small_disk_remark(log).map(|remark| format!("; {remark}").into())
+                    });
                     AppendError::DiskFull { used_percent, available_bytes, waits_for }
                 }
                 other => other,
@@ -260,16 +264,47 @@ impl Core {
         Ok(())
     }
 
-    /// The bytes that the log can still accept on a full disk: the preallocated rest of the current file, or a whole file
-    /// if the next one is already allocated or fits on the disk.
+    /// Advice for a disk that cannot hold the current log file and the next one. Retention deletes only closed files.
+    pub(crate) fn small_disk_remark(&self, log: &Log) -> Option<String> {
+        let needed_bytes = log.segment.bytes + self.config.segment_bytes;
+        let room = self.disk_monitor.room().filter(|room| room.total_bytes < needed_bytes)?;
+        Some(format!(
+            "the disk has {} MiB and two log files need {} MiB, so old messages are never deleted; use a larger \
+             disk, or a new store with a smaller mappedFileSizeCommitLog",
+            room.total_bytes >> 20,
+            needed_bytes >> 20
+        ))
+    }
+
+    /// The bytes that the log can still accept on a full disk: the rest of the current file as far as it is allocated or
+    /// fits on the disk, or a whole file if the next one is already allocated or fits too.
     fn own_room(&self, log: &Log) -> u64 {
         let left = (log.segment.end() - log.position).saturating_sub(BLANK_BYTES as u64);
+        let unallocated = log.segment.unallocated_bytes();
         if self.allocator.has_space(log.segment.end())
-            || self.has_room_for(self.config.segment_bytes)
+            || self.has_room_for(unallocated + self.config.segment_bytes)
         {
             return left.max(self.config.segment_bytes - BLANK_BYTES as u64);
         }
-        left
+
+        let available = self.disk_monitor.room().map_or(0, |room| room.available_bytes);
+        let spare = available.saturating_sub(self.retention.lock().free_bytes_min);
+        left.saturating_sub(unallocated.saturating_sub(spare))
+    }
+
+    /// Allocates the current log file up to `end`, and the reserve beyond it. Messages of clients are refused if the
+    /// reserve does not fit, so that it remains for the broker's own records.
+    pub(crate) fn allocate(&self, log: &Log, end: u64, origin: Origin) -> Result<(), AppendError> {
+        let allocate_to =
+            |position| log.segment.allocate_to(position).map_err(|error| self.write_error(error));
+        if origin == Origin::Clients {
+            return allocate_to(end + RESERVE_BYTES);
+        }
+
+        if self.disk_monitor.full().is_none() && allocate_to(end + RESERVE_BYTES).is_ok() {
+            return Ok(());
+        }
+        allocate_to(end)
     }
 
     /// Whether `free_bytes_min` would still be free after a log file of this size is allocated.
@@ -293,7 +328,7 @@ impl Core {
         if bytes as u64 + BLANK_BYTES as u64 <= left {
             return Ok(());
         }
-        let next = self.take_file(log.segment.end(), self.config.segment_bytes)?;
+        let next = self.take_next_file(log, self.config.segment_bytes)?;
         if left >= BLANK_BYTES as u64 {
             let left = u32::try_from(left).unwrap_or(u32::MAX);
             log.segment
@@ -310,6 +345,18 @@ impl Core {
         Ok(())
     }
 
+    /// Returns the log file that follows the current one, which first gets all its blocks. Retention counts on the size of
+    /// a closed file, and on tmpfs, reading a hole through a mapping needs free space.
+    pub(crate) fn take_next_file(
+        &self,
+        log: &Log,
+        bytes: u64,
+    ) -> Result<Arc<Segment>, AppendError> {
+        let end = log.segment.end();
+        log.segment.allocate_to(end).map_err(|error| self.write_error(error))?;
+        self.take_file(end, bytes)
+    }
+
     /// Returns the log file that starts at `base`. The caller holds the log lock, so nothing is flushed here.
     pub(crate) fn take_file(&self, base: u64, bytes: u64) -> Result<Arc<Segment>, AppendError> {
         let taken = self.allocator.take(base, bytes, self.has_room_for(bytes));
@@ -318,6 +365,18 @@ impl Core {
 
     /// Closes the log file that starts at `base` and begins the next one. Does nothing if it is already closed.
     pub(crate) fn roll(&self, base: u64) {
+        // Most of the first log file can be unallocated, so it gets its blocks before the lock is taken.
+        if let Some(first) = self.segments.find(base)
+            && first.unallocated_bytes() > 0
+        {
+            if !self.has_room_for(first.unallocated_bytes() + self.config.segment_bytes) {
+                warn!("cannot create a new log file, because the disk has too little free space");
+                return;
+            }
+            // After an error, `make_room` tries again and reports it.
+            let _ = first.allocate_to(first.end());
+        }
+
         let mut log = self.log.lock();
         // A replica must have the same file boundaries as its master.
         let is_ours = !log.closed && !log.is_replica;
@@ -421,5 +480,57 @@ impl Core {
             return self.disk_monitor.mark_full();
         }
         AppendError::Write(Arc::new(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::{Access, Clock, Config, Disk, DiskSpace, NewMessage};
+
+    const FILE: u64 = 64 << 20;
+
+    fn open(root: &Path, available_bytes: u64) -> Arc<Store> {
+        let space = DiskSpace { total_bytes: available_bytes, available_bytes };
+        let config = Config {
+            segment_bytes: FILE,
+            maintenance: false,
+            disk: Disk::new(move |_| Ok(space)),
+            ..Config::new(root, Clock::new(|| 0, || 0))
+        };
+        Store::open(config).unwrap()
+    }
+
+    fn append(store: &Store) {
+        let mut batch = Batch::new();
+        let message = NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, b"x");
+        store.push(&mut batch, store.queue("t", 0).unwrap(), &message).unwrap();
+        store.append(&mut batch, 0).unwrap();
+    }
+
+    #[test]
+    fn the_first_file_closes_early_only_with_all_its_blocks() {
+        for (available_bytes, is_closed) in [(10 * FILE, true), (2 * FILE, false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let master = open(&dir.path().join("master"), available_bytes);
+            append(&master);
+            master.core.roll(0);
+            append(&master);
+
+            let replica = open(&dir.path().join("replica"), available_bytes);
+            replica.follow();
+            let next = || master.log(replica.appended_position(), 1, Access::Blocking).unwrap();
+            while let Some(range) = next() {
+                replica.append_copied(&range).unwrap();
+            }
+
+            for store in [master, replica] {
+                let first = store.core.segments.find(0).unwrap();
+                assert_eq!(store.last_file().base == FILE, is_closed);
+                assert_eq!(first.unallocated_bytes() == 0, is_closed);
+            }
+        }
     }
 }

@@ -19,6 +19,7 @@ use protocol::light::QUEUE_ID;
 use protocol::record::{self, BLANK_BYTES, Record, RecordError, blank};
 
 use crate::error::AppendError;
+use crate::log::append::Origin;
 use crate::log::end::Log;
 use crate::log::group;
 use crate::log::segment::Segment;
@@ -337,9 +338,11 @@ impl Core {
         if *position != log.position {
             return Err(CopyError::NotAtEnd { end: log.position, position: *position });
         }
+        let end = range.end();
+        // The range can contain the master's own records, so a replica may use the reserve.
+        self.allocate(log, end, Origin::Own)?;
         let written = log.segment.file.write_all_at(bytes, position - file.base);
         written.map_err(|error| self.write_error(error))?;
-        let end = range.end();
         log.position = end;
         log.zeroed = log.zeroed.max(end);
         self.durable.set_appended(end);
@@ -363,6 +366,7 @@ impl Core {
         if !log.next_prepared
             && file.bytes == self.config.segment_bytes
             && end - file.base > file.bytes / 2
+            && log.segment.unallocated_bytes() == 0
         {
             log.next_prepared = true;
             self.allocator.prepare(file.end());
@@ -394,7 +398,7 @@ impl Core {
             self.durable.begin_at(position);
             made
         } else if is_next && file.base == current.end() {
-            let made = self.take_file(file.base, file.bytes)?;
+            let made = self.take_next_file(log, file.bytes)?;
             let left = current.end() - log.position;
             if left >= BLANK_BYTES as u64 {
                 let left = u32::try_from(left).unwrap_or(u32::MAX);

@@ -1,4 +1,7 @@
 //! The files of the commit log: fixed size, named by the position of their first byte.
+//!
+//! The file at position 0 gets its disk blocks in steps, ahead of the log end, so that an empty store stays small. It has
+//! all of them before the next file is created. Every other file gets all its blocks at once.
 
 pub(crate) mod allocator;
 pub(crate) mod mapped;
@@ -7,15 +10,20 @@ use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use machine::file::{evict, read_ahead, read_cached, reserve};
+use machine::file::{allocate, evict, read_ahead, read_cached, reserve, wipe};
 use parking_lot::{Mutex, RwLock};
 use protocol::record::{MAGIC_V1, MAGIC_V2, at, blank};
+
+/// The first log file is allocated this far beyond the log end. On a full disk, this space takes the broker's own records.
+pub(crate) const RESERVE_BYTES: u64 = 32 << 20;
+/// The size of one allocation in the first log file. It is small because writes to the file wait for an allocation.
+const STEP_BYTES: u64 = 2 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Segment {
@@ -23,6 +31,8 @@ pub(crate) struct Segment {
     pub(crate) bytes: u64,
     pub(crate) path: PathBuf,
     pub(crate) file: File,
+    /// The offset in the file at which [`Segment::allocate_to`] continues. Except in the first file, it equals `bytes`.
+    allocated: AtomicU64,
     map: Mutex<Option<Bytes>>,
     /// Whether old records were read through the mapping since the last call of `unmap_if_unused`.
     is_map_used: AtomicBool,
@@ -38,13 +48,23 @@ const UNKNOWN: i64 = i64::MIN;
 impl Segment {
     /// Creates a durable log file and preallocates its blocks.
     pub(crate) fn create(dir: &Path, base: u64, bytes: u64) -> io::Result<Segment> {
-        let segment = Segment::create_sparse(dir, base, bytes)?;
-        if let Err(error) = segment.reserve().and_then(|()| segment.sync()) {
+        Segment::create_sparse(dir, base, bytes)?.finish_creation(Segment::reserve)
+    }
+
+    /// Creates the durable first file of a log, and preallocates only its reserve.
+    pub(crate) fn create_first(dir: &Path, bytes: u64) -> io::Result<Segment> {
+        let sparse = Segment::create_sparse(dir, 0, bytes)?;
+        let first = Segment { allocated: AtomicU64::new(0), ..sparse };
+        first.finish_creation(|segment| segment.allocate_to(RESERVE_BYTES))
+    }
+
+    fn finish_creation(self, preallocate: fn(&Segment) -> io::Result<()>) -> io::Result<Segment> {
+        if let Err(error) = preallocate(&self).and_then(|()| self.sync()) {
             // Remove the incomplete file, which would block the next attempt.
-            let _ = std::fs::remove_file(&segment.path);
+            let _ = std::fs::remove_file(&self.path);
             return Err(error);
         }
-        Ok(segment)
+        Ok(self)
     }
 
     /// Creates a log file without blocks, and does not wait for the disk. The first [`Segment::sync`] makes it durable.
@@ -62,6 +82,42 @@ impl Segment {
     /// Allocates the blocks of the file. Written data is unchanged.
     pub(crate) fn reserve(&self) -> io::Result<()> {
         reserve(&self.file, self.bytes)
+    }
+
+    /// Allocates the missing blocks before this log position. Makes no system call if none are missing.
+    pub(crate) fn allocate_to(&self, position: u64) -> io::Result<()> {
+        let wanted = position.min(self.end()) - self.base;
+        let mut allocated = self.allocated.load(Ordering::Relaxed);
+        while allocated < wanted {
+            let next = (allocated + STEP_BYTES).min(self.bytes);
+            allocate(&self.file, allocated..next)?;
+            self.allocated.fetch_max(next, Ordering::Relaxed);
+            allocated = next;
+        }
+        Ok(())
+    }
+
+    /// The bytes at the end of the file that [`Segment::allocate_to`] has yet to allocate.
+    pub(crate) fn unallocated_bytes(&self) -> u64 {
+        self.bytes - self.allocated.load(Ordering::Relaxed)
+    }
+
+    /// Zeroes the file from this log position on. The first log file keeps its blocks and gets no further ones.
+    pub(crate) fn wipe_from(&self, position: u64) -> io::Result<()> {
+        let from = position - self.base;
+        if self.base > 0 {
+            return wipe(&self.file, from, self.bytes, self.bytes);
+        }
+
+        wipe(&self.file, from, self.measure_allocation()?, self.bytes)?;
+        self.allocated.store(self.measure_allocation()?, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The allocated bytes of the file in whole steps, which leaves out the blocks of the file system's metadata.
+    fn measure_allocation(&self) -> io::Result<u64> {
+        let used = self.file.metadata()?.blocks() * 512;
+        Ok(if used >= self.bytes { self.bytes } else { used - used % STEP_BYTES })
     }
 
     /// Makes the data of the file durable, and the directory entry of a new file.
@@ -90,7 +146,8 @@ impl Segment {
         let first_time = AtomicI64::new(UNKNOWN);
         let (map, is_map_used) = (Mutex::new(None), AtomicBool::new(false));
         let unsynced_dir = Mutex::new(None);
-        Segment { base, bytes, path, file, map, is_map_used, first_time, unsynced_dir }
+        let allocated = AtomicU64::new(bytes);
+        Segment { base, bytes, path, file, allocated, map, is_map_used, first_time, unsynced_dir }
     }
 
     pub(crate) fn end(&self) -> u64 {

@@ -7,8 +7,17 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 
-use rustix::fs::{Advice, OFlags, StatFs};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::fs::{Advice, FallocateFlags, OFlags, StatFs, fallocate};
+use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
+
+/// Allocates the blocks of a range within the file, if the file system supports that. Written data is unchanged.
+pub fn allocate(file: &File, range: Range<u64>) -> io::Result<()> {
+    let length = range.end - range.start;
+    match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), range.start, length)) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+        allocated => Ok(allocated?),
+    }
+}
 
 /// Evicts a range of the file from the page cache, and starts the write-back of its dirty pages.
 pub fn evict(file: &File, range: Range<u64>) {

@@ -8,6 +8,11 @@ use std::path::Path;
 
 use rustix::fs::StatFs;
 
+/// Does nothing, because macOS can preallocate blocks only at the end of a file.
+pub fn allocate(_file: &File, _range: Range<u64>) -> io::Result<()> {
+    Ok(())
+}
+
 /// Does nothing, because macOS has no `posix_fadvise`. The kernel evicts the pages when it needs the memory.
 pub fn evict(_file: &File, _range: Range<u64>) {}
 
