@@ -376,7 +376,8 @@ pub fn nameserver_with(data: &Path, settings: &[(&str, &str)]) -> Result<(Proces
     Ok((process, address))
 }
 
-/// A broker preallocates two log files. With the default size, tests that run side by side would fill a disk.
+/// Each log file after the first is preallocated as a whole. With the default size, tests that run side by side could
+/// fill a disk.
 static HAS_SMALL_LOG_FILES: AtomicBool = AtomicBool::new(true);
 
 /// The size that [`broker`] gives its log files. A stock broker needs the same setting to open that store.

@@ -1,8 +1,9 @@
-//! A disk that is really full, and log files that are really old.
+//! The disk space of an empty server, a disk that is really full, and log files that are really old.
 
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -19,6 +20,37 @@ use store::{Batch, Clock, NewMessage, Store};
 const TOPIC: &str = "disk";
 /// Of the file system that is filled.
 const ROOM_MIB: usize = 160;
+
+#[test]
+fn an_empty_server_takes_less_than_100_mb_also_after_restarts() {
+    let data = tempfile::tempdir().unwrap();
+    let check = |moment: &str| {
+        let bytes = allocated_bytes(data.path());
+        assert!(bytes < 100_000_000, "{bytes} bytes {moment}");
+    };
+
+    let mut server = Standalone::start(data.path(), &[]).unwrap();
+    check("after the first start");
+
+    server.process.terminate().unwrap();
+    assert!(server.process.ended().unwrap().success(), "{}", server.process.said());
+    let mut server = Standalone::start(data.path(), &[]).unwrap();
+    check("after a restart");
+
+    server.process.kill();
+    let _server = Standalone::start(data.path(), &[]).unwrap();
+    check("after a crash");
+
+    let log_file = data.path().join("store/commitlog/00000000000000000000");
+    assert_eq!(log_file.metadata().unwrap().len(), 1 << 30, "RocketMQ needs the full size");
+}
+
+/// The disk space of a file or a folder. Files that disappear meanwhile count as empty.
+fn allocated_bytes(path: &Path) -> u64 {
+    let own = path.symlink_metadata().map_or(0, |metadata| metadata.blocks() * 512);
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    own + entries.map(|entry| allocated_bytes(&entry.path())).sum::<u64>()
+}
 
 #[test]
 #[ignore = "needs user and mount namespaces"]
