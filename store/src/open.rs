@@ -124,15 +124,21 @@ impl Core {
             _lock: lock,
             config,
         };
-        core.recover()?;
-        if let Err(error) = core.abort.record(core.durable.position()) {
+        core.prepare()?;
+        Ok(core)
+    }
+
+    /// Recovers the log, and makes the store ready for appends.
+    fn prepare(&mut self) -> Result<(), OpenError> {
+        self.recover()?;
+        if let Err(error) = self.abort.record(self.durable.position()) {
             warn!(%error, "cannot write the `abort` file, which marks a running broker; each flush tries again");
         }
-        core.take_over_stock_queues()?;
-        core.open_tier().map_err(OpenError::io("read", &core.config.root))?;
-        core.observe();
-        core.check_reserve();
-        Ok(core)
+        self.take_over_stock_queues()?;
+        self.open_tier().map_err(OpenError::io("read", &self.config.root))?;
+        self.observe();
+        self.check_reserve();
+        Ok(())
     }
 
     /// Completes the reserve of the first log file if the disk has room, and warns if the disk is too small.
