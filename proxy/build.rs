@@ -22,7 +22,7 @@ fn compile_services() -> Result<(), Box<dyn Error>> {
         "apache/rocketmq/v2/admin.proto",
     ];
     let mut descriptors = protox::compile(files, [include])?;
-    // `grpc.rs` serves the messaging service without generated code.
+    // The crate `proxy-gateway` serves the messaging service without generated code.
     for file in &mut descriptors.file {
         file.service.retain(|service| service.name() == "Admin");
     }
@@ -30,7 +30,7 @@ fn compile_services() -> Result<(), Box<dyn Error>> {
         .build_client(false)
         .build_server(true)
         .build_transport(false)
-        .codec_path("crate::codec::Lean")
+        .codec_path("proxy_gateway::codec::Lean")
         .extern_path(".apache.rocketmq.v2", "::protocol::grpc")
         .compile_fds(descriptors)?;
     println!("cargo:rerun-if-changed={include}");

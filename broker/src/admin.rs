@@ -8,30 +8,29 @@ pub mod groups;
 pub mod hidden;
 pub mod layout;
 pub mod listing;
+pub mod lite;
 pub mod offsets;
 pub mod once;
+pub mod pop_transfer;
 pub mod purge;
 pub mod queue;
-pub mod repeats;
 pub mod reset;
+pub mod roles;
 pub mod runtime;
 pub mod size;
 pub mod static_topics;
+pub mod timers;
 pub mod topics;
+pub mod transactions;
+pub mod users;
 mod views;
 
 use std::collections::BTreeSet;
 
-use protocol::frame::{Command, FRAME_BYTES_MAX};
-use protocol::header::Empty;
-use protocol::json::{self, Dialect};
+use broker_core::broker::Broker;
+use broker_state::error::{invalid, unreadable};
 use protocol::reply::Refusal;
-use serde::Serialize;
 use store::QueueRef;
-
-use crate::answer::Outcome;
-use crate::broker::Broker;
-use crate::error::{failed, invalid, unreadable};
 
 /// The topics or groups that one request may delete.
 const DELETIONS_MAX: usize = 10_000;
@@ -45,28 +44,6 @@ fn to_delete(field: &str, names: Vec<String>) -> Result<BTreeSet<String>, Refusa
         )));
     }
     Ok(names.into_iter().collect())
-}
-
-/// Success, and nothing else to say.
-pub(crate) fn done() -> Command<'static> {
-    Command::reply(&Empty {})
-}
-
-/// Success with a JSON body.
-pub(crate) fn body(value: &impl Serialize) -> Outcome {
-    reply(done(), value)
-}
-
-/// The same with a header.
-fn reply(head: Command<'static>, value: &impl Serialize) -> Outcome {
-    let body = json::write(value, Dialect::Fastjson);
-    if body.len() > FRAME_BYTES_MAX {
-        return Err(failed(format!(
-            "the response of {} bytes exceeds the frame limit of {FRAME_BYTES_MAX}; request less data at a time",
-            body.len()
-        )));
-    }
-    Ok(head.with_body(body))
 }
 
 /// When the message at an offset of a queue was stored; 0 where there is none. Reads the disk.

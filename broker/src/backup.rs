@@ -1,9 +1,13 @@
 //! Serves the log to `ferromq backup`. A session fixes the end of the log, and protects its files from retention.
 
-pub(crate) mod sessions;
-
 use std::ops::Range;
 
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome};
+use broker_core::broker::Broker;
+use broker_core::consume::offsets::write_pending;
+use broker_state::backup_sessions::Session;
+use broker_state::error::{failed, invalid, unreadable};
 use machine::STEP_BYTES;
 use protocol::body::backup::{
     BackupBegin, BackupEnd, BackupPart, BackupRead, BackupSession, READ_BYTES_MAX,
@@ -14,13 +18,6 @@ use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use tracing::{info, warn};
-
-use crate::access::requests::takes_super;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::offsets::write_pending;
-use crate::error::{failed, invalid, unreadable};
-use sessions::Session;
 
 const NEEDS_SUPER: &str =
     "only a super user may take a backup, because it contains every topic and every user";

@@ -8,6 +8,13 @@ pub mod buses;
 use std::ops::Range;
 use std::sync::Arc;
 
+use broker_core::answer::{Context, Outcome};
+use broker_core::broker::Broker;
+use broker_core::lite::Rules;
+use broker_core::transaction::copy;
+use broker_state::dead_letters::RANGES_MAX;
+use broker_state::error::{not_pushed, unreadable};
+use broker_state::events::Event;
 use protocol::body::{
     DeadLetterList, DeadLetterOffsets, PendingDeadLetters, REDRIVEN_FROM, dead_letter_index,
     dead_letter_offsets,
@@ -22,14 +29,6 @@ use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{name, perm};
 use store::{Access, Backlog, Batch, Limits, NewMessage, QueueRef, Status};
-
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::error::{not_pushed, unreadable};
-use crate::lite::Rules;
-use crate::state::dead_letters::RANGES_MAX;
-use crate::state::events::Event;
-use crate::transaction::copy;
 
 /// One request redrives this many messages or bytes, and at least one message.
 const MESSAGES_MAX: usize = 1024;
@@ -114,7 +113,7 @@ pub fn settle(context: &Context<'_>) -> Outcome {
         // The disk is read without the lock, so another request may have settled the same dead letters.
         let _deciding = broker.deciding.lock();
         if !Arc::ptr_eq(&broker.topic(&topic.name)?.life, &topic.life) {
-            return Err(crate::error::topic_missing(&topic.name));
+            return Err(broker_state::error::topic_missing(&topic.name));
         }
         if broker.state.dead_letters.of(group) == before {
             change.store(broker, group, before, &stored)?;

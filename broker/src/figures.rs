@@ -1,10 +1,8 @@
 //! The figures of topics and groups, in pages that can omit unchanged rows (codes 300040 to 300043).
 
 mod groups;
-pub mod memory;
 mod messages;
 mod offsets;
-mod pull_filters;
 mod queue;
 mod size;
 pub mod tag_lag;
@@ -15,17 +13,16 @@ mod topics;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_core::lite::Rules;
+use broker_state::figures::{Budget, Changes, in_page};
+use broker_state::names::Start;
 use parking_lot::Mutex;
 use protocol::body::{FiguresPage, FiguresRequest, FiguresVersion, GroupFigures, names_digest};
 use remoting::clock;
 
-use crate::admin::body;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::lite::Rules;
-use crate::state::names::Start;
 use groups::Selection;
-use memory::{Budget, Changes, in_page};
 pub use messages::in_flight;
 pub use offsets::search_offsets;
 
@@ -55,8 +52,8 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
             page.next = next.map(|name| name.to_string());
             let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
             let range = in_page(&request.from, page.next.as_deref());
-            memory::prune(&mut broker.figures.last_stored.lock(), range, is_gone);
-            memory::prune(&mut broker.figures.sizes.lock(), range, is_gone);
+            broker_state::figures::prune(&mut broker.figures.last_stored.lock(), range, is_gone);
+            broker_state::figures::prune(&mut broker.figures.sizes.lock(), range, is_gone);
             omit_unchanged(&broker.figures.topics, &request, &mut page, |row| &row.name);
         }
     }
@@ -94,7 +91,7 @@ pub fn group_page(context: &Context<'_>) -> Outcome {
     } else if topic.is_none() {
         let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
         let range = in_page(&request.from, page.next.as_deref());
-        memory::prune(&mut broker.figures.progress.lock(), range, is_gone);
+        broker_state::figures::prune(&mut broker.figures.progress.lock(), range, is_gone);
         omit_unchanged(&broker.figures.groups, &request, &mut page, |row| &row.name);
     }
     body(&page)
@@ -106,7 +103,7 @@ pub fn groups(broker: &Broker, now_ms: i64) -> Vec<GroupFigures> {
     let selection = Selection { topic: None, with_queues: false, now_ms, budget: &budget };
     let names = broker.state.groups.names.page(Start::Name(""), usize::MAX);
     let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
-    memory::prune(&mut broker.figures.progress.lock(), in_page("", None), is_gone);
+    broker_state::figures::prune(&mut broker.figures.progress.lock(), in_page("", None), is_gone);
     names.iter().filter_map(|name| groups::figures(broker, name, &selection)).collect()
 }
 
@@ -148,7 +145,11 @@ fn omit_unchanged<T: Hash>(
     page.names = names_digest(page.rows.iter().map(name));
     let mut changes = changes.lock();
     let is_gone = |known: &Arc<str>| page.rows.binary_search_by(|it| name(it).cmp(known)).is_err();
-    memory::prune(&mut changes.rows, in_page(&request.from, page.next.as_deref()), is_gone);
+    broker_state::figures::prune(
+        &mut changes.rows,
+        in_page(&request.from, page.next.as_deref()),
+        is_gone,
+    );
     page.rows.retain(|row| changes.record(name(row), row) > since.map_or(0, |it| it.counter));
     page.version.counter = changes.counter;
 }

@@ -3,14 +3,9 @@
 //! A master writes only after something has changed. Each sample says since when the master had been idle, so a reader
 //! can tell an idle period from an outage.
 
-pub mod memory;
 mod observe;
 mod plot;
-mod presence;
-mod proxies;
-mod recorder;
 pub mod requests;
-mod sample;
 #[cfg(test)]
 mod tests;
 mod topic;
@@ -18,14 +13,14 @@ mod topic;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::broker::Broker;
+use broker_state::history::sample::Rows;
 use protocol::body::history::{ChangeRecord, SAMPLE_MS};
 use remoting::clock;
 use store::Epochs;
 use tracing::{debug, error};
 
-use crate::broker::Broker;
 use observe::Observer;
-use sample::Rows;
 
 /// A master that stops after this much idle time records that it was running until then.
 const CLOSING_IDLE_MS: i64 = 300_000;
@@ -51,7 +46,7 @@ pub async fn run(broker: Arc<Broker>) {
         let for_step = broker.clone();
         let stepping = tokio::task::spawn_blocking(move || {
             // Both write at the same moment, so that an idle period has no further write.
-            crate::discovery::step(&for_step, now_ms, is_last, can_write(&for_step));
+            broker_core::discovery::step(&for_step, now_ms, is_last, can_write(&for_step));
             step(&for_step, &mut observer, end_ms, is_last);
             observer
         });

@@ -3,13 +3,17 @@
 
 mod report;
 mod stored;
-pub(crate) mod table;
 pub(crate) mod transactions;
 
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome, committed, later, until_kept};
+use broker_core::broker::Broker;
+use broker_state::error::{defect, invalid};
+use broker_state::kafka_groups::{Entry, Table};
 use coordinator::transactions::Call as TransactionCall;
 use coordinator::{Call, Error, Group, POLL_MS, Reply, Request};
 use protocol::frame::Command;
@@ -22,12 +26,7 @@ use remoting::outbox::Outbox;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use crate::access::requests::takes_super;
-use crate::answer::{Context, Outcome, committed, later, until_kept};
-use crate::broker::Broker;
-use crate::error::{defect, invalid};
 use stored::now_ms;
-use table::{Entry, Table};
 
 /// How often timeouts are checked and changes are reported.
 const PERIOD: Duration = Duration::from_millis(250);

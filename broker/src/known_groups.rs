@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_core::placement::{fetch, nameservers};
+use broker_state::events::Event;
 use futures_util::future::join_all;
 use protocol::body::known_groups::{KnownGroup, KnownGroups, NAMESPACE};
 use protocol::body::scaling::{GroupStatus, Phase};
@@ -21,12 +25,6 @@ use remoting::clock;
 use remoting::pool::Failed;
 use serde::de::DeserializeOwned;
 use tracing::{debug, info};
-
-use crate::admin::body;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::placement::{fetch, nameservers};
-use crate::state::events::Event;
 
 /// How often the nameservers are asked for new groups.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -230,7 +228,7 @@ async fn ask<T: DeserializeOwned>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::tests::blank;
+    use crate::testing::blank;
 
     #[test]
     fn only_the_phase_decides_whether_this_group_has_left() {

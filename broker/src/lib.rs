@@ -1,34 +1,21 @@
 #![doc = include_str!("../README.md")]
 
-pub mod access;
 pub mod admin;
-pub mod answer;
 mod backup;
-pub mod broker;
-pub mod commit;
-pub mod compaction;
-pub mod config;
-pub mod consume;
 pub mod dead_letters;
-pub mod delay;
-mod discovery;
-pub mod error;
 pub mod figures;
 pub mod history;
 mod kafka_groups;
 mod known_groups;
-pub mod lite;
 pub mod migration;
 pub mod monitoring;
-pub mod moved;
-pub mod per_thread;
-pub mod placement;
-pub mod pop;
 pub mod process;
-pub mod produce;
 pub mod replica;
 pub mod requests;
 pub mod scaling;
-pub mod session;
-pub mod state;
-pub mod transaction;
+#[cfg(test)]
+#[expect(dead_code, reason = "only the tests of broker-core use some helpers")]
+#[path = "../core/src/testing.rs"]
+mod testing;
+
+pub use broker_state::config;

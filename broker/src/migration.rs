@@ -7,16 +7,19 @@ pub mod inspect;
 pub mod layout;
 pub mod log_sizes;
 mod obstacles;
+pub mod plain_acl;
+pub mod pops;
 mod rocksdb;
 pub(crate) mod tables;
 pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;
+pub mod timers;
 
 use anyhow::{Context as _, Result, bail};
+use broker_state::config::Config;
 use tracing::warn;
 
-use crate::config::Config;
 use layout::{Layout, Status};
 
 /// Refuses a store with data that the broker would not serve. Call it before the store is opened; it only reads.

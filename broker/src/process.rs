@@ -10,6 +10,12 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use broker_core::broker::Broker;
+use broker_core::{compaction, consume, delay, lite, transaction};
+use broker_state::config::replicas::BrokerRole;
+use broker_state::config::{Config, is_loopback, tiering};
+use broker_state::files::Writer;
+use broker_state::follower_tables::FollowerTables;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
@@ -28,12 +34,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use crate::broker::Broker;
-use crate::config::replicas::BrokerRole;
-use crate::config::{Config, is_loopback, tiering};
-use crate::state::files::Writer;
-use crate::state::follower_tables::FollowerTables;
-use crate::{compaction, consume, delay, lite, migration, pop, replica, transaction};
+use crate::requests::sessions;
+use crate::{migration, replica};
 use current::CurrentBroker;
 
 /// How often clients that went silent are looked for.
@@ -276,12 +278,12 @@ pub(crate) async fn serve(
     });
     let workers = ports.workers.clone();
     // Boxed tasks share one compiled copy of Tokio's task machinery.
-    serving.spawn(serve_on(server, &workers, &broker, &shutdown).boxed());
+    serving.spawn(sessions(&broker).serve(server, workers.clone(), shutdown.clone()));
     // Old clients send through the port two below; not being able to listen there harms nobody else.
     match fast.map(Server::bind) {
         Some(Ok(server)) => {
             let server = server.with_tls(ports.tls.clone());
-            serving.spawn(serve_on(server, &workers, &broker, &shutdown).boxed());
+            serving.spawn(sessions(&broker).serve(server, workers.clone(), shutdown.clone()));
         }
         Some(Err(error)) => info!(%error, "cannot listen on the VIP channel port for old clients"),
         None => {}
@@ -301,12 +303,12 @@ pub(crate) async fn serve(
         serving.spawn(delay::save_index::run(broker.clone()).boxed());
         serving.spawn(compaction::run(broker.clone()).boxed());
         serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
-        serving.spawn(crate::compaction::trim::run(broker.clone()).boxed());
-        serving.spawn(crate::placement::run(broker.clone()).boxed());
+        serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
+        serving.spawn(broker_core::placement::run(broker.clone()).boxed());
         serving.spawn(crate::known_groups::run(broker.clone()).boxed());
-        serving.spawn(crate::moved::run(broker.clone()).boxed());
-        serving.spawn(crate::consume::subscribed::run(broker.clone()).boxed());
-        serving.spawn(crate::monitoring::deleted_unread::run(broker.clone()).boxed());
+        serving.spawn(broker_core::moved::run(broker.clone()).boxed());
+        serving.spawn(broker_core::consume::subscribed::run(broker.clone()).boxed());
+        serving.spawn(broker_core::deleted_unread::run(broker.clone()).boxed());
         serving.spawn(crate::history::run(broker.clone()).boxed());
         serving.spawn(transaction::check::run(broker.clone()).boxed());
         serving.spawn(write_pops(broker.clone()).boxed());
@@ -323,8 +325,8 @@ pub(crate) async fn serve(
 /// Reads the state that a master does not need for its first request.
 fn load_in_background(broker: &Arc<Broker>) {
     // Retention could delete the stored observations before their first use.
-    crate::discovery::load(broker);
-    pop::stock::take_over(broker);
+    broker_core::discovery::load(broker);
+    migration::pops::take_over(broker);
 }
 
 /// Keeps the tables of a slave as its master's log says.
@@ -345,16 +347,6 @@ async fn read_on(broker: Arc<Broker>) {
             Err(defect) => error!(%defect, "the task that replays the master's state has panicked"),
         }
     }
-}
-
-fn serve_on(
-    server: Server,
-    workers: &Arc<Workers>,
-    broker: &Arc<Broker>,
-    shutdown: &Shutdown,
-) -> impl Future<Output = ()> + Send + use<> {
-    let (workers, broker, shutdown) = (workers.clone(), broker.clone(), shutdown.clone());
-    async move { server.serve_on(&workers, broker, shutdown).await }
 }
 
 impl Running {
@@ -468,7 +460,7 @@ async fn write_pops(broker: Arc<Broker>) {
         rests = 0;
         let for_step = broker.clone();
         let step = spawn_blocking(move || {
-            crate::pop::retries::commit(&for_step);
+            broker_core::pop::retries::commit(&for_step);
             let now_ms = clock::now_ms();
             // The file beside the log would be lost with this master.
             if for_step.leader.get().is_some_and(|leader| leader.is_followed()) {

@@ -5,7 +5,6 @@ mod announce;
 pub(crate) mod commits;
 pub(crate) mod epochs;
 mod find_master;
-pub mod forward;
 pub(crate) mod log_range;
 mod members;
 mod no_role;
@@ -18,6 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use broker_core::broker::{Broker, Master};
+use broker_state::config::Config;
+use broker_state::config::replicas::BrokerRole;
+use broker_state::files;
+use broker_state::follower_tables::FollowerTables;
 use remoting::blocking::in_place;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -35,13 +39,8 @@ use tracing::{info, warn};
 
 use self::find_master::MasterFinder;
 use self::stock_master::handover::StopRequest;
-use crate::broker::{Broker, Master};
-use crate::config::Config;
-use crate::config::replicas::BrokerRole;
 use crate::process::current::CurrentBroker;
 use crate::process::{self, Ports};
-use crate::state::files;
-use crate::state::follower_tables::FollowerTables;
 
 /// How long what used a store may take to let go of it.
 const LEAVE_MAX: Duration = Duration::from_secs(10);

@@ -1,100 +1,43 @@
 //! The table of requests. Read this file to see what a broker does.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
-use auth::{Action, Kind, Need};
-use protocol::frame::Command;
-use protocol::header::offset::FLUSH;
+use auth::{Action, Kind};
+use broker_core::access::resources::{self, Resources};
+use broker_core::answer::{done, later};
+use broker_core::broker::Broker;
+use broker_core::consume::{
+    assignment, clients, find, group_offsets, offsets as consume_offsets, pull, read_queues,
+    send_back,
+};
+use broker_core::discovery::requests as discovery;
+use broker_core::moved::{handover, outbox, sync};
+use broker_core::pop::requests as pop;
+use broker_core::produce::{group as append, read_key, reply};
+use broker_core::request::{Request, Run};
+use broker_core::session::Sessions;
+use broker_core::{lite, transaction};
 use protocol::request::RequestCode::{self, self as Code};
-use remoting::outbox::Outbox;
 
-use crate::access::requests as access;
-use crate::access::resources::{self, Resources};
-use crate::access::roles;
+use crate::admin::pop_transfer;
+use crate::admin::roles;
+use crate::admin::timers;
+use crate::admin::users as access;
 use crate::admin::{
     self, cleaning, cold, config, groups, layout, listing, offsets, queue, reset, runtime,
     static_topics, topics,
 };
-use crate::answer::{
-    Context, Outcome, announced, answer, blocking, blocking_announced, blocking_durably, durably,
-    later,
-};
 use crate::backup;
-use crate::broker::Broker;
-use crate::consume::clients;
-use crate::consume::{
-    assignment, find, group_offsets, offsets as consume_offsets, pull, read_queues, send_back,
-};
 use crate::dead_letters;
-use crate::delay::requests as timers;
-use crate::discovery::requests as discovery;
 use crate::figures;
 use crate::history::requests as history;
 use crate::kafka_groups;
 use crate::known_groups;
-use crate::lite;
-use crate::moved::{handover, outbox, sync};
-use crate::placement::Check;
-use crate::pop::{requests as pop, transfer};
-use crate::produce::{group as append, read_key, reply};
 use crate::replica::{commits, epochs, log_range};
 use crate::scaling;
-use crate::transaction;
-
-/// One kind of request.
-#[derive(Debug, Clone, Copy)]
-pub struct Request {
-    pub code: RequestCode,
-    pub run: Run,
-    pub needs: Need,
-    pub resources: Resources,
-    /// It has to be signed even with `auth.mode=permissive`, so that nobody makes a user for later.
-    pub always_signed: bool,
-    /// Clients or replicas send it all the time, so the audit trail leaves it out.
-    routine: bool,
-    /// It enters the log.
-    pub writes: bool,
-    /// It is refused while too few replicas are in sync, and no success before enough have it. It waits like sends while
-    /// the disk is behind.
-    pub needs_copies: bool,
-    /// It is also served at the port for sends, where nothing may wait that consumers wait with.
-    pub fast_port: bool,
-    /// A slave serves it if consumers may read from slaves. It keeps their offsets in memory, so that they go on from
-    /// there while the master is away.
-    slave_read: bool,
-    /// Stock tools ask it of every member of a group. A slave forwards it however long it has been one, and its master
-    /// says yes to what is so already.
-    pub all_members: bool,
-    /// Replicas ask it of a master that does not serve readers yet.
-    pub for_replicas: bool,
-    /// Work with the nameservers that precedes the handler. The connection waits for it.
-    pub precheck: Option<Precheck>,
-}
-
-type Precheck = fn(&Arc<Broker>, &Command<'_>) -> Option<Check>;
-
-type Handler = fn(&Context<'_>) -> Outcome;
-
-/// How a request is answered.
-#[derive(Debug, Clone, Copy)]
-pub enum Run {
-    /// Collected with the other sends of its connection, and committed with them.
-    Send,
-    /// At once.
-    AtOnce(Handler),
-    /// When what it changed is committed.
-    Committed(Handler),
-    /// When it is committed and nameservers know of it.
-    Announced(Handler),
-    /// From a thread that may wait for the disk or compute for long.
-    Blocking(Handler),
-    /// From such a thread, and when what it changed is committed.
-    BlockingCommitted(Handler),
-    /// From such a thread, and when it is committed and nameservers know of it.
-    BlockingAnnounced(Handler),
-    /// As the function sees fit.
-    Own(fn(&Context<'_>, &mut Outbox)),
-}
 
 use Resources::{AckHeader, Body, Later, OptionalHeader};
 use Run::{
@@ -102,109 +45,14 @@ use Run::{
     Send as Collected,
 };
 
-impl Request {
-    /// The row of the table; `None` for what a broker does not serve.
-    pub fn find(code: RequestCode) -> Option<&'static Self> {
-        TABLE.get(usize::from(ROWS[code as usize]))
-    }
-
-    /// Answers a request of this kind, unless it is a send.
-    pub fn serve(&self, context: &Context<'_>, out: &mut Outbox) {
-        match self.run {
-            Run::Send => unreachable!("sends are collected by the session"),
-            Run::AtOnce(handler) => answer(context, out, handler),
-            Run::Committed(handler) => durably(context, out, handler),
-            Run::Announced(handler) => announced(context, out, handler),
-            Run::Blocking(handler) => blocking(context, out, handler),
-            Run::BlockingCommitted(handler) => blocking_durably(context, out, handler),
-            Run::BlockingAnnounced(handler) => blocking_announced(context, out, handler),
-            Run::Own(handler) => handler(context, out),
-        }
-    }
-
-    /// Whether a slave leaves it to its master: what is written, and what consumers do, unless they may read from slaves.
-    pub fn is_for_master(&self, slaves_are_read: bool) -> bool {
-        if self.slave_read { !slaves_are_read } else { self.writes }
-    }
-
-    /// Whether it changes what others rely on, so that the audit trail has it.
-    pub fn is_audited(&self) -> bool {
-        use Action::{Create, Delete, Update};
-        !self.routine
-            && self.needs.any.iter().any(|action| matches!(action, Create | Delete | Update))
-    }
-
-    /// Whether the request is an administrative change, which is on disk before its answer in either flush mode.
-    /// An offset commit is one only if it says so.
-    pub fn flushes(&self, request: &Command<'_>) -> bool {
-        self.writes
-            && (self.is_audited() || self.routine && request.fields.get(FLUSH) == Some("true"))
-    }
-
-    const fn writes(self) -> Self {
-        Self { writes: true, needs_copies: true, ..self }
-    }
-
-    /// It writes what consumers have got or done. That goes on without enough replicas, as with stock: if it is lost,
-    /// messages come again.
-    const fn writes_progress(self) -> Self {
-        Self { writes: true, ..self }
-    }
-
-    /// It writes nothing, but a slave leaves it to the master as if it did.
-    const fn master_only(self) -> Self {
-        Self { writes: true, ..self }
-    }
-
-    const fn not_on_fast_port(self) -> Self {
-        Self { fast_port: false, ..self }
-    }
-
-    const fn slave_read(self) -> Self {
-        Self { slave_read: true, ..self }
-    }
-
-    const fn all_members(self) -> Self {
-        Self { all_members: true, ..self }
-    }
-
-    const fn for_replicas(self) -> Self {
-        Self { for_replicas: true, ..self }
-    }
-
-    const fn after(self, precheck: Precheck) -> Self {
-        Self { precheck: Some(precheck), ..self }
-    }
-
-    const fn routine(self) -> Self {
-        Self { routine: true, ..self }
-    }
-
-    const fn always_signed(self) -> Self {
-        Self { always_signed: true, ..self }
-    }
-
-    const fn names(self, resources: Resources) -> Self {
-        Self { resources, ..self }
-    }
+/// The sessions of a broker that serves this table.
+pub fn sessions(broker: &Arc<Broker>) -> Sessions {
+    Sessions { broker: broker.clone(), find_request: find }
 }
 
-const fn on(kind: Kind, any: &'static [Action], code: RequestCode, run: Run) -> Request {
-    Request {
-        code,
-        run,
-        needs: Need { kind, any },
-        resources: Resources::Header,
-        always_signed: false,
-        routine: false,
-        writes: false,
-        needs_copies: false,
-        fast_port: true,
-        slave_read: false,
-        all_members: false,
-        for_replicas: false,
-        precheck: None,
-    }
+/// The row of the table; `None` for a request that a broker does not serve.
+pub(crate) fn find(code: RequestCode) -> Option<&'static Request> {
+    TABLE.get(usize::from(ROWS[code as usize]))
 }
 
 const fn send(code: RequestCode, run: Run) -> Request {
@@ -217,15 +65,15 @@ const fn users(any: &'static [Action], code: RequestCode, run: Run) -> Request {
 }
 
 const fn topic(any: &'static [Action], code: RequestCode, run: Run) -> Request {
-    on(Kind::Topic, any, code, run)
+    Request::new(Kind::Topic, any, code, run)
 }
 
 const fn group(any: &'static [Action], code: RequestCode, run: Run) -> Request {
-    on(Kind::Group, any, code, run)
+    Request::new(Kind::Group, any, code, run)
 }
 
 const fn both(any: &'static [Action], code: RequestCode, run: Run) -> Request {
-    on(Kind::GroupAndTopic, any, code, run)
+    Request::new(Kind::GroupAndTopic, any, code, run)
 }
 
 /// What consumers do with a topic in the name of their group.
@@ -234,7 +82,7 @@ const fn consume(code: RequestCode, run: Run) -> Request {
 }
 
 const fn cluster(any: &'static [Action], code: RequestCode, run: Run) -> Request {
-    on(Kind::Cluster, any, code, run)
+    Request::new(Kind::Cluster, any, code, run)
 }
 
 const PUB: &[Action] = &[Action::Pub];
@@ -305,8 +153,8 @@ pub const TABLE: &[Request] = &[
         .writes_progress()
         .names(AckHeader),
     both(OFFSETS, Code::PollingInfo, AtOnce(pop::polling_info)).not_on_fast_port(),
-    both(SUB_OR_GET, Code::GetPopState, Blocking(transfer::get)).master_only(),
-    both(SUB_OR_UPDATE, Code::MergePopState, BlockingCommitted(transfer::merge))
+    both(SUB_OR_GET, Code::GetPopState, Blocking(pop_transfer::get)).master_only(),
+    both(SUB_OR_UPDATE, Code::MergePopState, BlockingCommitted(pop_transfer::merge))
         .writes_progress()
         .routine(),
     consume(Code::QueryAssignment, Own(assignment::query)).names(Body(resources::group_of_topic)),
@@ -315,12 +163,12 @@ pub const TABLE: &[Request] = &[
     consume(Code::LiteSubscriptionCtl, BlockingCommitted(lite::requests::subscribe))
         .writes_progress()
         .names(Body(resources::lite_subscriptions)),
-    cluster(GET, Code::GetBrokerLiteInfo, Blocking(lite::manage::broker)),
-    topic(GET, Code::GetParentTopicInfo, Blocking(lite::manage::parent_topic)),
-    topic(GET, Code::GetLiteTopicInfo, Own(lite::manage::lite_topic)),
-    both(GET, Code::GetLiteClientInfo, AtOnce(lite::manage::client)),
-    group(GET, Code::GetLiteGroupInfo, Blocking(lite::manage::lite_group)),
-    group(UPDATE, Code::TriggerLiteDispatch, Blocking(lite::manage::dispatch)),
+    cluster(GET, Code::GetBrokerLiteInfo, Blocking(admin::lite::broker)),
+    topic(GET, Code::GetParentTopicInfo, Blocking(admin::lite::parent_topic)),
+    topic(GET, Code::GetLiteTopicInfo, Own(admin::lite::lite_topic)),
+    both(GET, Code::GetLiteClientInfo, AtOnce(admin::lite::client)),
+    group(GET, Code::GetLiteGroupInfo, Blocking(admin::lite::lite_group)),
+    group(UPDATE, Code::TriggerLiteDispatch, Blocking(admin::lite::dispatch)),
     both(UPDATE, Code::SetMessageRequestMode, Committed(assignment::set_mode))
         .writes()
         .names(Body(resources::group_of_topic)),
@@ -368,8 +216,8 @@ pub const TABLE: &[Request] = &[
     topic(GET, Code::ListTimers, Blocking(timers::list)),
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),
     // Open transactions
-    cluster(GET, Code::ListTransactions, Blocking(transaction::requests::list)),
-    cluster(UPDATE, Code::CheckTransactionNow, Blocking(transaction::requests::check_now))
+    cluster(GET, Code::ListTransactions, Blocking(admin::transactions::list)),
+    cluster(UPDATE, Code::CheckTransactionNow, Blocking(admin::transactions::check_now))
         .master_only(),
     // Topics
     topic(CREATE, Code::UpdateTopic, Announced(topics::update)).writes().after(layout::precheck),
@@ -487,8 +335,8 @@ pub const TABLE: &[Request] = &[
         .routine(),
     cluster(GET, Code::GetAllDelayOffset, AtOnce(timers::level_offsets)),
     // Of a replica, and of popping that is kept in a RocksDB: a master without one has nothing to do.
-    cluster(UPDATE, Code::ResetMasterFlushOffset, AtOnce(|_| Ok(admin::done()))),
-    cluster(UPDATE, Code::PopRollback, AtOnce(|_| Ok(admin::done()))),
+    cluster(UPDATE, Code::ResetMasterFlushOffset, AtOnce(|_| Ok(done()))),
+    cluster(UPDATE, Code::PopRollback, AtOnce(|_| Ok(done()))),
     // Backups
     cluster(UPDATE, Code::BeginBackup, Blocking(backup::begin)).always_signed(),
     cluster(GET, Code::ReadBackup, Blocking(backup::read)).always_signed(),

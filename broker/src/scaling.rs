@@ -5,6 +5,13 @@ pub mod dependents;
 pub mod import;
 pub mod mirrors;
 
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_state::error::{invalid, unwritten};
+use broker_state::events::Event;
+use broker_state::scaling::START;
+use broker_state::topics::{self, QUEUES_MAX};
 use protocol::body::scaling::{
     FirstOffsets, GroupStatus, ImportCursor, Phase, ScalingChange, StoredRange,
 };
@@ -12,15 +19,6 @@ use protocol::name;
 use protocol::reply::Refusal;
 use remoting::clock;
 use tracing::info;
-
-use crate::access::requests::takes_super;
-use crate::admin::body;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::error::{invalid, unwritten};
-use crate::state::events::Event;
-use crate::state::scaling::START;
-use crate::state::topics::{self, QUEUES_MAX};
 
 /// These requests bypass the permissions of single topics and groups.
 const SUPER_ONLY: &str = "only a super user can add or retire a broker group";
@@ -153,7 +151,7 @@ pub fn release_timers(context: &Context<'_>) -> Outcome {
             broker.record(&[Event::GroupStatus(status)])?;
         }
     }
-    crate::delay::deliver::release(broker)?;
+    broker_core::delay::deliver::release(broker)?;
     body(&dependents::released_timers(broker))
 }
 

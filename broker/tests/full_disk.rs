@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use broker::consume::offsets::write_pending;
-use broker::state::events::Event;
+use broker_core::consume::offsets::write_pending;
+use broker_state::events::Event;
 use protocol::fields::Fields;
 use protocol::reply::ReplyCode;
 use remoting::clock;

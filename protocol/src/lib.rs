@@ -30,6 +30,7 @@ pub mod record;
 pub mod reply;
 pub mod request;
 pub mod sql;
+pub mod whole_batch;
 pub mod wildcard;
 
 pub use ferromq_protocol::{compression, grpc, hex, mac, name, properties, text};

@@ -9,16 +9,20 @@ mod topics;
 use std::sync::Arc;
 
 use protocol::grpc::*;
+use proxy_gateway::Gateway;
+use proxy_gateway::grpc::context::Context;
+use proxy_gateway::grpc::status::Failure;
 use tonic::{Request, Response, Status as Refused};
 
-use crate::grpc::context::Context;
-use crate::grpc::status::Failure;
-use crate::proxy::Proxy;
+use crate::config::ChangeLogLevel;
 use crate::service::admin_server;
 
 /// Serves [`admin_server::Admin`].
 #[derive(Debug, Clone)]
-pub struct Admin(pub Arc<Proxy>);
+pub(crate) struct Admin {
+    pub gateway: Arc<Gateway>,
+    pub change_log_level: Option<ChangeLogLevel>,
+}
 
 type Answer<T> = Result<Response<T>, Refused>;
 
@@ -39,7 +43,7 @@ impl admin_server::Admin for Admin {
         request: Request<ChangeLogLevelRequest>,
     ) -> Answer<ChangeLogLevelResponse> {
         let level = request.into_inner().level();
-        let Some(change) = self.0.config.change_log_level else {
+        let Some(change) = self.change_log_level else {
             return Err(Refused::unimplemented("ChangeLogLevel is not supported"));
         };
         let level = level.as_str_name();
@@ -56,7 +60,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<DescribeTopicStatusRequest>,
     ) -> Answer<DescribeTopicStatusResponse> {
-        let outcome = topics::describe(&self.0, request.into_inner()).await;
+        let outcome = topics::describe(&self.gateway, request.into_inner()).await;
         answered!(DescribeTopicStatusResponse, outcome)
     }
 
@@ -64,21 +68,21 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ListSubscriptionRequest>,
     ) -> Answer<ListSubscriptionResponse> {
-        Ok(Response::new(clients::subscriptions(&self.0, &request.into_inner())))
+        Ok(Response::new(clients::subscriptions(&self.gateway, &request.into_inner())))
     }
 
     async fn describe_subscription(
         &self,
         request: Request<DescribeSubscriptionRequest>,
     ) -> Answer<DescribeSubscriptionResponse> {
-        Ok(Response::new(clients::describe_subscription(&self.0, &request.into_inner())))
+        Ok(Response::new(clients::describe_subscription(&self.gateway, &request.into_inner())))
     }
 
     async fn delete_subscription(
         &self,
         request: Request<DeleteSubscriptionRequest>,
     ) -> Answer<DeleteSubscriptionResponse> {
-        let outcome = groups::delete_subscription(&self.0, request.into_inner()).await;
+        let outcome = groups::delete_subscription(&self.gateway, request.into_inner()).await;
         answered!(DeleteSubscriptionResponse, outcome)
     }
 
@@ -86,7 +90,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<DescribeGroupAccumulationRequest>,
     ) -> Answer<DescribeGroupAccumulationResponse> {
-        let outcome = groups::accumulation(&self.0, request.into_inner()).await;
+        let outcome = groups::accumulation(&self.gateway, request.into_inner()).await;
         answered!(DescribeGroupAccumulationResponse, outcome)
     }
 
@@ -94,7 +98,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ListConsumerConnectionRequest>,
     ) -> Answer<ListConsumerConnectionResponse> {
-        let outcome = clients::connections(&self.0, request.into_inner()).await;
+        let outcome = clients::connections(&self.gateway, request.into_inner()).await;
         answered!(ListConsumerConnectionResponse, outcome)
     }
 
@@ -102,7 +106,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ResetGroupOffsetRequest>,
     ) -> Answer<ResetGroupOffsetResponse> {
-        let outcome = groups::reset(&self.0, request.into_inner()).await;
+        let outcome = groups::reset(&self.gateway, request.into_inner()).await;
         answered!(ResetGroupOffsetResponse, outcome)
     }
 
@@ -110,7 +114,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ListMessageRequest>,
     ) -> Answer<ListMessageResponse> {
-        let outcome = topics::messages(&self.0, request.into_inner()).await;
+        let outcome = topics::messages(&self.gateway, request.into_inner()).await;
         answered!(ListMessageResponse, outcome)
     }
 
@@ -118,7 +122,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<PrintThreadStackTraceRequest>,
     ) -> Answer<PrintThreadStackTraceResponse> {
-        let outcome = clients::stack_trace(&self.0, request.into_inner()).await;
+        let outcome = clients::stack_trace(&self.gateway, request.into_inner()).await;
         answered!(PrintThreadStackTraceResponse, outcome)
     }
 
@@ -126,7 +130,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<VerifyMessageRequest>,
     ) -> Answer<VerifyMessageResponse> {
-        let outcome = clients::verify(&self.0, request.into_inner()).await;
+        let outcome = clients::verify(&self.gateway, request.into_inner()).await;
         answered!(VerifyMessageResponse, outcome)
     }
 
@@ -137,7 +141,7 @@ impl admin_server::Admin for Admin {
         let (metadata, extensions, request) = request.into_parts();
         let connection = extensions.get().expect("each request has its connection");
         let context = Context::read_any(metadata.as_ref(), connection);
-        let outcome = topics::send(&self.0, &context, request).await;
+        let outcome = topics::send(&self.gateway, &context, request).await;
         answered!(AdminSendMessageResponse, outcome)
     }
 
@@ -145,7 +149,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<GetConsumerRunningInfoRequest>,
     ) -> Answer<GetConsumerRunningInfoResponse> {
-        let outcome = clients::running_info(&self.0, request.into_inner()).await;
+        let outcome = clients::running_info(&self.gateway, request.into_inner()).await;
         answered!(GetConsumerRunningInfoResponse, outcome)
     }
 
@@ -153,7 +157,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<GetTopicRouteRequest>,
     ) -> Answer<GetTopicRouteResponse> {
-        let outcome = topics::route(&self.0, request.into_inner()).await;
+        let outcome = topics::route(&self.gateway, request.into_inner()).await;
         answered!(GetTopicRouteResponse, outcome)
     }
 
@@ -161,7 +165,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<QueryTimeSpanRequest>,
     ) -> Answer<QueryTimeSpanResponse> {
-        let outcome = groups::time_span(&self.0, request.into_inner()).await;
+        let outcome = groups::time_span(&self.gateway, request.into_inner()).await;
         answered!(QueryTimeSpanResponse, outcome)
     }
 
@@ -169,6 +173,6 @@ impl admin_server::Admin for Admin {
         &self,
         _: Request<GetProxyRuntimeStatsRequest>,
     ) -> Answer<GetProxyRuntimeStatsResponse> {
-        Ok(Response::new(clients::runtime_stats(&self.0)))
+        Ok(Response::new(clients::runtime_stats(&self.gateway)))
     }
 }

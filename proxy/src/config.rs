@@ -21,7 +21,7 @@ use serde_json::Value;
 use tracing::warn;
 
 pub use keys::keys;
-pub use metrics::{Collector, MetricsConfig};
+pub use metrics::MetricsConfig;
 
 /// Sets the level of the log; says why not.
 pub type ChangeLogLevel = fn(&str) -> Result<(), String>;
@@ -29,60 +29,21 @@ pub type ChangeLogLevel = fn(&str) -> Result<(), String>;
 /// What a proxy is told at its start.
 #[derive(Debug, Clone)]
 pub struct Config {
-    pub cluster: String,
-    pub name: String,
+    pub gateway: proxy_gateway::Config,
     pub listeners: Vec<Listener>,
     /// The address that Kafka clients get from listeners without their own `advertise`.
     pub kafka_advertise: Option<String>,
     /// The number of partitions of a topic that a Kafka client creates without giving one.
     pub kafka_partitions: i32,
     pub nameservers: Vec<String>,
-    pub body_bytes_max: usize,
-    pub refuse_empty_bodies: bool,
-    pub user_properties_max: usize,
-    pub user_properties_bytes_max: usize,
-    /// A message group has fewer bytes than this.
-    pub message_group_bytes_max: usize,
-    pub lite_topic_bytes_max: usize,
-    /// Messages of lite topics that one client may hold.
-    pub lite_receipts_max: usize,
-    pub lite_subscriptions_per_second: u32,
-    pub delay_max_ms: i64,
-    pub transaction_recovery_seconds_max: i64,
-    pub check_message_type: bool,
-    /// How long messages are hidden whose receipts we renew.
-    pub invisible_default_ms: i64,
-    pub invisible_on_receive_min_ms: i64,
-    pub invisible_max_ms: i64,
-    pub auto_renew: bool,
-    /// A client that has said nothing for so long has left.
-    pub client_silent_max: Duration,
-    /// How often receipts and silent clients are looked at.
-    pub renew_period: Duration,
-    pub polling_max: Duration,
-    /// Kept back from a client's time for the way to it.
-    pub polling_reserve: Duration,
-    pub receive_batch: i32,
-    pub producer_attempts: i32,
-    pub producer_backoff_ms: (i64, i64),
-    pub producer_backoff_multiplier: i32,
-    pub request_bytes_max: usize,
-    /// How long a stopping proxy waits for answers that are still to come.
-    pub drain_max: Duration,
     /// Certificate chain and key; without them a certificate is made at the start.
     pub certificate: Option<(PathBuf, PathBuf)>,
     /// What the keys `tls.*` say: who may come in, and whether brokers are spoken to encrypted.
     pub tls: tls::Settings,
     /// Whether callers are asked who they are, and who this proxy is to brokers.
     pub access: auth::Settings,
-    /// What users may send over gRPC. Brokers elsewhere cannot count that: they are asked in the name of the cluster.
-    pub quotas: Arc<Quotas>,
     /// How often the files of the certificate are looked at.
     pub certificate_watch: Duration,
-    /// Pauses of the delay levels, when delays are to be rounded up to one of them.
-    pub delay_levels_ms: Option<Vec<i64>>,
-    /// How often brokers are told that producers are here.
-    pub heartbeat_period: Duration,
     /// Where probes and metrics are answered.
     pub http: http::Binding,
     /// Whether that port serves the API, too; by default only at addresses where clients are accepted.
@@ -130,44 +91,15 @@ pub struct Listener {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            cluster: "DefaultCluster".to_owned(),
-            name: remoting::process::host_name(),
+            gateway: proxy_gateway::Config::default(),
             listeners: Vec::new(),
             kafka_advertise: None,
             kafka_partitions: 1,
             nameservers: Vec::new(),
-            body_bytes_max: 4 * 1024 * 1024,
-            refuse_empty_bodies: true,
-            user_properties_max: 128,
-            user_properties_bytes_max: 16 * 1024,
-            message_group_bytes_max: 64,
-            lite_topic_bytes_max: 64,
-            lite_receipts_max: 100,
-            lite_subscriptions_per_second: 5000,
-            delay_max_ms: 366 * 86_400_000,
-            transaction_recovery_seconds_max: 3600,
-            check_message_type: true,
-            invisible_default_ms: 60_000,
-            invisible_on_receive_min_ms: 10_000,
-            invisible_max_ms: 43_200_000,
-            auto_renew: true,
-            client_silent_max: Duration::from_secs(120),
-            renew_period: Duration::from_secs(5),
-            polling_max: Duration::from_secs(20),
-            polling_reserve: Duration::from_millis(100),
-            receive_batch: 32,
-            producer_attempts: 3,
-            producer_backoff_ms: (10, 1000),
-            producer_backoff_multiplier: 2,
-            request_bytes_max: 136_314_880,
-            drain_max: Duration::from_secs(30),
             certificate: None,
             tls: tls::Settings::default(),
             access: auth::Settings::default(),
-            quotas: Arc::default(),
             certificate_watch: tls::WATCH_PERIOD,
-            delay_levels_ms: None,
-            heartbeat_period: Duration::from_secs(20),
             http: http::Binding::default_for(HTTP_PORT),
             metrics: MetricsConfig::default(),
             http_api: None,
@@ -226,7 +158,7 @@ impl Config {
             sources: crate::connectors::SOURCES,
             policy: events::address::Policy { near, allowed: self.event_networks.clone() },
             event_files: self.event_files.clone(),
-            body_bytes_max: self.body_bytes_max,
+            body_bytes_max: self.gateway.body_bytes_max,
             local_address: self.listeners.first().map_or(loopback, |first| first.bind.ip()),
             cluster,
         }
@@ -272,8 +204,9 @@ impl Config {
         let without_effect = known(&values)?;
         let values = Values(values);
         values.check_unsupported(&access)?;
-        let config = values.with_kafka(values.config()?)?;
-        Ok((Config { tls, access, quotas, ..config }, without_effect))
+        let mut config = values.with_kafka(values.config()?)?;
+        config.gateway.quotas = quotas;
+        Ok((Config { tls, access, ..config }, without_effect))
     }
 }
 
@@ -354,10 +287,35 @@ impl Values {
         let http_hosts = self.get(http::HOSTS_KEY, d.http_hosts)?.with_own(advertised);
         let http_api = self.text(http::API_KEY).map(|_| self.get(http::API_KEY, false));
         Ok(Config {
-            cluster: self.get("rocketMQClusterName", d.cluster)?,
-            name: self.get("proxyName", d.name)?,
+            gateway: self.gateway()?,
             listeners,
             nameservers: nameservers.filter(|one| !one.is_empty()).map(str::to_owned).collect(),
+            certificate: self.certificate()?,
+            certificate_watch: self.millis("tlsCertWatchIntervalMs", d.certificate_watch)?,
+            http: http::Binding::read(|key| self.text(key), HTTP_PORT)?,
+            metrics: MetricsConfig::read(|key| self.text(key)),
+            http_api: http_api.transpose()?,
+            http_hosts,
+            console: self.get("enableConsole", d.console)?,
+            console_links: self.get("consoleLinks", d.console_links)?,
+            console_read_only: self.get("consoleReadOnly", d.console_read_only)?,
+            history: self.get("enableHistory", d.history)?,
+            event_bridge: self.get("enableEventBridge", d.event_bridge)?,
+            event_networks: self.networks()?,
+            event_files: self.text("eventFileDirectory").map(PathBuf::from),
+            event_key_file: self.text("eventKeyFile").map(PathBuf::from),
+            flows: self.flows(&d.flows)?,
+            runs_mirrors: self.get("enableMirrors", d.runs_mirrors)?,
+            single_sign_on: api::oidc::Settings::read(&|key| self.text(key))?,
+            ..Config::default()
+        })
+    }
+
+    fn gateway(&self) -> Result<proxy_gateway::Config, ConfigError> {
+        let d = proxy_gateway::Config::default();
+        Ok(proxy_gateway::Config {
+            cluster: self.get("rocketMQClusterName", d.cluster)?,
+            name: self.get("proxyName", d.name)?,
             body_bytes_max: self.get("maxMessageSize", d.body_bytes_max)?,
             refuse_empty_bodies: self.get("enableMessageBodyEmptyCheck", d.refuse_empty_bodies)?,
             user_properties_max: self.get("userPropertyMaxNum", d.user_properties_max)?,
@@ -394,27 +352,11 @@ impl Values {
                 .get("grpcClientProducerBackoffMultiplier", d.producer_backoff_multiplier)?,
             request_bytes_max: self.get("grpcMaxInboundMessageSize", d.request_bytes_max)?,
             drain_max: self.seconds("grpcShutdownTimeSeconds", d.drain_max)?,
-            certificate: self.certificate()?,
-            certificate_watch: self.millis("tlsCertWatchIntervalMs", d.certificate_watch)?,
             delay_levels_ms: self.delay_levels()?,
             heartbeat_period: self
                 .seconds("transactionHeartbeatPeriodSecond", d.heartbeat_period)?,
-            http: http::Binding::read(|key| self.text(key), HTTP_PORT)?,
-            metrics: MetricsConfig::read(|key| self.text(key)),
-            http_api: http_api.transpose()?,
-            http_hosts,
-            console: self.get("enableConsole", d.console)?,
-            console_links: self.get("consoleLinks", d.console_links)?,
-            console_read_only: self.get("consoleReadOnly", d.console_read_only)?,
-            history: self.get("enableHistory", d.history)?,
-            event_bridge: self.get("enableEventBridge", d.event_bridge)?,
-            event_networks: self.networks()?,
-            event_files: self.text("eventFileDirectory").map(PathBuf::from),
-            event_key_file: self.text("eventKeyFile").map(PathBuf::from),
-            flows: self.flows(&d.flows)?,
-            runs_mirrors: self.get("enableMirrors", d.runs_mirrors)?,
-            single_sign_on: api::oidc::Settings::read(&|key| self.text(key))?,
-            ..Config::default()
+            collector: metrics::collector(&|key| self.text(key)),
+            quotas: d.quotas,
         })
     }
 
@@ -529,7 +471,10 @@ mod tests {
             "namesrvAddr":"a:1; b:2"}"#;
         let (config, without_effect) = Config::read(text, []).unwrap();
         assert_eq!(config.listeners[0].bind, "127.0.0.1:18081".parse().unwrap());
-        assert_eq!((config.body_bytes_max, config.check_message_type), (1024, false));
+        assert_eq!(
+            (config.gateway.body_bytes_max, config.gateway.check_message_type),
+            (1024, false)
+        );
         assert_eq!(config.nameservers, ["a:1", "b:2"]);
         assert_eq!(without_effect, ["grpcThreadPoolNums"]);
     }

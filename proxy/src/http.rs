@@ -13,7 +13,6 @@ use auth::Credentials;
 use catalog_api::Catalogs;
 use remoting::http::{API_KEY, Health, Refused, Reply, Request, Router, StatusCode};
 use remoting::tls;
-use rules::Bridge;
 use tracing::warn;
 
 use crate::config::Config;
@@ -28,8 +27,6 @@ pub struct Routes {
     proxy: Arc<Proxy>,
     probes: Router,
     api: Arc<Service>,
-    /// Its webhook sources verify their senders, so they are served outside the table of the API.
-    events: Option<Arc<Bridge>>,
 }
 
 /// The cluster that a proxy's API manages.
@@ -42,7 +39,7 @@ pub(crate) struct Cluster {
 
 /// The routes of a connection to a client port.
 #[derive(Debug, Clone)]
-pub struct ClientRoutes {
+pub(crate) struct ClientRoutes {
     port: Arc<ClientPort>,
     /// Whether a PROXY protocol header names the client.
     pub(crate) is_forwarded: bool,
@@ -112,8 +109,7 @@ impl Routes {
         };
         let gate = Gate::new(Box::new(access::Users(proxy.clone())), settings)?;
         let api = Arc::new(Service::new(table(proxy, &context, events, catalogs), gate));
-        let events = events.map(|events| events.bridge.clone());
-        Ok(Self { proxy: proxy.clone(), probes: health.routes(), api, events })
+        Ok(Self { proxy: proxy.clone(), probes: health.routes(), api })
     }
 
     /// The routes of a client port that listens on `listener`.
@@ -142,7 +138,8 @@ impl Routes {
 
     fn api(&self, port: Port, is_peer_verified: bool) -> Router {
         let api = self.api.router(port);
-        match &self.events {
+        // Webhook sources verify their senders, so they are served outside the table of the API.
+        match &self.proxy.bridge {
             Some(bridge) => rules::with_webhooks(api, bridge, is_peer_verified),
             None => api,
         }

@@ -9,10 +9,10 @@ use backend::{Failed, refused};
 use futures_util::future::BoxFuture;
 use protocol::kafka::is_tombstone;
 use protocol::reply::ReplyCode;
+use proxy_gateway::grpc::access;
 use rules::Rejection;
 
 use crate::config::Listener;
-use crate::grpc::access;
 use crate::proxy::Proxy;
 
 pub(crate) fn server(proxy: &Arc<Proxy>, cluster: &str, admin: Admin) -> Arc<kafka::Server> {
@@ -24,11 +24,11 @@ pub(crate) fn server(proxy: &Arc<Proxy>, cluster: &str, admin: Admin) -> Arc<kaf
     let config = kafka::Config {
         cluster: cluster.to_owned(),
         partitions: config.kafka_partitions,
-        body_bytes_max: config.body_bytes_max,
+        body_bytes_max: config.gateway.body_bytes_max,
         advertised: config.listeners.iter().enumerate().filter_map(advertised).collect(),
         changes: proxy.changes.clone(),
     };
-    kafka::Server::new(config, proxy.clone(), proxy.backend.clone(), admin)
+    kafka::Server::new(config, proxy.clone(), proxy.gateway.backend.clone(), admin)
 }
 
 /// The name by which proxies match their listeners.
@@ -39,7 +39,9 @@ pub(crate) fn listener_name(index: usize, listener: &Listener) -> String {
 impl kafka::Host for Proxy {
     fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>> {
         Box::pin(async move {
-            let Some(mut check) = self.send_check() else { return Ok(()) };
+            let Some(mut check) = self.bridge.as_ref().and_then(|it| it.send_check(false)) else {
+                return Ok(());
+            };
             for (index, CopyEntry { message: it, .. }) in all.iter().enumerate() {
                 // A null value has no schema.
                 if is_tombstone(it.body, it.properties) {
@@ -56,10 +58,10 @@ impl kafka::Host for Proxy {
     }
 
     fn charge(&self, user: &str, messages: u64, bytes: u64) -> bool {
-        access::count_sent(self, user, messages, bytes).is_ok()
+        access::count_sent(&self.gateway, user, messages, bytes).is_ok()
     }
 
     fn count_unsigned(&self, source: IpAddr, request: &str) {
-        self.stats.unsigned.served(source, "", &request);
+        self.gateway.stats.unsigned.served(source, "", &request);
     }
 }

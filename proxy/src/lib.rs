@@ -1,35 +1,21 @@
 #![doc = include_str!("../README.md")]
 
-pub mod admin;
-pub mod broker_clocks;
-pub mod broker_requests;
-pub mod clients;
-mod codec;
+mod admin;
+mod client_metrics;
 pub mod config;
 mod connectors;
 mod console;
 mod console_links;
-pub mod grpc;
-pub mod half_messages;
 mod http;
-mod http2;
 mod kafka_host;
 mod known_groups;
-pub mod listener;
-pub mod lite;
+mod listener;
 pub mod local;
-mod members;
-pub mod message;
 pub mod metrics;
-pub mod popped;
 pub mod process;
-pub mod proxy;
-mod reading;
-pub mod receipts;
-pub mod receives;
-pub mod relay;
-pub mod renewal;
+mod proxy;
 mod reports;
+mod schemas;
 mod services;
 
 pub use http::Routes;

@@ -7,6 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use protocol::grpc::Endpoints;
+use proxy_gateway::connection::Channel;
+use proxy_gateway::grpc::access;
+use proxy_gateway::grpc::context::Connection;
+use proxy_gateway::reading::Reading;
+use proxy_gateway::relay::{self, RemotingService};
 use remoting::detect::{self, Protocol, Refused};
 use remoting::http as web;
 use remoting::process::Shutdown;
@@ -19,19 +24,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use crate::grpc::access;
-use crate::grpc::call::Channel;
-use crate::grpc::context::Connection;
 use crate::http::ClientRoutes;
-use crate::http2;
 use crate::proxy::Proxy;
-use crate::reading::Reading;
-use crate::relay::RemotingService;
 use crate::services::Services;
 
 /// A listening socket and what it says of itself.
 #[derive(Debug)]
-pub struct Listener {
+pub(crate) struct Listener {
     socket: TcpListener,
     pub address: SocketAddr,
     advertise: Option<Endpoints>,
@@ -53,7 +52,7 @@ struct Port {
 
 impl Listener {
     /// Listens on `address`; the error names it.
-    pub fn bind(address: SocketAddr, advertise: Option<Endpoints>) -> std::io::Result<Self> {
+    pub(crate) fn bind(address: SocketAddr, advertise: Option<Endpoints>) -> std::io::Result<Self> {
         let socket = TcpListener::from_std(remoting::server::listen(address)?)?;
         let address = socket.local_addr()?;
         Ok(Self { socket, address, advertise, kafka: None })
@@ -64,7 +63,7 @@ impl Listener {
     }
 
     /// Serves until `shutdown`, then lets what is in flight end.
-    pub async fn serve(
+    pub(crate) async fn serve(
         self,
         workers: Arc<Workers>,
         proxy: Arc<Proxy>,
@@ -73,7 +72,8 @@ impl Listener {
         routes: ClientRoutes,
         shutdown: Shutdown,
     ) {
-        let (reading, address) = (Reading::new(proxy.config.request_bytes_max), self.address.ip());
+        let (reading, address) =
+            (Reading::new(proxy.gateway.config.request_bytes_max), self.address.ip());
         let port = Port { proxy: proxy.clone(), reading, address, routes, kafka: self.kafka };
         let tasks = TaskTracker::new();
         loop {
@@ -90,7 +90,9 @@ impl Listener {
                     continue;
                 }
             };
-            if proxy.stats.connections.load(Ordering::Relaxed) >= *server::CONNECTIONS_MAX as u64 {
+            if proxy.gateway.stats.connections.load(Ordering::Relaxed)
+                >= *server::CONNECTIONS_MAX as u64
+            {
                 reject(stream, remote, *server::CONNECTIONS_MAX, acceptor.clone());
                 continue;
             }
@@ -122,14 +124,14 @@ struct Open(Arc<Proxy>);
 
 impl Open {
     fn one_more(proxy: &Arc<Proxy>) -> Self {
-        proxy.stats.connections.fetch_add(1, Ordering::Relaxed);
+        proxy.gateway.stats.connections.fetch_add(1, Ordering::Relaxed);
         Self(proxy.clone())
     }
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.0.stats.connections.fetch_sub(1, Ordering::Relaxed);
+        self.0.gateway.stats.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -178,7 +180,7 @@ async fn serve_one(
         Box::pin(serve_frames(opened, connection, port, remoting_service, shutdown)).await;
         return Ok(());
     }
-    let drain_max = remoting_service.proxy.config.drain_max;
+    let drain_max = port.proxy.gateway.config.drain_max;
     if opened.protocol == Protocol::Http1 {
         let (between, routes) = ((connection.remote, connection.local), port.routes.router());
         let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
@@ -187,13 +189,17 @@ async fn serve_one(
         return Ok(());
     }
     let Port { proxy, reading, address, routes, .. } = port;
-    let (connection, certified) = (Arc::new(connection), opened.certified.clone());
-    let channel = Arc::new(Channel { proxy, connection, certified });
-    let services = Arc::new(Services { channel, reading, listener: address, routes });
-    let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
-    let start = |request, responder| services.start(request, responder);
-    let serving = http2::serve(stream, start, shutdown, http2::Timeouts::with_drain(drain_max));
-    Box::pin(serving).await.map_err(|error| error.to_string())
+    let connection = Arc::new(connection);
+    let channel = Arc::new(Channel {
+        gateway: proxy.gateway.clone(),
+        connection: connection.clone(),
+        certified: opened.certified.clone(),
+    });
+    let others =
+        Services { proxy, connection, reading: reading.clone(), listener: address, routes };
+    let serving =
+        proxy_gateway::connection::serve(opened, channel, reading, Box::new(others), shutdown);
+    serving.await.map_err(|error| error.to_string())
 }
 
 /// Serves the remoting protocol or Kafka's. The frames of both begin with their length.
@@ -207,13 +213,11 @@ async fn serve_frames(
     let recognizing = kafka::recognize(&mut opened.stream, &mut opened.head);
     let Some(is_kafka) = shutdown.run_until_cancelled(recognizing).await else { return };
     let Some((server, listener)) = kafka.filter(|_| is_kafka) else {
-        let (detect::Opened { stream, head, certified, .. }, between) = (opened, (remote, local));
-        Box::pin(server::serve_stream(stream, head, between, certified, remoting, shutdown)).await;
-        return;
+        return relay::serve(opened, remote, local, remoting, shutdown).await;
     };
     let mut peer = kafka::Peer { remote, local, listener: listener.to_string(), credentials: None };
     if let Some(user) = &opened.certified {
-        peer.credentials = access::credentials_of(&proxy, user).await;
+        peer.credentials = access::credentials_of(&proxy.gateway, user).await;
     }
     let (stream, share) = (Watched::new(opened.into_io(), |io| io.stream.tcp()), reading.share());
     let reserve = Box::new(move |bytes| share.set(bytes).is_ok());

@@ -9,12 +9,12 @@ use backend::local::{Local, LocalBroker, failed};
 use backend::message_types::{self, MessageTypes};
 use backend::route::{Holder, Route};
 use backend::{Backend, Failed, PoppedMessages, refused};
-use broker::access::quotas;
-use broker::answer::THREADS_PER_CONNECTION_MAX;
-use broker::broker::Broker;
-use broker::consume::read_queues;
-use broker::pop::{self, ack, take};
-use broker::state::pops::ledger::{Run, Runs};
+use broker_core::access::quotas;
+use broker_core::answer::THREADS_PER_CONNECTION_MAX;
+use broker_core::broker::Broker;
+use broker_core::consume::read_queues;
+use broker_core::pop::{self, ack, take};
+use broker_state::pops::ledger::{Run, Runs};
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLockReadGuard};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
@@ -52,7 +52,7 @@ struct Direct {
 
 impl LocalBroker for Direct {
     fn connect(&self, shutdown: Shutdown) -> (InProcess, mpsc::Receiver<Command<'static>>) {
-        InProcess::open(&self.broker, shutdown)
+        broker::requests::sessions(&self.broker).connect_inside(shutdown)
     }
 
     fn name(&self) -> String {
@@ -131,7 +131,7 @@ impl LocalBroker for Direct {
         gone: &'a Shutdown,
     ) -> BoxFuture<'a, Result<PoppedMessages, Refusal>> {
         Box::pin(async move {
-            let reply = take::Pop::check(&self.broker, request)?.serve(gone.cancelled()).await?;
+            let reply = take::Pop::check(&self.broker, request)?.serve_inside(gone).await?;
             match reply.code {
                 ReplyCode::Success => {
                     Ok(PoppedMessages { header: reply.header, records: reply.slices })

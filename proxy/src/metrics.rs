@@ -1,21 +1,17 @@
 //! The proxy's metrics for Prometheus and collectors.
 
-pub mod clients;
-pub mod requests;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use backend::Backend;
-use broker::monitoring::metrics::names::{CONSUMERS, labels};
+use broker_state::metrics::names::{CONSUMERS, labels};
 use protocol::grpc::ClientType;
-use rules::Bridge;
+use proxy_gateway::config::Collector;
+use proxy_gateway::request_times::REQUEST_TIME;
 use telemetry::{Metric, Page};
 
-use crate::config::Collector;
 use crate::proxy::Proxy;
-use requests::REQUEST_TIME;
 
 const UP: Metric = Metric::gauge("rocketmq_proxy_up", "1 while the proxy is running");
 const CONNECTIONS: Metric = Metric::gauge("ferromq_proxy_connections", "Open connections");
@@ -33,6 +29,9 @@ const MESSAGES_OUT: Metric =
 pub const METRICS: &[Metric] =
     &[UP, CONNECTIONS, CLIENTS, RECEIPTS, MESSAGES_IN, MESSAGES_OUT, REQUEST_TIME];
 
+/// The metrics that gRPC clients export.
+pub const CLIENTS_EXPORTED: &[Metric] = crate::client_metrics::METRICS;
+
 /// The metrics of events.
 pub const EVENTS: &[Metric] = rules::METRICS;
 
@@ -49,8 +48,6 @@ pub const KAFKA: &[Metric] = kafka::METRICS;
 #[derive(Clone, Debug)]
 pub struct Metrics {
     pub(crate) proxy: Arc<Proxy>,
-    /// Nothing where there is no event bridge.
-    pub(crate) events: Option<Arc<Bridge>>,
     pub(crate) flows: Option<Arc<flow_api::Flows>>,
     pub(crate) mirrors: Option<Arc<mirror_api::Mirrors>>,
     pub(crate) kafka: Option<Arc<kafka::Server>>,
@@ -59,14 +56,14 @@ pub struct Metrics {
 impl Metrics {
     /// The labels of every series of a proxy: RocketMQ's four labels, and those in `metricsLabel`.
     pub fn labels(&self) -> Vec<(String, String)> {
-        let mode = match &*self.proxy.backend {
+        let mode = match &*self.proxy.gateway.backend {
             Backend::Local(_) => "local",
             Backend::Cluster(_) => "cluster",
         };
         let labels = [
-            ("cluster", self.proxy.config.cluster.as_str()),
+            ("cluster", self.proxy.gateway.config.cluster.as_str()),
             ("node_type", "proxy"),
-            ("node_id", self.proxy.own_id.as_str()),
+            ("node_id", self.proxy.gateway.own_id.as_str()),
             ("proxy_mode", mode),
         ];
         let mut all = self.proxy.config.metrics.labels.clone();
@@ -74,13 +71,13 @@ impl Metrics {
         all.into_iter().collect()
     }
 
-    /// Writes all there is.
+    /// Writes every metric of this proxy.
     pub fn write(&self, page: &mut Page) {
         page.declare(EVENTS);
         page.declare(FLOWS);
         page.declare(MIRRORS);
         write(&self.proxy, page);
-        self.events.iter().for_each(|events| events.write_metrics(page));
+        self.proxy.bridge.iter().for_each(|events| events.write_metrics(page));
         self.kafka.iter().for_each(|kafka| kafka.write_metrics(page));
         self.flows.iter().for_each(|flows| flows.write_metrics(page));
         self.mirrors.iter().for_each(|mirrors| mirrors.write_metrics(page));
@@ -89,29 +86,24 @@ impl Metrics {
 
 fn write(proxy: &Proxy, page: &mut Page) {
     let count = |many: usize| i64::try_from(many).unwrap_or(i64::MAX);
-    page.one(&UP, i64::from(!proxy.ending.is_cancelled()));
-    page.one(&CONNECTIONS, proxy.stats.connections.load(Ordering::Relaxed).cast_signed());
-    page.one(&CLIENTS, count(proxy.clients.all().len()));
-    page.one(&RECEIPTS, count(proxy.receipts.lock().len()));
-    page.one(&MESSAGES_IN, proxy.stats.messages_in.load(Ordering::Relaxed).cast_signed());
-    page.one(&MESSAGES_OUT, proxy.stats.messages_out.load(Ordering::Relaxed).cast_signed());
+    page.one(&UP, i64::from(!proxy.gateway.ending.is_cancelled()));
+    page.one(&CONNECTIONS, proxy.gateway.stats.connections.load(Ordering::Relaxed).cast_signed());
+    page.one(&CLIENTS, count(proxy.gateway.clients.all().len()));
+    page.one(&RECEIPTS, count(proxy.gateway.receipts.lock().len()));
+    page.one(&MESSAGES_IN, proxy.gateway.stats.messages_in.load(Ordering::Relaxed).cast_signed());
+    page.one(&MESSAGES_OUT, proxy.gateway.stats.messages_out.load(Ordering::Relaxed).cast_signed());
     consumers(proxy, page);
-    proxy.stats.unsigned.write(page);
-    if proxy.config.metrics.clients == Collector::Proxy {
-        proxy.stats.clients.write(page, remoting::clock::instant());
+    proxy.gateway.stats.unsigned.write(page);
+    if proxy.gateway.config.collector == Collector::Proxy {
+        proxy.client_metrics.write(page, remoting::clock::instant());
     }
-    let mut series = page.metric(&REQUEST_TIME);
-    for ((answer, code), times) in &*proxy.stats.requests.0.read() {
-        // `SendMessageResponse` answers `SendMessage`.
-        let rpc = answer.strip_suffix("Response").unwrap_or(answer);
-        series.add_histogram(&[("rpc", rpc), ("code", code)], times);
-    }
+    proxy.gateway.stats.request_times.write(page);
 }
 
 /// gRPC consumers, under the name and with the labels of those that brokers tell of.
 fn consumers(proxy: &Proxy, page: &mut Page) {
     let mut all: BTreeMap<(String, String, String, &str), i64> = BTreeMap::new();
-    for (_, client) in proxy.clients.all() {
+    for (_, client) in proxy.gateway.clients.all() {
         let mode = match client.kind {
             ClientType::PushConsumer => "push",
             ClientType::SimpleConsumer => "pop",

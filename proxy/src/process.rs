@@ -14,6 +14,11 @@ use flow_api::{FlowReferences, Flows};
 use futures_util::FutureExt as _;
 use mirror_api::{MirrorReferences, Mirrors};
 use protocol::reply::Refusal;
+use proxy_gateway::Gateway;
+use proxy_gateway::broker_requests::{self, NOTICES_MAX, Notice};
+use proxy_gateway::grpc::query_route::endpoints_of;
+use proxy_gateway::relay::RemotingService;
+use proxy_gateway::renewal;
 use remoting::http::Health;
 use remoting::outbox::ReplyTo;
 use remoting::process::{DropGuard, Shutdown};
@@ -25,22 +30,21 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tracing::warn;
 
-use crate::broker_requests::{self, NOTICES_MAX, Notice};
+use crate::client_metrics::ClientMetrics;
 use crate::config::Config;
-use crate::grpc::query_route::endpoints_of;
 use crate::http::{self, Routes};
 use crate::kafka_host;
 use crate::listener::Listener;
 use crate::metrics::Metrics;
 use crate::proxy::Proxy;
-use crate::relay::RemotingService;
-use crate::renewal;
 use crate::reports::{self, Events};
+use crate::schemas::Registry;
 
 /// A proxy that serves.
 #[derive(Debug)]
 pub struct Running {
-    pub proxy: Arc<Proxy>,
+    pub gateway: Arc<Gateway>,
+    proxy: Arc<Proxy>,
     pub metrics: Metrics,
     pub addresses: Vec<SocketAddr>,
     /// What it answers over HTTP, for the port of the process, too.
@@ -73,16 +77,13 @@ pub fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
         }
     });
     let admin = Admin::new(&config.nameservers, config.access.own.clone(), tls.clone());
-    let cluster = Arc::new(cluster.named(&config.cluster).with_tls(tls).with_auth(&config.access)?);
-    let proxy = Proxy::new(config, Backend::Cluster(cluster), shutdown.clone());
-    let managed = managed(&proxy, &proxy.config.cluster, proxy.config.access.own.clone(), admin);
+    let cluster =
+        Arc::new(cluster.named(&config.gateway.cluster).with_tls(tls).with_auth(&config.access)?);
+    let gateway = Gateway::new(config.gateway.clone(), Backend::Cluster(cluster), shutdown.clone());
+    let managed = managed(&gateway, &gateway.config.cluster, config.access.own.clone(), admin);
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
-    let mut running = serve(proxy.clone(), managed, &workers, calls.clone(), shutdown.clone())?;
-    running
-        .serving
-        .spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()).boxed());
-    running.serving.spawn(broker_requests::report(proxy, shutdown).boxed());
-    running.calls = Some(calls.drop_guard());
+    let mut running = serve(config, gateway, managed, &workers, calls.clone(), shutdown.clone())?;
+    running.follow_brokers(notices, calls, shutdown);
     Ok(running)
 }
 
@@ -95,8 +96,8 @@ pub fn start_local(
     let (sender, notices) = mpsc::channel(NOTICES_MAX);
     let calls = Shutdown::new();
     let (backend, mut asked) = crate::local::backend(work.broker.clone(), calls.clone());
-    let proxy = Proxy::new(config, backend, shutdown.clone());
-    if proxy.config.access.authenticates && proxy.backend.asks() == Asks::Nothing {
+    let gateway = Gateway::new(config.gateway.clone(), backend, shutdown.clone());
+    if config.access.authenticates && gateway.backend.asks() == Asks::Nothing {
         warn!(
             "clients are not authenticated, because the broker in this process has authentication disabled; set auth.enabled=true for it"
         );
@@ -104,9 +105,9 @@ pub fn start_local(
     let broker = work.broker.config.load();
     let admin =
         Admin::new(&broker.nameservers, broker.members.clone(), Connector::new(&broker.tls)?);
-    let managed = managed(&proxy, &broker.cluster, broker.members.clone(), admin);
+    let managed = managed(&gateway, &broker.cluster, broker.members.clone(), admin);
     let mut running =
-        serve(proxy.clone(), managed, &work.workers, calls.clone(), shutdown.clone())?;
+        serve(config, gateway, managed, &work.workers, calls.clone(), shutdown.clone())?;
     let ended = shutdown.clone();
     running.serving.spawn(async move {
         while let Some(Some(request)) = ended.run_until_cancelled(asked.recv()).await {
@@ -116,53 +117,54 @@ pub fn start_local(
             }
         }
     });
-    running
-        .serving
-        .spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()).boxed());
-    running.serving.spawn(broker_requests::report(proxy, shutdown).boxed());
-    running.calls = Some(calls.drop_guard());
+    running.follow_brokers(notices, calls, shutdown);
     Ok(running)
 }
 
 fn managed(
-    proxy: &Proxy,
+    gateway: &Gateway,
     name: &str,
     members: Option<Credentials>,
     admin: Result<Admin, admin::Error>,
 ) -> http::Cluster {
-    let scope = match *proxy.backend {
+    let scope = match *gateway.backend {
         Backend::Cluster(_) => Scope::of_proxy(name),
         Backend::Local(_) => Scope::Named(name.to_owned()),
     };
     let admin = admin.map(|it| it.with_scope(scope));
-    let (cluster, proxy_id, shutdown) =
-        (name.to_owned(), proxy.own_id.clone(), proxy.ending.clone());
-    http::Cluster { context: api::Context { cluster, proxy_id, shutdown, admin }, members }
+    let context = api::Context {
+        cluster: name.to_owned(),
+        proxy_id: gateway.own_id.clone(),
+        shutdown: gateway.ending.clone(),
+        admin,
+    };
+    http::Cluster { context, members }
 }
 
 fn serve(
-    proxy: Arc<Proxy>,
+    config: Config,
+    gateway: Arc<Gateway>,
     cluster: http::Cluster,
     workers: &Arc<Workers>,
     calls: Shutdown,
     shutdown: Shutdown,
 ) -> anyhow::Result<Running> {
     let mut serving = JoinSet::new();
-    let acceptor = Acceptor::new(encryption(&proxy.config), &[b"h2", b"http/1.1"])?;
-    let period = proxy.config.certificate_watch;
+    let acceptor = Acceptor::new(encryption(&config), &[b"h2", b"http/1.1"])?;
+    let period = config.certificate_watch;
     serving.spawn(acceptor.clone().watch(period, shutdown.clone()).boxed());
-    let brokers = Connector::new(&proxy.config.tls)?;
+    let brokers = Connector::new(&config.tls)?;
     let health = Health::new(shutdown.clone());
     // A proxy that shares its process with a broker serves only that broker.
-    let is_remote = matches!(*proxy.backend, Backend::Cluster(_));
+    let is_remote = matches!(*gateway.backend, Backend::Cluster(_));
     // The clusters of the same nameservers share the event bridge and the list of broker groups.
     let remote = cluster.context.admin.as_ref().ok().filter(|_| is_remote);
     let remote = remote.map(|it| it.with_scope(Scope::All));
     if let Some(admin) = remote.clone() {
         serving.spawn(crate::known_groups::record(admin, shutdown.clone()).boxed());
     }
-    let bridge = proxy.config.event_bridge.then(|| bridge_of(&proxy, remote)).transpose()?;
-    let events = bridge.map(|bridge| events_of(&proxy, bridge));
+    let proxy = proxy_of(config, gateway.clone(), remote)?;
+    let events = proxy.bridge.clone().map(|bridge| events_of(&proxy, bridge));
     let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
     let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
     let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
@@ -171,7 +173,7 @@ fn serve(
     for (index, listener) in proxy.config.listeners.iter().enumerate() {
         let advertise = listener.advertise.as_deref().map(advertised).transpose()?;
         let remoting_service = RemotingService {
-            proxy: proxy.clone(),
+            gateway: gateway.clone(),
             advertise: listener.advertise.clone(),
             tls: brokers.clone(),
             calls: calls.clone(),
@@ -194,20 +196,21 @@ fn serve(
         );
     }
     if let Some(events) = &events {
-        serving.spawn(events.bridge.clone().run().boxed());
-        serving.spawn(events.flows.clone().run().boxed());
-        serving.spawn(events.mirrors.clone().run().boxed());
+        serving.spawn(events.bridge.clone().run());
+        serving.spawn(events.flows.clone().run());
+        serving.spawn(events.mirrors.clone().run());
     }
-    serving.spawn(catalog_api::register_formats(catalogs.clone()).boxed());
-    serving.spawn(catalog_api::sample_periodically(catalogs).boxed());
+    serving.spawn(catalog_api::register_formats(catalogs.clone()));
+    serving.spawn(catalog_api::sample_periodically(catalogs));
     serving.spawn(
         reports::run(proxy.clone(), events, addresses.clone(), urls, shutdown.clone()).boxed(),
     );
-    serving.spawn(crate::members::report(proxy.clone(), shutdown).boxed());
+    serving.spawn(proxy_gateway::members::report(gateway.clone(), shutdown).boxed());
     health.started();
     let served = Shutdown::new();
-    let renewing = tokio::spawn(renewal::run(proxy.clone(), served.clone()));
+    let renewing = tokio::spawn(renewal::run(gateway.clone(), served.clone()));
     Ok(Running {
+        gateway,
         proxy,
         metrics,
         addresses,
@@ -221,12 +224,28 @@ fn serve(
 }
 
 /// `remote` administers the cluster, unless the proxy shares its process with its only broker.
-fn bridge_of(proxy: &Proxy, remote: Option<admin::Admin>) -> anyhow::Result<Arc<Bridge>> {
-    let vault = Vault::open(proxy.config.event_key_file.as_deref())?;
-    let (backend, ending) = (proxy.backend.clone(), proxy.ending.clone());
-    let settings = proxy.config.event_settings(remote.map(|it| it.cluster().clone()));
-    let bridge = Bridge::new(backend, &proxy.own_id, ending, settings, vault, extensions());
-    Ok(proxy.bridge.get_or_init(|| bridge).clone())
+fn proxy_of(
+    config: Config,
+    gateway: Arc<Gateway>,
+    remote: Option<Admin>,
+) -> anyhow::Result<Arc<Proxy>> {
+    let bridge = config.event_bridge.then(|| bridge_of(&config, &gateway, remote)).transpose()?;
+    let client_metrics = ClientMetrics::default();
+    Ok(Arc::new(Proxy { config, gateway, bridge, client_metrics, changes: Arc::default() }))
+}
+
+fn bridge_of(
+    config: &Config,
+    gateway: &Gateway,
+    remote: Option<Admin>,
+) -> anyhow::Result<Arc<Bridge>> {
+    let vault = Vault::open(config.event_key_file.as_deref())?;
+    let settings = config.event_settings(remote.map(|it| it.cluster().clone()));
+    let backend = gateway.backend.clone();
+    let ending = gateway.ending.clone();
+    let bridge = Bridge::new(backend, &gateway.own_id, ending, settings, vault, extensions());
+    gateway.schemas.get_or_init(|| Box::new(Registry(bridge.clone())));
+    Ok(bridge)
 }
 
 /// The Kafka protocol needs nameservers, which a broker in this process may lack.
@@ -236,7 +255,7 @@ fn kafka_of(
     serving: &mut JoinSet<()>,
 ) -> Option<Arc<kafka::Server>> {
     let server = kafka_host::server(proxy, &context.cluster, context.admin.as_ref().ok()?.clone());
-    serving.spawn(server.clone().run(proxy.ending.clone()));
+    serving.spawn(server.clone().run(proxy.gateway.ending.clone()));
     Some(server)
 }
 
@@ -245,17 +264,18 @@ fn extensions() -> Vec<Box<dyn rules::Extension>> {
 }
 
 fn events_of(proxy: &Proxy, bridge: Arc<Bridge>) -> Arc<Events> {
-    let (Config { flows, runs_mirrors, body_bytes_max, .. }, id) = (&proxy.config, &proxy.own_id);
-    let flows = Flows::new(bridge.clone(), id, proxy.ending.clone(), flows, *body_bytes_max);
+    let Proxy { config, gateway, .. } = proxy;
+    let Gateway { own_id, ending, .. } = &**gateway;
+    let body_bytes_max = gateway.config.body_bytes_max;
+    let flows = Flows::new(bridge.clone(), own_id, ending.clone(), &config.flows, body_bytes_max);
     let mirrors =
-        Mirrors::new(bridge.clone(), flows.clone(), id, proxy.ending.clone(), *runs_mirrors);
+        Mirrors::new(bridge.clone(), flows.clone(), own_id, ending.clone(), config.runs_mirrors);
     Arc::new(Events { bridge, flows, mirrors })
 }
 
 fn metrics_of(proxy: &Arc<Proxy>, events: Option<&Events>) -> Metrics {
     Metrics {
         proxy: proxy.clone(),
-        events: events.map(|it| it.bridge.clone()),
         flows: events.map(|it| it.flows.clone()),
         mirrors: events.map(|it| it.mirrors.clone()),
         kafka: None,
@@ -293,6 +313,20 @@ fn advertised(text: &str) -> anyhow::Result<protocol::grpc::Endpoints> {
 }
 
 impl Running {
+    /// Passes the brokers' notices to clients and reports the clients, until `shutdown`.
+    fn follow_brokers(
+        &mut self,
+        notices: mpsc::Receiver<Notice>,
+        calls: Shutdown,
+        shutdown: Shutdown,
+    ) {
+        let gateway = self.gateway.clone();
+        self.serving
+            .spawn(broker_requests::forward(gateway.clone(), notices, shutdown.clone()).boxed());
+        self.serving.spawn(broker_requests::report(gateway, shutdown).boxed());
+        self.calls = Some(calls.drop_guard());
+    }
+
     /// The address at which a browser on this machine reaches the console, if it is enabled.
     pub fn console_url(&self) -> Option<String> {
         let config = &self.proxy.config;

@@ -18,13 +18,13 @@ use protocol::grpc::settings::PubSub;
 use protocol::header::Empty;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use proxy_gateway::clients::{Client, published};
+use proxy_gateway::members::shortened;
 use remoting::clock;
 use remoting::process::Shutdown;
 use rules::Bridge;
 use tracing::debug;
 
-use crate::clients::{Client, published};
-use crate::members::shortened;
 use crate::proxy::Proxy;
 
 /// The proxy looks for changes this often, halfway between the multiples of this time at which masters take samples.
@@ -89,11 +89,11 @@ pub(crate) async fn run(
     shutdown: Shutdown,
 ) {
     let report = ProxyReport {
-        id: proxy.own_id.clone(),
-        name: proxy.config.name.clone(),
+        id: proxy.gateway.own_id.clone(),
+        name: proxy.gateway.config.name.clone(),
         addresses: addresses.iter().map(SocketAddr::to_string).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        started_ms: proxy.started_ms,
+        started_ms: proxy.gateway.started_ms,
         urls,
         ..ProxyReport::default()
     };
@@ -108,7 +108,7 @@ pub(crate) async fn run(
         unsupported,
         turn: 0,
     };
-    reporter.record(ChangeRecord::PROXY_START, reporter.proxy.started_ms);
+    reporter.record(ChangeRecord::PROXY_START, reporter.proxy.gateway.started_ms);
     let reporting = async {
         loop {
             let pause_ms = PERIOD_MS - (clock::now_ms() + PERIOD_MS / 2).rem_euclid(PERIOD_MS);
@@ -130,7 +130,7 @@ pub(crate) async fn run(
 impl Reporter {
     /// Records the start or the end of this proxy, unless it shares the process of its broker, which records its own start.
     fn record(&self, operation: &str, time_ms: i64) {
-        if matches!(*self.proxy.backend, Backend::Cluster(_)) {
+        if matches!(*self.proxy.gateway.backend, Backend::Cluster(_)) {
             self.proxy.changes.add(ChangeRecord::of_proxy(operation, &self.report, time_ms));
         }
     }
@@ -153,7 +153,7 @@ impl Reporter {
         let certificates = remoting::tls::expiry::in_use();
         has_changed |= certificates != self.report.certificates;
         self.report.certificates = certificates;
-        let differences = self.proxy.broker_clocks.differences(clock::instant());
+        let differences = self.proxy.gateway.broker_clocks.differences(clock::instant());
         has_changed |= !differences.keys().eq(self.report.clock_differences.keys());
         self.report.clock_differences = differences;
         if is_due || has_changed {
@@ -195,7 +195,7 @@ impl Reporter {
         }
         if self.proxy.config.history && update != ProxyUpdate::default() {
             for change in &mut update.changes {
-                change.server.clone_from(&self.proxy.own_id);
+                change.server.clone_from(&self.proxy.gateway.own_id);
             }
             let brokers = self.brokers().await;
             let outcome = match brokers.get(self.turn % brokers.len().max(1)) {
@@ -227,7 +227,7 @@ impl Reporter {
 
     async fn brokers(&mut self) -> Vec<String> {
         self.unsupported.retain(|_, answered| answered.elapsed() < UNSUPPORTED_PAUSE);
-        let mut brokers = self.proxy.backend.own_brokers().await.unwrap_or_default();
+        let mut brokers = self.proxy.gateway.backend.own_brokers().await.unwrap_or_default();
         brokers.retain(|broker| !self.unsupported.contains_key(broker));
         brokers
     }
@@ -245,10 +245,12 @@ enum Outcome {
 async fn send(proxy: &Proxy, broker: &str, body: Vec<u8>) -> Outcome {
     let request = Command::request(RequestCode::ReportProxy.to_wire(), &Empty {}).with_body(body);
     let started = clock::instant();
-    match tokio::time::timeout(TIMEOUT, Box::pin(proxy.backend.command(broker, request))).await {
+    match tokio::time::timeout(TIMEOUT, Box::pin(proxy.gateway.backend.command(broker, request)))
+        .await
+    {
         Ok(Ok(reply)) => {
             if let Some(broker_ms) = remoting::peer_clock::reported(&reply) {
-                proxy.broker_clocks.observe(broker, broker_ms, started);
+                proxy.gateway.broker_clocks.observe(broker, broker_ms, started);
             }
             Outcome::Received
         }
@@ -267,7 +269,7 @@ async fn send(proxy: &Proxy, broker: &str, body: Vec<u8>) -> Outcome {
 
 /// The number of connected gRPC clients, and as many of them as fit into a report, sorted by id.
 fn clients(proxy: &Proxy) -> (usize, Vec<GrpcClient>) {
-    let (count, mut connected) = proxy.clients.connected(CLIENTS_MAX);
+    let (count, mut connected) = proxy.gateway.clients.connected(CLIENTS_MAX);
     connected.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     let mut bytes = 0;
     let fits = |client: &GrpcClient| {

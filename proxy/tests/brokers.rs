@@ -32,9 +32,9 @@ fn handle_at(broker: &str, offset: i64) -> String {
 
 /// Has receipts of `broker` renewed for the client `c`, which are due at once.
 fn hold(proxy: &Running, broker: &str, count: i64) -> Vec<String> {
-    let now_ms = proxy.proxy.running_ms();
+    let now_ms = proxy.gateway.running_ms();
     let handles: Vec<String> = (0..count).map(|offset| handle_at(broker, offset)).collect();
-    let mut receipts = proxy.proxy.receipts.lock();
+    let mut receipts = proxy.gateway.receipts.lock();
     for handle in &handles {
         assert!(receipts.take("c", "g", "t", handle, now_ms + 5_000, now_ms));
     }
@@ -89,7 +89,10 @@ fn store(request: &Command<'_>, out: &mut Outbox) {
 }
 
 fn quick() -> Config {
-    Config { renew_period: Duration::from_millis(50), ..Config::default() }
+    with_gateway(proxy_gateway::Config {
+        renew_period: Duration::from_millis(50),
+        ..Default::default()
+    })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -161,7 +164,7 @@ async fn an_acknowledgement_that_is_repeated_after_a_failure_has_the_renewed_han
     });
     let name_server = Fake::map(&[("b", broker.address)]);
     let (proxy, shutdown) = fake::proxy(&name_server, quick());
-    let shared = proxy.proxy.clone();
+    let shared = proxy.gateway.clone();
     let mut renewed = std::pin::pin!(shared.renewed.notified());
     renewed.as_mut().enable();
     let handles = hold(&proxy, "b", 1);
@@ -181,7 +184,7 @@ async fn a_handle_expires_by_the_clock_of_its_broker() {
     let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     for broker_ms in [1_000_000, 2 * clock::now_ms()] {
-        proxy.proxy.broker_clocks.observe("b", broker_ms, clock::instant());
+        proxy.gateway.broker_clocks.observe("b", broker_ms, clock::instant());
         let handles =
             [0, 600_001].map(|age_ms| format!("0 {} 600000 0 0 b 0 0 1", broker_ms - age_ms));
         let answer: AckMessageResponse = caller.ask("AckMessage", ack_request(&handles)).await;
@@ -261,8 +264,8 @@ async fn a_proxy_goes_on_with_what_it_knows_when_no_nameserver_answers() {
     drop(name_server);
     for _ in 0..2 {
         // As when a broker could not be connected to, or is not known.
-        proxy.proxy.backend.invalidate_masters();
-        assert!(proxy.proxy.backend.address("elsewhere").await.is_err());
+        proxy.gateway.backend.invalidate_masters();
+        assert!(proxy.gateway.backend.address("elsewhere").await.is_err());
         assert_eq!(acked().await, [OK]);
     }
     end(proxy, shutdown).await;
@@ -290,7 +293,7 @@ async fn a_broker_that_has_not_registered_again_yet_is_known_all_the_same() {
     let caller = Caller::new(proxy.addresses[0], "c").await;
     for forgotten in [false, true] {
         restarted.store(forgotten, Ordering::Relaxed);
-        proxy.proxy.backend.invalidate_masters();
+        proxy.gateway.backend.invalidate_masters();
         let request = ack_request(&[handle_at("b", 0)]);
         let answer: AckMessageResponse = caller.ask("AckMessage", request).await;
         assert_eq!(codes([answer.status]), [OK]);
@@ -362,7 +365,7 @@ async fn however_many_wait_nobody_who_acknowledges_is_behind_them() {
     let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let mut waiting = JoinSet::new();
     for _ in 0..=WAITING_MAX {
-        let proxy = proxy.proxy.clone();
+        let proxy = proxy.gateway.clone();
         waiting.spawn(async move {
             let request = PopMessage {
                 max_msg_nums: 32,
@@ -379,7 +382,7 @@ async fn however_many_wait_nobody_who_acknowledges_is_behind_them() {
     until("all wait", || log.count(RequestCode::PopMessage) == WAITING_MAX + 1).await;
     let handle = handle_at("b", 0);
     let handle = Handle::parse(&handle).unwrap();
-    let acked = proxy.proxy.backend.ack("b", "g", "t", &[handle]).await;
+    let acked = proxy.gateway.backend.ack("b", "g", "t", &[handle]).await;
     assert_eq!(acked, [Ok(())]);
     let (pops, acks) = (log.peers(RequestCode::PopMessage), log.peers(RequestCode::AckMessage));
     assert_eq!((pops.len(), acks.len()), (2, 1));
@@ -395,7 +398,8 @@ async fn what_is_in_flight_at_the_end_has_as_long_as_is_configured() {
     let broker = Fake::broker(move |peer, request, _| noted.note(request.code, peer));
     let name_server = Fake::map(&[("b", broker.address)]);
     let drain_max = Duration::from_millis(100);
-    let (proxy, shutdown) = fake::proxy(&name_server, Config { drain_max, ..Config::default() });
+    let config = with_gateway(proxy_gateway::Config { drain_max, ..Default::default() });
+    let (proxy, shutdown) = fake::proxy(&name_server, config);
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let request = caller.request(ack_request(&[handle_at("b", 0)]), None);
     let asking = caller.try_ask::<_, AckMessageResponse>("AckMessage", request);
@@ -406,7 +410,7 @@ async fn what_is_in_flight_at_the_end_has_as_long_as_is_configured() {
         started.elapsed()
     };
     let (_, took) = tokio::join!(asking, ending);
-    assert!(took < Config::default().drain_max / 2, "{took:?}");
+    assert!(took < Config::default().gateway.drain_max / 2, "{took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -469,6 +473,6 @@ async fn a_client_that_leaves_late_says_that_its_broker_hangs() {
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let sending = caller.send(vec![message("t", "x")]);
     assert!(tokio::time::timeout(Duration::from_millis(900), sending).await.is_err());
-    until("it is noted", || proxy.proxy.faults.avoids("hung", clock::instant())).await;
+    until("it is noted", || proxy.gateway.faults.avoids("hung", clock::instant())).await;
     end(proxy, shutdown).await;
 }

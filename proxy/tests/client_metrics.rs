@@ -8,14 +8,15 @@ use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_client::
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::metrics::v1 as otlp;
 use protocol::grpc::{ClientType, Language, Settings, Ua};
-use proxy::config::{Collector, Config, MetricsConfig};
-use proxy::grpc::query_route::endpoints_of;
+use proxy::config::Config;
+use proxy_gateway::config::Collector;
+use proxy_gateway::grpc::query_route::endpoints_of;
 use tonic::transport::Channel;
 
 use crate::common::*;
 
-fn config(clients: Collector) -> Config {
-    Config { metrics: MetricsConfig { clients, ..MetricsConfig::default() }, ..Config::default() }
+fn config(collector: Collector) -> Config {
+    with_gateway(proxy_gateway::Config { collector, ..Default::default() })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

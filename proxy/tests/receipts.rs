@@ -25,7 +25,11 @@ both_ways! {
 /// Renewed as soon as somebody has it.
 fn quick() -> Config {
     let renew_period = Duration::from_millis(100);
-    Config { renew_period, invisible_default_ms: 5_000, ..Config::default() }
+    with_gateway(proxy_gateway::Config {
+        renew_period,
+        invisible_default_ms: 5_000,
+        ..Default::default()
+    })
 }
 
 async fn stage(way: Way) -> Stage {
@@ -76,7 +80,7 @@ async fn what_nobody_received_is_held_by_nobody(stage: Stage) {
     tokio::time::sleep(Duration::from_millis(500)).await;
     stage.send(vec![message("t", "free")]).await;
     assert_eq!(body(&stage.gather("t", "g", 1).await[0]), "free");
-    assert!(stage.proxy.proxy.receipts.lock().is_empty());
+    assert!(stage.proxy.gateway.receipts.lock().is_empty());
     stage.end().await;
 }
 
@@ -92,7 +96,7 @@ async fn an_unread_response_ends_at_its_deadline(stage: Stage) {
     let deadline = Duration::from_secs(4);
     let request = owner.request(renewing(5_000), Some(deadline));
     let _unread = owner.stream::<_, ReceiveMessageResponse>("ReceiveMessage", request).await;
-    assert_eq!(stage.proxy.proxy.receipts.lock().len(), 1);
+    assert_eq!(stage.proxy.gateway.receipts.lock().len(), 1);
     tokio::time::sleep(deadline).await;
     let released = stage.gather("t", "g", 1).await.remove(0);
     assert_eq!(released.system_properties.unwrap().delivery_attempt, Some(1));
@@ -112,7 +116,7 @@ async fn what_was_not_read_is_held_by_nobody(stage: Stage) {
     for message in stage.gather("t", "g", SENT).await {
         assert_eq!(message.system_properties.unwrap().delivery_attempt, Some(1));
     }
-    assert!(stage.proxy.proxy.receipts.lock().is_empty());
+    assert!(stage.proxy.gateway.receipts.lock().is_empty());
     stage.end().await;
 }
 
@@ -140,13 +144,13 @@ async fn who_has_left_gets_nothing_more(stage: Stage) {
     let ((status, _), _) = tokio::join!(waiting, leaving);
     assert_eq!(status.code(), Code::MessageNotFound);
     assert_eq!(body(&stage.gather("t", "g", 1).await[0]), "free");
-    assert!(stage.proxy.proxy.receipts.lock().is_empty());
+    assert!(stage.proxy.gateway.receipts.lock().is_empty());
     stage.end().await;
 }
 
 async fn a_proxy_that_ends_gives_back_what_it_renewed(stage: Stage) {
     stage.group("g", stage.way == Way::Cluster, 16).await;
-    let proxy = stage.proxy.proxy.clone();
+    let proxy = stage.proxy.gateway.clone();
     let mut renewed = std::pin::pin!(proxy.renewed.notified());
     renewed.as_mut().enable();
     stage.send(vec![message("t", "back")]).await;
@@ -213,7 +217,8 @@ async fn a_repeated_forward_makes_one_dead_letter(stage: Stage) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_is_silent_for_too_long_gives_back_what_was_renewed_for_it() {
     let client_silent_max = Duration::from_secs(1);
-    let stage = Stage::with(Way::Inside, Config { client_silent_max, ..quick() }).await;
+    let config = with_gateway(proxy_gateway::Config { client_silent_max, ..quick().gateway });
+    let stage = Stage::with(Way::Inside, config).await;
     stage.topic("t", "NORMAL", 1).await;
     stage.begun("t", "g").await;
     stage.send(vec![message("t", "back")]).await;

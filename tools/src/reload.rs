@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use broker::broker::Broker;
 use broker::config::Config;
+use broker_core::broker::Broker;
 use remoting::process::Shutdown;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
 use remoting::blocking::spawn_blocking;
@@ -380,44 +381,46 @@ impl Leader {
     }
 
     /// Serves followers until the end.
-    pub async fn serve(
+    pub fn serve(
         self: Arc<Self>,
         listener: TcpListener,
         tls: Arc<Acceptor>,
         shutdown: Shutdown,
-    ) {
-        let mut followers = JoinSet::new();
-        let watched = self.clone();
-        followers.spawn(async move {
-            if watched.waits() {
-                watched.watch().await;
-            } else {
-                std::future::pending::<()>().await;
-            }
-        });
-        let mut roster_check = tokio::time::interval(ROSTER_PERIOD);
-        loop {
-            tokio::select! {
-                () = shutdown.cancelled() => break,
-                _ = roster_check.tick() => self.forget_absent_slaves(),
-                Some(_) = followers.join_next() => {}
-                accepted = listener.accept() => match accepted {
-                    Ok((_, remote)) if followers.len() > FOLLOWERS_MAX => {
-                        warn!(%remote, limit = FOLLOWERS_MAX, "too many connections on the replication port");
-                    }
-                    Ok((stream, remote)) => {
-                        let (leader, tls) = (self.clone(), tls.clone());
-                        followers.spawn(async move { leader.serve_one(stream, remote, &tls).await });
-                    }
-                    Err(error) => {
-                        warn!(%error, "cannot accept a connection on the replication port");
-                        tokio::time::sleep(Duration::from_millis(50)).await;
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut followers = JoinSet::new();
+            let watched = self.clone();
+            followers.spawn(async move {
+                if watched.waits() {
+                    watched.watch().await;
+                } else {
+                    std::future::pending::<()>().await;
+                }
+            });
+            let mut roster_check = tokio::time::interval(ROSTER_PERIOD);
+            loop {
+                tokio::select! {
+                    () = shutdown.cancelled() => break,
+                    _ = roster_check.tick() => self.forget_absent_slaves(),
+                    Some(_) = followers.join_next() => {}
+                    accepted = listener.accept() => match accepted {
+                        Ok((_, remote)) if followers.len() > FOLLOWERS_MAX => {
+                            warn!(%remote, limit = FOLLOWERS_MAX, "too many connections on the replication port");
+                        }
+                        Ok((stream, remote)) => {
+                            let (leader, tls) = (self.clone(), tls.clone());
+                            followers.spawn(async move { leader.serve_one(stream, remote, &tls).await });
+                        }
+                        Err(error) => {
+                            warn!(%error, "cannot accept a connection on the replication port");
+                            tokio::time::sleep(Duration::from_millis(50)).await;
+                        }
                     }
                 }
             }
-        }
-        followers.shutdown().await;
-        self.end();
+            followers.shutdown().await;
+            self.end();
+        })
     }
 
     fn forget_absent_slaves(&self) {

@@ -1,13 +1,11 @@
 //! Admin requests that delete expired log files and unused topics.
 
+use broker_core::answer::{Context, Outcome, done};
+use broker_state::error::{failed, unwritten};
+use broker_state::topics;
 use remoting::clock;
 use store::Cleaning;
 use tracing::info;
-
-use super::done;
-use crate::answer::{Context, Outcome};
-use crate::error::{failed, unwritten};
-use crate::state::topics;
 
 /// Rounds of deletion one request starts, as many as stock makes of it.
 const ROUNDS_MAX: usize = 20;

@@ -4,6 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::access::permit::Permit;
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_core::consume::conversion::Reader;
+use broker_core::consume::subscribed;
+use broker_state::clients::Member;
+use broker_state::error::{failed, invalid, unreadable};
+use broker_state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, REPORT_BYTES_MAX, Report};
 use protocol::body::{
     ClientList, ClientQuery, Connection, ConsumerConnection, GetConsumerStatusBody, GroupList,
     ProducerConnection, ProducerInfo, ProducerTableInfo, QuerySubscriptionResponseBody, TopicList,
@@ -30,17 +38,6 @@ use remoting::peer::{CallError, Peer};
 use store::Access;
 use tokio::task::JoinSet;
 use tracing::warn;
-
-use super::body;
-use crate::access::permit::Permit;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::conversion::Reader;
-use crate::consume::subscribed;
-use crate::error::unreadable;
-use crate::error::{failed, invalid};
-use crate::state::clients::Member;
-use crate::state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, REPORT_BYTES_MAX, Report};
 
 /// How long a client may think about what an operator asks.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,7 +78,7 @@ pub fn report_grpc_consumers(context: &Context<'_>) -> Outcome {
         let remark = format!("the reports of gRPC consumers exceed {REPORT_BYTES_MAX} bytes");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
     }
-    Ok(super::done())
+    Ok(broker_core::answer::done())
 }
 
 /// Code 204.
@@ -276,7 +273,7 @@ async fn ask(member: &Member, question: Command<'static>) -> Outcome {
     match member.peer.call(question, CALL_TIMEOUT).await {
         Ok(answer) => {
             let Command { code, remark, fields, body, .. } = answer;
-            Ok(Command { code, remark, fields, body, ..super::done() })
+            Ok(Command { code, remark, fields, body, ..broker_core::answer::done() })
         }
         Err(error @ CallError::Timeout { .. }) => {
             let remark = format!("consumer <{client}> Timeout: {error}");

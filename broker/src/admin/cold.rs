@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
+use broker_core::answer::{Context, Outcome, body, done};
+use broker_state::error::invalid;
 use protocol::body::{AccAndTimeStamp, ColdDataFlowCtrInfo};
 use protocol::reply::Refusal;
 use protocol::{java_properties, name};
 use tracing::{info, warn};
-
-use super::{body, done};
-use crate::answer::{Context, Outcome};
-use crate::error::invalid;
 
 /// Groups with a threshold of their own.
 const THRESHOLDS_MAX: usize = 10_000;

@@ -1,5 +1,10 @@
 //! The broker's settings, read and changed while it runs.
 
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome, done};
+use broker_core::broker::Broker;
+use broker_state::config::{Config, ConfigError};
+use broker_state::error::{failed, invalid};
 use protocol::frame::Command;
 use protocol::header::stats::GetBrokerConfigReply;
 use protocol::java_properties;
@@ -7,13 +12,6 @@ use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use tracing::info;
-
-use super::done;
-use crate::access::requests;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::config::{Config, ConfigError};
-use crate::error::{failed, invalid};
 
 /// Code 26. Settings in the body are validated as code 25 would, but not changed. RocketMQ ignores the body.
 pub fn get(context: &Context<'_>) -> Outcome {
@@ -39,7 +37,7 @@ pub fn update(context: &Context<'_>) -> Outcome {
     }
     if changes.keys().any(|key| key == auth::MODE) {
         // Who may change settings may not open the broker to everybody with it.
-        requests::takes_super(context, "auth.mode can only be changed by a super user")?;
+        takes_super(context, "auth.mode can only be changed by a super user")?;
     }
     let broker = context.broker;
     let _configuring = broker.configuring.lock();

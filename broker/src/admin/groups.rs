@@ -2,6 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use broker_core::answer::{Context, Outcome, body, done};
+use broker_core::broker::Broker;
+use broker_core::lite::Rules;
+use broker_state::error::{failed, invalid};
+use broker_state::events::Event;
+use broker_state::groups::{FORBIDDEN_READ, GROUPS_MAX};
+use broker_state::topics::QUEUES_MAX;
 use protocol::attributes;
 use protocol::body::{
     DeleteSubscriptionGroupListRequestBody, GroupForbidden, SubscriptionGroupConfig,
@@ -17,15 +24,8 @@ use protocol::request::RequestCode;
 use tracing::info;
 
 use super::once::delete_once;
+use super::to_delete;
 use super::topics::check_not_system;
-use super::{body, done, to_delete};
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::error::{failed, invalid};
-use crate::lite::Rules;
-use crate::state::events::Event;
-use crate::state::groups::{FORBIDDEN_READ, GROUPS_MAX};
-use crate::state::topics::QUEUES_MAX;
 
 /// An import changes thousands of groups with one request.
 const NAMES_LOGGED_MAX: usize = 20;

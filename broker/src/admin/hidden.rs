@@ -2,11 +2,10 @@
 //!
 //! RocketMQ's tools cannot confirm such a change, so the broker makes it and warns. No message is deleted.
 
+use broker_core::broker::Broker;
+use broker_core::consume::readable::Readable;
 use protocol::body::TopicConfig;
 use protocol::perm;
-
-use crate::broker::Broker;
-use crate::consume::readable::Readable;
 
 /// Groups that one warning names.
 const NAMED_MAX: usize = 10;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use broker_core::broker::Broker;
+use broker_core::placement::{self, Check, NewTopics};
 use protocol::body::{CreateTopicListRequestBody, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::json;
 
 use super::topics;
-use crate::broker::Broker;
-use crate::placement::{self, Check, NewTopics};
 
 /// Before codes 17 and 513. A malformed request is left to its handler, which refuses it.
 pub fn precheck(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {

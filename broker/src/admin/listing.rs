@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use broker_core::answer::{Context, Outcome, done, reply};
+use broker_state::error::failed;
+use broker_state::names::{Names, Start};
 use protocol::body::{
     DataVersion, SubscriptionGroupWrapper, TopicConfigAndMappingSerializeWrapper,
     TopicConfigSerializeWrapper,
@@ -13,11 +16,6 @@ use protocol::header::topic::GetAllTopicConfig;
 use protocol::json::{self, Dialect};
 use protocol::paging::{self, PAGE_ENTRIES, Table};
 use serde::Serialize;
-
-use super::{done, reply};
-use crate::answer::{Context, Outcome};
-use crate::error::failed;
-use crate::state::names::{Names, Start};
 
 /// The body of a page leaves room for the header of its frame.
 const PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;

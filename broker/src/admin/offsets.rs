@@ -2,6 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::answer::{Context, Outcome, body, done, reply};
+use broker_core::broker::Broker;
+use broker_core::consume::subscribed;
+use broker_core::moved::progress::Progress;
+use broker_state::error::invalid;
+use broker_state::events::Event;
+use broker_state::names::Start;
+use broker_state::stats::kind;
+use broker_state::topics::Topic;
 use protocol::body::{
     ConsumeStats, ConsumeStatsList, ConsumerOffsetFile, DataVersion, MessageQueue, OffsetWrapper,
     QueryConsumeTimeSpanBody, QueryCorrectionOffsetBody, QueueTimeSpan,
@@ -15,16 +24,7 @@ use store::QueueRef;
 use tracing::info;
 
 use super::listing::with_next;
-use super::{body, done, reply, stored_at, views};
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::subscribed;
-use crate::error::invalid;
-use crate::monitoring::stats::kind;
-use crate::moved::progress::Progress;
-use crate::state::events::Event;
-use crate::state::names::Start;
-use crate::state::topics::Topic;
+use super::{stored_at, views};
 
 /// Offsets copied in one event record.
 const CLONED_AT_ONCE: usize = 10_000;
@@ -321,8 +321,8 @@ fn copy(broker: &Broker, from: &str, to: &str, topic: &str) -> Result<(), Refusa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::tests::blank;
-    use crate::state::topics::plain;
+    use crate::testing::blank;
+    use broker_state::topics::plain;
 
     #[test]
     fn a_group_that_is_put_where_another_is_keeps_no_offset_of_its_own() {

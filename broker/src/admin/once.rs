@@ -1,11 +1,9 @@
 //! Applies an admin change only once, although tools send it to each member of a group in turn.
 
+use broker_core::answer::{Context, Outcome, done};
+use broker_core::forward::is_forwarded;
+use broker_state::repeats::Asked;
 use protocol::request::RequestCode;
-
-use super::done;
-use super::repeats::Asked;
-use crate::answer::{Context, Outcome};
-use crate::replica::forward::is_forwarded;
 
 /// Makes a change unless it is made: what was done since, by somebody else, is to stay. The caller holds `deciding`.
 pub fn once(context: &Context<'_>, name: &str, change: impl FnOnce() -> Outcome) -> Outcome {

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use broker_core::answer::{Context, Outcome};
+use broker_core::broker::Broker;
+use broker_core::consume::readable::Readable;
+use broker_core::moved::progress::Progress;
+use broker_core::moved::{peers, reads, sync};
+use broker_state::events::Event;
+use broker_state::topics::{self, Topic};
 use protocol::frame::Command;
 use protocol::header::topic::{KEEP_OFFSETS, PurgeTopic, PurgeTopicReply};
 use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
 use tracing::info;
-
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::readable::Readable;
-use crate::moved::progress::Progress;
-use crate::moved::{peers, reads, sync};
-use crate::state::events::Event;
-use crate::state::topics::{self, Topic};
 
 pub fn purge(context: &Context<'_>) -> Outcome {
     let (broker, request) = (context.broker, context.header::<PurgeTopic>()?);

@@ -1,11 +1,9 @@
 //! Code 321: a range of a consume queue, entry by entry.
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_state::error::{failed, unreadable};
 use protocol::body::{ConsumeQueueData, QueryConsumeQueueResponseBody};
 use protocol::header::query::QueryConsumeQueue;
-
-use super::body;
-use crate::answer::{Context, Outcome};
-use crate::error::{failed, unreadable};
 
 /// Entries in one answer.
 const ENTRIES_MAX: usize = 10_000;

@@ -2,6 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_core::consume::readable::Readable;
+use broker_core::consume::subscribed;
+use broker_core::moved::progress::Progress;
+use broker_core::moved::reads::WholeQueue;
+use broker_core::moved::sync;
+use broker_state::error::{failed, invalid, unreadable};
+use broker_state::pops::Kind;
+use broker_state::segments;
+use broker_state::topics::Topic;
 use protocol::body::{
     MessageQueue, MessageQueueForC, Passage, ResetOffsetBody, ResetOffsetBodyForC,
 };
@@ -16,20 +27,7 @@ use remoting::clock;
 use store::Boundary;
 use tracing::{info, warn};
 
-use super::body;
 use super::clients::too_old;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::readable::Readable;
-use crate::consume::subscribed;
-use crate::error::unreadable;
-use crate::error::{failed, invalid};
-use crate::moved::progress::Progress;
-use crate::moved::reads::WholeQueue;
-use crate::moved::sync;
-use crate::state::pops::Kind;
-use crate::state::segments;
-use crate::state::topics::Topic;
 
 pub fn reset(context: &Context<'_>) -> Outcome {
     let request: ResetOffset = context.header()?;

@@ -7,6 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_state::error::{failed, unreadable};
+use broker_state::stats::Sums;
 use protocol::body::{HAClientRuntimeInfo, HAConnectionRuntimeInfo, HARuntimeInfo, KVTable};
 use protocol::frame::Command;
 use protocol::header::replication::{ExchangeHaInfo, ExchangeHaInfoReply};
@@ -16,12 +20,6 @@ use protocol::language::version;
 use protocol::name;
 use remoting::clock;
 use store::{Durations, Stats};
-
-use super::body;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::error::{failed, unreadable};
-use crate::monitoring::stats::Sums;
 
 type Table = BTreeMap<String, String>;
 

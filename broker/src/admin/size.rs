@@ -2,12 +2,11 @@
 
 use std::io;
 
+use broker_core::answer::{Context, Outcome};
+use broker_state::error::unreadable;
 use protocol::frame::Command;
 use protocol::header::topic::{GetTopicSize, GetTopicSizeReply};
 use store::{QueueRef, Store};
-
-use crate::answer::{Context, Outcome};
-use crate::error::unreadable;
 
 /// The number of queue entries that one request reads. The size of a larger topic is estimated.
 const ENTRIES_MAX: i64 = 1 << 18;

@@ -6,6 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use broker_core::answer::caught_up;
+use broker_core::answer::{Context, Outcome, body, committed, done, later, until_kept};
+use broker_core::broker::Broker;
+use broker_core::moved::handover::{self, Claim, Handover};
+use broker_state::error::failed;
+use broker_state::events::Event;
+use broker_state::segments;
+use broker_state::topics::{QUEUES_MAX, Topic};
 use protocol::body::{TopicConfig, TopicQueueMappingDetail};
 use protocol::header::Routing;
 use protocol::header::topic::{CreateTopic, GetTopicConfig};
@@ -14,15 +22,7 @@ use remoting::outbox::Outbox;
 use serde::Serialize;
 use tracing::info;
 
-use super::{body, done, topics};
-use crate::answer::{Context, Outcome, committed, later, until_kept};
-use crate::broker::Broker;
-use crate::error::failed;
-use crate::moved::handover::{self, Claim, Handover};
-use crate::process::registration;
-use crate::state::events::Event;
-use crate::state::segments;
-use crate::state::topics::{QUEUES_MAX, Topic};
+use super::topics;
 
 /// The content of a request to change a static topic.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Update {
         if let Some(committed) = committed(&broker, broker.store.appended_position(), true) {
             until_kept(committed, true).await?;
         }
-        registration::caught_up(&broker).await;
+        caught_up(&broker).await;
         Ok(done())
     }
 

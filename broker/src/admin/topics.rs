@@ -2,6 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use broker_core::answer::{Context, Outcome, body, done, reply};
+use broker_core::broker::Broker;
+use broker_core::consume::readable::Readable;
+use broker_core::lite::expiry;
+use broker_core::transaction::check::open_in;
+use broker_state::error::{failed, invalid, unreadable, unwritten};
+use broker_state::events::Event;
+use broker_state::topics::{self, TOPICS_MAX};
 use protocol::attributes;
 use protocol::body::{
     CreateTopicListRequestBody, DeleteTopicListRequestBody, MessageQueue, TopicConfig,
@@ -18,15 +26,7 @@ use remoting::clock;
 use tracing::{info, warn};
 
 use super::once::delete_once;
-use super::{body, done, hidden, reply, to_delete, views};
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::readable::Readable;
-use crate::error::{failed, invalid, unreadable, unwritten};
-use crate::lite::expiry;
-use crate::state::events::Event;
-use crate::state::topics::{self, TOPICS_MAX};
-use crate::transaction::check::open_in;
+use super::{hidden, to_delete, views};
 
 /// Code 17.
 pub fn update(context: &Context<'_>) -> Outcome {

@@ -3,11 +3,10 @@
 
 use std::ops::Range;
 
+use broker_state::segments;
+use broker_state::topics::Topic;
 use protocol::body::{OffsetWrapper, TopicOffset};
 use protocol::frame::Command;
-
-use crate::state::segments;
-use crate::state::topics::Topic;
 
 /// One row of statistics.
 #[derive(Debug)]

@@ -2,6 +2,11 @@
 
 use std::ops::Range;
 
+use broker_core::answer::{Context, Outcome};
+use broker_core::broker::Broker;
+use broker_state::dead_letters::{RANGES_MAX, key_of_topic};
+use broker_state::error::{failed, invalid};
+use broker_state::events::Event;
 use protocol::body::{dead_letter_index, dead_letter_offsets};
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -9,12 +14,6 @@ use protocol::header::dead_letter::{GetSettled, MarkSettled};
 use protocol::internal::EVENT_DEAD_PREFIX;
 use protocol::offsets::Offsets;
 use protocol::reply::{Refusal, ReplyCode};
-
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::error::{failed, invalid};
-use crate::state::dead_letters::{RANGES_MAX, key_of_topic};
-use crate::state::events::Event;
 
 /// The settled offsets in one queue of a dead-letter topic.
 pub fn settled(broker: &Broker, topic: &str, queue_id: i32) -> Offsets {

@@ -4,25 +4,25 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use broker_core::broker::Broker;
+use broker_core::consume::filter::Tags;
+use broker_core::consume::readable::Readable;
+use broker_core::lite::Rules;
+use broker_state::figures::{Budget, GroupMemory};
+use broker_state::groups::FORBIDDEN_READ;
+use broker_state::offsets::Standing;
+use broker_state::pops::last_request::LastRequest;
+use broker_state::pops::{Kind, PopSubscription};
+use broker_state::stats::kind;
+use broker_state::topics::Topic;
 use protocol::body::{
     GroupFigures, MessageModel, MessageQueue, OTHER_TOPICS, QueueFigures, STUCK_MS,
     SubscriptionData, SubscriptionFigures,
 };
 use protocol::{light, name, perm};
 
-use super::memory::{Budget, GroupMemory};
 use super::queue::{Consumers, Position};
 use super::topics::{last_stored_ms, per_minute};
-use crate::broker::Broker;
-use crate::consume::filter::Tags;
-use crate::consume::readable::Readable;
-use crate::lite::Rules;
-use crate::monitoring::stats::kind;
-use crate::state::groups::FORBIDDEN_READ;
-use crate::state::offsets::Standing;
-use crate::state::pops::last_request::LastRequest;
-use crate::state::pops::{Kind, PopSubscription};
-use crate::state::topics::Topic;
 
 /// The most topics and queues that are listed for one group. The totals include the others.
 const SUBSCRIPTIONS_MAX: usize = 1000;

@@ -2,6 +2,13 @@
 
 use std::cmp::Reverse;
 
+use broker_core::access::permit::Permit;
+use broker_core::answer::{Context, Outcome};
+use broker_core::consume::readable::Readable;
+use broker_state::error::failed;
+use broker_state::figures::Budget;
+use broker_state::pops::ledger::Hold;
+use broker_state::pops::{Kind, merge};
 use protocol::body::{InFlightList, InFlightRequest, LISTED_MAX, Passage, PendingMessage};
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -10,15 +17,6 @@ use protocol::record::Record;
 use protocol::{id, light, name};
 use remoting::clock;
 use store::{Access, Limits};
-
-use super::memory::Budget;
-use crate::access::permit::Permit;
-use crate::answer::{Context, Outcome};
-use crate::consume::readable::Readable;
-use crate::error::failed;
-use crate::state::pops::Kind;
-use crate::state::pops::ledger::Hold;
-use crate::state::pops::merge;
 
 /// Longer tags and keys are cut off, so that a list fits into a frame.
 const TEXT_CHARS_MAX: usize = 64;

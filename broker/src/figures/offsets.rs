@@ -1,13 +1,11 @@
 //! Code 300042: the offsets of a topic's queues at several times.
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::consume::readable::Readable;
+use broker_state::error::{invalid, unreadable};
+use broker_state::figures::Budget;
 use protocol::body::{QueueOffsets, SEARCH_TIMES_MAX, SearchOffsetsPage, SearchOffsetsRequest};
 use store::Boundary;
-
-use super::memory::Budget;
-use crate::admin::body;
-use crate::answer::{Context, Outcome};
-use crate::consume::readable::Readable;
-use crate::error::{invalid, unreadable};
 
 /// A page ends with the queue that reaches this many offsets.
 const PAGE_OFFSETS: usize = 100_000;

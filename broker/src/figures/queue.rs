@@ -1,15 +1,15 @@
 //! The progress of a group in one queue: its lag under the tag filter, its oldest message, and whether it is stuck.
 
+use broker_core::broker::Broker;
+use broker_core::consume::filter::Tags;
+use broker_core::deleted_unread::stored_here;
+use broker_state::figures::{Budget, QueueMemory, TagSample, digest};
+use broker_state::offsets::Answers;
+use broker_state::pops::ledger::{Hold, Ledger};
 use protocol::body::{Progress, QueueFigures, RESET_MS, STUCK_ATTEMPTS, STUCK_MS};
 use store::{Backlog, QueueRef};
 
-use super::memory::{Budget, QueueMemory, TagSample, digest};
 use super::messages::pending;
-use crate::broker::Broker;
-use crate::consume::filter::Tags;
-use crate::monitoring::deleted_unread::stored_here;
-use crate::state::offsets::Answers;
-use crate::state::pops::ledger::{Hold, Ledger};
 
 /// The most queue entries that a tag filter is applied to, as in RocketMQ. The lag beyond them is extrapolated.
 const SAMPLE_ENTRIES: i64 = 20_000;

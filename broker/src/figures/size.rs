@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use broker_core::broker::Broker;
+use broker_state::figures::{Budget, SizeSample};
+use broker_state::topics::Topic;
 use store::QueueRef;
 
-use super::memory::{Budget, SizeSample};
 use crate::admin::size::{measure, scaled};
-use crate::broker::Broker;
-use crate::state::topics::Topic;
 
 /// The number of queue entries that one measurement reads. The size of a larger topic is estimated.
 const ENTRIES_MAX: i64 = 4096;

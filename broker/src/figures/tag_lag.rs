@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use broker_core::broker::Broker;
+use broker_core::consume::filter::Tags;
+use broker_state::figures::{Budget, QueueMemory};
 use protocol::body::SubscriptionData;
 use store::{Backlog, QueueRef};
 
 use super::groups::{filter, members};
-use super::memory::{Budget, QueueMemory};
 use super::queue::TagCounter;
-use crate::broker::Broker;
-use crate::consume::filter::Tags;
 
 /// An estimate stops using a sample after this time, so that a shortage of time cannot hide a growing lag.
 const SAMPLE_AGE_MAX_MS: i64 = 60_000;

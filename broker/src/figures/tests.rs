@@ -1,15 +1,15 @@
 //! Tests of the figures on a broker without a network. They pass a later time instead of waiting.
 
+use broker_core::pop::take::Pop;
+use broker_state::events::Event;
+use broker_state::topics::plain;
 use protocol::body::{Progress, QueueFigures, STUCK_MS, SubscriptionGroupConfig, TopicFigures};
 use protocol::header::pop::PopMessage;
 use store::Access;
 use tempfile::TempDir;
 
 use super::*;
-use crate::broker::tests::{blank, delete_expired, put, put_body};
-use crate::pop::take::Pop;
-use crate::state::events::Event;
-use crate::state::topics::plain;
+use crate::testing::{blank, delete_expired, put, put_body};
 
 /// A broker with the topic `t`, which has one queue, and the group `g`.
 fn start() -> (TempDir, Arc<Broker>) {

@@ -1,17 +1,17 @@
 //! The figures of one topic, and the list of its lite topics.
 
+use broker_core::broker::Broker;
+use broker_core::consume::readable::Readable;
+use broker_core::lite::expiry;
+use broker_state::figures::Budget;
+use broker_state::stats::{Counter, kind};
+use broker_state::topics::Topic;
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::body::{DelayedFigures, FiguresPage, LISTED_MAX, LiteTopicSelection, TopicFigures};
 use protocol::light;
 use store::QueueRef;
 
-use super::memory::Budget;
 use super::size;
-use crate::broker::Broker;
-use crate::consume::readable::Readable;
-use crate::lite::expiry;
-use crate::monitoring::stats::{Counter, kind};
-use crate::state::topics::Topic;
 
 pub(super) fn figures(
     broker: &Broker,

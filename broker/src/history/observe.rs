@@ -2,16 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use broker_core::broker::Broker;
+use broker_state::history::sample::{self, Backlog, Figures, Rows};
+use broker_state::stats::kind;
+use broker_state::topics;
 use protocol::body::history::{SeriesKey, SeriesKind};
 use protocol::internal::is_of_proxies;
 use protocol::name;
 use remoting::clock;
 use store::Appended;
-
-use super::sample::{self, Backlog, Figures, Rows};
-use crate::broker::Broker;
-use crate::monitoring::stats::kind;
-use crate::state::topics;
 
 /// After measuring the lag, the broker waits this many times as long as that took, which limits it to 1 % of a core.
 const REST_FACTOR: u32 = 100;

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use broker_state::history::sample::{self, Backlog, Header};
 use protocol::body::history::{
     HistoryReply, HistoryRequest, Point, SELECTIONS_MAX, Selection, SeriesKey, SeriesKind,
 };
-
-use super::sample::{self, Backlog, Header};
 
 /// The names that a reply lists, and the keys for which the matching selections are remembered.
 const KEYS_MAX: usize = 20_000;

@@ -3,6 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use broker_core::answer::{Context, Outcome, done};
+use broker_core::broker::Broker;
+use broker_state::error::{failed, invalid};
+use broker_state::history::proxies::REPORT_BYTES_MAX;
+use broker_state::history::sample::Header;
 use protocol::body::history::{
     BrokerHealth, ChangesRequest, HistoryReply, HistoryRequest, POINTS_MAX, ProxyReport,
     ProxyUpdate, SELECTIONS_MAX, UnhandledDeadLetters,
@@ -12,14 +17,8 @@ use remoting::clock;
 use serde::Serialize;
 
 use super::plot::Plot;
-use super::proxies::REPORT_BYTES_MAX;
-use super::sample::Header;
 use super::{observe, topic};
-use crate::access::roles::redacted;
-use crate::admin::done;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::error::{failed, invalid};
+use crate::admin::roles::redacted;
 
 /// The limit on times and steps, which keeps their sums and products in range.
 const TIME_MAX_MS: i64 = 1 << 50;
@@ -139,7 +138,7 @@ fn lagging_replicas(broker: &Broker) -> Vec<(i64, u64)> {
 /// A redrive records its progress as a consumer offset, so the dead letters after the highest offset are new.
 fn bus_dead_letters(broker: &Broker) -> Vec<UnhandledDeadLetters> {
     let (store, offsets, now_ms) = (&broker.store, &broker.state.offsets, clock::now_ms());
-    let start = crate::state::names::Start::Name(BUS_DEAD_LETTER_PREFIX);
+    let start = broker_state::names::Start::Name(BUS_DEAD_LETTER_PREFIX);
     let mut found = Vec::new();
     for topic in broker.state.topics.names.page(start, FINDINGS_MAX) {
         let Some(bus) = topic.strip_prefix(BUS_DEAD_LETTER_PREFIX) else { break };

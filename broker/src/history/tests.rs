@@ -1,10 +1,10 @@
+use broker_state::history::recorder::{Recorder, Records};
+use broker_state::history::sample::{self, Backlog, Figures, Rows, SERIES_MAX};
 use protocol::body::history::{HistoryRequest, Point, Selection, SeriesKey, SeriesKind};
 
 use super::plot::Plot;
-use super::recorder::{Recorder, Records};
-use super::sample::{self, Backlog, Figures, Rows, SERIES_MAX};
 use super::*;
-use crate::broker::tests::blank;
+use crate::testing::blank;
 
 /// A multiple of five minutes.
 const T: i64 = 3_000_000_000;
@@ -124,7 +124,7 @@ fn a_broker_writes_after_traffic_and_not_while_it_is_idle() {
     note_start(&broker, false);
     let (mut observer, mut end_ms) = (Observer::new(&broker), broker.started_ms);
     let mut writes = |counted_topic: &str| {
-        broker.stats.counter(crate::monitoring::stats::kind::TOPIC_PUT_NUMS, counted_topic).add(1);
+        broker.stats.counter(broker_state::stats::kind::TOPIC_PUT_NUMS, counted_topic).add(1);
         let before = broker.store.appended_position();
         end_ms += SAMPLE_MS;
         step(&broker, &mut observer, end_ms, false);

@@ -1,5 +1,9 @@
 //! Appends to the history topic, and reads it.
 
+use broker_core::broker::Broker;
+use broker_state::error::{failed, not_pushed, refused, unreadable};
+use broker_state::history::recorder::Records;
+use broker_state::history::sample::{self, Header};
 use protocol::body::history::{ChangeRecord, ChangesRequest, SUMMARY_MS};
 use protocol::record::Record;
 use protocol::reply::Refusal;
@@ -7,10 +11,6 @@ use remoting::clock;
 use store::{Access, Appended, Batch, Boundary, NewMessage, QueueRef, Store};
 
 use super::plot::Plot;
-use super::recorder::Records;
-use super::sample::{self, Header};
-use crate::broker::Broker;
-use crate::error::{failed, not_pushed, refused, unreadable};
 
 /// The topic is not in the table of topics, so it has no route and clients cannot read it.
 pub(super) const TOPIC: &str = "rmq_sys_ferromq_history";

@@ -1,6 +1,9 @@
 //! Tells every broker group the members of Kafka groups, as proxies do for gRPC consumers. Figures, resets and
 //! retirements then count them.
 
+use broker_core::broker::Broker;
+use broker_core::moved::peers;
+use broker_state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, Report};
 use coordinator::{Description, consumer};
 use futures_util::future::join_all;
 use protocol::body::{Connection, ConsumeType, ConsumerConnection, SubscriptionData};
@@ -14,9 +17,6 @@ use remoting::clock;
 use tracing::debug;
 
 use super::stored::now_ms;
-use crate::broker::Broker;
-use crate::moved::peers;
-use crate::state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, Report};
 
 /// An unchanged report is repeated after this time, for masters that are new.
 const REPEAT_MS: i64 = 5000;

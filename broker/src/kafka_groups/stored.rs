@@ -1,5 +1,10 @@
 //! The coordinator's topic, with the keys `group/GROUP`, `note/GROUP/TOPIC/PARTITION` and `transaction/HEX_ID`.
 
+use broker_core::broker::Broker;
+use broker_core::consume::readable::Readable;
+use broker_state::compaction::LIMITS;
+use broker_state::error::{not_pushed, unreadable};
+use broker_state::kafka_groups::{Entry, Table};
 use coordinator::transactions::Now;
 use coordinator::{Group, Note, encode};
 use protocol::kafka::COORDINATOR_TOPIC;
@@ -8,12 +13,6 @@ use protocol::record::Record;
 use protocol::reply::Refusal;
 use remoting::clock;
 use store::{Access, Batch, NewMessage};
-
-use super::table::{Entry, Table};
-use crate::broker::Broker;
-use crate::consume::readable::Readable;
-use crate::error::{not_pushed, unreadable};
-use crate::state::compaction::LIMITS;
 
 /// The limit of one append, which has room for a group with all its notes.
 const BATCH_BYTES_MAX: usize = 32 << 20;

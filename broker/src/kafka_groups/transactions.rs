@@ -2,6 +2,10 @@
 
 use std::collections::HashSet;
 
+use broker_core::broker::Broker;
+use broker_state::compaction::catch_up;
+use broker_state::error::unreadable;
+use broker_state::kafka_groups::{Entry, Table};
 use coordinator::Group;
 use coordinator::transactions::{Call, Error, Reply, Request, State, Transaction};
 use protocol::body::OpenTransaction;
@@ -10,10 +14,6 @@ use protocol::reply::Refusal;
 use tracing::{error, warn};
 
 use super::stored;
-use super::table::{Entry, Table};
-use crate::broker::Broker;
-use crate::error::unreadable;
-use crate::state::compaction::catch_up;
 
 /// The number of keys in one reply. Orphans beyond it are found when transactions have ended.
 const STAGED_MAX: usize = 10_000;

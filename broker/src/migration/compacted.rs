@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use broker_state::compaction::{TOPIC, key_of};
 use machine::atomic_file::write_atomically;
 use protocol::record::Record;
 use remoting::clock;
@@ -14,7 +15,6 @@ use store::{Batch, NewMessage, QueueEnd, Store};
 use tracing::info;
 
 use super::layout::{Finding, Layout, Status};
-use crate::state::compaction::{TOPIC, key_of};
 
 pub(super) const ITEM: &str = "compacted topics";
 /// Has a folder `TOPIC/QUEUE` for each queue, with files in the format of the commit log.
@@ -70,7 +70,7 @@ pub(super) fn skipped(layout: &Layout) -> io::Result<Option<Finding>> {
     let any = logs(root)?.iter().any(|(_, _, folder)| begins_earlier(folder) == Some(true));
     let detail = "Compacted topics are missing the keys whose last message expired before the migration, unless another replica \
      imported those keys as the master. Send a message for each missing key again, then delete this folder.";
-    Ok((any && !crate::state::files::are_foreign(root))
+    Ok((any && !broker_state::files::are_foreign(root))
         .then(|| Finding::new(Status::Ignored, ITEM, &root.join("compaction"), detail)))
 }
 

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Result;
+use broker_state::config::Config;
+use broker_state::{files, topics};
 use protocol::name::OWN_PREFIX;
 use remoting::clock;
 use remoting::pool::Pool;
@@ -12,9 +14,7 @@ use remoting::process::Shutdown;
 use store::{Exported, StockFiles, Store};
 
 use super::compacted;
-use crate::config::Config;
-use crate::state::{files, topics};
-use crate::{delay, process};
+use crate::process;
 
 /// The topics that one warning names.
 const NAMED_MAX: usize = 10;
@@ -29,7 +29,7 @@ pub fn export(config: Config, store: &Arc<Store>) -> Result<Vec<String>> {
     let (shutdown, host) = (Shutdown::new(), SocketAddr::new(config.advertised_ip, config.port));
     let pool = Pool::new(shutdown.clone());
     let broker = process::load::load(config, store.clone(), pool, host, shutdown, None)?;
-    delay::stock::hand_back(&broker)?;
+    super::timers::hand_back(&broker)?;
     compacted::hand_back(&root)?;
     // Loading has added the system topics for this command's settings, which may not be those of the broker.
     for topic in added {

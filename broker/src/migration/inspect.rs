@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Result;
+use broker_state::files::{self, MappingFile};
 use protocol::body::{
     ConsumerOffsetFile, LightConsumerOffsetFile, SubscriptionGroupWrapper,
     TopicConfigSerializeWrapper,
@@ -13,7 +14,6 @@ use store::stock::{ReadLock, dledger};
 
 use super::layout::{Finding, Layout, Status, file_name};
 use super::{compacted, obstacles};
-use crate::state::files::{self, MappingFile};
 
 /// Parts that need no counting: path, status, item and detail.
 const PARTS: [(&str, Status, &str, &str); 9] = [

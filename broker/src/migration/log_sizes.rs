@@ -2,9 +2,8 @@
 //! `mappedFileSizeCommitLog`, whereas FerroMQ accepts files of any size.
 
 use anyhow::{Result, bail};
+use broker_state::config::LOG_FILE_BYTES_MIN;
 use store::stock::files::NumberedFile;
-
-use crate::config::LOG_FILE_BYTES_MIN;
 
 const STOCK_DEFAULT_BYTES: u64 = 1 << 30;
 /// The setting is a Java `int`.

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use broker_state::files::{self, MappingFile};
 use protocol::body::{
     ConsumerOffsetFile, DelayOffsetFile, LightConsumerOffsetFile, MessageRequestModeFile,
     SubscriptionGroupWrapper, TopicConfigSerializeWrapper,
@@ -12,7 +13,6 @@ use store::stock::files::gap;
 
 use super::layout::{Finding, Layout, Status, UNFINISHED_IMPORT};
 use super::{compacted, rocksdb};
-use crate::state::files::{self, MappingFile};
 
 /// The items that `ferromq store import` resolves.
 pub(super) const DLEDGER: &str = "DLedger log";

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::broker::Broker;
+use broker_state::files;
 use remoting::blocking::spawn_blocking;
 use tracing::{info, warn};
-
-use crate::broker::Broker;
-use crate::state::files;
 
 const PERIOD: Duration = Duration::from_millis(200);
 /// Where the replaced files are kept, below the root.

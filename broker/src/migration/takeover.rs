@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result};
+use broker_state::files::{self, Found};
+use broker_state::journal;
 use protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use store::{QueueEnd, Store};
 
 use super::compacted;
-use crate::delay::stock::unread_by_stock;
-use crate::state::files::{self, Found};
-use crate::state::journal;
+use crate::migration::timers::unread_by_stock;
 
 /// Imports the state that is neither in the log nor in the tables. It is safe to repeat after a crash.
 pub(crate) fn import(store: &Store, host: SocketAddr) -> Result<()> {

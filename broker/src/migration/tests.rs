@@ -2,6 +2,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use broker_core::broker::Broker;
+use broker_state::compaction::View;
 use protocol::record::{Record, body_crc};
 use store::stock::files::entries;
 use store::{Access, Limits};
@@ -10,9 +12,8 @@ use super::import::import;
 use super::inspect::inspect;
 use super::layout::{Layout, Status, UNFINISHED_IMPORT};
 use super::*;
-use crate::broker::Broker;
-use crate::broker::tests::blank;
-use crate::state::compaction::View;
+use crate::process::load::load;
+use crate::testing::open;
 
 const FILE_BYTES: usize = 1 << 20;
 const FIRST: &str = "00000000000000000000";
@@ -188,9 +189,9 @@ fn the_last_message_of_each_key_is_imported_once() {
     write_compaction_log(dir.path());
     for _ in 0..2 {
         check_store(dir.path()).unwrap();
-        let broker = blank(dir.path());
+        let broker = open(dir.path(), load);
         assert_eq!(compacted_messages(&broker), [(2, "new".into()), (5, "in the log".into())]);
-        let kept = broker.queue(crate::state::compaction::TOPIC, 0).unwrap();
+        let kept = broker.queue(broker_state::compaction::TOPIC, 0).unwrap();
         assert_eq!(broker.store.max_offset(kept), 2);
     }
 }
@@ -213,7 +214,7 @@ fn without_consume_queues_an_expired_queue_continues_at_the_highest_committed_of
         r#"{"offsetTable":{"t@g":{0:10},"t@h":{0:7},"c@g":{0:99}}}"#,
     );
     for _ in 0..2 {
-        let broker = blank(dir.path());
+        let broker = open(dir.path(), load);
         let end = |topic| broker.store.max_offset(broker.queue(topic, 0).unwrap());
         assert_eq!((end("t"), end("c")), (10, 6));
         assert_eq!(broker.state.offsets.committed("g", "t", 0), Some(10));
@@ -227,7 +228,10 @@ fn a_static_topic_with_unchanged_queue_ids_is_imported() {
     write(dir.path(), "config/topicQueueMapping.json", mapping);
     check_store(dir.path()).unwrap();
     for _ in 0..2 {
-        assert_eq!(blank(dir.path()).topic("t").unwrap().mapping.as_ref().unwrap().total_queues, 1);
+        assert_eq!(
+            open(dir.path(), load).topic("t").unwrap().mapping.as_ref().unwrap().total_queues,
+            1
+        );
     }
 }
 
@@ -249,7 +253,7 @@ fn a_log_in_several_folders_is_imported_also_after_an_interrupted_attempt() {
     assert_eq!(import(&layout, new).unwrap().copied_files, 2);
     assert!(contents(root) == before);
     check_store(new).unwrap();
-    let broker = blank(new);
+    let broker = open(new, load);
     let offsets: Vec<i64> = compacted_messages(&broker).iter().map(|(offset, _)| *offset).collect();
     assert_eq!(
         (offsets, broker.store.max_offset(broker.queue("t", 0).unwrap())),

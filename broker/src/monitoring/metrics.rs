@@ -2,17 +2,18 @@
 //! tables and counters that serving needs anyway.
 
 mod groups;
-pub mod names;
 mod replicas;
-pub mod tiered;
 mod tiers;
 mod times;
 mod topics;
-pub mod traffic;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use broker_core::broker::Broker;
+use broker_state::config::Config;
+use broker_state::metrics::names::{DURATIONS_US, labels};
+use broker_state::stats::{NotTaken, kind};
 use parking_lot::Mutex;
 use protocol::language::version;
 use protocol::name;
@@ -21,12 +22,8 @@ use replication::Replica;
 use store::Durations;
 use telemetry::{Metric, Page};
 
-use crate::broker::Broker;
-use crate::config::Config;
 use crate::figures::tag_lag::{Samples, TagLag};
-use crate::monitoring::stats::{NotTaken, kind};
 use crate::process::current::CurrentBroker;
-use names::{DURATIONS_US, labels};
 use times::Times;
 
 /// The metrics of a broker over all its roles, with the state that is kept between scrapes.
@@ -68,13 +65,13 @@ impl Metrics {
     /// Writes all metrics. This is slow with many series, so call it on a thread that may block.
     pub fn write(&self, page: &mut Page) {
         // Dashboards and alerts must also find the metrics that have no series yet.
-        page.declare(names::METRICS);
+        page.declare(broker_state::metrics::names::METRICS);
         let (broker, now_ms) = (self.broker.broker(), clock::now_ms());
         replicas::write(self.replica.as_ref(), broker.as_deref(), page);
         let Some(broker) = broker.as_deref() else { return };
-        page.one(&names::PERMISSION, broker.config.load().permission.into());
-        page.one(&names::TOPICS, count(broker.state.topics.len()));
-        page.one(&names::GROUPS, count(broker.state.groups.len()));
+        page.one(&broker_state::metrics::names::PERMISSION, broker.config.load().permission.into());
+        page.one(&broker_state::metrics::names::TOPICS, count(broker.state.topics.len()));
+        page.one(&broker_state::metrics::names::GROUPS, count(broker.state.groups.len()));
         topics::write(broker, page);
         got(broker, page);
         connections(broker, page);
@@ -86,7 +83,7 @@ impl Metrics {
             let mut lag = TagLag::start(broker, std::mem::take(&mut samples), now_ms);
             groups::write(broker, &mut self.times.lock(), &mut lag, page, now_ms);
             *samples = lag.finish();
-            page.one(&names::HALF, count(broker.transactions.waiting()));
+            page.one(&broker_state::metrics::names::HALF, count(broker.transactions.waiting()));
             timers(broker, page, now_ms);
             kafka(broker, page, now_ms);
         }
@@ -101,12 +98,15 @@ fn kafka(broker: &Broker, page: &mut Page, now_ms: i64) {
     let table = broker.kafka_groups.lock();
     let pending = || table.iter().flat_map(|it| it.transactions.pending());
     let ages = || pending().filter(|it| it.state.is_open()).map(|it| now_ms - it.started_ms);
-    page.one(&names::KAFKA_REBALANCES, table.as_ref().map_or(0, |it| it.rebalances));
-    page.one(&names::KAFKA_LOSSES, table.as_ref().map_or(0, |it| it.losses));
-    page.one(&names::KAFKA_TRANSACTIONS, count(ages().count()));
-    page.one(&names::KAFKA_TRANSACTION_AGE, ages().fold(0, i64::max));
     page.one(
-        &names::KAFKA_PROBLEMS,
+        &broker_state::metrics::names::KAFKA_REBALANCES,
+        table.as_ref().map_or(0, |it| it.rebalances),
+    );
+    page.one(&broker_state::metrics::names::KAFKA_LOSSES, table.as_ref().map_or(0, |it| it.losses));
+    page.one(&broker_state::metrics::names::KAFKA_TRANSACTIONS, count(ages().count()));
+    page.one(&broker_state::metrics::names::KAFKA_TRANSACTION_AGE, ages().fold(0, i64::max));
+    page.one(
+        &broker_state::metrics::names::KAFKA_PROBLEMS,
         count(pending().filter(|it| it.problem.is_some() || it.loss.is_some()).count()),
     );
 }
@@ -122,8 +122,8 @@ const fn flag(is: bool) -> &'static str {
 /// Messages and bytes delivered to consumers.
 fn got(broker: &Broker, page: &mut Page) {
     for (metric, kind) in [
-        (&names::MESSAGES_OUT, kind::GROUP_GET_NUMS),
-        (&names::THROUGHPUT_OUT, kind::GROUP_GET_SIZE),
+        (&broker_state::metrics::names::MESSAGES_OUT, kind::GROUP_GET_NUMS),
+        (&broker_state::metrics::names::THROUGHPUT_OUT, kind::GROUP_GET_SIZE),
     ] {
         let mut series = page.metric(metric);
         for (key, sum) in broker.stats.sums(kind) {
@@ -148,7 +148,7 @@ fn got(broker: &Broker, page: &mut Page) {
 fn dead_letters(broker: &Broker, page: &mut Page) {
     let mut groups = broker.state.groups.all();
     groups.sort_unstable_by(|one, other| one.group_name.cmp(&other.group_name));
-    let mut series = page.metric(&names::DEAD_LETTERS);
+    let mut series = page.metric(&broker_state::metrics::names::DEAD_LETTERS);
     for config in groups {
         let (group, topic) = (&config.group_name, name::dead_letter_topic(&config.group_name));
         let ends = broker.store.queues_of(&topic);
@@ -163,7 +163,7 @@ fn dead_letters(broker: &Broker, page: &mut Page) {
 
 fn deleted_unread(broker: &Broker, page: &mut Page) {
     let totals = broker.deleted_unread.lock().totals.clone();
-    let mut series = page.metric(&names::DELETED_UNREAD);
+    let mut series = page.metric(&broker_state::metrics::names::DELETED_UNREAD);
     for ((group, topic), count) in &totals {
         series.add(&[(labels::GROUP, group.as_str()), (labels::TOPIC, topic.as_str())], *count);
     }
@@ -178,13 +178,13 @@ fn connections(broker: &Broker, page: &mut Page) {
             *producers.entry(client(member.language.name(), member.version)).or_default() += 1;
         }
     }
-    let mut series = page.metric(&names::PRODUCERS);
+    let mut series = page.metric(&broker_state::metrics::names::PRODUCERS);
     for ((language, version), count) in &producers {
         series.add(&[(labels::LANGUAGE, language), (labels::VERSION, version), REMOTING], *count);
     }
     let mut consumers = broker.clients.consumer_groups();
     consumers.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-    let mut series = page.metric(&names::CONSUMERS);
+    let mut series = page.metric(&broker_state::metrics::names::CONSUMERS);
     for (name, group) in &consumers {
         let mode = match group.consume_type {
             protocol::body::ConsumeType::Actively => "pull",
@@ -220,29 +220,30 @@ fn log(broker: &Broker, page: &mut Page, now_ms: i64) {
     let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let unflushed = figures.appended_position.saturating_sub(figures.durable_position);
     let kept = figures.appended_position.saturating_sub(figures.min_position);
-    page.metric(&names::STORAGE_SIZE).add(&on_disk, bytes(kept + figures.queue_file_bytes));
-    page.metric(&names::FLUSH_BEHIND).add(&on_disk, bytes(unflushed));
+    page.metric(&broker_state::metrics::names::STORAGE_SIZE)
+        .add(&on_disk, bytes(kept + figures.queue_file_bytes));
+    page.metric(&broker_state::metrics::names::FLUSH_BEHIND).add(&on_disk, bytes(unflushed));
     // An empty log, or one whose first record cannot be read now, has the age 0.
     let oldest_ms = broker.store.store_time_of(figures.min_position).ok().flatten();
     let reserved =
         oldest_ms.filter(|_| kept > 0).map_or(0, |oldest_ms| (now_ms - oldest_ms).max(0));
-    page.metric(&names::RESERVE_TIME).add(&on_disk, reserved);
+    page.metric(&broker_state::metrics::names::RESERVE_TIME).add(&on_disk, reserved);
     if let Some(room) = figures.room {
-        page.one(&names::DISK_SIZE, bytes(room.total_bytes));
-        page.one(&names::DISK_AVAILABLE, bytes(room.available_bytes));
+        page.one(&broker_state::metrics::names::DISK_SIZE, bytes(room.total_bytes));
+        page.one(&broker_state::metrics::names::DISK_AVAILABLE, bytes(room.available_bytes));
     }
-    page.one(&names::DISK_FULL, i64::from(figures.disk_full));
-    page.one(&names::QUEUES, figures.queues.into());
-    durations(page, &names::APPEND_TIME, &figures.appends);
-    durations(page, &names::FLUSH_TIME, &figures.flushes);
+    page.one(&broker_state::metrics::names::DISK_FULL, i64::from(figures.disk_full));
+    page.one(&broker_state::metrics::names::QUEUES, figures.queues.into());
+    durations(page, &broker_state::metrics::names::APPEND_TIME, &figures.appends);
+    durations(page, &broker_state::metrics::names::FLUSH_TIME, &figures.flushes);
     let sums = broker.stats.flow.sums(now_ms);
-    page.one(&names::APPENDED, sums.put.cast_signed());
-    let mut failures = page.metric(&names::APPEND_FAILED);
+    page.one(&broker_state::metrics::names::APPENDED, sums.put.cast_signed());
+    let mut failures = page.metric(&broker_state::metrics::names::APPEND_FAILED);
     for why in NotTaken::ALL {
         let count = broker.stats.flow.not_taken(why).cast_signed();
         failures.add(&[("reason", why.name())], count);
     }
-    let mut pulls = page.metric(&names::PULLS);
+    let mut pulls = page.metric(&broker_state::metrics::names::PULLS);
     pulls.add(&[("found", "true")], sums.found.cast_signed());
     pulls.add(&[("found", "false")], sums.missed.cast_signed());
 }
@@ -261,25 +262,29 @@ fn durations(page: &mut Page, metric: &Metric, durations: &Durations) {
 /// Pending delayed messages.
 fn timers(broker: &Broker, page: &mut Page, now_ms: i64) {
     let timers = &broker.timers;
-    page.one(&names::TIMING, i64::try_from(timers.count(&broker.state.timers)).unwrap_or(i64::MAX));
+    page.one(
+        &broker_state::metrics::names::TIMING,
+        i64::try_from(timers.count(&broker.state.timers)).unwrap_or(i64::MAX),
+    );
     let due_ms = timers.now_ms();
     let late_ms = timers.next_ms().map_or(0, |next_ms| due_ms.saturating_sub(next_ms));
     let on_disk = [(labels::STORAGE_TYPE, "local"), (labels::STORAGE_MEDIUM, "disk")];
-    page.metric(&names::TIMER_LATENCY).add(&on_disk, late_ms.max(0));
+    page.metric(&broker_state::metrics::names::TIMER_LATENCY).add(&on_disk, late_ms.max(0));
     let followed = timers.followed();
     let new = (broker.store.max_offset(timers.queue) - followed).max(0);
-    page.metric(&names::TIMER_NEW).add(&on_disk, new);
+    page.metric(&broker_state::metrics::names::TIMER_NEW).add(&on_disk, new);
     // Usually all messages are scheduled, and no read is needed.
     let oldest = (new > 0).then(|| broker.store.store_time_near(timers.queue, followed));
     let oldest_ms = oldest.and_then(|read| read.ok().flatten()).unwrap_or(now_ms);
-    page.metric(&names::TIMER_NEW_TIME).add(&on_disk, (now_ms - oldest_ms).max(0));
+    page.metric(&broker_state::metrics::names::TIMER_NEW_TIME)
+        .add(&on_disk, (now_ms - oldest_ms).max(0));
     let bounds = TIMER_BOUNDS_S.map(|seconds| due_ms.saturating_add(seconds * 1000));
     let times: Vec<i64> = [due_ms].into_iter().chain(bounds).collect();
     // If the index cannot be read now, the next scrape reports these values.
     let Ok(counts) = timers.count_before(&times, &broker.state.timers) else { return };
     let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
-    page.metric(&names::TIMER_LAG).add(&on_disk, number(counts[0]));
-    let mut series = page.metric(&names::TIMER_SNAPSHOT);
+    page.metric(&broker_state::metrics::names::TIMER_LAG).add(&on_disk, number(counts[0]));
+    let mut series = page.metric(&broker_state::metrics::names::TIMER_SNAPSHOT);
     for (seconds, pair) in TIMER_BOUNDS_S.iter().zip(counts.windows(2)) {
         let [storage, medium] = on_disk;
         let labels = [("timer_bound_s", &*seconds.to_string()), storage, medium];

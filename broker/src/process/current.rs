@@ -3,11 +3,10 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 
+use broker_core::broker::Broker;
+use broker_state::metrics::tiered::Counts;
 use parking_lot::Mutex;
 use store::tier::{Owner, Role, Search};
-
-use crate::broker::Broker;
-use crate::monitoring::metrics::tiered::Counts;
 
 /// The store is opened before the broker and asks it about tiered storage. Metrics and probes read it.
 #[derive(Debug, Default)]

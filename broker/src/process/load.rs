@@ -5,6 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use auth::{Access, Secret, User, UserStatus, UserType};
+use broker_core::broker::Broker;
+use broker_core::transaction;
+use broker_state::config::Config;
+use broker_state::events::Event;
+use broker_state::follower_tables::FollowerTables;
+use broker_state::journal::JournalError;
+use broker_state::{files, pops};
 use machine::atomic_file::write_secret;
 use remoting::clock;
 use remoting::pool::Pool;
@@ -12,15 +19,9 @@ use remoting::process::Shutdown;
 use store::Store;
 use tracing::{info, warn};
 
-use crate::access::plain_acl;
-use crate::broker::Broker;
-use crate::config::Config;
+use crate::migration;
+use crate::migration::plain_acl;
 use crate::replica::commits;
-use crate::state::events::Event;
-use crate::state::follower_tables::FollowerTables;
-use crate::state::journal::JournalError;
-use crate::state::{files, pops};
-use crate::{migration, transaction};
 
 /// Puts a broker together over an open store. It serves nobody yet.
 pub fn load(
@@ -46,11 +47,12 @@ pub fn load(
         return Ok(Arc::new(broker));
     }
     for topic in broker.state.topics.special() {
-        crate::moved::handover::apply_to_store(&broker, &topic).map_err(std::io::Error::other)?;
+        broker_core::moved::handover::apply_to_store(&broker, &topic)
+            .map_err(std::io::Error::other)?;
     }
     crate::scaling::apply_to_store(&broker).map_err(std::io::Error::other)?;
     transaction::check::load(&broker).map_err(std::io::Error::from)?;
-    crate::delay::stock::take_over(&broker).map_err(std::io::Error::other)?;
+    crate::migration::timers::take_over(&broker).map_err(std::io::Error::other)?;
     pops::replay::load(&broker.state, &broker.store, replaced.offsets, clock::now_ms())?;
     commits::load(&broker);
     let old_access = broker.config.load().old_access.clone();

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::broker::{Broker, Master};
+use broker_state::events::Event;
+use broker_state::topics::{News, Topic};
 use protocol::body::scaling::Phase;
 use protocol::body::{
     DataVersion, KVTable, QueueData, RegisterBrokerBody, TopicConfig,
@@ -21,15 +24,8 @@ use remoting::pool::Failed;
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
-use crate::broker::Broker;
-use crate::broker::Master;
-use crate::state::events::Event;
-use crate::state::topics::{News, Topic};
-
 /// Changes within this time go out together.
 const GATHER: Duration = Duration::from_millis(2);
-/// How long whoever changes a topic waits for the nameservers.
-const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// How long a start waits for its first registration.
 const FIRST_ATTEMPT_MAX: Duration = Duration::from_secs(10);
 /// How long a nameserver has to take our leave when the process ends.
@@ -259,18 +255,6 @@ async fn tell(
 /// Which queues of it are here only a registration of the broker says.
 fn is_static(broker: &Broker, topic: &str) -> bool {
     broker.state.topics.made(topic).is_some_and(|topic| topic.mapping.is_some())
-}
-
-/// Waits until clients can find what the topic table holds now, at every nameserver that answers.
-pub fn caught_up(broker: &Broker) -> impl Future<Output = ()> + Send + 'static {
-    let wanted = broker.state.topics.generation();
-    let mut registered = broker.registered.subscribe();
-    async move {
-        let caught_up = registered
-            .wait_for(|all| all.values().flatten().all(|generation| *generation >= wanted));
-        // The change is made all the same; a nameserver that is away learns of it when it is back.
-        let _ = tokio::time::timeout(CATCH_UP_MAX, caught_up).await;
-    }
 }
 
 /// Tells the whole table, in as many parts as it takes.
@@ -513,8 +497,8 @@ async fn unregister(broker: &Broker, address: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::tests::blank;
-    use crate::state::topics::plain;
+    use crate::testing::blank;
+    use broker_state::topics::plain;
 
     #[test]
     fn topics_have_an_order_when_a_nameserver_says_so() {

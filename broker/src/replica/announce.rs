@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use broker_state::config::Config;
 use protocol::body::{
     DataVersion, RegisterBrokerBody, TopicConfigAndMappingSerializeWrapper, body_crc32,
 };
@@ -13,7 +14,6 @@ use replication::Replica;
 use tracing::debug;
 
 use super::members::WAITING_ID_MIN;
-use crate::config::Config;
 
 const PERIOD: Duration = Duration::from_secs(1);
 

@@ -8,6 +8,13 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::Result;
+use broker_core::answer::{Context, Outcome, body, done};
+use broker_core::broker::Broker;
+use broker_core::consume::subscribed;
+use broker_state::error::invalid;
+use broker_state::events::Event;
+use broker_state::offsets::Commit;
+use broker_state::topics::QUEUES_MAX;
 use machine::atomic_file::write_atomically;
 use protocol::json::{self, Dialect};
 use protocol::reply::Refusal;
@@ -16,15 +23,6 @@ use remoting::blocking::spawn_blocking;
 use remoting::pool::Pool;
 use tokio::time::sleep;
 use tracing::{info, warn};
-
-use crate::admin::{body, done};
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::subscribed;
-use crate::error::invalid;
-use crate::state::events::Event;
-use crate::state::offsets::Commit;
-use crate::state::topics::QUEUES_MAX;
 
 const FILE: &str = "ferromq/commits.json";
 /// Commits in one request; with the longest names they still fit into a frame.

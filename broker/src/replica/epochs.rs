@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use broker_core::answer::{Context, Outcome};
+use broker_state::error::unreadable;
 use protocol::body::{EpochEntry, EpochEntryCache};
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -10,9 +12,6 @@ use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use remoting::pool::{Failed, Pool};
 use store::{Epoch, Epochs};
-
-use crate::answer::{Context, Outcome};
-use crate::error::unreadable;
 
 /// The remark with which a broker without epochs refuses, in RocketMQ's words.
 const NO_EPOCHS: &str = "this request only for controllerMode ";

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::Mode;
+use broker_core::broker::{Broker, Master};
 use protocol::header::replication::ExchangeHaInfo;
 use remoting::clock;
 use remoting::pool::Pool;
@@ -18,7 +19,6 @@ use tracing::warn;
 use super::stock_master::StockMaster;
 use super::stock_master::handover::{Handover, StopRequest};
 use super::{commits, members};
-use crate::broker::{Broker, Master};
 
 /// How soon a master is followed again at first, and at last.
 const AGAIN: Duration = Duration::from_millis(200);

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
+use broker_core::answer::{Context, Outcome};
+use broker_state::error::{failed, invalid, unreadable};
 use bytes::Bytes;
 use protocol::frame::Command;
 use protocol::header::replication::{GetLogRange, GetLogRangeReply};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::pool::{Failed, Pool};
 use store::{Access, CopyError, LogFile, LogRange};
-
-use crate::answer::{Context, Outcome};
-use crate::error::{failed, invalid, unreadable};
 
 /// Bytes of the log in one answer; one record or group may be larger.
 const BYTES_MAX: usize = 4 << 20;

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use broker_core::broker::Broker;
+use broker_state::config::Config;
 use protocol::body::ClusterInfo;
 use protocol::json;
 use protocol::request::RequestCode;
 use remoting::pool::Pool;
-
-use crate::broker::Broker;
-use crate::config::Config;
 
 /// A broker that waits for other replicas is registered under its id plus this. Nameservers and clients prefer low ids,
 /// so they never take it for the acting master beside a slave that serves.

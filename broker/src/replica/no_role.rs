@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::forward;
+use broker_core::forward::carry_over::CarryOver;
+use broker_state::config::Config;
 use protocol::frame::Command;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -16,11 +19,9 @@ use remoting::tls::Connector;
 use replication::Replica;
 use tracing::warn;
 
-use crate::config::Config;
 use crate::process::Ports;
-use crate::replica::forward::carry_over::CarryOver;
-use crate::replica::{announce, forward};
-use crate::requests::Request;
+use crate::replica::announce;
+use crate::requests;
 
 /// How long clients wait for an answer while no master is known; most of the time one is found soon.
 const QUIETLY: Duration = Duration::from_secs(1);
@@ -85,7 +86,7 @@ impl Service for NoRole {
 impl Session for NoRole {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
-        let row = RequestCode::from_wire(request.code).and_then(Request::find);
+        let row = RequestCode::from_wire(request.code).and_then(requests::find);
         if let Some(row) = row {
             self.carry_over.note(row.code, &request);
         }

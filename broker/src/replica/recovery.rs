@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
+use broker_state::config::Config;
+use broker_state::config::replicas::RECOVERY_TIMEOUT;
 use protocol::java_properties;
 use protocol::request::RequestCode;
 use remoting::blocking::spawn_blocking;
@@ -22,8 +24,6 @@ use store::{Epochs, Store};
 use tracing::{debug, info, warn};
 
 use super::{commits, epochs, log_range, members, no_role};
-use crate::config::Config;
-use crate::config::replicas::RECOVERY_TIMEOUT;
 use crate::process::Ports;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);

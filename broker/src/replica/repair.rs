@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use broker_core::broker::Broker;
 use protocol::header::query::ViewMessage;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -13,7 +14,6 @@ use tokio::time::sleep;
 use tracing::{error, warn};
 
 use super::{epochs, members};
-use crate::broker::Broker;
 
 /// Bytes that are checked at once, and the pause after them: 8 MiB a second at most.
 const STEP_BYTES: usize = 1 << 20;

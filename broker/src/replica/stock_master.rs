@@ -10,6 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use broker_core::broker::Broker;
+use broker_state::files::{self, DELAYS, GROUPS, MAPPINGS, MODES, MappingFile, OFFSETS, TOPICS};
+use broker_state::topics::Topic;
 use machine::atomic_file::write_atomically;
 use protocol::body::{
     KVTable, MessageQueue, SubscriptionGroupWrapper, TopicConfigAndMappingSerializeWrapper,
@@ -30,10 +33,6 @@ use serde::Serialize;
 use store::QueueEnd;
 use tokio::sync::watch;
 use tracing::{info, warn};
-
-use crate::broker::Broker;
-use crate::state::files::{self, DELAYS, GROUPS, MAPPINGS, MODES, MappingFile, OFFSETS, TOPICS};
-use crate::state::topics::Topic;
 
 /// The requests for a stock broker's tables, and the files that it keeps them in. Answers and files have one format.
 const TABLES: [(Code, &str); 6] = [

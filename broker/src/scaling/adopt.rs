@@ -1,6 +1,13 @@
 //! Stores the earlier messages of a queue with unlimited retention, which a retiring broker group had. They keep their
 //! offsets and store times, and are read like the messages that have outlived their log files.
 
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome, done};
+use broker_state::compaction::keys::Location;
+use broker_state::compaction::{ADOPTED, TOPIC};
+use broker_state::error::{invalid, not_pushed};
+use broker_state::events::Event;
+use broker_state::scaling::ADOPTION;
 use protocol::body::scaling::ImportCursor;
 use protocol::header::scaling::AdoptRecords;
 use protocol::record::Record;
@@ -9,14 +16,6 @@ use store::{Batch, NewMessage};
 
 use super::SUPER_ONLY;
 use super::import::BATCH_BYTES_MAX;
-use crate::access::requests::takes_super;
-use crate::admin::done;
-use crate::answer::{Context, Outcome};
-use crate::error::{invalid, not_pushed};
-use crate::state::compaction::keys::Location;
-use crate::state::compaction::{ADOPTED, TOPIC};
-use crate::state::events::Event;
-use crate::state::scaling::ADOPTION;
 
 /// Code 300115. A request without records only shows that the broker knows this code.
 pub fn records(context: &Context<'_>) -> Outcome {

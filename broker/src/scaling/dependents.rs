@@ -2,6 +2,10 @@
 
 use std::collections::HashSet;
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_core::consume::readable::Readable;
+use broker_state::topics::{self, Topic};
 use protocol::body::scaling::{
     DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, StoredTopic, Unread,
 };
@@ -11,11 +15,6 @@ use protocol::reply::Refusal;
 use protocol::{attributes, flows, light, name};
 use remoting::clock;
 
-use crate::admin::body;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::consume::readable::Readable;
-use crate::state::topics::{self, Topic};
 use crate::{dead_letters, figures};
 
 /// Code 300111.
@@ -157,7 +156,7 @@ fn unread(broker: &Broker, group: &GroupFigures) -> Vec<Unread> {
 
 /// The messages of the lite topics that no group has begun to read.
 fn unsubscribed(broker: &Broker, parent: &str) -> Option<Unread> {
-    let (store, mut queues) = (&broker.store, crate::lite::expiry::queues_of(broker, parent));
+    let (store, mut queues) = (&broker.store, broker_core::lite::expiry::queues_of(broker, parent));
     queues.retain(|(name, _)| broker.state.offsets.groups_of(name).is_empty());
     let messages = queues.iter().map(|it| store.max_offset(it.1) - store.min_offset(it.1)).sum();
     let (group, topic) = ("lite topics without a subscriber".to_owned(), parent.to_owned());

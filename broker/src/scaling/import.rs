@@ -1,6 +1,12 @@
 //! Stores the messages of a retiring broker group. The messages and the cursor are one atomic append, so a repeated
 //! request stores nothing twice.
 
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome, body};
+use broker_core::broker::Broker;
+use broker_core::transaction::copy;
+use broker_state::error::{invalid, not_pushed, unwritten};
+use broker_state::events::Event;
 use protocol::body::scaling::{ImportCursor, RELEASED_TIMERS_TOPIC};
 use protocol::header::scaling::ImportRecords;
 use protocol::header::topic::KEEP_OFFSETS;
@@ -10,13 +16,6 @@ use protocol::reply::Refusal;
 use store::{Batch, NewMessage, QueueRef};
 
 use super::SUPER_ONLY;
-use crate::access::requests::takes_super;
-use crate::admin::body;
-use crate::answer::{Context, Outcome};
-use crate::broker::Broker;
-use crate::error::{invalid, not_pushed, unwritten};
-use crate::state::events::Event;
-use crate::transaction::copy;
 
 /// The size limit of one append, which leaves room for the largest frame.
 pub(super) const BATCH_BYTES_MAX: usize = 32 << 20;

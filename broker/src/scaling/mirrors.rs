@@ -1,15 +1,13 @@
 //! Registers the mirrors that read this broker group, so that the plans of operators can see them.
 
+use broker_core::answer::{Context, Outcome, body};
+use broker_state::error::invalid;
+use broker_state::events::Event;
+use broker_state::topics::QUEUES_MAX;
 use protocol::body::mirrors::{POSITION_TOPICS_MAX, REGISTRATIONS_MAX, Registered, Registration};
 use protocol::header::scaling::{ListMirrors, RegisterMirror};
 use protocol::mirrors::is_id;
 use protocol::reply::Refusal;
-
-use crate::admin::body;
-use crate::answer::{Context, Outcome};
-use crate::error::invalid;
-use crate::state::events::Event;
-use crate::state::topics::QUEUES_MAX;
 
 /// The limit for the name, the site and the patterns of a mirror together.
 const READER_BYTES_MAX: usize = 1 << 20;

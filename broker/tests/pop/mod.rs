@@ -762,7 +762,7 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
         stage.topic(1).await;
         stage.send_all(0, (0..COUNT).map(|at| at.to_string())).await;
         let (store, started) = (&stage.broker.store, remoting::clock::instant());
-        let journal = store.queue(broker::state::pops::journal::TOPIC, 0).unwrap();
+        let journal = store.queue(broker_state::pops::journal::TOPIC, 0).unwrap();
         let before = store.max_offset(journal);
         let pop = PopMessage { max_msg_nums: batch_size, ..pop_request() };
         for _ in 0..COUNT / batch_size as usize {

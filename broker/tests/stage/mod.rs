@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::broker::Broker;
 use broker::config::Config;
 use broker::process::{self, Running};
+use broker_core::broker::Broker;
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -55,7 +55,8 @@ impl Stage {
         let (pool, host) = (Pool::new(shutdown.clone()), ([127, 0, 0, 1], 10911).into());
         let broker =
             process::load::load(config, store, pool, host, shutdown.clone(), None).unwrap();
-        let link = Link::InProcess(InProcess::open(&broker, shutdown.clone()).0);
+        let link =
+            Link::InProcess(broker::requests::sessions(&broker).connect_inside(shutdown.clone()).0);
         Self { broker, folder, link, shutdown }
     }
 

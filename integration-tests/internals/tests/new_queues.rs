@@ -1,6 +1,7 @@
 //! A group that has consumed a topic receives all messages of new queues and broker groups; a new group does not.
 //!
 //! The brokers run in this process, so that no queue with a message counts as recent.
+#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -222,8 +222,11 @@ fn a_killed_store_with_gaps_moves_to_a_stock_broker_with_light_queues_and_back()
         send_some(&mut wire, topic, *before);
     }
     stop(&mut process);
-    let given = [SIZE, ("storePathRootDir", root.to_str().unwrap())];
-    continue_at_offset_10(given, topics.iter().map(|(topic, ..)| topic.as_str()));
+    continue_at_offset_10(
+        &root,
+        SIZE.1.parse().unwrap(),
+        topics.iter().map(|(topic, ..)| topic.as_str()),
+    );
     let (mut process, mut wire) = ours();
     for (topic, _, after) in &topics {
         send_some(&mut wire, topic, *after);
@@ -572,11 +575,15 @@ fn registered(namesrv: SocketAddr, name: &str) {
     }
 }
 
-/// Makes a gap in the first queue of each topic, in the closed store that these settings name.
-fn continue_at_offset_10<'a>(given: [(&str, &str); 2], topics: impl Iterator<Item = &'a str>) {
-    let config =
-        broker::config::Config::new(given.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    let store = store::Store::open(config.unwrap().store_settings()).unwrap();
+/// Makes a gap in the first queue of each topic of a closed store.
+fn continue_at_offset_10<'a>(
+    root: &std::path::Path,
+    segment_bytes: u64,
+    topics: impl Iterator<Item = &'a str>,
+) {
+    let defaults = store::Config::new(root, store::Clock::new(remoting::clock::now_ms, || 0));
+    let config = store::Config { segment_bytes, ..defaults };
+    let store = store::Store::open(config).unwrap();
     for topic in topics {
         let end = store::QueueEnd { topic: topic.into(), queue_id: 0, end: 10 };
         store.continue_queues(&[end]).unwrap();

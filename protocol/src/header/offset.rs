@@ -5,6 +5,10 @@ use crate::header;
 /// A field of FerroMQ beside [`UpdateConsumerOffset`]. With `true`, the broker answers when the offset is on disk.
 pub const FLUSH: &str = "flush";
 
+/// A field of FerroMQ beside [`QueryConsumerOffset`]. With `true`, a group that is not new gets its start in a queue
+/// without an offset, even with `setZeroIfNotFound=false`.
+pub const OR_START: &str = "orStart";
+
 header! {
     pub struct CloneGroupOffset {
         pub src_group: String,

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use auth::{Action, Kind};
+use kafka_core::context::{ByTopic, Decode, by_topic};
+use kafka_core::error::{Refusal, message, text};
+use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_response::{
@@ -22,10 +25,8 @@ use protocol::kafka::stored_topic;
 use protocol::request::Request as _;
 
 use crate::configs::{self, limited};
-use crate::context::{ByTopic, Context, Decode, by_topic};
-use crate::error::{Refusal, message, text};
+use crate::context::Context;
 use crate::settings::{Defaults, Settings};
-use crate::topics::{Topic, names};
 use crate::{list_offsets, topic_changes};
 
 pub(crate) struct CreateTopics {

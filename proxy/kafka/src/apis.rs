@@ -2,18 +2,18 @@
 
 use std::ops::RangeInclusive;
 
-use bytes::{BufMut as _, Bytes};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use kafka_core::context::{Decode, Encode, Frame};
+use kafka_core::handlers::Request;
+use kafka_core::{fetch, produce};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
-use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use kafka_wire::{Error, Reader, Result};
 
-use crate::context::{Context, Decode, Encode, Frame};
-use crate::{
-    administration, configs, fetch, groups, list_offsets, metadata, produce, sasl, transactions,
-};
+use crate::context::Context;
+use crate::{administration, configs, groups, list_offsets, metadata, sasl, transactions};
 
 /// The limit for the topics, partitions and other elements of all arrays in a request.
 const ELEMENTS_MAX: usize = 100_000;
@@ -21,8 +21,8 @@ const ELEMENTS_MAX: usize = 100_000;
 type Serve = fn(&Context, Reader, i32) -> BoxFuture<'_, Result<Frame>>;
 
 pub(crate) struct Api {
-    pub(crate) key: ApiKey,
-    pub(crate) name: &'static str,
+    key: ApiKey,
+    name: &'static str,
     versions: RangeInclusive<i16>,
     /// Returns the frame of the response to the request with this correlation id.
     pub(crate) serve: Serve,
@@ -31,23 +31,40 @@ pub(crate) struct Api {
 }
 
 macro_rules! apis {
-    ($($key:ident $versions:expr => $handler:path,)*) => {
-        static APIS: &[Api] = &[$(Api {
-            key: ApiKey::$key,
-            name: stringify!($key),
-            versions: $versions,
-            serve: |context, mut reader, correlation| Box::pin(async move {
-                let request = Decode::decode(&mut reader, context.version)?;
-                $handler(context, request).await.frame(correlation, context.version)
-            }),
-            check: |reader, version| decodes($handler, reader, version),
-        }),*];
+    (
+        core { $($core_key:ident $core_versions:expr => $module:ident,)* }
+        $($key:ident $versions:expr => $handler:path,)*
+    ) => {
+        static APIS: &[Api] = &[
+            $(Api {
+                key: ApiKey::$core_key,
+                name: stringify!($core_key),
+                versions: $core_versions,
+                serve: |context, reader, correlation| {
+                    $module::serve(&context.core, reader, correlation)
+                },
+                check: |reader, version| $module::$core_key::decode(reader, version).is_ok(),
+            },)*
+            $(Api {
+                key: ApiKey::$key,
+                name: stringify!($key),
+                versions: $versions,
+                serve: |context, mut reader, correlation| Box::pin(async move {
+                    let request = Decode::decode(&mut reader, context.version)?;
+                    $handler(context, request).await.frame(correlation, context.version)
+                }),
+                check: |reader, version| decodes($handler, reader, version),
+            },)*
+        ];
     };
 }
 
 apis! {
-    Produce 3..=9 => produce::produce,
-    Fetch 4..=12 => fetch::fetch,
+    // `kafka-core` decodes these requests and encodes their responses, so that this work is optimized.
+    core {
+        Produce 3..=9 => produce,
+        Fetch 4..=12 => fetch,
+    }
     ListOffsets 1..=6 => list_offsets::list,
     Metadata 0..=12 => metadata::metadata,
     FindCoordinator 0..=3 => metadata::find_coordinator,
@@ -82,43 +99,39 @@ apis! {
     DescribeCluster 0..=1 => metadata::describe_cluster,
 }
 
-pub(crate) struct Request {
-    pub(crate) api: &'static Api,
-    pub(crate) version: i16,
-    pub(crate) correlation: i32,
-    pub(crate) client_id: String,
-    pub(crate) body: Reader,
+/// Reads the header of a frame without its length.
+pub(crate) fn read(frame: Bytes) -> Result<Request> {
+    let mut reader = Reader::new(frame, false);
+    let key = reader.i16()?;
+    let version = reader.i16()?;
+    let correlation = reader.i32()?;
+
+    let api = APIS.iter().find(|it| it.key as i16 == key);
+    let api = api.filter(|it| it.versions.contains(&version) || it.key == ApiKey::ApiVersions);
+    let api = api.ok_or_else(|| {
+        Error::Other(format!("version {version} of the request {key} is not supported"))
+    })?;
+
+    let client_id = reader.text()?;
+    let is_flexible =
+        api.versions.contains(&version) && api.key.request_header_version(version) >= 2;
+    let mut body = reader.into_body(is_flexible, ELEMENTS_MAX);
+    body.tags()?;
+    Ok(Request { key: api.key, name: api.name, version, correlation, client_id, body })
 }
 
-impl Request {
-    /// Reads the header of a frame without its length.
-    pub(crate) fn read(frame: Bytes) -> Result<Self> {
-        let mut reader = Reader::new(frame, false);
-        let (key, version, correlation) = (reader.i16()?, reader.i16()?, reader.i32()?);
-        let api = APIS.iter().find(|it| it.key as i16 == key);
-        let api = api.filter(|it| it.versions.contains(&version) || it.key == ApiKey::ApiVersions);
-        let api = api.ok_or_else(|| {
-            Error::Other(format!("version {version} of the request {key} is not supported"))
-        })?;
-        let client_id = reader.text()?;
-        let is_flexible =
-            api.versions.contains(&version) && api.key.request_header_version(version) >= 2;
-        let mut body = reader.into_body(is_flexible, ELEMENTS_MAX);
-        body.tags()?;
-        Ok(Self { api, version, correlation, client_id, body })
-    }
-
-    /// The response to an unknown version of ApiVersions, from which the client chooses another.
-    pub(crate) fn downgrade(&self) -> Option<Result<Frame>> {
-        let response = || supported().with_error_code(ResponseError::UnsupportedVersion.code());
-        (!self.api.versions.contains(&self.version)).then(|| response().frame(self.correlation, 0))
-    }
+/// The row for the key of a request that [`read`] has returned.
+pub(crate) fn row(key: ApiKey) -> &'static Api {
+    APIS.iter().find(|it| it.key == key).expect("the request was found in the table")
 }
 
-impl Decode for () {
-    fn decode(_: &mut Reader, _: i16) -> Result<Self> {
-        Ok(())
+/// The response to an unknown version of ApiVersions, from which the client chooses another.
+pub(crate) fn downgrade(request: &Request) -> Option<Result<Frame>> {
+    if request.key != ApiKey::ApiVersions || row(request.key).versions.contains(&request.version) {
+        return None;
     }
+    let response = supported().with_error_code(ResponseError::UnsupportedVersion.code());
+    Some(response.frame(request.correlation, 0))
 }
 
 async fn versions(_: &Context, (): ()) -> ApiVersionsResponse {
@@ -141,15 +154,4 @@ fn decodes<R: Decode, F>(
     version: i16,
 ) -> bool {
     R::decode(it, version).is_ok()
-}
-
-impl<R: Encodable + HeaderVersion> Encode for R {
-    fn frame(self, correlation: i32, version: i16) -> Result<Frame> {
-        let failed = |error| Error::Other(format!("cannot encode the response: {error}"));
-        let mut out = Vec::<u8>::with_capacity(256);
-        out.put_i32(correlation);
-        out.put_bytes(0, usize::from(R::header_version(version) > 0));
-        self.encode(&mut out, version).map_err(failed)?;
-        Ok(vec![out.into()])
-    }
 }

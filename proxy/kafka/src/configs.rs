@@ -1,6 +1,9 @@
 //! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
 
 use auth::{Action, Kind};
+use kafka_core::context::{Decode, concurrently};
+use kafka_core::error::{Refusal, message, text};
+use kafka_core::topics::names;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult as Entry, DescribeConfigsResult,
@@ -12,11 +15,9 @@ use kafka_protocol::messages::{
 use kafka_wire::Reader;
 use protocol::kafka::stored_topic;
 
-use crate::context::{Context, DESCRIBE, Decode, concurrently};
-use crate::error::{Refusal, message, text};
+use crate::context::{Context, DESCRIBE};
 use crate::settings::{self, Defaults, KEYS, POLICY, Settings, Values};
 use crate::topic_changes;
-use crate::topics::names;
 
 /// The limit for the topics in a request of administration.
 const RESOURCES_MAX: usize = 10_000;

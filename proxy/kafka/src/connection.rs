@@ -1,45 +1,26 @@
-//! Recognizes a Kafka client, and serves the requests of its connection one at a time.
+//! Passes a connection to `kafka-core`, with the handlers of this crate.
 
-use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI16};
-use std::time::Duration;
 
-use auth::{Access, Asks, Credentials, Principal};
-use bytes::{Buf as _, Bytes, BytesMut};
+use auth::Credentials;
+use backend::append::AppendError;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use kafka_core::connection::{self, Io, Reserve};
+use kafka_core::context::{Context as CoreContext, Frame};
+use kafka_core::error::Refusal;
+use kafka_core::handlers::{Handlers, Request, StagedBatch};
+use kafka_core::producers::Verdict;
+use kafka_core::topics::Topic;
 use kafka_protocol::messages::ApiKey;
-use parking_lot::Mutex;
-use remoting::clock;
-use remoting::detect::{Prefixed, Stream};
+use kafka_wire::Reader;
 use remoting::process::Shutdown;
-use remoting::socket::Watched;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::timeout;
-use tracing::{debug, warn};
+use worker::Queue;
 
-use crate::apis::Request;
-use crate::context::{Context, Frame};
-use crate::sasl;
+use crate::context::{Context, Endpoint};
 use crate::server::Server;
-use crate::session::{Login, Session, Stage};
-
-const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// The limit of a request before authentication.
-const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
-/// Java closes its own idle connections after nine minutes.
-const IDLE_MAX: Duration = Duration::from_secs(600);
-/// The time limit for the rest of a request, and for writing a response.
-const TRANSFER_MAX: Duration = Duration::from_secs(120);
-const RECOGNITION_MAX: Duration = Duration::from_secs(10);
-/// The time that a request gets when the proxy stops.
-const DRAIN_MAX: Duration = Duration::from_secs(10);
-const READ_BYTES: usize = 32 << 10;
-
-type Io = Watched<Prefixed<Stream>>;
-/// Sets the connection's share of the proxy's memory for requests. Returns false if there is no room.
-type Reserve = Box<dyn Fn(usize) -> bool + Send + Sync>;
+use crate::{apis, sasl, transactions};
 
 #[derive(Debug)]
 pub struct Peer {
@@ -51,29 +32,6 @@ pub struct Peer {
     pub credentials: Option<Credentials>,
 }
 
-/// Reads into `head` until it shows whether the first frame is one of Kafka or of RocketMQ's remoting protocol.
-pub async fn recognize(stream: &mut Stream, head: &mut Vec<u8>) -> bool {
-    loop {
-        if let Some(is_kafka) = is_kafka(head) {
-            return is_kafka;
-        }
-        if !matches!(timeout(RECOGNITION_MAX, stream.read_buf(head)).await, Ok(Ok(1..))) {
-            return false;
-        }
-    }
-}
-
-/// Where Kafka has a request's key and version, remoting has the format and the length of its header.
-fn is_kafka(head: &[u8]) -> Option<bool> {
-    let length = u32::from_be_bytes(*head.first_chunk()?);
-    if !(10..=REQUEST_BYTES_MAX).contains(&(length as usize)) || *head.get(4)? != 0 {
-        return Some(false);
-    }
-    let [key, high, version, next] = *head[5..].first_chunk()?;
-    let is_json = next == b'{' && u32::from_be_bytes([0, key, high, version]) < length;
-    Some(!is_json && high == 0 && (key != 0 || version < 20))
-}
-
 /// Serves a connection until it closes, or until `shutdown`.
 pub fn serve(
     server: Arc<Server>,
@@ -83,213 +41,61 @@ pub fn serve(
     shutdown: Shutdown,
 ) -> BoxFuture<'static, ()> {
     let Peer { remote, local, listener, credentials } = peer;
-    let session = Arc::new(Session {
-        node: server.nodes.own(&listener, local),
-        listener,
-        login: Mutex::new(Login { credentials, ..Login::default() }),
-        reads: Mutex::default(),
-        gaps: Mutex::default(),
-    });
-    server.metrics.connections.add(1);
-    let input = BytesMut::new();
-    let mut connection = Connection { server, session, remote, stream, input, reserve, shutdown };
-    Box::pin(async move {
-        let shutdown = connection.shutdown.clone();
-        let drained = async {
-            shutdown.cancelled().await;
-            tokio::time::sleep(DRAIN_MAX).await;
-        };
-        tokio::select! {
-            () = drained => {}
-            ended = connection.run() => match ended {
-                Err(error) if error.kind() == io::ErrorKind::Other => {
-                    warn!(%remote, %error, "closing the connection of a Kafka client");
-                }
-                ended => debug!(%remote, ?ended, "a Kafka connection has ended"),
-            }
-        }
-    })
+    let node = server.nodes.own(&listener, local);
+    let core = server.core.clone();
+    let handlers = Arc::new(Dispatcher { server, endpoint: Arc::new(Endpoint { listener, node }) });
+
+    connection::serve(core, handlers, stream, remote, credentials, reserve, shutdown)
 }
 
-struct Connection {
+#[derive(Debug)]
+struct Dispatcher {
     server: Arc<Server>,
-    session: Arc<Session>,
-    remote: SocketAddr,
-    stream: Io,
-    input: BytesMut,
-    reserve: Reserve,
-    shutdown: Shutdown,
+    endpoint: Arc<Endpoint>,
 }
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.server.metrics.connections.add(-1);
+impl Dispatcher {
+    fn extend(&self, core: Arc<CoreContext>) -> Context {
+        Context { core, server: self.server.clone(), endpoint: self.endpoint.clone() }
     }
 }
 
-impl Connection {
-    async fn run(&mut self) -> io::Result<()> {
-        let shutdown = self.shutdown.clone();
-        while let Some(frame) = shutdown.run_until_cancelled(self.read_frame()).await {
-            let is_bare = self.session.login.lock().is_bare;
-            let response = if is_bare {
-                let answer = sasl::step(&self.context(0, String::new()), &frame?).await;
-                let answer = answer.map_err(|_| io::ErrorKind::PermissionDenied)?;
-                vec![Bytes::from(answer)]
-            } else {
-                self.answer(Request::read(frame?).map_err(io::Error::other)?).await?
-            };
-            (self.reserve)(0);
-            if !response.is_empty() {
-                timeout(TRANSFER_MAX, self.write_frame(&response)).await??;
-            }
-            if matches!(self.session.login.lock().stage, Stage::Failed) {
-                break;
-            }
-        }
-        Ok(())
+impl Handlers for Dispatcher {
+    fn read(&self, frame: Bytes) -> kafka_wire::Result<Request> {
+        apis::read(frame)
     }
 
-    async fn write_frame(&mut self, parts: &[Bytes]) -> io::Result<()> {
-        let length = (parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes();
-        let parts = std::iter::once(&length[..]).chain(parts.iter().map(Bytes::as_ref));
-        let mut slices = Vec::from_iter(parts.map(IoSlice::new));
-        let mut rest = &mut slices[..];
-        while !rest.is_empty() {
-            match self.stream.write_vectored(rest).await? {
-                0 => return Err(io::ErrorKind::WriteZero.into()),
-                written => IoSlice::advance_slices(&mut rest, written),
-            }
-        }
-        self.stream.flush().await
+    fn downgrade(&self, request: &Request) -> Option<kafka_wire::Result<Frame>> {
+        apis::downgrade(request)
     }
 
-    async fn read_frame(&mut self) -> io::Result<Bytes> {
-        timeout(IDLE_MAX, self.fill(4)).await??;
-        let (length, backend) = (self.input.get_u32() as usize, &self.server.backend);
-        let is_open = backend.asks() == Asks::Nothing || backend.is_permissive();
-        let (max, remedy) = match is_open || self.session.login.lock().credentials.is_some() {
-            true => (REQUEST_BYTES_MAX, "lower `max.request.size`"),
-            false => (ANONYMOUS_BYTES_MAX, "authenticate first"),
-        };
-        if length > max {
-            let reason =
-                format!("the request has {length} bytes, and the limit is {max}; {remedy}");
-            return Err(io::Error::other(reason));
-        }
-        timeout(TRANSFER_MAX, self.fill(length)).await??;
-        let frame = self.input.split_to(length).freeze();
-        if length > 4 * READ_BYTES {
-            // An idle connection must not keep the buffer of its largest request.
-            self.input = BytesMut::from(&self.input[..]);
-        }
-        Ok(frame)
+    fn serve(
+        &self,
+        context: Arc<CoreContext>,
+        key: ApiKey,
+        body: Reader,
+        correlation: i32,
+    ) -> BoxFuture<'static, kafka_wire::Result<Frame>> {
+        let context = self.extend(context);
+        Box::pin(async move { (apis::row(key).serve)(&context, body, correlation).await })
     }
 
-    /// Reads until the input has `length` bytes. The buffer grows only with the bytes that arrive.
-    async fn fill(&mut self, length: usize) -> io::Result<()> {
-        while self.input.len() < length {
-            let have = self.input.len();
-            if have == self.input.capacity() {
-                self.input.reserve((length - have).min(have).max(READ_BYTES));
-            }
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            if self.input.len() > READ_BYTES && !(self.reserve)(self.input.len()) {
-                return Err(io::Error::other("the proxy's memory for requests is used up"));
-            }
-        }
-        Ok(())
+    fn authenticate(
+        &self,
+        context: Arc<CoreContext>,
+        token: Bytes,
+    ) -> BoxFuture<'static, Result<String, Refusal>> {
+        let context = self.extend(context);
+        Box::pin(async move { sasl::step(&context, &token).await })
     }
 
-    fn context(&self, version: i16, client_id: String) -> Context {
-        let (server, session) = (self.server.clone(), self.session.clone());
-        let (error, is_silent) = (AtomicI16::new(0), AtomicBool::new(false));
-        let remote = self.remote;
-        Context { server, session, remote, version, client_id, caller: None, error, is_silent }
-    }
-
-    async fn answer(&mut self, request: Request) -> io::Result<Frame> {
-        use ApiKey::{ApiVersions, Fetch, JoinGroup, SaslAuthenticate, SaslHandshake, SyncGroup};
-        if let Some(response) = request.downgrade() {
-            return response.map_err(io::Error::other);
-        }
-        let Request { api, version, correlation, client_id, body } = request;
-        let (mut context, started) = (self.context(version, client_id), clock::instant());
-        if !matches!(api.key, ApiVersions | SaslHandshake | SaslAuthenticate) {
-            context.caller = identify(&context, api.name).await?;
-        }
-        // Other requests change data, so they continue even if the client has left.
-        let is_poll = matches!(api.key, Fetch | JoinGroup | SyncGroup);
-        // These must not continue, because the client may have repeated them and sent later ones.
-        let needs_client = is_poll
-            || matches!(
-                api.key,
-                ApiKey::InitProducerId
-                    | ApiKey::TxnOffsetCommit
-                    | ApiKey::AddPartitionsToTxn
-                    | ApiKey::AddOffsetsToTxn
-                    | ApiKey::EndTxn
-                    | ApiKey::OffsetCommit
-            );
-        let shutdown = self.shutdown.clone();
-        let response = tokio::select! {
-            biased;
-            response = (api.serve)(&context, body, correlation) => response,
-            Err(error) = self.fill(READ_BYTES), if needs_client => return Err(error),
-            () = shutdown.cancelled(), if is_poll => return Err(io::ErrorKind::Interrupted.into()),
-        };
-        let response = response.map_err(|it| io::Error::other(format!("{}: {it}", api.name)))?;
-        let error = context.error.into_inner();
-        self.server.metrics.observe(api.name, error, started.elapsed());
-        match (context.is_silent.into_inner(), error) {
-            (false, _) => Ok(response),
-            (true, 0) => Ok(Vec::new()),
-            (true, _) => Err(io::Error::other(format!("{} failed with code {error}", api.name))),
-        }
-    }
-}
-
-/// Finds the caller of a request, or fails if the connection may not be served.
-async fn identify(context: &Context, request: &str) -> io::Result<Option<(String, Principal)>> {
-    let backend = &context.server.backend;
-    if backend.asks() == Asks::Nothing {
-        return Ok(None);
-    }
-    let credentials = context.session.login.lock().credentials.clone();
-    let Some(Credentials { access_key, secret }) = credentials else {
-        if !backend.is_permissive() {
-            return Err(io::Error::other(
-                "the client has not authenticated; configure SASL for it",
-            ));
-        }
-        context.server.host.count_unsigned(context.remote.ip(), request);
-        return Ok(None);
-    };
-    let found = backend.user(&access_key, |it: &Access| it.log_in(&access_key, &secret)).await;
-    Ok(Some((access_key, found.map_err(io::Error::other)?.map_err(io::Error::other)?)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_nine_bytes_tell_kafka_from_remoting() {
-        let cases: [(&[u8], Option<bool>); 9] = [
-            (b"\0\0\0\x24\0\x12\0\x03\0", Some(true)),
-            (b"\0\0\0\x24\0\x12\0\x03{", Some(true)),
-            (b"\0\0\x40\0\0\0\0\x09\0", Some(true)),
-            (b"\0\0\0\x70\0\0\0\x6c{", Some(false)),
-            (b"\0\0\0\x70\0\0\0\x6c ", Some(false)),
-            (b"\0\x02\0\0\0\x01\0\x04{", Some(false)),
-            (b"\0\0\0\x70\x01", Some(false)),
-            (b"\x7f\0\0\0", Some(false)),
-            (b"\0\0\0\x24\0\x12\0\x03", None),
-        ];
-        for (head, expected) in cases {
-            assert_eq!(is_kafka(head), expected, "{head:?}");
-        }
+    fn stage<'a>(
+        &self,
+        context: Arc<CoreContext>,
+        partition: (&'a Topic, i32, &'a Queue),
+        batch: StagedBatch<'a>,
+    ) -> BoxFuture<'a, Result<Verdict, AppendError>> {
+        let context = self.extend(context);
+        Box::pin(async move { transactions::stage(&context, partition, batch).await })
     }
 }

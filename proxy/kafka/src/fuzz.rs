@@ -4,16 +4,16 @@ use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
+use kafka_core::records::{to_message, to_record};
 use kafka_wire::batch::{Batch, Record, RecordOf};
 use protocol::record::Record as Stored;
 
-use crate::apis::Request;
-use crate::records::{to_message, to_record};
+use crate::apis;
 
 /// Decodes a request without its length.
 pub fn request(frame: &[u8]) -> bool {
-    let request = Request::read(Bytes::copy_from_slice(frame));
-    request.is_ok_and(|mut it| (it.api.check)(&mut it.body, it.version))
+    let request = apis::read(Bytes::copy_from_slice(frame));
+    request.is_ok_and(|mut it| (apis::row(it.key).check)(&mut it.body, it.version))
 }
 
 /// Converts the records of a batch to messages, and asserts that they come back unchanged.

@@ -4,28 +4,19 @@
 
 mod administration;
 mod apis;
-mod batches;
 mod configs;
 mod connection;
 mod context;
-mod error;
-mod fetch;
 pub mod fuzz;
-mod gaps;
 mod groups;
 mod list_offsets;
 mod metadata;
-mod metrics;
 mod nodes;
-mod outages;
-mod produce;
 mod producers;
-mod reads;
 mod receipts;
-mod records;
 mod sasl;
+mod scram_keys;
 mod server;
-mod session;
 mod settings;
 mod topic_changes;
 mod topics;
@@ -36,9 +27,11 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use remoting::process::Shutdown;
 
-pub use connection::{Peer, recognize, serve};
-pub use metrics::METRICS;
-pub use server::{Config, Host, Server};
+pub use connection::{Peer, serve};
+pub use kafka_core::METRICS;
+pub use kafka_core::connection::recognize;
+pub use kafka_core::server::{Config, Host};
+pub use server::Server;
 
 impl Server {
     /// Exchanges the advertised addresses with the other proxies, and completes abandoned transactions, until `shutdown`.

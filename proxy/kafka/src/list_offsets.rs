@@ -3,6 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kafka_core::context::{ByTopic, Decode, by_topic, concurrently, with_topics};
+use kafka_core::error::{Refusal, text};
+use kafka_core::reads::{self, Slice};
+use kafka_core::records;
+use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ListOffsetsResponse;
 use kafka_protocol::messages::list_offsets_response::{
@@ -12,12 +17,8 @@ use kafka_wire::Reader;
 use protocol::read_queues::{QueueRead, ReadQueues};
 use worker::Queue;
 
-use crate::context::{ByTopic, Context, DESCRIBE, Decode, by_topic, concurrently, with_topics};
-use crate::error::{Refusal, text};
-use crate::reads::{self, Slice};
-use crate::records;
+use crate::context::{Context, DESCRIBE};
 use crate::server::Server;
-use crate::topics::Topic;
 use crate::transactions::unsettled;
 
 const LATEST: i64 = -1;
@@ -54,7 +55,7 @@ pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsets
         let found = match topic {
             Ok(topic) => {
                 let found = find(server, &topic, partition, time_ms).await;
-                found.inspect_err(|_| server.topics.doubt(&topic.kafka_name))
+                found.inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name))
             }
             Err(refusal) => Err(refusal),
         };

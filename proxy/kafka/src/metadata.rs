@@ -4,6 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use auth::{Action, Kind};
+use kafka_core::context::{Decode, concurrently};
+use kafka_core::error::{Refusal, message, text};
+use kafka_core::topics::table::{Partition, State};
+use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::metadata_response::{
@@ -16,13 +20,10 @@ use kafka_wire::Reader;
 use protocol::attributes::KAFKA_ID;
 use protocol::kafka::{stored_group, stored_topic};
 
-use crate::context::{Context, DESCRIBE, Decode, concurrently};
-use crate::error::{Refusal, message, text};
+use crate::context::{Context, DESCRIBE};
 use crate::nodes::{self, Node};
 use crate::settings::{Defaults, Settings};
 use crate::topic_changes;
-use crate::topics::table::{Partition, State};
-use crate::topics::{Topic, names};
 
 /// The numbers of Kafka's operations, with the actions that permit them.
 const TOPIC_OPERATIONS: &[(i32, &[Action])] = &[

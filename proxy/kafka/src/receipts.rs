@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 
 use coordinator::transactions::{IDS_MAX, Producer, Receipt};
+use kafka_core::topics::Topic;
 use parking_lot::Mutex;
-
-use crate::topics::Topic;
 
 /// The receipt for the last transaction of each producer id. The transactional id in a Produce request is not checked.
 #[derive(Debug, Default)]

@@ -6,15 +6,17 @@ use auth::{Access, Asks, Credentials, Secret};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use kafka_core::context::Decode;
+use kafka_core::error::{Refusal, message, text};
+use kafka_core::session::{Challenge, Stage};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use kafka_wire::Reader;
 use kafka_wire::sasl::{self, Mechanism};
 use tracing::warn;
 
-use crate::context::{Context, Decode};
-use crate::error::{Refusal, message, text};
-use crate::session::{Challenge, SCRAM_ROUNDS, Stage};
+use crate::context::Context;
+use crate::scram_keys::SCRAM_ROUNDS;
 
 /// Slows down the guessing of passwords.
 const FAILURE_DELAY: Duration = Duration::from_millis(100);

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use admin::archives::retention::{self, BrokerRetention};
+use kafka_core::error::Refusal;
+use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{
     COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, RESERVE_TIME, RETENTION_UNLIMITED,
 };
 use protocol::request::RequestCode;
 
-use crate::error::Refusal;
 use crate::server::Server;
-use crate::topics::Topic;
 
 pub(crate) type Settings = BTreeMap<String, String>;
 

@@ -9,6 +9,9 @@ use admin::static_topics::mappings::Mappings;
 use admin::topics::QUEUES;
 use admin::update::put_topic;
 use futures_util::future::BoxFuture;
+use kafka_core::error::Refusal;
+use kafka_core::topics::table::State;
+use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{CLEANUP_POLICY, KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER};
 use protocol::body::TopicConfig;
@@ -17,12 +20,9 @@ use protocol::kafka::{TopicRecord, kafka_name};
 use remoting::clock;
 use worker::PutError;
 
-use crate::error::Refusal;
 use crate::server::Server;
 use crate::settings::{self, Defaults, Settings, has_policy};
 use crate::topics::loader::require_masters;
-use crate::topics::table::State;
-use crate::topics::{Topic, names};
 
 /// The time after which the lease of a failed proxy ends. A change may take half of it.
 const LEASE: Duration = Duration::from_secs(60);
@@ -266,8 +266,8 @@ async fn settle(
 ) -> Result<(), Refusal> {
     let started = clock::instant();
     while started.elapsed() < WAIT_MAX {
-        server.topics.doubt(name);
-        if is_done(server.topics.get(name).await.as_deref().ok()) {
+        server.topic_cache.doubt(name);
+        if is_done(server.topic_cache.get(name).await.as_deref().ok()) {
             return Ok(());
         }
         tokio::time::sleep(PAUSE).await;

@@ -1,66 +1,30 @@
-//! The cache of topics with their partition tables, and the list of all topics.
+//! The stored records of topics, and the list of all topics.
 
 pub(crate) mod loader;
-pub(crate) mod names;
-pub(crate) mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use admin::cluster::Cluster;
 use admin::query::is_internal;
+use kafka_core::error::Refusal;
+use kafka_core::outages::Outages;
+use kafka_core::topics::{Topic, names, table};
 use protocol::attributes::KAFKA_NAME;
 use protocol::body::TopicConfig;
 use protocol::kafka::TopicRecord;
-use remoting::cache::{Cache, Fetch, Rules};
-use tracing::warn;
 use worker::ConfigStore;
 
-use crate::error::Refusal;
-use crate::outages::Outages;
 use loader::{KEY_PREFIX, Loader, is_lite};
-pub(crate) use table::Topic;
-
-const CACHE_RULES: Rules =
-    Rules { refresh: Duration::from_secs(2), expire: Duration::from_secs(10), entries_max: 20_000 };
 
 #[derive(Debug)]
 pub(crate) struct Topics {
     pub(crate) loader: Arc<Loader>,
-    /// The keys are Kafka names. A missing topic is a value, so that it replaces a deleted one at once.
-    cache: Arc<Cache<Option<Arc<Topic>>>>,
 }
 
 impl Topics {
     pub(crate) fn new(cluster: Cluster, store: Arc<ConfigStore>, outages: Arc<Outages>) -> Self {
-        Self {
-            loader: Arc::new(Loader { cluster, store, outages }),
-            cache: Cache::new(CACHE_RULES),
-        }
-    }
-
-    pub(crate) async fn get(&self, name: &str) -> Result<Arc<Topic>, Refusal> {
-        let fetch = || -> Fetch<_> {
-            let (loader, name) = (self.loader.clone(), name.to_owned());
-            Box::pin(async move {
-                let topic = loader.load(&name).await.map_err(|it| {
-                    warn!(topic = name, reason = it.message, "cannot look up a Kafka topic");
-                    worker::topics::unavailable(&it.message)
-                })?;
-                Ok(Some(topic.map(Arc::new)))
-            })
-        };
-        let found = self.cache.get(name, fetch).await?.and_then(|it| (*it).clone());
-        found.ok_or_else(|| {
-            self.doubt(name);
-            Refusal::unknown_topic(name)
-        })
-    }
-
-    /// Makes the next lookup read the topic again.
-    pub(crate) fn doubt(&self, name: &str) {
-        self.cache.doubt(name);
+        Self { loader: Arc::new(Loader { cluster, store, outages }) }
     }
 
     pub(crate) fn kafka_name(&self, stored: &str) -> Option<String> {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use crate::server::Server;
 pub(crate) use listings::{describe, describe_producers, list, unsettled};
 pub(crate) use requests::{add_offsets, add_partitions, commit_offsets, end, init_producer};
-pub(crate) use staging::{StagedBatch, stage};
+pub(crate) use staging::stage;
 
 /// Does the background work. It never returns.
 pub(crate) async fn run(server: &Arc<Server>) {

@@ -9,6 +9,7 @@ use backend::Backend;
 use connector::{Connector, Context, SourceConnector};
 use events::address::Policy;
 use events::rule::{Bus, Rule};
+use futures_util::future::BoxFuture;
 use registry::Formats;
 use remoting::process::Shutdown;
 use worker::Assignment;
@@ -170,21 +171,23 @@ impl Bridge {
     }
 
     /// Runs the background tasks until shutdown. While no rule exists, they only check periodically for a configuration.
-    pub async fn run(self: Arc<Self>) {
-        let Self { configuration, buses, deliveries, proxy_id, shutdown, .. } = &*self;
-        let dispatcher = Dispatcher::new(buses.clone(), deliveries.clone());
-        let backend = buses.backend.clone();
-        let assignment =
-            Assignment::new(backend, names::WORKERS, proxy_id, dispatcher, shutdown.clone());
-        tokio::join!(
-            shutdown.run_until_cancelled(configuration.follow()),
-            shutdown.run_until_cancelled(configuration.records.renew_periodically()),
-            shutdown.run_until_cancelled(Box::pin(maintain_marker(
-                configuration,
-                buses.cluster.as_ref()
-            ))),
-            assignment.run(),
-            deliveries.write_history(shutdown.clone()),
-        );
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Self { configuration, buses, deliveries, proxy_id, shutdown, .. } = &*self;
+            let dispatcher = Dispatcher::new(buses.clone(), deliveries.clone());
+            let backend = buses.backend.clone();
+            let assignment =
+                Assignment::new(backend, names::WORKERS, proxy_id, dispatcher, shutdown.clone());
+            tokio::join!(
+                shutdown.run_until_cancelled(configuration.follow()),
+                shutdown.run_until_cancelled(configuration.records.renew_periodically()),
+                shutdown.run_until_cancelled(Box::pin(maintain_marker(
+                    configuration,
+                    buses.cluster.as_ref()
+                ))),
+                assignment.run(),
+                deliveries.write_history(shutdown.clone()),
+            );
+        })
     }
 }

@@ -12,12 +12,11 @@ use protocol::grpc::*;
 use protocol::header::client::{GetConsumerConnectionList, GetConsumerRunningInfo};
 use protocol::json;
 use protocol::reply::ReplyCode;
+use proxy_gateway::Gateway;
+use proxy_gateway::clients::Client;
+use proxy_gateway::grpc::check;
+use proxy_gateway::grpc::status::{Failure, ok, status};
 use remoting::pool::Failed;
-
-use crate::clients::Client;
-use crate::grpc::check;
-use crate::grpc::status::{Failure, ok, status};
-use crate::proxy::Proxy;
 
 /// How long a client may take to answer a question.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -61,12 +60,12 @@ fn info(group: &Resource, entry: &SubscriptionEntry) -> SubscriptionInfo {
 }
 
 pub(super) fn subscriptions(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: &ListSubscriptionRequest,
 ) -> ListSubscriptionResponse {
     // By group and topic; where members differ, they are not consistent.
     let mut found: BTreeMap<(String, String), SubscriptionInfo> = BTreeMap::new();
-    for (_, client) in proxy.clients.all() {
+    for (_, client) in gateway.clients.all() {
         for (group, entry) in subscribed(&client, request.topic.as_ref(), request.group.as_ref()) {
             let topic = entry.topic.as_ref().map(|topic| topic.name.clone()).unwrap_or_default();
             let known =
@@ -79,11 +78,11 @@ pub(super) fn subscriptions(
 }
 
 pub(super) fn describe_subscription(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: &DescribeSubscriptionRequest,
 ) -> DescribeSubscriptionResponse {
     let mut found = Vec::new();
-    for (id, client) in proxy.clients.all() {
+    for (id, client) in gateway.clients.all() {
         for (group, entry) in subscribed(&client, request.topic.as_ref(), request.group.as_ref()) {
             found.push(ClientSubscriptionInfo {
                 client_info: Some(client_info(&id, &client)),
@@ -108,19 +107,19 @@ fn client_info(id: &str, client: &Client) -> ClientInfo {
 
 /// Those who are connected here, and those who are connected to brokers themselves.
 pub(super) async fn connections(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: ListConsumerConnectionRequest,
 ) -> Result<ListConsumerConnectionResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
     let mut found: BTreeMap<String, ClientInfo> = BTreeMap::new();
-    for (id, client) in proxy.clients.all() {
+    for (id, client) in gateway.clients.all() {
         if client.group.as_deref() == Some(group) {
             found.insert(id.clone(), client_info(&id, &client));
         }
     }
-    for broker in proxy.backend.brokers().await? {
+    for broker in gateway.backend.brokers().await? {
         let header = GetConsumerConnectionList { consumer_group: group.to_owned() };
-        let reply = match proxy.backend.ask(&broker, &header, Vec::new()).await {
+        let reply = match gateway.backend.ask(&broker, &header, Vec::new()).await {
             Ok((_, reply)) => reply,
             Err(Failed::Refused { code, .. }) if code == ReplyCode::ConsumerNotOnline.to_wire() => {
                 continue;
@@ -154,7 +153,7 @@ fn away(client_id: &str) -> Failure {
 
 /// What a consumer does: of one that is connected here what it has told, of others what they answer their broker.
 pub(super) async fn running_info(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: GetConsumerRunningInfoRequest,
 ) -> Result<GetConsumerRunningInfoResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
@@ -162,20 +161,20 @@ pub(super) async fn running_info(
         status: Some(ok()),
         consumer_running_info: Some(info),
     };
-    let mut clients = proxy.clients.all().into_iter();
+    let mut clients = gateway.clients.all().into_iter();
     if let Some((_, client)) = clients
         .find(|(id, client)| *id == request.client_id && client.group.as_deref() == Some(group))
     {
         return Ok(told(known(&client)));
     }
     let mut refused = away(&request.client_id);
-    for broker in proxy.backend.brokers().await? {
+    for broker in gateway.backend.brokers().await? {
         let header = GetConsumerRunningInfo {
             consumer_group: group.to_owned(),
             client_id: request.client_id.clone(),
             jstack_enable: false,
         };
-        match proxy.backend.ask(&broker, &header, Vec::new()).await {
+        match gateway.backend.ask(&broker, &header, Vec::new()).await {
             Ok((_, reply)) => {
                 let info: body::ConsumerRunningInfo = json::read(&reply.body)
                     .map_err(|error| Failure::new(Code::InternalServerError, error.to_string()))?;
@@ -254,7 +253,7 @@ fn answered(info: body::ConsumerRunningInfo) -> ConsumerRunningInfo {
 }
 
 pub(super) async fn stack_trace(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: PrintThreadStackTraceRequest,
 ) -> Result<PrintThreadStackTraceResponse, Failure> {
     let command = |nonce| {
@@ -262,7 +261,7 @@ pub(super) async fn stack_trace(
         let command = Some(Command::PrintThreadStackTraceCommand(command));
         TelemetryCommand { status: Some(ok()), command }
     };
-    let told = proxy.clients.ask(&request.client_id, command, ANSWER_MAX).await;
+    let told = gateway.clients.ask(&request.client_id, command, ANSWER_MAX).await;
     let told = told.ok_or_else(|| away(&request.client_id))?;
     Ok(PrintThreadStackTraceResponse {
         status: Some(told.status.unwrap_or_else(ok)),
@@ -272,7 +271,7 @@ pub(super) async fn stack_trace(
 
 /// Has one consumer consume one message, and says how it went.
 pub(super) async fn verify(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: VerifyMessageRequest,
 ) -> Result<VerifyMessageResponse, Failure> {
     check::group(request.group.as_ref())?;
@@ -282,19 +281,19 @@ pub(super) async fn verify(
         search_key: Some(list_message_request::SearchKey::MessageId(request.message_id)),
         ..ListMessageRequest::default()
     };
-    let message = super::topics::messages(proxy, query).await?.messages.pop();
+    let message = super::topics::messages(gateway, query).await?.messages.pop();
     let command = |nonce| {
         let command = Some(Command::VerifyMessageCommand(VerifyMessageCommand { nonce, message }));
         TelemetryCommand { status: Some(ok()), command }
     };
-    let told = proxy.clients.ask(&request.client_id, command, ANSWER_MAX).await;
+    let told = gateway.clients.ask(&request.client_id, command, ANSWER_MAX).await;
     let told = told.ok_or_else(|| away(&request.client_id))?;
     let silent = || status(Code::Ok, "the client did not report a result");
     Ok(VerifyMessageResponse { status: Some(told.status.unwrap_or_else(silent)) })
 }
 
-pub(super) fn runtime_stats(proxy: &Proxy) -> GetProxyRuntimeStatsResponse {
-    let clients = proxy.clients.all();
+pub(super) fn runtime_stats(gateway: &Gateway) -> GetProxyRuntimeStatsResponse {
+    let clients = gateway.clients.all();
     let count = |consumes: bool| {
         let of_kind = clients.iter().filter(|(_, client)| match client.kind {
             ClientType::Unspecified => false,
@@ -303,14 +302,14 @@ pub(super) fn runtime_stats(proxy: &Proxy) -> GetProxyRuntimeStatsResponse {
         });
         i64::try_from(of_kind.count()).unwrap_or(i64::MAX)
     };
-    let (in_tps, out_tps) = *proxy.stats.rates.lock();
+    let (in_tps, out_tps) = *gateway.stats.rates.lock();
     GetProxyRuntimeStatsResponse {
         status: Some(ok()),
-        proxy_name: proxy.own_id.clone(),
+        proxy_name: gateway.own_id.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         in_tps,
         out_tps,
-        connections: proxy.stats.connections.load(Ordering::Relaxed).cast_signed(),
+        connections: gateway.stats.connections.load(Ordering::Relaxed).cast_signed(),
         producers: count(false),
         consumers: count(true),
     }

@@ -16,13 +16,13 @@ use protocol::header::offset::ResetOffset;
 use protocol::header::stats::{GetConsumeStats, QueryConsumeTimeSpan};
 use protocol::json;
 use protocol::reply::ReplyCode;
+use proxy_gateway::Gateway;
+use proxy_gateway::grpc::status::{Failure, ok};
+use proxy_gateway::grpc::{check, time};
 use remoting::clock;
 use remoting::pool::Failed;
 
 use super::clients::subscribed;
-use crate::grpc::status::{Failure, ok};
-use crate::grpc::{check, time};
-use crate::proxy::Proxy;
 
 /// Topics one request may name.
 const TOPICS_MAX: usize = 1024;
@@ -41,13 +41,13 @@ fn unreadable(error: json::JsonError) -> Failure {
 }
 
 pub(super) async fn accumulation(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: DescribeGroupAccumulationRequest,
 ) -> Result<DescribeGroupAccumulationResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
     let (mut all, mut by_topic) = (GroupAccumulation::default(), BTreeMap::new());
     for topic in topics(&request.topics)? {
-        let route = proxy.route(topic).await?;
+        let route = gateway.route(topic).await?;
         let mut sum = GroupAccumulation::default();
         for holder in &route.brokers {
             let header = GetConsumeStats {
@@ -55,7 +55,7 @@ pub(super) async fn accumulation(
                 topic: Some(topic.to_owned()),
                 topic_list: None,
             };
-            let (_, reply) = proxy.backend.ask(&holder.broker, &header, Vec::new()).await?;
+            let (_, reply) = gateway.backend.ask(&holder.broker, &header, Vec::new()).await?;
             let stats: ConsumeStats = json::read(&reply.body).map_err(unreadable)?;
             add(&mut sum, &stats, clock::now_ms());
         }
@@ -99,14 +99,14 @@ fn total(one: GroupAccumulation, other: &GroupAccumulation) -> GroupAccumulation
 }
 
 pub(super) async fn reset(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: ResetGroupOffsetRequest,
 ) -> Result<ResetGroupOffsetResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
     let topic = check::topic(request.topic.as_ref())?;
     let at = request.reset_timestamp.as_ref();
     let at = at.ok_or_else(|| Failure::new(Code::BadRequest, "the reset timestamp is missing"))?;
-    let route = proxy.route(topic).await?;
+    let route = gateway.route(topic).await?;
     for holder in &route.brokers {
         let header = ResetOffset {
             group: group.to_owned(),
@@ -120,20 +120,20 @@ pub(super) async fn reset(
             protocol::request::RequestCode::InvokeBrokerToResetOffset.to_wire(),
             &header,
         );
-        proxy.backend.command(&holder.broker, command).await?;
+        gateway.backend.command(&holder.broker, command).await?;
     }
     Ok(ResetGroupOffsetResponse { status: Some(ok()) })
 }
 
 /// A group has one position in a topic whatever its filter is, so the expression of the request is not compared.
 pub(super) async fn delete_subscription(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: DeleteSubscriptionRequest,
 ) -> Result<DeleteSubscriptionResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
     let topic = check::topic(request.topic.as_ref())?;
     // Brokers check this too, but they learn of this proxy's consumers a moment later.
-    for (_, client) in proxy.clients.all() {
+    for (_, client) in gateway.clients.all() {
         if subscribed(&client, request.topic.as_ref(), request.group.as_ref()).next().is_some() {
             let message =
                 format!("consumers of group {group} subscribe to topic {topic}; stop them first");
@@ -142,9 +142,9 @@ pub(super) async fn delete_subscription(
     }
     let header = DeleteSubscription { group: group.to_owned(), topic: topic.to_owned() };
     let mut is_known = false;
-    for holder in &proxy.route(topic).await?.brokers {
+    for holder in &gateway.route(topic).await?.brokers {
         let broker = &holder.broker;
-        match proxy.backend.ask(broker, &header, Vec::new()).await {
+        match gateway.backend.ask(broker, &header, Vec::new()).await {
             Ok(_) => is_known = true,
             Err(Failed::Refused { code, remark }) => match ReplyCode::from_wire(code) {
                 Some(ReplyCode::SubscriptionGroupNotExist) => {}
@@ -171,16 +171,16 @@ pub(super) async fn delete_subscription(
 }
 
 pub(super) async fn time_span(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: QueryTimeSpanRequest,
 ) -> Result<QueryTimeSpanResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
     let mut spans = Vec::new();
     for topic in topics(&request.topics)? {
-        let route = proxy.route(topic).await?;
+        let route = gateway.route(topic).await?;
         for holder in &route.brokers {
             let header = QueryConsumeTimeSpan { topic: topic.to_owned(), group: group.to_owned() };
-            let (_, reply) = proxy.backend.ask(&holder.broker, &header, Vec::new()).await?;
+            let (_, reply) = gateway.backend.ask(&holder.broker, &header, Vec::new()).await?;
             let body: QueryConsumeTimeSpanBody = json::read(&reply.body).map_err(unreadable)?;
             spans.extend(body.consume_time_span_set.into_iter().map(|span| {
                 let queue = span.message_queue.unwrap_or_default();

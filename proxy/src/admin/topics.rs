@@ -15,26 +15,25 @@ use protocol::perm;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use proxy_gateway::Gateway;
+use proxy_gateway::grpc::context::Context;
+use proxy_gateway::grpc::direct::send_message;
+use proxy_gateway::grpc::status::{Failure, ok};
+use proxy_gateway::grpc::{check, time};
+use proxy_gateway::message::{Delivery, from_record};
 use remoting::clock;
 use remoting::pool::Failed;
-
-use crate::grpc::context::Context;
-use crate::grpc::send_message::send_message;
-use crate::grpc::status::{Failure, ok};
-use crate::grpc::{check, time};
-use crate::message::{Delivery, from_record};
-use crate::proxy::Proxy;
 
 /// Messages one query may find.
 const FOUND_MAX: i32 = 64;
 
 pub(super) async fn describe(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: DescribeTopicStatusRequest,
 ) -> Result<DescribeTopicStatusResponse, Failure> {
     let topic = check::topic(request.topic.as_ref())?;
-    proxy.route(topic).await?;
-    let kind = match proxy.backend.message_types(topic).await {
+    gateway.route(topic).await?;
+    let kind = match gateway.backend.message_types(topic).await {
         Some([one]) => *one,
         // The protocol has no word for topics that take several kinds.
         _ => MessageType::Unspecified,
@@ -47,11 +46,11 @@ pub(super) async fn describe(
 }
 
 pub(super) async fn route(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: GetTopicRouteRequest,
 ) -> Result<GetTopicRouteResponse, Failure> {
     let topic = check::topic(request.topic.as_ref())?;
-    let route = proxy.route(topic).await?;
+    let route = gateway.route(topic).await?;
     let holders = &route.brokers;
     let perm = |yes: bool, bit| if yes { bit } else { 0 };
     let data = TopicRouteData {
@@ -81,7 +80,7 @@ pub(super) async fn route(
 }
 
 pub(super) async fn messages(
-    proxy: &Proxy,
+    gateway: &Gateway,
     request: ListMessageRequest,
 ) -> Result<ListMessageResponse, Failure> {
     let topic = check::topic(request.topic.as_ref())?;
@@ -93,7 +92,7 @@ pub(super) async fn messages(
             return Err(Failure::new(Code::Unsupported, message));
         }
     };
-    let route = proxy.route(topic).await?;
+    let route = gateway.route(topic).await?;
     let header = QueryMessage {
         topic: topic.to_owned(),
         key,
@@ -108,7 +107,7 @@ pub(super) async fn messages(
     for holder in route.brokers.iter().filter(|holder| wanted(&holder.broker)) {
         let mut command = Command::request(RequestCode::QueryMessage.to_wire(), &header);
         command.fields = command.fields.with("_UNIQUE_KEY_QUERY", unique.to_string());
-        match proxy.backend.command(&holder.broker, command).await {
+        match gateway.backend.command(&holder.broker, command).await {
             Ok(reply) => {
                 read(&reply.body.into_owned().into(), request.topic.as_ref(), &mut messages)
             }
@@ -131,7 +130,7 @@ pub(super) async fn messages(
 
 /// Stores one message as any client would; it gets an id if it has none.
 pub(super) async fn send(
-    proxy: &Proxy,
+    gateway: &Gateway,
     context: &Context,
     request: AdminSendMessageRequest,
 ) -> Result<AdminSendMessageResponse, Failure> {
@@ -150,7 +149,7 @@ pub(super) async fn send(
         body: request.body,
     };
     let request = SendMessageRequest { messages: vec![message] };
-    let answer = send_message(proxy, context, request).await?;
+    let answer = send_message(gateway, context, request).await?;
     let message_id = answer.entries.into_iter().next().unwrap_or_default().message_id;
     Ok(AdminSendMessageResponse { status: answer.status, message_id })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proxy_gateway::config::Collector;
 use remoting::http;
 use tracing::warn;
 
@@ -15,27 +16,12 @@ pub struct MetricsConfig {
     pub prometheus: Option<http::Binding>,
     /// Labels that are added to every series of this proxy.
     pub labels: BTreeMap<String, String>,
-    /// Where gRPC clients export their metrics.
-    pub clients: Collector,
-}
-
-/// The receiver of the metrics of gRPC clients (`metricCollectorMode`).
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Collector {
-    #[default]
-    Off,
-    /// This proxy, which serves them with its own metrics.
-    Proxy,
-    External {
-        host: String,
-        port: u16,
-    },
 }
 
 impl MetricsConfig {
     /// `text` returns the value of a key.
     pub(super) fn read<'a>(text: impl Fn(&str) -> Option<&'a str>) -> Self {
-        Self { prometheus: prometheus(&text), labels: labels(&text), clients: collector(&text) }
+        Self { prometheus: prometheus(&text), labels: labels(&text) }
     }
 }
 
@@ -66,7 +52,7 @@ fn labels<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> BTreeMap<String, Strin
 }
 
 /// Like RocketMQ, the proxy also starts if these keys have unusable values.
-fn collector<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Collector {
+pub(super) fn collector<'a>(text: &impl Fn(&str) -> Option<&'a str>) -> Collector {
     let mode = text("metricCollectorMode").unwrap_or("off");
     let address = text("metricCollectorAddress").unwrap_or_default();
     let external = address.rsplit_once(':').and_then(|(host, port)| {
@@ -120,6 +106,7 @@ mod tests {
 
     #[test]
     fn a_collector_without_an_address_does_not_prevent_startup() {
-        assert_eq!(read("metricCollectorMode=on").clients, Collector::Off);
+        let text = |key: &str| (key == "metricCollectorMode").then_some("on");
+        assert_eq!(collector(&text), Collector::Off);
     }
 }

@@ -20,7 +20,9 @@ pub(crate) fn check_host(
 ) -> Result<(), Refused> {
     let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
     let is_unsigned = given.is_none_or(str::is_empty);
-    if proxy.backend.asks() == Asks::Nothing || is_unsigned && proxy.backend.is_permissive() {
+    if proxy.gateway.backend.asks() == Asks::Nothing
+        || is_unsigned && proxy.gateway.backend.is_permissive()
+    {
         return proxy.config.http_hosts.check(listener, headers, authority);
     }
     Ok(())
@@ -32,15 +34,15 @@ pub(super) struct Users(pub(super) Arc<Proxy>);
 
 impl api::Users for Users {
     fn asks(&self) -> Asks {
-        self.0.backend.asks()
+        self.0.gateway.backend.asks()
     }
 
     fn is_permissive(&self) -> bool {
-        self.0.backend.is_permissive()
+        self.0.gateway.backend.is_permissive()
     }
 
     fn count_unsigned(&self, source: IpAddr) {
-        self.0.stats.unsigned.served(source, "", &"HTTP");
+        self.0.gateway.stats.unsigned.served(source, "", &"HTTP");
     }
 
     fn look_up<'a>(
@@ -49,7 +51,7 @@ impl api::Users for Users {
         visit: &'a mut (dyn FnMut(&Access) + Send),
     ) -> BoxFuture<'a, api::Result<()>> {
         Box::pin(async move {
-            let found = self.0.backend.user(name, visit).await;
+            let found = self.0.gateway.backend.user(name, visit).await;
             found.map_err(|failed| api::Error::unavailable(failed.to_string()))
         })
     }

@@ -17,7 +17,7 @@ use crate::proxy::Proxy;
 const BODY_BYTES_FALLBACK: usize = 16 * 1024 * 1024;
 
 pub(super) fn routes(proxy: &Arc<Proxy>) -> Table {
-    let body_bytes_max = Some(proxy.config.body_bytes_max).filter(|max| *max > 0);
+    let body_bytes_max = Some(proxy.gateway.config.body_bytes_max).filter(|max| *max > 0);
     let mut routes = Routes::new(proxy.clone());
     routes
         .post(

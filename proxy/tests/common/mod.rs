@@ -515,3 +515,8 @@ pub fn body(message: &Message) -> String {
 pub fn codes(statuses: impl IntoIterator<Item = Option<Status>>) -> Vec<i32> {
     statuses.into_iter().map(|status| status.unwrap().code).collect()
 }
+
+/// The default configuration of a proxy with these settings of its gateway.
+pub fn with_gateway(gateway: proxy_gateway::Config) -> Config {
+    Config { gateway, ..Config::default() }
+}

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use broker::broker::Broker;
 use broker::config::Config;
 use broker::process::current::CurrentBroker;
+use broker_core::broker::Broker;
 use protocol::java_properties;
 use remoting::{http, tls};
 
@@ -89,7 +89,7 @@ pub(super) async fn with_proxy(
 /// The proxy of a broker has the broker's cluster, nameservers and access control.
 fn local_proxy(given: &Given, broker: &Config) -> Result<proxy::config::Config> {
     let unsigned = ("enableAclRpcHookForClusterMode".to_owned(), "false".to_owned());
-    let proxy = roles::proxy_config(given, vec![unsigned])?;
+    let mut proxy = roles::proxy_config(given, vec![unsigned])?;
     let access = auth::Settings {
         authenticates: broker.authenticates,
         authorizes: broker.authorizes,
@@ -102,8 +102,8 @@ fn local_proxy(given: &Given, broker: &Config) -> Result<proxy::config::Config> 
         "access control is enabled for the proxy but not for the broker; in local mode the broker's setting applies, \
          so set auth.enabled=true in the broker's file"
     );
-    let (cluster, nameservers) = (broker.cluster.clone(), broker.nameservers.clone());
-    Ok(proxy::config::Config { cluster, nameservers, access, ..proxy })
+    proxy.gateway.cluster = broker.cluster.clone();
+    Ok(proxy::config::Config { nameservers: broker.nameservers.clone(), access, ..proxy })
 }
 
 /// The settings of a broker, with RocketMQ's defaults for its addresses and folders.

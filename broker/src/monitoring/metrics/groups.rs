@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use broker_core::broker::Broker;
+use broker_core::consume::filter::Tags;
+use broker_state::metrics::names::{self, labels};
+use broker_state::offsets;
+use broker_state::pops::Kind;
+use broker_state::stats::counted_as;
 use protocol::name;
 use remoting::clock;
 use store::{Backlog, QueueRef};
 use telemetry::Page;
 
 use super::flag;
-use super::names::{self, labels};
 use super::times::{OfGroup, Times, Which};
-use crate::broker::Broker;
-use crate::consume::filter::Tags;
 use crate::figures::tag_lag::{GroupTags, TagLag};
-use crate::monitoring::stats::counted_as;
-use crate::state::offsets;
-use crate::state::pops::Kind;
 
 /// How far a group is with one queue, or several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

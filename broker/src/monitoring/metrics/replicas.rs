@@ -1,10 +1,9 @@
 //! Metrics of replication: the role of this broker, and the lag of its replicas.
 
+use broker_core::broker::Broker;
+use broker_state::metrics::names;
 use replication::{Replica, Role};
 use telemetry::Page;
-
-use super::names;
-use crate::broker::Broker;
 
 /// `replica` is there where roles may change; without it the broker is a master for good.
 pub(super) fn write(replica: Option<&Replica>, broker: Option<&Broker>, page: &mut Page) {

@@ -1,11 +1,10 @@
 //! Exports tiered storage metrics, under the names of RocketMQ.
 
+use broker_core::broker::Broker;
+use broker_state::metrics::names::{self, labels};
+use broker_state::metrics::tiered::Counts;
 use store::tier::{Search, Stats};
 use telemetry::Page;
-
-use super::names::{self, labels};
-use super::tiered::Counts;
-use crate::broker::Broker;
 
 /// What messages are read from, and how their place is called.
 const TIERED: [(&str, &str); 2] =

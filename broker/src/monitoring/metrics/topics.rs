@@ -1,12 +1,12 @@
 //! Exports the metrics of each topic's incoming messages.
 
+use broker_core::broker::Broker;
+use broker_state::metrics::names::{self, labels};
+use broker_state::metrics::traffic::MessageType;
 use protocol::name;
 use telemetry::Page;
 
 use super::flag;
-use super::names::{self, labels};
-use super::traffic::MessageType;
-use crate::broker::Broker;
 
 /// Writes the traffic of all topics.
 pub(super) fn write(broker: &Broker, page: &mut Page) {
@@ -19,7 +19,7 @@ pub(super) fn write(broker: &Broker, page: &mut Page) {
         if name::retry_group(name).is_some() || name.starts_with(name::DEAD_LETTER_PREFIX) {
             continue;
         }
-        let is_system = flag(crate::state::topics::is_system(&config, name));
+        let is_system = flag(broker_state::topics::is_system(&config, name));
         for of in MessageType::ALL {
             let Some(sizes) = topic.traffic.sizes[of as usize].get() else { continue };
             let labels = [

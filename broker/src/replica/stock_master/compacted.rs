@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write as _;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use broker_core::broker::Broker;
 use machine::atomic_file::replace_with;
 use protocol::frame::Command;
 use protocol::header::pull::{PullMessage, PullMessageReply};
@@ -13,7 +14,6 @@ use remoting::blocking::spawn_blocking;
 use store::stock::files::numbered;
 
 use super::TIMEOUT;
-use crate::broker::Broker;
 use crate::migration::compacted::LOGS;
 
 /// Every broker has this group, and a pull does not change its offsets.

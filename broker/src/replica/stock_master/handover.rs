@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use broker_core::broker::Broker;
 use protocol::request::RequestCode;
 use remoting::clock;
 use remoting::peer::CallError;
@@ -16,7 +17,6 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::{StockMaster, TIMEOUT};
-use crate::broker::Broker;
 
 /// How often the master's client port is checked.
 const PERIOD: Duration = Duration::from_millis(200);

@@ -70,7 +70,7 @@ const RESPONSES: [(u8, u8, &str); 14] = [
 
 /// Requests that real clients have sent.
 pub(crate) fn requests() -> Vec<Vec<u8>> {
-    let lines = include_str!("../kafka/requests.hex").lines();
+    let lines = include_str!("../../../tests/kafka/requests.hex").lines();
     lines.filter(|it| !it.starts_with('#')).map(hex).collect()
 }
 

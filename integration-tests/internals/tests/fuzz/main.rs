@@ -13,7 +13,7 @@ mod mutation;
 mod queues;
 mod rocketmq;
 mod schemas;
-#[path = "../../../fuzz/targets/mod.rs"]
+#[path = "../../../../fuzz/targets/mod.rs"]
 mod targets;
 
 use std::fmt::Write;

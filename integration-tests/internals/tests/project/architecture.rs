@@ -1,9 +1,9 @@
 //! Which crate uses which: Cargo's answer against the table in `dependencies.md`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::Path;
 use std::process::Command;
 
+use integration_tests::cluster::workspace;
 use serde_json::Value;
 
 use crate::inventory::cargo;
@@ -28,7 +28,11 @@ fn every_crate_uses_what_the_table_allows_and_the_table_knows_every_crate() {
         assert!(forbidden.is_empty(), "{name} uses {forbidden:?}, which dependencies.md forbids");
     }
     for (name, used) in &allowed {
-        assert!(!used.contains("integration-tests"), "{name} may not use the tests");
+        let may_use_tests = name == "internal-tests";
+        assert!(
+            may_use_tests || !used.contains("integration-tests"),
+            "{name} may not use the tests"
+        );
     }
 }
 
@@ -65,8 +69,28 @@ fn an_edit_of_the_broker_rebuilds_only_the_proxy_and_the_program() {
     let metadata = metadata();
     let names = ours(&metadata).into_iter().map(|package| package["name"].as_str().unwrap());
     let users: BTreeSet<&str> =
-        names.filter(|name| reached(&metadata, name).contains("broker")).collect();
-    assert_eq!(users, BTreeSet::from(["ferromq", "proxy"]));
+        names.filter(|name| reached(&metadata, name).contains("broker-state")).collect();
+    assert_eq!(users, BTreeSet::from(["broker", "broker-core", "ferromq", "proxy"]));
+}
+
+#[test]
+fn an_edit_of_a_connector_a_rule_or_a_flow_rebuilds_no_optimized_crate() {
+    let metadata = metadata();
+    let manifest: toml::Table = toml::from_str(include_str!("../../../../Cargo.toml")).unwrap();
+    let settings = manifest["profile"]["dev"]["package"].as_table().unwrap();
+    let optimized: Vec<&str> = ours(&metadata)
+        .into_iter()
+        .map(|package| package["name"].as_str().unwrap())
+        .filter(|name| settings.get(*name).is_some_and(|it| it.get("opt-level").is_some()))
+        .collect();
+    assert!(optimized.contains(&"proxy-gateway"), "the optimized crates are {optimized:?}");
+
+    for name in optimized {
+        let reached = reached(&metadata, name);
+        for edited in ["connector", "rules", "flow", "mirror"] {
+            assert!(!reached.contains(edited), "{name} is optimized and depends on {edited}");
+        }
+    }
 }
 
 #[test]
@@ -91,7 +115,7 @@ fn the_sdk_includes_no_exporter_and_no_server_code() {
 
 #[test]
 fn the_crate_rules_names_no_type_of_flows_mirrors_or_the_catalogue() {
-    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../proxy/rules/src")];
+    let mut paths = vec![workspace().join("proxy/rules/src")];
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));

@@ -60,7 +60,7 @@ fn every_diagnosis_names_tests_that_exist() {
         functions
             .extend(source.split("fn ").filter_map(|it| Some(it.split_once('(')?.0.to_owned())));
     }
-    let table = read("integration-tests/tests/project/diagnoses.tsv");
+    let table = read("integration-tests/internals/tests/project/diagnoses.tsv");
     for [section, name, file, _] in SECTIONS {
         let (prefix, mut listed) = (format!("{section}\t"), BTreeSet::new());
         for (code, tests) in

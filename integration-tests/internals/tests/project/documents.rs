@@ -17,8 +17,11 @@ fn the_tables_of_keys_are_those_the_servers_read() {
     let (written_by_hand, _) = text.split_once(GENERATED).expect("the page has its mark");
     let is_live = |key: &str| !START_ONLY.contains(&key) && !PROTECTED.contains(&key);
     let nameserver = table("Nameserver", &rows(KEYS.iter(), is_live), &[]);
-    let broker =
-        table("Broker", include_str!("../../../broker/src/config/keys.tsv"), &OUR_DEFAULTS);
+    let broker = table(
+        "Broker",
+        include_str!("../../../../broker/state/src/config/keys.tsv"),
+        &OUR_DEFAULTS,
+    );
     let proxy = table("Proxy", &rows(proxy::config::keys(), |_| false), &[]);
     let wanted = format!("{written_by_hand}{GENERATED}{nameserver}{broker}{proxy}");
     if std::env::var_os("UPDATE_DOCS").is_some() {
@@ -36,7 +39,7 @@ fn the_tables_of_keys_are_those_the_servers_read() {
 fn the_administration_knows_the_effect_of_each_broker_key() {
     let explained = std::fs::read_to_string(workspace().join("tools/cli/src/explain.tsv")).unwrap();
     let mut rows = Vec::new();
-    for line in include_str!("../../../broker/src/config/keys.tsv").lines() {
+    for line in include_str!("../../../../broker/state/src/config/keys.tsv").lines() {
         let columns: Vec<&str> = line.split('\t').collect();
         let [name, _, default, effect] = columns[..] else { panic!("not four columns: {line}") };
         let default = OUR_DEFAULTS.iter().find(|it| it.0 == name).map_or(default, |it| it.1);
@@ -113,7 +116,7 @@ fn table(title: &str, keys: &str, ours: &[(&str, &str)]) -> String {
 
 #[test]
 fn every_page_with_rust_examples_is_a_doctest() {
-    let doctests = include_str!("../../src/lib.rs");
+    let doctests = include_str!("../../../src/lib.rs");
     for page in [".", "docs"].into_iter().flat_map(|it| markdown(&workspace().join(it))) {
         let name = page.file_name().unwrap().to_str().unwrap();
         let has_rust = std::fs::read_to_string(&page).unwrap().contains("```rust");
@@ -131,7 +134,8 @@ fn markdown(folder: &Path) -> Vec<PathBuf> {
 
 /// The text of a section of the review of keys without effect.
 fn review(heading: &str) -> &'static str {
-    let (_, section) = include_str!("../../../docs/ignored-keys.md").split_once(heading).unwrap();
+    let (_, section) =
+        include_str!("../../../../docs/ignored-keys.md").split_once(heading).unwrap();
     section.split("\n## ").next().unwrap()
 }
 
@@ -146,7 +150,7 @@ fn every_key_without_effect_has_been_reviewed() {
     let refused: Vec<&str> = refused.collect();
     let harmless: Vec<&str> = quoted(review("## Harmless keys")).collect();
     let mut classes: Vec<(&str, &str)> = Vec::new();
-    let broker = include_str!("../../../broker/src/config/keys.tsv");
+    let broker = include_str!("../../../../broker/state/src/config/keys.tsv");
     for line in broker.lines() {
         classes.push((line.split('\t').next().unwrap(), line.rsplit('\t').next().unwrap()));
     }

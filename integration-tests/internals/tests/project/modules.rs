@@ -14,7 +14,10 @@ type Modules = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn few_files_import_each_other() {
-    for folder in crate_folders().unwrap() {
+    // That package has only tests.
+    let folders =
+        crate_folders().unwrap().into_iter().filter(|it| it != "integration-tests/internals");
+    for folder in folders {
         // The console's `src` holds TypeScript.
         let sources = if folder == "proxy/console" { "embed" } else { "src" };
         let modules = modules(&workspace().join(&folder).join(sources));
@@ -23,26 +26,6 @@ fn few_files_import_each_other() {
             let circle = circle(&modules, name);
             assert!(circle.len() <= CIRCLE_MAX, "files of {folder} import each other: {circle:?}");
         }
-    }
-}
-
-#[test]
-fn the_state_of_a_broker_imports_nothing_that_serves() {
-    const ALLOWED: [&str; 7] = [
-        "state",
-        "config",
-        "error",
-        // Topics hold their counters, so that a send need not search for them.
-        "monitoring::stats",
-        "monitoring::metrics::names",
-        "monitoring::metrics::tiered",
-        "monitoring::metrics::traffic",
-    ];
-    let modules = modules(&workspace().join("broker/src"));
-    for name in modules.keys().filter(|name| name.starts_with("state")) {
-        let mut others = reached(&modules, name);
-        others.retain(|other| !ALLOWED.iter().any(|allowed| other.starts_with(allowed)));
-        assert!(others.is_empty(), "{name} imports {others:?}");
     }
 }
 

@@ -8,7 +8,6 @@ mod deployments;
 mod doctor;
 mod limits;
 mod move_queue;
-mod new_queues;
 mod scaling;
 mod shell;
 mod warnings;

@@ -8,6 +8,7 @@ use api::Result;
 use catalog::Channel;
 use events::schema::Enforce;
 use formats::{Format, FormatKind};
+use futures_util::future::BoxFuture;
 use registry::{Definition, Deletion, Document, Operation, Reference, Registration, name};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -34,15 +35,17 @@ struct Registered {
 }
 
 /// Registers the formats that older releases have stored, and repeats failed registrations, until the proxy shuts down.
-pub async fn register_formats(catalogs: Arc<Catalogs>) {
-    let Some(store) = &catalogs.store else { return };
-    let mut records = store.watch();
-    let following = async {
-        while !update(store).await || records.changed().await.is_ok() {
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    catalogs.context.shutdown.run_until_cancelled(following).await;
+pub fn register_formats(catalogs: Arc<Catalogs>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let Some(store) = &catalogs.store else { return };
+        let mut records = store.watch();
+        let following = async {
+            while !update(store).await || records.changed().await.is_ok() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        catalogs.context.shutdown.run_until_cancelled(following).await;
+    })
 }
 
 /// Brings the registry up to date with all formats. Returns false if the brokers have failed. A format decodes without

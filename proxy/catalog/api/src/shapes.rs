@@ -10,6 +10,7 @@ use catalog::declaration::{Declaration as _, TypeDeclaration, TypeRef};
 use catalog::shape::Shape;
 use catalog::view::{ChannelEntry, TypeEntry};
 use events::schema::Checker;
+use futures_util::future::BoxFuture;
 use protocol::body::catalog::{Observed, Sampled};
 use protocol::request::RequestCode;
 use remoting::clock;
@@ -204,21 +205,23 @@ pub(crate) async fn round(
 }
 
 /// Samples the watched types in each period, until the proxy shuts down.
-pub async fn sample_periodically(catalogs: Arc<Catalogs>) {
-    let sampling = async {
-        // Proxies that start together must not sample together.
-        let half_ms = PERIOD_MS.cast_unsigned() / 2;
-        let mut pause_ms = half_ms + RandomState::new().hash_one(0_u8) % half_ms;
-        loop {
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            pause_ms = PERIOD_MS.cast_unsigned();
-            if let Err(error) = Box::pin(sample_due(&catalogs)).await {
-                debug!(%error, "cannot sample the types of the catalogue");
+pub fn sample_periodically(catalogs: Arc<Catalogs>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let sampling = async {
+            // Proxies that start together must not sample together.
+            let half_ms = PERIOD_MS.cast_unsigned() / 2;
+            let mut pause_ms = half_ms + RandomState::new().hash_one(0_u8) % half_ms;
+            loop {
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                pause_ms = PERIOD_MS.cast_unsigned();
+                if let Err(error) = Box::pin(sample_due(&catalogs)).await {
+                    debug!(%error, "cannot sample the types of the catalogue");
+                }
+                catalogs.release();
             }
-            catalogs.release();
-        }
-    };
-    catalogs.context.shutdown.run_until_cancelled(sampling).await;
+        };
+        catalogs.context.shutdown.run_until_cancelled(sampling).await;
+    })
 }
 
 /// Whether any type may need sampling. Finding this out is cheaper than building the view.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use flow_runner::Runner;
+use futures_util::future::BoxFuture;
 use remoting::process::Shutdown;
 use rules::Bridge;
 
@@ -51,14 +52,16 @@ impl Flows {
     }
 
     /// Runs this proxy's share of the flows until shutdown. While no flow exists, it only waits.
-    pub async fn run(self: Arc<Self>) {
-        let following = self.shutdown.run_until_cancelled(self.catalog.follow());
-        let watching = Box::pin(self.runner.clone().watch_logs());
-        if self.runs_tasks {
-            tokio::join!(following, watching, self.runner.clone().run());
-        } else {
-            tokio::join!(following, watching);
-        }
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let following = self.shutdown.run_until_cancelled(self.catalog.follow());
+            let watching = self.runner.clone().watch_logs();
+            if self.runs_tasks {
+                tokio::join!(following, watching, self.runner.clone().run());
+            } else {
+                tokio::join!(following, watching);
+            }
+        })
     }
 
     /// Loads every change that any proxy has acknowledged, because the last change may have gone to another proxy.

@@ -405,23 +405,27 @@ impl Runner {
     }
 
     /// Keeps the figures about the logs of databases current, until shutdown.
-    pub async fn watch_logs(self: Arc<Self>) {
-        let watching = async {
-            let mut flows = self.flows.subscribe();
-            loop {
-                let is_outside = |flow: &Arc<Flow>| flow.plan.source().outside.is_some();
-                let Ok(current) =
-                    flows.wait_for(|it| it.iter().any(is_outside)).await.map(|it| it.clone())
-                else {
-                    return;
-                };
-                for flows in current.into_iter().filter(is_outside).collect::<Vec<_>>().chunks(16) {
-                    join_all(flows.iter().map(|flow| self.source_log(flow))).await;
+    pub fn watch_logs(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let watching = async {
+                let mut flows = self.flows.subscribe();
+                loop {
+                    let is_outside = |flow: &Arc<Flow>| flow.plan.source().outside.is_some();
+                    let Ok(current) =
+                        flows.wait_for(|it| it.iter().any(is_outside)).await.map(|it| it.clone())
+                    else {
+                        return;
+                    };
+                    for flows in
+                        current.into_iter().filter(is_outside).collect::<Vec<_>>().chunks(16)
+                    {
+                        join_all(flows.iter().map(|flow| self.source_log(flow))).await;
+                    }
+                    tokio::time::sleep(source_log::PERIOD).await;
                 }
-                tokio::time::sleep(source_log::PERIOD).await;
-            }
-        };
-        self.shutdown.run_until_cancelled(watching).await;
+            };
+            self.shutdown.run_until_cancelled(watching).await;
+        })
     }
 
     /// Gives each dead letter to the step or the target that has failed.

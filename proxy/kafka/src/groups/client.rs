@@ -6,6 +6,7 @@ use std::time::Duration;
 use auth::{Action, Kind};
 use backend::Failed;
 use coordinator::{Call, Error, POLL_MS, Reply, Request, transactions};
+use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -18,7 +19,6 @@ use tracing::debug;
 use worker::topics;
 
 use crate::context::Context;
-use crate::error::Refusal;
 use crate::server::Server;
 use crate::topics::loader::require_masters;
 

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use admin::hazard::Severity;
 use auth::{Action, Kind};
 use coordinator::{Call, Description, MemberDescription, Reply, Request, State};
+use kafka_core::context::Decode;
+use kafka_core::error::{Refusal, text};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -14,8 +16,7 @@ use kafka_wire::Reader;
 use protocol::kafka::stored_group;
 
 use super::client::{ask, call, permit, unavailable};
-use crate::context::{Context, Decode};
-use crate::error::{Refusal, text};
+use crate::context::Context;
 use crate::metadata::operations;
 
 pub(super) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];

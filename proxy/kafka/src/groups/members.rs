@@ -2,6 +2,8 @@
 
 use auth::Action;
 use coordinator::{Blob, Join, MemberDescription, Profile, Reply, Request, Sender};
+use kafka_core::context::Decode;
+use kafka_core::error::{Refusal, text};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
@@ -11,8 +13,7 @@ use kafka_protocol::messages::{
 use kafka_wire::Reader;
 
 use super::client::{ask, permit, refusal};
-use crate::context::{Context, Decode};
-use crate::error::{Refusal, text};
+use crate::context::Context;
 
 /// A member id begins with at most this much of the instance id or the client id.
 const PREFIX_CHARS_MAX: usize = 200;

@@ -5,6 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use auth::Action;
 use coordinator::transactions::{self, Offset};
 use coordinator::{Note, Reply, Request, Sender, consumer};
+use kafka_core::context::Decode;
+use kafka_core::error::{Refusal, text};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -24,8 +26,7 @@ use super::client::{ask, call_transactions, permit};
 use super::listings::{READ, description};
 use super::members::sender;
 use super::queues::{self, RETRY, Slot, Topics, slots};
-use crate::context::{Context, Decode};
-use crate::error::{Refusal, text};
+use crate::context::Context;
 
 /// The default of Kafka's `offset.metadata.max.bytes`.
 const METADATA_BYTES_MAX: usize = 4096;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use auth::Action;
 use backend::Failed;
 use futures_util::future::{BoxFuture, join_all};
+use kafka_core::error::Refusal;
+use kafka_core::topics::Topic;
 use kafka_protocol::ResponseError;
 use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult, TopicList};
 use protocol::frame::Command;
@@ -19,9 +21,7 @@ use worker::Queue;
 
 use super::client::unavailable;
 use crate::context::Context;
-use crate::error::Refusal;
 use crate::server::Server;
-use crate::topics::Topic;
 
 /// The error of a partition whose broker cannot answer. Clients repeat offset requests only after errors of a coordinator.
 pub(crate) const RETRY: ResponseError = ResponseError::CoordinatorLoadInProgress;
@@ -195,7 +195,7 @@ pub(crate) async fn apply(
     }
     for (name, slots) in topics {
         if slots.iter().any(|it| it.queue.as_ref().is_err_and(|it| it.code == RETRY)) {
-            server.topics.doubt(name);
+            server.topic_cache.doubt(name);
         }
     }
 }

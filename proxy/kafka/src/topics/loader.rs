@@ -9,7 +9,12 @@ use admin::query::is_internal;
 use admin::scope::Scope;
 use admin::update::put_topic;
 use backend::route::Route;
+use futures_util::future::BoxFuture;
 use json::Exact;
+use kafka_core::error::Refusal;
+use kafka_core::outages::Outages;
+use kafka_core::topics::table::{Groups, PRODUCER_EXPIRY_MS, State, Topic, follow};
+use kafka_core::topics::{TopicSource, names};
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
@@ -20,11 +25,6 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use ring::digest::{SHA256, digest};
 use worker::{ConfigStore, PutError};
-
-use super::names;
-use super::table::{Groups, PRODUCER_EXPIRY_MS, State, Topic, follow};
-use crate::error::Refusal;
-use crate::outages::Outages;
 
 pub(super) const KEY_PREFIX: &str = "topic/";
 const DELETED_PREFIX: &str = "deleted/";
@@ -37,6 +37,12 @@ pub(crate) struct Loader {
     pub(super) cluster: Cluster,
     pub(super) store: Arc<ConfigStore>,
     pub(super) outages: Arc<Outages>,
+}
+
+impl TopicSource for Loader {
+    fn look_up<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Topic>, Refusal>> {
+        Box::pin(self.load(name))
+    }
 }
 
 impl Loader {

@@ -4,11 +4,11 @@ use auth::{Access, Action, Asks, Decision, Principal};
 use coordinator::transactions::{
     BYTES_MAX, Call, Error, IDS_MAX, Orphan, Reply, Request, TIMEOUT_MAX_MS, USER_IDS_MAX, User,
 };
+use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError as Code;
 use tracing::error;
 
 use crate::context::Context;
-use crate::error::Refusal;
 use crate::groups::client as groups;
 use crate::server::Server;
 

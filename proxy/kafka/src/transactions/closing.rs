@@ -9,6 +9,11 @@ use std::time::Duration;
 use backend::Failed;
 use backend::append::{AppendError, CopyEntry, GroupEntry};
 use bytes::Bytes;
+use kafka_core::batches::{BATCH_BYTES_MAX, Converted, INLINE_BYTES_MAX, convert};
+use kafka_core::context::concurrently;
+use kafka_core::error::Refusal;
+use kafka_core::producers::{self, Row, Staging, State, StateSlot, StateSource as _};
+use kafka_core::topics::Topic;
 use kafka_protocol::ResponseError;
 use kafka_wire::batch::Batch;
 use protocol::header::send::ReadKey;
@@ -21,12 +26,7 @@ use worker::Queue;
 
 use super::client::report_dropped;
 use super::staging::{append, guard, piece_key};
-use crate::batches::{BATCH_BYTES_MAX, Converted, INLINE_BYTES_MAX, convert};
-use crate::context::concurrently;
-use crate::error::Refusal;
-use crate::producers::{self, Row, Staging, State, StateSlot};
 use crate::server::Server;
-use crate::topics::Topic;
 
 /// One append has as many batches as fit into these limits, and at least one.
 const STEP_BYTES_MAX: usize = 1 << 20;
@@ -166,7 +166,7 @@ impl<'a> Closing<'a> {
 
     /// Reads a state that has this transaction or a later one.
     async fn load(&self, topic: &Topic, queue: &Queue, key: &str) -> Result<Row, Refusal> {
-        let loaded = self.server.producers.load(topic, queue, self.producer, key).await;
+        let loaded = self.server.producer_states.load(topic, queue, self.producer, key).await;
         let (mut row, id) = (loaded?.0, topic.id as u64);
         let has_batches = self.lacks(&row.state, id);
         if has_batches && self.commits {
@@ -286,7 +286,7 @@ impl<'a> Closing<'a> {
 
     pub(super) async fn row_on(&self, group: &str) -> Result<Row, Failed> {
         let elsewhere = Queue { topic: self.stored_topic.to_owned(), broker: String::new(), id: 0 };
-        Box::pin(self.server.producers.read(group, &self.slot(group).1, &elsewhere)).await
+        Box::pin(self.server.producer_states.read(group, &self.slot(group).1, &elsewhere)).await
     }
 
     pub(super) fn slot(&self, group: &str) -> StateSlot {

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use coordinator::transactions::{Call, LEASE_MS, Offset, Reply, Request, State, Transaction};
 use futures_util::future::BoxFuture;
+use kafka_core::context::concurrently;
+use kafka_core::error::Refusal;
+use kafka_core::topics::Topic;
 use protocol::kafka::{COORDINATOR_TOPIC, stored_group};
 use tokio::task::JoinSet;
 
 use super::client::ask;
 use super::closing::Closing;
 use super::verification::Condition;
-use crate::context::concurrently;
-use crate::error::Refusal;
 use crate::groups::queues::{self, RETRY, Slot, Topics};
 use crate::server::Server;
-use crate::topics::Topic;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 /// The additional pause while the cluster has no coordinator.
@@ -138,7 +138,7 @@ fn located<T>(
 ) -> Result<(T, String), Refusal> {
     let place = format!("partition {partition} of `{name}`");
     let value = outcome.map_err(|it| {
-        server.topics.doubt(name);
+        server.topic_cache.doubt(name);
         Refusal::unavailable(format!("{place}: {}", it.message))
     })?;
     Ok((value, place))
@@ -151,13 +151,13 @@ pub(super) async fn find(
     partition: i32,
     id: Option<u64>,
 ) -> Result<Option<Arc<Topic>>, Refusal> {
-    if let Ok(it) = server.topics.get(name).await
+    if let Ok(it) = server.topic_cache.get(name).await
         && it.queue(partition).is_ok()
         && id.is_none_or(|id| id == it.id as u64)
     {
         return Ok(Some(it));
     }
-    server.topics.doubt(name);
+    server.topic_cache.doubt(name);
     Ok(Box::pin(server.topics.loader.load(name)).await?.map(Arc::new))
 }
 

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use auth::{Action, Kind};
 use coordinator::transactions::{Call, Error, Reply, State, Transaction};
+use kafka_core::context::Decode;
+use kafka_core::error::{Refusal, message, text};
+use kafka_core::topics::Topic;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -21,10 +24,8 @@ use protocol::kafka::staged_topic;
 use remoting::clock;
 
 use super::client::{ask, refusal, unexpected};
-use crate::context::{Context, DESCRIBE, Decode};
-use crate::error::{Refusal, message, text};
+use crate::context::{Context, DESCRIBE};
 use crate::server::Server;
-use crate::topics::Topic;
 
 /// All states that Kafka knows.
 const STATES: &str =

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinator::transactions::{Call, Reply};
+use kafka_core::error::Refusal;
+use kafka_core::producers::slot;
 use protocol::kafka::COORDINATOR_TOPIC;
 use tracing::debug;
 
@@ -13,9 +15,7 @@ use super::closing::Closing;
 use super::completion::find;
 use super::listings::scan;
 use super::staging::append;
-use crate::error::Refusal;
 use crate::groups::client::command;
-use crate::producers::slot;
 use crate::server::Server;
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ async fn settle(mut closing: Closing<'_>, group: &str) -> Result<(), Refusal> {
         row.state.transaction.get_or_insert_default().is_closed = true;
         append(server, &closing.slot(group), None, &row, &[]).await?;
         if let Some(name) = server.topics.kafka_name(stored_topic).filter(|_| closing.commits) {
-            server.topics.doubt(&name);
+            server.topic_cache.doubt(&name);
             closing.written = Some(row.state.topic);
             Box::pin(closing.run(find(server, &name, partition, closing.written).await?)).await?;
         }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use auth::Action;
 use coordinator::Sender;
 use coordinator::transactions::{Call, Error, Partitions, Producer, Reply, Request};
+use kafka_core::context::Decode;
+use kafka_core::error::{Refusal, text};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
@@ -23,8 +25,7 @@ use super::client::{
     ask, ask_number, change, check_id, permit_id, refusal, unexpected, without_fenced,
 };
 use super::completion::complete;
-use crate::context::{Context, Decode};
-use crate::error::{Refusal, text};
+use crate::context::Context;
 use crate::groups::client::permit;
 use crate::groups::queues::{self, RETRY, Slot, Topics, slots};
 use crate::groups::{members, offsets};
@@ -131,7 +132,7 @@ pub(crate) async fn init_producer(
 ) -> InitProducerIdResponse {
     let init = async {
         let new_id =
-            context.server.producers.new_id().await.map_err(|it| Refusal::new(RETRY, it))?;
+            context.server.producer_ids.new_id().await.map_err(|it| Refusal::new(RETRY, it))?;
         let Some(id) = id else { return Ok((new_id, 0)) };
         permit_id(context).await?;
         match submit(context, &id, Request::Init { current, new_id, timeout_ms }).await? {

@@ -2,6 +2,10 @@
 
 use backend::append::{AppendError, CopyEntry, GroupEntry};
 use coordinator::transactions::Request;
+use kafka_core::error::Refusal;
+use kafka_core::handlers::StagedBatch;
+use kafka_core::producers::{self, Row, Staging, StateSlot, Verdict};
+use kafka_core::topics::Topic;
 use kafka_protocol::ResponseError;
 use protocol::header::topic::CreateTopic;
 use protocol::kafka::{Guard, staged_topic};
@@ -11,25 +15,14 @@ use worker::Queue;
 use worker::topics::{create_on, unavailable};
 
 use super::client::{ask_number, change, check_id, report_dropped, without_fenced};
-use crate::batches::Converted;
 use crate::context::Context;
-use crate::error::Refusal;
-use crate::producers::{Row, Sequence, Staging, StateSlot, Verdict};
 use crate::server::Server;
-use crate::topics::Topic;
 
 /// A larger batch is stored in several pieces, because it can exceed the limit of a message.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 /// The limit for one transaction in one partition. The broker has a key in memory for each piece.
 const PIECES_MAX: u32 = 1_000_000;
 const QUEUES: i32 = 8;
-
-pub(crate) struct StagedBatch<'a> {
-    pub(crate) transactional_id: &'a str,
-    pub(crate) sequence: Sequence,
-    pub(crate) bytes: &'a [u8],
-    pub(crate) converted: &'a Converted,
-}
 
 pub(super) fn piece_key(producer_key: &str, index: u32) -> String {
     format!("{producer_key}/{index}")
@@ -165,7 +158,7 @@ pub(super) async fn append(
     row: &Row,
     copies: &[CopyEntry<'_>],
 ) -> Result<Option<i64>, AppendError> {
-    let write = || Box::pin(server.producers.write(group, key, guard, row, copies));
+    let write = || Box::pin(producers::write(&server.backend, group, key, guard, row, copies));
     let mut outcome = write().await;
     if matches!(&outcome, Err(AppendError::Failed(it)) if it.has_code(ReplyCode::TopicNotExist)) {
         let attributes = Some("+cleanup.policy=COMPACTION".to_owned());

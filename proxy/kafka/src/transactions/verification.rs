@@ -1,11 +1,11 @@
 //! Checks that a partition still has the batches that proxies have acknowledged. It writes nothing.
 
+use kafka_core::error::Refusal;
+use kafka_core::producers::State;
+use kafka_core::topics::Topic;
 use kafka_protocol::ResponseError;
 
 use super::closing::Closing;
-use crate::error::Refusal;
-use crate::producers::State;
-use crate::topics::Topic;
 
 /// The highest condition of its partitions is that of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use mirror_runner::Runner;
 use remoting::process::Shutdown;
 use rules::{Adopter, Bridge};
@@ -42,13 +43,15 @@ impl Mirrors {
     }
 
     /// Runs this proxy's share of the mirrors until shutdown. While no mirror exists, it only waits.
-    pub async fn run(self: Arc<Self>) {
-        let following = self.shutdown.run_until_cancelled(self.follow());
-        if self.runs_tasks {
-            tokio::join!(following, self.runner.clone().run());
-        } else {
-            following.await;
-        }
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let following = self.shutdown.run_until_cancelled(self.follow());
+            if self.runs_tasks {
+                tokio::join!(following, self.runner.clone().run());
+            } else {
+                following.await;
+            }
+        })
     }
 
     /// Applies the changes that any proxy stores, until the future is dropped.

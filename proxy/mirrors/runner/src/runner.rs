@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use mirror::definition::Definition;
 use mirror::report::{Check, Metrics, Problem, ProblemKind, Status, SwitchReport};
 use parking_lot::Mutex;
@@ -69,26 +70,28 @@ impl Runner {
     }
 
     /// Runs this proxy's share of the tasks until shutdown. A proxy that does not call this takes no tasks.
-    pub async fn run(self: Arc<Self>) {
-        let mut changed = self.changed.subscribe();
-        // Aborting a revision keeps a request to a cluster that hangs from delaying the next one.
-        let mut revisions = Supervisor::new("the runner of mirrors".to_owned(), Stop::Abort);
-        while !self.shutdown.is_cancelled() {
-            let current = self.instances.lock().clone();
-            let may_run = |it: &Instance| it.context.mirror.identity.moving.is_none();
-            revisions.set(current.into_iter().filter(|it| may_run(&it.1)));
-            revisions.start(|Instance { context, gauge }, _| {
-                if context.mirror.phase.has_ended() {
-                    let context = context.clone();
-                    return Box::pin(async move {
-                        relocation::run(&context, || registrar::end(context.clone())).await;
-                    });
-                }
-                Box::pin(supervisor::run(self.shared.clone(), context.clone(), gauge.clone()))
-            });
-            revisions.wait(self.shutdown.run_until_cancelled(changed.changed())).await;
-        }
-        revisions.finish().await;
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changed = self.changed.subscribe();
+            // Aborting a revision keeps a request to a cluster that hangs from delaying the next one.
+            let mut revisions = Supervisor::new("the runner of mirrors".to_owned(), Stop::Abort);
+            while !self.shutdown.is_cancelled() {
+                let current = self.instances.lock().clone();
+                let may_run = |it: &Instance| it.context.mirror.identity.moving.is_none();
+                revisions.set(current.into_iter().filter(|it| may_run(&it.1)));
+                revisions.start(|Instance { context, gauge }, _| {
+                    if context.mirror.phase.has_ended() {
+                        let context = context.clone();
+                        return Box::pin(async move {
+                            relocation::run(&context, || registrar::end(context.clone())).await;
+                        });
+                    }
+                    Box::pin(supervisor::run(self.shared.clone(), context.clone(), gauge.clone()))
+                });
+                revisions.wait(self.shutdown.run_until_cancelled(changed.changed())).await;
+            }
+            revisions.finish().await;
+        })
     }
 
     /// Returns the metrics of each mirror's tasks in this proxy. Only one proxy reports the lag and the held messages.

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use api::{Call, Caller, Error, Json, Kind, Result, SUBSCRIBE};
 use futures_util::{StreamExt as _, stream};
 use protocol::grpc::{AckMessageEntry, AckMessageRequest, ChangeInvisibleDurationRequest};
+use proxy_gateway::gateway::AT_ONCE_MAX;
+use proxy_gateway::grpc::ack_message::ENTRIES_MAX;
+use proxy_gateway::grpc::direct::{ack_message, change_invisible_duration};
+use proxy_gateway::grpc::time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::receipt::Receipt;
 use super::request::{checked, context, error, resource};
-use crate::grpc::ack_message::{ENTRIES_MAX, ack_message};
-use crate::grpc::change_invisible_duration::change;
-use crate::grpc::time;
-use crate::proxy::{AT_ONCE_MAX, Proxy};
+use crate::proxy::Proxy;
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -72,7 +73,7 @@ pub(super) async fn ack(
     for (topic, (indexes, entries)) in by_topic {
         let request =
             AckMessageRequest { group: resource(group), topic: resource(&topic), entries };
-        let answer = ack_message(&proxy, &context, request).await;
+        let answer = ack_message(&proxy.gateway, &context, request).await;
         for (at, index) in indexes.into_iter().enumerate() {
             let status = answer.as_ref().map(|it| it.entries[at].status.clone());
             let acked = status.map_err(Clone::clone).and_then(checked);
@@ -86,7 +87,8 @@ pub(super) async fn change_invisible(
     proxy: Arc<Proxy>,
     call: Call<(), ChangeInvisibleBody>,
 ) -> Result<Json<ReceiptResults>> {
-    let (invisible_ms, max) = (i64::from(call.body.invisible_ms), proxy.config.invisible_max_ms);
+    let (invisible_ms, max) =
+        (i64::from(call.body.invisible_ms), proxy.gateway.config.invisible_max_ms);
     if invisible_ms > max {
         let message = format!("`invisibleMs` must be from 0 to {max}, not {invisible_ms}");
         return Err(Error::invalid(message).code("invalidBody").with("field", "invisibleMs"));
@@ -103,7 +105,7 @@ pub(super) async fn change_invisible(
                 invisible_duration: Some(time::duration(invisible_ms)),
                 ..ChangeInvisibleDurationRequest::default()
             };
-            let changed = change(proxy, context, request).await;
+            let changed = change_invisible_duration(&proxy.gateway, context, request).await;
             let handle = changed.map_err(|it| error(it, &topic, group))?.receipt_handle;
             Ok(Some(Receipt { topic, handle }.encode()))
         });

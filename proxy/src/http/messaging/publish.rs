@@ -8,14 +8,14 @@ use std::time::Duration;
 use api::{Call, Error, Json, Result};
 use protocol::grpc::{Message, SendMessageRequest, SystemProperties};
 use protocol::hex;
+use proxy_gateway::grpc::direct::send_message;
+use proxy_gateway::grpc::{access, time};
 use remoting::clock;
 use remoting::http::{Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::request::{bridge, checked, context, error, resource};
-use crate::grpc::send_message::send_message;
-use crate::grpc::{access, time};
+use super::request::{bridge, checked, context, error, of_code, resource};
 use crate::proxy::Proxy;
 
 /// The time in which a broker must confirm the message.
@@ -103,12 +103,12 @@ pub(super) async fn publish(
         body,
     };
     if let Some(user) = call.caller.name() {
-        access::count_sent(&proxy, user, 1, message.body.len() as u64)?;
+        access::count_sent(&proxy.gateway, user, 1, message.body.len() as u64).map_err(of_code)?;
     }
     let request = SendMessageRequest { messages: vec![message] };
     let mut context = context(&call.request, Some(TIMEOUT));
     context.user = call.caller.name().map(str::to_owned);
-    let sent = send_message(&proxy, &context, request).await;
+    let sent = send_message(&proxy.gateway, &context, request).await;
     let stored = sent.and_then(|mut sent| checked(sent.entries.pop().and_then(|it| it.status)));
     stored.map_err(|failure| error(failure, topic, ""))?;
     Ok(Json(PublishedMessage { id, due_ms }))

@@ -14,6 +14,10 @@ use protocol::grpc::{
     Broker, ClientType, Code, Encoding, FilterExpression, FilterType, Message, MessageQueue,
     ReceiveMessageRequest,
 };
+use proxy_gateway::grpc::direct::receive_message;
+use proxy_gateway::grpc::status::Failure;
+use proxy_gateway::grpc::{check, time};
+use proxy_gateway::lite;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use schemars::JsonSchema;
@@ -21,10 +25,6 @@ use serde::{Deserialize, Serialize};
 
 use super::receipt::Receipt;
 use super::request::{bridge, checked, context, error, resource};
-use crate::grpc::receive_message::receive_message;
-use crate::grpc::status::Failure;
-use crate::grpc::{check, time};
-use crate::lite;
 use crate::proxy::Proxy;
 
 /// While a request waits on a topic with several brokers, it asks each of them within about this time. Waiting at all
@@ -150,7 +150,7 @@ pub(super) async fn receive(
 impl ReceiveQuery {
     /// The request for a broker that is not chosen yet, and the time to wait.
     fn to_grpc(&self, proxy: &Proxy, group: &str) -> Result<(ReceiveMessageRequest, Duration)> {
-        let config = &proxy.config;
+        let config = &proxy.gateway.config;
         let wait_ms = i64::from(self.wait_ms.unwrap_or(0));
         check_range("waitMs", wait_ms, 0, config.polling_max.as_millis() as i64)?;
         let (min, max) = (config.invisible_on_receive_min_ms, config.invisible_max_ms);
@@ -201,9 +201,9 @@ async fn poll(
     let until = clock::instant() + wait;
     let (topic, group) = (resource(&call.query.topic), check::group(request.group.as_ref())?);
     let topic = check::topic(topic.as_ref())?;
-    let route = proxy.route(topic).await?;
+    let route = proxy.gateway.route(topic).await?;
     // Lite topics need a subscription, which only a gRPC client can hold.
-    lite::reads(ClientType::SimpleConsumer, group, &*proxy.backend.group(group).await?)?;
+    lite::reads(ClientType::SimpleConsumer, group, &*proxy.gateway.backend.group(group).await?)?;
     let mut brokers: Vec<_> = route.brokers.iter().filter(|it| it.readable).collect();
     let count = brokers.len();
     if count == 0 {
@@ -212,7 +212,7 @@ async fn poll(
             format!("the topic `{topic}` has no readable queue"),
         ));
     }
-    brokers.rotate_left(proxy.turn.fetch_add(1, Ordering::Relaxed) % count);
+    brokers.rotate_left(proxy.gateway.turn.fetch_add(1, Ordering::Relaxed) % count);
     // The first round does not wait, unless there is no other broker that could have messages.
     let mut share = if count == 1 { wait } else { Duration::ZERO };
     loop {
@@ -228,7 +228,7 @@ async fn poll(
         if failures.len() == count {
             return Err(failures.swap_remove(0));
         }
-        if clock::instant() >= until || proxy.ending.is_cancelled() {
+        if clock::instant() >= until || proxy.gateway.ending.is_cancelled() {
             return Ok(Vec::new());
         }
         tokio::time::sleep(PAUSE).await;
@@ -251,7 +251,7 @@ async fn pop(
     let mut context = context(&call.request, Some(wait + GRACE));
     context.copies = call.caller.copy_check(&call.query.topic);
     let mut messages = Vec::new();
-    for answer in receive_message(proxy, &context, request).await {
+    for answer in receive_message(&proxy.gateway, &context, request).await {
         match answer.content {
             Some(Content::Status(it)) if it.code() != Code::MessageNotFound => checked(Some(it))?,
             Some(Content::Message(message)) => messages.push(message),

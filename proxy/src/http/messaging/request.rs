@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use api::Error;
 use protocol::grpc::{Code, Resource, Status};
+use proxy_gateway::grpc::context::{Connection, Context};
+use proxy_gateway::grpc::status::Failure;
 use remoting::http::{Request, StatusCode};
-
-use crate::grpc::context::{Connection, Context};
-use crate::grpc::status::Failure;
 
 pub(super) fn context(request: &Request, timeout: Option<Duration>) -> Context {
     let connection = Arc::new(Connection::new(request.peer, request.local, None));
@@ -28,26 +27,25 @@ pub(super) fn checked(status: Option<Status>) -> Result<(), Failure> {
     }
 }
 
-impl From<Failure> for Error {
-    fn from(Failure { code, message }: Failure) -> Self {
-        match code {
-            Code::InvalidReceiptHandle => Self::invalid(message).code("invalidReceipt"),
-            Code::MessagePropertyConflictWithType => {
-                let advice = "the parameter `orderBy` makes a FIFO message, `delay` a DELAY message, `priority` a \
-                              PRIORITY message and `liteTopic` a LITE message";
-                Self::conflict(format!("{message}; {advice}")).code("wrongMessageType")
-            }
-            Code::MasterPersistenceTimeout
-            | Code::SlavePersistenceTimeout
-            | Code::HaNotAvailable => Self::unavailable(message).code("notConfirmed"),
-            Code::MessageBodyEmpty => Self::invalid(message),
-            Code::NotImplemented => Self::unsupported(message),
-            // The first three digits of a gRPC code are an HTTP status.
-            code => match StatusCode::from_u16((i32::from(code) / 100) as u16) {
-                Ok(status) if status.is_client_error() => Self::new(status, message),
-                _ => Self::unavailable(message),
-            },
+/// Converts a failure by its code alone.
+pub(super) fn of_code(Failure { code, message }: Failure) -> Error {
+    match code {
+        Code::InvalidReceiptHandle => Error::invalid(message).code("invalidReceipt"),
+        Code::MessagePropertyConflictWithType => {
+            let advice = "the parameter `orderBy` makes a FIFO message, `delay` a DELAY message, `priority` a \
+                          PRIORITY message and `liteTopic` a LITE message";
+            Error::conflict(format!("{message}; {advice}")).code("wrongMessageType")
         }
+        Code::MasterPersistenceTimeout | Code::SlavePersistenceTimeout | Code::HaNotAvailable => {
+            Error::unavailable(message).code("notConfirmed")
+        }
+        Code::MessageBodyEmpty => Error::invalid(message),
+        Code::NotImplemented => Error::unsupported(message),
+        // The first three digits of a gRPC code are an HTTP status.
+        code => match StatusCode::from_u16((i32::from(code) / 100) as u16) {
+            Ok(status) if status.is_client_error() => Error::new(status, message),
+            _ => Error::unavailable(message),
+        },
     }
 }
 
@@ -74,7 +72,7 @@ pub(super) fn error(failure: Failure, topic: &str, group: &str) -> Error {
         _ if failure.message.starts_with("The broker does not support consumer to filter") => {
             Error::unsupported("an SQL92 filter requires enablePropertyFilter=true on the brokers")
         }
-        _ => failure.into(),
+        _ => of_code(failure),
     }
 }
 
@@ -88,5 +86,5 @@ fn missing(kind: &str, name: &str) -> Error {
 /// The event bridge, which has the schema registry.
 pub(super) fn bridge(proxy: &crate::proxy::Proxy) -> Result<&rules::Bridge, Error> {
     let off = || Error::unsupported("schemas need the event bridge, which is off in this proxy");
-    proxy.bridge.get().map(|it| &**it).ok_or_else(off)
+    proxy.bridge.as_deref().ok_or_else(off)
 }

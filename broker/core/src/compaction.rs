@@ -1,0 +1,186 @@
+//! Compaction: writes the last messages of keys again before their log files are deleted. In a topic with unlimited
+//! retention, it does so for all messages.
+
+#[cfg(test)]
+mod tests;
+pub mod trim;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_state::compaction::keys::{Keys, Location};
+use broker_state::compaction::{ADOPTED, LIMITS, TOPIC, WITHOUT_KEY, catch_up, key_of};
+use broker_state::error::unreadable;
+use broker_state::topics::Topic;
+use protocol::attributes::{self, COMPACTION_RETENTION_MS};
+use protocol::kafka;
+use protocol::record::Record;
+use protocol::reply::Refusal;
+use remoting::blocking::spawn_blocking;
+use remoting::clock;
+use store::{Access, Batch, NewMessage, QueueRef, Store};
+use tracing::{error, warn};
+
+use crate::broker::Broker;
+
+/// How often log files are looked for that wait to be deleted.
+const PERIOD: Duration = Duration::from_secs(1);
+/// Bytes of the log that are looked through in one step.
+const STEP_BYTES: u64 = 64 << 20;
+
+/// Keeps the last message of every key, until the process ends.
+pub async fn run(broker: Arc<Broker>) {
+    let mut period = tokio::time::interval(PERIOD);
+    let mut known = 0;
+    loop {
+        tokio::select! {
+            _ = period.tick() => {}
+            () = broker.shutdown.cancelled() => return,
+        }
+        let (store, hold) = (&broker.store, &broker.state.compaction.hold);
+        let generation = broker.state.topics.generation();
+        if generation == known && !store.is_wanted(hold) {
+            continue;
+        }
+        known = generation;
+        let for_step = broker.clone();
+        match spawn_blocking(move || step(&for_step)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(refusal)) => warn!(error = %refusal, "compaction failed"),
+            Err(defect) => error!(%defect, "compaction panicked"),
+        }
+    }
+}
+
+/// Reads the keys that are not known yet, and makes room for the log.
+pub fn step(broker: &Broker) -> Result<(), Refusal> {
+    let (store, compaction) = (&broker.store, &broker.state.compaction);
+    // Before the topics are looked at: what is written to a new one lies behind this.
+    let end = store.appended_position();
+    let mut queues = Vec::new();
+    for topic in broker.state.topics.special().iter().filter(|topic| topic.outlives_log()) {
+        for (queue_id, _) in topic.queues_here(topic.queue_count()) {
+            queues.push((topic.clone(), topic.queue(store, queue_id)?));
+        }
+    }
+    if queues.is_empty() {
+        compaction.hold.move_to(end);
+        return Ok(());
+    }
+    let go_on = || !broker.shutdown.is_cancelled();
+    for (topic, queue) in &queues {
+        let keys = compaction.keys(*queue);
+        if topic.is_compacted {
+            catch_up(store, *queue, &keys, go_on).map_err(unreadable)?;
+            continue;
+        }
+        // The retention may have become unlimited after the hold had passed some messages.
+        let first = first_unkept(store, *queue, &keys.lock());
+        let position = store.position_from(*queue, first).map_err(unreadable)?;
+        compaction.hold.move_to(compaction.hold.position().min(position.unwrap_or(end)));
+    }
+    while store.is_wanted(&compaction.hold) && !broker.shutdown.is_cancelled() {
+        let to = compaction.hold.position().saturating_add(STEP_BYTES).min(end);
+        for (topic, queue) in &queues {
+            keep(broker, topic, *queue, to)?;
+        }
+        compaction.hold.move_to(to);
+        if to == end {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// In a topic with unlimited retention, the first offset that is neither kept nor purged.
+fn first_unkept(store: &Store, queue: QueueRef, keys: &Keys) -> i64 {
+    keys.kept_end().max(store.local_min_offset(queue)).max(store.purged(queue))
+}
+
+/// Writes the messages of a queue again that lie before this position and that the topic keeps.
+pub(crate) fn keep(
+    broker: &Broker,
+    topic: &Topic,
+    queue: QueueRef,
+    to: u64,
+) -> Result<(), Refusal> {
+    let (store, compaction) = (&broker.store, &broker.state.compaction);
+    let keys = compaction.keys(queue);
+    if topic.is_compacted {
+        catch_up(store, queue, &keys, || true).map_err(unreadable)?;
+    } else {
+        keys.lock().purge(store.purged(queue));
+    }
+    let kept: Vec<_> = keys.lock().kept(0).filter(|(_, location)| location.position < to).collect();
+    for (offset, location) in kept {
+        let bytes = store.known_message_at(location.position).map_err(unreadable)?;
+        if let Some((outer, _)) = bytes.as_ref().and_then(|bytes| Record::decode(bytes).ok()) {
+            keep_one(broker, topic, &mut keys.lock(), offset, outer.body, to)?;
+        }
+    }
+    // Not up to `to`: tiered storage moves the hold over log files that stay, and readers see their tombstones.
+    let min_position = store.min_position();
+    let mut next = store.local_min_offset(queue);
+    keys.lock().forget_deleted(next, min_position);
+    if topic.is_unlimited {
+        next = first_unkept(store, queue, &keys.lock());
+    }
+    loop {
+        let read = store.read(queue, next, LIMITS, Access::Blocking, store::All);
+        let read = read.map_err(unreadable)?;
+        // Not for the whole queue: others want the keys meanwhile.
+        let mut keys = keys.lock();
+        for (at, (offset, bytes)) in read.entries.iter().zip(read.records()) {
+            if at.position >= to {
+                return Ok(());
+            }
+            // What lies before the hold was kept already, if its file is still there.
+            if at.position < compaction.hold.position() {
+                continue;
+            }
+            keep_one(broker, topic, &mut keys, offset, bytes, to)?;
+        }
+        if read.next_offset <= next {
+            return Ok(());
+        }
+        next = read.next_offset;
+    }
+}
+
+fn keep_one(
+    broker: &Broker,
+    topic: &Topic,
+    keys: &mut Keys,
+    offset: i64,
+    bytes: &[u8],
+    to: u64,
+) -> Result<(), Refusal> {
+    let Ok((record, _)) = Record::decode(bytes) else { return Ok(()) };
+    let key = key_of(&record);
+    if topic.is_compacted && !keys.is_wanted(key, offset, to) {
+        return Ok(());
+    }
+    let now_ms = clock::now_ms();
+    let retention_ms = attributes::number(&topic.config.attributes, COMPACTION_RETENTION_MS)
+        .filter(|_| record.flag != kafka::PENDING_FLAG || !kafka::is_of_kafka(&topic.name));
+    if retention_ms.is_some_and(|it| now_ms - record.store_timestamp >= it) && keys.expire(key, to)
+    {
+        return Ok(());
+    }
+    let flag = if topic.is_unlimited { WITHOUT_KEY } else { 0 };
+    let flag = if offset < keys.adopted_end { ADOPTED } else { flag };
+    let message = NewMessage { flag, ..NewMessage::plain(broker.store_host, now_ms, bytes) };
+    let mut batch = Batch::new();
+    let queue = broker.queue(TOPIC, 0)?;
+    broker.store.push(&mut batch, queue, &message).map_err(broker_state::error::not_pushed)?;
+    broker.store.append_own(&mut batch, now_ms).map_err(broker_state::error::refused)?;
+    if let Some(stored) = batch.entries().next() {
+        let location = Location { position: stored.position, size: stored.size };
+        if topic.is_unlimited {
+            keys.keep_without_key(offset, location);
+        } else {
+            keys.keep(offset, key, record.is_tombstone(), location);
+        }
+    }
+    Ok(())
+}

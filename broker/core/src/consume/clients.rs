@@ -1,0 +1,198 @@
+//! Heartbeats, unregistering, consumer lists and queue locks.
+
+use std::collections::BTreeSet;
+
+use broker_state::clients::{CLIENT_ID_BYTES_MAX, GROUPS_PER_CLIENT_MAX, NAME_BYTES_MAX};
+use broker_state::error::invalid;
+use protocol::body::{
+    CheckClientRequestBody, GetConsumerListByGroupResponseBody, HeartbeatData,
+    LockBatchRequestBody, LockBatchResponseBody, MessageQueue, UnlockBatchRequestBody,
+};
+use protocol::fields::Sink;
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::client::{GetConsumerListByGroup, UnregisterClient};
+use protocol::json::{self, Dialect};
+use protocol::name;
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::clock;
+use tracing::{debug, warn};
+
+use crate::answer::{Context, Outcome};
+use crate::consume::filter::MessageFilter;
+
+/// Code 34. Makes the groups and their retry topics that it names.
+pub fn heartbeat(context: &Context<'_>) -> Outcome {
+    let mut data: HeartbeatData = context.body()?;
+    let broker = context.broker;
+    if data.client_id.is_empty() {
+        return Err(invalid("the heartbeat has no `clientID`"));
+    }
+    check_length("clientID", &data.client_id, CLIENT_ID_BYTES_MAX)?;
+    for producer in &data.producer_data_set {
+        check_length("groupName", &producer.group_name, NAME_BYTES_MAX)?;
+    }
+    let groups = data.consumer_data_set.len() + data.producer_data_set.len();
+    if groups > GROUPS_PER_CLIENT_MAX {
+        return Err(invalid(format_args!(
+            "the heartbeat of client {} lists {groups} groups; the limit is {GROUPS_PER_CLIENT_MAX}",
+            data.client_id
+        )));
+    }
+    let mut unknown = BTreeSet::new();
+    // What could not be written down now, which the client is told when the rest of its groups is known.
+    let mut unwritten = None;
+    for consumer in &data.consumer_data_set {
+        let group = &consumer.group_name;
+        let found = name::check_group(group).map_err(invalid).and_then(|()| broker.group(group));
+        let config = match found {
+            Ok(config) => config,
+            Err(refusal) => {
+                // The client's other groups count all the same; it is told when this one pulls.
+                debug!(group, client = data.client_id, %refusal, "skipping a consumer group in a heartbeat");
+                unknown.insert(group.clone());
+                if is_passing(refusal.code) {
+                    unwritten = Some(refusal);
+                }
+                continue;
+            }
+        };
+        // Broadcasting groups give nothing back, but tools find a group by the route of its retries.
+        if config.retry_queue_nums > 0 && !broker.follows {
+            let unit_subscription = if consumer.unit_mode { 2 } else { 0 };
+            let retry = name::retry_topic(group);
+            let made = broker.topic_or_create(&retry, config.retry_queue_nums, unit_subscription);
+            unwritten = made.err().or(unwritten);
+        }
+    }
+    data.consumer_data_set.retain(|consumer| !unknown.contains(&consumer.group_name));
+    let request = context.request;
+    let heard = broker.clients.heard(
+        &data,
+        context.peer,
+        context.principal,
+        request.language,
+        request.version,
+        clock::now_ms(),
+    );
+    broker.notify_changed(heard.changed);
+    heard.doubts.iter().for_each(|doubt| warn!("{doubt}"));
+    if let Some(refusal) = unwritten {
+        return Err(refusal);
+    }
+    let mut reply = Command::reply(&Empty {});
+    reply.fields.put("IS_SUPPORT_HEART_BEAT_V2", b"true");
+    if data.heartbeat_fingerprint != 0 {
+        let wanted = if heard.full_beat_wanted { "true" } else { "false" };
+        reply.fields.put("IS_SUB_CHANGE", wanted.as_bytes());
+    }
+    Ok(reply)
+}
+
+/// What is kept for each group or queue of a client has to be short.
+fn check_length(what: &str, text: &str, bytes_max: usize) -> Result<(), Refusal> {
+    if text.len() <= bytes_max {
+        return Ok(());
+    }
+    let bytes = text.len();
+    Err(invalid(format_args!("`{what}` is {bytes} bytes long; the limit is {bytes_max}")))
+}
+
+/// Whether the same request may be served later: the disk is full, or behind.
+fn is_passing(code: ReplyCode) -> bool {
+    matches!(code, ReplyCode::ServiceNotAvailable | ReplyCode::SystemBusy)
+}
+
+/// Code 35.
+pub fn unregister(context: &Context<'_>) -> Outcome {
+    let request: UnregisterClient = context.header()?;
+    let changes = context.broker.clients.left(
+        context.peer.id,
+        request.producer_group.as_deref(),
+        request.consumer_group.as_deref(),
+    );
+    context.broker.notify_changed(changes);
+    Ok(Command::reply(&Empty {}))
+}
+
+/// Code 46: whether a subscription can be read.
+pub fn check_config(context: &Context<'_>) -> Outcome {
+    let body: CheckClientRequestBody = context.body()?;
+    if let Some(subscription) = body.subscription_data {
+        let by_properties = context.broker.config.load().property_filter;
+        MessageFilter::parse(
+            &subscription.expression_type,
+            &subscription.sub_string,
+            by_properties,
+        )?;
+    }
+    Ok(Command::reply(&Empty {}))
+}
+
+/// Code 38.
+pub fn consumer_list(context: &Context<'_>) -> Outcome {
+    let request: GetConsumerListByGroup = context.header()?;
+    let group = request.consumer_group;
+    let ids = context.broker.clients.consumer_group(&group).map(|group| group.client_ids());
+    match ids {
+        Some(consumer_id_list) if !consumer_id_list.is_empty() => {
+            let body = GetConsumerListByGroupResponseBody { consumer_id_list };
+            Ok(Command::reply(&Empty {}).with_body(json::write(&body, Dialect::Fastjson)))
+        }
+        _ => {
+            let remark = format!("no consumer for this group, {group}");
+            Err(Refusal::new(ReplyCode::SystemError, remark))
+        }
+    }
+}
+
+/// Code 41.
+pub fn lock(context: &Context<'_>) -> Outcome {
+    let mut body: LockBatchRequestBody = context.body()?;
+    check_locks(&body.client_id, &body.consumer_group, &body.mq_set)?;
+    let broker = context.broker;
+    // The locks of a queue that has moved are kept by its new broker.
+    let topics = &broker.state.topics;
+    body.mq_set.retain(|it| topics.made(&it.topic).is_none_or(|topic| topic.leads(it.queue_id)));
+    let keeps = broker.has_replicas();
+    // What the log says of one queue comes in the order in which it was decided.
+    let _deciding = keeps.then(|| broker.deciding.lock());
+    let (group, client, locks) = (&body.consumer_group, &body.client_id, &broker.state.locks);
+    let granted = locks.lock(group, client, body.mq_set, clock::now_ms());
+    if keeps {
+        let news = locks.unlogged(group, client, &granted);
+        if !news.is_empty() {
+            broker.record(&news)?;
+        }
+    }
+    let body = LockBatchResponseBody { lock_ok_mq_set: granted };
+    Ok(Command::reply(&Empty {}).with_body(json::write(&body, Dialect::Fastjson)))
+}
+
+/// Code 42.
+pub fn unlock(context: &Context<'_>) -> Outcome {
+    let body: UnlockBatchRequestBody = context.body()?;
+    check_locks(&body.client_id, &body.consumer_group, &body.mq_set)?;
+    let broker = context.broker;
+    let unlock = || broker.state.locks.unlock(&body.consumer_group, &body.client_id, &body.mq_set);
+    if broker.follows {
+        unlock();
+        return Ok(Command::reply(&Empty {}));
+    }
+    let _deciding = broker.deciding.lock();
+    let ended = unlock();
+    if !ended.is_empty() {
+        broker.record(&ended)?;
+    }
+    Ok(Command::reply(&Empty {}))
+}
+
+fn check_locks(client: &str, group: &str, queues: &BTreeSet<MessageQueue>) -> Result<(), Refusal> {
+    check_length("clientId", client, CLIENT_ID_BYTES_MAX)?;
+    check_length("consumerGroup", group, NAME_BYTES_MAX)?;
+    for queue in queues {
+        check_length("topic", &queue.topic, NAME_BYTES_MAX)?;
+        check_length("brokerName", &queue.broker_name, NAME_BYTES_MAX)?;
+    }
+    Ok(())
+}

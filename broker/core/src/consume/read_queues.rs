@@ -1,0 +1,325 @@
+//! Code 300160: reads many queues without a group, and waits for the first arrival in any of them.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::CopyCheck;
+use broker_state::error::{defect, invalid, unreadable};
+use broker_state::segments::{self, Segment};
+use broker_state::topics::Topic;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, select_all};
+use protocol::attributes::{self, COMPACTION_LAG_MS};
+use protocol::body::scaling::Phase;
+use protocol::header::Empty;
+use protocol::header::pull::PullMessage;
+use protocol::perm;
+use protocol::read_queues::{BYTES_MAX, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS};
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
+use remoting::clock;
+use remoting::outbox::{Chunk, Outbox};
+use store::{Access, Limits, QueueRef, Status};
+use tokio::sync::Semaphore;
+
+use super::readable::{self, Readable};
+use crate::access::permit::copy_check;
+use crate::answer::Context;
+use crate::broker::Broker;
+use crate::moved::reads::{self, WholeQueue};
+
+/// Replaced values are read for at least this time, because change streams and tables need every change.
+const COMPACTION_LAG_MIN_MS: i64 = 3_600_000;
+/// The number of messages that are examined in one queue.
+const SCAN_MAX: usize = 16_384;
+/// A request with more queues is read on a thread that may block, and its refusals have no remarks.
+const INLINE_QUEUES_MAX: usize = 1024;
+/// The wait of a request that exceeds the limit of waiting pulls.
+const SHORT_WAIT: Duration = Duration::from_millis(100);
+
+pub fn read(context: &Context<'_>, out: &mut Outbox) {
+    let Some(request) = ReadQueues::decode(&context.request.body) else {
+        return out.now.refuse(context.to, &invalid(ReadQueues::MALFORMED));
+    };
+    let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
+    let (broker, threads) = (context.broker.clone(), context.threads.clone());
+    let mut copies = HashMap::new();
+    for QueueRead { topic, .. } in &request.queues {
+        if CopyCheck::applies_to(topic) && broker.topic(topic).is_ok() {
+            copies.entry(topic.clone()).or_insert_with(|| copy_check(context, topic));
+        }
+    }
+    let reader = Reader { broker, threads, request, copies: Some(copies) };
+    out.later(async move {
+        let mut chunk = Chunk::default();
+        match reader.serve().await {
+            Ok(results) => chunk.reply(to, &Empty {}, &QueueResult::encode_all(results)),
+            Err(refusal) => chunk.refuse(to, &refusal),
+        }
+        chunk
+    });
+}
+
+/// Reads for a proxy in this process, which has checked the permissions of its client.
+pub fn read_inside(
+    broker: Arc<Broker>,
+    threads: Arc<Semaphore>,
+    mut request: ReadQueues,
+) -> BoxFuture<'static, Result<Vec<QueueResult>, Refusal>> {
+    request.wait_ms = request.wait_ms.min(WAIT_MAX_MS);
+    request.bytes_max = request.bytes_max.min(BYTES_MAX);
+    Box::pin(Reader { broker, threads, request, copies: None }.serve())
+}
+
+struct Reader {
+    broker: Arc<Broker>,
+    threads: Arc<Semaphore>,
+    request: ReadQueues,
+    /// The checks for the existing topics that can have copies of denied topics, unless the caller makes them.
+    copies: Option<HashMap<String, Result<CopyCheck, Refusal>>>,
+}
+
+/// The outcome of reading each queue once.
+#[derive(Default)]
+struct Round {
+    results: Vec<QueueResult>,
+    bytes: usize,
+    messages: usize,
+    /// The queues that were read at their end.
+    idle: Vec<QueueRef>,
+    /// The groups with earlier segments that have failed, so that the round waits for each only once.
+    failures: HashMap<String, Refusal>,
+}
+
+/// The result for one queue, with the number of its messages.
+struct Part {
+    result: QueueResult,
+    messages: usize,
+}
+
+impl Reader {
+    async fn serve(self) -> Result<Vec<QueueResult>, Refusal> {
+        let reader = Arc::new(self);
+        let round = reader.read_or_wait().await?;
+        reader.broker.stats.flow.pulled(round.messages);
+        Ok(round.results)
+    }
+
+    async fn read_or_wait(self: &Arc<Self>) -> Result<Round, Refusal> {
+        let is_idle = |round: &Round| round.idle.len() == self.request.queues.len().max(1);
+        let (round, wait) =
+            (self.round().await?, Duration::from_millis(self.request.wait_ms.into()));
+        if wait.is_zero() || !is_idle(&round) {
+            return Ok(round);
+        }
+        let tickets: Option<Vec<_>> =
+            round.idle.iter().map(|it| self.broker.waiting_pulls.enter(*it)).collect();
+        let Some(tickets) = tickets else {
+            tokio::time::sleep(wait.min(SHORT_WAIT)).await;
+            return self.round().await;
+        };
+        let mut time_up = pin!(tokio::time::sleep(wait));
+        loop {
+            // These futures notice every arrival after their creation.
+            let arrived = select_all(tickets.iter().map(|it| Box::pin(it.arrived.notified())));
+            let round = self.round().await?;
+            if !is_idle(&round) {
+                return Ok(round);
+            }
+            tokio::select! {
+                _ = arrived => {}
+                () = &mut time_up => return Ok(round),
+                () = self.broker.shutdown.cancelled() => return Ok(round),
+            }
+        }
+    }
+
+    async fn round(self: &Arc<Self>) -> Result<Round, Refusal> {
+        if self.request.queues.len() <= INLINE_QUEUES_MAX
+            && let Some(round) = self.read_all(Access::Cached)
+        {
+            return Ok(round);
+        }
+        let permit = self.threads.clone().acquire_owned().await.expect("it is never closed");
+        let this = self.clone();
+        let read = move || {
+            // The thread continues if the caller leaves.
+            let _permit = permit;
+            this.read_all(Access::Blocking)
+        };
+        spawn_blocking(read).await.ok().flatten().ok_or_else(defect)
+    }
+
+    /// Returns `None` if a queue needs a thread that may block.
+    fn read_all(&self, access: Access) -> Option<Round> {
+        let mut round = Round::default();
+        for wanted in &self.request.queues {
+            let room = (self.request.bytes_max as usize).saturating_sub(round.bytes);
+            let room = room.min(wanted.bytes_max as usize);
+            let Part { mut result, messages } = match self
+                .read_one(wanted, room, access, &mut round)
+            {
+                Ok(part) => part?,
+                Err(Refusal { code, remark }) => {
+                    let is_short = self.request.queues.len() <= INLINE_QUEUES_MAX;
+                    round.results.push(QueueResult {
+                        code,
+                        min_offset: -1,
+                        max_offset: -1,
+                        next_offset: -1,
+                        records: Vec::from_iter(is_short.then(|| Bytes::from(remark.into_owned()))),
+                    });
+                    continue;
+                }
+            };
+            let bytes: usize = result.records.iter().map(Bytes::len).sum();
+            if bytes > room && round.bytes > 0 {
+                (result.next_offset, result.records) = (wanted.offset, Vec::new());
+            } else {
+                round.bytes += bytes;
+                round.messages += messages;
+            }
+            round.results.push(result);
+        }
+        Some(round)
+    }
+
+    fn read_one(
+        &self,
+        wanted: &QueueRead,
+        room: usize,
+        access: Access,
+        round: &mut Round,
+    ) -> Result<Option<Part>, Refusal> {
+        let (broker, QueueRead { queue_id, offset, .. }) = (&*self.broker, wanted);
+        let (topic, queue) = find(broker, wanted)?;
+        let (mut readable, items) =
+            (Readable::of(broker, &topic, queue), topic.segments(*queue_id));
+        let whole = WholeQueue::of(broker, &topic, *queue_id);
+        let min_offset = match whole {
+            Some(_) if wanted.bytes_max > 0 => {
+                items[0].logic_offset.max(broker.store.purged(queue))
+            }
+            Some(_) if access == Access::Cached => return Ok(None),
+            Some(whole) => whole.min_offset()?,
+            // Compaction leaves gaps, and invalidates no offset.
+            None if topic.is_compacted => 0,
+            None => readable.min_offset(),
+        };
+        let (code, max_offset) = (ReplyCode::Success, broker.store.max_offset(queue));
+        let result =
+            QueueResult { code, min_offset, max_offset, next_offset: *offset, records: Vec::new() };
+        let mut part = Part { result, messages: 0 };
+        let segment = segments::find(items, *offset);
+        if wanted.bytes_max == 0 {
+            part.result.next_offset = max_offset;
+        } else if *offset < min_offset
+            || *offset > max_offset && *offset > broker.store.next_offset(queue)
+        {
+            part.result.code = ReplyCode::PullOffsetMoved;
+        } else if *offset >= max_offset {
+            // After a failover, a reader can be ahead of the messages that the replicas have confirmed to this master.
+            round.idle.push(queue);
+        } else if room == 0 && round.bytes > 0 {
+            return Ok(Some(part));
+        } else if let Some(segment) = segment.filter(|it| !topic.is_own(it)) {
+            if access == Access::Cached {
+                return Ok(None);
+            }
+            self.read_earlier(wanted, room, segment, &mut part, round)?;
+        } else {
+            if topic.is_compacted {
+                let lag_ms = attributes::number(&topic.config.attributes, COMPACTION_LAG_MS);
+                readable = readable.with_replaced(
+                    clock::now_ms() - lag_ms.unwrap_or(0).max(COMPACTION_LAG_MIN_MS),
+                );
+            }
+            let (from, end) =
+                segment.map_or((*offset, i64::MAX), |it| (it.start.max(*offset), it.end));
+            let limits = Limits { messages: SCAN_MAX, bytes: room.max(1), scan: SCAN_MAX };
+            let mut read = readable.read(from, limits, access, store::All).map_err(unreadable)?;
+            readable::cut(&mut read, end);
+            match read.status {
+                Status::Cold => return Ok(None),
+                Status::Found | Status::NoMatch | Status::AtEnd => {}
+                _ => part.result.code = ReplyCode::PullOffsetMoved,
+            }
+            (part.result.next_offset, part.result.max_offset) =
+                (read.next_offset.min(end), read.max_offset);
+            (part.messages, part.result.records) = (read.entries.len(), read.slices.into_vec());
+        }
+        if let Some(copies) = &self.copies
+            && CopyCheck::applies_to(&wanted.topic)
+        {
+            let new = || Refusal::new(ReplyCode::SystemBusy, "the topic is new; try again");
+            let check = copies.get(&wanted.topic).ok_or_else(new)?;
+            check.as_ref().map_err(Clone::clone)?.records(&part.result.records)?;
+        }
+        Ok(Some(part))
+    }
+
+    /// Reads from the broker group that has an earlier segment of a moved queue. It blocks.
+    fn read_earlier(
+        &self,
+        wanted: &QueueRead,
+        room: usize,
+        segment: Segment<'_>,
+        part: &mut Part,
+        round: &mut Round,
+    ) -> Result<(), Refusal> {
+        if let Some(refusal) = round.failures.get(segment.broker) {
+            return Err(refusal.clone());
+        }
+        let from = wanted.offset.max(segment.start);
+        let pull =
+            PullMessage::everything("", &wanted.topic, wanted.queue_id, from, SCAN_MAX as i32);
+        let pull = PullMessage { max_msg_bytes: Some(room as i32), ..pull };
+        let pulling = reads::pull(&self.broker, segment.broker, segment.end, pull);
+        let pulled =
+            tokio::runtime::Handle::current().block_on(pulling).inspect_err(|refusal| {
+                round.failures.insert(segment.broker.to_owned(), refusal.clone());
+            })?;
+        if from < pulled.min_offset {
+            part.result.code = ReplyCode::PullOffsetMoved;
+        }
+        (part.result.next_offset, part.result.records) =
+            (pulled.next_offset, vec![pulled.records.into()]);
+        Ok(())
+    }
+}
+
+/// Finds a queue that this broker leads, and that may be read.
+fn find(broker: &Broker, wanted: &QueueRead) -> Result<(Arc<Topic>, QueueRef), Refusal> {
+    let QueueRead { topic: name, queue_id, .. } = wanted;
+    let topic = broker.topic(name)?;
+    if !perm::may_read(topic.config.perm & broker.config.load().permission) {
+        let remark = format!("topic {name} is not readable on this broker");
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    topic.check_leads(*queue_id)?;
+    if *queue_id >= topic.readable_count() {
+        return Err(invalid(format_args!("topic {name} has no readable queue {queue_id}")));
+    }
+    let queue = topic.queue(&broker.store, *queue_id)?;
+    if topic
+        .segments(*queue_id)
+        .last()
+        .is_some_and(|it| broker.store.max_offset(queue) < it.logic_offset)
+    {
+        let remark = "the queue has just moved to this broker group; try again";
+        return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+    }
+    // A proxy with an old partition table would report that the offset is out of range.
+    let scaling = &broker.state.scaling;
+    if scaling.is_closed(name)
+        && (wanted.offset >= broker.store.max_offset(queue) || scaling.phase() == Phase::Retired)
+    {
+        return Err(Refusal::new(
+            ReplyCode::NotLeaderForQueue,
+            "the queue continues on another broker group",
+        ));
+    }
+    Ok((topic, queue))
+}

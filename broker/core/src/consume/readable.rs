@@ -1,0 +1,153 @@
+//! The view of a queue for consumers and tools: as stored, or, for a compacted topic, the last message of each key.
+
+use std::io;
+
+use broker_state::compaction::View;
+use broker_state::topics::Topic;
+use protocol::record::Record;
+use store::{Access, Boundary, Filter, Limits, QueueRef, Read, Status};
+
+use crate::broker::Broker;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Readable<'b> {
+    broker: &'b Broker,
+    queue: QueueRef,
+    /// `None` if the queue has only the messages of its log files.
+    view: Option<View>,
+}
+
+impl<'b> Readable<'b> {
+    pub fn new(broker: &'b Broker, queue: QueueRef) -> Self {
+        let topic = broker.state.topics.made(broker.store.queue_name(queue).0);
+        topic.map_or(Self { broker, queue, view: None }, |topic| Self::of(broker, &topic, queue))
+    }
+
+    /// The same for who has the topic of the queue at hand.
+    pub fn of(broker: &'b Broker, topic: &Topic, queue: QueueRef) -> Self {
+        let view = if topic.is_compacted { View::NEWEST } else { View::Unlimited };
+        Self { broker, queue, view: topic.outlives_log().then_some(view) }
+    }
+
+    /// The view of a compacted queue that also has the replaced messages from this store time on.
+    pub fn with_replaced(self, all_since_ms: i64) -> Self {
+        Self { view: Some(View::Compacted { all_since_ms }), ..self }
+    }
+
+    pub fn read(
+        self,
+        offset: i64,
+        limits: Limits,
+        access: Access,
+        filter: impl Filter,
+    ) -> io::Result<Read> {
+        let Broker { store, state, .. } = self.broker;
+        if let Some(view) = self.view {
+            return state.compaction.read(
+                store,
+                (self.queue, view),
+                offset,
+                limits,
+                access,
+                filter,
+            );
+        }
+        let read = store.read(self.queue, offset, limits, access, filter)?;
+        if let Some(offset) = read.ahead
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (store, queue) = (store.clone(), self.queue);
+            runtime.spawn_blocking(move || store.read_ahead(queue, offset));
+        }
+        Ok(read)
+    }
+
+    pub fn min_offset(self) -> i64 {
+        let Broker { store, state, .. } = self.broker;
+        if let Some(view) = self.view {
+            return state.compaction.min_offset(store, self.queue, view);
+        }
+        store.min_offset(self.queue)
+    }
+
+    /// With unlimited retention, the number of offsets from `from` on that have outlived their log files.
+    pub fn count_kept(self, from: i64) -> i64 {
+        if self.view != Some(View::Unlimited) {
+            return 0;
+        }
+        (self.broker.store.min_offset(self.queue) - self.min_offset().max(from)).max(0)
+    }
+
+    /// Reads the disk.
+    pub fn offset_by_time(self, time_ms: i64, boundary: Boundary) -> io::Result<i64> {
+        let store = &self.broker.store;
+        let offset = store.offset_by_time(self.queue, time_ms, boundary)?;
+        if self.view.is_none() || offset > store.min_offset(self.queue) {
+            return Ok(offset);
+        }
+        // Among the messages that outlived their log files.
+        let one = Limits { messages: 1, bytes: 1, scan: 1 };
+        let (mut low, mut high) = (self.min_offset().min(offset), offset);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let read = self.read(middle, one, Access::Blocking, store::All)?;
+            let first = read.records().next().and_then(|(_, bytes)| Record::decode(bytes).ok());
+            if first.is_some_and(|(record, _)| record.store_timestamp < time_ms) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+}
+
+/// Removes the messages from the offset `end` on. A limit on the scan does not exclude them if the queue has a gap.
+pub fn cut(read: &mut Read, end: i64) {
+    if read.entries.last().is_none_or(|last| last.queue_offset < end) {
+        return;
+    }
+    read.entries.retain(|entry| entry.queue_offset < end);
+    read.bytes = read.entries.iter().map(|entry| entry.size as usize).sum();
+    let mut room = read.bytes;
+    for slice in &mut read.slices {
+        slice.truncate(room);
+        room -= slice.len();
+    }
+    read.next_offset = end;
+    if read.entries.is_empty() {
+        read.status = Status::NoMatch;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use store::Entry;
+
+    use super::*;
+
+    #[test]
+    fn a_read_across_a_gap_ends_at_the_given_offset() {
+        let entry = |queue_offset| Entry { queue_offset, position: 0, size: 1, tags_code: 0 };
+        let whole = Read {
+            status: Status::Found,
+            next_offset: 9003,
+            min_offset: 0,
+            max_offset: 9003,
+            slices: vec![Bytes::from("ab"), Bytes::from("cd")].into(),
+            entries: [5000, 9000, 9001, 9002].map(entry).into(),
+            bytes: 4,
+            is_remote: false,
+            ahead: None,
+        };
+        let cases = [(100, "", 100), (6000, "a", 6000), (9002, "abc", 9002), (9500, "abcd", 9003)];
+        for (end, records, next_offset) in cases {
+            let mut read = whole.clone();
+            cut(&mut read, end);
+            assert_eq!(read.slices.concat(), records.as_bytes());
+            assert_eq!((read.entries.len(), read.next_offset), (records.len(), next_offset));
+            assert_eq!(read.status == Status::NoMatch, records.is_empty());
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Where a group starts in a queue in which it has no offset.
+//!
+//! A group is new only if it consumes no queue of the topic on any broker group. Any other group receives the messages
+//! that were stored after it began.
+
+use std::sync::atomic::Ordering;
+
+use broker_state::error::unreadable;
+use broker_state::subscriptions::Since;
+use broker_state::topics::Topic;
+use protocol::name;
+use protocol::reply::Refusal;
+use store::{Access, Boundary, Limits, QueueRef, ReadError, Status, Store};
+use tokio::runtime::Handle;
+
+use super::readable::Readable;
+use super::subscribed;
+use crate::broker::Broker;
+use crate::moved::progress::Progress;
+use crate::moved::reads::WholeQueue;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// The queue is recent, so every group reads all of it.
+    Recent,
+    /// The group is older than all messages, which begin at this offset.
+    First(i64),
+    /// The group began when the queue ended at this offset.
+    Within(i64),
+    /// The group is new.
+    New,
+}
+
+/// A queue, and a group without an offset in it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Starter<'a> {
+    pub(crate) broker: &'a Broker,
+    pub(crate) group: &'a str,
+    pub(crate) topic: &'a Topic,
+    pub(crate) queue_id: i32,
+    pub(crate) queue: QueueRef,
+}
+
+impl Starter<'_> {
+    /// `None` if the decision needs the disk or other brokers, which only `Access::Blocking` permits.
+    pub(crate) fn decide(self, access: Access) -> Result<Option<Start>, Refusal> {
+        let may_block = access == Access::Blocking;
+        let is_recent = match (self.is_recent_here(access), self.whole()) {
+            (Err(ReadError::Cold), _) => return Ok(None),
+            (Err(error), _) => return Err(unreadable(error)),
+            (Ok(true), Some(whole)) if may_block => whole.is_recent_elsewhere()?,
+            (Ok(true), Some(_)) => return Ok(None),
+            (Ok(is_recent), _) => is_recent,
+        };
+        if is_recent {
+            return Ok(Some(Start::Recent));
+        }
+        may_block.then(|| self.by_subscription()).transpose()
+    }
+
+    /// Whether the part of the queue on this broker is recent.
+    pub(crate) fn is_recent_here(self, access: Access) -> Result<bool, ReadError> {
+        let first = self.topic.first_own(self.queue_id, 0);
+        is_recent(self.broker, self.queue, first, access)
+    }
+
+    /// The decision without regard to how recent the queue is. It blocks.
+    pub(crate) fn by_subscription(self) -> Result<Start, Refusal> {
+        let Self { broker, group, .. } = self;
+        if name::retry_group(&self.topic.name) == Some(group) {
+            return self.start_since(Since::ALWAYS);
+        }
+        let Some(topic) = subscribed::subject(group, &self.topic.name) else {
+            return Ok(Start::New);
+        };
+        let here = subscribed::since(broker, group, topic);
+        let start = here.map_or(Ok(Start::New), |since| self.start_since(since))?;
+        if matches!(start, Start::First(_)) || broker.config.load().nameservers.is_empty() {
+            return Ok(start);
+        }
+        let anywhere = Handle::current().block_on(subscribed::in_cluster(broker, group, topic))?;
+        anywhere.filter(|it| Some(*it) != here).map_or(Ok(start), |since| self.start_since(since))
+    }
+
+    /// If the moment is uncertain, the group gets a queue that may be newer, but no single message that may be older.
+    fn start_since(self, since: Since) -> Result<Start, Refusal> {
+        let start = self.start_after(since.earliest_ms, since.position)?;
+        if matches!(start, Start::First(_)) || since.earliest_ms == since.time_ms {
+            return Ok(start);
+        }
+        self.start_after(since.time_ms, since.position)
+    }
+
+    fn start_after(self, time_ms: i64, position: u64) -> Result<Start, Refusal> {
+        let store = &self.broker.store;
+        let readable = Readable::of(self.broker, self.topic, self.queue);
+        let (min, after_ms) = (readable.min_offset(), time_ms.saturating_add(1));
+        let is_all_later = time_ms == 0
+            || min == store.local_min_offset(self.queue) && {
+                let first = store.position_from(self.queue, min).map_err(unreadable)?;
+                first.is_none_or(|first| first >= position)
+            };
+        let here = match is_all_later {
+            true => min,
+            false => readable.offset_by_time(after_ms, Boundary::Lower).map_err(unreadable)?,
+        };
+        let (offset, min) = match self.whole() {
+            Some(whole) if here <= self.last_segment_start().max(min) => {
+                (whole.offset_by_time(after_ms, Boundary::Lower)?, whole.min_offset()?)
+            }
+            _ => (here, min),
+        };
+        Ok(if offset <= min { Start::First(min) } else { Start::Within(offset) })
+    }
+
+    /// The first offset of a group that pops.
+    pub(crate) fn of_pop(self, start: Start) -> i64 {
+        let end = self.broker.store.max_offset(self.queue);
+        // The stock broker hands out the last message, too.
+        let last = (end - 1).max(self.last_segment_start());
+        match start {
+            Start::Recent => 0,
+            Start::First(offset) => offset,
+            Start::Within(offset) => offset.min(last),
+            Start::New => last,
+        }
+    }
+
+    /// Gives a group that pops a moved queue its first offset on this broker. The leader decides it for all segments, so
+    /// that the group reads every message after its first one. It blocks.
+    pub(crate) fn settle(self, from_start: bool) -> Result<(), Refusal> {
+        let Self { broker, group, topic, queue_id, .. } = self;
+        let progress = Progress { broker, topic, queue_id, group };
+        let offset = if !topic.leads(queue_id) {
+            Handle::current().block_on(progress.start_at_leader(from_start))?
+        } else if from_start {
+            Some(0)
+        } else {
+            self.decide(Access::Blocking)?.map(|start| self.of_pop(start))
+        };
+        let _deciding = broker.deciding.lock();
+        match offset.filter(|_| progress.committed().is_none()) {
+            Some(offset) => {
+                let end = broker.store.max_offset(self.queue);
+                broker.record(&progress.events(offset.min(end))).map(drop)
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn last_segment_start(self) -> i64 {
+        self.topic.segments(self.queue_id).last().map_or(0, |last| last.logic_offset.max(0))
+    }
+
+    fn whole(&self) -> Option<WholeQueue<'_>> {
+        WholeQueue::of(self.broker, self.topic, self.queue_id)
+    }
+}
+
+/// Whether every group reads the queue from the offset `first`, with which it began on this broker.
+pub(crate) fn is_recent(
+    broker: &Broker,
+    queue: QueueRef,
+    first: i64,
+    access: Access,
+) -> Result<bool, ReadError> {
+    begins_lately(&broker.store, queue, first, broker.recent_bytes.load(Ordering::Relaxed), access)
+}
+
+/// Whether a queue has all it ever had from the offset `first` on, and its first message lies within the newest bytes of
+/// the log. The page cache is ignored, because a read would change its contents.
+fn begins_lately(
+    store: &Store,
+    queue: QueueRef,
+    first: i64,
+    recent_bytes: u64,
+    access: Access,
+) -> Result<bool, ReadError> {
+    // A queue whose first messages are in an object store is not recent.
+    let min = store.local_min_offset(queue);
+    if min > first && !store.is_first_offset(min) {
+        return Ok(false);
+    }
+    let recent_from = store.appended_position().saturating_sub(recent_bytes);
+    if store.min_position() >= recent_from {
+        return Ok(true);
+    }
+    // Nothing passes, so that of the first message only the place is looked up.
+    let one = Limits { messages: 1, bytes: 1, scan: 1 };
+    if store.read(queue, first, one, access, |_| false)?.status == Status::Cold {
+        return Err(ReadError::Cold);
+    }
+    Ok(store.position_from(queue, first)?.is_none_or(|position| position >= recent_from))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whether_a_queue_begins_lately_follows_from_how_much_came_since() {
+        let dir = tempfile::tempdir().unwrap();
+        let clock = store::Clock::new(|| 0, || 0);
+        let config = store::Config { maintenance: false, ..store::Config::new(dir.path(), clock) };
+        let store = Store::open(config).unwrap();
+        let [old, new, empty] = ["old", "new", "empty"].map(|topic| store.queue(topic, 0).unwrap());
+        let mut batch = store::Batch::new();
+        for queue in [old, old, new] {
+            let message = store::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[7; 1000]);
+            store.push(&mut batch, queue, &message).unwrap();
+        }
+        store.append(&mut batch, 0).unwrap();
+        for access in [Access::Cached, Access::Blocking] {
+            let lately = |queue, bytes| begins_lately(&store, queue, 0, bytes, access).unwrap();
+            let all = |bytes| [old, new, empty].map(|queue| lately(queue, bytes));
+            assert_eq!(all(1 << 20), [true, true, true]);
+            assert_eq!(all(2000), [false, true, true]);
+            assert_eq!(all(100), [false, false, true]);
+        }
+    }
+}

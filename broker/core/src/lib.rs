@@ -1,0 +1,28 @@
+#![doc = include_str!("../README.md")]
+
+// `testing.rs` uses the same paths here as in the crate `broker`.
+#[cfg(test)]
+extern crate self as broker_core;
+
+pub mod access;
+pub mod answer;
+pub mod broker;
+pub mod commit;
+pub mod compaction;
+pub mod consume;
+pub mod delay;
+pub mod deleted_unread;
+pub mod discovery;
+pub mod forward;
+pub mod lite;
+pub mod moved;
+pub mod per_thread;
+pub mod placement;
+pub mod pop;
+pub mod produce;
+pub mod request;
+pub mod session;
+#[cfg(test)]
+mod testing;
+pub mod traces;
+pub mod transaction;

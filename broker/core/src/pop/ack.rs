@@ -1,0 +1,299 @@
+//! Acknowledgements, changes of the invisible time, and dead letters of pops.
+
+use std::sync::Arc;
+
+use broker_state::error::unreadable;
+use broker_state::pops::event::Event;
+use broker_state::pops::ledger::{Change, IN_FLIGHT_MAX, Run, Runs};
+use broker_state::pops::{Kind, PopQueue, PopSubscription};
+use protocol::header::pop::ChangeInvisibleTimeReply;
+use protocol::record::Record;
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::clock;
+use store::{Access, Limits};
+use tracing::{info, warn};
+
+use super::batch::Dead;
+use super::handle::{Handle, ORDER_REVIVE_QUEUE, queue_kind};
+use crate::broker::Broker;
+use crate::consume::readable::Readable;
+use crate::consume::{send_back, whole_batch};
+use crate::traces;
+
+/// How soon a message is tried again that could not be moved to the dead letters.
+const DEAD_LETTER_RETRY_MS: i64 = 10_000;
+
+/// Messages of one queue that came with one delivery.
+#[derive(Clone, Debug)]
+pub struct Ack<'a> {
+    pub group: &'a str,
+    /// As it was popped; not that of retries.
+    pub topic: &'a str,
+    pub kind: Kind,
+    pub queue_id: i32,
+    pub popped_ms: i64,
+    pub revive_queue: i32,
+    pub messages: Runs,
+}
+
+impl<'a> Ack<'a> {
+    /// An acknowledgement of the message that a handle is for.
+    pub fn of(handle: &Handle, group: &'a str, topic: &'a str, offset: i64) -> Self {
+        let Handle { popped_ms, revive_queue, queue_id, retry, .. } = *handle;
+        let kind = queue_kind(retry, topic);
+        let messages = Runs::from_slice(&[Run { first: offset, bits: 1 }]);
+        Self { group, topic, kind, queue_id, popped_ms, revive_queue, messages }
+    }
+}
+
+/// The answer to an acknowledgement that comes too late.
+pub fn stale(count: u32) -> Refusal {
+    let remark = format!(
+        "{count} of the messages cannot be acknowledged, because they were redelivered or never delivered"
+    );
+    Refusal::new(ReplyCode::NoMessage, remark)
+}
+
+fn find(
+    broker: &Broker,
+    group: &str,
+    topic: &str,
+    key: (Kind, i32),
+    revive_queue: i32,
+) -> Option<(Arc<PopSubscription>, Arc<PopQueue>)> {
+    let subscription = broker.state.pops.find(group, topic)?;
+    let known = revive_queue == subscription.nonce || revive_queue == ORDER_REVIVE_QUEUE;
+    let pop_queue = subscription.pop_queue(key).filter(|_| known)?;
+    Some((subscription, pop_queue))
+}
+
+/// Acknowledges messages; returns how many could not be, since they were delivered again or never. When everything
+/// is acknowledged that came with a request, [`keep`] has to be called before it is answered.
+pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
+    let Ack { group, topic, kind, queue_id, popped_ms, revive_queue, messages } = ack;
+    let all = || messages.iter().map(|run| run.count() as u32).sum();
+    let found = find(broker, group, topic, (*kind, *queue_id), *revive_queue);
+    let Some((subscription, pop_queue)) = found else { return Ok(all()) };
+    let now_ms = clock::now_ms();
+    let mut stale = 0;
+    let mut runs = Runs::new();
+    let mut ledger = pop_queue.ledger.lock();
+    if pop_queue.is_gone() {
+        return Ok(all());
+    }
+    for run in messages {
+        let acked = ledger.check_ack(*run, *popped_ms);
+        stale += acked.stale;
+        runs.extend(acked.runs);
+    }
+    let acked = runs.clone();
+    if !runs.is_empty() {
+        let (before, was_full) = (ledger.committed(), ledger.in_flight() >= IN_FLIGHT_MAX);
+        let order = *revive_queue == ORDER_REVIVE_QUEUE;
+        let event = if order { Event::AckedInOrder(runs) } else { Event::Acked(runs) };
+        broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
+        let committed = ledger.committed();
+        match kind {
+            Kind::Topic if committed != before => {
+                broker.state.offsets.popped(group, topic, *queue_id, committed);
+            }
+            Kind::Topic => {}
+            Kind::Retry => {
+                broker.state.pops.acked_retries.lock().insert((*group).into());
+            }
+        }
+        if was_full || order && !ledger.is_blocked(now_ms, 0) {
+            drop(ledger);
+            subscription.wait_queues.wake(*kind, *queue_id);
+            broker.lite.offer(topic, Some(group));
+        }
+    }
+    traces::acknowledged(
+        broker,
+        group,
+        pop_queue.queue,
+        acked.iter().flat_map(|run| run.offsets()),
+    );
+    Ok(stale)
+}
+
+/// What was acknowledged outlives this process.
+pub fn keep(broker: &Broker) -> Result<(), Refusal> {
+    broker.state.pops.journal.keep(broker.store.appended_position())
+}
+
+/// Gives a message a new invisible time. The handle of an ordered delivery always remains valid.
+pub fn change_invisible_time(
+    broker: &Broker,
+    group: &str,
+    topic: &str,
+    handle: &Handle,
+    offset: i64,
+    change: Change,
+) -> Result<ChangeInvisibleTimeReply, Refusal> {
+    let kind = queue_kind(handle.retry, topic);
+    let gone = || {
+        let remark =
+            format!("the receipt handle is no longer valid for the message at offset {offset}");
+        Refusal::new(ReplyCode::NoMessage, remark)
+    };
+    let found = find(broker, group, topic, (kind, handle.queue_id), handle.revive_queue);
+    let (subscription, pop_queue) = found.ok_or_else(gone)?;
+    let now_ms = clock::now_ms();
+    let mut ledger = pop_queue.ledger.lock();
+    let change = Change {
+        invisible_ms: change.invisible_ms.max(1),
+        keeps_handle: change.keeps_handle || handle.revive_queue == ORDER_REVIVE_QUEUE,
+        ..change
+    };
+    let event = ledger.change_invisible_time(offset, handle.popped_ms, now_ms, change);
+    let event = event.map_err(|_| gone())?;
+    let Event::InvisibleTimeChanged { at_ms, invisible_ms, .. } = event else {
+        return Err(gone());
+    };
+    let reply = ChangeInvisibleTimeReply {
+        pop_time: at_ms,
+        invisible_time: invisible_ms,
+        revive_qid: handle.revive_queue,
+    };
+    let until_ms = at_ms.saturating_add(invisible_ms);
+    broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
+    let first = ledger.next_due_ms() == Some(until_ms);
+    drop(ledger);
+    if first {
+        subscription.wait_queues.wake(pop_queue.kind, pop_queue.queue_id);
+        broker.lite.offer(topic, Some(group));
+    }
+    Ok(reply)
+}
+
+/// Makes all unacknowledged messages of an ordered delivery invisible for `invisible_ms` from now. The consumer has
+/// not tried any of it: this delivery does not count.
+pub fn suspend(
+    broker: &Broker,
+    group: &str,
+    topic: &str,
+    handle: &Handle,
+    invisible_ms: i64,
+) -> Result<ChangeInvisibleTimeReply, Refusal> {
+    let gone = || {
+        let remark = "the receipt handle is no longer valid";
+        Refusal::new(ReplyCode::NoMessage, remark)
+    };
+    let found = find(broker, group, topic, (Kind::Topic, handle.queue_id), handle.revive_queue);
+    let (_, pop_queue) = found.ok_or_else(gone)?;
+    let (now_ms, popped_ms) = (clock::now_ms(), handle.popped_ms);
+    let mut ledger = pop_queue.ledger.lock();
+    let held = ledger.holds().filter(|hold| hold.popped_ms == popped_ms && !hold.early);
+    let held: Vec<i64> = held.flat_map(|hold| hold.run.offsets()).collect();
+    if held.is_empty() {
+        return Err(gone());
+    }
+    // The handle stays what it is.
+    let invisible_ms = now_ms.saturating_add(invisible_ms.max(1)).saturating_sub(popped_ms);
+    for offset in held {
+        let event =
+            Event::InvisibleTimeChanged { offset, at_ms: popped_ms, invisible_ms, suspended: true };
+        broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
+    }
+    drop(ledger);
+    broker.lite.offer(topic, Some(group));
+    Ok(ChangeInvisibleTimeReply {
+        pop_time: popped_ms,
+        invisible_time: invisible_ms,
+        revive_qid: handle.revive_queue,
+    })
+}
+
+/// Moves a message that the broker has taken for itself to the dead letters of the group.
+pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead: &Dead) {
+    let PopSubscription { group, topic, .. } = subscription;
+    let Dead { pop_queue, offset, popped_ms, .. } = dead;
+    let stored = store_dead(broker, group, dead);
+    let now_ms = clock::now_ms();
+    let mut ledger = pop_queue.ledger.lock();
+    if pop_queue.is_gone() {
+        // Its offset must not outlive the topic or the group.
+        return;
+    }
+    let one = Run { first: *offset, bits: 1 };
+    let event = match &stored {
+        Ok(()) => Some(Event::Acked(ledger.check_ack(one, *popped_ms).runs)),
+        Err(_) => {
+            let later = Change {
+                invisible_ms: DEAD_LETTER_RETRY_MS,
+                suspended: false,
+                keeps_handle: false,
+            };
+            ledger.change_invisible_time(*offset, *popped_ms, now_ms, later).ok()
+        }
+    };
+    let recorded = event
+        .map_or(Ok(()), |event| broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms));
+    match pop_queue.kind {
+        Kind::Topic => {
+            broker.state.offsets.popped(group, topic, pop_queue.queue_id, ledger.committed())
+        }
+        Kind::Retry => {
+            broker.state.pops.acked_retries.lock().insert(group.clone());
+        }
+    }
+    drop(ledger);
+    let queue_id = pop_queue.queue_id;
+    subscription.wait_queues.wake(pop_queue.kind, queue_id);
+    broker.lite.offer(topic, Some(group));
+    match stored.and(recorded).and_then(|()| keep(broker)) {
+        Ok(()) => {
+            info!(%group, %topic, queue_id, offset, "moved a message to the dead-letter queue")
+        }
+        Err(error) => {
+            warn!(%group, %topic, queue_id, offset, %error, "cannot move a message to the dead-letter queue");
+        }
+    }
+}
+
+fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> {
+    let one = Limits { messages: 1, bytes: usize::MAX, scan: 1 };
+    let Dead { pop_queue, offset, times, .. } = dead;
+    let read =
+        Readable::new(broker, pop_queue.queue).read(*offset, one, Access::Blocking, store::All);
+    let read = whole_batch::split_read(read.map_err(unreadable)?, 1);
+    // Retention may have been here.
+    let Some((_, bytes)) = read.records().find(|(at, _)| at == offset) else { return Ok(()) };
+    let (record, _) = Record::decode(bytes).map_err(unreadable)?;
+    send_back::dead_letter(broker, group, &record, *times)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{blank, put};
+    use broker_state::events::Event as StateEvent;
+    use broker_state::topics::plain;
+
+    #[test]
+    fn a_dead_letter_of_a_deleted_topic_leaves_no_offset_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        for deleted in [false, true] {
+            broker.record(&[StateEvent::Topic(plain("t", 1, 6))]).unwrap();
+            put(&broker, "t", "");
+            let subscription = broker.state.pops.subscription("g", "t");
+            let queue = broker.queue("t", 0).unwrap();
+            let pop_queue = broker
+                .state
+                .pops
+                .pop_queue(&subscription, (Kind::Topic, 0), queue, 0, 0, || false)
+                .unwrap();
+            if deleted {
+                broker.record(&[StateEvent::TopicDeleted("t".to_owned())]).unwrap();
+            }
+            dead_letter(
+                &broker,
+                &subscription,
+                &Dead { pop_queue, offset: 0, times: 1, popped_ms: 0 },
+            );
+            assert_eq!(broker.state.offsets.committed("g", "t", 0).is_some(), !deleted);
+        }
+    }
+}

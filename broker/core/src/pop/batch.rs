@@ -1,0 +1,215 @@
+//! The messages of one pop reply by queue, and the header fields from which clients make receipt handles.
+
+use std::sync::Arc;
+
+use broker_state::pops::ledger::Runs;
+use broker_state::pops::{Kind, PopQueue};
+use bytes::Bytes;
+use protocol::record::{Record, at};
+use remoting::clock;
+use smallvec::SmallVec;
+use store::{Access, QueueRef, Read};
+
+use super::handle::retry_flag;
+use crate::broker::Broker;
+
+/// One message that was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Message {
+    pub retry: bool,
+    pub queue_id: i32,
+    pub offset: i64,
+    pub bytes: u32,
+    /// How often it was delivered before.
+    pub times: i32,
+}
+
+/// What has to be read from disk.
+pub(super) type Cold = SmallVec<[(QueueRef, i64, usize); 2]>;
+
+/// What is being put together for one request.
+#[derive(Debug)]
+pub(super) struct PopBatch {
+    pub(super) access: Access,
+    pub(super) now_ms: i64,
+    pub(super) bytes_max: usize,
+    pub(super) bytes: usize,
+    pub(super) slices: Vec<Bytes>,
+    pub(super) messages: Vec<Message>,
+    pub(super) rest: i64,
+    pub(super) due_ms: Option<i64>,
+    pub(super) cold: Cold,
+    /// A queue has cold messages, which the group may not have yet.
+    pub(super) is_held_back: bool,
+    /// A queue has more than a look goes through, and nothing so far of what is wanted.
+    pub(super) more: bool,
+    pub(super) dead: Vec<Dead>,
+    pub(super) part: Part,
+}
+
+/// What is taken of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Part {
+    #[default]
+    All,
+    /// What was never delivered.
+    Fresh,
+    /// What is delivered again.
+    Again,
+}
+
+/// A message that was delivered too often.
+#[derive(Debug)]
+pub(super) struct Dead {
+    pub(super) pop_queue: Arc<PopQueue>,
+    pub(super) offset: i64,
+    /// How often it was delivered.
+    pub(super) times: i32,
+    /// When the broker took it for itself.
+    pub(super) popped_ms: i64,
+}
+
+/// What one queue gives.
+#[derive(Debug, Default)]
+pub(super) struct Taken {
+    pub(super) again: Runs,
+    pub(super) fresh: Runs,
+    pub(super) gone: Runs,
+    /// Offset, and how often it was delivered.
+    pub(super) dead: Vec<(i64, i32)>,
+    pub(super) bytes: usize,
+    pub(super) slices: SmallVec<[Bytes; 4]>,
+    /// Offset, bytes, and how often it was delivered before.
+    pub(super) messages: Vec<(i64, u32, i32)>,
+}
+
+impl Taken {
+    pub(super) fn push(&mut self, offset: i64, record: Bytes, before: i32) {
+        self.bytes += record.len();
+        self.messages.push((offset, record.len() as u32, before));
+        self.slices.push(record);
+    }
+
+    pub(super) fn whole(&mut self, read: Read) {
+        self.bytes += read.bytes;
+        self.messages.extend(read.entries.iter().map(|entry| (entry.queue_offset, entry.size, 0)));
+        self.slices.extend(read.slices);
+    }
+}
+
+impl PopBatch {
+    pub(super) fn new(broker: &Broker, access: Access) -> Self {
+        Self {
+            access,
+            now_ms: clock::now_ms(),
+            bytes_max: broker.config.load().pull_bytes_max.max(1),
+            bytes: 0,
+            slices: Vec::new(),
+            messages: Vec::new(),
+            rest: 0,
+            due_ms: None,
+            cold: Cold::new(),
+            is_held_back: false,
+            more: false,
+            dead: Vec::new(),
+            part: Part::All,
+        }
+    }
+
+    /// A queue has cold messages that the group may have in so many milliseconds.
+    pub(super) fn hold_back(&mut self, wait_ms: i64) {
+        self.is_held_back = true;
+        self.due_ms = Some(self.due_ms.unwrap_or(i64::MAX).min(self.now_ms + wait_ms));
+    }
+
+    /// Adds the messages that were taken from a queue.
+    pub(super) fn put(&mut self, pop_queue: &PopQueue, taken: Taken) {
+        let (retry, queue_id) = (pop_queue.kind == Kind::Retry, pop_queue.queue_id);
+        let message = |(offset, bytes, times)| Message { retry, queue_id, offset, bytes, times };
+        self.messages.extend(taken.messages.into_iter().map(message));
+        self.bytes += taken.bytes;
+        self.slices.extend(taken.slices);
+    }
+
+    /// Writes the position in the light queue into each record that has a reconsume count.
+    ///
+    /// The Java client reads that position from the properties only if the count is 0. For other records it looks up
+    /// the record's own queue id in the header, and fails if that queue is not listed.
+    pub(super) fn locate_in_light_queue(&mut self) {
+        let mut records: Vec<u8> = self.slices.concat();
+        let mut start = 0;
+        for message in &self.messages {
+            let Ok((head, size)) = Record::decode(&records[start..]) else { break };
+            if head.reconsume_times != 0 {
+                let record = &mut records[start..];
+                record[at::QUEUE_ID..][..4].copy_from_slice(&message.queue_id.to_be_bytes());
+                record[at::QUEUE_OFFSET..][..8].copy_from_slice(&message.offset.to_be_bytes());
+            }
+            start += size;
+        }
+        self.slices = vec![records.into()];
+    }
+}
+
+/// The header fields from which clients build receipt handles.
+#[derive(Debug, Default)]
+pub(super) struct OffsetInfo {
+    /// `flag queue lowest-offset` for each queue.
+    pub(super) starts: String,
+    /// `flag queue offset,offset` for each queue, in the order of the records.
+    pub(super) offsets: String,
+    /// `flag qo<queue>%<offset> count` for each message that an ordered pop redelivers.
+    pub(super) order_counts: String,
+}
+
+impl OffsetInfo {
+    /// Describes the messages of a pop of `topic`. Each queue has exactly one entry, even if the pop took messages from
+    /// it twice, because the Java client rejects a response with a repeated queue.
+    pub(super) fn of(messages: &[Message], topic: &str, order: bool) -> Self {
+        let mut info = Self::default();
+        let mut queues: SmallVec<[(bool, i32); 8]> = SmallVec::new();
+        for &Message { retry, queue_id, .. } in messages {
+            if queues.contains(&(retry, queue_id)) {
+                continue;
+            }
+            queues.push((retry, queue_id));
+            let flag = retry_flag(retry, topic);
+            let of_queue =
+                messages.iter().filter(|it| (it.retry, it.queue_id) == (retry, queue_id));
+            let start = of_queue.clone().map(|it| it.offset).min().unwrap_or_default();
+            let [mut queue, mut digits] = [itoa::Buffer::new(); 2];
+            let queue = queue.format(queue_id);
+            append(&mut info.starts, &[flag, " ", queue, " ", digits.format(start)]);
+            append(&mut info.offsets, &[flag, " ", queue, " "]);
+            for (index, Message { offset, times, .. }) in of_queue.enumerate() {
+                let offset = digits.format(*offset);
+                info.offsets.extend([if index == 0 { "" } else { "," }, offset]);
+                if order && *times > 0 {
+                    append(
+                        &mut info.order_counts,
+                        &[flag, " qo", queue, "%", offset, " ", &times.to_string()],
+                    );
+                }
+            }
+        }
+        info
+    }
+}
+
+fn append(list: &mut String, entry: &[&str]) {
+    list.reserve(32);
+    if !list.is_empty() {
+        list.push(';');
+    }
+    list.extend(entry.iter().copied());
+}
+
+/// A copy of a record that says it was delivered `more` times before, beyond what it says already.
+pub(super) fn delivered_again(record: &[u8], more: i32) -> Option<(Bytes, i32)> {
+    let (head, _) = Record::decode(record).ok()?;
+    let times = head.reconsume_times.saturating_add(more);
+    let pop_queue = at::body_length(head.sys_flag) - 12;
+    let mut copy = record.to_vec();
+    copy.get_mut(pop_queue..pop_queue + 4)?.copy_from_slice(&times.to_be_bytes());
+    Some((copy.into(), times))
+}

@@ -1,0 +1,269 @@
+//! Long polling of pops: until messages arrive, invisible ones are due, or the time is up.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_state::error::unreadable;
+use broker_state::pops::ledger::Ledger;
+use broker_state::pops::wait_queues::Ticket;
+use broker_state::pops::{Kind, PopQueue};
+use broker_state::segments;
+use futures_util::future::BoxFuture;
+use protocol::header::pop::NotificationReply;
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
+use remoting::clock;
+use remoting::process::Shutdown;
+use store::{Access, Limits};
+
+use super::batch::Cold;
+use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
+use crate::access::quotas;
+use crate::broker::Broker;
+use crate::consume::cold::{self, Allowance};
+use crate::consume::readable::Readable;
+
+/// How often what is to be taken is brought into memory before the queues are looked at beside the disk.
+pub(super) const COLD_MAX: u32 = 3;
+/// When to look again for what is due and cannot be had, and at the latest.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const SLEEP_MAX: Duration = Duration::from_secs(3600);
+
+impl Pop {
+    /// The offsets from `next` on that may be delivered; `None` for all. An ordered pop of a moved queue stops at a
+    /// segment of another broker, until `moved::sync` reports that the group has finished that segment.
+    fn range_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> Option<Range<i64>> {
+        let is_static = self.order && kind == Kind::Topic && self.topic.mapping.is_some();
+        let topic = is_static.then(|| self.broker.state.topics.made(&self.topic.name))??;
+        let own = segments::find(topic.segments(queue_id), next).filter(|it| topic.is_own(it));
+        Some(own.map_or(next..next, |segment| next.max(segment.start)..segment.end))
+    }
+
+    pub(super) fn room_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> usize {
+        let range = self.range_in_order(kind, queue_id, next);
+        range.and_then(|it| usize::try_from(it.end - it.start).ok()).unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn end_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> i64 {
+        self.range_in_order(kind, queue_id, next).map_or(i64::MAX, |it| it.end)
+    }
+
+    pub(super) fn room_in(&self, pop_queue: &PopQueue, ledger: &Ledger) -> usize {
+        self.room_in_order(pop_queue.kind, pop_queue.queue_id, ledger.next())
+    }
+
+    /// Whether there is something to take, without taking it, and if not, in how long there may be.
+    pub(super) fn has_message(&self) -> Result<(bool, Option<i64>), Refusal> {
+        if self.subscription.is_gone() {
+            return Ok((false, None));
+        }
+        let now_ms = clock::now_ms();
+        let mut due_ms: Option<i64> = None;
+        let own = Some(self.topic.clone());
+        for (kind, topic) in [(Kind::Topic, own), (Kind::Retry, self.retry_topic())] {
+            let Some(topic) = topic else { continue };
+            let queues = match self.queue_id {
+                queue_id @ 0.. if kind == Kind::Topic => queue_id..queue_id + 1,
+                _ => 0..topic.readable_count(),
+            };
+            let mut pop_queues = Vec::new();
+            for queue_id in queues.filter(|queue_id| topic.holds(*queue_id)) {
+                if let Some(pop_queue) = self.subscription.pop_queue((kind, queue_id)) {
+                    pop_queues.push((pop_queue, true));
+                    continue;
+                }
+                let queue = topic.queue(&self.broker.store, queue_id)?;
+                // Where only the disk knows where the group begins, there are messages.
+                let start = self.start(&topic, kind, queue_id, queue, Access::Cached)?;
+                if start.is_none_or(|start| start < self.broker.store.max_offset(queue)) {
+                    return Ok((true, None));
+                }
+            }
+            if self.queue_id < 0 || kind == Kind::Retry {
+                // They may have something that was taken while they could be read.
+                let narrowed = self.subscription.pop_queues_from(kind, topic.readable_count());
+                pop_queues.extend(narrowed.into_iter().map(|pop_queue| (pop_queue, false)));
+            }
+            for (pop_queue, is_readable) in pop_queues {
+                let end = self.broker.store.max_offset(pop_queue.queue);
+                let ledger = pop_queue.ledger.lock();
+                let offer = self.offer(&ledger, now_ms, 1);
+                let is_readable = is_readable && self.room_in(&pop_queue, &ledger) > 0;
+                let fresh = is_readable && offer.fresh > 0 && ledger.next() < end;
+                let group = &self.subscription.group;
+                let allowance =
+                    || cold::allowance(&self.broker, group, pop_queue.queue, ledger.next());
+                let allowed_ms = match fresh.then(allowance) {
+                    _ if !offer.again.is_empty() => return Ok((true, None)),
+                    Some(Allowance::Wait(wait_ms)) => Some(now_ms + wait_ms),
+                    Some(_) => return Ok((true, None)),
+                    None => None,
+                };
+                due_ms = [due_ms, allowed_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
+            }
+        }
+        Ok((false, due_ms.map(|due_ms| due_ms - now_ms)))
+    }
+
+    /// Whether there is something to take, now or before the time is up.
+    pub async fn watch(self) -> Result<NotificationReply, Refusal> {
+        let wait_queue = self.wait_queue();
+        let mut ticket: Option<Ticket> = None;
+        let wait = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
+        let mut time_up = std::pin::pin!(tokio::time::sleep(wait));
+        let shutdown = self.broker.shutdown.clone();
+        loop {
+            let mut arrived = std::pin::pin!(wait_queue.arrived.notified());
+            arrived.as_mut().enable();
+            let (has_msg, due_in_ms) = self.has_message()?;
+            let ends = self.wait_ms <= 0 || shutdown.is_cancelled() || self.subscription.is_gone();
+            if has_msg || ends {
+                return Ok(NotificationReply { has_msg, polling_full: false });
+            }
+            if ticket.is_none() {
+                let all = &self.broker.state.pops.waiting;
+                let here_max = self.broker.config.load().pop_polling_size;
+                ticket = Ticket::take(all, here_max, &self.subscription, &wait_queue, true);
+                if ticket.is_none() {
+                    return Ok(NotificationReply { has_msg, polling_full: true });
+                }
+                continue;
+            }
+            let go_on = tokio::select! {
+                () = arrived => true,
+                () = tokio::time::sleep(until_due(due_in_ms)) => true,
+                () = &mut time_up => false,
+                () = shutdown.cancelled() => false,
+            };
+            if !go_on {
+                return Ok(NotificationReply { has_msg, polling_full: false });
+            }
+        }
+    }
+
+    /// Takes messages, or waits for them until the time is up or `gone` resolves. Dropping this future instead
+    /// would hide the messages that it has just taken.
+    pub(crate) async fn serve(self, gone: impl Future<Output = ()>) -> Result<PopReply, Refusal> {
+        Arc::new(self).wait(gone).await
+    }
+
+    /// Like `serve`, for a proxy in this process. The future is boxed, so that it is compiled in this crate.
+    pub fn serve_inside(self, gone: &Shutdown) -> BoxFuture<'_, Result<PopReply, Refusal>> {
+        Box::pin(self.serve(gone.cancelled()))
+    }
+
+    async fn wait(self: Arc<Self>, gone: impl Future<Output = ()>) -> Result<PopReply, Refusal> {
+        let mut gone = std::pin::pin!(gone);
+        let wait_queue = self.wait_queue();
+        let mut ticket: Option<Ticket> = None;
+        let most = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
+        let mut time_up = std::pin::pin!(tokio::time::sleep(most));
+        wait_for_quota(&self.broker, &self.subscription.group, most, &mut gone).await?;
+        let shutdown = self.broker.shutdown.clone();
+        let mut full = false;
+        let mut colds = 0;
+        loop {
+            let mut arrived = std::pin::pin!(wait_queue.arrived.notified());
+            // From here on no arrival is missed.
+            arrived.as_mut().enable();
+            let attempt = if colds < COLD_MAX {
+                self.try_take(Access::Cached)
+            } else {
+                self.try_take_blocking().await
+            };
+            let (due_in_ms, more, mut reply) = match attempt? {
+                Attempt::Found(reply) => {
+                    self.wake_next(&reply);
+                    ticket.into_iter().for_each(Ticket::served);
+                    return Ok(reply);
+                }
+                Attempt::Cold(cold) => {
+                    colds += 1;
+                    warm(&self.broker, cold).await?;
+                    continue;
+                }
+                Attempt::Nothing { due_in_ms, more, reply } => (due_in_ms, more, reply),
+            };
+            if full {
+                reply.code = ReplyCode::PollingFull;
+                return Ok(reply);
+            }
+            if self.wait_ms <= 0 || shutdown.is_cancelled() || self.subscription.is_gone() {
+                return Ok(reply);
+            }
+            if ticket.is_none() {
+                // What an attempt has taken in order nobody else can have, and who repeats it has to hear of it.
+                // Filters do not matter: whoever looks passes over what is not wanted, for the whole group.
+                let particular = self.order && self.attempt != 0;
+                let all = &self.broker.state.pops.waiting;
+                let here_max = self.broker.config.load().pop_polling_size;
+                ticket = Ticket::take(all, here_max, &self.subscription, &wait_queue, particular);
+                full = ticket.is_none();
+                // What arrived before anybody knew of this one is found now.
+                continue;
+            }
+            // Nobody says what others take meanwhile. Hidden for as long as this one asks, it is not due before.
+            let unseen = until_due(Some(self.invisible_ms)).max(RETRY_PAUSE);
+            let go_on = tokio::select! {
+                biased;
+                () = &mut gone => false,
+                () = &mut time_up => false,
+                () = arrived => true,
+                () = tokio::task::yield_now(), if more => true,
+                () = tokio::time::sleep(until_due(due_in_ms).min(unseen)) => true,
+                () = shutdown.cancelled() => false,
+            };
+            if !go_on {
+                return Ok(reply);
+            }
+        }
+    }
+
+    /// Looks on a thread that may wait for the disk: what was brought in does not stay in memory.
+    async fn try_take_blocking(self: &Arc<Self>) -> Result<Attempt, Refusal> {
+        let pop = self.clone();
+        let attempt = spawn_blocking(move || pop.try_take(Access::Blocking));
+        attempt.await.unwrap_or_else(|_| Err(broker_state::error::defect()))
+    }
+}
+
+/// Waits until the quota of the group allows a pop. A cancelled pop must not spend that quota.
+pub(super) async fn wait_for_quota(
+    broker: &Broker,
+    group: &str,
+    most: Duration,
+    gone: impl Future<Output = ()>,
+) -> Result<(), Refusal> {
+    tokio::select! {
+        biased;
+        turn = quotas::turn_of_group(broker, group, most) => turn,
+        () = gone => Err(Refusal::new(ReplyCode::PollingTimeout, "the pop was cancelled")),
+    }
+}
+
+/// Has the disk read what was not in memory. What cannot be read is answered here: an object store that is away
+/// would be waited for again below, with the ledger locked, and with it the threads of all who want that.
+pub(super) async fn warm(broker: &Arc<Broker>, cold: Cold) -> Result<(), Refusal> {
+    let broker = broker.clone();
+    let read = spawn_blocking(move || -> io::Result<()> {
+        for (queue, offset, count) in cold {
+            let bytes = broker.config.load().pull_bytes_max;
+            let limits = Limits { messages: count, bytes, scan: SCAN_MAX };
+            Readable::new(&broker, queue).read(offset, limits, Access::Blocking, store::All)?;
+        }
+        Ok(())
+    });
+    read.await.unwrap_or_else(|defect| Err(io::Error::other(defect))).map_err(unreadable)
+}
+
+/// How long to wait for what was due in so long when the queues were looked at.
+pub(super) fn until_due(due_in_ms: Option<i64>) -> Duration {
+    match due_in_ms {
+        None => SLEEP_MAX,
+        // What was due and not to be had, because the order or a limit forbids it, is looked at again.
+        Some(..=0) => RETRY_PAUSE,
+        Some(due_in_ms) => Duration::from_millis(due_in_ms.unsigned_abs()).min(SLEEP_MAX),
+    }
+}

@@ -1,0 +1,118 @@
+//! The checks that sends and group appends have in common.
+
+use broker_state::config::Config;
+use broker_state::error::{illegal, invalid};
+use broker_state::topics::Topic;
+use protocol::attributes::MIRROR_READ_ONLY;
+use protocol::body::scaling::Phase;
+use protocol::reply::{Refusal, ReplyCode};
+use protocol::{flows, kafka, mirrors, name, perm};
+use remoting::clock;
+
+use super::destination::pick_queue;
+use crate::broker::Broker;
+
+/// Refuses messages before `startAcceptSendRequestTimeStamp`.
+pub(super) fn accepts_sends(config: &Config) -> Result<(), Refusal> {
+    if config.accept_sends_from_ms > clock::now_ms() {
+        let remark = format!(
+            "broker unable to service, until {} (startAcceptSendRequestTimeStamp)",
+            config.accept_sends_from_ms
+        );
+        return Err(Refusal::new(ReplyCode::SystemError, remark));
+    }
+    Ok(())
+}
+
+/// Refuses internal and closed topics, and ordered topics on a read-only broker.
+pub(super) fn may_send_to(broker: &Broker, config: &Config, topic: &Topic) -> Result<(), Refusal> {
+    if !name::may_send_to(&topic.name) {
+        let remark = format!("Sending message to topic[{}] is forbidden.", topic.name);
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    if !perm::may_write(config.permission) && topic.config.order {
+        let remark = format!("the broker[{}] sending message is forbidden", config.advertised_ip);
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    if !topic.config.attributes.is_empty() && broker.state.scaling.is_closed(&topic.name) {
+        let remark = format!(
+            "the queues of topic {} continue on another broker group; fetch its route again",
+            topic.name
+        );
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    // A value that arrived while the topic moves to another broker group would be lost.
+    if topic.is_compacted && !perm::may_write(topic.config.perm) {
+        let remark = format!("the compacted topic {} is not writable on this broker", topic.name);
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    Ok(())
+}
+
+/// Refuses a topic that a mirror keeps read-only. Copies need not pass this check.
+pub(super) fn is_not_standby(topic: &Topic) -> Result<(), Refusal> {
+    let Some(mirror) = topic.config.attributes.get(MIRROR_READ_ONLY) else { return Ok(()) };
+    let remark = format!(
+        "the topic {} is read-only here, because the mirror `{mirror}` copies it from another cluster; send to that \
+         cluster, or switch with `ferromq mirror promote {mirror}`",
+        topic.name
+    );
+    Err(Refusal::new(ReplyCode::NoPermission, remark))
+}
+
+/// Refuses new messages on a retiring broker group. Retries, rules and flows can still finish their work.
+pub(super) fn is_open_for(broker: &Broker, topic: &str) -> Result<(), Refusal> {
+    let phase = broker.state.scaling.phase();
+    if phase < Phase::Closed
+        || [name::RETRY_PREFIX, name::DEAD_LETTER_PREFIX].iter().any(|it| topic.starts_with(it))
+        // A proxy with an old route also sends the retries and dead letters of other groups' events.
+        || topic.starts_with("EVENTBRIDGE_") && phase < Phase::Retired
+        || flows::is_of_flows(topic)
+        || mirrors::is_of_mirrors(topic)
+        || kafka::is_of_kafka(topic)
+        // The queues of a static topic are moved, and this broker forwards their messages.
+        || broker.state.topics.made(topic).is_some_and(|it| it.mapping.is_some())
+    {
+        return Ok(());
+    }
+    let remark = format!(
+        "the broker group {} is being retired and accepts no new messages; fetch the route of the topic again",
+        broker.config.load().name
+    );
+    Err(Refusal::new(ReplyCode::NoPermission, remark))
+}
+
+/// The queue that a request names. For a negative `queue_id`, the request's `opaque` number selects the queue.
+#[inline]
+pub(super) fn queue_id(topic: &Topic, queue_id: i32, opaque: i32) -> Result<i32, Refusal> {
+    let queue_id = if queue_id < 0 { pick_queue(opaque, topic)? } else { queue_id };
+    if queue_id >= topic.queue_count() {
+        let Topic { name, config, .. } = topic;
+        return Err(invalid(format_args!(
+            "request queueId[{queue_id}] is illegal, topic [{name}] has {} write and {} read queues",
+            config.write_queue_nums, config.read_queue_nums
+        )));
+    }
+    Ok(queue_id)
+}
+
+/// Refuses an empty body, except on a compacted topic, where it is a tombstone.
+#[inline]
+pub(super) fn has_body(topic: &Topic, body: &[u8]) -> Result<(), Refusal> {
+    if body.is_empty() && !topic.is_compacted {
+        return Err(illegal("the body of the message is empty".to_owned()));
+    }
+    Ok(())
+}
+
+#[inline]
+pub(super) fn size(config: &Config, topic: &str, bytes: usize) -> Result<(), Refusal> {
+    let max = config.message_bytes_max;
+    if bytes > max {
+        let remark = format!(
+            "the message body for topic {topic} has {bytes} bytes, over the limit of {max} (maxMessageSize)"
+        );
+        return Err(illegal(remark));
+    }
+    Ok(())
+}

@@ -1,0 +1,282 @@
+//! Chooses the destination of a message: the topic it was sent to, or one for waiting messages or dead letters.
+//!
+//! Retries that failed too often go to the dead letters, delayed messages to the topic of their level, half
+//! messages to that of transactions. The topic they are meant for stands in their properties.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use broker_state::config::Config;
+use broker_state::error::{illegal, invalid, topic_missing};
+use broker_state::metrics::traffic::MessageType;
+use broker_state::topics::{self, Topic};
+use protocol::body::TopicConfig;
+use protocol::frame::Command;
+use protocol::header::send::Send;
+use protocol::properties::{self, name as property};
+use protocol::reply::{Refusal, ReplyCode};
+use protocol::{light, name};
+use remoting::clock;
+
+use super::properties::{SendProperties, without_broker_only};
+use crate::broker::Broker;
+use crate::delay::wait_until;
+use crate::transaction;
+
+/// Where one message goes.
+#[derive(Debug)]
+pub(super) struct Destination<'a> {
+    /// Another topic than the one it was sent to.
+    pub other: Option<Arc<Topic>>,
+    pub queue_id: i32,
+    /// The queue that the producer is told.
+    pub told_queue_id: i32,
+    pub properties: Cow<'a, [u8]>,
+    pub is_half: bool,
+    pub is_delayed: bool,
+    /// The due time and the number of the send, if its producer may recall it.
+    pub recall: Option<(i64, u64)>,
+}
+
+impl Destination<'_> {
+    /// The type under which the metrics count the message.
+    pub(super) fn message_type(&self, props: &SendProperties<'_>) -> MessageType {
+        match (self.is_half, self.is_delayed, props.in_order) {
+            (true, ..) => MessageType::Transaction,
+            (_, true, _) => MessageType::Delay,
+            (.., true) => MessageType::Fifo,
+            _ => MessageType::Normal,
+        }
+    }
+}
+
+/// Chooses, with the stock broker's checks in its order.
+#[expect(clippy::too_many_arguments, reason = "all that is known of one message")]
+pub(super) fn choose<'a>(
+    broker: &Broker,
+    config: &Config,
+    request: &Command<'_>,
+    send: &Send<'a>,
+    props: &SendProperties<'_>,
+    sent_to: &Topic,
+    mut queue_id: i32,
+    unique_key: &[u8],
+) -> Result<Destination<'a>, Refusal> {
+    let mut other = None;
+    let mut properties = Cow::Borrowed(send.properties.unwrap_or_default().as_bytes());
+    if props.broker_only {
+        properties = Cow::Owned(without_broker_only(&properties));
+    }
+    enter_light_queues(broker, config, props, send.topic, &mut properties)?;
+    let reconsume_times = send.reconsume_times.unwrap_or(0);
+    let retried = name::retry_group(send.topic);
+    if let Some(group) = retried
+        && let Some(dead) = dead_letters(broker, request, send, group, reconsume_times)?
+    {
+        (other, queue_id) = (Some(dead), 0);
+    }
+    let mut delay_level = props.delay_level;
+    if other.as_deref().unwrap_or(sent_to).name.starts_with(name::DEAD_LETTER_PREFIX) {
+        // Nothing delays a dead letter; the stock broker leaves this mark.
+        delay_level = 0;
+        if retried.is_some() {
+            properties::set(properties.to_mut(), property::DELAY_TIME_LEVEL, b"-1");
+        }
+    }
+    // Clients older than 4.6.1 leave the mark on what they send again.
+    let is_half = props.transaction && !(reconsume_times > 0 && delay_level > 0);
+    if is_half {
+        may_begin(broker, props.timer.is_given() || delay_level > 0)?;
+    }
+    let told_queue_id = queue_id;
+    let mut is_delayed = delay_level > 0;
+    let mut recall = None;
+    let meant = other.as_deref().unwrap_or(sent_to);
+    if is_delayed {
+        let level = delay_level.min(config.delay_levels_ms.len() as i32);
+        let timers = delayed(broker, properties.to_mut(), meant, queue_id, level)?;
+        (other, queue_id) = (Some(timers), 0);
+    } else if props.timer.is_given()
+        && let Some((due_ms, now_ms)) = due(broker, config, props)?
+    {
+        is_delayed = true;
+        let numbers = &broker.timers.send_numbers;
+        recall = retried.is_none().then(|| (due_ms, numbers.assign(properties.to_mut())));
+        wait_until(properties.to_mut(), &meant.name, queue_id, due_ms, now_ms);
+        (other, queue_id) = (Some(broker.topic(name::TIMER_TOPIC)?), 0);
+    }
+    if is_half {
+        let meant = other.as_deref().unwrap_or(sent_to);
+        let half = transaction::half(&properties, unique_key, &meant.name, queue_id);
+        properties = Cow::Owned(half);
+        (other, queue_id) = (Some(broker.topic(name::TRANSACTION_HALF_TOPIC)?), 0);
+    }
+    Ok(Destination { other, queue_id, told_queue_id, properties, is_half, is_delayed, recall })
+}
+
+/// Names the light queue of a lite message in its properties, and checks the limit of light queues.
+pub(super) fn enter_light_queues(
+    broker: &Broker,
+    config: &Config,
+    props: &SendProperties<'_>,
+    topic: &str,
+    properties: &mut Cow<'_, [u8]>,
+) -> Result<(), Refusal> {
+    let lite_queue = lite_queue(config, props, topic)?;
+    if let Some(queue) = &lite_queue {
+        properties::set(properties.to_mut(), property::INNER_MULTI_DISPATCH, queue.as_bytes());
+    }
+    let names = lite_queue.as_ref().map(String::as_bytes).or(props.light_queues);
+    names.map_or(Ok(()), |names| broker.light_queues.check(&broker.store, config, topic, names))
+}
+
+/// The light queue of the lite topic that a message is for.
+fn lite_queue(
+    config: &Config,
+    props: &SendProperties<'_>,
+    topic: &str,
+) -> Result<Option<String>, Refusal> {
+    let lite_topic = props.lite_topic.filter(|_| config.light_queues && light::may_enter(topic));
+    let Some(lite_topic) = lite_topic else { return Ok(None) };
+    let lite_topic = String::from_utf8_lossy(lite_topic);
+    name::check_topic(&lite_topic)
+        .map_err(|error| illegal(format!("the message has an invalid lite topic: {error}")))?;
+    Ok(Some(light::lite_queue(topic, &lite_topic)))
+}
+
+/// When a message is due that has a time of its own, and the time now; nothing if it is due already.
+fn due(
+    broker: &Broker,
+    config: &Config,
+    props: &SendProperties<'_>,
+) -> Result<Option<(i64, i64)>, Refusal> {
+    if !config.timers {
+        let remark = "timer message is not enabled, timerWheelEnable is false";
+        return Err(Refusal::new(ReplyCode::SystemError, remark));
+    }
+    let now_ms = broker.timers.now_ms();
+    let due_ms = props.timer.due_ms(now_ms);
+    let due_ms =
+        due_ms.ok_or_else(|| illegal("the delay of the message is not a number".to_owned()))?;
+    let max_ms = config.timer_max_ms;
+    if due_ms.saturating_sub(now_ms) > max_ms {
+        return Err(illegal(format!(
+            "timer message illegal, the delay time should not be bigger than the max delay {max_ms}ms (timerMaxDelaySec)"
+        )));
+    }
+    Ok((due_ms > now_ms).then_some((due_ms, now_ms)))
+}
+
+/// The queue of a message where the topic decides on it: by its key, or by its priority.
+pub(super) fn queue_of(topic: &Topic, props: &SendProperties<'_>) -> Result<Option<i32>, Refusal> {
+    let queues = topic.config.write_queue_nums;
+    if topic.is_compacted {
+        if props.keys.trim_ascii().is_empty() {
+            return Err(illegal("Required message key is missing".to_owned()));
+        }
+        return Ok(topic.queue_of_key(props.keys));
+    }
+    let priority = props.priority.filter(|priority| topic.by_priority && *priority >= 0);
+    let is_plain = props.delay_level <= 0 && !props.transaction && !props.timer.is_given();
+    Ok(priority.filter(|_| is_plain && queues > 0).map(|priority| priority.min(queues - 1)))
+}
+
+/// Where a message goes that names no queue: requests of one client come round to all.
+pub(super) fn pick_queue(opaque: i32, topic: &Topic) -> Result<i32, Refusal> {
+    topic
+        .queue_for(opaque.cast_unsigned())
+        .ok_or_else(|| Refusal::new(ReplyCode::NoPermission, "the topic has no writable queue"))
+}
+
+/// A topic nobody created, made like its template; or a retry topic.
+pub(super) fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Refusal> {
+    name::check_topic(send.topic).map_err(invalid)?;
+    if send.topic.starts_with(name::OWN_PREFIX) {
+        return Err(topic_missing(send.topic));
+    }
+    const UNIT: i32 = 1;
+    const UNIT_SUBSCRIPTION: i32 = 2;
+    let retry = name::retry_group(send.topic).is_some();
+    let sys_flag = match (send.unit_mode, retry) {
+        (false, _) => 0,
+        (true, false) => UNIT,
+        (true, true) => UNIT_SUBSCRIPTION,
+    };
+    match template_topic(broker, send, sys_flag) {
+        Some(config) => broker.create_topic(config),
+        None if retry => broker.topic_or_create(send.topic, 1, sys_flag),
+        None => Err(topic_missing(send.topic)),
+    }
+}
+
+/// The configuration that the template of a send gives to its topic, if the template allows the creation.
+pub(super) fn template_topic(
+    broker: &Broker,
+    send: &Send<'_>,
+    sys_flag: i32,
+) -> Option<TopicConfig> {
+    let template = match send.default_topic {
+        // So clients of 4.3 call it.
+        "AUTO_CREATE_TOPIC_KEY" => name::DEFAULT_TOPIC,
+        named => named,
+    };
+    let template = broker.state.topics.get(template).filter(|template| {
+        *template.name != *name::DEFAULT_TOPIC || broker.config.load().auto_create_topic
+    })?;
+    topics::from_template(&template.config, send.topic, send.default_topic_queue_nums, sys_flag)
+}
+
+/// Whether a half message may come.
+fn may_begin(broker: &Broker, delayed: bool) -> Result<(), Refusal> {
+    let config = broker.config.load();
+    if config.reject_transactions {
+        let ip = config.advertised_ip;
+        let remark = format!("the broker[{ip}] sending transaction message is forbidden");
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    if delayed {
+        return Err(illegal("a transactional message cannot be delayed".to_owned()));
+    }
+    if broker.transactions.is_full() {
+        let remark = format!(
+            "the broker has reached its limit of {} open transactions",
+            transaction::ledger::WAITING_MAX
+        );
+        return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+    }
+    Ok(())
+}
+
+/// The dead-letter topic of a group, for a message that was retried too often.
+fn dead_letters(
+    broker: &Broker,
+    request: &Command<'_>,
+    send: &Send<'_>,
+    group: &str,
+    reconsume_times: i32,
+) -> Result<Option<Arc<Topic>>, Refusal> {
+    let config = broker.group(group)?;
+    let own = send.max_reconsume_times;
+    let own = own.filter(|_| request.version >= protocol::language::version::V3_4_9);
+    // A group that consumes in order retries in place: what it sends here has failed for good.
+    let in_order = broker.state.locks.any_held(group, clock::now_ms());
+    if !in_order && reconsume_times <= own.unwrap_or(config.retry_max_times) {
+        return Ok(None);
+    }
+    broker.topic_or_create(&name::dead_letter_topic(group), 1, 0).map(Some)
+}
+
+/// Has a message wait as long as its delay level says, in the first queue of the topic that is returned.
+pub fn delayed(
+    broker: &Broker,
+    properties: &mut Vec<u8>,
+    topic: &Topic,
+    queue_id: i32,
+    level: i32,
+) -> Result<Arc<Topic>, Refusal> {
+    properties::set(properties, property::DELAY_TIME_LEVEL, level.to_string().as_bytes());
+    let now_ms = broker.timers.now_ms();
+    let wait_ms = broker.config.load().delay_levels_ms[(level - 1) as usize];
+    wait_until(properties, &topic.name, queue_id, now_ms.saturating_add(wait_ms + 1), now_ms);
+    broker.topic(name::TIMER_TOPIC)
+}

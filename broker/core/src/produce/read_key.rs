@@ -1,0 +1,72 @@
+//! Handles READ_KEY: returns the newest message of a key in a compacted topic.
+
+use broker_state::error::{defect, invalid, unreadable};
+use bytes::Bytes;
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::send::ReadKey;
+use protocol::perm;
+use protocol::record::Record;
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
+use remoting::outbox::Outbox;
+use store::QueueRef;
+
+use crate::access::permit::copy_check;
+use crate::answer::{Context, committed, later, until_kept};
+use crate::broker::Broker;
+
+/// Code 300031. The read includes messages that the replicas have not confirmed, but the response waits until the
+/// message is committed. Otherwise a failover could give its offset to another message of the same key, and a
+/// condition with that offset would wrongly succeed.
+pub fn read(context: &Context<'_>, out: &mut Outbox) {
+    let (broker, threads) = (context.broker.clone(), context.threads.clone());
+    let request = context.header::<ReadKey>();
+    let request = request.and_then(|it| Ok((copy_check(context, &it.topic)?, it)));
+    later(context, out, async move {
+        let ((copies, request), reader) = (request?, broker.clone());
+        let found = {
+            let _permit = threads.acquire().await.expect("it is never closed");
+            let work = spawn_blocking(move || newest(&reader, &request));
+            work.await.map_err(|_| defect())??
+        };
+        let reply = Command::reply(&Empty {});
+        let Ok((record, size)) = Record::decode(&found) else { return Ok(reply) };
+        copies.record(&record)?;
+        let end = record.physical_offset.cast_unsigned() + size as u64;
+        if let Some(committed) = committed(&broker, end, false) {
+            until_kept(committed, true).await.map_err(|refusal| {
+                let remark = "the key's newest message is not yet flushed or replicated; try again";
+                Refusal::new(refusal.code, remark)
+            })?;
+        }
+        Ok(if record.is_tombstone() { reply } else { reply.with_body(found.to_vec()) })
+    });
+}
+
+/// The record of the key's newest message; empty if there is none.
+fn newest(broker: &Broker, request: &ReadKey) -> Result<Bytes, Refusal> {
+    let ReadKey { topic, key, .. } = request;
+    if !perm::may_read(broker.topic(topic)?.config.perm & broker.config.load().permission) {
+        let remark = format!("topic {topic} is not readable on this broker");
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    let queue = queue_of_key(broker, topic, key)?;
+    let found = broker.state.compaction.newest(&broker.store, queue, key.as_bytes());
+    Ok(found.map_err(unreadable)?.unwrap_or_default())
+}
+
+/// The queue that holds a key of a compacted topic.
+pub(super) fn queue_of_key(broker: &Broker, topic: &str, key: &str) -> Result<QueueRef, Refusal> {
+    let topic = broker.topic(topic)?;
+    let name = &topic.name;
+    if !topic.is_compacted {
+        return Err(invalid(format_args!(
+            "topic {name} is not compacted; only a topic with cleanup.policy=COMPACTION has a value for each key"
+        )));
+    }
+    let queue_id = topic.queue_of_key(key.as_bytes());
+    let queue_id =
+        queue_id.ok_or_else(|| invalid(format_args!("topic {name} has no write queue")))?;
+    topic.queue(&broker.store, queue_id)
+}

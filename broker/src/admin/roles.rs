@@ -1,0 +1,65 @@
+//! The requests for roles (codes 300170 and 300171), and the data that is hidden from viewers.
+
+use auth::role::{HIDDEN_REASON, Replacement, Role};
+use auth::{Action, Kind, Named};
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome, done};
+use broker_state::error::{failed, invalid};
+use broker_state::events::Event;
+use protocol::body::history::FailingTarget;
+use protocol::json::{self, Dialect};
+
+const ROLES_MAX: usize = 1000;
+/// The size of all roles as JSON. Proxies and nameservers fetch them in one response.
+const BYTES_MAX: usize = 1 << 20;
+
+/// Code 300170.
+pub fn list(context: &Context<'_>) -> Outcome {
+    let access = context.broker.state.users.access();
+    Ok(done().with_body(json::write(&Vec::from_iter(access.roles()), Dialect::Standard)))
+}
+
+/// Code 300171.
+pub fn replace(context: &Context<'_>) -> Outcome {
+    takes_super(context, "roles can only be changed by a super user")?;
+    let Replacement { name, before, after } = context.body()?;
+    let after = after.map(|role| Role { name: name.clone(), ..role });
+    after.iter().try_for_each(Role::check).map_err(invalid)?;
+    let _deciding = context.broker.deciding.lock();
+    let access = context.broker.state.users.access();
+    if access.role(&name) == after.as_ref() {
+        return Ok(done());
+    }
+    if access.role(&name) != before.as_ref() {
+        return Err(failed("another request has just changed this role; repeat the change"));
+    }
+    let all = Vec::from_iter(access.roles().filter(|it| it.name != name).chain(&after));
+    if all.len() > ROLES_MAX || json::write(&all, Dialect::Standard).len() > BYTES_MAX {
+        return Err(invalid(format_args!(
+            "a broker stores at most {ROLES_MAX} roles with {BYTES_MAX} bytes in all; delete roles, or list groups instead of users"
+        )));
+    }
+    drop(access);
+    context
+        .broker
+        .record(&[after.map_or(Event::RoleDeleted(name), |it| Event::Role(it.into()))])?;
+    Ok(done())
+}
+
+/// Hides the errors of targets from a caller who only views the cluster and may not read their bus.
+pub fn redacted(context: &Context<'_>, mut targets: Vec<FailingTarget>) -> Vec<FailingTarget> {
+    let config = context.broker.config.load();
+    let Some(principal) = context.principal.filter(|_| config.authorizes) else { return targets };
+    let (access, source) = (context.broker.state.users.access(), context.peer.remote.ip());
+    let reads = |kind, name: &str| {
+        access
+            .authorize(principal, Named { kind, name }, &[Action::Sub, Action::Get], source)
+            .is_ok()
+    };
+    for target in &mut targets {
+        if !reads(Kind::Cluster, &config.cluster) && !reads(Kind::Bus, &target.bus) {
+            HIDDEN_REASON.clone_into(&mut target.error);
+        }
+    }
+    targets
+}

@@ -1,0 +1,303 @@
+//! Recalls, cancels and lists pending delayed messages.
+
+use std::collections::BTreeSet;
+
+use broker_core::answer::{Context, Outcome};
+use broker_core::broker::Broker;
+use broker_core::delay::recall::{Recalled, SEND_NUMBER, Sent};
+use broker_core::delay::{entry, wait_until};
+use broker_state::error::{invalid, not_pushed, unreadable};
+use protocol::body::{DelayOffsetFile, Timer, TimerList};
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::send::{RecallMessage, RecallMessageReply};
+use protocol::header::timer::{CancelTimers, CancelTimersReply, ListTimers, ListTimersReply};
+use protocol::json::{self, Dialect};
+use protocol::name;
+use protocol::perm;
+use protocol::properties::{self, name as property};
+use protocol::recall::RecallHandle;
+use protocol::record::Record;
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::clock;
+use store::{Access, Batch, KeyKind, KeyQuery, NewMessage};
+use timer::Entry;
+
+/// The maximum number of messages in one response.
+const LISTED_MAX: i32 = 1000;
+/// The maximum number of index entries that one request scans. The scan blocks deliveries.
+const SCANNED_MAX: usize = 64 * 1024;
+/// The maximum number of records with one key that a recall reads, and that a cancellation reads at a time.
+const CANCELLED_MAX: usize = 64;
+/// The tag of a recall record, as a stock broker writes it.
+const RECALL_TAG: &str = "_RECALL_TAG_";
+
+/// Code 370: recalls a delayed message at the request of its producer.
+pub fn recall(context: &Context<'_>) -> Outcome {
+    let request: RecallMessage = context.header()?;
+    let broker = context.broker;
+    let config = broker.config.load();
+    if !config.recall_messages {
+        let remark = "recall failed, operation is forbidden (recallMessageEnable)";
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    let writable = perm::may_write(config.permission) || config.recall_when_not_writable;
+    if config.accept_sends_from_ms > clock::now_ms() || !writable {
+        let remark = "recall failed, broker service not available";
+        return Err(Refusal::new(ReplyCode::ServiceNotAvailable, remark));
+    }
+    if broker.state.topics.get(&request.topic).is_none() {
+        let remark = format!("recall failed, the topic[{}] not exist", request.topic);
+        return Err(Refusal::new(ReplyCode::TopicNotExist, remark));
+    }
+    let handle =
+        RecallHandle::decode(&request.recall_handle).map_err(|error| refused(error.to_string()))?;
+    if handle.topic != request.topic {
+        return Err(refused("recall failed, topic not match"));
+    }
+    if handle.broker != config.name {
+        return Err(refused("recall failed, broker service not available"));
+    }
+    let (pending, rest) = waiting(broker, &handle.topic, &handle.id, KeyKind::Unique, u64::MAX)?;
+    let sent = Sent::select(&handle, &pending, rest.is_none(), broker.timers.now_ms());
+    // A successful recall promises that the message is not delivered, and another group may deliver it.
+    let is_here = pending.iter().any(|it| it.due_ms == sent.due_ms);
+    if !is_here && broker.state.scaling.status().has_released_timers {
+        return Err(refused(
+            "recall failed, the message may have moved to another broker group; use `ferromq timer cancel`",
+        ));
+    }
+    let group = request.producer_group.unwrap_or_default();
+    cancel(broker, &handle.topic, &sent, &group)?;
+    let region = Some(config.region.clone());
+    Ok(Command::reply(&RecallMessageReply { msg_id: handle.id.into_owned(), region }))
+}
+
+/// Code 45: returns the delivery offsets of the queues that a stock broker uses for the delay
+/// levels.
+pub fn level_offsets(context: &Context<'_>) -> Outcome {
+    let offset_table = context.broker.state.delay_offsets.lock().clone();
+    let body = DelayOffsetFile { offset_table, ..DelayOffsetFile::default() };
+    Ok(Command::reply(&Empty {}).with_body(json::write(&body, Dialect::Standard)))
+}
+
+/// FerroMQ extension: cancels the pending messages that have a given key or message id.
+pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
+    let request: CancelTimers = context.header()?;
+    let (mut cancelled, mut rest) = (0, Some(u64::MAX));
+    while let Some(before) = rest {
+        let found;
+        (found, rest) =
+            waiting(context.broker, &request.topic, &request.key, KeyKind::Any, before)?;
+        for sent in &found {
+            match cancel(context.broker, &request.topic, sent, "") {
+                Ok(()) => cancelled += 1,
+                // The message became due before it could be cancelled.
+                Err(refusal) if refusal.code == ReplyCode::IllegalOperation => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+    }
+    Ok(Command::reply(&CancelTimersReply { cancelled }))
+}
+
+/// The pending messages of a topic with this key before a log position, the newest first. If there may be more, it also
+/// returns the position at which to continue.
+fn waiting(
+    broker: &Broker,
+    topic: &str,
+    key: &str,
+    kind: KeyKind,
+    before: u64,
+) -> Result<(Vec<Sent>, Option<u64>), Refusal> {
+    let query = KeyQuery {
+        topic: name::TIMER_TOPIC,
+        key,
+        kind,
+        begin_ms: 0,
+        end_ms: i64::MAX,
+        max: CANCELLED_MAX,
+    };
+    let (records, rest) = broker.store.query_before(&query, before).map_err(unreadable)?;
+    let progress = broker.state.timers.lock().clone();
+    let mut found = Vec::new();
+    for bytes in &records {
+        let Ok((record, _)) = Record::decode(bytes) else { continue };
+        let position = record.physical_offset.cast_unsigned();
+        let waits = entry(&record, position, bytes.len() as u32);
+        let Some(waits) = waits.filter(|entry| !entry.is_recall() && !progress.is_done(entry))
+        else {
+            continue;
+        };
+        let sent = Sent::of(&record, waits.due_ms);
+        let real_topic = properties::get_str(record.properties, property::REAL_TOPIC);
+        if real_topic == Some(topic) && !found.contains(&sent) {
+            found.push(sent);
+        }
+    }
+    Ok((found, rest))
+}
+
+/// Appends a recall record to the timer queue. The record has the message's due time, so the index
+/// returns it before the message.
+fn cancel(broker: &Broker, topic: &str, sent: &Sent, producer_group: &str) -> Result<(), Refusal> {
+    let (id, due_ms) = (sent.id.as_str(), sent.due_ms);
+    let timers = &broker.timers;
+    let now_ms = clock::now_ms();
+    let key = format!("{topic}+{id}");
+    let mut properties = properties::encode([
+        (property::TAGS, RECALL_TAG),
+        (property::UNIQ_KEY, id),
+        (property::TIMER_DEL_UNIQKEY, key.as_str()),
+        (property::PRODUCER_GROUP, producer_group),
+    ]);
+    if let Some(number) = sent.number {
+        properties::append(&mut properties, SEND_NUMBER, number.to_string().as_bytes());
+    }
+    wait_until(&mut properties, topic, 0, due_ms, timers.now_ms());
+    let message = NewMessage {
+        properties: &[&properties],
+        ..NewMessage::plain(broker.store_host, now_ms, b"0")
+    };
+    let mut batch = Batch::new();
+    broker.store.push(&mut batch, timers.queue, &message).map_err(not_pushed)?;
+    // The lock blocks deliveries during the check and the append. Each later step indexes the
+    // recall before it delivers.
+    let pending = timers.pending.lock();
+    if due_ms <= timers.now_ms().max(pending.now_ms) {
+        return Err(refused("recall failed, timestamp invalid: the message was delivered already"));
+    }
+    broker.append(&mut batch)?;
+    // Lists show the message until the recall is in the index.
+    timers.arrived();
+    Ok(())
+}
+
+fn refused(remark: impl Into<std::borrow::Cow<'static, str>>) -> Refusal {
+    Refusal::new(ReplyCode::IllegalOperation, remark)
+}
+
+/// FerroMQ extension: lists pending messages in the order of their due times.
+pub fn list(context: &Context<'_>) -> Outcome {
+    let request: ListTimers = context.header()?;
+    let broker = context.broker;
+    let until_ms = request.until_ms.unwrap_or(i64::MAX);
+    let from = match &request.after {
+        Some(after) => Entry::behind(after).ok_or_else(|| {
+            invalid(format_args!(
+                "`{after}` is not a valid cursor for the list of delayed messages"
+            ))
+        })?,
+        None => Entry::first_at(request.from_ms.unwrap_or(i64::MIN)),
+    };
+    let by_key = request.key.as_deref().map(|key| with_key(broker, key)).transpose()?.flatten();
+    let (found, last) = match by_key {
+        Some(mut found) => {
+            found.retain(|it| it.is_recall() || (*it >= from && it.due_ms < until_ms));
+            (found, None)
+        }
+        None => scan(broker, &request, from, until_ms)?,
+    };
+    let next_ms = broker.timers.pending.lock().index.next_ms();
+    let (mut list, mut recalled) = (TimerList::default(), Recalled::default());
+    for entry in found {
+        let bytes = broker.store.message_at(entry.position(), Access::Blocking);
+        let Some(bytes) = bytes.map_err(unreadable)? else { continue };
+        let Ok((record, _)) = Record::decode(&bytes) else { continue };
+        let timer = described(&record, &entry);
+        if recalled.lets_pass(entry.due_ms, &record)
+            && request.topic.as_ref().is_none_or(|topic| *topic == timer.topic)
+        {
+            list.timers.push(timer);
+        }
+    }
+    let reply = ListTimersReply {
+        pending: broker.timers.count(&broker.state.timers).cast_signed(),
+        next_ms,
+        after: last.map(|entry| entry.to_string()),
+    };
+    Ok(Command::reply(&reply).with_body(json::write(&list, Dialect::Standard)))
+}
+
+/// Reads a page of the index. Also returns the last entry that was read, unless the list is complete.
+fn scan(
+    broker: &Broker,
+    request: &ListTimers,
+    from: Entry,
+    until_ms: i64,
+) -> Result<(Vec<Entry>, Option<Entry>), Refusal> {
+    let max = request.max_num.clamp(1, LISTED_MAX) as usize;
+    let wanted = request.topic.as_deref().map(timer::topic_hash);
+    let is_wanted = |entry: &Entry| wanted.is_none_or(|topic| topic == entry.topic);
+    let progress = broker.state.timers.lock().clone();
+    let (mut found, mut messages, mut scanned, mut last) = (Vec::new(), 0, 0, None);
+    let pending = broker.timers.pending.lock();
+    // Recalls precede all messages of their millisecond, so a page that begins within it needs them again.
+    let earlier_recall = |entry: Entry| {
+        let is_earlier_recall = entry.is_recall() && entry < from;
+        found.extend(Some(entry).filter(|it| is_earlier_recall && is_wanted(it)));
+        is_earlier_recall
+    };
+    let start = Entry::first_at(from.due_ms);
+    pending.index.each(start, &progress, earlier_recall).map_err(unreadable)?;
+    let see = |entry: Entry| {
+        if entry.due_ms >= until_ms {
+            return false;
+        }
+        scanned += 1;
+        if is_wanted(&entry) {
+            found.push(entry);
+            messages += usize::from(!entry.is_recall());
+        }
+        let more = messages < max && scanned < SCANNED_MAX;
+        if !more {
+            last = Some(entry);
+        }
+        more
+    };
+    pending.index.each(from, &progress, see).map_err(unreadable)?;
+    Ok((found, last))
+}
+
+/// The pending messages with a message id or key, and their recalls, in the order of the index. Returns `None` if the key
+/// has so many messages that the index must be scanned.
+fn with_key(broker: &Broker, key: &str) -> Result<Option<Vec<Entry>>, Refusal> {
+    let (progress, max) = (broker.state.timers.lock().clone(), LISTED_MAX as usize);
+    let (mut found, mut ids) = (BTreeSet::new(), BTreeSet::new());
+    let mut keys = vec![(key.to_owned(), KeyKind::Any)];
+    while let Some((key, kind)) = keys.pop() {
+        let topic = name::TIMER_TOPIC;
+        let query = KeyQuery { topic, key: &key, kind, begin_ms: 0, end_ms: i64::MAX, max };
+        let records = broker.store.query(&query).map_err(unreadable)?;
+        if records.len() >= max {
+            return Ok(None);
+        }
+        for bytes in &records {
+            let Ok((record, _)) = Record::decode(bytes) else { continue };
+            let entry = entry(&record, record.physical_offset.cast_unsigned(), bytes.len() as u32);
+            let Some(entry) = entry.filter(|it| !progress.is_done(it)) else { continue };
+            found.insert(entry);
+            // A recall has the id of its message, but not its keys.
+            let id = Sent::of(&record, entry.due_ms).id;
+            if ids.insert(id.clone()) {
+                keys.push((id, KeyKind::Unique));
+            }
+        }
+    }
+    Ok(Some(found.into_iter().collect()))
+}
+
+fn described(record: &Record<'_>, entry: &Entry) -> Timer {
+    let text = |name| properties::get_str(record.properties, name).unwrap_or_default().to_owned();
+    Timer {
+        born_timestamp: record.born_timestamp,
+        bytes: entry.size,
+        cursor: entry.to_string(),
+        due_timestamp: entry.due_ms,
+        keys: text(property::KEYS),
+        message_id: text(property::UNIQ_KEY),
+        queue_id: properties::get_number(record.properties, property::REAL_QUEUE_ID).unwrap_or(0),
+        tags: text(property::TAGS),
+        topic: text(property::REAL_TOPIC),
+    }
+}

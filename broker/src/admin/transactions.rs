@@ -1,0 +1,110 @@
+//! Lists the open transactions, and sends a check for one of them on an operator's request.
+
+use broker_core::answer::{Context, Outcome};
+use broker_core::broker::Broker;
+use broker_core::transaction::check::{ask, producers};
+use broker_core::transaction::ledger::Half;
+use broker_state::error::unreadable;
+use protocol::body::{OpenTransaction, TransactionCheck, TransactionList, TransactionQuery};
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::json::{self, Dialect};
+use protocol::properties::{self, name as property};
+use protocol::record::Record;
+use protocol::reply::{Refusal, ReplyCode};
+
+use crate::kafka_groups;
+
+/// The transactions in one reply.
+const LISTED_MAX: usize = 1000;
+/// The half messages that one request reads.
+const SCANNED_MAX: usize = 16 * 1024;
+
+/// Code 300044.
+pub fn list(context: &Context<'_>) -> Outcome {
+    let (broker, query) = (context.broker, context.body::<TransactionQuery>()?);
+    let mut firsts = broker.transactions.ledger.lock().firsts();
+    let mut list = TransactionList { open: firsts.len() as u64, ..TransactionList::default() };
+    let (mut kafka, max) =
+        (kafka_groups::transactions::rows(broker), query.max.clamp(1, LISTED_MAX));
+    list.open += kafka.len() as u64;
+    kafka.retain(|it| Some(it.offset) > query.after && matches(&query, it));
+    if kafka.len() >= max {
+        list.after = (kafka.len() + firsts.len() > max).then_some(kafka[max - 1].offset);
+        kafka.truncate(max);
+        firsts.clear();
+    }
+    list.transactions = kafka;
+    firsts.retain(|first| Some(*first) > query.after);
+    let remaining = firsts.len();
+    if remaining > SCANNED_MAX {
+        firsts.select_nth_unstable(SCANNED_MAX);
+        firsts.truncate(SCANNED_MAX);
+    }
+    firsts.sort_unstable();
+    for (index, first) in firsts.into_iter().enumerate() {
+        let found = with_half(broker, first, |half, record| describe(broker, half, record))?;
+        list.transactions.extend(found.filter(|it| matches(&query, it)));
+        list.after = (index + 1 < remaining).then_some(first);
+        if list.transactions.len() >= max {
+            break;
+        }
+    }
+    Ok(Command::reply(&Empty {}).with_body(json::write(&list, Dialect::Standard)))
+}
+
+/// Code 300045. The check does not count towards `transactionCheckMax`, so an operator cannot discard a transaction with it.
+pub fn check_now(context: &Context<'_>) -> Outcome {
+    let (broker, request) = (context.broker, context.body::<TransactionCheck>()?);
+    let checked = with_half(broker, request.offset, |half, record| {
+        let transaction = describe(broker, half, record);
+        (transaction.topic == request.topic).then(|| {
+            ask(broker, half, record);
+            transaction
+        })
+    });
+    let Some(transaction) = checked?.flatten() else {
+        return Err(Refusal::new(ReplyCode::QueryNotFound, "the transaction has already ended"));
+    };
+    Ok(Command::reply(&Empty {}).with_body(json::write(&transaction, Dialect::Standard)))
+}
+
+/// Calls `see` with the newest half message of a transaction, unless the transaction has ended.
+fn with_half<T>(
+    broker: &Broker,
+    first: i64,
+    see: impl FnOnce(&Half, &Record<'_>) -> T,
+) -> Result<Option<T>, Refusal> {
+    let Some(half) = broker.transactions.ledger.lock().get(first) else { return Ok(None) };
+    let bytes = broker.store.known_message_at(half.position).map_err(unreadable)?;
+    let record = bytes.as_deref().and_then(|bytes| Record::decode(bytes).ok());
+    let record = record.filter(|(it, _)| it.queue_offset == half.offset);
+    Ok(record.map(|(record, _)| see(&half, &record)))
+}
+
+fn describe(broker: &Broker, half: &Half, record: &Record<'_>) -> OpenTransaction {
+    let text = |name| properties::get_str(record.properties, name).unwrap_or_default().to_owned();
+    OpenTransaction {
+        offset: half.first,
+        topic: text(property::REAL_TOPIC),
+        producer_group: text(property::PRODUCER_GROUP),
+        message_id: text(property::UNIQ_KEY),
+        keys: text(property::KEYS),
+        tags: text(property::TAGS),
+        begin_timestamp: half.since_ms,
+        checks: half.checks,
+        checks_max: broker.config.load().transaction_checks_max,
+        producers: producers(broker, record.properties).len(),
+        ..OpenTransaction::default()
+    }
+}
+
+fn matches(query: &TransactionQuery, it: &OpenTransaction) -> bool {
+    let has = |key: &String| {
+        it.message_id == *key
+            || it.producer_group == *key
+            || it.keys.split(' ').any(|own| own == key)
+    };
+    query.topic.as_ref().is_none_or(|topic| *topic == it.topic)
+        && query.key.as_ref().is_none_or(has)
+}

@@ -1,0 +1,306 @@
+//! Admin requests for users and ACLs (codes 3001 to 3010). Secrets are accepted but never returned.
+
+use auth::{
+    Access, Acl, NAME_BYTES_MAX, PolicyType, Principal, Secret, User, UserInfo, UserStatus,
+    UserType, is_sealed,
+};
+use broker_core::access::permit::takes_super;
+use broker_core::answer::{Context, Outcome};
+use broker_core::forward::is_forwarded;
+use broker_state::error::{failed, invalid};
+use broker_state::events::Event;
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::auth::{
+    CreateAcl, CreateUser, DeleteAcl, DeleteUser, GetAcl, GetUser, ListAcls, ListUsers, UpdateAcl,
+    UpdateUser,
+};
+use protocol::json::{self, Dialect};
+use protocol::reply::{Refusal, ReplyCode};
+use protocol::request::RequestCode;
+use serde::Serialize;
+use tracing::warn;
+
+use crate::admin::listing;
+use crate::admin::once::once;
+
+/// Users a broker may have.
+const USERS_MAX: usize = 100_000;
+const SECRET_BYTES: std::ops::RangeInclusive<usize> = 3..=1024;
+
+fn done() -> Command<'static> {
+    Command::reply(&Empty {})
+}
+
+fn body(value: &impl Serialize) -> Outcome {
+    Ok(done().with_body(json::write(value, Dialect::Fastjson)))
+}
+
+/// The name of a user who is there, as a `plain_acl.yml` or the settings may give any, or one that a new user may have.
+fn named(context: &Context<'_>, name: Option<String>) -> Result<String, Refusal> {
+    let name = name.unwrap_or_default();
+    if context.broker.state.users.kind(&name).is_some() {
+        return Ok(name);
+    }
+    let allowed = |letter: char| letter.is_ascii_alphanumeric() || "_-.@".contains(letter);
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(allowed) {
+        return Err(invalid(format_args!(
+            "a username must consist of 1 to {NAME_BYTES_MAX} letters, digits, `_`, `-`, `.` or `@`"
+        )));
+    }
+    Ok(name)
+}
+
+fn missing(user: &str) -> Refusal {
+    Refusal::new(ReplyCode::UserNotExist, format!("User:{user} does not exist"))
+}
+
+fn kind(info: &UserInfo) -> Result<Option<UserType>, Refusal> {
+    let read = |name: &str| {
+        let kind = UserType::named(name);
+        kind.ok_or_else(|| invalid(format_args!("userType must be Super or Normal, not `{name}`")))
+    };
+    info.user_type.as_deref().filter(|name| !name.is_empty()).map(read).transpose()
+}
+
+fn status(info: &UserInfo) -> Result<Option<UserStatus>, Refusal> {
+    let read = |name: &str| {
+        let status = UserStatus::named(name);
+        status.ok_or_else(|| {
+            invalid(format_args!("userStatus must be enable or disable, not `{name}`"))
+        })
+    };
+    info.user_status.as_deref().filter(|name| !name.is_empty()).map(read).transpose()
+}
+
+/// A new secret: in clear from whoever thought of it, sealed from another broker of this cluster.
+fn secret(context: &Context<'_>, user: &str, text: &str) -> Result<Secret, Refusal> {
+    let secret = if is_sealed(text) {
+        let members = context.broker.config.load().members.clone();
+        let opened = members.and_then(|members| members.open(user, text).ok());
+        opened.ok_or_else(|| {
+            invalid("the password was encrypted by a broker with different innerClientAuthenticationCredentials")
+        })?
+    } else {
+        Secret::new(text)
+    };
+    if SECRET_BYTES.contains(&secret.reveal().len()) {
+        return Ok(secret);
+    }
+    let (min, max) = SECRET_BYTES.into_inner();
+    Err(invalid(format_args!("a password must be {min} to {max} bytes long")))
+}
+
+fn has_admin_role(context: &Context<'_>, user: &str) -> bool {
+    context.broker.state.users.access().has_admin_role(user)
+}
+
+/// Users without limits are made and changed by such users only.
+fn may_touch_super(context: &Context<'_>) -> Result<(), Refusal> {
+    takes_super(context, "The super user can only be changed by a super user")
+}
+
+fn put(context: &Context<'_>, user: &User) -> Outcome {
+    let users = &context.broker.state.users;
+    let stored = users.stored(user);
+    let stored = stored.map_err(failed)?;
+    context.broker.record(&[Event::User(stored)])?;
+    Ok(done())
+}
+
+/// Code 3001.
+pub fn create_user(context: &Context<'_>) -> Outcome {
+    let name = named(context, context.header::<CreateUser>()?.username)?;
+    let info: UserInfo = context.body()?;
+    let kind = kind(&info)?.unwrap_or_default();
+    if kind == UserType::Super || has_admin_role(context, &name) {
+        may_touch_super(context)?;
+    }
+    let secret = secret(context, &name, info.password.as_deref().unwrap_or_default())?;
+    let status = status(&info)?.unwrap_or_default();
+    let user = User { name: name.clone(), secret, kind, status };
+    let _deciding = context.broker.deciding.lock();
+    once(context, &name, || {
+        let access = context.broker.state.users.access();
+        match access.user(&name) {
+            Some(known) if *known == user && is_forwarded(context.request) => return Ok(done()),
+            Some(_) => return Err(invalid(format_args!("User:{name} already exists"))),
+            None if access.users().len() >= USERS_MAX => {
+                return Err(invalid(format_args!(
+                    "the broker has reached its limit of {USERS_MAX} users"
+                )));
+            }
+            None => {}
+        }
+        drop(access);
+        put(context, &user)?;
+        context.broker.repeats.lock().created(RequestCode::AuthDeleteUser, &name);
+        Ok(done())
+    })
+}
+
+/// Code 3002: what is not said stays.
+pub fn update_user(context: &Context<'_>) -> Outcome {
+    let name = named(context, context.header::<UpdateUser>()?.username)?;
+    let info: UserInfo = context.body()?;
+    let _deciding = context.broker.deciding.lock();
+    once(context, &name, || {
+        let known = context.broker.state.users.access().user(&name).cloned();
+        let mut user = known.ok_or_else(|| missing(&name))?;
+        let was_super = user.kind == UserType::Super || has_admin_role(context, &name);
+        user.kind = kind(&info)?.unwrap_or(user.kind);
+        user.status = status(&info)?.unwrap_or(user.status);
+        if let Some(text) = info.password.as_deref().filter(|text| !text.is_empty()) {
+            user.secret = secret(context, &name, text)?;
+        }
+        if was_super || user.kind == UserType::Super {
+            may_touch_super(context)?;
+        }
+        put(context, &user)
+    })
+}
+
+/// Code 3003.
+pub fn delete_user(context: &Context<'_>) -> Outcome {
+    let name = named(context, context.header::<DeleteUser>()?.username)?;
+    let _deciding = context.broker.deciding.lock();
+    once(context, &name, || {
+        match context.broker.state.users.kind(&name) {
+            None => return Ok(done()),
+            Some(UserType::Normal) if !has_admin_role(context, &name) => {}
+            Some(_) => may_touch_super(context)?,
+        }
+        context.broker.record(&[Event::UserDeleted(name.clone())])?;
+        Ok(done())
+    })
+}
+
+/// Only other processes of the cluster get the secret, and sealed, as they have to know who signs.
+fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
+    let is_member = context.principal.is_some_and(Principal::is_member);
+    let members = context.broker.config.load().members.clone().filter(|_| is_member);
+    UserInfo {
+        username: user.name.clone(),
+        password: members.and_then(|members| members.seal(&user.name, &user.secret).ok()),
+        user_type: Some(user.kind.name().to_owned()),
+        user_status: Some(user.status.name().to_owned()),
+        roles: access.roles_of_user(&user.name),
+    }
+}
+
+/// Code 3004.
+pub fn get_user(context: &Context<'_>) -> Outcome {
+    let name = named(context, context.header::<GetUser>()?.username)?;
+    let access = context.broker.state.users.access();
+    access.user(&name).map_or_else(|| Ok(done()), |user| body(&shown(context, &access, user)))
+}
+
+/// Code 3005.
+pub fn list_users(context: &Context<'_>) -> Outcome {
+    let filter = context.header::<ListUsers>()?.filter.unwrap_or_default();
+    let access = context.broker.state.users.access();
+    let users = access.users().filter(|user| user.name.contains(&filter));
+    listing::sorted(
+        context,
+        users.map(|user| (user.name.as_str(), || Some(shown(context, &access, user)))),
+    )
+}
+
+/// `User:ann` as the name of a user who is there.
+fn subject(context: &Context<'_>, text: Option<String>) -> Result<String, Refusal> {
+    let text = text.unwrap_or_default();
+    let name = text
+        .strip_prefix("User:")
+        .ok_or_else(|| invalid(format_args!("invalid subject `{text}`; expected User:NAME")))?;
+    let is_known = context.broker.state.users.access().user(name).is_some();
+    if is_known { Ok(name.to_owned()) } else { Err(missing(name)) }
+}
+
+/// Codes 3006 and 3007: entries are added, or replace those of the same resource.
+fn merge(context: &Context<'_>, subject: String) -> Outcome {
+    let new = context.body::<Acl>()?.tidied();
+    new.check().map_err(invalid)?;
+    // Stock takes these too, so scripts and exported files may have them.
+    let entries = new.policies.iter().flat_map(|policy| &policy.entries);
+    for resource in entries.filter(|entry| entry.matches_nothing()).map(|entry| &entry.resource) {
+        warn!(
+            user = subject,
+            resource,
+            "this resource matches nothing, because `*` is a wildcard only at the end of a name"
+        );
+    }
+    let _deciding = context.broker.deciding.lock();
+    once(context, &subject, || {
+        let known = context.broker.state.users.access().acl(&subject).cloned();
+        let mut acl = known.unwrap_or_default();
+        acl.subject = format!("User:{subject}");
+        acl.merge(&new);
+        context.broker.record(&[Event::Acl(acl)])?;
+        Ok(done())
+    })
+}
+
+pub fn create_acl(context: &Context<'_>) -> Outcome {
+    let named = context.header::<CreateAcl>()?.subject;
+    merge(context, subject(context, named)?)
+}
+
+pub fn update_acl(context: &Context<'_>) -> Outcome {
+    let named = context.header::<UpdateAcl>()?.subject;
+    merge(context, subject(context, named)?)
+}
+
+/// Code 3008: the entries of a resource, or all.
+pub fn delete_acl(context: &Context<'_>) -> Outcome {
+    let request: DeleteAcl = context.header()?;
+    let subject = subject(context, request.subject)?;
+    let kind = match request.policy_type.as_deref() {
+        None | Some("") => None,
+        Some(kind) if kind.eq_ignore_ascii_case("default") => Some(PolicyType::Default),
+        Some(_) => Some(PolicyType::Custom),
+    };
+    let resource = request.resource.unwrap_or_default();
+    let _deciding = context.broker.deciding.lock();
+    once(context, &format!("{subject} {kind:?} {resource}"), || {
+        let known = context.broker.state.users.access().acl(&subject).cloned();
+        let Some(mut acl) = known else {
+            if is_forwarded(context.request) {
+                return Ok(done());
+            }
+            let remark = format!("User:{subject} has no policy");
+            return Err(Refusal::new(ReplyCode::PolicyNotExist, remark));
+        };
+        if resource.is_empty() {
+            acl.policies.clear();
+        } else {
+            acl.remove(kind, &resource);
+        }
+        context.broker.record(&[Event::Acl(acl)])?;
+        Ok(done())
+    })
+}
+
+/// Code 3009.
+pub fn get_acl(context: &Context<'_>) -> Outcome {
+    let subject = subject(context, context.header::<GetAcl>()?.subject)?;
+    let access = context.broker.state.users.access();
+    access.acl(&subject).map_or_else(|| Ok(done()), body)
+}
+
+/// Code 3010: the entries of such resources, of such subjects.
+pub fn list_acls(context: &Context<'_>) -> Outcome {
+    let request: ListAcls = context.header()?;
+    let (subject, resource) =
+        (request.subject_filter.unwrap_or_default(), request.resource_filter.unwrap_or_default());
+    let access = context.broker.state.users.access();
+    let wanted = access.acls().filter(|(_, acl)| acl.subject.contains(&subject));
+    let matching = |acl: &Acl| {
+        let mut acl = acl.clone();
+        for policy in &mut acl.policies {
+            policy.entries.retain(|entry| entry.resource.contains(&resource));
+        }
+        acl.policies.retain(|policy| !policy.entries.is_empty());
+        (!acl.policies.is_empty()).then_some(acl)
+    };
+    listing::sorted(context, wanted.map(|(user, acl)| (user, move || matching(acl))))
+}

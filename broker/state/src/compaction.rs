@@ -1,0 +1,488 @@
+//! The keys of compacted topics: only the last message of each key is valid, and it is kept forever.
+//!
+//! Messages are stored as always. Which of them is the last of its key is found by reading the queue; when the log file
+//! of one is deleted, it is written again, as it was, into a queue of the broker's own. A topic with unlimited retention
+//! keeps all its messages in the same way.
+
+pub mod keys;
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use keys::{Expected, Keys, Location};
+use parking_lot::Mutex;
+use protocol::properties::{self, name as property};
+use protocol::record::{Record, tags_code};
+use protocol::reply::{Refusal, ReplyCode};
+use smallvec::smallvec;
+use store::{
+    Access, AppendError, Appended, Batch, Entry, Filter, Hold, Limits, QueueRef, Read, ReadError,
+    Status, Store,
+};
+
+use super::scaling::{ADOPTION, Scaling};
+use crate::error::unreadable;
+
+/// Where messages are kept whose log file was deleted.
+pub const TOPIC: &str = "rmq_sys_ferromq_compacted";
+/// The flag of a record in [`TOPIC`] whose message is kept whatever its key is.
+pub const WITHOUT_KEY: i32 = 1;
+/// The flag of such a record whose message need not have been in this log; see `scaling::adopt`.
+pub const ADOPTED: i32 = 2;
+/// A thread that serves connections reads at most this many messages to load the keys for a group append.
+const INLINE_MESSAGES_MAX: i64 = 4096;
+/// Messages and bytes that are read, or kept, together.
+pub const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 1024 };
+
+/// The keys of all compacted topics.
+#[derive(Debug)]
+pub struct Compaction {
+    pub(crate) queues: Mutex<HashMap<QueueRef, Arc<Mutex<Keys>>>>,
+    /// What lies behind this is looked through before it is deleted.
+    pub hold: Hold,
+}
+
+/// The messages that a read returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum View {
+    /// All messages of a topic with unlimited retention.
+    Unlimited,
+    /// The last message of each key, and all messages that were stored at or after this time.
+    Compacted { all_since_ms: i64 },
+}
+
+impl View {
+    pub const NEWEST: Self = Self::Compacted { all_since_ms: i64::MAX };
+
+    /// The offset before which only kept messages are read.
+    fn log_start(self, store: &Store, queue: QueueRef) -> i64 {
+        match self {
+            Self::Unlimited => store.min_offset(queue),
+            Self::Compacted { .. } => store.local_min_offset(queue).max(store.purged(queue)),
+        }
+    }
+}
+
+/// A message that is stored only if its key is as its producer thinks.
+#[derive(Debug)]
+pub struct Condition {
+    pub queue: QueueRef,
+    pub key: Vec<u8>,
+    pub expected: Expected,
+}
+
+impl Compaction {
+    /// Finds what was kept. Reads the disk.
+    pub fn open(store: &Store) -> io::Result<Self> {
+        let this = Self { queues: Mutex::default(), hold: store.hold(store.min_position()) };
+        each_kept(store, &mut |kept, location| match kept.flag {
+            ADOPTED => Ok(()),
+            _ => this.found(store, kept, location),
+        })?;
+        Ok(this)
+    }
+
+    /// Finds the messages that were adopted in the current life of their topics. Reads the disk.
+    pub fn load_adopted(&self, store: &Store, scaling: &Scaling) -> io::Result<()> {
+        let mut since = HashMap::new();
+        for cursor in scaling.cursors_of(ADOPTION) {
+            let queue = store.queue(&cursor.topic, cursor.queue_id).map_err(io::Error::other)?;
+            self.keys(queue).lock().adopted_end = cursor.offset;
+            since.insert(queue, cursor.position.cast_unsigned());
+        }
+        if since.is_empty() {
+            return Ok(());
+        }
+        each_kept(store, &mut |kept, location| {
+            if kept.flag == ADOPTED
+                && let Ok((record, _)) = Record::decode(kept.body)
+                && let Some(queue) = store.find_queue(record.topic, record.queue_id)
+                && since.get(&queue).is_some_and(|it| location.position >= *it)
+            {
+                self.keys(queue).lock().keep_without_key(record.queue_offset, location);
+            }
+            Ok(())
+        })
+    }
+
+    /// A message that was kept, unless it is of an earlier life of its topic.
+    fn found(&self, store: &Store, kept: &Record<'_>, location: Location) -> io::Result<()> {
+        let Ok((record, _)) = Record::decode(kept.body) else { return Ok(()) };
+        let Some(queue) = store.find_queue(record.topic, record.queue_id) else { return Ok(()) };
+        let offset = record.queue_offset;
+        if offset >= store.local_min_offset(queue) {
+            let (first, units) = store.units(queue, offset, 1)?;
+            let position = units.first().map(|unit| unit.position.cast_signed());
+            if first != offset || position != Some(record.physical_offset) {
+                return Ok(());
+            }
+        }
+        if kept.flag == WITHOUT_KEY {
+            self.keys(queue).lock().keep_without_key(offset, location);
+        } else {
+            self.keys(queue).lock().keep(offset, key_of(&record), record.is_tombstone(), location);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub fn keys(&self, queue: QueueRef) -> Arc<Mutex<Keys>> {
+        self.queues.lock().entry(queue).or_default().clone()
+    }
+
+    /// A topic was deleted, and its keys with it.
+    pub fn forget(&self, store: &Store, topic: &str) {
+        for (_, queue) in store.queues_of(topic) {
+            self.queues.lock().remove(&queue);
+        }
+    }
+
+    /// The first offset a consumer can read.
+    pub fn min_offset(&self, store: &Store, queue: QueueRef, view: View) -> i64 {
+        let min = view.log_start(store, queue);
+        let first = self.keys(queue).lock().kept(store.purged(queue)).next();
+        first.map_or(min, |(offset, _)| offset.min(min))
+    }
+
+    /// As [`Store::read`], including the kept messages.
+    pub fn read(
+        &self,
+        store: &Store,
+        (queue, view): (QueueRef, View),
+        offset: i64,
+        limits: Limits,
+        access: Access,
+        mut filter: impl Filter,
+    ) -> io::Result<Read> {
+        let keys = self.keys(queue);
+        if access == Access::Blocking && view != View::Unlimited {
+            catch_up(store, queue, &keys, || true)?;
+        }
+        let mut keys = keys.lock();
+        let min = view.log_start(store, queue).max(keys.adopted_end);
+        let max = store.max_offset(queue);
+        let cold = Read {
+            status: Status::Cold,
+            next_offset: offset,
+            min_offset: keys
+                .kept(store.purged(queue))
+                .next()
+                .map_or(min, |(first, _)| first.min(min)),
+            max_offset: max,
+            slices: smallvec![],
+            entries: Vec::new(),
+            bytes: 0,
+            is_remote: false,
+            ahead: None,
+        };
+        if view != View::Unlimited && !follow(store, queue, &mut keys, access)? {
+            return Ok(cold);
+        }
+        let min_offset = cold.min_offset;
+        if view == View::Unlimited && offset < min_offset {
+            return Ok(Read { status: Status::BelowMin, next_offset: min_offset, ..cold });
+        }
+        if offset < min {
+            let kept = read_kept(store, &keys, offset, min, limits, access, &mut filter, cold)?;
+            if kept.status != Status::NoMatch {
+                return Ok(kept);
+            }
+        }
+        let from = if offset < min { min } else { offset };
+        let read = if let View::Compacted { all_since_ms } = view {
+            store.read(queue, from, limits, access, Newest { filter, keys: &keys, all_since_ms })?
+        } else {
+            drop(keys);
+            store.read(queue, from, limits, access, filter)?
+        };
+        // The log file was deleted during the read, so the next read finds its messages among the kept ones.
+        if read.status == Status::BelowMin && view.log_start(store, queue) > min {
+            return Ok(Read { status: Status::NoMatch, next_offset: from, min_offset, ..read });
+        }
+        Ok(Read { min_offset, ..read })
+    }
+
+    /// Appends the batch if the key of the condition is as its producer expects. Nothing is stored otherwise. Messages
+    /// that the replicas have not confirmed count: a failover that removes them also removes this batch.
+    pub fn append(
+        &self,
+        store: &Store,
+        batch: &mut Batch,
+        condition: &Condition,
+        now_ms: i64,
+    ) -> Result<Result<Appended, AppendError>, Refusal> {
+        let Condition { queue, key, expected } = condition;
+        let keys = self.keys(*queue);
+        let mut keys = keys.lock();
+        loop {
+            let next = follow_appended(store, *queue, &mut keys, Access::Cached);
+            let Some(next) = next.map_err(unreadable)? else {
+                let remark = "the broker is still loading the keys of the topic; try again";
+                return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+            };
+            if !keys.meets(key, *expected) {
+                let is = keys.newest(key);
+                let is = is.map_or_else(|| "none".to_owned(), |(offset, _)| offset.to_string());
+                let remark = format!(
+                    "the last message of key `{}` is at offset {is} of its queue",
+                    String::from_utf8_lossy(key)
+                );
+                return Err(Refusal::new(ReplyCode::PreconditionFailed, remark));
+            }
+            // If anybody else wrote to the queue meanwhile, it may have been this key.
+            if let Some(appended) = store.append_at(batch, *queue, next, now_ms).transpose() {
+                return Ok(appended);
+            }
+        }
+    }
+
+    /// Whether a condition on this queue can be checked without much reading, and without the disk.
+    pub fn is_loaded(&self, store: &Store, queue: QueueRef) -> bool {
+        let keys = self.keys(queue);
+        let mut keys = keys.lock();
+        store.max_offset(queue) - keys.next() <= INLINE_MESSAGES_MAX
+            && matches!(follow(store, queue, &mut keys, Access::Cached), Ok(true))
+    }
+
+    /// The record of a key's newest message, confirmed or not. It may be a tombstone. Reads the disk.
+    pub fn newest(&self, store: &Store, queue: QueueRef, key: &[u8]) -> io::Result<Option<Bytes>> {
+        let keys = self.keys(queue);
+        catch_up(store, queue, &keys, || true)?;
+        let mut keys = keys.lock();
+        follow_appended(store, queue, &mut keys, Access::Blocking)?;
+        let Some((offset, tombstone)) = keys.newest(key) else { return Ok(None) };
+        let found = match keys.kept(offset).next().filter(|(kept, _)| *kept == offset) {
+            Some((_, location)) => store.known_message_at(location.position)?.and_then(|outer| {
+                Record::decode(&outer).ok().map(|(record, _)| outer.slice_ref(record.body))
+            }),
+            None => store.appended_message(queue, offset, Access::Blocking)?,
+        };
+        let is_intact = |bytes: &Bytes| {
+            Record::decode(bytes).is_ok_and(|(record, _)| record.check_body().is_ok())
+        };
+        let found = found.filter(is_intact);
+        // An unreadable value must not look like an absent key, which its owner would then initialize again.
+        if found.is_none() && !tombstone {
+            let reason = format!("the message at offset {offset} of the key's queue is damaged");
+            return Err(io::Error::other(reason));
+        }
+        Ok(found)
+    }
+}
+
+fn each_kept(
+    store: &Store,
+    see: &mut dyn FnMut(&Record<'_>, Location) -> io::Result<()>,
+) -> io::Result<()> {
+    let Some(kept) = store.find_queue(TOPIC, 0) else { return Ok(()) };
+    let mut next = store.min_offset(kept);
+    loop {
+        let read = store.read(kept, next, LIMITS, Access::Blocking, store::All)?;
+        if read.next_offset <= next {
+            return Ok(());
+        }
+        next = read.next_offset;
+        for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
+            if let Ok((record, _)) = Record::decode(bytes) {
+                see(&record, Location { position: at.position, size: at.size })?;
+            }
+        }
+    }
+}
+
+/// The key of a message of a compacted topic: all of `KEYS`, as with stock.
+pub fn key_of<'r>(record: &Record<'r>) -> &'r [u8] {
+    properties::get(record.properties, property::KEYS).unwrap_or_default()
+}
+
+/// Reads what was stored since; false if the disk would have to be waited for.
+fn follow(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<bool> {
+    loop {
+        match read_on(store, queue, keys, access)? {
+            Status::Cold => return Ok(false),
+            Status::Empty | Status::AtEnd => return Ok(true),
+            _ => {}
+        }
+    }
+}
+
+/// Like [`follow`], but also reads the messages that the replicas have not confirmed. Returns the offset up to which
+/// the keys are known, or `None` if a disk read is needed.
+fn follow_appended(
+    store: &Store,
+    queue: QueueRef,
+    keys: &mut Keys,
+    access: Access,
+) -> io::Result<Option<i64>> {
+    if keys.unconfirmed_next() > store.next_offset(queue) {
+        // The topic was deleted and created again.
+        *keys = Keys::default();
+    }
+    if !follow(store, queue, keys, access)? {
+        return Ok(None);
+    }
+    let end = store.next_offset(queue);
+    while keys.unconfirmed_next() < end {
+        let bytes = match store.appended_message(queue, keys.unconfirmed_next(), access) {
+            Ok(bytes) => bytes.unwrap_or_default(),
+            Err(ReadError::Cold) => return Ok(None),
+            Err(ReadError::Io(error)) => return Err(error),
+        };
+        let record = Record::decode(&bytes).ok();
+        keys.saw_unconfirmed(record.map(|(record, _)| (key_of(&record), record.is_tombstone())));
+    }
+    Ok(Some(keys.unconfirmed_next()))
+}
+
+/// Reads what was stored since, however long that takes, as long as it is to `go_on`. Others get at the keys in
+/// between: they may be on a thread that serves connections.
+pub fn catch_up(
+    store: &Store,
+    queue: QueueRef,
+    keys: &Mutex<Keys>,
+    go_on: impl Fn() -> bool,
+) -> io::Result<()> {
+    while go_on() {
+        let status = read_on(store, queue, &mut keys.lock(), Access::Blocking)?;
+        if matches!(status, Status::Empty | Status::AtEnd) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The next read of those that follow a queue.
+fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<Status> {
+    keys.trim(store.purged(queue));
+    let next = keys.next().max(store.local_min_offset(queue));
+    let read = store.read(queue, next, LIMITS, access, store::All)?;
+    match read.status {
+        // Another life of the topic.
+        Status::Empty if keys.next() > 0 => *keys = Keys::default(),
+        Status::BeyondEnd => *keys = Keys::default(),
+        Status::Cold | Status::Empty => {}
+        // The queue may have no message on the local disk, and then ends behind what was read.
+        Status::AtEnd => keys.skip_to(next),
+        Status::Found | Status::NoMatch | Status::BelowMin => {
+            for (offset, bytes) in read.records() {
+                if let Ok((record, _)) = Record::decode(bytes) {
+                    keys.saw(offset, key_of(&record), record.is_tombstone());
+                }
+            }
+            keys.skip_to(read.next_offset);
+        }
+    }
+    Ok(read.status)
+}
+
+#[expect(
+    clippy::too_many_arguments,
+    reason = "what a read is told, and what is known of the queue"
+)]
+fn read_kept(
+    store: &Store,
+    keys: &Keys,
+    from: i64,
+    min: i64,
+    limits: Limits,
+    access: Access,
+    filter: &mut impl Filter,
+    cold: Read,
+) -> io::Result<Read> {
+    let mut read = Read { status: Status::NoMatch, next_offset: min, ..cold.clone() };
+    for (offset, location) in keys.kept(from).take_while(|(offset, _)| *offset < min) {
+        if read.entries.len() >= limits.messages
+            || !read.entries.is_empty() && read.bytes + location.size as usize > limits.bytes
+        {
+            read.next_offset = offset;
+            break;
+        }
+        let bytes = match store.message_at(location.position, access) {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => continue,
+            Err(ReadError::Cold) => return Ok(cold),
+            Err(error) => return Err(error.into()),
+        };
+        let Ok((outer, _)) = Record::decode(&bytes) else { continue };
+        let Ok((record, _)) = Record::decode(outer.body) else { continue };
+        let tags = properties::get(record.properties, property::TAGS).map_or(0, tags_code);
+        let wanted =
+            filter.by_tags(tags) && (!filter.wants_records() || filter.by_record(outer.body));
+        if wanted {
+            let (position, size) = (location.position, outer.body.len() as u32);
+            read.bytes += outer.body.len();
+            read.slices.push(bytes.slice_ref(outer.body));
+            read.entries.push(Entry { queue_offset: offset, position, size, tags_code: tags });
+            read.status = Status::Found;
+        }
+    }
+    Ok(read)
+}
+
+/// Leaves out what is not the last message of its key.
+struct Newest<'k, F> {
+    filter: F,
+    keys: &'k Keys,
+    all_since_ms: i64,
+}
+
+impl<F: Filter> Filter for Newest<'_, F> {
+    fn by_tags(&mut self, tags_code: i64) -> bool {
+        self.filter.by_tags(tags_code)
+    }
+
+    fn wants_records(&self) -> bool {
+        true
+    }
+
+    fn by_record(&mut self, bytes: &[u8]) -> bool {
+        // A message that was appended after the keys were read is newer than all that they know.
+        let is_newest = Record::decode(bytes).is_ok_and(|(record, _)| {
+            // A retirement marks the end of a queue with such a record.
+            let is_filler = record.body.is_empty() && record.properties.is_empty();
+            !is_filler
+                && (record.queue_offset >= self.keys.next()
+                    || record.store_timestamp >= self.all_since_ms
+                    || self.keys.is_last(key_of(&record), record.queue_offset))
+        });
+        is_newest && (!self.filter.wants_records() || self.filter.by_record(bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::NewMessage;
+
+    use super::*;
+
+    #[test]
+    fn a_message_that_is_appended_during_a_read_is_not_skipped() {
+        let dir = tempfile::tempdir().unwrap();
+        let defaults = store::Config::new(dir.path(), store::Clock::new(|| 0, || 0));
+        let store =
+            Store::open(store::Config { segment_bytes: 1 << 20, maintenance: false, ..defaults })
+                .unwrap();
+        let queue = store.queue("t", 0).unwrap();
+        let write = |key: &str| {
+            let properties = format!("KEYS\u{1}{key}\u{2}");
+            let plain = NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, b"body");
+            let message = NewMessage { properties: &[properties.as_bytes()], ..plain };
+            let mut batch = Batch::new();
+            store.push(&mut batch, queue, &message).unwrap();
+            store.append(&mut batch, 0).unwrap();
+        };
+
+        let mut keys = Keys::default();
+        write("a");
+        write("a");
+        assert!(follow(&store, queue, &mut keys, Access::Blocking).unwrap());
+        write("a");
+        write("b");
+
+        let newest = Newest { filter: store::All, keys: &keys, all_since_ms: i64::MAX };
+        let read = store.read(queue, 0, LIMITS, Access::Blocking, newest).unwrap();
+        assert_eq!(Vec::from_iter(read.entries.iter().map(|it| it.queue_offset)), [1, 2, 3]);
+    }
+}

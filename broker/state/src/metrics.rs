@@ -1,0 +1,5 @@
+//! The names of the metrics, and the counters that topics and tiered storage hold for them.
+
+pub mod names;
+pub mod tiered;
+pub mod traffic;

@@ -1,0 +1,620 @@
+//! The pop state: one [`ledger::Ledger`] for each group, topic and queue, and the journal that persists them.
+
+pub mod cancellations;
+pub mod event;
+pub mod journal;
+pub mod last_request;
+pub mod ledger;
+pub mod merge;
+#[cfg(test)]
+mod model;
+pub mod pulled;
+pub mod replay;
+pub mod wait_queues;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering, fence};
+
+use parking_lot::{Mutex, RwLock};
+use protocol::reply::{Refusal, ReplyCode};
+use protocol::{light, name};
+use store::{QueueRef, Store};
+use tracing::warn;
+
+use crate::deliveries::Deliveries;
+use crate::error::unwritten;
+use crate::journal::JournalError;
+use cancellations::Cancellations;
+use event::{Event, put};
+use journal::Journal;
+use last_request::LastRequest;
+use ledger::Ledger;
+use pulled::Pulled;
+use wait_queues::WaitQueues;
+
+/// Ledgers a broker may have.
+pub const LEDGERS_MAX: usize = 4_000_000;
+/// Requests for messages that may wait on the whole broker; `popPollingSize` says how many in one wait queue.
+pub const WAITING_MAX: usize = 100_000;
+
+/// Everything that is taken by popping.
+#[derive(Debug)]
+pub struct Pops {
+    /// By group, then topic.
+    groups: RwLock<HashMap<Box<str>, Topics>>,
+    /// Who takes from a topic, for those who put something there.
+    by_topic: RwLock<HashMap<Box<str>, Vec<Arc<PopSubscription>>>>,
+    last_id: AtomicU32,
+    ledgers: AtomicUsize,
+    pub waiting: Arc<AtomicUsize>,
+    pub cancellations: Cancellations,
+    /// Groups that have acknowledged retries since their offset was last seen to.
+    pub acked_retries: Mutex<BTreeSet<Box<str>>>,
+    pub journal: Journal,
+}
+
+/// What one group pops.
+type Topics = HashMap<Box<str>, Arc<PopSubscription>>;
+
+/// A group's taking of one topic.
+#[derive(Debug)]
+pub struct PopSubscription {
+    pub group: Box<str>,
+    pub topic: Box<str>,
+    /// Part of every handle; another one for each life of the topic.
+    pub nonce: i32,
+    pop_queues: RwLock<BTreeMap<(Kind, i32), Arc<PopQueue>>>,
+    /// It is forgotten, and gets no more queues. Changes under the lock of the queues.
+    gone: AtomicBool,
+    /// Where the next look at all queues starts.
+    pub turn: AtomicU32,
+    /// Where requests wait for messages.
+    pub wait_queues: WaitQueues,
+    pub last_request: Mutex<LastRequest>,
+}
+
+/// One queue and what the group has taken of it.
+#[derive(Debug)]
+pub struct PopQueue {
+    id: u32,
+    pub kind: Kind,
+    pub queue_id: i32,
+    pub queue: QueueRef,
+    pub ledger: Mutex<Ledger>,
+    pub deliveries: Mutex<Deliveries>,
+    /// What members have that pull instead.
+    pulled: Mutex<Pulled>,
+    /// The ledger is forgotten, and nothing more is written of it. Changes under its lock.
+    gone: AtomicBool,
+}
+
+/// Which messages a queue holds: those of the topic, or what the group's members gave back while they pulled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Topic,
+    Retry,
+}
+
+/// Entries that are not of a ledger have this in place of its number.
+const CONTROL: u64 = 0;
+const DECLARED: u8 = 1;
+const FORGOTTEN: u8 = 2;
+
+impl Pops {
+    pub fn open(store: &Store, root: &Path, host: SocketAddr) -> Result<Self, JournalError> {
+        Ok(Self {
+            groups: RwLock::default(),
+            by_topic: RwLock::default(),
+            last_id: AtomicU32::new(0),
+            ledgers: AtomicUsize::new(0),
+            waiting: Arc::default(),
+            cancellations: Cancellations::default(),
+            acked_retries: Mutex::default(),
+            journal: Journal::open(store, root, host)?,
+        })
+    }
+
+    #[inline]
+    pub fn find(&self, group: &str, topic: &str) -> Option<Arc<PopSubscription>> {
+        self.groups.read().get(group)?.get(topic).cloned()
+    }
+
+    /// A group begins to pop a topic, or has begun.
+    #[inline]
+    pub fn subscription(&self, group: &str, topic: &str) -> Arc<PopSubscription> {
+        if let Some(known) = self.find(group, topic) {
+            return known;
+        }
+        let random = RandomState::new().build_hasher().finish();
+        self.insert(group, topic, nonce(random as u32))
+    }
+
+    fn insert(&self, group: &str, topic: &str, nonce: i32) -> Arc<PopSubscription> {
+        let mut groups = self.groups.write();
+        let topics = groups.entry(group.into()).or_default();
+        if let Some(known) = topics.get(topic) {
+            return known.clone();
+        }
+        let subscription = Arc::new(PopSubscription {
+            group: group.into(),
+            topic: topic.into(),
+            nonce,
+            pop_queues: RwLock::default(),
+            gone: AtomicBool::new(false),
+            turn: AtomicU32::new(0),
+            wait_queues: WaitQueues::default(),
+            last_request: Mutex::default(),
+        });
+        topics.insert(topic.into(), subscription.clone());
+        let mut by_topic = self.by_topic.write();
+        by_topic.entry(topic.into()).or_default().push(subscription.clone());
+        // A group may have many lite topics, and none of them has retries.
+        if light::lite_topic(topic).is_none() {
+            let retries = name::retry_topic(group);
+            by_topic.entry(retries.into()).or_default().push(subscription.clone());
+        }
+        subscription
+    }
+
+    /// The ledger of a queue, which is opened at `from` if there is none, unless the topic `is_gone` meanwhile.
+    #[inline]
+    pub fn pop_queue(
+        &self,
+        subscription: &PopSubscription,
+        (kind, queue_id): (Kind, i32),
+        queue: QueueRef,
+        now_ms: i64,
+        from: i64,
+        is_gone: impl FnOnce() -> bool,
+    ) -> Result<Arc<PopQueue>, Refusal> {
+        if let Some(pop_queue) = subscription.pop_queues.read().get(&(kind, queue_id)) {
+            return Ok(pop_queue.clone());
+        }
+        let mut pop_queues = subscription.pop_queues.write();
+        if let Some(pop_queue) = pop_queues.get(&(kind, queue_id)) {
+            return Ok(pop_queue.clone());
+        }
+        // A topic that goes after this finds the ledger and has it forgotten.
+        if subscription.is_gone() || is_gone() {
+            let remark = "the group's pop state for this topic was just deleted; try again";
+            return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+        }
+        if self.ledgers.load(Ordering::Relaxed) >= LEDGERS_MAX {
+            let remark =
+                format!("the broker has reached its limit of {LEDGERS_MAX} queues with pop state");
+            return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+        }
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let pop_queue = PopQueue::new(id, (kind, queue_id), queue, Ledger::new(from, 0));
+        self.declare(subscription, &pop_queue, &pop_queue.ledger.lock(), now_ms)?;
+        self.ledgers.fetch_add(1, Ordering::Relaxed);
+        let pop_queue = Arc::new(pop_queue);
+        pop_queues.insert((kind, queue_id), pop_queue.clone());
+        Ok(pop_queue)
+    }
+
+    /// Writes a ledger down whole, unless it was forgotten.
+    fn declare(
+        &self,
+        subscription: &PopSubscription,
+        pop_queue: &PopQueue,
+        ledger: &Ledger,
+        now_ms: i64,
+    ) -> Result<(), Refusal> {
+        if pop_queue.is_gone() {
+            return Ok(());
+        }
+        self.journal.add(now_ms, |out, base_ms| {
+            put(out, CONTROL);
+            out.push(DECLARED);
+            put(out, pop_queue.id.into());
+            out.push(u8::from(pop_queue.kind == Kind::Retry));
+            put(out, u64::from(pop_queue.queue_id.unsigned_abs()));
+            put(out, u64::from(subscription.nonce.unsigned_abs()));
+            for name in [&subscription.group, &subscription.topic] {
+                put(out, name.len() as u64);
+                out.extend_from_slice(name.as_bytes());
+            }
+            put(out, pop_queue.id.into());
+            Event::State(Box::new(ledger.clone())).write(out, ledger, base_ms);
+        })
+    }
+
+    /// Journals a change of a ledger and makes it.
+    pub fn record(
+        &self,
+        pop_queue: &PopQueue,
+        ledger: &mut Ledger,
+        event: &Event,
+        now_ms: i64,
+    ) -> Result<(), Refusal> {
+        if !pop_queue.is_gone() {
+            self.journal.add(now_ms, |out, base_ms| {
+                put(out, pop_queue.id.into());
+                event.write(out, ledger, base_ms);
+            })?;
+        }
+        ledger.apply(event);
+        Ok(())
+    }
+
+    /// What one group pops.
+    pub fn of_group(&self, group: &str) -> Vec<Arc<PopSubscription>> {
+        self.groups.read().get(group).into_iter().flat_map(HashMap::values).cloned().collect()
+    }
+
+    /// The groups that pop a topic.
+    pub fn groups_of(&self, topic: &str) -> Vec<String> {
+        self.by_topic
+            .read()
+            .get(topic)
+            .into_iter()
+            .flatten()
+            .map(|it| it.group.to_string())
+            .collect()
+    }
+
+    /// Every subscription there is.
+    pub fn all(&self) -> Vec<Arc<PopSubscription>> {
+        self.groups.read().values().flat_map(HashMap::values).cloned().collect()
+    }
+
+    /// Appends what waits, and all ledgers once more when that is due.
+    pub fn write(&self, store: &Store, now_ms: i64, all: bool) -> Result<(), JournalError> {
+        if let Err(error) = self.journal.keep(store.appended_position()) {
+            warn!(%error, "cannot save the latest pop state; messages may be redelivered early");
+        }
+        if all || self.journal.wants_flush(now_ms) {
+            self.journal.flush(store, now_ms)?;
+        }
+        if self.journal.wants_sweep(store, now_ms) {
+            let bytes = || self.bytes_of_a_sweep();
+            self.journal.sweep(store, now_ms, bytes, || {
+                for subscription in self.all() {
+                    for pop_queue in subscription.pop_queues() {
+                        self.declare(&subscription, &pop_queue, &pop_queue.ledger.lock(), now_ms)?;
+                        if self.journal.wants_flush(now_ms) {
+                            let flushed = self.journal.flush(store, now_ms);
+                            flushed.map_err(unwritten)?;
+                        }
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Whether the log has all there is to write.
+    pub fn is_written(&self) -> bool {
+        self.acked_retries.lock().is_empty() && self.journal.is_written()
+    }
+
+    /// About what all ledgers take in the log.
+    fn bytes_of_a_sweep(&self) -> u64 {
+        const OF_A_LEDGER: usize = 64;
+        const OF_A_HOLD: usize = 20;
+        let of = |subscription: &PopSubscription| {
+            let names = subscription.group.len() + subscription.topic.len();
+            let pop_queues = subscription.pop_queues();
+            let holds =
+                |pop_queue: &Arc<PopQueue>| pop_queue.ledger.lock().holds().len() * OF_A_HOLD;
+            pop_queues.iter().map(|pop_queue| OF_A_LEDGER + names + holds(pop_queue)).sum::<usize>()
+                as u64
+        };
+        self.all().iter().map(|subscription| of(subscription)).sum()
+    }
+
+    /// Messages have entered this queue.
+    pub fn arrived(&self, store: &Store, queues: impl Iterator<Item = QueueRef>) {
+        // With the fence of those who begin to wait: one of the two sees what the other has done.
+        fence(Ordering::SeqCst);
+        if self.waiting.load(Ordering::SeqCst) == 0 {
+            return;
+        }
+        let by_topic = self.by_topic.read();
+        let mut last = None;
+        for queue in queues {
+            if last.replace(queue) == Some(queue) {
+                continue;
+            }
+            let (topic, queue_id) = store.queue_name(queue);
+            for subscription in by_topic.get(topic).into_iter().flatten() {
+                let own = *subscription.topic == *topic;
+                subscription
+                    .wait_queues
+                    .wake(if own { Kind::Topic } else { Kind::Retry }, queue_id);
+            }
+        }
+    }
+
+    /// The group was put to another offset by somebody, or its members have pulled.
+    pub fn moved(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        event: impl FnOnce(&Ledger) -> Option<Event>,
+        now_ms: i64,
+    ) -> Result<bool, Refusal> {
+        if self.ledgers.load(Ordering::Relaxed) == 0 {
+            return Ok(false);
+        }
+        let Some(subscription) = self.find(group, topic) else { return Ok(false) };
+        let Some(pop_queue) = subscription.pop_queue((Kind::Topic, queue_id)) else {
+            return Ok(false);
+        };
+        let mut ledger = pop_queue.ledger.lock();
+        let Some(event) = event(&ledger) else { return Ok(false) };
+        self.record(&pop_queue, &mut ledger, &event, now_ms)?;
+        drop(ledger);
+        subscription.wait_queues.wake(Kind::Topic, queue_id);
+        Ok(true)
+    }
+
+    /// Forgets what groups have taken, as of a topic or group that goes. Whether there was anything.
+    pub fn forget(&self, group: Option<&str>, topic: Option<&str>, now_ms: i64) -> bool {
+        let gone = self.take_out(group, topic);
+        let any = !gone.is_empty() | topic.is_some_and(|topic| self.forget_retries(topic, now_ms));
+        for subscription in gone {
+            let pop_queues = subscription.pop_queues.write();
+            subscription.gone.store(true, Ordering::Relaxed);
+            for pop_queue in pop_queues.values() {
+                self.forget_queue(pop_queue, now_ms);
+            }
+            drop(pop_queues);
+            subscription.wait_queues.wake_all();
+        }
+        any
+    }
+
+    /// Removes subscriptions from the tables, of which there may be very many others.
+    fn take_out(&self, group: Option<&str>, topic: Option<&str>) -> Vec<Arc<PopSubscription>> {
+        let mut groups = self.groups.write();
+        let mut by_topic = self.by_topic.write();
+        let gone: Vec<Arc<PopSubscription>> = match (group, topic) {
+            (_, Some(topic)) => {
+                let of_topic = by_topic.get(topic).into_iter().flatten();
+                let is_meant = |it: &&Arc<PopSubscription>| {
+                    *it.topic == *topic && group.is_none_or(|group| *it.group == *group)
+                };
+                of_topic.filter(is_meant).cloned().collect()
+            }
+            (Some(group), None) => {
+                groups.get(group).into_iter().flat_map(HashMap::values).cloned().collect()
+            }
+            (None, None) => groups.values().flat_map(HashMap::values).cloned().collect(),
+        };
+        for subscription in &gone {
+            if let Some(topics) = groups.get_mut(&subscription.group) {
+                topics.remove(&subscription.topic);
+                if topics.is_empty() {
+                    groups.remove(&subscription.group);
+                }
+            }
+            let retries = name::retry_topic(&subscription.group);
+            for topic in [&*subscription.topic, &retries] {
+                if let Some(of_topic) = by_topic.get_mut(topic) {
+                    of_topic.retain(|it| !Arc::ptr_eq(it, subscription));
+                    if of_topic.is_empty() {
+                        by_topic.remove(topic);
+                    }
+                }
+            }
+        }
+        gone
+    }
+
+    /// Members of the group have pulled, and committed this.
+    pub fn pulled(&self, group: &str, topic: &str, queue_id: i32, to: i64, now_ms: i64) {
+        if self.ledgers.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let Some(subscription) = self.find(group, topic) else { return };
+        let Some(pop_queue) = subscription.pop_queue((Kind::Topic, queue_id)) else { return };
+        let idle = subscription.wait_queues.waiting() == 0;
+        let event = |ledger: &Ledger| match to.cmp(&ledger.committed()) {
+            std::cmp::Ordering::Greater => {
+                let of_pulls = Self::committed_by_pull(&pop_queue, ledger, to);
+                Some(of_pulls.unwrap_or(Event::Advanced { to }))
+            }
+            // While others pop, a member that is behind does not put them back.
+            std::cmp::Ordering::Less if idle && ledger.in_flight() == 0 => {
+                Some(Event::Moved { to, at_ms: now_ms })
+            }
+            _ => None,
+        };
+        if let Err(error) = self.moved(group, topic, queue_id, event, now_ms) {
+            warn!(group, topic, queue_id, to, %error, "cannot record a pull in the pop state; the pulled messages may also be delivered to pop consumers");
+        }
+    }
+
+    /// The next offset that will be handed out, if a group pops.
+    pub fn next(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        let pop_queue = self.find(group, topic)?.pop_queue((Kind::Topic, queue_id))?;
+        let next = pop_queue.ledger.lock().next();
+        Some(next)
+    }
+
+    /// The retries of a group go: nobody has taken anything of what comes there next.
+    fn forget_retries(&self, topic: &str, now_ms: i64) -> bool {
+        let Some(group) = name::retry_group(topic) else { return false };
+        let topics = self.groups.read().get(group).cloned().unwrap_or_default();
+        let mut any = false;
+        for subscription in topics.values() {
+            let mut pop_queues = subscription.pop_queues.write();
+            pop_queues.retain(|(kind, _), pop_queue| {
+                if *kind == Kind::Retry {
+                    self.forget_queue(pop_queue, now_ms);
+                    any = true;
+                }
+                *kind != Kind::Retry
+            });
+        }
+        any
+    }
+
+    fn forget_queue(&self, pop_queue: &PopQueue, now_ms: i64) {
+        let _ledger = pop_queue.ledger.lock();
+        // Who has the queue at hand must not write it down behind this.
+        pop_queue.gone.store(true, Ordering::Relaxed);
+        self.ledgers.fetch_sub(1, Ordering::Relaxed);
+        self.forget_ledger(pop_queue.id.into(), now_ms);
+    }
+
+    fn forget_ledger(&self, id: u64, now_ms: i64) {
+        let forgotten = self.journal.add(now_ms, |out, _| {
+            put(out, CONTROL);
+            out.push(FORGOTTEN);
+            put(out, id);
+        });
+        if let Err(error) = forgotten {
+            warn!(%error, "cannot record the removal of a queue's pop state");
+        }
+    }
+
+    /// Wakes everyone, for the end of the process.
+    pub fn wake_all(&self) {
+        self.all().iter().for_each(|subscription| subscription.wait_queues.wake_all());
+    }
+}
+
+/// The number drawn for a group and a life of a topic. Clients send it back as the revive queue of a receipt handle.
+fn nonce(random: u32) -> i32 {
+    // Above what other brokers number their revive queues with.
+    (random & 0x3fff_ffff).cast_signed() | 0x4000_0000
+}
+
+impl PopQueue {
+    fn new(id: u32, (kind, queue_id): (Kind, i32), queue: QueueRef, ledger: Ledger) -> Self {
+        let (ledger, gone) = (Mutex::new(ledger), AtomicBool::new(false));
+        let (deliveries, pulled) = Default::default();
+        Self { id, kind, queue_id, queue, ledger, deliveries, pulled, gone }
+    }
+
+    /// Whether its ledger is forgotten. The answer holds while the ledger is locked.
+    pub fn is_gone(&self) -> bool {
+        self.gone.load(Ordering::Relaxed)
+    }
+}
+
+impl PopSubscription {
+    #[inline]
+    pub fn pop_queue(&self, key: (Kind, i32)) -> Option<Arc<PopQueue>> {
+        self.pop_queues.read().get(&key).cloned()
+    }
+
+    pub fn pop_queues(&self) -> Vec<Arc<PopQueue>> {
+        self.pop_queues.read().values().cloned().collect()
+    }
+
+    /// Those with at least this number.
+    #[inline]
+    pub fn pop_queues_from(&self, kind: Kind, queue_id: i32) -> Vec<Arc<PopQueue>> {
+        let pop_queues = self.pop_queues.read();
+        pop_queues
+            .range((kind, queue_id)..=(kind, i32::MAX))
+            .map(|(_, pop_queue)| pop_queue.clone())
+            .collect()
+    }
+
+    /// Whether it is forgotten, and nothing more comes of it.
+    pub fn is_gone(&self) -> bool {
+        self.gone.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::journal::Part;
+    use super::replay::Replay;
+    use super::*;
+
+    fn open(root: &Path) -> (Arc<Store>, Pops) {
+        let clock = store::Clock::new(|| 0, || 0);
+        let config = store::Config { maintenance: false, ..store::Config::new(root, clock) };
+        let store = Store::open(config).unwrap();
+        let pops = Pops::open(&store, root, ([127, 0, 0, 1], 1).into()).unwrap();
+        (store, pops)
+    }
+
+    /// Groups whose ledgers the journal knows.
+    fn known(store: &Store, pops: &Pops) -> Vec<String> {
+        pops.journal.flush(store, 0).unwrap();
+        let mut replay = Replay::default();
+        pops.journal.load(store, 0, |part| replay.part(part)).unwrap();
+        assert_eq!(replay.damaged, 0);
+        let mut groups: Vec<String> = replay.known.into_values().map(|known| known.group).collect();
+        groups.sort();
+        groups
+    }
+
+    #[test]
+    fn a_ledger_some_of_whose_events_are_lost_stays_as_it_was_until_it_is_written_down_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, pops) = open(dir.path());
+        let queue = store.queue("t", 0).unwrap();
+        let subscription = pops.subscription("g", "t");
+        let pop_queue =
+            pops.pop_queue(&subscription, (Kind::Topic, 0), queue, 0, 0, || false).unwrap();
+        for to in 1..=4 {
+            let mut ledger = pop_queue.ledger.lock();
+            if to == 4 {
+                pops.declare(&subscription, &pop_queue, &ledger, 0).unwrap();
+            }
+            pops.record(&pop_queue, &mut ledger, &Event::Advanced { to }, 0).unwrap();
+            drop(ledger);
+            pops.journal.flush(&store, 0).unwrap();
+        }
+        for (lost, expected) in [(0, 4), (1, 4), (3, 3)] {
+            let mut replay = Replay::default();
+            let mut number = 0;
+            let mut before_last = None;
+            let see = |part: Option<&Part>| {
+                replay.part(part.filter(|_| number != lost));
+                if number == 2 {
+                    before_last = replay.known.values().next().map(|known| known.ledger.next());
+                }
+                number += 1;
+            };
+            pops.journal.load(&store, 0, see).unwrap();
+            let next = replay.known.values().next().map(|known| known.ledger.next());
+            assert_eq!(next, Some(expected), "part {lost} is lost");
+            let frozen = [None, Some(1), None, Some(3)][lost];
+            assert_eq!(before_last, frozen, "part {lost} is lost");
+            assert_eq!(replay.damaged, 1);
+        }
+    }
+
+    #[test]
+    fn a_ledger_that_is_forgotten_while_all_are_written_down_does_not_come_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, pops) = open(dir.path());
+        let queue = store.queue("t", 0).unwrap();
+        let key = (Kind::Topic, 0);
+        let take = |group| {
+            let subscription = pops.subscription(group, "t");
+            let pop_queue = pops.pop_queue(&subscription, key, queue, 0, 0, || false).unwrap();
+            (subscription, pop_queue)
+        };
+        let ((here, queue_here), (gone, queue_gone)) = (take("here"), take("gone"));
+        assert_eq!(known(&store, &pops), ["gone", "here"]);
+        assert!(pops.forget(Some("gone"), None, 0));
+        // As a sweep that has seen the queues before, and a request that found them.
+        for (subscription, pop_queue) in [(&here, &queue_here), (&gone, &queue_gone)] {
+            pops.declare(subscription, pop_queue, &pop_queue.ledger.lock(), 0).unwrap();
+            let event = Event::Advanced { to: 3 };
+            pops.record(pop_queue, &mut pop_queue.ledger.lock(), &event, 0).unwrap();
+        }
+        for (subscription, topic_is_gone) in [(&gone, false), (&here, true)] {
+            let key = (Kind::Topic, 1);
+            let refused = pops.pop_queue(subscription, key, queue, 0, 0, || topic_is_gone);
+            assert_eq!(refused.map(drop).unwrap_err().code, ReplyCode::SystemBusy);
+        }
+        assert_eq!(known(&store, &pops), ["here"]);
+    }
+}

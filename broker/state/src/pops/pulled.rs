@@ -1,0 +1,127 @@
+//! Supports groups in which some members pull and others pop, as during every client upgrade. They share one ledger of
+//! deliveries, so that each message goes to one of them.
+
+use smallvec::SmallVec;
+use tracing::warn;
+
+use super::event::{Event, Popped};
+use super::ledger::{IN_FLIGHT_MAX, Ledger, Run, Runs, runs};
+use super::{Kind, PopQueue, Pops};
+
+/// How long what was pulled is kept from those who pop, if it is not committed.
+pub const HELD_MS: i64 = 60_000;
+
+/// How long messages that are due again may wait for somebody who pops.
+const LEFT_MS: i64 = 30_000;
+
+/// Where a pull goes on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PullFrom {
+    /// Where it wants to.
+    Here,
+    /// Behind what others have.
+    At(i64),
+    /// The consumer has to go back.
+    Back(i64),
+}
+
+/// Messages that a member pulled and has not committed, with the time that tells this delivery from others.
+pub type Pulled = SmallVec<[(Run, i64); 2]>;
+
+impl Pops {
+    /// Where a pull of a group begins that wants to go on at `offset`.
+    pub fn pull_from(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+        now_ms: i64,
+    ) -> PullFrom {
+        let Some(pop_queue) = self.popped(group, topic, queue_id) else { return PullFrom::Here };
+        let mut ledger = pop_queue.ledger.lock();
+        if ledger.holds().any(|hold| hold.invisible_until_ms > now_ms) {
+            // Others have popped what lies before, and still work on it.
+            return if offset < ledger.next() {
+                PullFrom::At(ledger.next())
+            } else {
+                PullFrom::Here
+            };
+        }
+        let left = ledger.next_due_ms().is_some_and(|due_ms| due_ms + LEFT_MS < now_ms);
+        let committed = ledger.committed();
+        if !left || offset <= committed {
+            return PullFrom::Here;
+        }
+        // Nobody pops any more what they have left: it is for those who pull.
+        let event = Event::Moved { to: committed, at_ms: now_ms };
+        match self.record(&pop_queue, &mut ledger, &event, now_ms) {
+            Ok(()) => PullFrom::Back(committed),
+            Err(_) => PullFrom::Here,
+        }
+    }
+
+    /// A member was given everything before `next` by a pull.
+    pub fn given(&self, group: &str, topic: &str, queue_id: i32, next: i64, now_ms: i64) {
+        if let Some(pop_queue) = self.popped(group, topic, queue_id) {
+            self.hold(&pop_queue, &mut pop_queue.ledger.lock(), next, now_ms);
+        }
+    }
+
+    /// Keeps what was pulled before `next` from those who pop.
+    pub fn hold(&self, pop_queue: &PopQueue, ledger: &mut Ledger, next: i64, now_ms: i64) {
+        let first = ledger.next();
+        let room = IN_FLIGHT_MAX.saturating_sub(ledger.in_flight());
+        if next <= first || usize::try_from(next - first).is_ok_and(|count| count > room) {
+            return;
+        }
+        let fresh: Runs = runs(first..next);
+        // Deliveries are told apart by their time.
+        let at_ms = now_ms.max(ledger.last_popped_ms() + 1);
+        let event = Event::Popped(Popped {
+            at_ms,
+            invisible_ms: HELD_MS,
+            attempt: 0,
+            retaken: false,
+            again: Runs::new(),
+            fresh: fresh.clone(),
+            next,
+        });
+        match self.record(pop_queue, ledger, &event, now_ms) {
+            Ok(()) => pop_queue.pulled.lock().extend(fresh.into_iter().map(|run| (run, at_ms))),
+            Err(error) => {
+                warn!(%error, "cannot record a pull in the pop state; the pulled messages may also be delivered to pop consumers")
+            }
+        }
+    }
+
+    /// What members that pull have committed with `to`, without what others hold. `None` where nobody else holds
+    /// anything, so that all before `to` is done with.
+    pub(super) fn committed_by_pull(
+        pop_queue: &PopQueue,
+        ledger: &Ledger,
+        to: i64,
+    ) -> Option<Event> {
+        let mut pulled = pop_queue.pulled.lock();
+        let mut done = Runs::new();
+        let mut count = 0;
+        pulled.retain(|(run, at_ms)| {
+            let (before, rest) = run.split_at(to);
+            if let Some(before) = before {
+                let acked = ledger.check_ack(before, *at_ms).runs;
+                count += acked.iter().map(|run| run.count()).sum::<usize>();
+                done.extend(acked);
+            }
+            rest.inspect(|rest| *run = *rest).is_some()
+        });
+        (ledger.in_flight() > count).then(|| Event::Acked(done))
+    }
+
+    #[inline]
+    fn popped(&self, group: &str, topic: &str, queue_id: i32) -> Option<std::sync::Arc<PopQueue>> {
+        if self.ledgers.load(std::sync::atomic::Ordering::Relaxed) == 0 {
+            return None;
+        }
+        self.find(group, topic)?.pop_queue((Kind::Topic, queue_id))
+    }
+}

@@ -1,0 +1,169 @@
+//! Replays the pop journal into ledgers at a start.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use protocol::name;
+use tracing::{error, info, warn};
+
+use super::event::{Event, get};
+use super::journal::Part;
+use super::ledger::Ledger;
+use super::{CONTROL, FORGOTTEN, Kind, PopQueue};
+use crate::State;
+use crate::journal::JournalError;
+use store::Store;
+
+/// A ledger while it is being read back.
+#[derive(Debug)]
+pub(super) struct Known {
+    pub(super) group: String,
+    topic: String,
+    kind: Kind,
+    queue_id: i32,
+    nonce: i32,
+    pub(super) ledger: Ledger,
+    /// Changes of it may have been lost: it stays as it was before, and what was taken since is taken again.
+    frozen: bool,
+}
+
+/// Ledgers by number, replayed from the journal.
+#[derive(Debug, Default)]
+pub(super) struct Replay {
+    pub(super) known: HashMap<u64, Known>,
+    last_id: u64,
+    pub(super) damaged: usize,
+}
+
+impl Replay {
+    pub(super) fn part(&mut self, part: Option<&Part>) {
+        let mut rest = part.map_or(&[][..], |part| &part.events);
+        let mut readable = part.is_some();
+        while readable && !rest.is_empty() {
+            readable = self.entry(&mut rest, part.map_or(0, |part| part.base_ms)).is_some();
+        }
+        if !readable {
+            // Events mean something only to the ledger they were written for: those that follow cannot be read
+            // until it is written down whole again.
+            self.damaged += 1;
+            self.known.values_mut().for_each(|known| known.frozen = true);
+        }
+    }
+
+    fn entry(&mut self, input: &mut &[u8], base_ms: i64) -> Option<()> {
+        let id = get(input)?;
+        if id != CONTROL {
+            // Before the ledger was declared in a sweep, its events cannot be read, but have to be passed over.
+            let blank = Ledger::default();
+            let known = self.known.get_mut(&id).filter(|known| !known.frozen);
+            let event =
+                Event::read(input, known.as_ref().map_or(&blank, |known| &known.ledger), base_ms)?;
+            if let Some(known) = known {
+                known.ledger.apply(&event);
+            }
+            return Some(());
+        }
+        let (kind, rest) = input.split_first()?;
+        *input = rest;
+        let id = get(input)?;
+        if *kind == FORGOTTEN {
+            self.known.remove(&id);
+            return Some(());
+        }
+        let (retry, rest) = input.split_first()?;
+        *input = rest;
+        let queue_id = i32::try_from(get(input)?).ok()?;
+        let nonce = i32::try_from(get(input)?).ok()?;
+        let mut text = || {
+            let length = usize::try_from(get(input)?).ok()?;
+            let (text, rest) = input.split_at_checked(length)?;
+            *input = rest;
+            String::from_utf8(text.to_vec()).ok()
+        };
+        let (group, topic) = (text()?, text()?);
+        let kind = if *retry == 1 { Kind::Retry } else { Kind::Topic };
+        let ledger = Ledger::default();
+        let known = Known { group, topic, kind, queue_id, nonce, ledger, frozen: false };
+        self.known.insert(id, known);
+        self.last_id = self.last_id.max(id);
+        Some(())
+    }
+}
+
+/// Reads the ledgers back, once topics, groups and offsets are there.
+pub fn load(
+    state: &State,
+    store: &Store,
+    replaced_offsets: bool,
+    now_ms: i64,
+) -> Result<(), JournalError> {
+    let mut replay = Replay::default();
+    state.pops.journal.load(store, now_ms, |part| replay.part(part))?;
+    if replay.damaged > 0 {
+        error!(
+            records = replay.damaged,
+            "part of the pop state is damaged; messages popped after the damaged record are redelivered"
+        );
+    }
+    let pops = &state.pops;
+    pops.last_id.store(u32::try_from(replay.last_id).unwrap_or(u32::MAX), Ordering::Relaxed);
+    let mut count = 0;
+    for (id, known) in replay.known {
+        let Known { group, topic, kind, queue_id, nonce, mut ledger, frozen } = known;
+        let retries = name::retry_topic(&group);
+        let of = if kind == Kind::Retry { &retries } else { &topic };
+        let queue = state.topics.get(of).and_then(|topic| topic.queue(store, queue_id).ok());
+        let Some(queue) = queue.filter(|_| state.topics.get(&topic).is_some()) else {
+            // Another life of the topic has nothing to do with it.
+            pops.forget_ledger(id, now_ms);
+            continue;
+        };
+        let end = store.max_offset(queue);
+        let mut changed = frozen;
+        if frozen && kind == Kind::Topic {
+            // The file of offsets may know more.
+            let known = state.offsets.committed(&group, &topic, queue_id).unwrap_or(0).min(end);
+            ledger.apply(&Event::Advanced { to: known });
+        }
+        if ledger.next() > end {
+            // Never beyond what is there: the next messages of this queue are others.
+            warn!(
+                group,
+                topic,
+                queue_id,
+                next = ledger.next(),
+                end,
+                "a group's pop offset was beyond the end of the queue; resetting the pop state of the queue"
+            );
+            ledger = Ledger::new(ledger.committed().min(end), ledger.floor_ms());
+            changed = true;
+        }
+        if kind == Kind::Topic {
+            let known = state.offsets.committed(&group, &topic, queue_id);
+            match known.filter(|known| replaced_offsets && *known != ledger.committed()) {
+                // A stock broker ran here in between: it knows better.
+                Some(known) => {
+                    ledger = Ledger::new(known, now_ms + 1);
+                    changed = true;
+                }
+                None => state.offsets.popped(&group, &topic, queue_id, ledger.committed()),
+            }
+        }
+        ledger.not_after(now_ms);
+        let subscription = pops.insert(&group, &topic, nonce);
+        let id = u32::try_from(id).unwrap_or(u32::MAX);
+        let pop_queue = PopQueue::new(id, (kind, queue_id), queue, ledger);
+        if changed {
+            pops.declare(&subscription, &pop_queue, &pop_queue.ledger.lock(), now_ms)
+                .map_err(|refusal| std::io::Error::other(refusal.to_string()))?;
+        }
+        subscription.pop_queues.write().insert((kind, queue_id), Arc::new(pop_queue));
+        count += 1;
+    }
+    pops.ledgers.store(count, Ordering::Relaxed);
+    if count > 0 {
+        info!(ledgers = count, "pop state recovered");
+    }
+    Ok(())
+}

@@ -1,0 +1,211 @@
+//! Pops that wait for messages of a topic, by queue.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering, fence};
+
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+use super::{Kind, PopSubscription, WAITING_MAX};
+
+/// One for each queue and one for all of them, and others for those who take in order.
+#[derive(Debug, Default)]
+pub struct WaitQueues {
+    waiting: AtomicUsize,
+    by_queue: RwLock<BTreeMap<(i32, bool), Arc<WaitQueue>>>,
+}
+
+/// The pops that wait for one queue, or for any.
+#[derive(Debug, Default)]
+pub struct WaitQueue {
+    /// Something may be there to take.
+    pub arrived: Notify,
+    waiting: AtomicUsize,
+    /// Those among them that do not take whatever comes.
+    particular: AtomicUsize,
+}
+
+/// In place of a queue's number: whichever has something.
+const ANY_QUEUE: i32 = -1;
+
+impl WaitQueues {
+    /// Where requests wait for a queue, or for any if its number is below zero.
+    pub fn wait_queue(&self, queue_id: i32, order: bool) -> Arc<WaitQueue> {
+        let key = (queue_id.max(ANY_QUEUE), order);
+        if let Some(wait_queue) = self.by_queue.read().get(&key) {
+            return wait_queue.clone();
+        }
+        self.by_queue.write().entry(key).or_default().clone()
+    }
+
+    /// Those who wait for messages of this queue shall check again: one in each wait queue that it matters to.
+    pub fn wake(&self, kind: Kind, queue_id: i32) {
+        if self.waiting.load(Ordering::SeqCst) == 0 {
+            return;
+        }
+        let wait_queues = self.by_queue.read();
+        match kind {
+            Kind::Topic => {
+                for key in
+                    [queue_id, ANY_QUEUE].into_iter().flat_map(|id| [(id, false), (id, true)])
+                {
+                    wait_queues.get(&key).into_iter().for_each(|wait_queue| wait_queue.wake());
+                }
+            }
+            // Retries come to whoever asks, for whichever queue.
+            Kind::Retry => wait_queues.values().for_each(|wait_queue| wait_queue.wake()),
+        }
+    }
+
+    /// For the end of all waiting.
+    pub(super) fn wake_all(&self) {
+        self.by_queue.read().values().for_each(|wait_queue| wait_queue.arrived.notify_waiters());
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.waiting.load(Ordering::Relaxed)
+    }
+
+    /// How many wait for one queue, or for any.
+    pub fn waiting_for(&self, queue_id: i32) -> usize {
+        let wait_queues = self.by_queue.read();
+        let here = [false, true].map(|order| wait_queues.get(&(queue_id.max(ANY_QUEUE), order)));
+        here.into_iter()
+            .flatten()
+            .map(|wait_queue| wait_queue.waiting.load(Ordering::Relaxed))
+            .sum()
+    }
+}
+
+impl WaitQueue {
+    /// Somebody shall check again; everybody, when not everybody can take everything.
+    pub fn wake(&self) {
+        if self.waiting.load(Ordering::SeqCst) == 0 {
+            return;
+        }
+        if self.particular.load(Ordering::SeqCst) == 0 {
+            self.arrived.notify_one();
+        } else {
+            self.arrived.notify_waiters();
+        }
+    }
+}
+
+/// Counts one request in a wait queue until it is dropped.
+#[derive(Debug)]
+pub struct Ticket {
+    /// Of the whole broker.
+    all: Arc<AtomicUsize>,
+    subscription: Arc<PopSubscription>,
+    wait_queue: Arc<WaitQueue>,
+    particular: bool,
+    /// It was woken for what it has taken.
+    served: bool,
+}
+
+impl Ticket {
+    /// Registers a request, unless too many wait. Check the queues once more after this: what arrives from now on is noticed.
+    pub fn take(
+        all: &Arc<AtomicUsize>,
+        here_max: usize,
+        subscription: &Arc<PopSubscription>,
+        wait_queue: &Arc<WaitQueue>,
+        particular: bool,
+    ) -> Option<Self> {
+        let before = all.fetch_add(1, Ordering::SeqCst);
+        subscription.wait_queues.waiting.fetch_add(1, Ordering::SeqCst);
+        let before_here = wait_queue.waiting.fetch_add(1, Ordering::SeqCst);
+        if particular {
+            wait_queue.particular.fetch_add(1, Ordering::SeqCst);
+        }
+        // With the loads of those who put something: one of the two sees what the other has done.
+        fence(Ordering::SeqCst);
+        let (wait_queue, subscription) = (wait_queue.clone(), subscription.clone());
+        let ticket = Self { all: all.clone(), subscription, wait_queue, particular, served: false };
+        (before < WAITING_MAX && before_here < here_max).then_some(ticket)
+    }
+
+    /// Ends the wait of somebody who got something and has told others of what is left. To wake one of them
+    /// now would be for nothing, and costs as much as to serve one.
+    pub fn served(mut self) {
+        self.served = true;
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.wait_queue.waiting.fetch_sub(1, Ordering::SeqCst);
+        if self.particular {
+            self.wait_queue.particular.fetch_sub(1, Ordering::SeqCst);
+        }
+        self.subscription.wait_queues.waiting.fetch_sub(1, Ordering::SeqCst);
+        self.all.fetch_sub(1, Ordering::SeqCst);
+        // It may have been woken for something it did not take.
+        if !self.served {
+            self.wait_queue.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, AtomicU32};
+
+    use super::*;
+
+    #[test]
+    fn who_gives_up_wakes_another_and_who_is_served_does_not() {
+        let subscription = Arc::new(PopSubscription {
+            group: "g".into(),
+            topic: "t".into(),
+            nonce: 0,
+            pop_queues: RwLock::default(),
+            gone: AtomicBool::default(),
+            turn: AtomicU32::default(),
+            wait_queues: WaitQueues::default(),
+            last_request: Default::default(),
+        });
+        let all = Arc::default();
+        let wait_queue = subscription.wait_queues.wait_queue(0, false);
+        let take = || Ticket::take(&all, 3, &subscription, &wait_queue, false).unwrap();
+        let [served, gives_up, _stays] = [take(), take(), take()];
+        let mut woken = std::pin::pin!(wait_queue.arrived.notified());
+        assert!(!woken.as_mut().enable());
+        served.served();
+        assert!(!woken.as_mut().enable());
+        drop(gives_up);
+        assert!(woken.as_mut().enable());
+        assert_eq!(subscription.wait_queues.waiting(), 1);
+    }
+
+    #[test]
+    fn a_message_wakes_one_who_waits_for_its_queue_and_one_who_waits_for_any() {
+        let all = WaitQueues::default();
+        let wait_queues = [(0, false), (0, true), (1, true), (-1, false)];
+        let woken = |kind, queue_id| {
+            let wait_queues = wait_queues.map(|(queue_id, order)| all.wait_queue(queue_id, order));
+            all.waiting.store(8, Ordering::SeqCst);
+            wait_queues.iter().for_each(|wait_queue| wait_queue.waiting.store(2, Ordering::SeqCst));
+            let mut waiters = wait_queues.each_ref().map(|wait_queue| {
+                [wait_queue.arrived.notified(), wait_queue.arrived.notified()].map(|waiter| {
+                    let mut waiter = Box::pin(waiter);
+                    assert!(!waiter.as_mut().enable());
+                    waiter
+                })
+            });
+            all.wake(kind, queue_id);
+            waiters.each_mut().map(|of_queue| {
+                of_queue
+                    .iter_mut()
+                    .map(|waiter| usize::from(waiter.as_mut().enable()))
+                    .sum::<usize>()
+            })
+        };
+        assert_eq!(woken(Kind::Topic, 0), [1, 1, 0, 1]);
+        assert_eq!(woken(Kind::Topic, 1), [0, 0, 1, 1]);
+        assert_eq!(woken(Kind::Retry, 1), [1, 1, 1, 1]);
+        all.wait_queue(1, true).particular.store(1, Ordering::SeqCst);
+        assert_eq!(woken(Kind::Topic, 1), [0, 0, 2, 1], "not everybody there can take it");
+    }
+}

@@ -1,0 +1,310 @@
+//! Users and policies. Secrets are stored in the log and in files only encrypted, with a key of this store.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use auth::role::Role;
+use auth::{Access, Acl, Credentials, Seal, Secret, User, UserStatus, UserType};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use machine::atomic_file::write_secret;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use serde::{Deserialize, Serialize};
+use tracing::{error, warn};
+
+use super::events::Event;
+
+/// A user as an event of the log has them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StoredUser {
+    pub username: String,
+    pub sealed: String,
+    pub user_type: String,
+    pub user_status: String,
+}
+
+/// All users of this broker.
+#[derive(Debug)]
+pub struct Users {
+    path: PathBuf,
+    key: RwLock<Key>,
+    /// What the other processes of the cluster have, too: by this a slave reads its master's key.
+    members: Option<Credentials>,
+    /// Whether the log says the key to those who have them.
+    is_shared: AtomicBool,
+    access: RwLock<Access>,
+    /// Users whose secrets another key has sealed.
+    sealed: Mutex<BTreeMap<String, StoredUser>>,
+    /// The names of deleted users, so that a start does not create them again from a file or the configuration.
+    deleted: Mutex<DeletedNames>,
+    /// That key as the log has it, for those who have credentials, where this broker has none yet.
+    unread_key: Mutex<Option<String>>,
+}
+
+/// The most recently deleted names, up to `DELETED_MAX`.
+#[derive(Debug, Default)]
+struct DeletedNames {
+    numbers: HashMap<String, u64>,
+    in_order: BTreeMap<u64, String>,
+}
+
+const DELETED_MAX: usize = 100_000;
+
+impl DeletedNames {
+    fn insert(&mut self, name: &str) {
+        self.remove(name);
+        let number = self.in_order.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.numbers.insert(name.to_owned(), number);
+        self.in_order.insert(number, name.to_owned());
+        if self.in_order.len() > DELETED_MAX
+            && let Some((_, oldest)) = self.in_order.pop_first()
+        {
+            self.numbers.remove(&oldest);
+        }
+    }
+
+    fn remove(&mut self, name: &str) {
+        if let Some(number) = self.numbers.remove(name) {
+            self.in_order.remove(&number);
+        }
+    }
+}
+
+/// What the key is sealed for, where users have a name.
+const FOR_KEY: &str = "the key of a store";
+
+#[derive(Clone, PartialEq, Eq)]
+struct Key([u8; Seal::KEY_BYTES]);
+
+impl std::fmt::Debug for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Key(…)")
+    }
+}
+
+impl Key {
+    fn seal(&self) -> Seal {
+        Seal::new(&self.0)
+    }
+}
+
+impl Users {
+    /// Opens the key of this store, which is made with the store's first start.
+    pub fn open(root: &Path, members: Option<Credentials>) -> std::io::Result<Self> {
+        let path = root.join("config/auth.key");
+        let key = match std::fs::read(&path) {
+            Ok(key) => key,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                let key = Seal::random_key();
+                let key = key.ok_or_else(|| {
+                    std::io::Error::other("the operating system's random number generator failed")
+                })?;
+                write_secret(&path, &key)?;
+                key.to_vec()
+            }
+            Err(error) => return Err(error),
+        };
+        let wrong = || {
+            let remark = format!(
+                "the key file {} must be exactly {} bytes long",
+                path.display(),
+                Seal::KEY_BYTES
+            );
+            std::io::Error::new(std::io::ErrorKind::InvalidData, remark)
+        };
+        let key = Key(*key.first_chunk().ok_or_else(wrong)?).into();
+        let access = Access::new(members.clone()).with_clock(remoting::clock::now_ms).into();
+        let (is_shared, sealed) = (AtomicBool::new(false), Mutex::default());
+        let (deleted, unread_key) = (Mutex::default(), Mutex::default());
+        Ok(Self { path, key, members, is_shared, access, sealed, deleted, unread_key })
+    }
+
+    pub fn access(&self) -> RwLockReadGuard<'_, Access> {
+        self.access.read()
+    }
+
+    /// Whether a user of this name was deleted and has not been created again.
+    pub fn is_deleted(&self, name: &str) -> bool {
+        self.deleted.lock().numbers.contains_key(name)
+    }
+
+    /// The type of a user, also of one whose secret this broker cannot read.
+    pub fn kind(&self, name: &str) -> Option<UserType> {
+        let known = self.access().user(name).map(|user| user.kind);
+        let of_sealed = |user: &StoredUser| UserType::named(&user.user_type).unwrap_or_default();
+        known.or_else(|| self.sealed.lock().get(name).map(of_sealed))
+    }
+
+    pub fn stored(&self, user: &User) -> Result<StoredUser, auth::SealError> {
+        Ok(StoredUser {
+            username: user.name.clone(),
+            sealed: self.key.read().seal().close(&user.name, &user.secret)?,
+            user_type: user.kind.name().to_owned(),
+            user_status: user.status.name().to_owned(),
+        })
+    }
+
+    pub fn put(&self, stored: &StoredUser) {
+        let name = stored.username.clone();
+        self.deleted.lock().remove(&name);
+        let opened = self.key.read().seal().open(&name, &stored.sealed);
+        let Ok(secret) = opened else {
+            // A slave may read its master's key later in the log.
+            self.access.write().lock_out(&name);
+            self.sealed.lock().insert(name, stored.clone());
+            return;
+        };
+        self.sealed.lock().remove(&name);
+        self.access.write().put_user(User {
+            name,
+            secret,
+            kind: UserType::named(&stored.user_type).unwrap_or_default(),
+            status: UserStatus::named(&stored.user_status).unwrap_or_default(),
+        });
+    }
+
+    /// Names the users whose secrets nobody here can check.
+    pub fn warn_of_sealed(&self) {
+        let sealed: Vec<String> = self.sealed.lock().keys().cloned().collect();
+        if !sealed.is_empty() {
+            error!(
+                users = sealed.join(" "),
+                key = %self.path.display(),
+                "the secrets of these users cannot be decrypted, so they cannot sign in; set new secrets, or \
+                 restore the key file. Brokers with the same innerClientAuthenticationCredentials share this key \
+                 automatically"
+            );
+        }
+    }
+
+    /// The contents of the key file, if a user's secret is encrypted with it.
+    pub fn key_in_use(&self) -> Option<Vec<u8>> {
+        let has_users = self.access().users().len() > 0;
+        has_users.then(|| self.key.read().0.to_vec())
+    }
+
+    /// The event by which others of the cluster get the key of this store, unless the log has it.
+    pub fn key_to_share(&self) -> Option<Event> {
+        if self.is_shared.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.key_for_members()
+    }
+
+    fn key_for_members(&self) -> Option<Event> {
+        let text = Secret::new(STANDARD.encode(self.key.read().0));
+        let sealed = self.members.as_ref()?.seal(FOR_KEY, &text).ok()?;
+        Some(Event::UsersKey(sealed))
+    }
+
+    /// Takes over the key with which a master of this log has sealed its users.
+    pub fn take_key(&self, sealed: &str) {
+        let opened = self.members.as_ref().and_then(|own| own.open(FOR_KEY, sealed).ok());
+        let bytes = opened.and_then(|text| STANDARD.decode(text.reveal()).ok());
+        let Some(key) = bytes.and_then(|bytes| bytes.try_into().ok()).map(Key) else {
+            *self.unread_key.lock() = Some(sealed.to_owned());
+            return;
+        };
+        self.unread_key.lock().take();
+        self.is_shared.store(true, Ordering::Relaxed);
+        if *self.key.read() == key {
+            return;
+        }
+        if let Err(error) = write_secret(&self.path, &key.0) {
+            warn!(path = %self.path.display(), %error, "cannot save the master's encryption key for user secrets to a file; the key will be read from the log again");
+        }
+        *self.key.write() = key;
+        let waiting = std::mem::take(&mut *self.sealed.lock());
+        waiting.values().for_each(|stored| self.put(stored));
+    }
+
+    /// All of them, for a snapshot.
+    pub fn events(&self) -> Vec<Event> {
+        let unread = self.unread_key.lock().clone().map(Event::UsersKey);
+        let key = self.is_shared.load(Ordering::Relaxed).then(|| self.key_for_members()).flatten();
+        let sealed: Vec<Event> = self.sealed.lock().values().cloned().map(Event::User).collect();
+        let deleted: Vec<Event> =
+            self.deleted.lock().in_order.values().cloned().map(Event::UserDeleted).collect();
+        let access = self.access();
+        let users = access.users().filter_map(|user| self.stored(user).ok()).map(Event::User);
+        let acls = access.acls().map(|(_, acl)| Event::Acl(acl.clone()));
+        let acls = acls.chain(access.roles().map(|role| Event::Role(role.clone().into())));
+        unread.or(key).into_iter().chain(deleted).chain(sealed).chain(users).chain(acls).collect()
+    }
+
+    pub fn remove(&self, name: &str) {
+        self.deleted.lock().insert(name);
+        self.sealed.lock().remove(name);
+        self.access.write().remove_user(name);
+    }
+
+    pub fn put_role(&self, role: &Role) {
+        self.access.write().put_role(role.clone());
+    }
+
+    pub fn remove_role(&self, name: &str) {
+        self.access.write().remove_role(name);
+    }
+
+    pub fn put_acl(&self, user: &str, acl: Acl) {
+        self.access.write().put_acl(user, acl);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn user(name: &str) -> User {
+        let (kind, status) = (UserType::Super, UserStatus::Enable);
+        User { name: name.to_owned(), secret: Secret::new("hunter2"), kind, status }
+    }
+
+    #[test]
+    fn a_slave_knows_the_users_of_its_master_if_they_share_credentials() {
+        let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let [master, slave, stranger] =
+            [(0, "one"), (1, "one"), (2, "two")].map(|(folder, secret)| {
+                let members = Credentials::new("cluster", secret);
+                Users::open(folders[folder].path(), Some(members)).unwrap()
+            });
+        // The key comes behind the first users, where credentials were given later.
+        let before = Event::User(master.stored(&user("ann")).unwrap());
+        let key = master.key_to_share().unwrap();
+        let after = Event::User(master.stored(&user("bob")).unwrap());
+        let logs_in = |users: &Users, name: &str| {
+            users.access().log_in(name, &Secret::new("hunter2")).is_ok()
+        };
+        for users in [&slave, &stranger] {
+            for event in [&before, &key, &after] {
+                match event {
+                    Event::User(user) => users.put(user),
+                    Event::UsersKey(sealed) => users.take_key(sealed),
+                    _ => unreachable!(),
+                }
+            }
+            let is_one = std::ptr::eq(users, &slave);
+            assert_eq!(["ann", "bob"].map(|name| logs_in(users, name)), [is_one; 2]);
+        }
+        assert_eq!(slave.key_to_share(), None);
+        // And after the next start, without the log.
+        let again = Users::open(folders[1].path(), None).unwrap();
+        again.put(&master.stored(&user("eve")).unwrap());
+        assert!(logs_in(&again, "eve"));
+        // A snapshot keeps also those who wait for their key, and the key for who can read it.
+        let snapshot = stranger.events();
+        assert!(snapshot.len() == 3 && snapshot[0] == key, "{snapshot:?}");
+    }
+
+    #[test]
+    fn the_oldest_deleted_name_is_forgotten_at_the_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let users = Users::open(folder.path(), None).unwrap();
+        (0..=DELETED_MAX).for_each(|number| users.remove(&number.to_string()));
+        users.put(&users.stored(&user("2")).unwrap());
+        assert_eq!(["0", "1", "2"].map(|name| users.is_deleted(name)), [false, true, false]);
+        assert_eq!(users.events()[0], Event::UserDeleted("1".to_owned()));
+    }
+}

@@ -1,0 +1,225 @@
+//! Handles requests from brokers to the clients of this proxy: transaction checks for producers, and notices to consumers
+//! that they have lost a lite topic. Also reports the producers of each topic as a group of that name, so that brokers send
+//! their checks here.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use backend::Failed;
+use bytes::Bytes;
+use protocol::body::{HeartbeatData, ProducerData};
+use protocol::frame::Command;
+use protocol::grpc::telemetry_command::Command as Told;
+use protocol::grpc::{
+    NotifyUnsubscribeLiteCommand, RecoverOrphanedTransactionCommand, Resource, TelemetryCommand,
+};
+use protocol::header::client::UnregisterClient;
+use protocol::header::lite::NotifyUnsubscribeLite;
+use protocol::header::transaction::CheckTransactionState;
+use protocol::json::{self, Dialect};
+use protocol::properties::{self, name};
+use protocol::record::Record;
+use protocol::request::RequestCode;
+use remoting::process::Shutdown;
+use tokio::sync::mpsc;
+use tracing::{debug, warn};
+
+use crate::gateway::Gateway;
+use crate::grpc::access::may_publish;
+use crate::grpc::end_transaction::TransactionId;
+use crate::message::{Delivery, from_record};
+
+/// Notices that wait here; brokers ask again about transactions, and clients say again what they want.
+pub const NOTICES_MAX: usize = 1024;
+/// Producer groups in one heartbeat.
+const GROUPS_PER_BEAT: usize = 100;
+
+/// What a broker says to a client.
+#[derive(Debug)]
+pub enum Notice {
+    Transaction(Question),
+    LiteTopicLost(NotifyUnsubscribeLite),
+}
+
+impl Notice {
+    /// Reads a request of a broker; `None` when it is none that is forwarded.
+    pub fn read(request: &Command<'_>) -> Option<Self> {
+        match RequestCode::from_wire(request.code)? {
+            RequestCode::CheckTransactionState => Question::read(request).map(Self::Transaction),
+            RequestCode::NotifyUnsubscribeLite => {
+                request.fields.read().ok().map(Self::LiteTopicLost)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// One question of a broker.
+#[derive(Debug)]
+pub struct Question {
+    /// As the broker names itself, if it does.
+    pub broker: Option<String>,
+    pub header: CheckTransactionState,
+    /// The half message, as a record.
+    pub record: Bytes,
+}
+
+impl Question {
+    /// Reads a request of the code 39.
+    fn read(request: &Command<'_>) -> Option<Self> {
+        let header = request.fields.read().ok()?;
+        let broker = request.fields.get("bname").filter(|name| !name.is_empty());
+        let record = Bytes::copy_from_slice(&request.body);
+        Some(Self { broker: broker.map(str::to_owned), header, record })
+    }
+}
+
+/// Passes notices on until the process ends.
+pub async fn forward(
+    gateway: Arc<Gateway>,
+    mut notices: mpsc::Receiver<Notice>,
+    shutdown: Shutdown,
+) {
+    while let Some(Some(notice)) = shutdown.run_until_cancelled(notices.recv()).await {
+        match notice {
+            Notice::Transaction(question) => {
+                if let Err(reason) = ask(&gateway, &question).await {
+                    debug!(reason, "cannot forward a broker's transaction check to a producer");
+                }
+            }
+            Notice::LiteTopicLost(lost) => tell_lost(&gateway, lost),
+        }
+    }
+}
+
+fn tell_lost(gateway: &Gateway, lost: NotifyUnsubscribeLite) {
+    let command = NotifyUnsubscribeLiteCommand { lite_topic: lost.lite_topic };
+    let command = Some(Told::NotifyUnsubscribeLiteCommand(command));
+    if !gateway.clients.tell(&lost.client_id, TelemetryCommand { status: None, command }) {
+        let (client_id, group) = (lost.client_id, lost.consumer_group);
+        debug!(
+            client_id,
+            group, "cannot notify a client that it was unsubscribed from a lite topic"
+        );
+    }
+}
+
+async fn ask(gateway: &Gateway, question: &Question) -> Result<(), String> {
+    let (record, _) = Record::decode(&question.record).map_err(|error| error.to_string())?;
+    let broker = match &question.broker {
+        Some(broker) => broker.clone(),
+        None => broker_at(gateway, record.store_host).await?,
+    };
+    let id = properties::get_str(record.properties, name::UNIQ_KEY);
+    let id = id.or(question.header.transaction_id.as_deref()).unwrap_or_default();
+    let transaction_id = TransactionId {
+        message_id: id,
+        broker: &broker,
+        position: question.header.commit_log_offset,
+        queue_offset: question.header.tran_state_table_offset,
+    };
+    let topic = record.topic;
+    let resource = Resource { resource_namespace: String::new(), name: topic.to_owned() };
+    let delivery = Delivery { topic: resource, attempt: 1, ..Delivery::default() };
+    let command = RecoverOrphanedTransactionCommand {
+        transaction_id: transaction_id.to_string(),
+        message: Some(from_record(&record, &question.record, delivery)),
+    };
+    let command = Told::RecoverOrphanedTransactionCommand(command);
+    let command = TelemetryCommand { status: None, command: Some(command) };
+    let mut publishers = gateway.clients.publishers(|published| published == topic);
+    publishers.retain(|publisher| publisher.stream.is_some());
+    // Another one is asked each time.
+    let first = gateway.turn.fetch_add(1, Ordering::Relaxed).checked_rem(publishers.len());
+    publishers.rotate_left(first.unwrap_or(0));
+    for publisher in &publishers {
+        // The question carries the message.
+        if let Some(stream) = &publisher.stream
+            && may_publish(gateway, publisher).await
+            && stream.try_send(Ok(Box::new(command.clone()))).is_ok()
+        {
+            return Ok(());
+        }
+    }
+    Err(format!("no producer of `{topic}` is connected to this proxy"))
+}
+
+/// The topics that have a producer here who may send to them.
+async fn topics_published(gateway: &Gateway) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    for publisher in gateway.clients.publishers(|_| true) {
+        if !topics.contains(&publisher.topic) && may_publish(gateway, &publisher).await {
+            topics.insert(publisher.topic);
+        }
+    }
+    topics
+}
+
+async fn broker_at(gateway: &Gateway, address: SocketAddr) -> Result<String, String> {
+    let broker = gateway.backend.broker_at(&address.to_string()).await;
+    broker.ok_or_else(|| format!("no broker is known at {address}"))
+}
+
+/// Tells brokers who produces here, at once when somebody new does, and again and again.
+///
+/// A topic without producers is taken back: the stock broker closes the connection of whoever falls silent
+/// about a group it once reported, and all other requests go over that connection too.
+pub async fn report(gateway: Arc<Gateway>, shutdown: Shutdown) {
+    let mut reported: BTreeSet<String> = BTreeSet::new();
+    loop {
+        tokio::select! {
+            () = gateway.clients.published_changed.notified() => {}
+            () = tokio::time::sleep(gateway.config.heartbeat_period) => {}
+            () = shutdown.cancelled() => return,
+        }
+        let topics = topics_published(&gateway).await;
+        if topics.is_empty() && reported.is_empty() {
+            continue;
+        }
+        let brokers = match gateway.backend.brokers().await {
+            Ok(brokers) => brokers,
+            Err(error) => {
+                warn!(%error, "cannot register producers with the brokers");
+                continue;
+            }
+        };
+        let gone: Vec<&String> = reported.difference(&topics).collect();
+        let here: Vec<&String> = topics.iter().collect();
+        for broker in &brokers {
+            let mut outcome = Ok(());
+            for topic in &gone {
+                outcome = outcome.and(leave(&gateway, broker, topic).await);
+            }
+            for topics in here.chunks(GROUPS_PER_BEAT) {
+                outcome = outcome.and(beat(&gateway, broker, topics).await);
+            }
+            if let Err(error) = outcome {
+                debug!(broker, %error, "cannot register producers with a broker");
+            }
+        }
+        reported = topics;
+    }
+}
+
+async fn leave(gateway: &Gateway, broker: &str, topic: &str) -> Result<(), Failed> {
+    let request = UnregisterClient {
+        client_id: gateway.own_id.clone(),
+        producer_group: Some(topic.to_owned()),
+        consumer_group: None,
+    };
+    gateway.backend.ask(broker, &request, Vec::new()).await.map(|_| ())
+}
+
+async fn beat(gateway: &Gateway, broker: &str, topics: &[&String]) -> Result<(), Failed> {
+    let groups = topics.iter().map(|topic| ProducerData { group_name: (*topic).clone() });
+    let beat = HeartbeatData {
+        client_id: gateway.own_id.clone(),
+        producer_data_set: groups.collect(),
+        ..HeartbeatData::default()
+    };
+    let command = Command::request(RequestCode::Heartbeat.to_wire(), &protocol::header::Empty {});
+    let command = command.with_body(json::write(&beat, Dialect::Standard));
+    gateway.backend.command(broker, command).await.map(|_| ())
+}

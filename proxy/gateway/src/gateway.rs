@@ -1,0 +1,316 @@
+//! The `Gateway` struct: its components, and the few operations that several requests share.
+
+use std::collections::{HashMap, HashSet};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use backend::faults::FaultTracker;
+use backend::handle::Handle;
+use backend::route::Route;
+use backend::{Backend, Failed, Reason};
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream;
+use parking_lot::Mutex;
+use protocol::grpc::{Code, TelemetryCommand};
+use protocol::header::pop::ChangeInvisibleTimeReply;
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use remoting::process::Shutdown;
+use remoting::unsigned::Unsigned;
+use tokio::sync::Notify;
+use tracing::debug;
+
+use crate::broker_clocks::BrokerClocks;
+use crate::clients::Clients;
+use crate::config::Config;
+use crate::grpc::status::Failure;
+use crate::half_messages::HalfMessages;
+use crate::lite::RateLimit;
+use crate::receipts::{Left, Receipts, Released};
+use crate::receives::Receives;
+use crate::request_times::RequestTimes;
+use crate::schemas::{SchemaCheck, Schemas};
+
+/// The state that all clients of a proxy share.
+#[derive(Debug)]
+pub struct Gateway {
+    pub config: Config,
+    pub backend: Arc<Backend>,
+    /// It is set before the first client connects, unless the event bridge is off.
+    pub schemas: OnceLock<Box<dyn Schemas>>,
+    pub clients: Clients,
+    pub faults: FaultTracker,
+    pub broker_clocks: BrokerClocks,
+    pub receives: Receives,
+    pub receipts: Mutex<Receipts>,
+    pub half_messages: HalfMessages,
+    /// Set off when a renewal has ended.
+    pub renewed: Notify,
+    /// How many subscriptions to lite topics there have been in this second.
+    pub subscribing: Mutex<RateLimit>,
+    /// Whose turn it is among equals: queues, brokers, producers.
+    pub turn: AtomicUsize,
+    pub stats: Stats,
+    pub started_ms: i64,
+    /// The same by a clock that nobody sets.
+    pub started: Instant,
+    /// As brokers know us.
+    pub own_id: String,
+    /// The process ends: nobody waits for messages any more.
+    pub ending: Shutdown,
+}
+
+/// What a proxy counts.
+#[derive(Debug, Default)]
+pub struct Stats {
+    pub connections: AtomicU64,
+    pub messages_in: AtomicU64,
+    pub messages_out: AtomicU64,
+    pub request_times: RequestTimes,
+    /// Who is served without being known.
+    pub unsigned: Unsigned,
+    /// Messages a second, in and out, over the last period.
+    pub rates: Mutex<(f64, f64)>,
+    sampled: Mutex<Option<(Instant, u64, u64)>>,
+}
+
+/// Rates are worked out over no less than this.
+const SAMPLE_MIN: Duration = Duration::from_secs(5);
+
+impl Stats {
+    /// Works out the rates since this was called last, if that is long enough ago.
+    pub fn sample(&self, at: Instant) {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let now = (at, read(&self.messages_in), read(&self.messages_out));
+        let mut sampled = self.sampled.lock();
+        let before = *sampled.get_or_insert(now);
+        let seconds = at.duration_since(before.0);
+        if seconds >= SAMPLE_MIN {
+            let rate = |now: u64, before: u64| (now - before) as f64 / seconds.as_secs_f64();
+            *self.rates.lock() = (rate(now.1, before.1), rate(now.2, before.2));
+            *sampled = Some(now);
+        }
+    }
+}
+
+/// How long an acknowledgement waits for renewals of its receipts: clients wait for three seconds, and the
+/// broker has to answer within what is left.
+const RENEWAL_WAIT: Duration = Duration::from_secs(1);
+
+/// How soon messages come back whose consumer is gone.
+pub const RETURN_MS: i64 = 1000;
+
+/// Why messages are given back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Return {
+    /// They were not sent to a client. They are available at once, and the delivery does not count as an attempt.
+    Unsent,
+    /// Their client has shut down, and its application may not have seen them. The delivery does not count.
+    Terminated,
+    /// Their client or this proxy is gone. The delivery counts, because a message may have crashed the client.
+    Lost,
+}
+
+/// Receipts of one broker that are renewed or given back at the same time.
+pub const AT_ONCE_MAX: usize = 32;
+
+impl Gateway {
+    /// A gateway in front of `backend`.
+    pub fn new(config: Config, backend: Backend, ending: Shutdown) -> Arc<Self> {
+        let own_id = format!("ferromq-proxy@{}@{}", config.name, std::process::id());
+        Arc::new(Self {
+            own_id,
+            started: clock::instant(),
+            ending,
+            config,
+            backend: Arc::new(backend),
+            schemas: OnceLock::new(),
+            clients: Clients::default(),
+            faults: FaultTracker::default(),
+            broker_clocks: BrokerClocks::default(),
+            receives: Receives::default(),
+            receipts: Mutex::default(),
+            half_messages: HalfMessages::default(),
+            renewed: Notify::new(),
+            subscribing: Mutex::default(),
+            turn: AtomicUsize::new(0),
+            stats: Stats::default(),
+            started_ms: clock::now_ms(),
+        })
+    }
+
+    /// The check for the messages of one request; `None` if no topic has an enforced schema.
+    pub(crate) fn send_check(&self) -> Option<Box<dyn SchemaCheck + '_>> {
+        self.schemas.get()?.begin_check()
+    }
+
+    /// The milliseconds since the start of this proxy, which is the time of [`Receipts`].
+    pub fn running_ms(&self) -> i64 {
+        self.started.elapsed().as_millis() as i64
+    }
+
+    /// Where a topic is; a topic that is nowhere is an error of the client.
+    pub async fn route(&self, topic: &str) -> Result<Arc<Route>, Failure> {
+        let route = self.backend.route(topic).await?;
+        route.ok_or_else(|| {
+            Failure::new(Code::TopicNotFound, format!("the topic `{topic}` does not exist"))
+        })
+    }
+
+    /// The newest handles of messages whose receipts may have been renewed; renewed no more from here on.
+    /// One whose renewal does not end stays what it is, and its client may ask again.
+    pub async fn release_receipts(
+        &self,
+        client: &str,
+        group: &str,
+        handles: &[&str],
+    ) -> Vec<Result<String, Failure>> {
+        let message = "the receipt handle is being renewed, and the broker that stores the message does not respond";
+        let busy = || Err(Failure::new(Code::ProxyTimeout, message));
+        let mut newest: Vec<Result<String, Failure>> = vec![busy(); handles.len()];
+        let waiting = async {
+            loop {
+                let mut renewed = pin!(self.renewed.notified());
+                // From here on no renewal ends unseen.
+                renewed.as_mut().enable();
+                let mut all_released = true;
+                {
+                    let mut receipts = self.receipts.lock();
+                    let open = newest.iter_mut().zip(handles).filter(|(newest, _)| newest.is_err());
+                    for (newest, handle) in open {
+                        match receipts.release(client, group, handle, self.running_ms()) {
+                            Released::Unknown => *newest = Ok((*handle).to_owned()),
+                            Released::Now(handle) => *newest = Ok(handle),
+                            Released::Busy => all_released = false,
+                        }
+                    }
+                }
+                if all_released {
+                    break;
+                }
+                renewed.await;
+            }
+        };
+        // Those that are not open any more are of use without the others.
+        let _ = tokio::time::timeout(RENEWAL_WAIT, waiting).await;
+        newest
+    }
+
+    /// The same for one message.
+    pub async fn release_receipt(
+        &self,
+        client: &str,
+        group: &str,
+        handle: &str,
+    ) -> Result<String, Failure> {
+        let mut newest = self.release_receipts(client, group, &[handle]).await;
+        newest.pop().expect("as many as handles")
+    }
+
+    /// Acknowledges messages, each broker's at once; as many outcomes as handles.
+    pub async fn ack(
+        &self,
+        group: &str,
+        topic: &str,
+        handles: &[Handle<'_>],
+    ) -> Vec<Result<(), Failure>> {
+        if let [Handle { broker, .. }] = handles {
+            let answers = self.backend.ack(broker, group, topic, handles).await.into_iter();
+            return answers.map(|it| it.map_err(|it| self.receipt_failure(broker, it))).collect();
+        }
+        let mut outcomes: Vec<Result<(), Failure>> = vec![Ok(()); handles.len()];
+        let mut done = vec![false; handles.len()];
+        while let Some(first) = done.iter().position(|done| !done) {
+            let broker = handles[first].broker;
+            let indexes: Vec<usize> =
+                (first..handles.len()).filter(|at| handles[*at].broker == broker).collect();
+            let of_broker: Vec<Handle<'_>> = indexes.iter().map(|at| handles[*at]).collect();
+            let answers = self.backend.ack(broker, group, topic, &of_broker).await;
+            for (index, answer) in indexes.into_iter().zip(answers) {
+                done[index] = true;
+                outcomes[index] = answer.map_err(|failed| self.receipt_failure(broker, failed));
+            }
+        }
+        outcomes
+    }
+
+    /// Hides a message for `invisible_ms` from now on, and gives the new handle.
+    pub async fn change_invisible_time(
+        &self,
+        group: &str,
+        topic: &str,
+        handle: &Handle<'_>,
+        invisible_ms: i64,
+        reason: Reason,
+    ) -> Result<String, Failure> {
+        let reply =
+            self.backend.change_invisible_time(group, topic, handle, invisible_ms, reason).await;
+        let ChangeInvisibleTimeReply { pop_time, invisible_time, revive_qid } =
+            reply.map_err(|failed| self.receipt_failure(handle.broker, failed))?;
+        Ok(handle.renewed(pop_time, invisible_time, revive_qid))
+    }
+
+    /// Converts the failure of a request about a receipt. Clients do not repeat a request whose handle is invalid.
+    fn receipt_failure(&self, broker: &str, failed: Failed) -> Failure {
+        let Failed::Refused { code, remark } = &failed else { return failed.into() };
+        let is_invalid = match ReplyCode::from_wire(*code) {
+            Some(
+                ReplyCode::NoMessage | ReplyCode::MessageIllegal | ReplyCode::InvalidParameter,
+            ) => true,
+            // Nameservers do not list a broker while it restarts.
+            Some(ReplyCode::BrokerNotExist) => {
+                self.broker_clocks.reached_ms(broker, clock::instant()).is_none()
+            }
+            _ => false,
+        };
+        if is_invalid {
+            Failure::new(Code::InvalidReceiptHandle, remark.clone())
+        } else {
+            failed.into()
+        }
+    }
+
+    /// Gives messages back that their consumers have left or never got: every broker's at the same time.
+    pub async fn give_back(&self, left: Vec<Left>, why: Return) {
+        let mut by_broker: HashMap<String, Vec<(Left, bool)>> = HashMap::new();
+        // One request suspends the whole delivery of a lite topic.
+        let mut lite_topics = HashSet::new();
+        for left in left {
+            if let Ok(handle) = Handle::parse(&left.handle) {
+                let suspend = why != Return::Lost
+                    && handle.lite_topic.is_none_or(|name| lite_topics.insert(name.to_owned()));
+                by_broker.entry(handle.broker.to_owned()).or_default().push((left, suspend));
+            }
+        }
+        let after_ms = if why == Return::Unsent { 1 } else { RETURN_MS };
+        join_all(by_broker.into_values().map(|left| self.give_back_to_one(left, after_ms))).await;
+    }
+
+    async fn give_back_to_one(&self, left: Vec<(Left, bool)>, after_ms: i64) {
+        let each = |(left, suspend)| self.return_message(left, suspend, after_ms);
+        stream::iter(left).for_each_concurrent(AT_ONCE_MAX, each).await;
+    }
+
+    async fn return_message(
+        &self,
+        Left { group, topic, handle }: Left,
+        suspend: bool,
+        after_ms: i64,
+    ) {
+        let Ok(handle) = Handle::parse(&handle) else { return };
+        let reason = if suspend { Reason::Untried } else { Reason::Tried };
+        if let Err(failure) =
+            self.change_invisible_time(&group, &topic, &handle, after_ms, reason).await
+        {
+            debug!(group, topic, %failure, "cannot release a message; it is redelivered after its invisible time");
+        }
+    }
+
+    /// Tells a client something on its stream.
+    pub fn tell(&self, client_id: &str, command: TelemetryCommand) -> bool {
+        self.clients.tell(client_id, command)
+    }
+}

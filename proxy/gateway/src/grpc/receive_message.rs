@@ -1,0 +1,486 @@
+//! `ReceiveMessage`: pops messages; waits when there are none, but never longer than the client does.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use backend::handle::Handle;
+use backend::{self, Failed};
+use protocol::grpc::receive_message_response::Content;
+use protocol::grpc::{
+    ClientType, Code, Message, ReceiveMessageRequest, ReceiveMessageResponse, Status,
+};
+use protocol::header::lite::PopLiteMessage;
+use protocol::header::pop::PopMessage;
+use remoting::clock;
+use remoting::process::Shutdown;
+
+use super::call::Parts;
+use super::context::Context;
+use super::framing::Unsent;
+use super::status::{Failure, ok};
+use super::{check, settings, time};
+use crate::gateway::{Gateway, Return};
+use crate::http2::stream::Gone;
+use crate::lite;
+use crate::popped::{self, Taken};
+use crate::receipts::Left;
+
+/// How long after the end of its poll a broker may still answer.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// What a request comes to: everything a pop has to know.
+struct ReceiveRequest {
+    client: String,
+    group: String,
+    topic: protocol::grpc::Resource,
+    broker: String,
+    queue_id: i32,
+    batch: i32,
+    filter: (&'static str, String),
+    in_order: bool,
+    /// Messages come from the lite topics that the client has asked for.
+    lite: bool,
+    attempts_max: i32,
+    invisible_ms: i64,
+    renew: bool,
+    attempt_id: Option<String>,
+    copies: auth::CopyCheck,
+}
+
+pub(crate) async fn receive_message(
+    gateway: &Arc<Gateway>,
+    context: &Context,
+    request: ReceiveMessageRequest,
+) -> Answers {
+    let started = clock::instant();
+    let receive = gateway
+        .receives
+        .begin(&context.client_id, context.receive_id.as_deref().unwrap_or_default());
+    let polling = polling(gateway, context, &request);
+    let wanted = match wanted(gateway, context, request).await {
+        Ok(wanted) => wanted,
+        Err(failure) => return failed(failure),
+    };
+    // Looking things up took its part of the time.
+    let polling = polling.saturating_sub(started.elapsed());
+    let pending = PendingPop::new(gateway.clone(), Arc::new(wanted), polling);
+    let limit = context.timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
+    let limit = limit.unwrap_or(polling + GRACE);
+    // Half of the reserve is for the broker's lateness, half for the way to the client.
+    let limit = limit.saturating_sub(gateway.config.polling_reserve / 2);
+    tokio::select! {
+        biased;
+        taken = pending => taken.map_or_else(failed, |taken| found(gateway, taken)),
+        () = tokio::time::sleep(limit) => failed(nothing()),
+        () = receive.ended.cancelled() => failed(nothing()),
+        () = gateway.ending.cancelled() => failed(nothing()),
+    }
+}
+
+fn nothing() -> Failure {
+    Failure::new(Code::MessageNotFound, "no new message")
+}
+
+/// How long to wait for messages: as the client asks, within its deadline and our limit.
+fn polling(gateway: &Gateway, context: &Context, request: &ReceiveMessageRequest) -> Duration {
+    let millis =
+        |duration| Duration::from_millis(time::duration_ms(duration).max(0).cast_unsigned());
+    let asked = match (&request.long_polling_timeout, context.timeout) {
+        (Some(asked), _) => millis(asked),
+        (None, Some(timeout)) => {
+            let said = gateway.clients.settings(&context.client_id);
+            let spare = said.as_ref().and_then(|said| said.request_timeout.as_ref());
+            within(timeout, spare.map(millis).unwrap_or_default())
+        }
+        (None, None) => gateway.config.polling_max,
+    };
+    let left =
+        context.timeout.map(|timeout| timeout.saturating_sub(gateway.config.polling_reserve));
+    asked.min(gateway.config.polling_max).min(left.unwrap_or(Duration::MAX))
+}
+
+/// How long a client means to wait that says nothing but its deadline, which is that time and `spare` for a
+/// request to come and go. Half of the spare time is left for this one's way and for what delays it.
+fn within(deadline: Duration, spare: Duration) -> Duration {
+    deadline.saturating_sub(spare / 2)
+}
+
+/// Checks the request; what it leaves open comes from the group and the client's settings, if there are any.
+async fn wanted(
+    gateway: &Gateway,
+    context: &Context,
+    request: ReceiveMessageRequest,
+) -> Result<ReceiveRequest, Failure> {
+    let queue = request.message_queue.as_ref();
+    let topic = check::topic(queue.and_then(|queue| queue.topic.as_ref()))?;
+    let group = check::group(request.group.as_ref())?;
+    let batch = check::batch_size(request.batch_size)?;
+    let (kind, expression) = check::filter(request.filter_expression.as_ref())?;
+    let renew = request.auto_renew && gateway.config.auto_renew;
+    let invisible_ms = if renew {
+        // Whose messages we keep for it has to be known here.
+        if !gateway.clients.beat(context, ClientType::Unspecified, None, clock::instant()) {
+            return Err(super::telemetry::too_many_clients());
+        }
+        gateway.config.invisible_default_ms
+    } else {
+        let asked = request.invisible_duration.as_ref().map_or(0, time::duration_ms);
+        check::invisible_on_receive(&gateway.config, asked)?;
+        asked
+    };
+    let rules = gateway.backend.group(group).await?;
+    let client_kind = gateway.clients.kind(&context.client_id);
+    let lite = lite::reads(client_kind, group, &rules)?;
+    if lite {
+        lite::check_topic(topic, group, &rules)?;
+        let held = gateway.receipts.lock().held_by(&context.client_id);
+        if held >= gateway.config.lite_receipts_max {
+            let message = format!(
+                "the client already has {held} unacknowledged messages of lite topics; acknowledge some first"
+            );
+            return Err(Failure::new(Code::Forbidden, message));
+        }
+    }
+    let in_order = rules.consume_message_orderly;
+    let route = gateway.route(topic).await?;
+    let named = queue.and_then(|queue| queue.broker.as_ref()).map(|broker| broker.name.as_str());
+    let named = named.filter(|name| !name.is_empty());
+    let holder = match named.and_then(|name| route.holder(name)) {
+        Some(holder) => Some(holder),
+        None => {
+            let readable: Vec<_> = route.brokers.iter().filter(|holder| holder.readable).collect();
+            let turn = gateway.turn.fetch_add(1, Ordering::Relaxed);
+            (!readable.is_empty()).then(|| readable[turn % readable.len()])
+        }
+    };
+    let holder = holder.filter(|holder| holder.readable).ok_or_else(|| {
+        Failure::new(Code::Forbidden, format!("the topic `{topic}` has no readable queue"))
+    })?;
+    // A consumer in order that pushes reads each of its queues; everybody else takes from all of a broker.
+    let id = queue.map_or(-1, |queue| queue.id);
+    let one_queue = in_order
+        && !route.is_static
+        && (0..holder.read_queues).contains(&id)
+        && match client_kind {
+            // It has not said yet what it is. Only those that push let us renew receipts.
+            ClientType::Unspecified => request.auto_renew,
+            kind => kind == ClientType::PushConsumer,
+        };
+    Ok(ReceiveRequest {
+        client: context.client_id.clone(),
+        group: group.to_owned(),
+        broker: holder.broker.clone(),
+        queue_id: if one_queue { id } else { -1 },
+        batch,
+        filter: (kind, expression.to_owned()),
+        in_order,
+        lite,
+        attempts_max: settings::attempts(&rules),
+        invisible_ms,
+        renew,
+        topic: queue.and_then(|queue| queue.topic.clone()).unwrap_or_default(),
+        attempt_id: request.attempt_id,
+        copies: context.copies.clone(),
+    })
+}
+
+type Pop = Pin<Box<dyn Future<Output = Result<Vec<Taken>, Failure>> + Send>>;
+
+/// A pop under way. Dropped before its end, because the client has left or its time is over, it goes on by
+/// itself and gives back what still comes.
+struct PendingPop {
+    gateway: Arc<Gateway>,
+    wanted: Arc<ReceiveRequest>,
+    pop: Option<Pop>,
+    /// Tells the pop that nobody waits for it any more.
+    gone: Shutdown,
+}
+
+impl PendingPop {
+    fn new(gateway: Arc<Gateway>, wanted: Arc<ReceiveRequest>, polling: Duration) -> Self {
+        let gone = Shutdown::new();
+        let pop = take(gateway.clone(), wanted.clone(), polling, gone.clone());
+        Self { gateway, wanted, pop: Some(Box::pin(pop)), gone }
+    }
+}
+
+impl Future for PendingPop {
+    type Output = Result<Given, Failure>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
+        let Some(pop) = &mut self.pop else { return Poll::Ready(Err(nothing())) };
+        let outcome = std::task::ready!(pop.as_mut().poll(cx));
+        self.pop = None;
+        Poll::Ready(outcome.map(|taken| Given { taken, wanted: self.wanted.clone() }))
+    }
+}
+
+impl Drop for PendingPop {
+    fn drop(&mut self) {
+        let Some(pop) = self.pop.take() else { return };
+        self.gone.cancel();
+        let (gateway, wanted) = (self.gateway.clone(), self.wanted.clone());
+        tokio::spawn(async move {
+            if let Ok(taken) = pop.await {
+                give_back(&gateway, &wanted, taken.into_iter().map(|taken| taken.handle));
+            }
+        });
+    }
+}
+
+/// Gives messages back that do not reach whoever asked, and renews them no more.
+fn give_back(
+    gateway: &Arc<Gateway>,
+    wanted: &ReceiveRequest,
+    handles: impl Iterator<Item = String>,
+) {
+    let ReceiveRequest { client, group, topic, .. } = wanted;
+    let mut receipts = gateway.receipts.lock();
+    let left: Vec<Left> = handles
+        .map(|handle| {
+            let renewed = receipts.abandon(client, group, &handle);
+            let (group, topic) = (group.clone(), topic.name.clone());
+            renewed.unwrap_or(Left { group, topic, handle })
+        })
+        .collect();
+    drop(receipts);
+    let gateway = gateway.clone();
+    tokio::spawn(async move { gateway.give_back(left, Return::Unsent).await });
+}
+
+/// Messages on their way to whoever asked.
+struct Given {
+    taken: Vec<Taken>,
+    wanted: Arc<ReceiveRequest>,
+}
+
+/// Pops, and sees to what must not reach the client.
+async fn take(
+    gateway: Arc<Gateway>,
+    wanted: Arc<ReceiveRequest>,
+    polling: Duration,
+    gone: Shutdown,
+) -> Result<Vec<Taken>, Failure> {
+    let started = clock::instant();
+    let popped = match pop(&gateway, &wanted, polling, &gone).await {
+        Ok(backend::PopResult::Found(popped)) => popped,
+        Ok(backend::PopResult::Nothing) => return Err(nothing()),
+        Ok(backend::PopResult::Full) => {
+            let message = "too many consumers are waiting for messages; try again later";
+            return Err(Failure::new(Code::TooManyRequests, message));
+        }
+        Err(failed) => return Err(failed.into()),
+    };
+    gateway.broker_clocks.observe(&wanted.broker, popped.header.pop_time, started);
+    let mut wrong_tag = Vec::new();
+    let mut dead = Vec::new();
+    let mut taken = if wanted.lite {
+        popped::lite_messages(&popped, &wanted.broker, &wanted.topic)
+    } else {
+        popped::messages(&popped, &wanted.broker, &wanted.topic, wanted.in_order)
+    };
+    if let Err(refusal) = wanted.copies.records(&popped.records) {
+        give_back(&gateway, &wanted, taken.into_iter().map(|taken| taken.handle));
+        return Err(Failure::new(Code::Forbidden, refusal.remark));
+    }
+    taken.retain(|taken| {
+        let keeps = if !wants(&wanted.filter, &taken.message) {
+            &mut wrong_tag
+        } else if taken.attempt > wanted.attempts_max {
+            &mut dead
+        } else {
+            return true;
+        };
+        keeps.push(taken.clone());
+        false
+    });
+    dispose_of_unwanted(&gateway, &wanted, wrong_tag, dead);
+    if taken.is_empty() {
+        return Err(nothing());
+    }
+    Ok(taken)
+}
+
+async fn pop(
+    gateway: &Gateway,
+    wanted: &ReceiveRequest,
+    polling: Duration,
+    gone: &Shutdown,
+) -> Result<backend::PopResult, Failed> {
+    let poll_time = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
+    // RocketMQ counts `poll_time` from this time, and replaces 0 with its own.
+    let born_time = 0;
+    if wanted.lite {
+        let request = PopLiteMessage {
+            client_id: wanted.client.clone(),
+            consumer_group: wanted.group.clone(),
+            topic: wanted.topic.name.clone(),
+            max_msg_num: wanted.batch,
+            invisible_time: wanted.invisible_ms,
+            poll_time,
+            born_time,
+            attempt_id: wanted.attempt_id.clone(),
+        };
+        let pop = gateway.backend.pop_lite(&wanted.broker, &request, polling + GRACE, gone);
+        return Box::pin(pop).await;
+    }
+    let request = PopMessage {
+        consumer_group: wanted.group.clone(),
+        topic: wanted.topic.name.clone(),
+        queue_id: wanted.queue_id,
+        max_msg_nums: wanted.batch,
+        invisible_time: wanted.invisible_ms,
+        poll_time,
+        born_time,
+        // A group that is new begins with what comes from now on.
+        init_mode: 1,
+        exp_type: Some(wanted.filter.0.to_owned()),
+        exp: Some(wanted.filter.1.clone()),
+        order: Some(wanted.in_order),
+        attempt_id: wanted.attempt_id.clone(),
+    };
+    gateway.backend.pop(&wanted.broker, &request, polling + GRACE, gone).await
+}
+
+/// Brokers filter by the hash of a tag; here its letters count.
+fn wants((kind, expression): &(&str, String), message: &Message) -> bool {
+    if *kind != "TAG" || expression == "*" {
+        return true;
+    }
+    let tag = message.system_properties.as_ref().and_then(|system| system.tag.as_deref());
+    tag.is_some_and(|tag| expression.split("||").any(|wanted| wanted.trim() == tag))
+}
+
+/// Acknowledges what nobody asked for, and puts away what was delivered too often; without letting the
+/// client wait for it.
+fn dispose_of_unwanted(
+    gateway: &Arc<Gateway>,
+    wanted: &Arc<ReceiveRequest>,
+    other: Vec<Taken>,
+    dead: Vec<Taken>,
+) {
+    if other.is_empty() && dead.is_empty() {
+        return;
+    }
+    let (gateway, wanted) = (gateway.clone(), wanted.clone());
+    tokio::spawn(async move {
+        let (group, topic) = (&wanted.group, &wanted.topic.name);
+        let other: Vec<_> =
+            other.iter().filter_map(|taken| Handle::parse(&taken.handle).ok()).collect();
+        for failure in gateway.ack(group, topic, &other).await.into_iter().filter_map(Result::err) {
+            tracing::debug!(group, topic, %failure, "cannot acknowledge a message that the tag filter excludes; it will be filtered again");
+        }
+        for taken in dead {
+            let Ok(handle) = Handle::parse(&taken.handle) else { continue };
+            let system = taken.message.system_properties.unwrap_or_default();
+            let id = system.message_id;
+            let forwarded = super::forward_to_dead_letters::to_dead_letters(
+                &gateway, group, topic, &handle, &id,
+            );
+            if let Err(failure) = forwarded.await {
+                tracing::warn!(group, topic, id, %failure, "cannot move a message to the dead-letter queue yet");
+            }
+        }
+    });
+}
+
+/// A status, the messages, and when they were delivered.
+#[expect(missing_debug_implementations, reason = "it holds whole messages")]
+pub struct Answers {
+    status: Option<Status>,
+    taken: Vec<Taken>,
+    /// The number of parts that were handed over. The status is the first, and the messages follow.
+    handed_over: usize,
+    delivered_ms: Option<i64>,
+    owner: Option<(Arc<Gateway>, Arc<ReceiveRequest>)>,
+}
+
+pub(super) fn failed(failure: Failure) -> Answers {
+    let (status, delivered_ms) = (Some(failure.status()), Some(clock::now_ms()));
+    Answers { status, taken: Vec::new(), handed_over: 0, delivered_ms, owner: None }
+}
+
+/// Renews the receipts from now on. Not for a client that has left while the pop went on: nobody would ever
+/// acknowledge them.
+fn registered(gateway: &Gateway, given: &Given) -> bool {
+    let Given { taken, wanted } = given;
+    let ReceiveRequest { client, group, .. } = &**wanted;
+    let topic = &wanted.topic.name;
+    let now_ms = gateway.running_ms();
+    let visible_at_ms = now_ms.saturating_add(wanted.invisible_ms);
+    let mut receipts = gateway.receipts.lock();
+    for one in taken {
+        receipts.take(client, group, topic, &one.handle, visible_at_ms, now_ms);
+    }
+    drop(receipts);
+    // Whoever leaves from here on finds them.
+    gateway.clients.knows(client)
+}
+
+fn found(gateway: &Arc<Gateway>, given: Given) -> Answers {
+    if given.wanted.renew && !registered(gateway, &given) {
+        let handles = given.taken.into_iter().map(|taken| taken.handle);
+        give_back(gateway, &given.wanted, handles);
+        return failed(nothing());
+    }
+    gateway.stats.messages_out.fetch_add(given.taken.len() as u64, Ordering::Relaxed);
+    Answers {
+        status: Some(ok()),
+        taken: given.taken,
+        handed_over: 0,
+        delivered_ms: Some(clock::now_ms()),
+        owner: Some((gateway.clone(), given.wanted)),
+    }
+}
+
+impl Iterator for Answers {
+    type Item = ReceiveMessageResponse;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let content = if let Some(status) = self.status.take() {
+            Content::Status(status)
+        } else if let Some(taken) = self.taken.get_mut(self.handed_over - 1) {
+            Content::Message(std::mem::take(&mut taken.message))
+        } else {
+            Content::DeliveryTimestamp(time::timestamp(self.delivered_ms.take()?))
+        };
+        self.handed_over += 1;
+        Some(ReceiveMessageResponse { content: Some(content) })
+    }
+}
+
+impl Parts for Answers {
+    fn take_back(&mut self, Unsent(count): Unsent) -> Gone {
+        self.handed_over -= count;
+        Gone
+    }
+}
+
+/// The client has gone before it could read everything.
+impl Drop for Answers {
+    fn drop(&mut self) {
+        let sent = self.handed_over.saturating_sub(1);
+        if sent >= self.taken.len() {
+            return;
+        }
+        let Some((gateway, wanted)) = self.owner.take() else { return };
+        give_back(&gateway, &wanted, self.taken.drain(sent..).map(|taken| taken.handle));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_alone_leaves_half_of_its_spare_time() {
+        let seconds = Duration::from_secs;
+        for (deadline, spare, polling) in [(20, 10, 15), (13, 4, 11), (10, 0, 10), (2, 6, 0)] {
+            let polled = within(seconds(deadline), seconds(spare));
+            assert_eq!(polled.as_secs(), polling, "{deadline} s, {spare} s of them to spare");
+        }
+    }
+}

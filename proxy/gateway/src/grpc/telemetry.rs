@@ -1,0 +1,214 @@
+//! The telemetry stream, open as long as its client runs: settings in both directions, and commands to the client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::Principal;
+use backend::Failed;
+use futures_util::StreamExt as _;
+use http::header::CONTENT_TYPE;
+use protocol::body::SubscriptionGroupConfig;
+use protocol::grpc::settings::PubSub;
+use protocol::grpc::telemetry_command::Command;
+use protocol::grpc::{Code, ReconnectEndpointsCommand, Settings, TelemetryCommand};
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
+use tonic::codec::{Codec as _, EncodeBody};
+use tonic::metadata::GRPC_CONTENT_TYPE;
+use tonic::{Status, Streaming};
+use tracing::debug;
+
+use super::context::{Connection, Context};
+use super::settings::{merged, metric};
+use super::status::{Failure, ok};
+use super::{access, check};
+use crate::clients::{CLIENTS_MAX, COMMANDS_MAX, Commands, Told};
+use crate::codec::Lean;
+use crate::gateway::Gateway;
+use crate::lite;
+use crate::reading::Counted;
+
+/// Admits a client, and returns the response that carries the proxy's commands.
+pub(crate) async fn open(
+    gateway: &Arc<Gateway>,
+    connection: &Arc<Connection>,
+    request: http::Request<Counted>,
+) -> Result<http::Response<Body>, Status> {
+    let context = Context::read(request.headers(), connection)
+        .map_err(|failure| Status::invalid_argument(failure.to_string()))?;
+    // Permissions are checked later: at each receive call, and before the client gets a transaction check.
+    let principal = access::authenticate(gateway, request.headers())
+        .await
+        .map_err(|failure| Status::permission_denied(failure.to_string()))?;
+    let mut codec = Lean::<TelemetryCommand, TelemetryCommand>::default();
+    let limit = Some(gateway.config.request_bytes_max);
+    let commands = Streaming::new_request(codec.decoder(), request.into_body(), None, limit);
+    let (out, answers) = mpsc::channel(COMMANDS_MAX);
+    tokio::spawn(serve(gateway.clone(), context, principal, commands, out));
+    let answers = ReceiverStream::new(answers).map(|command| command.map(|command| *command));
+    let body = EncodeBody::new_server(codec.encoder(), answers, None, Default::default(), None);
+    let mut response = http::Response::new(Body::new(body));
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    Ok(response)
+}
+
+/// Reads what the client says until it ends its stream.
+async fn serve(
+    gateway: Arc<Gateway>,
+    context: Context,
+    principal: Option<Principal>,
+    mut commands: Streaming<TelemetryCommand>,
+    out: Commands,
+) {
+    let Some(stream) = gateway.clients.attach(&context, principal, out.clone(), clock::instant())
+    else {
+        let _ = out.send(Err(Status::resource_exhausted(too_many_clients().message))).await;
+        return;
+    };
+    loop {
+        let command = tokio::select! {
+            command = commands.message() => command,
+            () = out.closed() => break,
+            () = gateway.ending.cancelled() => {
+                // Whoever does not read its stream learns of the end from its connection.
+                let _ = out.try_send(Ok(Box::new(elsewhere())));
+                break;
+            }
+        };
+        let Ok(Some(command)) = command else { break };
+        match command.command {
+            Some(Command::Settings(settings)) => {
+                let answer = described(&gateway, &context, settings).await;
+                if out.send(answer.map(Box::new)).await.is_err() {
+                    break;
+                }
+            }
+            Some(Command::ThreadStackTrace(trace)) => {
+                let told = Told { status: command.status, text: trace.thread_stack_trace };
+                gateway.clients.answered(&trace.nonce, told);
+            }
+            Some(Command::VerifyMessageResult(result)) => {
+                let told = Told { status: command.status, text: None };
+                gateway.clients.answered(&result.nonce, told);
+            }
+            _ => debug!(
+                client = context.client_id,
+                "the client sent a telemetry command that only servers may send"
+            ),
+        }
+    }
+    // What the client holds stays with it until it takes its leave or is silent for too long.
+    gateway.clients.detach(&context.client_id, stream, clock::instant());
+}
+
+/// Asks a client to go to another proxy, or to this one when it is back.
+fn elsewhere() -> TelemetryCommand {
+    let command = ReconnectEndpointsCommand { nonce: String::new() };
+    let command = Some(Command::ReconnectEndpointsCommand(command));
+    TelemetryCommand { status: None, command }
+}
+
+/// Keeps what a client says of itself and answers what it shall do.
+async fn described(
+    gateway: &Gateway,
+    context: &Context,
+    settings: Settings,
+) -> Result<TelemetryCommand, Status> {
+    let refused = |failure: Failure| {
+        let text = failure.to_string();
+        if i32::from(failure.code) < Code::InternalError.into() {
+            Status::invalid_argument(text)
+        } else {
+            Status::internal(text)
+        }
+    };
+    checked(&settings).map_err(refused)?;
+    let group = match &settings.pub_sub {
+        Some(PubSub::Subscription(subscription)) => match &subscription.group {
+            Some(group) => rules(gateway, &group.name).await.map_err(refused)?,
+            None => None,
+        },
+        _ => None,
+    };
+    reads_what_it_may(&settings, group.as_deref()).map_err(refused)?;
+    let metric = Some(metric(&gateway.config, context, &settings));
+    let merged = Settings { metric, ..merged(&gateway.config, settings, group.as_deref()) };
+    if !gateway.clients.describe(context, Arc::new(merged.clone()), clock::instant()) {
+        return Err(refused(too_many_clients()));
+    }
+    Ok(TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(merged)) })
+}
+
+/// Refuses a consumer whose group is for consumers of another kind, or for lite topics of another topic.
+fn reads_what_it_may(
+    settings: &Settings,
+    rules: Option<&SubscriptionGroupConfig>,
+) -> Result<(), Failure> {
+    let Some(PubSub::Subscription(said)) = &settings.pub_sub else { return Ok(()) };
+    let name = said.group.as_ref().map(|group| group.name.as_str()).unwrap_or_default();
+    let unknown = SubscriptionGroupConfig::default();
+    let rules = rules.unwrap_or(&unknown);
+    if !lite::reads(settings.client_type(), name, rules)? {
+        return Ok(());
+    }
+    let mut topics = said.subscriptions.iter().filter_map(|entry| entry.topic.as_ref());
+    topics.try_for_each(|topic| lite::check_topic(&topic.name, name, rules))
+}
+
+/// The rules of a group, if there is such a group. Consumers decide at their start, once, whether they work in
+/// order: as long as no broker can say so they are told nothing, and come again.
+async fn rules(
+    gateway: &Gateway,
+    group: &str,
+) -> Result<Option<Arc<SubscriptionGroupConfig>>, Failure> {
+    let unknown = ReplyCode::SubscriptionGroupNotExist.to_wire();
+    let asking = async {
+        loop {
+            match gateway.backend.group(group).await {
+                Ok(rules) => return Some(rules),
+                Err(Failed::Refused { code, .. }) if code == unknown => return None,
+                Err(error) => {
+                    debug!(group, %error, "cannot get the settings of a group from a broker yet")
+                }
+            }
+            tokio::time::sleep(RULES_PAUSE).await;
+        }
+    };
+    let asked = gateway.ending.run_until_cancelled(tokio::time::timeout(RULES_WAIT, asking)).await;
+    asked.and_then(Result::ok).ok_or_else(|| {
+        let message = format!(
+            "cannot get the settings of the group `{group}` from any broker; try again later"
+        );
+        Failure::new(Code::ProxyTimeout, message)
+    })
+}
+
+/// How long a client waits for the rules of its group; C++ clients give up after three seconds.
+const RULES_WAIT: Duration = Duration::from_millis(2500);
+const RULES_PAUSE: Duration = Duration::from_millis(200);
+
+fn checked(settings: &Settings) -> Result<(), Failure> {
+    check::client_properties(&settings.client_properties)?;
+    match &settings.pub_sub {
+        Some(PubSub::Publishing(publishing)) => {
+            publishing.topics.iter().try_for_each(|topic| check::topic(Some(topic)).map(|_| ()))
+        }
+        Some(PubSub::Subscription(subscription)) => {
+            check::group(subscription.group.as_ref())?;
+            let entries = subscription.subscriptions.iter();
+            entries.map(|entry| check::topic(entry.topic.as_ref())).try_for_each(|t| t.map(|_| ()))
+        }
+        None => {
+            let message = "the settings must contain either publishing or subscription";
+            Err(Failure::new(Code::UnrecognizedClientType, message))
+        }
+    }
+}
+
+pub(super) fn too_many_clients() -> Failure {
+    let message = format!("the proxy has reached its limit of {CLIENTS_MAX} clients");
+    Failure::new(Code::TooManyRequests, message)
+}

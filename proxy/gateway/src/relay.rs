@@ -1,0 +1,73 @@
+//! The remoting service: forwards each request of a 4.x client to the broker it is meant for.
+//!
+//! The proxy opens separate broker connections for each client, so a broker treats the client as directly connected
+//! and handles its rebalancing, notices, transaction checks and replies. In routes, the proxy address to which the
+//! client connected replaces the addresses of the brokers.
+
+mod client;
+mod polls;
+mod queues;
+mod route;
+mod schemas;
+mod service;
+mod target;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use protocol::frame::Command;
+use remoting::connection;
+use remoting::detect::Opened;
+use remoting::outbox::{Chunk, Outbox, ReplyTo};
+use remoting::peer::Peer;
+use remoting::process::Shutdown;
+use remoting::server::{self, Service};
+
+use client::Client;
+pub use service::RemotingService;
+
+/// Serves the connection of a remoting client until it ends.
+pub fn serve(
+    opened: Opened,
+    remote: SocketAddr,
+    local: SocketAddr,
+    service: &Arc<RemotingService>,
+    shutdown: Shutdown,
+) -> BoxFuture<'_, ()> {
+    let Opened { stream, head, certified, .. } = opened;
+    Box::pin(server::serve_stream(stream, head, (remote, local), certified, service, shutdown))
+}
+
+/// The session of one client connection.
+#[derive(Debug)]
+pub struct Session(Arc<Client>);
+
+impl Service for RemotingService {
+    type Session = Session;
+
+    fn open(self: &Arc<Self>, peer: &Arc<Peer>) -> Session {
+        Session(Client::new(self.clone(), peer.clone()))
+    }
+}
+
+impl connection::Session for Session {
+    fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
+        let to = ReplyTo::new(&request);
+        let (client, request) = (self.0.clone(), request.into_owned());
+        out.later(async move {
+            let mut chunk = Chunk::default();
+            match client.serve(request).await {
+                Ok(reply) => chunk.answer(to, reply),
+                Err(refusal) => chunk.refuse(to, &refusal),
+            }
+            chunk
+        });
+    }
+
+    fn flush(&mut self, _: &mut Outbox) {}
+
+    fn closed(&mut self) {
+        self.0.end();
+    }
+}

@@ -1,0 +1,26 @@
+//! The state that all remoting clients of a proxy share.
+
+use std::sync::Arc;
+
+use protocol::frame::Command;
+use protocol::reply::Refusal;
+use remoting::process::Shutdown;
+use remoting::tls::Connector;
+
+use crate::gateway::Gateway;
+
+/// The service that accepts remoting clients on one listener.
+#[derive(Debug)]
+pub struct RemotingService {
+    pub gateway: Arc<Gateway>,
+    /// The `host:port` that routes give to clients. The default is the local address of the
+    /// client's connection.
+    pub advertise: Option<String>,
+    /// The TLS connector for connections to brokers, or `None` for plain TCP.
+    pub tls: Option<Connector>,
+    /// Closes the connections to brokers. It is cancelled after all their users have stopped.
+    pub calls: Shutdown,
+}
+
+/// The response to a request, or the error to send instead.
+pub(super) type Outcome = Result<Command<'static>, Refusal>;

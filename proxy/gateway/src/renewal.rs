@@ -1,0 +1,107 @@
+//! Renews receipts in time, and gives back those whose clients are gone: the driver of [`crate::receipts`].
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backend::Reason;
+use backend::handle::Handle;
+use futures_util::{StreamExt as _, stream};
+use protocol::grpc::Code;
+use remoting::clock;
+use remoting::process::Shutdown;
+use tokio::task::JoinHandle;
+use tracing::debug;
+
+use crate::gateway::{AT_ONCE_MAX, Gateway, RETURN_MS, Return};
+use crate::grpc::status::Failure;
+use crate::receipts::Renewal;
+
+/// How long a process that ends takes to give back what nobody else can.
+const RETURN_MAX: Duration = Duration::from_secs(3);
+
+/// Looks at receipts and clients again and again until `served`: until nobody acknowledges anything any more.
+pub async fn run(gateway: Arc<Gateway>, served: Shutdown) {
+    let mut period = tokio::time::interval(gateway.config.renew_period);
+    let mut renewing: HashMap<String, JoinHandle<()>> = HashMap::new();
+    while served.run_until_cancelled(period.tick()).await.is_some() {
+        gateway.stats.sample(clock::instant());
+        expire(&gateway);
+        renewing.retain(|_, task| !task.is_finished());
+        // A broker that does not answer has but its own receipts waiting.
+        let due = gateway
+            .receipts
+            .lock()
+            .due(gateway.running_ms(), |broker| renewing.contains_key(broker));
+        for (broker, renewals) in due {
+            renewing.insert(broker, tokio::spawn(renew_all(gateway.clone(), renewals)));
+        }
+    }
+    renewing.into_values().for_each(|task| task.abort());
+    let left = gateway.receipts.lock().end();
+    let count = left.len();
+    if tokio::time::timeout(RETURN_MAX, gateway.give_back(left, Return::Lost)).await.is_err() {
+        debug!(count, "timed out while releasing unacknowledged messages");
+    }
+}
+
+/// Forgets clients that are silent.
+fn expire(gateway: &Arc<Gateway>) {
+    for client in gateway.clients.expire(gateway.config.client_silent_max, clock::instant()) {
+        let left = gateway.receipts.lock().leave(&client);
+        debug!(client, messages = left.len(), "a client timed out");
+        if !left.is_empty() {
+            let gateway = gateway.clone();
+            tokio::spawn(async move { gateway.give_back(left, Return::Lost).await });
+        }
+    }
+}
+
+/// Renews what is due of one broker.
+async fn renew_all(gateway: Arc<Gateway>, renewals: Vec<Renewal>) {
+    let each = |renewal| renew(&gateway, renewal);
+    stream::iter(renewals).for_each_concurrent(AT_ONCE_MAX, each).await;
+}
+
+async fn renew(gateway: &Gateway, renewal: Renewal) {
+    let (asked_ms, invisible_ms) = (gateway.running_ms(), gateway.config.invisible_default_ms);
+    if !gateway.receipts.lock().begin(&renewal, asked_ms) {
+        return;
+    }
+    let (group, topic) = (&renewal.group, &renewal.topic);
+    let outcome = match Handle::parse(&renewal.newest) {
+        // Never for long: if this proxy is killed, the message comes back only after that.
+        Ok(handle) => {
+            gateway
+                .change_invisible_time(group, topic, &handle, invisible_ms, Reason::Renewal)
+                .await
+        }
+        Err(error) => Err(Failure::new(Code::InvalidReceiptHandle, error.to_string())),
+    };
+    match outcome {
+        Ok(newest) => {
+            let visible_ms = asked_ms.saturating_add(invisible_ms);
+            let held = gateway.receipts.lock().renewed(&renewal, newest.clone(), visible_ms);
+            if !held && let Ok(handle) = Handle::parse(&newest) {
+                // The message was given back in the meantime, and this renewal may have undone that. The handle is
+                // kept, so that the other request still decides whether the delivery counts.
+                let undone = gateway.change_invisible_time(
+                    group,
+                    topic,
+                    &handle,
+                    RETURN_MS,
+                    Reason::Renewal,
+                );
+                if let Err(failure) = undone.await {
+                    debug!(group, topic, %failure, "cannot undo the renewal of a released message");
+                }
+            }
+        }
+        Err(failure) => {
+            debug!(group, topic, %failure, "cannot renew a receipt handle");
+            let finally = failure.code == Code::InvalidReceiptHandle;
+            gateway.receipts.lock().failed(&renewal, finally, gateway.running_ms());
+        }
+    }
+    gateway.renewed.notify_waiters();
+}

@@ -1,0 +1,127 @@
+//! Checks the batch of a producer, and converts its records to messages.
+
+use std::net::SocketAddr;
+
+use backend::append::{CopyEntry, GROUP_BYTES_MAX, GROUP_MESSAGES_MAX, GroupEntry};
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_wire::batch::{Batch, Records};
+use protocol::attributes::{KEY_PARTITIONER, MESSAGE_TYPE};
+use protocol::kafka::key_hash;
+use worker::Queue;
+
+use crate::error::Refusal;
+use crate::records::{self, Message};
+use crate::topics::Topic;
+
+/// The limit of a converted batch, which leaves room for the producer's state.
+pub const BATCH_BYTES_MAX: usize = GROUP_BYTES_MAX - 8192;
+/// An upper bound for the fixed fields of a message in an append.
+const MESSAGE_OVERHEAD: usize = 64;
+/// A larger batch is converted in the blocking pool.
+pub const INLINE_BYTES_MAX: usize = 256 << 10;
+
+pub(crate) fn only_batch(
+    topic: &Topic,
+    mut bytes: Bytes,
+    is_transactional: bool,
+) -> Result<Batch, Refusal> {
+    if let Some(max) = topic.setting("max.message.bytes").and_then(|it| it.parse().ok()) {
+        check_size("bytes of the batch (max.message.bytes)", bytes.len(), max)?;
+    }
+    check_size("bytes of the batch", bytes.len(), BATCH_BYTES_MAX)?;
+    let batch = Batch::split(&mut bytes)?.filter(|_| bytes.is_empty());
+    let batch = batch.ok_or_else(|| invalid("a partition must have exactly one record batch"))?;
+    if batch.is_control() {
+        return Err(invalid("a client cannot send a control batch"));
+    }
+    if batch.is_transactional() != is_transactional || is_transactional && batch.producer < 0 {
+        return Err(invalid(
+            "a transaction needs a transactional id, a producer id and a transactional batch",
+        ));
+    }
+    if batch.count < 1 || batch.next_offset - batch.base_offset != i64::from(batch.count) {
+        return Err(invalid(
+            "the batch is empty, or its offsets do not match its count of records",
+        ));
+    }
+    if batch.producer >= 0 && (batch.base_sequence < 0 || batch.producer_epoch < 0) {
+        return Err(invalid("a batch with a producer id needs an epoch and a sequence number"));
+    }
+    check_size("records in the batch", batch.count as usize, GROUP_MESSAGES_MAX - 1)?;
+    Ok(batch)
+}
+
+#[derive(Debug, Default)]
+pub struct Converted {
+    pub messages: Vec<Message>,
+    properties: Vec<u8>,
+    /// An upper bound of the size in an append.
+    pub bytes: usize,
+}
+
+impl Converted {
+    pub fn copies<'a>(&'a self, host: SocketAddr, queue: &'a Queue) -> Vec<CopyEntry<'a>> {
+        let copy = |it: &'a Message| {
+            let properties = &self.properties[it.properties.clone()];
+            let plain = GroupEntry::plain(&queue.topic, queue.id, &it.body, properties);
+            let copy = CopyEntry::from(GroupEntry { sys_flag: it.sys_flag, ..plain });
+            CopyEntry { born_ms: it.born_ms, born_host: Some(host), ..copy }
+        };
+        self.messages.iter().map(copy).collect()
+    }
+}
+
+pub fn convert(
+    mut records: Records,
+    topic: &Topic,
+    partition: i32,
+    body_max: usize,
+) -> Result<Converted, Refusal> {
+    let is_ordered = topic.config.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO");
+    let (is_compacted, mut all, mut bytes) = (topic.config.is_compacted(), Converted::default(), 0);
+    all.messages.reserve(records.count_max());
+    for record in records.by_ref() {
+        let record = record?;
+        if is_compacted {
+            check_key(topic, partition, record.key.as_deref())?;
+        }
+        let message = records::to_message(record, is_ordered, &mut all.properties);
+        check_size("bytes of a record (maxMessageSize)", message.body.len(), body_max)?;
+        bytes +=
+            message.body.len() + message.properties.len() + topic.name.len() + MESSAGE_OVERHEAD;
+        check_size("bytes of the decompressed batch", bytes, BATCH_BYTES_MAX)?;
+        all.messages.push(message);
+    }
+    if !records.is_exhausted() {
+        return Err(invalid("the batch has more records than its header says"));
+    }
+    Ok(Converted { bytes, ..all })
+}
+
+fn check_key(topic: &Topic, partition: i32, key: Option<&[u8]>) -> Result<(), Refusal> {
+    let key = key.ok_or_else(|| invalid("a record of a compacted topic needs a key"))?;
+    let attributes = &topic.config.attributes;
+    if attributes.contains_key(KEY_PARTITIONER) {
+        return Ok(());
+    }
+    match key_hash(attributes, records::key_text(key).as_bytes()) % topic.partitions.len() as u32 {
+        own if own == partition as u32 => Ok(()),
+        own => Err(invalid(format!(
+            "this compacted topic places keys by CRC32, so the key belongs to partition {own}; create the topic with \
+             a Kafka client to use any partitioner"
+        ))),
+    }
+}
+
+fn check_size(what: &str, size: usize, max: usize) -> Result<(), Refusal> {
+    if size > max {
+        let message = format!("the {size} {what} exceed the limit of {max}; send less at once");
+        return Err(Refusal::new(ResponseError::MessageTooLarge, message));
+    }
+    Ok(())
+}
+
+pub(crate) fn invalid(message: impl ToString) -> Refusal {
+    Refusal::new(ResponseError::InvalidRecord, message)
+}

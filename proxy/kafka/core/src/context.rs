@@ -1,0 +1,149 @@
+//! The context of a request handler: the caller, its permissions, and the lookup of topics.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
+
+use auth::{Access, Action, Asks, Kind, Named, Principal};
+use bytes::{BufMut as _, Bytes};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::{Encodable, HeaderVersion};
+use kafka_wire::{Error, Reader};
+use tracing::debug;
+
+use crate::error::Refusal;
+use crate::handlers::Handlers;
+use crate::server::Core;
+use crate::session::Session;
+use crate::topics::{Topic, names};
+
+/// The number of topics or partitions of one request that are served at the same time.
+const CONCURRENT_MAX: usize = 64;
+
+/// The body of a request. The decoders of `kafka-protocol` are not used, because they trust the lengths of arrays.
+pub trait Decode: Sized {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self>;
+}
+
+impl Decode for () {
+    fn decode(_: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+        Ok(())
+    }
+}
+
+/// The body of a response.
+pub trait Encode {
+    fn frame(self, correlation: i32, version: i16) -> kafka_wire::Result<Frame>;
+}
+
+impl<R: Encodable + HeaderVersion> Encode for R {
+    fn frame(self, correlation: i32, version: i16) -> kafka_wire::Result<Frame> {
+        let failed = |error| Error::Other(format!("cannot encode the response: {error}"));
+        let mut out = Vec::<u8>::with_capacity(256);
+        out.put_i32(correlation);
+        out.put_bytes(0, usize::from(R::header_version(version) > 0));
+        self.encode(&mut out, version).map_err(failed)?;
+        Ok(vec![out.into()])
+    }
+}
+
+/// The parts of a response, without its length. If there are none, nothing is sent.
+pub type Frame = Vec<Bytes>;
+
+/// The parts of a request for each topic.
+pub type ByTopic<T> = Vec<(String, Vec<T>)>;
+
+#[derive(Debug)]
+pub struct Context {
+    pub(crate) server: Arc<Core>,
+    pub session: Arc<Session>,
+    pub(crate) handlers: Arc<dyn Handlers>,
+    pub remote: SocketAddr,
+    pub version: i16,
+    pub client_id: String,
+    /// The access key and its user; `None` if the cluster serves this client without authentication.
+    pub caller: Option<(String, Principal)>,
+    /// The last error code in the response.
+    pub(crate) error: AtomicI16,
+    pub(crate) is_silent: AtomicBool,
+}
+
+impl Context {
+    /// Fails unless the caller may do one of the actions. `name` is the stored name.
+    pub async fn authorize(&self, kind: Kind, name: &str, any: &[Action]) -> Result<(), Refusal> {
+        let backend = &self.server.backend;
+        let caller = self.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
+        let Some((key, principal)) = caller else { return Ok(()) };
+        let code = match kind {
+            Kind::Topic => ResponseError::TopicAuthorizationFailed,
+            Kind::Group => ResponseError::GroupAuthorizationFailed,
+            _ => ResponseError::ClusterAuthorizationFailed,
+        };
+        let source = self.remote.ip();
+        let check = |it: &Access| it.authorize(principal, Named { kind, name }, any, source);
+        Box::pin(backend.user(key, check)).await?.map_err(|denied| Refusal::new(code, denied))
+    }
+
+    /// Finds a topic by its Kafka name. The result may be a few seconds old.
+    pub async fn topic(&self, name: &str, any: &[Action]) -> Result<Arc<Topic>, Refusal> {
+        // The permission comes first, because the first lookup of a topic stores its table.
+        let (mut permitted, other) = names::stored(name)?;
+        let denial = self.authorize(Kind::Topic, &permitted, any).await.err();
+        if let Some(denial) = &denial {
+            permitted = other.ok_or_else(|| denial.clone())?;
+            self.authorize(Kind::Topic, &permitted, any).await.map_err(|_| denial.clone())?;
+        }
+        let topic = self.server.topic_cache.get(name).await?;
+        if topic.name != permitted {
+            self.authorize(Kind::Topic, &topic.name, any).await?;
+        }
+        Ok(topic)
+    }
+
+    /// The error code for a response. Many responses have no message, so it is logged.
+    pub fn code<T>(&self, result: &Result<T, Refusal>) -> i16 {
+        let Err(Refusal { code, message }) = result else { return 0 };
+        debug!(remote = %self.remote, client = self.client_id, ?code, reason = message, "refusing a Kafka request");
+        self.error.store(code.code(), Ordering::Relaxed);
+        code.code()
+    }
+
+    /// Sends no response. After an error, the connection closes instead.
+    pub fn omit_response(&self) {
+        self.is_silent.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Serves the items of a request concurrently, and returns the results in their order.
+pub fn concurrently<'a, T, F: Future<Output: Send> + Send + 'a>(
+    items: impl IntoIterator<Item = T, IntoIter: Send + 'a>,
+    serve: impl FnMut(T) -> F + Send + 'a,
+) -> BoxFuture<'a, Vec<F::Output>> {
+    let mut futures = items.into_iter().map(serve);
+    if futures.size_hint() == (1, Some(1))
+        && let Some(only) = futures.next()
+    {
+        return Box::pin(only.map(|it| vec![it]));
+    }
+    Box::pin(stream::iter(futures).buffered(CONCURRENT_MAX).collect())
+}
+
+pub fn by_topic<T>(
+    reader: &mut Reader,
+    partition: impl Fn(&mut Reader) -> kafka_wire::Result<T>,
+) -> kafka_wire::Result<ByTopic<T>> {
+    reader.structs(|it| Ok((it.string()?, it.structs(&partition)?)))
+}
+
+/// Pairs each part of a request with its topic, in the order of the request.
+pub async fn with_topics<'r, T: Sync>(
+    context: &Context,
+    request: &'r ByTopic<T>,
+    any: &[Action],
+) -> Vec<(Result<Arc<Topic>, Refusal>, &'r T)> {
+    let topics = concurrently(request, |(name, _)| context.topic(name, any)).await;
+    let pairs = topics.iter().zip(request);
+    pairs.flat_map(|(topic, (_, parts))| parts.iter().map(move |it| (topic.clone(), it))).collect()
+}

@@ -1,0 +1,238 @@
+//! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
+
+mod conversion;
+mod response;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::{Access, Action, Asks, CopyCheck};
+use futures_util::future::BoxFuture;
+use kafka_protocol::error::ResponseError;
+use kafka_wire::Reader;
+use kafka_wire::codec::Codec;
+use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
+use remoting::blocking::spawn_blocking;
+use remoting::clock;
+use tracing::warn;
+
+use crate::context::{ByTopic, Context, Decode, Encode as _, Frame, by_topic, with_topics};
+use crate::error::Refusal;
+use crate::reads::Slice;
+use crate::topics::Topic;
+use conversion::encode;
+use response::{Partition, Response};
+
+const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+/// More stored bytes than these are converted in the blocking pool.
+const INLINE_BYTES_MAX: usize = 128 << 10;
+/// Some clients repeat a failed fetch at once.
+const FAILURE_PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Debug)]
+pub struct Fetch {
+    wait_ms: u32,
+    bytes_min: u32,
+    bytes_max: u32,
+    session: i32,
+    topics: ByTopic<Position>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Position {
+    partition: i32,
+    offset: i64,
+    bytes_max: u32,
+}
+
+type Part = (Position, Result<(Arc<Topic>, Slice), Refusal>);
+
+impl Decode for Fetch {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let since = |first, bytes| if version >= first { bytes } else { 0 };
+        let limit = |bytes: i32| bytes.clamp(1, RESPONSE_BYTES_MAX) as u32;
+        let (_replica, wait_ms, bytes_min) = (reader.i32()?, reader.i32()?, reader.i32()?);
+        let (bytes_max, _isolation) = (limit(reader.i32()?), reader.i8()?);
+        let session = if version >= 7 { reader.i32()? } else { 0 };
+        // The skipped fields are epochs, and the first offset of a follower.
+        reader.skip(since(7, 4))?;
+        let topics = by_topic(reader, |it| {
+            let (partition, (), offset) = (it.i32()?, it.skip(since(9, 4))?, it.i64()?);
+            it.skip(since(12, 4) + since(5, 8))?;
+            Ok(Position { partition, offset, bytes_max: limit(it.i32()?) })
+        })?;
+        let wait_ms = if bytes_min > 0 { wait_ms.clamp(0, WAIT_MAX_MS as i32) as u32 } else { 0 };
+        let bytes_min = limit(bytes_min).min(bytes_max);
+        Ok(Self { wait_ms, bytes_min, bytes_max, session, topics })
+    }
+}
+
+/// Decodes the body of a request, and returns the response.
+pub fn serve(
+    context: &Context,
+    mut body: Reader,
+    correlation: i32,
+) -> BoxFuture<'_, kafka_wire::Result<Frame>> {
+    Box::pin(async move {
+        let request = Fetch::decode(&mut body, context.version)?;
+        fetch(context, request).await.frame(correlation, context.version)
+    })
+}
+
+async fn fetch(context: &Context, mut request: Fetch) -> Response {
+    if request.session != 0 {
+        return Response {
+            error: ResponseError::FetchSessionIdNotFound.code(),
+            topics: Vec::new(),
+        };
+    }
+    let parts = gather(context, &mut request).await;
+    let bytes = stored_bytes(&parts);
+    if bytes == 0 && parts.iter().any(|it| it.1.is_err()) {
+        tokio::time::sleep(FAILURE_PAUSE).await;
+    }
+    let (bytes_max, version) = (request.bytes_max as usize, context.version);
+    let work = move || encode_all(parts, bytes_max, version);
+    let encoded = match bytes {
+        0..INLINE_BYTES_MAX => work(),
+        _ => spawn_blocking(work).await.unwrap_or_default(),
+    };
+    let mut answers = encoded.into_iter().map(|(index, slice)| {
+        let slice = slice.map_err(Refusal::for_partition);
+        let error = context.code(&slice);
+        Partition { index, error, batches: slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1)) }
+    });
+    let topics = request.topics.into_iter();
+    let topics = topics.map(|(name, parts)| (name, answers.by_ref().take(parts.len()).collect()));
+    Response { error: 0, topics: topics.collect() }
+}
+
+/// Continues to read behind the records so far, until they have `fetch.min.bytes` or the wait has ended.
+async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
+    let (started, wait_ms) = (clock::instant(), request.wait_ms);
+    let mut parts = read(context, request).await;
+    if request.bytes_min == 1 {
+        return parts;
+    }
+    // An error is reported at once, and so is a partition that has more than it may return.
+    let can_wait = |(at, result): &Part| {
+        let has_room = |it: &Slice| it.bytes() < at.bytes_max as usize;
+        result.as_ref().is_ok_and(|(_, it)| it.next >= it.end && has_room(it))
+    };
+    let mut has_failed = false;
+    loop {
+        request.wait_ms = wait_ms.saturating_sub(started.elapsed().as_millis() as u32);
+        let is_enough = request.wait_ms == 0 || stored_bytes(&parts) >= request.bytes_min as usize;
+        if is_enough || has_failed || !parts.iter().all(can_wait) {
+            return parts;
+        }
+        let positions = request.topics.iter_mut().flat_map(|it| &mut it.1);
+        for (at, (_, slice)) in positions.zip(parts.iter().flat_map(|it| &it.1)) {
+            at.offset = slice.next;
+        }
+        let more = Box::pin(read(context, request)).await;
+        for ((topic, slice), (_, more)) in parts.iter_mut().flat_map(|it| &mut it.1).zip(more) {
+            match more {
+                Ok((same, more)) if same.id == topic.id => slice.extend(&more),
+                // The next fetch meets the error again.
+                _ => has_failed = true,
+            }
+        }
+    }
+}
+
+fn stored_bytes(parts: &[Part]) -> usize {
+    parts.iter().flat_map(|it| &it.1).map(|it| it.1.bytes()).sum()
+}
+
+async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
+    let (server, &Fetch { wait_ms, bytes_max, .. }) = (&context.server, request);
+    let (mut parts, mut requests) = (Vec::<Part>::new(), BTreeMap::new());
+    let mut indexes = BTreeMap::new();
+    for (topic, at) in with_topics(context, &request.topics, &[Action::Sub]).await {
+        let planned = topic.and_then(|topic| {
+            if topic.is_removed(at.partition) {
+                return Ok((topic, Slice::empty(at.offset, at.offset, at.offset)));
+            }
+            let queue = topic.queue_at(at.partition, at.offset)?;
+            server.outages.check(&queue.broker)?;
+            if at.offset < 0 {
+                return Err(Refusal::new(
+                    ResponseError::OffsetOutOfRange,
+                    "the offset is negative",
+                ));
+            }
+            let new = || ReadQueues { wait_ms, bytes_max, queues: Vec::new() };
+            requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {
+                topic: queue.topic.clone(),
+                queue_id: queue.id,
+                offset: at.offset,
+                bytes_max: at.bytes_max,
+            });
+            indexes.insert((queue.clone(), at.offset), parts.len());
+            // The response must have every partition, also those whose broker group is still waiting.
+            Ok((topic, Slice::empty(-1, -1, at.offset)))
+        });
+        parts.push((*at, planned));
+    }
+    if requests.is_empty() && parts.iter().all(|it| it.1.is_ok()) {
+        tokio::time::sleep(Duration::from_millis(wait_ms.into())).await;
+    }
+    let mut open = std::mem::take(&mut *context.session.reads.lock());
+    for (place, slice) in open.first((&server.backend, &server.outages), requests).await {
+        let part = &mut parts[indexes[&place]].1;
+        let Ok((topic, _)) = part.clone() else { continue };
+        let slice = match slice {
+            Ok(it) if CopyCheck::applies_to(&topic.name) => check_copies(context, &topic, it).await,
+            slice => slice.inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name)),
+        };
+        *part = slice.map(|it| (topic, it));
+    }
+    *context.session.reads.lock() = open;
+    parts
+}
+
+/// Refuses a slice with copies from a topic that is denied to the caller, such as its dead letters.
+async fn check_copies(context: &Context, topic: &Topic, slice: Slice) -> Result<Slice, Refusal> {
+    let (backend, source) = (&context.server.backend, context.remote.ip());
+    let caller = context.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
+    let Some((key, user)) = caller else { return Ok(slice) };
+    let prepare = |it: &Access| CopyCheck::new(it, user, &topic.name, &[Action::Sub], source);
+    let check = Box::pin(backend.user(key, prepare)).await?;
+    let checked = check.and_then(|it| it.records(&slice.records));
+    checked.map_err(|it| Refusal::new(ResponseError::TopicAuthorizationFailed, it.remark))?;
+    Ok(slice)
+}
+
+/// Replaces the stored messages of each slice by record batches.
+fn encode_all(
+    parts: Vec<Part>,
+    bytes_max: usize,
+    version: i16,
+) -> Vec<(i32, Result<Slice, Refusal>)> {
+    let mut used = 0;
+    let mut convert = |at: Position, (topic, slice): (Arc<Topic>, Slice)| {
+        let room = bytes_max.saturating_sub(used).min(at.bytes_max as usize);
+        if slice.next <= at.offset || room == 0 {
+            return Ok(Slice { records: Vec::new(), ..slice });
+        }
+        let codec = match Codec::named(topic.setting("compression.type")) {
+            Codec::Zstd if version < 10 => Codec::None,
+            codec => codec,
+        };
+        let (records, bytes) = encode(&topic, at.offset, &slice, (room, used == 0), codec)
+            .inspect_err(|it| {
+                warn!(
+                    topic = topic.name,
+                    at.partition,
+                    at.offset,
+                    reason = it.message,
+                    "cannot convert a message for a Kafka client"
+                );
+            })?;
+        used += bytes;
+        Ok(Slice { records, ..slice })
+    };
+    parts.into_iter().map(|(at, it)| (at.partition, it.and_then(|it| convert(at, it)))).collect()
+}

@@ -1,0 +1,69 @@
+//! The work that a connection leaves to the crate `kafka`.
+
+use std::sync::Arc;
+
+use backend::append::AppendError;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kafka_protocol::messages::ApiKey;
+use kafka_wire::Reader;
+use worker::Queue;
+
+use crate::batches::Converted;
+use crate::context::{Context, Frame};
+use crate::error::Refusal;
+use crate::producers::{Sequence, Verdict};
+use crate::topics::Topic;
+
+/// The table of requests, SASL and transactions, for one connection.
+pub trait Handlers: std::fmt::Debug + Send + Sync {
+    /// Reads the header of a frame without its length. Fails if the request or its version is not supported.
+    fn read(&self, frame: Bytes) -> kafka_wire::Result<Request>;
+
+    /// The response to an unknown version of ApiVersions, or `None` for any other request.
+    fn downgrade(&self, request: &Request) -> Option<kafka_wire::Result<Frame>>;
+
+    /// Decodes the body of a request that [`Self::read`] has returned, and returns the response.
+    fn serve(
+        &self,
+        context: Arc<Context>,
+        key: ApiKey,
+        body: Reader,
+        correlation: i32,
+    ) -> BoxFuture<'static, kafka_wire::Result<Frame>>;
+
+    /// Answers a SASL message that has no header.
+    fn authenticate(
+        &self,
+        context: Arc<Context>,
+        token: Bytes,
+    ) -> BoxFuture<'static, Result<String, Refusal>>;
+
+    /// Stores the batch of an open transaction outside its partition. The result is never [`Verdict::Append`].
+    fn stage<'a>(
+        &self,
+        context: Arc<Context>,
+        partition: (&'a Topic, i32, &'a Queue),
+        batch: StagedBatch<'a>,
+    ) -> BoxFuture<'a, Result<Verdict, AppendError>>;
+}
+
+/// The header of a request, and its undecoded body.
+#[derive(Debug)]
+pub struct Request {
+    pub key: ApiKey,
+    pub name: &'static str,
+    pub version: i16,
+    pub correlation: i32,
+    pub client_id: String,
+    pub body: Reader,
+}
+
+/// A batch of an open transaction.
+#[derive(Debug)]
+pub struct StagedBatch<'a> {
+    pub transactional_id: &'a str,
+    pub sequence: Sequence,
+    pub bytes: &'a [u8],
+    pub converted: &'a Converted,
+}

@@ -1,0 +1,22 @@
+//! The path of a record through the server of Kafka's protocol: the connection, Produce and Fetch.
+//!
+//! The default profile optimizes this crate. All other work is in the crate `kafka`, which compiles much faster.
+
+pub mod batches;
+pub mod connection;
+pub mod context;
+pub mod error;
+pub mod fetch;
+mod gaps;
+pub mod handlers;
+mod metrics;
+pub mod outages;
+pub mod produce;
+pub mod producers;
+pub mod reads;
+pub mod records;
+pub mod server;
+pub mod session;
+pub mod topics;
+
+pub use metrics::METRICS;

@@ -1,0 +1,181 @@
+//! The appends of idempotent producers, which are conditional on their stored state.
+
+mod state;
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use backend::Backend;
+use backend::append::{AppendError, Appended, Condition, CopyEntry, GroupEntry};
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError::InvalidTxnState;
+use parking_lot::Mutex;
+use protocol::kafka::{GUARD_PROPERTY, Guard, PENDING_FLAG, producers_topic};
+use protocol::properties::{self, name};
+use worker::Queue;
+use worker::topics::unavailable;
+
+use crate::error::Refusal;
+use crate::topics::Topic;
+pub use state::{Sequence, Staging, State, Verdict};
+
+const CACHED_MAX: usize = 100_000;
+const ATTEMPTS_MAX: usize = 5;
+
+/// Reads the states that the cache lacks.
+pub trait StateSource: std::fmt::Debug + Send + Sync {
+    /// Reads the newest state, also from the groups that had the partition before. Returns whether it is complete.
+    fn load<'a>(
+        &'a self,
+        topic: &'a Topic,
+        queue: &'a Queue,
+        producer: i64,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<(Row, bool), AppendError>>;
+}
+
+#[derive(Debug)]
+pub struct Producers {
+    backend: Arc<Backend>,
+    source: Arc<dyn StateSource>,
+    /// The last confirmed write of each key on each broker group.
+    cache: Mutex<HashMap<StateSlot, Row>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Row {
+    /// The offset that the next write of the key expects.
+    pub offset: Option<i64>,
+    pub state: State,
+}
+
+/// A broker group, and the key of a producer's state in one partition.
+pub type StateSlot = (String, String);
+
+pub fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> StateSlot {
+    (group.to_owned(), format!("{producer}/{topic}/{partition}"))
+}
+
+/// Supplies the state for each attempt to store a batch: first from the cache, and after a conflict from the brokers.
+#[derive(Debug)]
+pub struct Attempts<'a> {
+    pub slot: StateSlot,
+    cached: Option<Row>,
+    left: Range<usize>,
+    producers: &'a Producers,
+    topic: &'a Topic,
+    queue: &'a Queue,
+    producer: i64,
+}
+
+impl Attempts<'_> {
+    /// The state, and whether it is complete.
+    pub async fn row(&mut self) -> Result<(Row, bool), AppendError> {
+        if self.left.next().is_none() {
+            return Err(AppendError::Conflict(
+                "other connections use the same producer id".to_owned(),
+            ));
+        }
+        match self.cached.take() {
+            Some(row) => Ok((row, true)),
+            None => {
+                let source = &self.producers.source;
+                source.load(self.topic, self.queue, self.producer, &self.slot.1).await
+            }
+        }
+    }
+}
+
+impl Producers {
+    pub(crate) fn new(backend: Arc<Backend>, source: Arc<dyn StateSource>) -> Self {
+        Self { backend, source, cache: Mutex::default() }
+    }
+
+    /// Stores a batch unless its sequence number forbids that. The result is never [`Verdict::Append`].
+    pub(crate) async fn append(
+        &self,
+        (topic, partition, queue): (&Topic, i32, &Queue),
+        batch: Sequence,
+        copies: &[CopyEntry<'_>],
+    ) -> Result<Verdict, AppendError> {
+        let (mut attempts, id) = (self.attempts((topic, partition, queue), batch), topic.id as u64);
+        attempts.cached.take_if(|it| it.state.is_pending());
+        loop {
+            let (mut row, is_complete) = attempts.row().await?;
+            match row.state.judge(id, batch, is_complete) {
+                _ if row.state.is_pending() => {
+                    let message =
+                        "the producer has an open transaction, and the batch is not part of it";
+                    return Ok(Verdict::Refused(Refusal::new(InvalidTxnState, message)));
+                }
+                Verdict::Append => row.state.push(id, batch),
+                verdict => return Ok(verdict),
+            }
+            let key = &attempts.slot.1;
+            let written = write(&self.backend, &queue.broker, key, None, &row, copies).await;
+            let appended = match written {
+                Err(AppendError::Conflict(_)) => continue,
+                appended => appended?,
+            };
+            let offset = appended.messages[1].queue_offset;
+            row.state.set_last_offset(offset);
+            self.keep(attempts.slot, Row { offset: appended.key_offset, ..row });
+            return Ok(Verdict::Stored(offset));
+        }
+    }
+
+    pub fn attempts<'a>(
+        &'a self,
+        (topic, partition, queue): (&'a Topic, i32, &'a Queue),
+        batch: Sequence,
+    ) -> Attempts<'a> {
+        let (producer, id) = (batch.producer, topic.id as u64);
+        let slot = slot(producer, &topic.name, partition, &queue.broker);
+        // Only an append proves that the cache is current, so all other verdicts need the stored state.
+        let cached =
+            self.take(&slot).filter(|it| it.state.judge(id, batch, true) == Verdict::Append);
+        Attempts { slot, cached, left: 0..ATTEMPTS_MAX, producers: self, topic, queue, producer }
+    }
+
+    pub fn take(&self, slot: &StateSlot) -> Option<Row> {
+        self.cache.lock().remove(slot)
+    }
+
+    pub fn keep(&self, slot: StateSlot, row: Row) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= CACHED_MAX {
+            cache.clear();
+        }
+        cache.insert(slot, row);
+    }
+}
+
+/// Appends a producer's state and `copies` atomically, unless the key has changed since `row` was read.
+pub async fn write(
+    backend: &Backend,
+    broker: &str,
+    key: &str,
+    guard: Option<&Guard>,
+    row: &Row,
+    copies: &[CopyEntry<'_>],
+) -> Result<Appended, AppendError> {
+    let (topic, value) = (producers_topic(broker), row.state.encode());
+    let mut keys = properties::encode([(name::KEYS, key)]);
+    if let Some(guard) = guard {
+        properties::append(&mut keys, GUARD_PROPERTY, &coordinator::encode(guard));
+    }
+    let flag = if row.state.is_pending() { PENDING_FLAG } else { 0 };
+    let state = GroupEntry { flag, ..GroupEntry::plain(&topic, -1, &value, &keys) };
+    let all = [&[state.into()], copies].concat();
+    let condition = Condition { topic: &topic, key, expected: row.offset };
+    confirmed(backend.append_copies(broker, Some(condition), &all).await?)
+}
+
+/// Fails if a failover can still remove the append.
+pub(crate) fn confirmed(appended: Appended) -> Result<Appended, AppendError> {
+    match appended.code {
+        0 => Ok(appended),
+        _ => Err(AppendError::Unknown(unavailable("the flush or replication was not confirmed"))),
+    }
+}

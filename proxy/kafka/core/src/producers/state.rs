@@ -1,0 +1,176 @@
+//! The stored state of an idempotent producer in one partition, and the rules for its sequence numbers.
+
+use coordinator::transactions::Orphan;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Refusal;
+
+/// A client has at most this many unanswered batches for a partition.
+const BATCHES_KEPT: usize = 5;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct State {
+    /// The low 64 bits of the topic's id.
+    pub topic: u64,
+    pub epoch: i16,
+    /// Counts the appends, so that the newest of the states on several broker groups is known.
+    pub serial: u64,
+    /// The first sequence number, the count and the first offset of each batch. The last offset is stored as -1.
+    pub batches: Vec<(i32, i32, i64)>,
+    /// The broker group that has taken over this state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<Staging>,
+    /// This broker group may have staged pieces below this index.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub pieces: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+/// The batches of the producer's last transaction. They are stored as numbered pieces, usually one for each batch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Staging {
+    pub number: u64,
+    /// The broker groups that have the pieces, each with its first index.
+    pub sources: Vec<(String, u32)>,
+    pub count: u32,
+    /// The number of pieces that were copied or skipped.
+    pub copied: u32,
+    /// The size of the largest batch, before or after its conversion.
+    pub largest: usize,
+    /// The forecast for the offset of the next record.
+    pub next_offset: i64,
+    /// The transaction is decided, and accepts no further batch.
+    pub is_closed: bool,
+    pub is_lost: bool,
+    /// The decision with which the partition has closed the transaction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commits: Option<bool>,
+}
+
+/// The numbers in the header of a batch.
+#[derive(Debug, Clone, Copy)]
+pub struct Sequence {
+    pub producer: i64,
+    pub epoch: i16,
+    pub first: i32,
+    pub count: i32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    Append,
+    /// The batch is stored at this offset, which is -1 if it is no longer known.
+    Stored(i64),
+    OldEpoch,
+    OutOfOrder,
+    /// The batch does not fit the state of its transaction.
+    Refused(Refusal),
+}
+
+impl State {
+    /// `is_complete` says that no newer state can have expired or been lost.
+    pub fn judge(&self, topic: u64, batch: Sequence, is_complete: bool) -> Verdict {
+        let expected = match self.batches.last() {
+            Some(_) if self.topic != topic => return Verdict::Append,
+            Some(_) if batch.epoch < self.epoch => return Verdict::OldEpoch,
+            Some((first, count, _)) if batch.epoch == self.epoch => {
+                let same =
+                    self.batches.iter().find(|it| (it.0, it.1) == (batch.first, batch.count));
+                if let Some((_, _, offset)) = same {
+                    return Verdict::Stored(*offset);
+                }
+                first.wrapping_add(*count) & i32::MAX
+            }
+            // Otherwise a second batch could overtake a failed first one, which would then be refused.
+            _ => 0,
+        };
+        if batch.first == expected || !is_complete { Verdict::Append } else { Verdict::OutOfOrder }
+    }
+
+    pub fn push(&mut self, topic: u64, batch: Sequence) {
+        if (self.topic, self.epoch) != (topic, batch.epoch) {
+            self.batches.clear();
+        }
+        self.batches.push((batch.first, batch.count, -1));
+        self.batches.drain(..self.batches.len().saturating_sub(BATCHES_KEPT));
+        (self.topic, self.epoch, self.moved) = (topic, batch.epoch, None);
+        self.serial += 1;
+    }
+
+    pub fn set_last_offset(&mut self, offset: i64) {
+        self.batches.last_mut().expect("a batch was pushed").2 = offset;
+    }
+
+    /// Continues from the state on another broker group.
+    pub fn take_over(&mut self, other: Self) {
+        *self = Self { pieces: self.pieces, ..other };
+    }
+
+    /// The number of the last transaction, or 0.
+    pub fn number(&self) -> u64 {
+        self.transaction.as_ref().map_or(0, |it| it.number)
+    }
+
+    pub fn is_in_transaction(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|it| !it.is_closed)
+    }
+
+    /// Whether the last transaction still needs an append here.
+    pub fn is_pending(&self) -> bool {
+        self.pieces > 0
+            || self.transaction.as_ref().is_some_and(|it| !it.is_closed || it.copied < it.count)
+    }
+
+    /// The batches that were neither copied nor discarded, for a caller that knows that their transaction has ended.
+    pub fn orphan(&self, producer: i64, topic: &str, partition: i32) -> Option<Orphan> {
+        let number = self.transaction.as_ref().filter(|it| it.copied < it.count)?.number;
+        Some(Orphan {
+            producer: (producer, self.epoch),
+            number,
+            topic: topic.to_owned(),
+            partition,
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a state has no map")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_next_batch_is_appended() {
+        use Verdict::{Append, OldEpoch, OutOfOrder, Stored};
+        let of = |batches| State { topic: 1, epoch: 3, batches, ..State::default() };
+        let (none, two) = (State::default(), of(vec![(0, 2, 70), (2, 2, 90)]));
+        let wrapping = of(vec![(i32::MAX, 2, 0)]);
+        for (state, topic, epoch, first, is_complete, verdict) in [
+            (&none, 1, 0, 0, true, Append),
+            (&none, 1, 0, 2, true, OutOfOrder),
+            (&none, 1, 0, 2, false, Append),
+            (&two, 1, 3, 4, true, Append),
+            (&two, 1, 3, 0, true, Stored(70)),
+            (&two, 1, 3, 2, false, Stored(90)),
+            (&two, 1, 3, 1, true, OutOfOrder),
+            (&two, 1, 3, 6, true, OutOfOrder),
+            (&two, 1, 2, 4, true, OldEpoch),
+            (&two, 1, 4, 0, true, Append),
+            (&two, 1, 4, 4, true, OutOfOrder),
+            (&two, 2, 3, 2, true, Append),
+            (&wrapping, 1, 3, 1, true, Append),
+        ] {
+            let batch = Sequence { producer: 0, epoch, first, count: 2 };
+            assert_eq!(state.judge(topic, batch, is_complete), verdict, "{state:?} {batch:?}");
+        }
+    }
+}

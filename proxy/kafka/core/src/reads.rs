@@ -1,0 +1,157 @@
+//! Reads many queues with one request to each broker group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use backend::Backend;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kafka_protocol::error::ResponseError;
+use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use worker::Queue;
+
+use crate::error::Refusal;
+use crate::outages::Outages;
+
+/// The time that a broker gets in addition to the wait. It may have to read from an object store.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this pause between two fetches, the end of a queue from an earlier read is no longer reported.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+
+/// The result for one queue.
+#[derive(Debug, Clone)]
+pub struct Slice {
+    pub start: i64,
+    pub end: i64,
+    /// The offset behind `records`.
+    pub next: i64,
+    /// Each buffer has whole records.
+    pub records: Vec<Bytes>,
+}
+
+/// A queue and an offset in it.
+pub(crate) type Place = (Queue, i64);
+pub type Slices = Vec<Result<Slice, Refusal>>;
+
+impl Slice {
+    pub(crate) fn empty(start: i64, end: i64, next: i64) -> Self {
+        Self { start, end, next, records: Vec::new() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.records.iter().map(Bytes::len).sum()
+    }
+
+    /// Adds the result of a read from `next`. An end of -1 means that its broker group has not answered yet.
+    pub(crate) fn extend(&mut self, more: &Self) {
+        if more.end >= 0 {
+            // Without the copy, a few records would keep the whole response of each read in memory.
+            let mut last = Vec::from(self.records.pop().unwrap_or_default());
+            more.records.iter().for_each(|it| last.extend_from_slice(it));
+            self.records.push(last.into());
+            (self.start, self.end, self.next) = (more.start, more.end, more.next);
+        }
+    }
+}
+
+/// Returns one result for each queue of the request.
+pub fn read(
+    (backend, outages): (&Arc<Backend>, &Arc<Outages>),
+    broker: &str,
+    request: &ReadQueues,
+) -> BoxFuture<'static, Slices> {
+    let (backend, outages, broker) = (backend.clone(), outages.clone(), broker.to_owned());
+    let (request, count) = (request.clone(), request.queues.len());
+    let timeout = Duration::from_millis(request.wait_ms.into()) + READ_TIMEOUT;
+    let reading = async move {
+        outages.check(&broker)?;
+        let results = backend.read_queues(&broker, request, timeout).await;
+        Ok(results.inspect_err(|it| outages.report(&broker, it))?.into_iter().map(slice).collect())
+    };
+    Box::pin(async move { reading.await.unwrap_or_else(|it: Refusal| vec![Err(it); count]) })
+}
+
+fn slice(result: QueueResult) -> Result<Slice, Refusal> {
+    let QueueResult { code, min_offset: start, max_offset: end, next_offset: next, records } =
+        result;
+    match code {
+        ReplyCode::Success => Ok(Slice { start, end, next, records }),
+        ReplyCode::PullOffsetMoved => {
+            let message = format!("the partition has the offsets from {start} to {end}");
+            Err(Refusal::new(ResponseError::OffsetOutOfRange, message))
+        }
+        _ => Err(Refusal::unavailable(String::from_utf8_lossy(&records.concat()))),
+    }
+}
+
+/// The reads of a connection that were still waiting when its last fetch ended, by broker group.
+#[derive(Default)]
+pub(crate) struct OpenReads {
+    reads: BTreeMap<String, (Vec<QueueRead>, BoxFuture<'static, Slices>)>,
+    left_at: Option<Instant>,
+}
+
+impl std::fmt::Debug for OpenReads {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.reads.keys()).finish()
+    }
+}
+
+impl OpenReads {
+    /// Waits until a group has answered, and returns the answers so far.
+    pub(crate) async fn first(
+        &mut self,
+        brokers: (&Arc<Backend>, &Arc<Outages>),
+        requests: BTreeMap<String, ReadQueues>,
+    ) -> Vec<(Place, Result<Slice, Refusal>)> {
+        let (is_stale, count) =
+            (self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER), requests.len());
+        // librdkafka rotates its partitions. If that started a new read, a faster group could always win.
+        self.reads.retain(|broker, (old, _)| {
+            requests.get(broker).is_some_and(|new| set_of(&new.queues) == set_of(old))
+        });
+        let stale = Vec::from_iter(self.reads.keys().filter(|_| is_stale).cloned());
+        for (broker, request) in requests {
+            self.reads.entry(broker).or_insert_with_key(|broker| {
+                let mut reading = read(brokers, broker, &request);
+                if count > 1 {
+                    // It must continue between fetches, because it may be opening a connection that others share.
+                    let task = tokio::spawn(reading);
+                    reading = Box::pin(async { task.await.unwrap_or_default() });
+                }
+                (request.queues, reading)
+            });
+        }
+        let mut answers = Vec::new();
+        std::future::poll_fn(|task| {
+            self.reads.retain(|broker, (queues, reading)| {
+                let Poll::Ready(slices) = reading.as_mut().poll(task) else { return true };
+                for (QueueRead { topic, queue_id, offset, .. }, slice) in
+                    queues.drain(..).zip(slices)
+                {
+                    if !(stale.contains(broker) && slice.as_ref().is_ok_and(|it| it.next == offset))
+                    {
+                        answers.push((
+                            (Queue { topic, broker: broker.clone(), id: queue_id }, offset),
+                            slice,
+                        ));
+                    }
+                }
+                false
+            });
+            // A group whose wait has ended is not watched any more, so the fetch must not wait for the others.
+            if count > 0 && self.reads.len() == count { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+        self.left_at = Some(clock::instant());
+        answers
+    }
+}
+
+fn set_of(queues: &[QueueRead]) -> BTreeSet<(i32, i64, &str)> {
+    queues.iter().map(|it| (it.queue_id, it.offset, it.topic.as_str())).collect()
+}

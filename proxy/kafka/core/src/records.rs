@@ -1,0 +1,150 @@
+//! Converts Kafka records to messages and back. `docs/internals/storage-format.md` describes the stored form.
+
+mod headers;
+
+use std::borrow::Cow;
+use std::io::Write as _;
+use std::ops::{Range, RangeInclusive};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use kafka_wire::batch::{Record, RecordOf};
+use kafka_wire::{Reader, put_field};
+use protocol::compression::{DecompressError, decompress};
+use protocol::hex;
+use protocol::kafka::{BINARY_KEY_PREFIX, EMPTY_BODY, HEADERS_PROPERTY, NULL_MARK, PROPERTY};
+use protocol::properties::{self, NAME_END, VALUE_END, name};
+use protocol::record::{Record as Stored, sys_flag};
+use ring::digest::{SHA256, digest};
+
+/// A longer key is stored in the body, and `KEYS` has its hash.
+const KEY_BYTES_MAX: usize = 8 << 10;
+const HASHED_KEY_PREFIX: &str = "sha256:";
+/// This leaves room for the properties that brokers, retries and mirrors add.
+const PROPERTIES_BYTES_MAX: usize = 28 << 10;
+/// An append takes 0 as absent, and gRPC clients refuse times after the year 9999.
+const BORN_MS: RangeInclusive<i64> = 1..=253_402_300_799_999;
+
+#[derive(Debug)]
+pub struct Message {
+    pub body: Bytes,
+    /// The place of its properties in the buffer of the batch.
+    pub properties: Range<usize>,
+    pub sys_flag: i32,
+    pub born_ms: i64,
+}
+
+/// Appends the properties to `out`. In an ordered topic, the key is also the message group.
+pub fn to_message(record: Record, is_ordered: bool, out: &mut Vec<u8>) -> Message {
+    let Record { time_ms, key, value, headers, .. } = record;
+    let (start, end) = (out.len(), out.len() + PROPERTIES_BYTES_MAX);
+    if let Some(text) = key.as_deref().map(key_text) {
+        properties::append(out, name::KEYS, text.as_bytes());
+        if is_ordered {
+            properties::append(out, name::SHARDING_KEY, text.as_bytes());
+        }
+    }
+    let mut others = if headers.is_empty() { None } else { headers::split(&headers, out, end) };
+    if let Some(json) = others.take_if(|it| out.len() + it.len() < end) {
+        properties::append(out, HEADERS_PROPERTY, &json);
+    }
+    out.extend_from_slice(PROPERTY.as_bytes());
+    out.extend([NAME_END, if value.is_none() { NULL_MARK } else { b'v' }]);
+    let (mut body, sys_flag) = match value.filter(|it| !it.is_empty()) {
+        Some(value) => (value, 0),
+        None => (Bytes::from_static(EMPTY_BODY), sys_flag::COMPRESSED | sys_flag::COMPRESSION_ZLIB),
+    };
+    let long_key = key.filter(|it| it.len() > KEY_BYTES_MAX);
+    if long_key.is_some() || others.is_some() {
+        let mut whole = body.to_vec();
+        put_field(&mut whole, long_key.as_deref());
+        put_field(&mut whole, others.as_deref());
+        write!(out, " s{} e{}", body.len(), whole.len()).expect("a vector accepts all bytes");
+        body = whole.into();
+    }
+    let born_ms = if BORN_MS.contains(&time_ms) { time_ms } else { 0 };
+    if born_ms == 0 {
+        write!(out, " t{time_ms}").expect("a vector accepts all bytes");
+    }
+    out.push(VALUE_END);
+    Message { body, properties: start..out.len(), sys_flag, born_ms }
+}
+
+/// The value of `KEYS` for a key. Different keys get different values.
+pub(crate) fn key_text(key: &[u8]) -> Cow<'_, str> {
+    let is_plain =
+        |it: &&str| !it.starts_with(BINARY_KEY_PREFIX) && !it.starts_with(HASHED_KEY_PREFIX);
+    if key.len() > KEY_BYTES_MAX {
+        return format!("{HASHED_KEY_PREFIX}{}", hex::lower(digest(&SHA256, key).as_ref())).into();
+    }
+    let encoded = || format!("{BINARY_KEY_PREFIX}{}", BASE64.encode(key)).into();
+    headers::printable(key).filter(is_plain).map_or_else(encoded, Cow::Borrowed)
+}
+
+/// Any producer can set the marks of a message, so wrong ones are ignored.
+pub fn to_record<'a>(
+    stored: &Stored<'a>,
+    is_compacted: bool,
+) -> Result<RecordOf<Cow<'a, [u8]>>, DecompressError> {
+    let [mut mark, mut keys, mut group, mut id, mut others] = [None; 5];
+    let (slice, mut headers) = (Cow::<[u8]>::Borrowed, Vec::new());
+    for (key, value) in properties::pairs(stored.properties) {
+        match key {
+            _ if key == PROPERTY.as_bytes() => mark = Some(value),
+            _ if key == HEADERS_PROPERTY.as_bytes() => others = Some(value),
+            _ if key == name::KEYS.as_bytes() => keys = Some(value),
+            _ if key == name::SHARDING_KEY.as_bytes() => group = Some(value),
+            _ if key == name::UNIQ_KEY.as_bytes() => id = Some(value),
+            _ if headers::is_shared(std::str::from_utf8(key).unwrap_or_default()) => {
+                headers.push((slice(key), Some(slice(value))))
+            }
+            _ => {}
+        }
+    }
+    let key = if mark.is_some() || is_compacted { keys } else { group.or(keys) };
+    if mark.is_none() {
+        for (name, value) in [(name::KEYS, keys.filter(|_| keys != key)), (name::UNIQ_KEY, id)] {
+            headers.extend(value.map(|it| (slice(name.as_bytes()), Some(slice(it)))));
+        }
+    }
+    let mut body = stored.body;
+    let [long_key, long_headers] = take_trailer(mark, &mut body).unwrap_or_default();
+    let merged = long_headers.as_deref().or(others).and_then(|it| headers::merge(&headers, it));
+    let binary =
+        key.and_then(|it| BASE64.decode(it.strip_prefix(BINARY_KEY_PREFIX.as_bytes())?).ok());
+    let body = match body {
+        _ if stored.sys_flag & sys_flag::COMPRESSED == 0 || body.is_empty() => slice(body),
+        EMPTY_BODY => Cow::default(),
+        _ => Cow::Owned(decompress(body)?),
+    };
+    let is_null =
+        stored.body.is_empty() || body.is_empty() && mark.is_some_and(|it| it[0] == NULL_MARK);
+    Ok(RecordOf {
+        offset: stored.queue_offset,
+        time_ms: number(mark, 't').unwrap_or(stored.born_timestamp),
+        key: long_key.map(Vec::from).or(binary).map(Cow::Owned).or_else(|| key.map(slice)),
+        value: (!is_null).then_some(body),
+        headers: merged.unwrap_or(headers),
+    })
+}
+
+/// The time that the producer has given to a message.
+pub fn time_ms(stored: &Stored<'_>) -> i64 {
+    number(properties::get(stored.properties, PROPERTY), 't').unwrap_or(stored.born_timestamp)
+}
+
+/// Removes the long key and headers from the end of a body, unless the body was replaced after the conversion.
+fn take_trailer(mark: Option<&[u8]>, body: &mut &[u8]) -> Option<[Option<Bytes>; 2]> {
+    let (start, end) = (number(mark, 's')? as usize, number(mark, 'e')? as usize);
+    let mut reader = (start < end && end == body.len())
+        .then(|| Reader::new(Bytes::copy_from_slice(&body[start..]), false))?;
+    let fields = [reader.field().ok()?, reader.field().ok()?];
+    *body = &body[..start];
+    Some(fields)
+}
+
+fn number(mark: Option<&[u8]>, letter: char) -> Option<i64> {
+    let words = std::str::from_utf8(mark?.get(2..)?).ok()?;
+    words.split(' ').find_map(|it| it.strip_prefix(letter))?.parse().ok()
+}

@@ -1,0 +1,79 @@
+//! The state that Produce and Fetch share among all connections of a proxy.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use backend::append::CopyEntry;
+use backend::{Backend, Failed};
+use futures_util::future::BoxFuture;
+use remoting::audit::PendingChanges;
+use telemetry::Page;
+use tokio::sync::Semaphore;
+
+use crate::metrics::Metrics;
+use crate::outages::Outages;
+use crate::producers::{Producers, StateSource};
+use crate::topics::{TopicCache, TopicSource};
+
+/// The number of large batches that may be in memory after their decompression.
+const LARGE_BATCHES_MAX: usize = 32;
+
+#[derive(Debug)]
+pub struct Config {
+    pub cluster: String,
+    /// The number of partitions of a new topic, unless the client gives one.
+    pub partitions: i32,
+    pub body_bytes_max: usize,
+    /// The advertised `host:port` of each listener that has one, by the listener's name.
+    pub advertised: BTreeMap<String, String>,
+    pub changes: Arc<PendingChanges>,
+}
+
+/// The checks and counters that the proxy applies to clients of all protocols.
+pub trait Host: std::fmt::Debug + Send + Sync {
+    /// Fails with `MessageIllegal` if a message violates an enforced schema. Other failures are temporary.
+    fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>>;
+    /// Charges a user's quota. Returns false if the user must wait.
+    fn charge(&self, user: &str, messages: u64, bytes: u64) -> bool;
+    /// Counts a request that was served without authentication in the permissive mode.
+    fn count_unsigned(&self, source: IpAddr, request: &str);
+}
+
+#[derive(Debug)]
+pub struct Core {
+    pub config: Config,
+    pub host: Arc<dyn Host>,
+    pub backend: Arc<Backend>,
+    pub topic_cache: TopicCache,
+    pub outages: Arc<Outages>,
+    pub producers: Producers,
+    pub(crate) large_batches: Semaphore,
+    pub(crate) metrics: Metrics,
+}
+
+impl Core {
+    pub fn new(
+        config: Config,
+        host: Arc<dyn Host>,
+        backend: Arc<Backend>,
+        outages: Arc<Outages>,
+        topics: Arc<dyn TopicSource>,
+        states: Arc<dyn StateSource>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            topic_cache: TopicCache::new(topics),
+            producers: Producers::new(backend.clone(), states),
+            large_batches: Semaphore::new(LARGE_BATCHES_MAX),
+            metrics: Metrics::default(),
+            config,
+            host,
+            backend,
+            outages,
+        })
+    }
+
+    pub fn write_metrics(&self, page: &mut Page) {
+        self.metrics.write(page);
+    }
+}

@@ -1,0 +1,45 @@
+//! The state of one connection.
+
+use auth::Credentials;
+use kafka_wire::sasl::Mechanism;
+use parking_lot::Mutex;
+
+use crate::gaps::Gaps;
+use crate::reads::OpenReads;
+
+#[derive(Debug, Default)]
+pub struct Session {
+    pub login: Mutex<Login>,
+    pub(crate) reads: Mutex<OpenReads>,
+    pub(crate) gaps: Mutex<Gaps>,
+}
+
+#[derive(Debug, Default)]
+pub struct Login {
+    pub stage: Stage,
+    /// After version 0 of the handshake, the frames of the exchange have no headers.
+    pub is_bare: bool,
+    /// Each request checks these again, because the user can be changed and a temporary key expires.
+    pub credentials: Option<Credentials>,
+}
+
+/// The progress of the SASL exchange.
+#[derive(Debug, Default)]
+pub enum Stage {
+    #[default]
+    Start,
+    Chosen(Mechanism),
+    Challenged(Challenge),
+    Complete,
+    /// The connection closes after the response.
+    Failed,
+}
+
+#[derive(Debug)]
+pub struct Challenge {
+    pub mechanism: Mechanism,
+    pub user: String,
+    pub nonce: String,
+    /// The first message of each side.
+    pub transcript: String,
+}

@@ -1,0 +1,60 @@
+//! The cache of topics with their partition tables.
+
+pub mod names;
+pub mod table;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use remoting::cache::{Cache, Fetch, Rules};
+use tracing::warn;
+
+use crate::error::Refusal;
+pub use table::Topic;
+
+const CACHE_RULES: Rules =
+    Rules { refresh: Duration::from_secs(2), expire: Duration::from_secs(10), entries_max: 20_000 };
+
+/// Reads the topics that the cache lacks or must refresh.
+pub trait TopicSource: std::fmt::Debug + Send + Sync {
+    /// Returns `None` if the topic does not exist, or if Kafka's clients cannot use it.
+    fn look_up<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Topic>, Refusal>>;
+}
+
+#[derive(Debug)]
+pub struct TopicCache {
+    source: Arc<dyn TopicSource>,
+    /// The keys are Kafka names. A missing topic is a value, so that it replaces a deleted one at once.
+    cache: Arc<Cache<Option<Arc<Topic>>>>,
+}
+
+impl TopicCache {
+    pub(crate) fn new(source: Arc<dyn TopicSource>) -> Self {
+        Self { source, cache: Cache::new(CACHE_RULES) }
+    }
+
+    pub async fn get(&self, name: &str) -> Result<Arc<Topic>, Refusal> {
+        let fetch = || -> Fetch<_> {
+            let source = self.source.clone();
+            let name = name.to_owned();
+            Box::pin(async move {
+                let topic = source.look_up(&name).await.map_err(|it| {
+                    warn!(topic = name, reason = it.message, "cannot look up a Kafka topic");
+                    worker::topics::unavailable(&it.message)
+                })?;
+                Ok(Some(topic.map(Arc::new)))
+            })
+        };
+        let found = self.cache.get(name, fetch).await?.and_then(|it| (*it).clone());
+        found.ok_or_else(|| {
+            self.doubt(name);
+            Refusal::unknown_topic(name)
+        })
+    }
+
+    /// Makes the next lookup read the topic again.
+    pub fn doubt(&self, name: &str) {
+        self.cache.doubt(name);
+    }
+}

@@ -1,0 +1,161 @@
+//! A topic with its partitions, and the rules by which its partition table follows the route. It does no I/O.
+
+use std::collections::BTreeMap;
+
+use backend::route::Route;
+use kafka_protocol::error::ResponseError;
+use protocol::body::TopicConfig;
+use protocol::kafka::{EarlierQueue, TopicRecord};
+use worker::Queue;
+
+use crate::error::Refusal;
+
+/// How long a broker keeps the state of an idle producer.
+pub const PRODUCER_EXPIRY_MS: i64 = 86_400_000;
+
+#[derive(Debug)]
+pub struct Topic {
+    /// The stored name.
+    pub name: String,
+    pub kafka_name: String,
+    pub id: u128,
+    pub partitions: Vec<Partition>,
+    pub settings: BTreeMap<String, String>,
+    /// The configuration on one of its brokers.
+    pub config: TopicConfig,
+    pub is_static: bool,
+    /// The broker groups that have recently lost a partition, with the time. A group that has left has no name.
+    pub former: Vec<(Option<String>, i64)>,
+}
+
+#[derive(Debug)]
+pub struct Partition {
+    pub queue: Queue,
+    pub state: State,
+    /// The queues that a retirement has closed, oldest first, each with the offset at which the next one begins.
+    pub earlier: Vec<(Queue, i64)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Online,
+    /// Its broker group has no master, or the queue is moving.
+    Offline,
+    /// An operator has removed the queue. The partition stays, so that the others keep their numbers.
+    Removed,
+}
+
+/// Whether each broker group of the cluster has a master.
+pub type Groups = BTreeMap<String, bool>;
+
+impl Topic {
+    pub fn new(record: TopicRecord, config: TopicConfig, route: &Route, groups: &Groups) -> Self {
+        let (name, is_static) = (config.topic_name.clone(), !route.leaders.is_empty());
+        let partition = |(broker, id): (String, i32)| {
+            let state = match route.holder(&broker) {
+                Some(_) if route.leader(id) == Some(&broker) => State::Online,
+                _ if is_static => State::Offline,
+                Some(holder) if id < holder.read_queues => State::Online,
+                _ if config.is_compacted() || groups.get(&broker) == Some(&false) => State::Offline,
+                _ => State::Removed,
+            };
+            Partition {
+                queue: Queue { topic: name.clone(), broker, id },
+                state,
+                earlier: Vec::new(),
+            }
+        };
+        let mut partitions: Vec<_> = record.partitions.into_iter().map(partition).collect();
+        for EarlierQueue { partition, broker, queue: id, end } in record.earlier {
+            let exists = route.holder(&broker).is_some() || groups.get(&broker) == Some(&false);
+            let Some(it) = partitions.get_mut(partition).filter(|_| exists) else { continue };
+            // The table names the new queue before the route has it.
+            if it.state == State::Removed {
+                it.state = State::Offline;
+            }
+            it.earlier.extend((end > 0).then(|| (Queue { topic: name.clone(), broker, id }, end)));
+        }
+        let exists = |it: &String| groups.contains_key(it) || route.holder(it).is_some();
+        let former = |(group, at_ms)| (Some(group).filter(exists), at_ms);
+        Self {
+            partitions,
+            former: record.former.into_iter().map(former).collect(),
+            id: u128::from_str_radix(&record.id, 16).unwrap_or(0),
+            kafka_name: record.name,
+            settings: record.settings,
+            name,
+            config,
+            is_static,
+        }
+    }
+
+    /// The queue of a partition that is online.
+    pub fn queue(&self, partition: i32) -> Result<&Queue, Refusal> {
+        let name = &self.kafka_name;
+        let Some(Partition { queue, state, .. }) = self.partitions.get(partition as usize) else {
+            let message = format!("the topic `{name}` has no partition {partition}");
+            return Err(Refusal::new(ResponseError::UnknownTopicOrPartition, message));
+        };
+        let Queue { broker, id, .. } = queue;
+        match state {
+            State::Online => Ok(queue),
+            State::Offline => {
+                Err(Refusal::unavailable(format!("queue {id} on {broker} has no master")))
+            }
+            State::Removed => Err(Refusal::new(
+                ResponseError::PolicyViolation,
+                format!(
+                    "partition {partition} was queue {id} on {broker}, which was removed; restore it with `ferromq \
+                     topic update`, or use other partitions"
+                ),
+            )),
+        }
+    }
+
+    pub fn earlier(&self, partition: i32) -> &[(Queue, i64)] {
+        self.partitions.get(partition as usize).map_or(&[], |it| it.earlier.as_slice())
+    }
+
+    /// The queue that has an offset of a partition.
+    pub(crate) fn queue_at(&self, partition: i32, offset: i64) -> Result<&Queue, Refusal> {
+        let earlier = self.earlier(partition).iter().find(|it| offset < it.1);
+        earlier.map_or_else(|| self.queue(partition), |it| Ok(&it.0))
+    }
+
+    pub fn is_removed(&self, partition: i32) -> bool {
+        self.partitions.get(partition as usize).is_some_and(|it| it.state == State::Removed)
+    }
+
+    pub fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(String::as_str)
+    }
+
+    pub fn has_append_time(&self) -> bool {
+        self.setting("message.timestamp.type") == Some("LogAppendTime")
+    }
+}
+
+/// Adds new queues to a table, and follows those that have moved. No partition ever changes its number.
+pub fn follow(record: &mut TopicRecord, route: &Route, is_compacted: bool, now_ms: i64) {
+    record.former.retain(|_, at_ms| now_ms - *at_ms < PRODUCER_EXPIRY_MS);
+    let leaders = match route.readable_first().next() {
+        _ if !route.leaders.is_empty() => route.leaders.clone(),
+        Some(it) if is_compacted => {
+            vec![it.readable.then(|| it.broker.clone()); it.read_queues as usize]
+        }
+        _ => {
+            route.brokers.iter().for_each(|it| record.add_queues(&it.broker, it.read_queues));
+            return;
+        }
+    };
+    for (id, leader) in (0..).zip(leaders) {
+        match (record.partitions.get_mut(id as usize), leader) {
+            (None, leader) => record.partitions.push((leader.unwrap_or_default(), id)),
+            (Some((group, _)), Some(leader)) if *group != leader => {
+                let previous = std::mem::replace(group, leader);
+                record.former.extend((!previous.is_empty()).then_some((previous, now_ms)));
+            }
+            _ => {}
+        }
+    }
+}
