@@ -365,6 +365,15 @@ impl Core {
 
     /// Closes the log file that starts at `base` and begins the next one. Does nothing if it is already closed.
     pub(crate) fn roll(&self, base: u64) {
+        let may_roll = |log: &Log| {
+            // A replica must have the same file boundaries as its master.
+            let is_ours = !log.closed && !log.is_replica;
+            is_ours && log.segment.base == base && self.disk_monitor.full().is_none()
+        };
+        if !may_roll(&self.log.lock()) {
+            return;
+        }
+
         // Most of the first log file can be unallocated, so it gets its blocks before the lock is taken.
         if let Some(first) = self.segments.find(base)
             && first.unallocated_bytes() > 0
@@ -378,9 +387,7 @@ impl Core {
         }
 
         let mut log = self.log.lock();
-        // A replica must have the same file boundaries as its master.
-        let is_ours = !log.closed && !log.is_replica;
-        if !is_ours || log.segment.base != base || self.disk_monitor.full().is_some() {
+        if !may_roll(&log) {
             return;
         }
         let left = usize::try_from(log.segment.end() - log.position).unwrap_or(usize::MAX - 8);
