@@ -39,10 +39,10 @@ jobs:
         env:
           MODE: ${{ (inputs.whole || github.event_name == 'schedule') && 'whole' || 'change' }}
           CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
-        # The runners of one run can have different images, so this job chooses the release for all of them.
+        # The recorded sizes and instruction counts are checked only with the release of Rust that produced them.
         run: |
           shares=$(.ci/shares.py matrix "$MODE")
-          rust=$(rustc --version | cut -d ' ' -f 2)
+          rust=$(sed -n 's/^platform = "Rust \([0-9.]*\) .*/\1/p' tools/sizes/recorded.toml)
           printf 'shares=%s\nrust=%s\n' "$shares" "$rust" | tee -a "$GITHUB_OUTPUT"
 
   build:
