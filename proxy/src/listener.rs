@@ -32,7 +32,7 @@ use crate::services::Services;
 #[derive(Debug)]
 pub(crate) struct Listener {
     socket: TcpListener,
-    pub address: SocketAddr,
+    pub(crate) address: SocketAddr,
     advertise: Option<Endpoints>,
     kafka: Option<Kafka>,
 }

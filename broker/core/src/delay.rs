@@ -223,13 +223,13 @@ pub fn wait_until(properties: &mut Vec<u8>, topic: &str, queue_id: i32, due_ms: 
 
 #[cfg(test)]
 mod tests {
+    use broker_state::events::Event;
+    use broker_state::topics::plain;
     use store::{Access, Limits};
 
     use super::*;
     use crate::broker::Broker;
     use crate::testing::{blank, delete_expired, make_static, put, put_body};
-    use broker_state::events::Event;
-    use broker_state::topics::plain;
 
     const FAR_MS: i64 = 1 << 50;
 

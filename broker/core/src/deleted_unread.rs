@@ -180,6 +180,8 @@ fn report(broker: &Broker, group: &str, topic: &str, messages: i64) {
 
 #[cfg(test)]
 mod tests {
+    use broker_state::events::Event;
+    use broker_state::topics::plain;
     use protocol::body::SubscriptionGroupConfig;
     use protocol::header::pop::PopMessage;
     use store::Access;
@@ -187,8 +189,6 @@ mod tests {
     use super::*;
     use crate::pop::take::Pop;
     use crate::testing::{blank, delete_expired, put_body};
-    use broker_state::events::Event;
-    use broker_state::topics::plain;
 
     fn commit(broker: &Broker, group: &str, offset: i64) {
         let config = SubscriptionGroupConfig { group_name: group.to_owned(), ..Default::default() };

@@ -320,9 +320,10 @@ fn copy(broker: &Broker, from: &str, to: &str, topic: &str) -> Result<(), Refusa
 
 #[cfg(test)]
 mod tests {
+    use broker_state::topics::plain;
+
     use super::*;
     use crate::testing::blank;
-    use broker_state::topics::plain;
 
     #[test]
     fn a_group_that_is_put_where_another_is_keeps_no_offset_of_its_own() {

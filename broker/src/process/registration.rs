@@ -496,9 +496,10 @@ async fn unregister(broker: &Broker, address: &str) {
 
 #[cfg(test)]
 mod tests {
+    use broker_state::topics::plain;
+
     use super::*;
     use crate::testing::blank;
-    use broker_state::topics::plain;
 
     #[test]
     fn topics_have_an_order_when_a_nameserver_says_so() {

@@ -100,9 +100,10 @@ pub fn delete(broker: &Broker, queue: &str, end: Option<i64>) -> Result<bool, Re
 
 #[cfg(test)]
 mod tests {
+    use broker_state::topics::plain;
+
     use super::*;
     use crate::testing::{blank, put};
-    use broker_state::topics::plain;
 
     #[test]
     fn a_lite_topic_goes_with_what_groups_had_read_of_it_unless_a_message_has_just_come() {

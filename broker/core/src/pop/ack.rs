@@ -266,10 +266,11 @@ fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::testing::{blank, put};
     use broker_state::events::Event as StateEvent;
     use broker_state::topics::plain;
+
+    use super::*;
+    use crate::testing::{blank, put};
 
     #[test]
     fn a_dead_letter_of_a_deleted_topic_leaves_no_offset_behind() {

@@ -100,10 +100,11 @@ fn is_acked(broker: &Broker, group: &str, queue_id: i32, offset: i64, record: &[
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::testing::{blank, put};
     use broker_state::events::Event;
     use broker_state::topics::plain;
+
+    use super::*;
+    use crate::testing::{blank, put};
 
     #[test]
     fn retries_of_a_deleted_topic_do_not_hold_up_those_behind_them() {

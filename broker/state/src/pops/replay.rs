@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use protocol::name;
+use store::Store;
 use tracing::{error, info, warn};
 
 use super::event::{Event, get};
@@ -13,7 +14,6 @@ use super::ledger::Ledger;
 use super::{CONTROL, FORGOTTEN, Kind, PopQueue};
 use crate::State;
 use crate::journal::JournalError;
-use store::Store;
 
 /// A ledger while it is being read back.
 #[derive(Debug)]
