@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use auth::PolicyType;
 use auth::role::{BUILT_IN, Replacement, Role};
+use auth::{PolicyType, person};
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -117,11 +117,14 @@ impl RoleSpec {
 impl RoleUpdate {
     fn applied_to(&self, old: RoleSpec) -> RoleSpec {
         let Self { base, names, policies, grant, revoke } = self.clone();
+        // A role can have several spellings of an address, and one request can replace a spelling.
+        let mut users = old.users;
+        users.retain(|user| !has_member(&revoke.users, user));
         RoleSpec {
             base: base.or(old.base).filter(|it| !it.is_empty()),
             names: names.unwrap_or(old.names),
             policies: policies.unwrap_or(old.policies),
-            users: &(&old.users | &grant.users) - &revoke.users,
+            users: &(&users | &grant.users) - &revoke.users,
             groups: &(&old.groups | &grant.groups) - &revoke.groups,
         }
     }
@@ -129,7 +132,7 @@ impl RoleUpdate {
     /// Refuses a misspelled member, with which the change would succeed without the intended effect.
     async fn check_members(&self, admin: &Admin, copies: &[&Role]) -> Result<(), Error> {
         let RoleMembers { users, groups } = &self.revoke;
-        let user = users.iter().find(|it| copies.iter().all(|role| !role.users.contains(*it)));
+        let user = users.iter().find(|it| copies.iter().all(|role| !has_member(&role.users, it)));
         let group = groups.iter().find(|it| copies.iter().all(|role| !role.groups.contains(*it)));
         if let Some(member) = user.or(group) {
             return Err(Error::NotFound(format!("`{member}` is not a member of this role")));
@@ -145,6 +148,11 @@ impl RoleUpdate {
         }
         Ok(())
     }
+}
+
+/// Whether the members include this user, or this person in any spelling.
+pub(crate) fn has_member(members: &BTreeSet<String>, name: &str) -> bool {
+    members.iter().any(|member| person::is_same(member, name))
 }
 
 impl Cluster {

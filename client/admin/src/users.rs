@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use auth::role::BLOCKED;
+use auth::temporary::PERSON_PREFIX;
 use protocol::header::auth::{DeleteAcl, GetAcl, UpdateAcl};
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
@@ -14,6 +16,7 @@ use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::{Answers, MissingBroker};
 use crate::policies::{UserAccount, UserPolicyEntry, UserSpec, acl_of};
+use crate::roles::has_member;
 use crate::validate;
 
 /// A user in the list of all users.
@@ -113,6 +116,21 @@ impl Admin {
         Ok(user)
     }
 
+    /// Reads a user, or a person as a user with the roles that name the person. Only the identity provider knows a
+    /// person's groups, so their roles are missing.
+    pub async fn user_or_person(&self, name: &str) -> Result<StoredUser, Error> {
+        if !name.starts_with(PERSON_PREFIX) {
+            return self.stored_user(name).await;
+        }
+
+        let read = |cluster: Cluster, master: Master| async move {
+            read_person(&cluster, &master.address, name).await.map(Some)
+        };
+        let copies = self.read_masters(read).await?;
+        copies.require_one(&self.cluster)?;
+        Ok(StoredUser { name: name.to_owned(), copies, admin: self.clone() })
+    }
+
     /// Plans a change of a user on all masters.
     pub async fn plan_user_change(
         &self,
@@ -203,6 +221,20 @@ async fn read_account(
     }
     let (super_user, enabled) = (user.is_admin(), user.is_enabled());
     Ok(Some(UserAccount { name: user.username, super_user, enabled, policies, roles: user.roles }))
+}
+
+async fn read_person(cluster: &Cluster, address: &str, name: &str) -> Result<UserAccount, Error> {
+    let mut roles = Vec::from_iter(cluster.roles(address).await?.into_values());
+    roles.retain(|role| has_member(&role.users, name));
+
+    let enabled = roles.iter().all(|role| role.name != BLOCKED);
+    Ok(UserAccount {
+        name: name.to_owned(),
+        super_user: false,
+        enabled,
+        policies: Vec::new(),
+        roles,
+    })
 }
 
 /// Each broker group that lacks a user or stores it differently from the first group that has it, with a sentence.

@@ -13,7 +13,7 @@ use crate::role::{self, Role};
 use crate::roles::{CompiledRole, Roles};
 use crate::secret::Secret;
 use crate::signature::{Claim, Wrong};
-use crate::temporary::{self, Grant};
+use crate::temporary::{self, Grant, Marks};
 use crate::user::{User, UserStatus, UserType};
 
 /// Who there is, and what they may do.
@@ -68,6 +68,17 @@ impl Access {
         groups: &[String],
         expires_ms: i64,
     ) -> Result<Credentials, Wrong> {
+        self.issue_marked(person, groups, expires_ms, Marks::default())
+    }
+
+    /// Like [`Self::issue`], for a sign-in with marks.
+    pub fn issue_marked(
+        &self,
+        person: &str,
+        groups: &[String],
+        expires_ms: i64,
+        marks: Marks,
+    ) -> Result<Credentials, Wrong> {
         let groups = groups.iter().map(|it| temporary::group_id(it));
         let groups =
             Vec::from_iter(BTreeSet::from_iter(groups.filter(|it| self.roles.has_group(it))));
@@ -76,7 +87,7 @@ impl Access {
             return Err(Wrong::UnusablePerson);
         }
         let cluster = self.members.as_ref().ok_or(Wrong::Unfitting(name))?;
-        Ok(temporary::issue(&cluster.secret, person, &Grant { expires_ms, groups }))
+        Ok(temporary::issue(&cluster.secret, person, &Grant { expires_ms, groups, marks }))
     }
 
     /// Who made this signature.
@@ -119,7 +130,7 @@ impl Access {
         if self.clock.is_none_or(|now_ms| now_ms() >= grant.expires_ms) {
             return Err(Wrong::Expired);
         }
-        let roles = || self.roles.of(name, &grant.groups).map(|it| it.role.name.as_str());
+        let roles = || self.roles.of(name, Some(&*grant)).map(|it| it.role.name.as_str());
         if roles().next().is_none() || roles().any(|it| it == role::BLOCKED) {
             return Err(Wrong::NoRole(name.to_owned()));
         }
@@ -147,7 +158,8 @@ impl Access {
             return Ok(());
         }
         let own = self.acls.get(principal.name()).map_or(&[][..], |acl| &acl.policies);
-        let shared = self.roles.of(principal.name(), principal.groups()).map(|it| &it.policy);
+        let shared =
+            self.roles.of(principal.name(), principal.grant.as_deref()).map(|it| &it.policy);
         let why = match policy::decide(&own.iter().chain(shared), named, any, source) {
             Some(Decision::Allow) if reaches_staged(named, any) => {
                 "only a super user can access the state of Kafka transactions."
@@ -194,12 +206,12 @@ impl Access {
     }
 
     fn distinct_roles<'a>(&'a self, of: &'a Principal) -> BTreeMap<&'a String, &'a CompiledRole> {
-        self.roles.of(of.name(), of.groups()).map(|it| (&it.role.name, it)).collect()
+        self.roles.of(of.name(), of.grant.as_deref()).map(|it| (&it.role.name, it)).collect()
     }
 
     /// The roles of a stored user, sorted by name and without their other members.
     pub fn roles_of_user(&self, user: &str) -> Vec<Role> {
-        let mut roles = Vec::from_iter(self.roles.of(user, &[]).map(|it| it.role.of_user(user)));
+        let mut roles = Vec::from_iter(self.roles.of(user, None).map(|it| it.role.of_user(user)));
         roles.sort_by(|one, other| one.name.cmp(&other.name));
         roles
     }

@@ -7,6 +7,7 @@ mod credentials;
 pub mod nameserver;
 mod need;
 pub mod network;
+pub mod person;
 pub mod plain_acl;
 mod policy;
 mod principal;

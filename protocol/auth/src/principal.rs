@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::temporary::{Grant, GroupId};
+use crate::temporary::Grant;
 
 /// A user that was authenticated. Only this crate makes one, so that whoever has it need not ask again.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,10 +28,6 @@ impl Principal {
 
     pub(crate) fn with_grant(self, grant: Arc<Grant>) -> Self {
         Self { grant: Some(grant), ..self }
-    }
-
-    pub(crate) fn groups(&self) -> &[GroupId] {
-        self.grant.as_ref().map_or(&[], |it| &it.groups)
     }
 
     /// The time at which the temporary keys of a person expire.

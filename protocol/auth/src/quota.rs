@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::person;
 use crate::policy::Pattern;
 
 /// Whose quota it is.
@@ -101,14 +102,14 @@ impl Quotas {
 
     /// What the most exact rule says.
     fn limits(&self, of: Of, name: &str) -> Option<Limits> {
+        let address = (of == Of::User && person::is_address(name)).then(|| person::lowercase(name));
         let fitting = self.rules.iter().filter(|(kind, ..)| *kind == of).filter_map(|rule| {
-            let (_, pattern, limits) = rule;
-            let pattern = match pattern.strip_suffix('*') {
-                Some("") => Pattern::Any,
-                Some(prefix) => Pattern::Prefix(Reverse(prefix.len()), prefix),
-                None => Pattern::Exact(pattern),
+            let (_, text, limits) = rule;
+            let fits = match &address {
+                Some(address) => pattern(&person::lowercase(text)).matches(address),
+                None => pattern(text).matches(name),
             };
-            pattern.matches(name).then_some((pattern, *limits))
+            fits.then(|| (pattern(text), *limits))
         });
         fitting.min_by_key(|(pattern, _)| *pattern).map(|(_, limits)| limits)
     }
@@ -150,6 +151,14 @@ impl Quotas {
     }
 }
 
+fn pattern(text: &str) -> Pattern<'_> {
+    match text.strip_suffix('*') {
+        Some("") => Pattern::Any,
+        Some(prefix) => Pattern::Prefix(Reverse(prefix.len()), prefix),
+        None => Pattern::Exact(text),
+    }
+}
+
 /// What one step may cost, however large it was.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -187,6 +196,14 @@ mod tests {
             spent.starts_with("the quota of Topic:orders-1 is used up; try again in "),
             "{spent}"
         );
+    }
+
+    #[test]
+    fn the_quota_of_an_address_applies_in_any_letter_case() {
+        let rules = "User:sso:ann@Example.com connections=1; User:sso:Bo* connections=2";
+        let quotas = Quotas::read(rules).unwrap();
+        let names = ["sso:Ann@example.com", "sso:bob@example.com", "sso:Bob", "sso:bob"];
+        assert_eq!(names.map(|name| quotas.connections(name)), [Some(1), Some(2), Some(2), None]);
     }
 
     #[test]

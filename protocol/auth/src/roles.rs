@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use crate::person::normalized;
 use crate::policy::Policy;
 use crate::role::Role;
-use crate::temporary::{GroupId, group_id};
+use crate::temporary::{Grant, GroupId, group_id};
 
 #[derive(Debug, Default)]
 pub(crate) struct Roles {
     pub(crate) by_name: BTreeMap<String, Arc<CompiledRole>>,
+    /// By normalized name. The roles themselves keep the spelling that was given.
     by_user: HashMap<String, Vec<Arc<CompiledRole>>>,
     by_group: HashMap<GroupId, Vec<Arc<CompiledRole>>>,
 }
@@ -21,14 +23,19 @@ pub(crate) struct CompiledRole {
 }
 
 impl Roles {
-    /// The roles of a user or a person with these groups. A role can appear several times.
+    /// The roles of a user or a person with this grant. A role can appear several times.
     pub(crate) fn of<'a>(
         &'a self,
-        user: &str,
-        groups: &'a [GroupId],
+        user: &'a str,
+        grant: Option<&'a Grant>,
     ) -> impl Iterator<Item = &'a CompiledRole> + Clone + use<'a> {
-        let of_groups = groups.iter().filter_map(|group| self.by_group.get(group));
-        self.by_user.get(user).into_iter().chain(of_groups).flatten().map(|it| &**it)
+        let is_id = grant.is_some_and(|grant| grant.marks.is_id);
+        let own = self.by_user.get(&*normalized(user)).into_iter().flatten();
+        let own = own.filter(move |compiled| !is_id || compiled.role.users.contains(user));
+
+        let groups = grant.map_or(&[][..], |grant| &grant.groups);
+        let of_groups = groups.iter().filter_map(|group| self.by_group.get(group)).flatten();
+        own.chain(of_groups).map(|it| &**it)
     }
 
     pub(crate) fn has_group(&self, group: &GroupId) -> bool {
@@ -39,7 +46,7 @@ impl Roles {
         self.remove(&role.name);
         let compiled = Arc::new(CompiledRole { policy: role.policy(), role });
         for user in &compiled.role.users {
-            self.by_user.entry(user.clone()).or_default().push(compiled.clone());
+            self.by_user.entry(normalized(user).into_owned()).or_default().push(compiled.clone());
         }
         for group in &compiled.role.groups {
             self.by_group.entry(group_id(group)).or_default().push(compiled.clone());
@@ -53,9 +60,9 @@ impl Roles {
             roles.retain(|it| !Arc::ptr_eq(it, &old));
             roles.is_empty()
         };
-        for user in &old.role.users {
-            if self.by_user.get_mut(user).is_some_and(is_emptied) {
-                self.by_user.remove(user);
+        for user in old.role.users.iter().map(|user| normalized(user)) {
+            if self.by_user.get_mut(&*user).is_some_and(is_emptied) {
+                self.by_user.remove(&*user);
             }
         }
         for group in old.role.groups.iter().map(|it| group_id(it)) {

@@ -1,7 +1,8 @@
 //! Temporary key pairs for the persons of an identity provider.
 //!
 //! The access key is `sso~PERSON~EXPIRY~GROUPS~TAG`. The tag and the secret key are two parts of an HMAC under the
-//! cluster credentials, so every process can check a pair, and none stores it.
+//! cluster credentials, so every process can check a pair, and none stores it. A key with [`Marks`] has their letters
+//! as a further part before the tag, where earlier releases ignore them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -26,6 +27,24 @@ pub(crate) type GroupId = [u8; 15];
 pub(crate) struct Grant {
     pub(crate) expires_ms: i64,
     pub(crate) groups: Vec<GroupId>,
+    pub(crate) marks: Marks,
+}
+
+/// Facts about a sign-in that only the proxy knows, and that every server needs to find the person's roles.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Marks {
+    /// The name is an id with letter case, even if it looks like an email address.
+    pub is_id: bool,
+}
+
+impl Marks {
+    fn letters(self) -> String {
+        String::from_iter(self.is_id.then_some('i'))
+    }
+
+    fn read(letters: &str) -> Self {
+        Self { is_id: letters.contains('i') }
+    }
 }
 
 pub(crate) fn group_id(name: &str) -> GroupId {
@@ -48,7 +67,11 @@ pub fn person(access_key: &str) -> Option<String> {
 pub(crate) fn issue(cluster: &Secret, person: &str, grant: &Grant) -> Credentials {
     let [person, groups] =
         [person.as_bytes(), grant.groups.as_flattened()].map(|it| URL_SAFE_NO_PAD.encode(it));
-    let content = format!("{KEY_PREFIX}{person}~{}~{groups}", grant.expires_ms);
+    let mut content = format!("{KEY_PREFIX}{person}~{}~{groups}", grant.expires_ms);
+    if grant.marks != Marks::default() {
+        content = format!("{content}~{}", grant.marks.letters());
+    }
+
     let (tag, secret) = derive(cluster, &content);
     Credentials { access_key: format!("{content}~{tag}"), secret }
 }
@@ -61,7 +84,8 @@ pub(crate) fn open(cluster: &Secret, access_key: &str) -> Option<(String, Grant,
     let mut parts = content.split('~').skip(2);
     let expires_ms = parts.next()?.parse().ok()?;
     let groups = URL_SAFE_NO_PAD.decode(parts.next()?).ok()?.as_chunks().0.to_vec();
-    Some((person, Grant { expires_ms, groups }, secret))
+    let marks = Marks::read(parts.next().unwrap_or_default());
+    Some((person, Grant { expires_ms, groups, marks }, secret))
 }
 
 /// No request is signed with SHA-384, so a signature by the cluster credentials never reveals a secret key.

@@ -163,7 +163,8 @@ impl Gate {
         let lifetime_ms = self.provider()?.settings.session_ms;
         let mut issued = Err(Wrong::Missing);
         let mut visit = |access: &Access| {
-            let keys = access.issue(&person.name, &person.groups, clock::now_ms() + lifetime_ms);
+            let expires_ms = clock::now_ms() + lifetime_ms;
+            let keys = access.issue_marked(&person.name, &person.groups, expires_ms, person.marks);
             issued = keys.and_then(|keys| {
                 let principal = access.log_in(&keys.access_key, &keys.secret)?;
                 Ok((keys, Caller::user(source, principal, access, true)))

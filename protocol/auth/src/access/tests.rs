@@ -37,6 +37,55 @@ fn a_person_has_the_current_roles_of_all_groups_until_the_expiry() {
     assert_eq!(later.log_in(&keys.access_key, &keys.secret), Err(Wrong::Expired));
 }
 
+fn with_members(name: &str, users: &[&str]) -> Role {
+    let users = users.iter().map(|user| (*user).to_owned()).collect();
+    Role { name: name.to_owned(), users, ..Role::default() }
+}
+
+fn denial(topic: &str) -> Vec<policy::Entry> {
+    let resource = format!("Topic:{topic}");
+    let actions = vec!["All".to_owned()];
+    vec![policy::Entry { resource, actions, source_ips: Vec::new(), decision: Decision::Deny }]
+}
+
+fn sign_in(access: &Access, name: &str, marks: Marks) -> Result<Principal, Wrong> {
+    let keys = access.issue_marked(name, &[], 500, marks)?;
+    access.log_in(&keys.access_key, &keys.secret)
+}
+
+#[test]
+fn grants_denials_and_blocks_reach_the_issued_keys_of_an_address_in_any_letter_case() {
+    let mut access = cluster();
+    access.put_role(with_members("reader", &["sso:ann@example.com", "sso:ANN@example.com"]));
+    let ann = sign_in(&access, "Ann@Example.com", Marks::default()).unwrap();
+    assert_eq!(ann.name(), "sso:Ann@Example.com");
+    assert_eq!(access.role_names(&ann), ["reader"]);
+
+    access.put_role(Role { entries: denial("pay"), ..with_members("c", &["sso:aNN@example.com"]) });
+    assert_eq!(["pay", "b"].map(|topic| may(&access, &ann, topic, Action::Sub)), [false, true]);
+
+    access.put_role(with_members("blocked", &["sso:ann@EXAMPLE.com"]));
+    assert!(!may(&access, &ann, "b", Action::Sub));
+    access.put_role(with_members("blocked", &[]));
+    assert!(may(&access, &ann, "b", Action::Sub));
+    access.put_role(with_members("reader", &[]));
+    assert!(!may(&access, &ann, "b", Action::Sub));
+}
+
+#[test]
+fn ids_that_differ_in_letter_case_are_different_persons() {
+    let ids = [("aB", "Ab", false), ("aB@clients", "Ab@clients", true)];
+    for (one, other, is_id) in ids {
+        let mut access = cluster();
+        let marks = Marks { is_id };
+        access.put_role(with_members("admin", &[&format!("sso:{one}")]));
+        assert_eq!(sign_in(&access, other, marks), Err(Wrong::NoRole(format!("sso:{other}"))));
+
+        access.put_role(with_members("blocked", &[&format!("sso:{other}")]));
+        assert!(sign_in(&access, one, marks).unwrap().is_super());
+    }
+}
+
 #[test]
 fn no_character_of_a_temporary_key_can_be_changed() {
     let access = cluster();

@@ -1,5 +1,6 @@
 //! Verifies signed JSON Web Tokens, and reads a person from their claims.
 
+use auth::temporary::Marks;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use remoting::http::StatusCode;
@@ -12,6 +13,8 @@ use crate::error::{Error, Result};
 const TOKEN_BYTES_MAX: usize = 32 * 1024;
 /// The tolerated difference between the clocks of the provider and the proxy.
 const LEEWAY_MS: i64 = 60_000;
+/// The claims that OpenID Connect and OAuth define as case-sensitive.
+const ID_CLAIMS: [&str; 3] = ["sub", "client_id", "azp"];
 
 /// A token that is not verified yet.
 pub(crate) struct Token<'a> {
@@ -26,6 +29,7 @@ pub(crate) struct Token<'a> {
 pub(crate) struct Person {
     pub(crate) name: String,
     pub(crate) groups: Vec<String>,
+    pub(crate) marks: Marks,
 }
 
 impl<'a> Token<'a> {
@@ -118,7 +122,9 @@ impl Person {
             return Err(refused("the provider has not verified its email address"));
         }
         let groups = texts(claim(claims, &settings.groups_claim)).map(str::to_owned).collect();
-        Ok(Self { name: name.to_owned(), groups })
+        // Next to `email`, an id that looks like an address is one: Okta's access tokens have the login as `sub`.
+        let is_id = settings.name_claims.split(',').all(|name| ID_CLAIMS.contains(&name.trim()));
+        Ok(Self { name: name.to_owned(), groups, marks: Marks { is_id } })
     }
 
     /// Whether the claims include the groups and the preferred name.

@@ -65,7 +65,7 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct CheckArgs {
-    /// User name
+    /// User name, or a person as sso:NAME
     user: String,
     /// One resource, such as Topic:orders or Group:billing
     resource: String,
@@ -190,8 +190,9 @@ async fn check(admin: &Admin, args: &CheckArgs) -> Result<Output, Failure> {
     let named = auth::single_resource(resource).ok_or_else(|| {
         Failure::Wrong(format!("expected one resource, such as Topic:orders, not `{resource}`"))
     })?;
-    let stored = admin.stored_user(user).await?;
-    let decision = stored.existing()?.decide(named, *action, *from);
+    let stored = admin.user_or_person(user).await?;
+    let account = stored.existing()?;
+    let decision = account.decide(named, *action, *from);
     let mut table = Table::new("allowed reason resource actions from");
     let entry = decision.entry.as_ref();
     table.row([
@@ -204,7 +205,11 @@ async fn check(admin: &Admin, args: &CheckArgs) -> Result<Output, Failure> {
     let differs =
         |(broker, _)| format!("the user `{user}` differs on {broker}, which may decide otherwise");
     let role = decision.role.map(|it| format!("this entry belongs to the role `{it}`"));
-    Ok(Output::Table(table, stored.differing().into_iter().map(differs).chain(role).collect()))
+    let groups = (account.enabled && auth::temporary::is_of_person(user)).then(|| {
+        "only the roles that name this person were checked; the roles of the person's groups may decide otherwise".to_owned()
+    });
+    let warnings = stored.differing().into_iter().map(differs).chain(role).chain(groups);
+    Ok(Output::Table(table, warnings.collect()))
 }
 
 async fn show(admin: &Admin, user: &str) -> Result<Output, Failure> {

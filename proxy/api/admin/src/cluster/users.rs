@@ -219,6 +219,6 @@ async fn check(
             ),
         )
     })?;
-    let user = context.admin()?.stored_user(call.param("user")).await?;
+    let user = context.admin()?.user_or_person(call.param("user")).await?;
     Ok(Json(user.existing()?.decide(named, action, source_ip.unwrap_or(call.caller.source()))))
 }
