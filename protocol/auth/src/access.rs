@@ -131,10 +131,17 @@ impl Access {
             return Err(Wrong::Expired);
         }
         let roles = || self.roles.of(name, Some(&*grant)).map(|it| it.role.name.as_str());
-        if roles().next().is_none() || roles().any(|it| it == role::BLOCKED) {
+        let has_role = roles().next().is_some();
+        if roles().any(|it| it == role::BLOCKED) || !has_role && !grant.marks.lacks_groups {
             return Err(Wrong::NoRole(name.to_owned()));
         }
+
         let rank = if roles().any(|it| it == role::ADMIN) { Rank::Super } else { Rank::Normal };
+        // The person may be in a group with a denial, which applies to all but super users.
+        let may_be_denied = || rank != Rank::Super && self.roles.restricts_a_group();
+        if grant.marks.lacks_groups && (!has_role || may_be_denied()) {
+            return Err(Wrong::UnknownGroups(name.to_owned()));
+        }
         Ok(Principal::new(name.into(), rank).with_grant(grant))
     }
 

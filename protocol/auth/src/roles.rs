@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::person::normalized;
-use crate::policy::Policy;
+use crate::policy::{Decision, Policy};
 use crate::role::Role;
 use crate::temporary::{Grant, GroupId, group_id};
 
@@ -40,6 +40,14 @@ impl Roles {
 
     pub(crate) fn has_group(&self, group: &GroupId) -> bool {
         self.by_group.contains_key(group)
+    }
+
+    /// Whether a role denies something to a group.
+    pub(crate) fn restricts_a_group(&self) -> bool {
+        let roles = self.by_name.values().map(|compiled| &compiled.role);
+        let mut entries =
+            roles.filter(|role| !role.groups.is_empty()).flat_map(|role| &role.entries);
+        entries.any(|entry| entry.decision == Decision::Deny)
     }
 
     pub(crate) fn put(&mut self, role: Role) {

@@ -74,6 +74,11 @@ pub enum Wrong {
         crate::temporary::GROUPS_MAX
     )]
     UnusablePerson,
+    #[error(
+        "the identity provider has left out the groups of {0}, usually because there are too many; let it report \
+         only the groups that are assigned to this application"
+    )]
+    UnknownGroups(String),
 }
 
 /// The header fields that say who asks, and prove it.

@@ -35,15 +35,20 @@ pub(crate) struct Grant {
 pub struct Marks {
     /// The name is an id with letter case, even if it looks like an email address.
     pub is_id: bool,
+    /// The provider has said that it left the person's groups out.
+    pub lacks_groups: bool,
 }
 
 impl Marks {
     fn letters(self) -> String {
-        String::from_iter(self.is_id.then_some('i'))
+        [self.is_id.then_some('i'), self.lacks_groups.then_some('g')]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     fn read(letters: &str) -> Self {
-        Self { is_id: letters.contains('i') }
+        Self { is_id: letters.contains('i'), lacks_groups: letters.contains('g') }
     }
 }
 

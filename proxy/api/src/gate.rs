@@ -176,6 +176,9 @@ impl Gate {
                 .code("noRole")
                 .with("user", user.as_str())
                 .with("groups", person.groups.clone()),
+            Wrong::UnknownGroups(user) => Error::new(StatusCode::FORBIDDEN, wrong.to_string())
+                .code("unknownGroups")
+                .with("user", user.as_str()),
             _ => Error::new(StatusCode::UNAUTHORIZED, wrong.to_string()).code("invalidToken"),
         })
     }

@@ -77,13 +77,34 @@ fn ids_that_differ_in_letter_case_are_different_persons() {
     let ids = [("aB", "Ab", false), ("aB@clients", "Ab@clients", true)];
     for (one, other, is_id) in ids {
         let mut access = cluster();
-        let marks = Marks { is_id };
+        let marks = Marks { is_id, lacks_groups: false };
         access.put_role(with_members("admin", &[&format!("sso:{one}")]));
         assert_eq!(sign_in(&access, other, marks), Err(Wrong::NoRole(format!("sso:{other}"))));
 
         access.put_role(with_members("blocked", &[&format!("sso:{other}")]));
         assert!(sign_in(&access, one, marks).unwrap().is_super());
     }
+}
+
+#[test]
+fn a_person_with_unknown_groups_needs_an_own_role_and_passes_no_denial_of_a_group() {
+    let mut access = cluster();
+    let marks = Marks { is_id: false, lacks_groups: true };
+    let unknown = Err(Wrong::UnknownGroups("sso:ann".to_owned()));
+    assert_eq!(sign_in(&access, "ann", marks), unknown);
+
+    access.put_role(with_members("reader", &["sso:ann"]));
+    let ann = sign_in(&access, "ann", marks).unwrap();
+    assert!(may(&access, &ann, "pay", Action::Sub));
+
+    access.put_role(Role { entries: denial("pay"), ..limited("c", "viewer", "c") });
+    assert!(!may(&access, &ann, "pay", Action::Sub));
+    assert_eq!(sign_in(&access, "ann", marks), unknown);
+
+    access.put_role(with_members("admin", &["sso:ann"]));
+    assert!(sign_in(&access, "ann", marks).unwrap().is_super());
+    access.put_role(with_members("blocked", &["sso:ann"]));
+    assert_eq!(sign_in(&access, "ann", marks), Err(Wrong::NoRole("sso:ann".to_owned())));
 }
 
 #[test]

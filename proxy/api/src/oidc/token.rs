@@ -121,10 +121,13 @@ impl Person {
         if source == "email" && (verified.as_bool() == Some(false) || verified == "false") {
             return Err(refused("the provider has not verified its email address"));
         }
-        let groups = texts(claim(claims, &settings.groups_claim)).map(str::to_owned).collect();
+
+        let groups = texts(claim(claims, &settings.groups_claim)).map(str::to_owned);
+        let groups = Vec::from_iter(groups);
+        let lacks_groups = groups.is_empty() && is_left_out(claims, &settings.groups_claim);
         // Next to `email`, an id that looks like an address is one: Okta's access tokens have the login as `sub`.
         let is_id = settings.name_claims.split(',').all(|name| ID_CLAIMS.contains(&name.trim()));
-        Ok(Self { name: name.to_owned(), groups, marks: Marks { is_id } })
+        Ok(Self { name: name.to_owned(), groups, marks: Marks { is_id, lacks_groups } })
     }
 
     /// Whether the claims include the groups and the preferred name.
@@ -138,6 +141,15 @@ impl Person {
 fn name<'c, 's>(claims: &'c Value, settings: &'s Settings) -> Option<(&'s str, &'c str)> {
     let mut names = settings.name_claims.split(',').map(str::trim);
     names.find_map(|it| Some((it, claim(claims, it).as_str()?)))
+}
+
+/// Whether the provider says that it has a claim which is not in the token: by section 5.6.2 of OpenID Connect Core,
+/// or with Entra ID's `hasgroups`.
+fn is_left_out(claims: &Value, name: &str) -> bool {
+    let outermost = name.split_once('.').map_or(name, |(outermost, _)| outermost);
+    let is_elsewhere = |name: &str| !claims["_claim_names"][name].is_null();
+    let has_groups = claims["hasgroups"] == true || claims["hasgroups"] == "true";
+    is_elsewhere(name) || is_elsewhere(outermost) || name == "groups" && has_groups
 }
 
 /// A name with dots is either one claim, such as a URL, or a path.
