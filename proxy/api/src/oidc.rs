@@ -4,6 +4,6 @@ mod provider;
 mod settings;
 mod token;
 
-pub(crate) use provider::{DeviceSignIn, Provider};
+pub(crate) use provider::{DeviceSignIn, Provider, new_verifier};
 pub use settings::{InvalidSetting, KEYS, Settings};
 pub(crate) use token::{Person, Token};

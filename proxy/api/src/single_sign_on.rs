@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use auth::{Credentials, Secret};
+use auth::Credentials;
 use remoting::http::header::SET_COOKIE;
 use remoting::http::{Reply, StatusCode};
 use remoting::{audit, clock};
@@ -16,7 +16,7 @@ use crate::caller::Caller;
 use crate::cookie::Cookie;
 use crate::error::{Error, Result};
 use crate::gate::{Gate, bearer};
-use crate::oidc::{DeviceSignIn, Person};
+use crate::oidc::{DeviceSignIn, Person, new_verifier};
 use crate::permission::Permission::Public;
 use crate::sign_in::{PATH, State};
 use crate::table::Routes;
@@ -97,10 +97,7 @@ async fn start(
     state: Arc<State>,
     call: Call<(), BrowserSignInRequest>,
 ) -> Result<Json<BrowserSignIn>> {
-    // PKCE requires at least 43 characters.
-    let verifier: Option<String> =
-        (0..2).map(|_| Some(Secret::random()?.reveal().to_owned())).collect();
-    let verifier = verifier.ok_or_else(|| Error::internal("cannot generate a random key"))?;
+    let verifier = new_verifier()?;
     let BrowserSignInRequest { redirect_uri, prompt } = &call.body;
     let url = state.gate.provider()?.authorization_url(redirect_uri, &verifier, *prompt).await?;
     Ok(Json(BrowserSignIn { url: url.into(), verifier }))

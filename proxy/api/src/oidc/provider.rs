@@ -33,6 +33,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The concurrent requests that callers without credentials can cause.
 const REQUESTS_MAX: usize = 32;
+/// Begins a device code of the form `pkce~VERIFIER~CODE`. The caller keeps the verifier, so any proxy can finish.
+const VERIFIER_PREFIX: &str = "pkce~";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Debug)]
@@ -156,14 +158,13 @@ impl Provider {
     }
 
     pub(crate) async fn start_device(&self) -> Result<DeviceSignIn> {
-        let answer =
-            self.post("device_authorization_endpoint", &[("scope", &self.settings.scopes)]).await?;
+        let (answer, code_prefix) = self.request_device_code().await?;
         let text = |names: &[&str]| {
             let found = names.iter().find_map(|it| answer[*it].as_str()).map(str::to_owned);
             found.ok_or_else(|| unavailable(&format!("its response lacks `{}`", names[0])))
         };
         Ok(DeviceSignIn {
-            device_code: text(&["device_code"])?,
+            device_code: format!("{code_prefix}{}", text(&["device_code"])?),
             user_code: text(&["user_code"])?,
             url: text(&["verification_uri_complete", "verification_uri", "verification_url"])?,
             interval_seconds: answer["interval"].as_u64().unwrap_or(5),
@@ -171,9 +172,41 @@ impl Provider {
         })
     }
 
+    /// Returns the provider's response, and the text that the caller must keep in front of the device code.
+    ///
+    /// No request suits all providers. Some read the client only from the form. Others refuse a client that is named
+    /// twice, or require PKCE, which the device flow does not define; they get a second request.
+    async fn request_device_code(&self) -> Result<(Value, String)> {
+        const ENDPOINT: &str = "device_authorization_endpoint";
+        let scope = ("scope", self.settings.scopes.as_str());
+        let client = ("client_id", self.settings.client_id.as_str());
+        let first_refusal = match self.post(ENDPOINT, &[scope, client]).await {
+            Err(error) if error.code == REFUSED => error,
+            result => return Ok((result?, String::new())),
+        };
+
+        let verifier = new_verifier()?;
+        let challenge = hash("", &verifier);
+        let form = [scope, ("code_challenge", &challenge), ("code_challenge_method", "S256")];
+        match self.post(ENDPOINT, &form).await {
+            Ok(answer) => Ok((answer, format!("{VERIFIER_PREFIX}{verifier}~"))),
+            Err(error) if error == first_refusal => Err(error),
+            Err(error) => {
+                let message = format!("{}; with PKCE, {}", first_refusal.message, error.message);
+                Err(Error { message, ..error })
+            }
+        }
+    }
+
     pub(crate) async fn redeem_device(&self, code: &str) -> Result<Person> {
-        let grant = "urn:ietf:params:oauth:grant-type:device_code";
-        self.redeem(&[("grant_type", grant), ("device_code", code)], None).await
+        let mut form = vec![("grant_type", "urn:ietf:params:oauth:grant-type:device_code")];
+        match code.strip_prefix(VERIFIER_PREFIX).and_then(|rest| rest.split_once('~')) {
+            Some((verifier, code)) => {
+                form.extend([("device_code", code), ("code_verifier", verifier)])
+            }
+            None => form.push(("device_code", code)),
+        }
+        self.redeem(&form, None).await
     }
 
     async fn redeem(&self, form: &[(&str, &str)], nonce: Option<&str>) -> Result<Person> {
@@ -240,7 +273,8 @@ impl Provider {
         self.requests.try_acquire().map_err(busy)
     }
 
-    /// Sends a form with the credentials of the client.
+    /// Sends a form with the credentials of the client. They are either in the header or in the form, because Okta
+    /// refuses a request that has both.
     async fn post(&self, name: &str, form: &[(&str, &str)]) -> Result<Value> {
         let _permit = self.permit()?;
         let (metadata, id) = (self.metadata().await?, self.settings.client_id.as_str());
@@ -248,12 +282,16 @@ impl Provider {
         let escaped = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         let methods = &metadata.discovery["token_endpoint_auth_methods_supported"];
         let takes_basic = methods.is_null() || texts(methods).any(|it| it == "client_secret_basic");
-        let mut form = [form, &[("client_id", id)]].concat();
+        let mut form = form.to_vec();
         match self.settings.client_secret.as_ref().map(auth::Secret::reveal) {
             Some(secret) if takes_basic => {
                 request = request.basic_auth(escaped(id), Some(escaped(secret)))
             }
-            secret => form.extend(secret.map(|it| ("client_secret", it))),
+            secret => {
+                form.retain(|(name, _)| *name != "client_id");
+                form.push(("client_id", id));
+                form.extend(secret.map(|it| ("client_secret", it)));
+            }
         }
         let pairs = Vec::from_iter(form.iter().map(|(name, it)| format!("{name}={}", escaped(it))));
         fetch(
@@ -317,7 +355,7 @@ async fn fetch(request: RequestBuilder) -> Result<Value> {
         Some(code) if !status.is_server_error() => {
             let reason = answer["error_description"].as_str().unwrap_or(code);
             let message = format!("the identity provider refused the request: {reason:.300}");
-            Err(Error::new(StatusCode::UNAUTHORIZED, message).code("providerRefused"))
+            Err(Error::new(StatusCode::UNAUTHORIZED, message).code(REFUSED))
         }
         _ => Err(unavailable(&format!(
             "{} gave no usable response (status {status})",
@@ -326,11 +364,19 @@ async fn fetch(request: RequestBuilder) -> Result<Value> {
     }
 }
 
+const REFUSED: &str = "providerRefused";
 const UNAVAILABLE: &str = "providerUnavailable";
 
 fn unavailable(reason: &str) -> Error {
     Error::unavailable(format!("the identity provider is not available: {reason}"))
         .code(UNAVAILABLE)
+}
+
+/// A secret for PKCE, which requires at least 43 characters.
+pub(crate) fn new_verifier() -> Result<String> {
+    let halves = (0..2).map(|_| Some(auth::Secret::random()?.reveal().to_owned()));
+    let verifier: Option<String> = halves.collect();
+    verifier.ok_or_else(|| Error::internal("cannot generate a random key"))
 }
 
 fn hash(purpose: &str, verifier: &str) -> String {
