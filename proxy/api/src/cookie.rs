@@ -1,10 +1,13 @@
 //! The cookie of a sign-in. Every proxy of a cluster can check it, so no proxy stores sessions.
+//!
+//! A browser sends a cookie to all ports of a host, so another console there overwrites it. Each sign-in therefore
+//! also sets a copy whose name has the port, and that copy takes precedence.
 
 use auth::Secret;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use remoting::http::HeaderMap;
-use remoting::http::header::COOKIE;
+use remoting::http::header::{COOKIE, HOST, SET_COOKIE};
+use remoting::http::{HeaderMap, Reply};
 use ring::hmac;
 
 const NAME: &str = "ferromq";
@@ -30,11 +33,9 @@ impl Cookie {
     }
 
     pub(crate) fn read(headers: &HeaderMap) -> Option<Self> {
-        // Cookies of other applications on the same host may contain any bytes.
-        let pairs =
-            headers.get_all(COOKIE).iter().flat_map(|it| it.as_bytes().split(|b| *b == b';'));
-        let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
-        let (_, value) = pairs.find(|(name, _)| *name == NAME)?;
+        // Most requests come from programs, which send no cookie.
+        headers.get(COOKIE)?;
+        let value = find(headers, &name_with_port(headers)).or_else(|| find(headers, NAME))?;
         let [user, expires_ms, code] = value.splitn(3, '.').collect::<Vec<_>>().try_into().ok()?;
         Some(Self {
             user: String::from_utf8(URL_SAFE_NO_PAD.decode(user).ok()?).ok()?,
@@ -49,23 +50,50 @@ impl Cookie {
             && hmac::verify(&key(secret, cluster), signed.as_bytes(), &self.code).is_ok()
     }
 
-    /// The value of the `Set-Cookie` header that stores this cookie.
-    pub(crate) fn header(&self, is_secure: bool, now_ms: i64) -> String {
+    /// Makes the reply to a request with these headers store the cookie.
+    pub(crate) fn store(
+        &self,
+        reply: Reply,
+        request: &HeaderMap,
+        is_secure: bool,
+        now_ms: i64,
+    ) -> Reply {
         let code = URL_SAFE_NO_PAD.encode(&self.code);
         let value = format!("{}.{code}", signed(&self.user, self.expires_ms));
-        header(&value, (self.expires_ms - now_ms + 999) / 1000, is_secure)
+        set(reply, request, &value, (self.expires_ms - now_ms + 999) / 1000, is_secure)
     }
 }
 
-/// The value of the `Set-Cookie` header that removes the cookie.
-pub(crate) fn removal(is_secure: bool) -> String {
-    header("", 0, is_secure)
+/// Makes the reply to a request with these headers remove the cookie.
+pub(crate) fn remove(reply: Reply, request: &HeaderMap, is_secure: bool) -> Reply {
+    set(reply, request, "", 0, is_secure)
 }
 
 /// Without `Path`, the cookie applies to the folder of the sign-in route, which is also correct behind a path prefix.
-fn header(value: &str, seconds: i64, is_secure: bool) -> String {
+fn set(reply: Reply, request: &HeaderMap, value: &str, seconds: i64, is_secure: bool) -> Reply {
     let secure = if is_secure { "; Secure" } else { "" };
-    format!("{NAME}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
+    let header = |name: &str| {
+        format!("{name}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
+    };
+    reply
+        .with_header(SET_COOKIE, &header(NAME))
+        .with_header(SET_COOKIE, &header(&name_with_port(request)))
+}
+
+/// The port is the one in the browser's address, which a tunnel or a reverse proxy makes differ from the proxy's own.
+fn name_with_port(request: &HeaderMap) -> String {
+    let host = request.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    match host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()) {
+        Some(port) => format!("{NAME}-{port}"),
+        None => format!("{NAME}-default"),
+    }
+}
+
+fn find<'a>(request: &'a HeaderMap, wanted: &str) -> Option<&'a str> {
+    // Cookies of other applications on the same host may contain any bytes.
+    let pairs = request.get_all(COOKIE).iter().flat_map(|it| it.as_bytes().split(|b| *b == b';'));
+    let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
+    pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
 fn signed(user: &str, expires_ms: i64) -> String {
@@ -80,13 +108,46 @@ fn key(secret: &Secret, cluster: &Secret) -> hmac::Key {
 
 #[cfg(test)]
 mod tests {
+    use remoting::http::StatusCode;
+
     use super::*;
+
+    /// The pairs that a browser stores after a sign-in at this host.
+    fn stored(cookie: &Cookie, host: &str) -> Vec<String> {
+        let request = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
+        let reply = cookie.store(Reply::empty(StatusCode::OK), &request, false, 0);
+        let headers = reply.headers.get_all(SET_COOKIE).iter();
+        headers
+            .map(|header| header.to_str().unwrap().split(';').next().unwrap().to_owned())
+            .collect()
+    }
+
+    #[test]
+    fn each_port_of_a_host_keeps_its_own_sign_in() {
+        let secret = Secret::new("secret");
+        let sign_in = |user, host| stored(&Cookie::new(user, &secret, &secret, 0), host);
+        let ann = sign_in("ann", "[::1]");
+        let bob = sign_in("bob", "[::1]:8081");
+        let cy = sign_in("cy", "[::1]:8082");
+        // The last sign-in has replaced the cookie without a port.
+        let sent = format!("{}; {}; {}; {}", cy[0], ann[1], bob[1], cy[1]);
+
+        for (host, user) in
+            [("[::1]", "ann"), ("[::1]:8081", "bob"), ("[::1]:8082", "cy"), ("[::1]:8083", "cy")]
+        {
+            let request = HeaderMap::from_iter([
+                (HOST, host.parse().unwrap()),
+                (COOKIE, sent.parse().unwrap()),
+            ]);
+            assert_eq!(Cookie::read(&request).unwrap().user, user, "{host}");
+        }
+    }
 
     #[test]
     fn a_cookie_is_valid_for_its_user_secret_cluster_and_time() {
         let [secret, cluster, other] = ["secret", "cluster", "other"].map(Secret::new);
-        let set = Cookie::new("李;.", &secret, &cluster, 0).header(false, 0);
-        let sent = format!("theme=dark; {}", set.split(';').next().unwrap());
+        let set = stored(&Cookie::new("李;.", &secret, &cluster, 0), "mq.test");
+        let sent = format!("theme=dark; {}", set[0]);
         let read =
             || Cookie::read(&HeaderMap::from_iter([(COOKIE, sent.parse().unwrap())])).unwrap();
         let end_ms = LIFETIME_SECONDS * 1000;

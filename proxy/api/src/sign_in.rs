@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use auth::{Acl, Action, Asks, Decision, PolicyType, Secret};
-use remoting::http::header::{RETRY_AFTER, SET_COOKIE};
+use remoting::http::header::RETRY_AFTER;
 use remoting::http::{Reply, Request, StatusCode};
 use remoting::{audit, clock};
 use schemars::JsonSchema;
@@ -121,12 +121,12 @@ async fn sign_in(state: Arc<State>, call: Call<(), SignIn>) -> Result<Reply> {
     let now_ms = clock::now_ms();
     let cookie = Cookie::new(user, &secret, &gate.cookie_secret, now_ms);
     let reply = Reply::json(StatusCode::OK, &session(gate, Some(&caller)));
-    Ok(reply.with_header(SET_COOKIE, &cookie.header(state.is_secure(&call.request), now_ms)))
+    Ok(cookie.store(reply, &call.request.headers, state.is_secure(&call.request), now_ms))
 }
 
 async fn sign_out(state: Arc<State>, call: Call) -> Result<Reply> {
-    let removal = cookie::removal(state.is_secure(&call.request));
-    Ok(Reply::empty(StatusCode::NO_CONTENT).with_header(SET_COOKIE, &removal))
+    let reply = Reply::empty(StatusCode::NO_CONTENT);
+    Ok(cookie::remove(reply, &call.request.headers, state.is_secure(&call.request)))
 }
 
 impl State {

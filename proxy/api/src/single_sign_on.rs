@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use auth::Credentials;
-use remoting::http::header::SET_COOKIE;
 use remoting::http::{Reply, StatusCode};
 use remoting::{audit, clock};
 use schemars::JsonSchema;
@@ -110,8 +109,8 @@ async fn finish(state: Arc<State>, call: Call<(), BrowserSignInCode>) -> Result<
     let (keys, caller) = admit(gate, person, call.caller.source(), "console").await?;
     let expires_ms = caller.expires_ms().unwrap_or_default();
     let cookie = Cookie::until(&keys.access_key, &keys.secret, &gate.cookie_secret, expires_ms);
-    let header = cookie.header(state.is_secure(&call.request), clock::now_ms());
-    Ok(Reply::empty(StatusCode::NO_CONTENT).with_header(SET_COOKIE, &header))
+    let reply = Reply::empty(StatusCode::NO_CONTENT);
+    Ok(cookie.store(reply, &call.request.headers, state.is_secure(&call.request), clock::now_ms()))
 }
 
 async fn device(state: Arc<State>, _: Call) -> Result<Json<DeviceSignIn>> {
