@@ -145,24 +145,7 @@ impl Transactions {
         request: &Request,
         now: Now,
     ) -> Result<Reply, Error> {
-        let (known, is_init) = (self.get(id), matches!(request, Request::Init { .. }));
-        match (known, known.and_then(|it| it.owner.as_ref()).zip(user)) {
-            (_, Some((owner, user))) if *owner != user.name && !user.is_super => {
-                return Err(Error::NotOwner);
-            }
-            _ if number.is_some_and(|it| it != known.map_or(0, |it| it.number)) => {
-                return Err(Error::Stale);
-            }
-            (None, _) if !is_init => return Err(Error::UnknownProducer),
-            (None, _) if self.all.len() >= IDS_MAX => return Err(Error::TooManyIds),
-            (None, _)
-                if user
-                    .is_some_and(|it| !it.is_super && self.owned_by(&it.name) >= USER_IDS_MAX) =>
-            {
-                return Err(Error::TooManyIds);
-            }
-            _ => {}
-        }
+        self.admit(id, user, number, request)?;
         if now.running_ms < self.paused_ms
             && matches!(
                 request,
@@ -185,12 +168,47 @@ impl Transactions {
             if stores {
                 let it = &mut entry.stored;
                 (it.id, it.updated_ms) = (id.to_owned(), now.wall_ms);
-                it.owner = it.owner.take().or_else(|| user.map(|it| it.name.clone()));
+                if let Some(user) = user
+                    && (it.owner.is_none() || takes_over(user, request, before, it.state))
+                {
+                    it.owner = Some(user.name.clone());
+                }
             }
             (reply, stores)
         });
         self.unsaved.extend(stores.then(|| id.to_owned()));
         reply
+    }
+
+    /// Checks that a request may use this id, and that a new id is within the limits.
+    fn admit(
+        &self,
+        id: &str,
+        user: Option<&User>,
+        number: Option<u64>,
+        request: &Request,
+    ) -> Result<(), Error> {
+        let known = self.get(id);
+        let owner = known.and_then(|it| it.owner.as_ref());
+        let newcomer = user.filter(|it| !it.is_super && owner != Some(&it.name));
+        let is_ongoing = known.is_some_and(|it| it.state == State::Ongoing);
+
+        if owner.is_some() && newcomer.is_some_and(|it| is_ongoing || !it.may_write) {
+            return Err(Error::NotOwner);
+        }
+        if number.is_some_and(|it| it != known.map_or(0, |it| it.number)) {
+            return Err(Error::Stale);
+        }
+        if known.is_none() && !matches!(request, Request::Init { .. }) {
+            return Err(Error::UnknownProducer);
+        }
+
+        let gains_id = known.is_none() || owner.is_some();
+        let has_share = newcomer.is_some_and(|it| self.owned_by(&it.name) >= USER_IDS_MAX);
+        if (gains_id && has_share) || (known.is_none() && self.all.len() >= IDS_MAX) {
+            return Err(Error::TooManyIds);
+        }
+        Ok(())
     }
 
     /// Returns whether the receipt's transaction is open.
@@ -279,6 +297,16 @@ impl Transactions {
 
     fn after(&self, id: &str) -> impl Iterator<Item = &Entry> {
         self.all.range::<str, _>((Bound::Excluded(id), Bound::Unbounded)).map(|it| it.1)
+    }
+}
+
+/// Whether a successful request has started a producer or a transaction of this user.
+fn takes_over(user: &User, request: &Request, before: State, after: State) -> bool {
+    match (request, after) {
+        // An administrator aborts a transaction with this request, and its producer must be able to return.
+        (Request::Init { .. }, State::Empty) => !user.is_super || before != State::CompleteAbort,
+        (Request::Add { .. }, State::Ongoing) => before != State::Ongoing,
+        _ => false,
     }
 }
 

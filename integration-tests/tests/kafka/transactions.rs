@@ -155,7 +155,7 @@ fn a_stale_member_cannot_add_offsets_and_the_end_of_a_changelog_waits_for_those_
 }
 
 #[test]
-fn every_request_needs_its_permission_and_an_id_belongs_to_its_first_user() {
+fn every_request_needs_its_permission_and_an_open_transaction_belongs_to_its_user() {
     type Call = fn(&mut Producer) -> Answer<()>;
     let table: [(&str, Call); 5] = [
         ("Pub", |it| it.add("t", 0)),
@@ -201,6 +201,43 @@ fn every_request_needs_its_permission_and_an_id_belongs_to_its_first_user() {
     let denied = printed(&shell("Sub").run(line, ""));
     assert!(denied.contains("only a super user"), "{denied}");
     shell("Pub").fails("pub KAFKA_COORDINATOR -k key", "forged", &["only a super user"]);
+}
+
+#[test]
+fn only_a_user_who_may_write_takes_over_an_id_between_its_transactions() {
+    let site = secured(&[]);
+    retry(|| signed_in(&site, "root").create("t", 1, &[]));
+    let create = |name: &str, policy: &str| {
+        site.shell.ok(&format!("user create {name}"), "secret");
+        site.shell.ok(&format!("user allow {name} {policy}"), "");
+        Producer::resume(signed_in(&site, name), "p", (-1, -1))
+    };
+    let mut former = create("former", "Topic:t -a Pub");
+    former.init(600_000).unwrap();
+    former.send("t", 0, "first");
+    former.end(true).unwrap();
+
+    let mut readers = [
+        create("reader", "Topic:t Group:g -a Sub"),
+        create("member", "Group:* -a All"),
+        create("remote", "Topic:t -a Pub --from 192.0.2.1"),
+    ];
+    for reader in &mut readers {
+        assert_eq!(reader.init(600_000), Err(TransactionalIdAuthorizationFailed));
+    }
+    let mut next = create("next", "Topic:t* -a Pub");
+    assert_eq!(former.send("t", 0, "second"), 1);
+    assert_eq!(next.init(600_000), Err(TransactionalIdAuthorizationFailed));
+    former.end(true).unwrap();
+
+    // Flink repeats the last commit when it starts from a savepoint.
+    assert_eq!(Producer::resume(signed_in(&site, "next"), "p", former.id).end(true), Ok(()));
+    assert_eq!(next.init(600_000), Ok(1));
+    assert_eq!(former.add("t", 0), Err(ProducerFenced));
+    assert_eq!(next.send("t", 0, "third"), 2);
+    former.id = (-1, -1);
+    assert_eq!(former.init(600_000), Err(TransactionalIdAuthorizationFailed));
+    assert_eq!(next.end(true), Ok(()));
 }
 
 #[test]

@@ -14,6 +14,7 @@ pub type Producer = (i64, i16);
 #[serde(rename_all = "camelCase", default)]
 pub struct Transaction {
     pub id: String,
+    /// The user who has last started a producer or a transaction with this id.
     pub owner: Option<String>,
     pub producer: Producer,
     /// The producer that may still obtain the current epoch, because it has timed out or lost a response.
@@ -159,6 +160,9 @@ pub enum Call {
 pub struct User {
     pub name: String,
     pub is_super: bool,
+    /// The user may send to some topic, and can therefore take over an id between its transactions.
+    #[serde(default)]
+    pub may_write: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

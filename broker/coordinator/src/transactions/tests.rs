@@ -171,15 +171,61 @@ fn a_user_at_the_limit_blocks_no_other_user_and_loses_idle_ids_early() {
     let mut all = Transactions::default();
     all.owned.insert("greedy".into(), USER_IDS_MAX - 1);
     let claim = |all: &mut Transactions, id: &str, name: &str| {
-        let user = User { name: name.into(), is_super: false };
+        let user = User { name: name.into(), is_super: false, may_write: true };
         all.change(id, Some(&user), None, &init(None, 1), Now::default()).err()
     };
     let errors = ["a", "a", "b"].map(|id| claim(&mut all, id, "greedy"));
     assert_eq!(errors, [None, None, Some(Error::TooManyIds)]);
     assert_eq!(claim(&mut all, "b", "other"), None);
+    assert_eq!(claim(&mut all, "b", "greedy"), Some(Error::TooManyIds));
     all.tick(Now { wall_ms: 0, running_ms: IDLE_MIN_MS });
     let errors = ["b", "c"].map(|id| claim(&mut all, id, "greedy"));
-    assert_eq!(errors, [Some(Error::NotOwner), None]);
+    assert_eq!(errors, [None, Some(Error::TooManyIds)]);
+    assert_eq!(["greedy", "other"].map(|it| all.owned_by(it)), [USER_IDS_MAX, 0]);
+}
+
+#[test]
+fn an_id_passes_to_another_writer_unless_its_transaction_is_ongoing() {
+    use State::{CompleteAbort, CompleteCommit, Empty, Ongoing};
+
+    let start = || init(None, 2);
+    let commit = || Request::End { producer: (1, 0), commits: true };
+    for (state, name, request, error, owner) in [
+        (Empty, "writer", start(), None, "writer"),
+        (CompleteCommit, "writer", start(), None, "writer"),
+        (CompleteAbort, "writer", start(), None, "writer"),
+        (CompleteCommit, "writer", add((1, 0), 1), None, "writer"),
+        (CompleteCommit, "writer", add((1, 7), 1), Some(Error::Fenced), "first"),
+        (CompleteCommit, "writer", commit(), None, "first"),
+        (Ongoing, "writer", start(), Some(Error::NotOwner), "first"),
+        (Ongoing, "writer", commit(), Some(Error::NotOwner), "first"),
+        (Empty, "reader", start(), Some(Error::NotOwner), "first"),
+        (CompleteCommit, "reader", add((1, 0), 1), Some(Error::NotOwner), "first"),
+        (Ongoing, "first", start(), None, "first"),
+        (Ongoing, "root", start(), None, "first"),
+        (CompleteAbort, "root", start(), None, "first"),
+        (CompleteAbort, "root", add((1, 0), 1), None, "root"),
+        (CompleteCommit, "root", start(), None, "root"),
+    ] {
+        let stored = serde_json::json!({
+            "id": "p", "owner": "first", "producer": [1, 0], "number": 1, "state": state,
+        });
+        let mut all = Transactions::default();
+        all.restore(serde_json::from_value(stored).unwrap(), Now::default());
+
+        let user =
+            User { name: name.into(), is_super: name == "root", may_write: name == "writer" };
+        let outcome = all.change("p", Some(&user), None, &request, Now::default());
+
+        let found = (outcome.err(), all.get("p").unwrap().owner.as_deref());
+        assert_eq!(found, (error, Some(owner)), "{state:?}, {name}, {request:?}");
+    }
+}
+
+#[test]
+fn a_user_from_a_proxy_of_an_earlier_release_takes_over_no_id() {
+    let user: User = serde_json::from_str(r#"{"name": "a", "is_super": false}"#).unwrap();
+    assert!(!user.may_write);
 }
 
 /// The replies that the coordinator has sent to proxies and clients.

@@ -1,6 +1,6 @@
 //! Sends requests about transactions to the coordinator, and translates its errors.
 
-use auth::{Access, Action, Asks, Decision, Principal};
+use auth::{Access, Action, Asks, Decision, Kind, Named, Principal};
 use coordinator::transactions::{
     BYTES_MAX, Call, Error, IDS_MAX, Orphan, Reply, Request, TIMEOUT_MAX_MS, USER_IDS_MAX, User,
 };
@@ -35,9 +35,13 @@ pub(super) async fn report_dropped(server: &Server, orphan: Option<Orphan>) {
 }
 
 /// A request in the name of a client.
-pub(super) fn change(context: &Context, id: &str, number: Option<u64>, request: Request) -> Call {
-    let user =
-        caller(context).map(|(_, it)| User { name: it.name().to_owned(), is_super: it.is_super() });
+pub(super) fn change(
+    context: &Context,
+    user: Option<User>,
+    id: &str,
+    number: Option<u64>,
+    request: Request,
+) -> Call {
     let receipt = match &request {
         Request::Add { producer, .. }
         | Request::Offsets { producer, .. }
@@ -45,6 +49,28 @@ pub(super) fn change(context: &Context, id: &str, number: Option<u64>, request: 
         _ => None,
     };
     Call::Change { id: id.to_owned(), user, number, request: Box::new(request), receipt }
+}
+
+/// The caller as the coordinator sees it, if permissions are checked.
+pub(super) async fn user(context: &Context) -> Result<Option<User>, Refusal> {
+    let Some((key, principal)) = caller(context) else { return Ok(None) };
+    let is_super = principal.is_super();
+
+    // Each name or pattern in the policies is tried as a topic, so that denials and source addresses count.
+    let may_write = |access: &Access| {
+        let acl = access.policies(principal);
+        acl.policies.iter().flat_map(|it| &it.entries).any(|entry| {
+            let name = entry.resource.trim().split_once(':').map_or("*", |it| it.1);
+            let topic = Named { kind: Kind::Topic, name };
+            access.authorize(principal, topic, &[Action::Pub], context.remote.ip()).is_ok()
+        })
+    };
+    let may_write = is_super
+        || Box::pin(context.server.backend.user(key, may_write))
+            .await
+            .map_err(groups::unavailable)?;
+
+    Ok(Some(User { name: principal.name().to_owned(), is_super, may_write }))
 }
 
 /// The caller, if permissions are checked.
@@ -94,7 +120,7 @@ pub(super) fn refusal(error: Error) -> Refusal {
     let (code, message): (_, &str) = match error {
         Error::NotOwner => (
             Code::TransactionalIdAuthorizationFailed,
-            "this transactional.id belongs to another user",
+            "another user has this transactional.id; taking it over needs Pub on a topic, and no open transaction",
         ),
         Error::UnknownProducer => (
             Code::InvalidProducerIdMapping,

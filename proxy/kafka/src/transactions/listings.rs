@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use auth::{Action, Kind};
-use coordinator::transactions::{Call, Error, Reply, State, Transaction};
+use coordinator::transactions::{Call, Reply, State, Transaction};
 use kafka_core::context::Decode;
 use kafka_core::error::{Refusal, message, text};
 use kafka_core::topics::Topic;
@@ -23,7 +23,7 @@ use kafka_wire::Reader;
 use protocol::kafka::staged_topic;
 use remoting::clock;
 
-use super::client::{ask, refusal, unexpected};
+use super::client::{ask, unexpected};
 use crate::context::{Context, DESCRIBE};
 use crate::server::Server;
 
@@ -145,7 +145,8 @@ async fn description(
         || Refusal::new(ResponseError::TransactionalIdNotFound, "no producer has used this id");
     let (it, mut topics) = (found.pop().ok_or_else(unknown)?, Vec::new());
     if !is_visible(&it, user) {
-        return Err(refusal(Error::NotOwner));
+        let message = "describing the transactional.id of another user needs Get on the cluster";
+        return Err(Refusal::new(ResponseError::TransactionalIdAuthorizationFailed, message));
     }
     for (name, added) in it.topics {
         if context.authorize(Kind::Topic, &added.stored, DESCRIBE).await.is_ok() {

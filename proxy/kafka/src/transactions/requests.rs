@@ -22,7 +22,7 @@ use kafka_wire::Reader;
 use remoting::clock;
 
 use super::client::{
-    ask, ask_number, change, check_id, permit_id, refusal, unexpected, without_fenced,
+    ask, ask_number, change, check_id, permit_id, refusal, unexpected, user, without_fenced,
 };
 use super::completion::complete;
 use crate::context::Context;
@@ -84,6 +84,7 @@ impl Decode for End {
 async fn submit(context: &Context, id: &str, request: Request) -> Result<Reply, Refusal> {
     let (server, started, mut number) = (&context.server, clock::instant(), None);
     check_id(id)?;
+    let user = user(context).await?;
     if !matches!(request, Request::Add { .. }) {
         // A client closes the connection before it repeats a request elsewhere, and the connection then drops this
         // future. If it is still open after the number was read, the client had not begun its next transaction.
@@ -93,7 +94,7 @@ async fn submit(context: &Context, id: &str, request: Request) -> Result<Reply, 
     tokio::task::yield_now().await;
     tokio::task::yield_now().await;
     while let Some(left) = WAIT_MAX.checked_sub(started.elapsed()) {
-        match ask(server, change(context, id, number, request.clone())).await {
+        match ask(server, change(context, user.clone(), id, number, request.clone())).await {
             Ok(Reply::Leased(all)) => {
                 for it in all {
                     let _ = tokio::time::timeout(left, tokio::spawn(complete(server.clone(), it)))

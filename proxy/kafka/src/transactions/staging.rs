@@ -14,7 +14,7 @@ use protocol::reply::ReplyCode;
 use worker::Queue;
 use worker::topics::{create_on, unavailable};
 
-use super::client::{ask_number, change, check_id, report_dropped, without_fenced};
+use super::client::{ask_number, change, check_id, report_dropped, user, without_fenced};
 use crate::context::Context;
 use crate::server::Server;
 
@@ -113,7 +113,8 @@ async fn announce(
     let (producer, name) =
         ((batch.sequence.producer, batch.sequence.epoch), topic.kafka_name.clone());
     let request = Request::Write { producer, topic: name, partition, topic_id: topic.id as u64 };
-    ask_number(&context.server, change(context, batch.transactional_id, None, request)).await
+    let call = change(context, user(context).await?, batch.transactional_id, None, request);
+    ask_number(&context.server, call).await
 }
 
 /// Returns the offset of the batch, and the new number of pieces.
