@@ -2,7 +2,7 @@
 
 use integration_tests::cluster::{self, wait_until};
 use kafka_protocol::error::ResponseError::*;
-use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
+use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest};
 
 use crate::client::{Client, numbered, plain, record, retry, text};
 use crate::setup::Site;
@@ -145,4 +145,36 @@ fn the_nodes_are_the_distinct_addresses_of_the_live_proxies() {
     wait_until("both nodes", || ports() == 3);
     proxies[2].0.kill();
     wait_until("one node", || ports() == 1);
+}
+
+#[test]
+fn metadata_lists_all_nodes_from_the_start_and_keeps_a_stopped_one_for_a_while_without_work() {
+    let site = Site::cluster(1, 1);
+    retry(|| site.client().create("t", 16, &[]));
+    let start = |it| cluster::proxy(site.shell.nameserver, &[("kafka.advertise", it)]).unwrap();
+    // The ports of all nodes, and those of the leaders.
+    let ports = |client: &mut Client| {
+        let response = client.call(9, &MetadataRequest::default().with_topics(None));
+        let partitions = Vec::from_iter(response.topics.iter().flat_map(|it| &it.partitions));
+        let mut nodes = Vec::from_iter(&response.brokers);
+        nodes.sort_by_key(|it| it.port);
+
+        let leaders =
+            nodes.iter().filter(|node| partitions.iter().any(|it| it.leader_id == node.node_id));
+        (Vec::from_iter(nodes.iter().map(|it| it.port)), Vec::from_iter(leaders.map(|it| it.port)))
+    };
+
+    let (mut first, address) = start("a.invalid:1");
+    assert_eq!(ports(&mut Client::connect(address)).0, [1]);
+    let (_second, address) = start("b.invalid:2");
+    let mut client = Client::connect(address);
+    assert_eq!(ports(&mut client), (vec![1, 2], vec![1, 2]));
+
+    first.kill();
+    let listed = wait_until("one leader", || {
+        let (listed, leaders) = ports(&mut client);
+        (leaders == [2]).then_some(listed)
+    });
+    assert_eq!(listed, [1, 2]);
+    wait_until("one node", || ports(&mut client).0 == [2]);
 }

@@ -43,9 +43,13 @@ pub fn serve(
     let Peer { remote, local, listener, credentials } = peer;
     let node = server.nodes.own(&listener, local);
     let core = server.core.clone();
-    let handlers = Arc::new(Dispatcher { server, endpoint: Arc::new(Endpoint { listener, node }) });
+    let endpoint = Arc::new(Endpoint { listener, node });
 
-    connection::serve(core, handlers, stream, remote, credentials, reserve, shutdown)
+    Box::pin(async move {
+        server.nodes.ready().await;
+        let handlers = Arc::new(Dispatcher { server, endpoint });
+        connection::serve(core, handlers, stream, remote, credentials, reserve, shutdown).await;
+    })
 }
 
 #[derive(Debug)]

@@ -52,7 +52,7 @@ impl Context {
     }
 
     pub(crate) fn nodes(&self) -> Vec<Node> {
-        self.server.nodes.all(&self.endpoint.listener, &self.endpoint.node)
+        self.server.nodes.live(&self.endpoint.listener, &self.endpoint.node)
     }
 
     pub(crate) fn coordinator(&self, group: &str) -> Node {

@@ -104,8 +104,9 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         let broker = MetadataResponseBroker::default().with_node_id(it.id.into());
         broker.with_host(text(&it.host)).with_port(it.port)
     };
+    let listed = context.server.nodes.listed(&context.endpoint.listener, &context.endpoint.node);
     response
-        .with_brokers(nodes.iter().map(broker).collect())
+        .with_brokers(listed.iter().map(broker).collect())
         .with_cluster_id(Some(text(cluster)))
         .with_controller_id(nodes[0].id.into())
 }
