@@ -14,7 +14,7 @@ use broker_state::metrics::traffic::MessageType;
 use bytes::Bytes;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::transaction::{EndTransaction, ResumeCheckHalfMessage};
+use protocol::header::transaction::{CHECK_NUMBER_FIELD, EndTransaction, ResumeCheckHalfMessage};
 use protocol::id;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -23,7 +23,7 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use store::{Access, Batch, NewMessage};
 
-use crate::access::permit::Permit;
+use crate::access::permit::{Permit, takes_super};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use ledger::{End, State};
@@ -52,8 +52,7 @@ pub fn end(context: &Context<'_>) -> Outcome {
     let wanted = match request.commit_or_rollback {
         sys_flag::TRANSACTION_COMMIT => End::Committed,
         sys_flag::TRANSACTION_ROLLBACK => End::RolledBack,
-        // Its producer does not know yet; it is asked again.
-        _ => return Ok(Command::reply(&Empty {})),
+        _ => return without_outcome(context, &request),
     };
     let missing =
         || Refusal::new(ReplyCode::SystemError, "Find prepared transaction message failed");
@@ -74,6 +73,17 @@ pub fn end(context: &Context<'_>) -> Outcome {
         return Err(Refusal::new(ReplyCode::IllegalOperation, remark));
     }
     end_once(broker, &message, wanted)?;
+    Ok(Command::reply(&Empty {}))
+}
+
+/// The producer does not know the outcome yet, or a proxy has found no producer for a check. Both lead to another check.
+fn without_outcome(context: &Context<'_>, request: &EndTransaction) -> Outcome {
+    let number = context.request.fields.get(CHECK_NUMBER_FIELD);
+    if let Some(number) = number.and_then(|number| number.parse().ok()) {
+        takes_super(context, "only a proxy with the cluster's credentials may return a check")?;
+        let mut ledger = context.broker.transactions.ledger.lock();
+        ledger.undelivered(request.tran_state_table_offset, number);
+    }
     Ok(Command::reply(&Empty {}))
 }
 

@@ -59,7 +59,7 @@ pub fn check_now(context: &Context<'_>) -> Outcome {
     let checked = with_half(broker, request.offset, |half, record| {
         let transaction = describe(broker, half, record);
         (transaction.topic == request.topic).then(|| {
-            ask(broker, half, record);
+            ask(broker, half, record, None);
             transaction
         })
     });

@@ -2,6 +2,10 @@
 
 use crate::header;
 
+/// FerroMQ's field of a [`CheckTransactionState`] that counts: the number of the check. A proxy that cannot deliver the
+/// check returns this field in an [`EndTransaction`] without an outcome.
+pub const CHECK_NUMBER_FIELD: &str = "ferromqCheckNumber";
+
 header! {
     pub struct CheckTransactionState {
         pub topic: Option<String>,

@@ -10,7 +10,7 @@ use broker_state::error::{failed, not_pushed, unreadable};
 use bytes::Bytes;
 use protocol::fields::Sink;
 use protocol::frame::Command;
-use protocol::header::transaction::CheckTransactionState;
+use protocol::header::transaction::{CHECK_NUMBER_FIELD, CheckTransactionState};
 use protocol::id;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -250,8 +250,10 @@ fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<
             properties::set(&mut properties, times, checks.to_string().as_bytes());
             let (half, message) =
                 (Half { checks, ..*half }, Record { properties: &properties, ..message });
-            if let Some(half) = write_again(broker, &half, &message, Broker::append, renewed)? {
-                ask(broker, &half, &message);
+            if let Some(half) = write_again(broker, &half, &message, Broker::append, renewed)?
+                && !ask(broker, &half, &message, Some(checks))
+            {
+                broker.transactions.ledger.lock().undelivered(half.offset, checks);
             }
             Ok(())
         }
@@ -342,8 +344,9 @@ fn give_up(broker: &Broker, half: &Half, mut batch: Batch) -> Result<bool, Refus
     Ok(is_open)
 }
 
-/// Sends the question to one of the producers of the group, another one each time.
-pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
+/// Sends the question to one of the producers of the group, another one each time. A check that counts has a `number`.
+/// Returns whether it was sent.
+pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>, number: Option<u32>) -> bool {
     let text = |name| properties::get_str(message.properties, name).unwrap_or_default();
     let (group, topic) = (text(property::PRODUCER_GROUP), text(property::REAL_TOPIC));
     let (mut body, mut shown) = (Vec::new(), message.properties.to_vec());
@@ -360,7 +363,7 @@ pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
     };
     if let Err(error) = asked.encode_into(&mut body) {
         warn!(group, topic, %error, "cannot send a transaction check to the producer");
-        return;
+        return false;
     }
     let unique_key = Some(text(property::UNIQ_KEY).to_owned());
     let header = CheckTransactionState {
@@ -374,11 +377,14 @@ pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
     let code = RequestCode::CheckTransactionState.to_wire();
     let mut question = Command::request(code, &header).with_body(body);
     question.fields.put("bname", broker.config.load().name.as_bytes());
+    if let Some(number) = number {
+        question.fields.put(CHECK_NUMBER_FIELD, number.to_string().as_bytes());
+    }
     let members = producers(broker, message.properties);
     let start = half.offset.unsigned_abs() as usize;
     for at in 0..members.len() {
         match members[(start + at) % members.len()].peer.push(question.clone()) {
-            Ok(()) => return,
+            Ok(()) => return true,
             Err(error) => debug!(group, %error, "cannot send a transaction check to a producer"),
         }
     }
@@ -386,6 +392,7 @@ pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
         group,
         topic, "cannot check a transaction, because no producer of its group is connected"
     );
+    false
 }
 
 /// Who can be asked about a half message. Anybody may join a producer group, and the question carries the message, so

@@ -293,6 +293,14 @@ impl Ledger {
         true
     }
 
+    /// The check with this number, of the copy at `offset`, has reached no producer. The next check gets the same number.
+    pub fn undelivered(&mut self, offset: i64, number: u32) {
+        let half = self.newest.get(&offset).and_then(|first| self.waiting.get_mut(first));
+        if let Some(half) = half.filter(|half| half.checks == number) {
+            half.checks = number.saturating_sub(1);
+        }
+    }
+
     fn insert(&mut self, half: Half, due_ms: i64) {
         self.newest.insert(half.offset, half.first);
         self.due.insert((due_ms, half.first));

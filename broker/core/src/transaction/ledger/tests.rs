@@ -238,3 +238,17 @@ fn check_due(world: &mut World, ledger: &mut Ledger, now_ms: i64) {
         ledger.renewed(copy, &RULES);
     }
 }
+
+#[test]
+fn a_check_that_reached_no_producer_is_repeated_with_its_number() {
+    let mut ledger = Ledger::new(0);
+    ledger.read(half(0, 0), &RULES);
+    ledger.renewed(Half { offset: 3, checks: 3, ..half(0, 0) }, &RULES);
+    ledger.undelivered(2, 3);
+    assert_eq!(due(&mut ledger, RULES.interval_ms), [(0, Due::GiveUp)]);
+
+    for _repeated in 0..2 {
+        ledger.undelivered(3, 3);
+        assert_eq!(due(&mut ledger, RULES.interval_ms), [(0, Due::Ask(3))]);
+    }
+}
