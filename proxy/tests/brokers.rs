@@ -35,8 +35,15 @@ fn hold(proxy: &Running, broker: &str, count: i64) -> Vec<String> {
     let now_ms = proxy.gateway.running_ms();
     let handles: Vec<String> = (0..count).map(|offset| handle_at(broker, offset)).collect();
     let mut receipts = proxy.gateway.receipts.lock();
+    let delivery = proxy_gateway::receipts::Delivery {
+        client: "c",
+        group: "g",
+        topic: "t",
+        visible_at_ms: now_ms + 5_000,
+        arrival: &std::sync::Arc::default(),
+    };
     for handle in &handles {
-        assert!(receipts.take("c", "g", "t", handle, now_ms + 5_000, now_ms));
+        assert!(receipts.take(&delivery, handle, now_ms));
     }
     handles
 }

@@ -7,6 +7,7 @@ mod common;
 
 mod access;
 mod append;
+mod balancers;
 mod brokers;
 mod client_metrics;
 mod custom_sink;

@@ -21,7 +21,7 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::client::{
     ConsumeMessageDirectly, GetConsumerConnectionList, GetConsumerRunningInfo, GetConsumerStatus,
-    GetProducerConnectionList, ReportGrpcConsumers,
+    GetProducerConnectionList, ReportGrpcConsumers, TERMINATED_FIELD, UnregisterClient,
 };
 use protocol::header::group::QuerySubscriptionByConsumer;
 use protocol::header::topic::{QueryTopicConsumeByWho, QueryTopicsByConsumer};
@@ -66,6 +66,10 @@ pub fn consumers(context: &Context<'_>) -> Outcome {
 pub fn report_grpc_consumers(context: &Context<'_>) -> Outcome {
     let group = context.header::<ReportGrpcConsumers>()?.consumer_group;
     name::check_group(&group).map_err(invalid)?;
+    if let Some(client_id) = context.request.fields.get(TERMINATED_FIELD) {
+        pass_on_termination(context, group, client_id);
+        return Ok(broker_core::answer::done());
+    }
     let bytes = group.len() + context.request.body.len();
     let report = Report { members: context.body()?, bytes, received_ms: clock::now_ms() };
     if report.members.has_kafka_members() {
@@ -74,11 +78,30 @@ pub fn report_grpc_consumers(context: &Context<'_>) -> Outcome {
     }
     let sender =
         context.request.fields.get(FROM_COORDINATOR).map_or(context.peer.id, |_| COORDINATOR);
+    if sender != COORDINATOR {
+        context.broker.grpc_consumers.add_proxy(context.peer);
+    }
     if !context.broker.grpc_consumers.replace(sender, group, report) {
         let remark = format!("the reports of gRPC consumers exceed {REPORT_BYTES_MAX} bytes");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
     }
     Ok(broker_core::answer::done())
+}
+
+/// Tells all other proxies, because a proxy can hold receipts of a client that it does not report.
+fn pass_on_termination(context: &Context<'_>, group: String, client_id: &str) {
+    let header = UnregisterClient {
+        client_id: client_id.to_owned(),
+        producer_group: None,
+        consumer_group: Some(group),
+    };
+    let notice = Command::request(RequestCode::UnregisterClient.to_wire(), &header);
+    for proxy in context.broker.grpc_consumers.proxies() {
+        if proxy.id != context.peer.id {
+            // A proxy that misses the notice lets the client time out.
+            let _ = proxy.push(notice.clone());
+        }
+    }
 }
 
 /// Code 204.

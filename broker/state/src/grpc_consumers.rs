@@ -1,10 +1,12 @@
-//! The gRPC consumers that proxies report, and the Kafka members that their coordinator reports. They are only shown to
-//! tools, and take no part in rebalancing.
+//! The gRPC consumers that proxies report, and the Kafka members that their coordinator reports. They take no part in
+//! rebalancing. Tools show them, and notices about a consumer go to the proxies that report it.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::body::{ConsumerConnection, SubscriptionData};
+use remoting::peer::Peer;
 
 /// The total size of all reports that a broker keeps.
 pub const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -25,6 +27,8 @@ struct Table {
     /// By the id of the proxy's connection, and then by group.
     reports: BTreeMap<u64, HashMap<String, Report>>,
     bytes: usize,
+    /// The connections on which reports have arrived, by their id.
+    proxies: BTreeMap<u64, Arc<Peer>>,
 }
 
 /// The members of one group at one proxy.
@@ -40,7 +44,7 @@ impl GrpcConsumers {
     /// Replaces a proxy's report for a group. A report without members only removes the previous one.
     /// Returns false if the report would exceed [`REPORT_BYTES_MAX`].
     pub fn replace(&self, peer_id: u64, group: String, report: Report) -> bool {
-        let Table { reports, bytes } = &mut *self.table.lock();
+        let Table { reports, bytes, .. } = &mut *self.table.lock();
         let of_proxy = reports.entry(peer_id).or_default();
         *bytes -= of_proxy.remove(&group).map_or(0, |previous| previous.bytes);
         if report.members.connection_set.is_empty() {
@@ -54,16 +58,37 @@ impl GrpcConsumers {
         fits
     }
 
+    /// Keeps the connection of a proxy for notices, until it closes.
+    pub fn add_proxy(&self, peer: &Arc<Peer>) {
+        self.table.lock().proxies.insert(peer.id, peer.clone());
+    }
+
+    pub fn proxies(&self) -> Vec<Arc<Peer>> {
+        self.table.lock().proxies.values().cloned().collect()
+    }
+
+    /// The proxies that report this client.
+    pub fn proxies_of(&self, group: &str, client_id: &str) -> Vec<Arc<Peer>> {
+        let table = self.table.lock();
+        let has_client = |peer: &&Arc<Peer>| {
+            let report = table.reports.get(&peer.id).and_then(|of_proxy| of_proxy.get(group));
+            let mut members = report.into_iter().flat_map(|it| &it.members.connection_set);
+            members.any(|member| member.client_id == client_id)
+        };
+        table.proxies.values().filter(has_client).cloned().collect()
+    }
+
     /// Removes the reports that arrived on a connection that has closed.
     pub fn closed(&self, peer_id: u64) {
         let mut table = self.table.lock();
+        table.proxies.remove(&peer_id);
         let removed = table.reports.remove(&peer_id).unwrap_or_default();
         table.bytes -= removed.values().map(|report| report.bytes).sum::<usize>();
     }
 
     /// Removes the reports that were not repeated for `expiry_ms`.
     pub fn expire(&self, now_ms: i64, expiry_ms: i64) {
-        let Table { reports, bytes } = &mut *self.table.lock();
+        let Table { reports, bytes, .. } = &mut *self.table.lock();
         for of_proxy in reports.values_mut() {
             let expired = of_proxy.extract_if(|_, report| now_ms - report.received_ms > expiry_ms);
             *bytes -= expired.map(|(_, report)| report.bytes).sum::<usize>();

@@ -2,6 +2,10 @@
 
 use crate::header;
 
+/// FerroMQ's field of a [`ReportGrpcConsumers`] without a body: the id of a consumer that has shut down. The broker sends
+/// [`UnregisterClient`] to the other proxies.
+pub const TERMINATED_FIELD: &str = "ferromqTerminated";
+
 header! {
     pub struct ConsumeMessageDirectly {
         pub consumer_group: String,

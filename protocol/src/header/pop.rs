@@ -3,6 +3,7 @@
 use crate::header;
 
 /// FerroMQ's field of [`ChangeInvisibleTime`]. With `true`, the receipt handle of the request remains valid.
+/// Only a proxy's own requests have it, so they are refused for a message that its consumer has returned.
 pub const KEEP_HANDLE_FIELD: &str = "ferromqKeepHandle";
 /// FerroMQ's field of a successful response to a batch acknowledgement: the number of refused messages, if there are any.
 pub const STALE_COUNT_FIELD: &str = "ferromqStaleCount";

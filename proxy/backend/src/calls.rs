@@ -91,4 +91,6 @@ pub enum Reason {
     Untried,
     /// The consumer is still processing the message. A FerroMQ broker keeps its receipt handle valid.
     Renewal,
+    /// The proxy releases the message of a consumer that is gone.
+    Release { is_tried: bool },
 }

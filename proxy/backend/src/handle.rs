@@ -131,8 +131,12 @@ impl<'a> Handle<'a> {
     /// Adds the lite topic from the client's request. Receipt handles from other proxy implementations do not contain it.
     pub fn of_lite_topic(self, named: Option<&'a str>) -> Self {
         let named = named.filter(|name| !name.is_empty());
-        let named = named.filter(|_| self.revive_queue_id == ORDER_REVIVE_QUEUE);
+        let named = named.filter(|_| self.is_ordered());
         Self { lite_topic: self.lite_topic.or(named), ..self }
+    }
+
+    pub fn is_ordered(&self) -> bool {
+        self.revive_queue_id == ORDER_REVIVE_QUEUE
     }
 
     /// The time at which the message becomes visible to other consumers again, by the broker's clock.

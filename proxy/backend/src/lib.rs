@@ -316,10 +316,12 @@ impl Backend {
             offset: handle.offset,
             invisible_time: invisible_ms,
             lite_topic: handle.lite_topic.map(str::to_owned),
-            suspend: reason == Reason::Untried,
+            suspend: matches!(reason, Reason::Untried | Reason::Release { is_tried: false }),
         };
         let mut command = Command::request(ChangeInvisibleTime::CODE.to_wire(), &request);
-        if reason == Reason::Renewal {
+        // An ordered handle stays valid anyway. The field keeps a release from overriding the consumer's own change.
+        let is_ordered_release = matches!(reason, Reason::Release { .. }) && handle.is_ordered();
+        if reason == Reason::Renewal || is_ordered_release {
             command.fields = command.fields.with(KEEP_HANDLE_FIELD, "true");
         }
         let reply = self.command(handle.broker, command).await?;

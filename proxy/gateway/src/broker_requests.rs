@@ -1,6 +1,6 @@
 //! Handles requests from brokers to the clients of this proxy: transaction checks for producers, and notices to consumers
-//! that they have lost a lite topic. Also reports the producers of each topic as a group of that name, so that brokers send
-//! their checks here.
+//! that they have lost a lite topic, and the shutdown of consumers at other proxies. Also reports the producers of each topic
+//! as a group of that name, so that brokers send their checks here.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,10 +17,10 @@ use protocol::grpc::{
 };
 use protocol::header::client::UnregisterClient;
 use protocol::header::lite::NotifyUnsubscribeLite;
-use protocol::header::transaction::CheckTransactionState;
+use protocol::header::transaction::{CHECK_NUMBER_FIELD, CheckTransactionState, EndTransaction};
 use protocol::json::{self, Dialect};
 use protocol::properties::{self, name};
-use protocol::record::Record;
+use protocol::record::{Record, sys_flag};
 use protocol::request::RequestCode;
 use remoting::process::Shutdown;
 use tokio::sync::mpsc;
@@ -29,6 +29,7 @@ use tracing::{debug, warn};
 use crate::gateway::Gateway;
 use crate::grpc::access::may_publish;
 use crate::grpc::end_transaction::TransactionId;
+use crate::grpc::notify_client_termination::terminate;
 use crate::message::{Delivery, from_record};
 
 /// Notices that wait here; brokers ask again about transactions, and clients say again what they want.
@@ -41,6 +42,7 @@ const GROUPS_PER_BEAT: usize = 100;
 pub enum Notice {
     Transaction(Question),
     LiteTopicLost(NotifyUnsubscribeLite),
+    Terminated(UnregisterClient),
 }
 
 impl Notice {
@@ -51,6 +53,7 @@ impl Notice {
             RequestCode::NotifyUnsubscribeLite => {
                 request.fields.read().ok().map(Self::LiteTopicLost)
             }
+            RequestCode::UnregisterClient => request.fields.read().ok().map(Self::Terminated),
             _ => None,
         }
     }
@@ -64,6 +67,8 @@ pub struct Question {
     pub header: CheckTransactionState,
     /// The half message, as a record.
     pub record: Bytes,
+    /// The number of the check, if the broker takes back a check that cannot be delivered.
+    number: Option<String>,
 }
 
 impl Question {
@@ -72,7 +77,32 @@ impl Question {
         let header = request.fields.read().ok()?;
         let broker = request.fields.get("bname").filter(|name| !name.is_empty());
         let record = Bytes::copy_from_slice(&request.body);
-        Some(Self { broker: broker.map(str::to_owned), header, record })
+        let number = request.fields.get(CHECK_NUMBER_FIELD).map(str::to_owned);
+        Some(Self { broker: broker.map(str::to_owned), header, record, number })
+    }
+
+    /// Tells the broker that no producer has received this check, so that it does not count.
+    pub(crate) fn return_to_broker(self, gateway: &Arc<Gateway>) {
+        let (Some(broker), Some(number)) = (self.broker, self.number) else { return };
+        let header = EndTransaction {
+            topic: None,
+            producer_group: gateway.own_id.clone(),
+            tran_state_table_offset: self.header.tran_state_table_offset,
+            commit_log_offset: self.header.commit_log_offset,
+            commit_or_rollback: sys_flag::TRANSACTION_NOT,
+            from_transaction_check: Some(true),
+            msg_id: self.header.msg_id.unwrap_or_default(),
+            transaction_id: None,
+        };
+        let mut command = Command::request(RequestCode::EndTransaction.to_wire(), &header);
+        command.fields = command.fields.with(CHECK_NUMBER_FIELD, number);
+
+        let backend = gateway.backend.clone();
+        tokio::spawn(async move {
+            if let Err(error) = backend.command(&broker, command).await {
+                debug!(broker, %error, "cannot return a transaction check to its broker");
+            }
+        });
     }
 }
 
@@ -87,9 +117,11 @@ pub async fn forward(
             Notice::Transaction(question) => {
                 if let Err(reason) = ask(&gateway, &question).await {
                     debug!(reason, "cannot forward a broker's transaction check to a producer");
+                    question.return_to_broker(&gateway);
                 }
             }
             Notice::LiteTopicLost(lost) => tell_lost(&gateway, lost),
+            Notice::Terminated(client) => drop(terminate(&gateway, client.client_id)),
         }
     }
 }
@@ -130,15 +162,13 @@ async fn ask(gateway: &Gateway, question: &Question) -> Result<(), String> {
     let command = Told::RecoverOrphanedTransactionCommand(command);
     let command = TelemetryCommand { status: None, command: Some(command) };
     let mut publishers = gateway.clients.publishers(|published| published == topic);
-    publishers.retain(|publisher| publisher.stream.is_some());
     // Another one is asked each time.
     let first = gateway.turn.fetch_add(1, Ordering::Relaxed).checked_rem(publishers.len());
     publishers.rotate_left(first.unwrap_or(0));
     for publisher in &publishers {
         // The question carries the message.
-        if let Some(stream) = &publisher.stream
-            && may_publish(gateway, publisher).await
-            && stream.try_send(Ok(Box::new(command.clone()))).is_ok()
+        if may_publish(gateway, publisher).await
+            && publisher.stream.try_send(Ok(Box::new(command.clone()))).is_ok()
         {
             return Ok(());
         }
@@ -146,7 +176,7 @@ async fn ask(gateway: &Gateway, question: &Question) -> Result<(), String> {
     Err(format!("no producer of `{topic}` is connected to this proxy"))
 }
 
-/// The topics that have a producer here who may send to them.
+/// The topics that have a producer here who can receive checks and may send to them.
 async fn topics_published(gateway: &Gateway) -> BTreeSet<String> {
     let mut topics = BTreeSet::new();
     for publisher in gateway.clients.publishers(|_| true) {
@@ -162,7 +192,7 @@ async fn broker_at(gateway: &Gateway, address: SocketAddr) -> Result<String, Str
     broker.ok_or_else(|| format!("no broker is known at {address}"))
 }
 
-/// Tells brokers who produces here, at once when somebody new does, and again and again.
+/// Tells brokers who produces here, at once when that changes, and again and again.
 ///
 /// A topic without producers is taken back: the stock broker closes the connection of whoever falls silent
 /// about a group it once reported, and all other requests go over that connection too.

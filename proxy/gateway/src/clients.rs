@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -19,6 +20,10 @@ pub const CLIENTS_MAX: usize = 100_000;
 /// A client whose connection is gone is forgotten when it has said nothing for so long: most clients beat
 /// every ten seconds, the slowest every thirty, and whoever still lives has come back by then.
 pub const ABSENT_MAX: Duration = Duration::from_secs(35);
+/// A silence of this length may be a network failure, because it is longer than the period of most clients' heartbeats.
+const SILENCE_MIN: Duration = Duration::from_secs(11);
+/// A client replaces its telemetry stream within this time after a network failure.
+const RECONNECT_MAX: Duration = Duration::from_secs(5);
 /// Commands that wait for one client.
 pub const COMMANDS_MAX: usize = 64;
 
@@ -36,6 +41,8 @@ pub struct Client {
     pub version: String,
     pub remote: String,
     pub seen: Instant,
+    /// The latest silence of at least [`SILENCE_MIN`] that has ended.
+    silence: Option<Range<Instant>>,
     /// The connection on which it was heard last.
     connection: Weak<Connection>,
     stream: Option<(u64, Commands)>,
@@ -48,18 +55,29 @@ impl Client {
         self.user.as_ref().map(|(principal, _)| principal.name())
     }
 
+    fn heard(&mut self, now: Instant) {
+        if now.duration_since(self.seen) >= SILENCE_MIN {
+            self.silence = Some(self.seen..now);
+        }
+        self.seen = now;
+    }
+
+    fn publishes(&self) -> bool {
+        self.settings.as_deref().is_some_and(|settings| published(settings).next().is_some())
+    }
+
     fn is_connected(&self) -> bool {
         self.stream.is_some() || self.connection.strong_count() > 0
     }
 }
 
-/// A client that says it publishes to a topic.
+/// A client that says it publishes to a topic, and can receive transaction checks.
 #[derive(Debug)]
 pub struct Publisher {
     pub topic: String,
     pub user: Option<(Principal, IpAddr)>,
-    /// The stream that this user opened, while it lasts.
-    pub stream: Option<Commands>,
+    /// The stream that this user opened.
+    pub stream: Commands,
 }
 
 /// All clients of this proxy.
@@ -69,7 +87,7 @@ pub struct Clients {
     /// Who waits for the answer to a command, by its nonce.
     asked: Mutex<HashMap<String, oneshot::Sender<Told>>>,
     nonces: AtomicU64,
-    /// Set off when somebody begins to publish.
+    /// Notified when a producer arrives or leaves, or its stream begins or ends.
     pub published_changed: Notify,
     /// Notified when a consumer arrives, leaves or changes its settings.
     pub consumers_changed: Notify,
@@ -112,6 +130,7 @@ impl Table {
                 version: context.version.clone(),
                 remote: String::new(),
                 seen: now,
+                silence: None,
                 connection: Weak::new(),
                 stream: None,
                 user: None,
@@ -119,7 +138,7 @@ impl Table {
             self.clients.insert(context.client_id.clone(), client);
         }
         let client = self.clients.get_mut(&context.client_id)?;
-        client.seen = now;
+        client.heard(now);
         if !std::ptr::eq(client.connection.as_ptr(), Arc::as_ptr(&context.connection)) {
             client.connection = Arc::downgrade(&context.connection);
             client.remote = context.connection.remote.to_string();
@@ -170,6 +189,19 @@ impl Clients {
         true
     }
 
+    /// Notes a call of a client that is already known.
+    pub fn heard(&self, client_id: &str, now: Instant) {
+        if let Some(client) = self.table.lock().clients.get_mut(client_id) {
+            client.heard(now);
+        }
+    }
+
+    /// The silence of a client that has just ended, if there is one.
+    pub fn recent_silence(&self, client_id: &str, now: Instant) -> Option<Range<Instant>> {
+        let silence = self.table.lock().clients.get(client_id)?.silence.clone()?;
+        (now.duration_since(silence.end) <= RECONNECT_MAX).then_some(silence)
+    }
+
     /// From now on the client is told things on this stream; the number names it.
     pub fn attach(
         &self,
@@ -184,6 +216,9 @@ impl Clients {
         let client = table.entry(context, now)?;
         client.stream = Some((stream, commands));
         client.user = principal.map(|principal| (principal, context.connection.remote.ip()));
+        if client.publishes() {
+            self.published_changed.notify_one();
+        }
         Some(stream)
     }
 
@@ -193,8 +228,11 @@ impl Clients {
         let Some(client) = table.clients.get_mut(client_id) else { return };
         if client.stream.as_ref().is_some_and(|(own, _)| *own == stream) {
             client.stream = None;
-            client.seen = now;
+            client.heard(now);
             self.consumers_changed.notify_one();
+            if client.publishes() {
+                self.published_changed.notify_one();
+            }
         }
     }
 
@@ -202,6 +240,9 @@ impl Clients {
     pub fn remove(&self, client_id: &str) -> Option<Client> {
         let removed = self.table.lock().clients.remove(client_id);
         self.consumers_changed.notify_one();
+        if removed.as_ref().is_some_and(Client::publishes) {
+            self.published_changed.notify_one();
+        }
         removed
     }
 
@@ -233,6 +274,9 @@ impl Clients {
             }
             stays
         });
+        if !gone.is_empty() {
+            self.consumers_changed.notify_one();
+        }
         gone
     }
 
@@ -268,15 +312,16 @@ impl Clients {
         }
     }
 
-    /// Who says that they publish to topics that are `wanted`.
+    /// The clients with an open stream that publish to topics that are `wanted`.
     pub fn publishers(&self, wanted: impl Fn(&str) -> bool) -> Vec<Publisher> {
         let mut found = Vec::new();
         for client in self.table.lock().clients.values() {
+            let Some((_, stream)) = &client.stream else { continue };
             let topics = client.settings.as_deref().into_iter().flat_map(published);
             found.extend(topics.filter(|topic| wanted(topic)).map(|topic| Publisher {
                 topic: topic.to_owned(),
                 user: client.user.clone(),
-                stream: client.stream.as_ref().map(|(_, commands)| commands.clone()),
+                stream: stream.clone(),
             }));
         }
         found
@@ -385,5 +430,19 @@ mod tests {
         clients.attach(&context, None, commands, now).unwrap();
         clients.detach("c", first, now);
         assert!(clients.tell("c", TelemetryCommand::default()) && told.try_recv().is_ok());
+    }
+
+    #[test]
+    fn only_a_long_silence_that_has_just_ended_counts() {
+        let start = remoting::clock::instant();
+        let clients = heard(&context(), start);
+        let beat = start + Duration::from_secs(10);
+        clients.heard("c", beat);
+        assert_eq!(clients.recent_silence("c", beat), None);
+
+        let back = beat + SILENCE_MIN;
+        clients.heard("c", back);
+        assert_eq!(clients.recent_silence("c", back + RECONNECT_MAX), Some(beat..back));
+        assert_eq!(clients.recent_silence("c", back + 2 * RECONNECT_MAX), None);
     }
 }

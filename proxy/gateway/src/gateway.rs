@@ -149,7 +149,11 @@ impl Gateway {
 
     /// The milliseconds since the start of this proxy, which is the time of [`Receipts`].
     pub fn running_ms(&self) -> i64 {
-        self.started.elapsed().as_millis() as i64
+        self.running_ms_at(clock::instant())
+    }
+
+    pub(crate) fn running_ms_at(&self, time: Instant) -> i64 {
+        time.duration_since(self.started).as_millis() as i64
     }
 
     /// Where a topic is; a topic that is nowhere is an error of the client.
@@ -301,7 +305,7 @@ impl Gateway {
         after_ms: i64,
     ) {
         let Ok(handle) = Handle::parse(&handle) else { return };
-        let reason = if suspend { Reason::Untried } else { Reason::Tried };
+        let reason = Reason::Release { is_tried: !suspend };
         if let Err(failure) =
             self.change_invisible_time(&group, &topic, &handle, after_ms, reason).await
         {

@@ -15,7 +15,7 @@ mod encoding;
 pub(crate) mod end_transaction;
 mod forward_to_dead_letters;
 mod heartbeat;
-mod notify_client_termination;
+pub(crate) mod notify_client_termination;
 mod offsets;
 mod pull_message;
 mod query_assignment;

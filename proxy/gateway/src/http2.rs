@@ -1,20 +1,25 @@
 //! Serves an HTTP/2 connection with the `h2` crate: its limits, its pings and its shutdown.
 
+mod arrivals;
 mod authority;
 mod gather;
 pub mod stream;
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use h2::server::{Builder, Connection};
 use h2::{Ping, PingPong};
 use http::{Method, Request};
+use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 
+pub use arrivals::Arrival;
+use arrivals::{Arrivals, Resets};
 use authority::OneAuthority;
 use stream::{RequestBody, Responder};
 
@@ -24,6 +29,9 @@ const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 const HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// The limit for streams that a client has reset before they were accepted, and for streams with protocol errors.
 const RESETS_MAX: usize = 1024;
+/// The time between a response and the ping that confirms it. `h2` would write an immediate ping before the response, and
+/// most messages are acknowledged within this time, so that no ping is needed.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(200);
 
 /// The time limits of a connection.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +65,10 @@ pub(crate) async fn serve(
     shutdown: Shutdown,
     timeouts: Timeouts,
 ) -> Result<(), Error> {
-    let (stream, turns) = gather::gather(stream);
+    let arrivals = Arc::new(Arrivals::default());
+    let mut resets = Resets::new();
+    let observe = |bytes: &[u8]| resets.read(bytes, |stream| arrivals.reset(stream));
+    let (stream, turns) = gather::gather(stream, observe);
     let serving = async {
         let handshake =
             Box::pin(timeout(timeouts.silence, settings().handshake(OneAuthority::new(stream))));
@@ -67,13 +78,17 @@ pub(crate) async fn serve(
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {}
-            ended = accept(&mut connection, &start) => return ended,
-            error = keep_alive(pings, timeouts, || turns.last_read()) => return Err(error),
+            ended = accept(&mut connection, &arrivals, &start) => return ended,
+            error = ping(pings, &arrivals, timeouts, || turns.last_read()) => return Err(error),
         }
         connection.graceful_shutdown();
-        timeout(timeouts.drain, accept(&mut connection, &start)).await.unwrap_or(Ok(()))
+        timeout(timeouts.drain, accept(&mut connection, &arrivals, &start)).await.unwrap_or(Ok(()))
     };
-    turns.of(pin!(serving)).await
+    let ended = turns.of(pin!(serving)).await;
+
+    // Each open call has a reference.
+    arrivals.end(Arc::strong_count(&arrivals) > 1, clock::instant());
+    ended
 }
 
 fn settings() -> Builder {
@@ -90,33 +105,42 @@ fn settings() -> Builder {
 
 async fn accept(
     connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
+    arrivals: &Arc<Arrivals>,
     start: &impl Fn(Request<RequestBody>, Responder),
 ) -> Result<(), Error> {
     while let Some(accepted) = connection.accept().await {
         let (request, stream) = accepted?;
         let length = stream::content_length(request.headers());
-        let responder = Responder { stream, is_head: request.method() == Method::HEAD };
+        let is_head = request.method() == Method::HEAD;
+        let responder = Responder { stream, is_head, arrivals: Some(arrivals.clone()) };
         start(request.map(|data| RequestBody { data, length }), responder);
     }
     Ok(())
 }
 
-/// Resolves when a silent client has not answered a ping.
-async fn keep_alive(
+/// Pings a client that is silent or has unconfirmed responses. Resolves when a ping is not answered.
+async fn ping(
     mut pings: PingPong,
+    arrivals: &Arrivals,
     timeouts: Timeouts,
     last_read: impl Fn() -> Instant,
 ) -> Error {
-    let mut silence = Duration::ZERO;
     loop {
-        sleep(timeouts.silence - silence).await;
-        silence = last_read().elapsed();
-        if silence >= timeouts.silence {
-            match timeout(timeouts.ping, pings.ping(Ping::opaque())).await {
-                Ok(Ok(_)) => silence = Duration::ZERO,
-                Ok(Err(error)) => return error.into(),
-                Err(_) => return Error::Silent,
-            }
+        let quiet = timeouts.silence.saturating_sub(last_read().elapsed());
+        if timeout(quiet, arrivals.waiting.notified()).await.is_ok() {
+            arrivals.begin_round();
+            sleep(CONFIRMATION_DELAY).await;
+        }
+        let quiet = timeouts.silence.saturating_sub(last_read().elapsed());
+        if !arrivals.needs_ping() && !quiet.is_zero() {
+            continue;
+        }
+
+        arrivals.pinged(clock::instant());
+        match timeout(quiet + timeouts.ping, pings.ping(Ping::opaque())).await {
+            Ok(Ok(_)) => arrivals.confirm_round(),
+            Ok(Err(error)) => return error.into(),
+            Err(_) => return Error::Silent,
         }
     }
 }

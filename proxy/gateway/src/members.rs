@@ -9,12 +9,14 @@ use std::time::Duration;
 use backend::Failed;
 use futures_util::future::join_all;
 use protocol::body::{Connection, ConsumeType, ConsumerConnection, SubscriptionData};
+use protocol::frame::Command;
 use protocol::grpc::settings::PubSub;
 use protocol::grpc::{ClientType, FilterType, SubscriptionEntry};
-use protocol::header::client::ReportGrpcConsumers;
+use protocol::header::client::{GetConsumerConnectionList, ReportGrpcConsumers, TERMINATED_FIELD};
 use protocol::json::{self, Dialect};
 use protocol::language::{Language, version};
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use remoting::process::Shutdown;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::debug;
@@ -27,7 +29,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(20);
 /// How often the proxy looks for masters that are new or have missed a report.
 const MASTERS_PERIOD: Duration = Duration::from_secs(2);
 /// Changes within this time are reported together.
-const REPORT_DELAY: Duration = Duration::from_millis(300);
+pub(crate) const REPORT_DELAY: Duration = Duration::from_millis(300);
 /// The members of one group that a proxy lists.
 const MEMBERS_MAX: usize = 10_000;
 /// The subscriptions of one group that a proxy lists.
@@ -148,6 +150,31 @@ pub async fn report(gateway: Arc<Gateway>, shutdown: Shutdown) {
         }
     };
     shutdown.run_until_cancelled(reporting).await;
+}
+
+/// Whether any proxy reports this client to a broker.
+pub(crate) async fn is_listed(gateway: &Gateway, broker: &str, group: &str, client: &str) -> bool {
+    let request = GetConsumerConnectionList { consumer_group: group.to_owned() };
+    let Ok((_, reply)) = gateway.backend.ask(broker, &request, Vec::new()).await else {
+        return false;
+    };
+    let Ok(members) = json::read::<ConsumerConnection>(&reply.body) else { return false };
+
+    let id = shortened(client, CLIENT_ID_BYTES_MAX);
+    members.connection_set.iter().any(|member| member.client_id == id)
+}
+
+/// Tells the other proxies that a consumer has shut down. Every broker knows them, so one broker is enough.
+pub(crate) async fn report_termination(gateway: &Gateway, group: String, client: &str) {
+    let request = ReportGrpcConsumers { consumer_group: group };
+    let mut command = Command::request(RequestCode::ReportGrpcConsumers.to_wire(), &request);
+    command.fields = command.fields.with(TERMINATED_FIELD, client);
+    for broker in gateway.backend.brokers().await.unwrap_or_default() {
+        match gateway.backend.command(&broker, command.clone()).await {
+            Ok(_) => return,
+            Err(error) => debug!(broker, client, %error, "cannot report the shutdown of a client"),
+        }
+    }
 }
 
 /// Returns false if the broker did not respond.

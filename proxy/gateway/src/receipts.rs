@@ -2,12 +2,18 @@
 //!
 //! All times are those of the proxy's monotonic clock. The times in a handle are a broker's, and are not read here.
 
+mod attempts;
 mod former;
 
 use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
 
+pub use attempts::{Attempt, Attempts};
 use backend::handle::Handle;
 pub use former::{Former, FormerReceipts};
+
+use crate::http2::Arrival;
 
 /// A receipt is renewed when its message would be visible in so long.
 pub const AHEAD_MS: i64 = 10_000;
@@ -17,6 +23,8 @@ pub const HELD_MAX_MS: i64 = 3 * 60 * 60 * 1000;
 pub const RECEIPTS_MAX: usize = 1_000_000;
 /// Renewals of one look; what is due beyond has its turn at the next.
 const DUE_MAX: usize = 100_000;
+/// A receipt is verified at most once in this time, however often its client asks for more messages.
+const VERIFY_PERIOD_MS: i64 = 500;
 
 /// Receipts to be renewed.
 #[derive(Debug, Default)]
@@ -24,6 +32,18 @@ pub struct Receipts {
     by_client: HashMap<String, HashMap<Key, Held>>,
     count: usize,
     pub former: FormerReceipts,
+    pub attempts: Attempts,
+}
+
+/// A response with messages whose receipts are to be renewed.
+#[derive(Debug)]
+pub struct Delivery<'d> {
+    pub client: &'d str,
+    pub group: &'d str,
+    pub topic: &'d str,
+    pub visible_at_ms: i64,
+    /// The receipts of a lost response are not renewed, so its messages return after their invisible time.
+    pub arrival: &'d Arc<Arrival>,
 }
 
 /// A receipt as the consumer knows it.
@@ -40,11 +60,24 @@ struct Held {
     newest: String,
     taken_ms: i64,
     visible_at_ms: i64,
+    /// The earliest time of the next verification.
+    verify_at_ms: i64,
+    arrival: Arc<Arrival>,
     renewed: bool,
     busy: bool,
 }
 
 impl Held {
+    fn renewal(&self, client: &str, key: &Key) -> Renewal {
+        Renewal {
+            client: client.to_owned(),
+            group: key.group.clone(),
+            topic: self.topic.clone(),
+            handle: key.handle.clone(),
+            newest: self.newest.clone(),
+        }
+    }
+
     /// Keeps the newest handle for later requests of the consumer.
     fn leave_to(&self, former: &mut FormerReceipts, key: &Key, now_ms: i64) {
         if self.renewed {
@@ -86,16 +119,9 @@ pub struct Left {
 }
 
 impl Receipts {
-    /// A message was taken until `visible_at_ms`; false when there are too many.
-    pub fn take(
-        &mut self,
-        client: &str,
-        group: &str,
-        topic: &str,
-        handle: &str,
-        visible_at_ms: i64,
-        now_ms: i64,
-    ) -> bool {
+    /// Adds one message of a delivery; false when there are too many.
+    pub fn take(&mut self, delivery: &Delivery<'_>, handle: &str, now_ms: i64) -> bool {
+        let Delivery { client, group, topic, visible_at_ms, arrival } = *delivery;
         if self.count >= RECEIPTS_MAX {
             return false;
         }
@@ -104,6 +130,8 @@ impl Receipts {
             newest: handle.to_owned(),
             taken_ms: now_ms,
             visible_at_ms,
+            verify_at_ms: now_ms,
+            arrival: arrival.clone(),
             renewed: false,
             busy: false,
         };
@@ -148,12 +176,15 @@ impl Receipts {
         let mut due: HashMap<String, Vec<Renewal>> = HashMap::new();
         let (mut found, mut dropped) = (0, 0);
         self.former.expire(now_ms);
+        self.attempts.expire();
         self.by_client.retain(|client, receipts| {
             receipts.retain(|key, held| {
                 if held.busy || held.visible_at_ms - now_ms > AHEAD_MS {
                     return true;
                 }
-                let over = now_ms - held.taken_ms >= HELD_MAX_MS || held.visible_at_ms <= now_ms;
+                let over = now_ms - held.taken_ms >= HELD_MAX_MS
+                    || held.visible_at_ms <= now_ms
+                    || held.arrival.is_lost();
                 let handle = Handle::parse(&held.newest).ok().filter(|_| !over);
                 let Some(broker) = handle.map(|handle| handle.broker) else {
                     dropped += 1;
@@ -165,13 +196,7 @@ impl Receipts {
                     return true;
                 }
                 found += 1;
-                due.entry(broker.to_owned()).or_default().push(Renewal {
-                    client: client.clone(),
-                    group: key.group.clone(),
-                    topic: held.topic.clone(),
-                    handle: key.handle.clone(),
-                    newest: held.newest.clone(),
-                });
+                due.entry(broker.to_owned()).or_default().push(held.renewal(client, key));
                 true
             });
             !receipts.is_empty()
@@ -180,11 +205,32 @@ impl Receipts {
         due
     }
 
+    /// Early renewals for the receipts of a client. A broker refuses those whose messages the client no longer holds.
+    pub fn verifications(&mut self, client: &str, now_ms: i64) -> Vec<Renewal> {
+        let mut renewals = Vec::new();
+        for (key, held) in self.by_client.get_mut(client).into_iter().flatten() {
+            if held.verify_at_ms <= now_ms {
+                held.verify_at_ms = now_ms + VERIFY_PERIOD_MS;
+                renewals.push(held.renewal(client, key));
+            }
+        }
+        renewals
+    }
+
+    /// Marks the responses as lost that were sent to a client in this period.
+    pub fn mark_lost(&mut self, client: &str, period_ms: &Range<i64>) {
+        let held = self.by_client.get(client).into_iter().flat_map(HashMap::values);
+        for held in held.filter(|held| period_ms.contains(&held.taken_ms)) {
+            held.arrival.mark_lost();
+        }
+    }
+
     /// Whether a renewal still makes sense. If so, it is then to be reported as `renewed` or `failed`, and
     /// until then the receipt cannot be released.
     pub fn begin(&mut self, renewal: &Renewal, now_ms: i64) -> bool {
-        let Some(held) = self.held(renewal) else { return false };
-        held.busy = held.visible_at_ms > now_ms;
+        let is_current = |held: &&mut Held| !held.busy && held.newest == renewal.newest;
+        let Some(held) = self.held(renewal).filter(is_current) else { return false };
+        held.busy = held.visible_at_ms > now_ms && !held.arrival.is_lost();
         held.busy
     }
 
@@ -230,7 +276,14 @@ impl Receipts {
 
     /// How many messages a client holds.
     pub fn held_by(&self, client: &str) -> usize {
-        self.by_client.get(client).map_or(0, HashMap::len)
+        let held = self.by_client.get(client).into_iter().flat_map(HashMap::values);
+        held.filter(|held| !held.arrival.is_lost()).count()
+    }
+
+    /// Any one of the receipts of a client.
+    pub fn any_of(&self, client: &str) -> Option<Renewal> {
+        let (key, held) = self.by_client.get(client)?.iter().next()?;
+        Some(held.renewal(client, key))
     }
 
     pub fn len(&self) -> usize {
@@ -265,9 +318,16 @@ mod tests {
     const H: &str = "7 1 60000 3 0 b 2 7";
     const NEWER: &str = "7 2 60000 3 0 b 2 7";
 
+    fn take(receipts: &mut Receipts, client: &str, handle: &str, now_ms: i64) {
+        let arrival = &Arc::default();
+        let visible_at_ms = now_ms + 60_000;
+        let delivery = Delivery { client, group: "g", topic: "t", visible_at_ms, arrival };
+        assert!(receipts.take(&delivery, handle, now_ms));
+    }
+
     fn taken() -> Receipts {
         let mut receipts = Receipts::default();
-        assert!(receipts.take("c", "g", "t", H, 60_000, 0));
+        take(&mut receipts, "c", H, 0);
         receipts
     }
 
@@ -327,7 +387,7 @@ mod tests {
     fn each_broker_has_its_own_renewals_and_one_may_be_passed_over() {
         let mut receipts = taken();
         let other = H.replace('b', "other");
-        receipts.take("c", "g", "t", &other, 60_000, 0);
+        take(&mut receipts, "c", &other, 0);
         let brokers = |due: HashMap<String, Vec<Renewal>>| {
             let mut brokers: Vec<_> = due.into_iter().map(|(b, all)| (b, all.len())).collect();
             brokers.sort();
@@ -364,8 +424,8 @@ mod tests {
     fn whoever_leaves_gives_everything_back() {
         let mut receipts = taken();
         let others = [H.replace('7', "8"), H.replace('7', "9")];
-        receipts.take("c", "g", "t", &others[0], 60_000, 0);
-        receipts.take("other", "g", "t", &others[1], 60_000, 0);
+        take(&mut receipts, "c", &others[0], 0);
+        take(&mut receipts, "other", &others[1], 0);
         let mut left: Vec<_> = receipts.leave("c").into_iter().map(|left| left.handle).collect();
         left.sort();
         assert_eq!(left, [H, &others[0]]);
@@ -387,7 +447,7 @@ mod tests {
         let mut receipts = taken();
         let renewal = begun(&mut receipts, 55_000);
         assert!(receipts.renewed(&renewal, NEWER.to_owned(), 120_000));
-        receipts.take("c", "g", "t", &H.replace('7', "8"), 120_000, 60_000);
+        take(&mut receipts, "c", &H.replace('7', "8"), 60_000);
         let left: Vec<_> = receipts.end().into_iter().map(|left| left.handle).collect();
         assert_eq!((left, receipts.len()), (vec![NEWER.to_owned()], 0));
     }
@@ -397,5 +457,29 @@ mod tests {
         let mut receipts = taken();
         assert!(due(&mut receipts, 60_000).is_empty());
         assert!(receipts.is_empty());
+    }
+
+    #[test]
+    fn only_the_receipts_of_a_lost_response_are_no_longer_renewed() {
+        let mut receipts = taken();
+        let later = H.replace('7', "8");
+        take(&mut receipts, "c", &later, 1000);
+        receipts.mark_lost("c", &(0..1000));
+        assert_eq!(receipts.held_by("c"), 1);
+
+        let due = due(&mut receipts, 55_000).into_iter().map(|renewal| renewal.handle);
+        assert_eq!((due.collect::<Vec<_>>(), receipts.len()), (vec![later], 1));
+    }
+
+    #[test]
+    fn a_verification_is_rare_and_does_not_overlap_a_renewal() {
+        let mut receipts = taken();
+        let verification = receipts.verifications("c", 55_000).pop().unwrap();
+        assert!(receipts.verifications("c", 55_000 + VERIFY_PERIOD_MS - 1).is_empty());
+
+        let renewal = begun(&mut receipts, 55_000);
+        assert!(!receipts.begin(&verification, 55_000));
+        assert!(receipts.renewed(&renewal, NEWER.to_owned(), 120_000));
+        assert!(!receipts.begin(&verification, 55_000), "its handle has been replaced");
     }
 }

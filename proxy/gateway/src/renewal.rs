@@ -13,12 +13,16 @@ use remoting::process::Shutdown;
 use tokio::task::JoinHandle;
 use tracing::debug;
 
+use crate::clients::ABSENT_MAX;
 use crate::gateway::{AT_ONCE_MAX, Gateway, RETURN_MS, Return};
 use crate::grpc::status::Failure;
+use crate::members;
 use crate::receipts::Renewal;
 
 /// How long a process that ends takes to give back what nobody else can.
 const RETURN_MAX: Duration = Duration::from_secs(3);
+/// How long a receive call waits for the verification of its client's receipts.
+const VERIFY_MAX: Duration = Duration::from_secs(1);
 
 /// Looks at receipts and clients again and again until `served`: until nobody acknowledges anything any more.
 pub async fn run(gateway: Arc<Gateway>, served: Shutdown) {
@@ -48,16 +52,46 @@ pub async fn run(gateway: Arc<Gateway>, served: Shutdown) {
 /// Forgets clients that are silent.
 fn expire(gateway: &Arc<Gateway>) {
     for client in gateway.clients.expire(gateway.config.client_silent_max, clock::instant()) {
-        let left = gateway.receipts.lock().leave(&client);
-        debug!(client, messages = left.len(), "a client timed out");
-        if !left.is_empty() {
-            let gateway = gateway.clone();
-            tokio::spawn(async move { gateway.give_back(left, Return::Lost).await });
+        debug!(client, "a client timed out");
+        if gateway.receipts.lock().any_of(&client).is_some() {
+            tokio::spawn(release_when_gone(gateway.clone(), client));
         }
     }
 }
 
-/// Renews what is due of one broker.
+/// Releases the messages of a client that is silent here, unless a load balancer sends its calls to other proxies.
+async fn release_when_gone(gateway: Arc<Gateway>, client: String) {
+    // Until then, the brokers may still have this proxy's own report of the client.
+    tokio::time::sleep(3 * members::REPORT_DELAY).await;
+    let patience = gateway.config.client_silent_max.min(ABSENT_MAX);
+    let mut listed = None;
+    loop {
+        let Some(receipt) = gateway.receipts.lock().any_of(&client) else { return };
+        let Ok(Handle { broker, .. }) = Handle::parse(&receipt.newest) else { break };
+        if members::is_listed(&gateway, broker, &receipt.group, &client).await {
+            listed = Some(clock::instant());
+        }
+        if gateway.clients.knows(&client) {
+            return;
+        }
+        if listed.is_none_or(|listed| listed.elapsed() >= patience) {
+            break;
+        }
+        tokio::time::sleep(gateway.config.renew_period).await;
+    }
+
+    let left = gateway.receipts.lock().leave(&client);
+    gateway.give_back(left, Return::Lost).await;
+}
+
+/// Drops the receipts of a client that the brokers no longer accept.
+pub(crate) async fn verify(gateway: &Arc<Gateway>, client: &str) {
+    let renewals = gateway.receipts.lock().verifications(client, gateway.running_ms());
+    // A renewal that has begun must end, even if the caller stops waiting.
+    let renewing = tokio::spawn(renew_all(gateway.clone(), renewals));
+    let _ = tokio::time::timeout(VERIFY_MAX, renewing).await;
+}
+
 async fn renew_all(gateway: Arc<Gateway>, renewals: Vec<Renewal>) {
     let each = |renewal| renew(&gateway, renewal);
     stream::iter(renewals).for_each_concurrent(AT_ONCE_MAX, each).await;

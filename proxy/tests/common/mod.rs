@@ -204,6 +204,13 @@ impl Stage {
         tokio::join!(first, others);
     }
 
+    /// Starts a second proxy, which ends with the stage.
+    pub fn other_proxy(&self, config: Config) -> Running {
+        let nameservers = self.broker_process.broker.config.load().nameservers.clone();
+        let config = Config { nameservers, listeners: vec![any()], ..config };
+        proxy::process::start(config, self.shutdown.child_token()).unwrap()
+    }
+
     /// Another client.
     pub async fn caller(&self, id: &str) -> Caller {
         Caller::new(self.proxy.addresses[0], id).await

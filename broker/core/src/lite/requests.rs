@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use broker_state::clients::CLIENT_ID_BYTES_MAX;
 use broker_state::error::{invalid, unreadable};
 use broker_state::events::Event;
-use broker_state::pops::ledger::Change;
 use protocol::body::{
     LiteSubscription, LiteSubscriptionAction as Action, LiteSubscriptionCtlRequestBody,
     OffsetOption, OffsetOptionType,
@@ -33,7 +32,7 @@ use crate::consume::subscribed;
 use crate::pop::ack::{self, Ack};
 use crate::pop::handle::{Handle, ORDER_REVIVE_QUEUE, client_ahead_ms};
 use crate::pop::lite::LitePop;
-use crate::pop::requests::cancelled;
+use crate::pop::requests::{cancelled, requested_change};
 
 /// Code 200070: the next messages of any lite topic that a client subscribes to.
 pub fn pop(context: &Context<'_>, out: &mut Outbox) {
@@ -184,7 +183,7 @@ fn add(
         if !evicted.is_empty() && rules.is_set("lite.sub.reset.offset.exclusive") {
             go_to(broker, group_name, queue, BEGINNING)?;
         }
-        evicted.iter().for_each(|evicted| tell(evicted, group_name, queue));
+        evicted.iter().for_each(|evicted| tell(broker, evicted, group_name, queue));
         if let Some(option) = change.offset_option.filter(|_| is_partial) {
             go_to(broker, group_name, queue, option)?;
         }
@@ -197,18 +196,26 @@ fn add(
 }
 
 /// A client that lost a subscription forgets it.
-fn tell(evicted: &Evicted, group: &str, queue: &str) {
-    let (Some(peer), Some((_, lite_topic))) = (&evicted.peer, light::lite_topic(queue)) else {
-        return;
-    };
+fn tell(broker: &Broker, evicted: &Evicted, group: &str, queue: &str) {
+    let Some((_, lite_topic)) = light::lite_topic(queue) else { return };
     let header = NotifyUnsubscribeLite {
         lite_topic: lite_topic.to_owned(),
         consumer_group: group.to_owned(),
         client_id: subscriptions::client_id(&evicted.client).to_owned(),
     };
+    // Behind a load balancer, the client's telemetry stream may be at another proxy than its subscription.
+    let mut peers = broker.grpc_consumers.proxies_of(group, &header.client_id);
+    if let Some(own) = &evicted.peer
+        && peers.iter().all(|peer| peer.id != own.id)
+    {
+        peers.push(own.clone());
+    }
+
     let code = RequestCode::NotifyUnsubscribeLite.to_wire();
-    if let Err(error) = peer.push(Command::request(code, &header)) {
-        debug!(client = %evicted.client, %error, "cannot notify a client that it was unsubscribed from a lite topic");
+    for peer in peers {
+        if let Err(error) = peer.push(Command::request(code, &header)) {
+            debug!(client = %evicted.client, %error, "cannot notify a client that it was unsubscribed from a lite topic");
+        }
     }
 }
 
@@ -298,11 +305,10 @@ pub fn change_invisible_time(
     let handle = Handle { queue_id: *queue_id, ..Handle::read(&request.extra_info)? };
     let broker = context.broker;
     let queue = queue_of(broker, group, topic, lite_topic, &handle, *offset)?;
-    let invisible_ms = request.invisible_time;
+    let change = requested_change(context, request);
     let reply = if request.suspend {
-        ack::suspend(broker, group, &queue, &handle, invisible_ms)?
+        ack::suspend(broker, group, &queue, &handle, change)?
     } else {
-        let change = Change { invisible_ms, suspended: false, keeps_handle: true };
         ack::change_invisible_time(broker, group, &queue, &handle, *offset, change)?
     };
     ack::keep(broker)?;

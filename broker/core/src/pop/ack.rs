@@ -122,7 +122,8 @@ pub fn keep(broker: &Broker) -> Result<(), Refusal> {
     broker.state.pops.journal.keep(broker.store.appended_position())
 }
 
-/// Gives a message a new invisible time. The handle of an ordered delivery always remains valid.
+/// Gives a message a new invisible time. The handle of an ordered delivery always remains valid, so the ledger
+/// notes whether its consumer has returned it. Only a proxy asks to keep a handle, and that request is then refused.
 pub fn change_invisible_time(
     broker: &Broker,
     group: &str,
@@ -141,6 +142,10 @@ pub fn change_invisible_time(
     let (subscription, pop_queue) = found.ok_or_else(gone)?;
     let now_ms = clock::now_ms();
     let mut ledger = pop_queue.ledger.lock();
+    let is_from_proxy = change.keeps_handle;
+    if is_from_proxy && ledger.is_returned(offset) {
+        return Err(gone());
+    }
     let change = Change {
         invisible_ms: change.invisible_ms.max(1),
         keeps_handle: change.keeps_handle || handle.revive_queue == ORDER_REVIVE_QUEUE,
@@ -158,6 +163,9 @@ pub fn change_invisible_time(
     };
     let until_ms = at_ms.saturating_add(invisible_ms);
     broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
+    if !is_from_proxy && handle.revive_queue == ORDER_REVIVE_QUEUE {
+        ledger.mark_returned(offset);
+    }
     let first = ledger.next_due_ms() == Some(until_ms);
     drop(ledger);
     if first {
@@ -167,14 +175,14 @@ pub fn change_invisible_time(
     Ok(reply)
 }
 
-/// Makes all unacknowledged messages of an ordered delivery invisible for `invisible_ms` from now. The consumer has
-/// not tried any of it: this delivery does not count.
+/// Makes all unacknowledged messages of an ordered delivery invisible for the time of `change`. The consumer has
+/// not tried any of it: this delivery does not count. A proxy's own request spares the messages that the consumer has returned.
 pub fn suspend(
     broker: &Broker,
     group: &str,
     topic: &str,
     handle: &Handle,
-    invisible_ms: i64,
+    change: Change,
 ) -> Result<ChangeInvisibleTimeReply, Refusal> {
     let gone = || {
         let remark = "the receipt handle is no longer valid";
@@ -185,12 +193,13 @@ pub fn suspend(
     let (now_ms, popped_ms) = (clock::now_ms(), handle.popped_ms);
     let mut ledger = pop_queue.ledger.lock();
     let held = ledger.holds().filter(|hold| hold.popped_ms == popped_ms && !hold.early);
+    let held = held.filter(|hold| !(change.keeps_handle && hold.returned));
     let held: Vec<i64> = held.flat_map(|hold| hold.run.offsets()).collect();
     if held.is_empty() {
         return Err(gone());
     }
     // The handle stays what it is.
-    let invisible_ms = now_ms.saturating_add(invisible_ms.max(1)).saturating_sub(popped_ms);
+    let invisible_ms = now_ms.saturating_add(change.invisible_ms.max(1)).saturating_sub(popped_ms);
     for offset in held {
         let event =
             Event::InvisibleTimeChanged { offset, at_ms: popped_ms, invisible_ms, suspended: true };

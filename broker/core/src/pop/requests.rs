@@ -240,15 +240,19 @@ pub fn change_invisible(context: &Context<'_>) -> Outcome {
     let topic = handle::real_topic(&request.topic, group);
     let kind = handle::queue_kind(handle.retry, topic);
     check_offset(context.broker, topic, kind, group, request.queue_id, request.offset)?;
-    let change = Change {
-        invisible_ms: request.invisible_time,
-        suspended: request.suspend,
-        keeps_handle: context.request.fields.get(KEEP_HANDLE_FIELD) == Some("true"),
-    };
+    let change = requested_change(context, &request);
     let reply =
         ack::change_invisible_time(context.broker, group, topic, &handle, request.offset, change)?;
     ack::keep(context.broker)?;
     Ok(Command::reply(&reply))
+}
+
+pub(crate) fn requested_change(context: &Context<'_>, request: &ChangeInvisibleTime) -> Change {
+    Change {
+        invisible_ms: request.invisible_time,
+        suspended: request.suspend,
+        keeps_handle: context.request.fields.get(KEEP_HANDLE_FIELD) == Some("true"),
+    }
 }
 
 /// A pop that asks for nothing that the request does not say.

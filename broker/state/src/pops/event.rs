@@ -284,7 +284,15 @@ fn read_state(input: &mut &[u8], base_ms: i64) -> Option<Ledger> {
         if !in_order || run.last() >= next || early && holds.is_empty() {
             return None;
         }
-        holds.push(Hold { run, popped_ms, replaced_ms: None, invisible_until_ms, attempts, early });
+        holds.push(Hold {
+            run,
+            popped_ms,
+            replaced_ms: None,
+            invisible_until_ms,
+            attempts,
+            early,
+            returned: false,
+        });
     }
     Some(Ledger::restored(next, floor_ms, attempt, holds))
 }

@@ -39,6 +39,8 @@ pub struct Hold {
     /// Taken in order and acknowledged before one that comes first: committed together with that one, unless
     /// that one is delivered again, for then these follow it once more.
     pub early: bool,
+    /// The consumer has chosen the time of the redelivery, so a proxy must not change it. Snapshots omit this.
+    pub returned: bool,
 }
 
 /// What a group has taken of one queue.
@@ -374,6 +376,19 @@ impl Ledger {
         Ok(Event::InvisibleTimeChanged { offset, at_ms, invisible_ms, suspended })
     }
 
+    /// Notes that the last change of a message's invisible time came from its consumer. The journal shows this only for a
+    /// suspension.
+    pub fn mark_returned(&mut self, offset: i64) {
+        // That change has given the message a hold of its own.
+        if let Some(hold) = self.holds.get_mut(&offset) {
+            hold.returned = true;
+        }
+    }
+
+    pub fn is_returned(&self, offset: i64) -> bool {
+        self.holds.get(&offset).is_some_and(|hold| hold.returned)
+    }
+
     /// Counts the invisible time of deliveries that lie in the future from now. The clock of an earlier master was ahead.
     pub fn not_after(&mut self, now_ms: i64) {
         let ahead: Vec<Hold> = self.holds().filter(|it| it.popped_ms > now_ms).copied().collect();
@@ -409,6 +424,7 @@ impl Ledger {
                     replaced_ms,
                     invisible_until_ms,
                     attempts,
+                    returned: hold.returned || *suspended,
                     ..hold
                 });
             }
@@ -455,6 +471,7 @@ impl Ledger {
                 invisible_until_ms,
                 attempts,
                 early: false,
+                returned: false,
             });
         }
         if !again.is_empty() {
@@ -469,6 +486,7 @@ impl Ledger {
                 invisible_until_ms,
                 attempts: 1,
                 early: false,
+                returned: false,
             });
         }
         self.next = self.next.max(*next);

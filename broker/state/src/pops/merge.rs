@@ -68,6 +68,7 @@ pub fn merge(own: &Ledger, other: &PopLedger, replaces: bool, now_ms: i64) -> Op
             invisible_until_ms: now_ms.saturating_add(open.wait_ms),
             attempts: u16::try_from(open.attempts).unwrap_or(u16::MAX),
             early: open.is_early,
+            returned: false,
         };
         match before.get(&open.offset) {
             Some(known) if !is_outdated(known, &copy, now_ms) => holds.push(*known),

@@ -62,14 +62,20 @@ pub(crate) async fn ack_message(
 
 /// Whether the invisible time that the consumer chose has ended by the broker's clock. In doubt, the broker decides.
 ///
-/// A push consumer chooses no time, and another proxy may have renewed its handle.
+/// A push consumer chooses no time, and another proxy may have renewed its handle. If only other proxies know the kind of
+/// a client, it is recognized by the invisible time that proxies choose.
 fn has_expired(gateway: &Gateway, context: &Context, handle: &Handle<'_>) -> bool {
     let broker_ms = gateway.broker_clocks.reached_ms(handle.broker, clock::instant());
-    broker_ms.is_some_and(|broker_ms| handle.visible_at_ms() < broker_ms)
-        && !matches!(
-            gateway.clients.kind(&context.client_id),
-            ClientType::PushConsumer | ClientType::LitePushConsumer
-        )
+    if broker_ms.is_none_or(|broker_ms| handle.visible_at_ms() >= broker_ms) {
+        return false;
+    }
+    match gateway.clients.kind(&context.client_id) {
+        ClientType::PushConsumer | ClientType::LitePushConsumer => false,
+        ClientType::Unspecified if !context.client_id.is_empty() => {
+            handle.invisible_ms != gateway.config.invisible_default_ms
+        }
+        _ => true,
+    }
 }
 
 /// A handle as its client sent it.

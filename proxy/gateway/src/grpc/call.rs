@@ -15,6 +15,7 @@ use super::framing::{self, Unsent, Writer};
 use super::status::Failure;
 use crate::codec;
 use crate::gateway::Gateway;
+use crate::http2::Arrival;
 use crate::http2::stream::{Gone, Responder};
 use crate::reading::Counted;
 
@@ -108,6 +109,9 @@ impl Call {
             drop(part);
             writer.make_room(deadline).await.map_err(|unsent| parts.take_back(unsent))?;
         }
+        if let Some(arrival) = parts.arrival() {
+            self.responder.watch(arrival);
+        }
         writer.end().map_err(|unsent| parts.take_back(unsent))
     }
 
@@ -166,6 +170,11 @@ replies! {
 pub(super) trait Parts: Iterator {
     /// Counts the last messages as not yet returned. The iteration ends with this call.
     fn take_back(&mut self, unsent: Unsent) -> Gone;
+
+    /// Present if it matters whether the response arrives.
+    fn arrival(&self) -> Option<Arc<Arrival>> {
+        None
+    }
 }
 
 /// A pull hides no messages, so there is nothing to undo.

@@ -3,31 +3,44 @@
 use std::sync::Arc;
 
 use protocol::grpc::{NotifyClientTerminationRequest, NotifyClientTerminationResponse};
+use tokio::task::JoinHandle;
 
 use super::context::Context;
 use super::status::{Failure, ok};
-use super::sync_lite_subscription;
+use super::{check, sync_lite_subscription};
 use crate::gateway::{Gateway, Return};
+use crate::members;
 
 pub(super) async fn notify(
     gateway: &Arc<Gateway>,
     context: &Context,
-    _: NotifyClientTerminationRequest,
+    request: NotifyClientTerminationRequest,
 ) -> Result<NotifyClientTerminationResponse, Failure> {
-    let client_id = context.client_id.clone();
+    // Behind a load balancer, other proxies may hold the client's receipts and settings.
+    if let Ok(group) = check::group(request.group.as_ref()) {
+        let gateway = gateway.clone();
+        let group = group.to_owned();
+        let client_id = context.client_id.clone();
+        tokio::spawn(async move { members::report_termination(&gateway, group, &client_id).await });
+    }
+
+    let _ = terminate(gateway, context.client_id.clone()).await;
+    Ok(NotifyClientTerminationResponse { status: Some(ok()) })
+}
+
+/// Removes a client, and releases its messages in a task, because the client may not wait for the response.
+pub(crate) fn terminate(gateway: &Arc<Gateway>, client_id: String) -> JoinHandle<()> {
     gateway.receives.end(&client_id, None);
     let client = gateway.clients.remove(&client_id);
     let left = gateway.receipts.lock().leave(&client_id);
+
     let gateway = gateway.clone();
-    // By itself: the client may not wait for the answer, and nobody else knows of these messages.
-    let returned = tokio::spawn(async move {
+    tokio::spawn(async move {
         if !left.is_empty() {
             gateway.give_back(left, Return::Terminated).await;
         }
         if let Some(client) = client {
             sync_lite_subscription::leave(&gateway, &client_id, &client).await;
         }
-    });
-    let _ = returned.await;
-    Ok(NotifyClientTerminationResponse { status: Some(ok()) })
+    })
 }

@@ -3,6 +3,7 @@
 use protocol::grpc::{
     Assignment, Code, Permission, QueryAssignmentRequest, QueryAssignmentResponse,
 };
+use remoting::clock;
 
 use super::check;
 use super::context::Context;
@@ -18,6 +19,7 @@ pub(super) async fn query_assignment(
 ) -> Result<QueryAssignmentResponse, Failure> {
     let topic = check::topic(request.topic.as_ref())?;
     let group = check::group(request.group.as_ref())?;
+    gateway.clients.heard(&context.client_id, clock::instant());
     let endpoints = endpoints(context, request.endpoints.as_ref())?;
     let route = gateway.route(topic).await?;
     let rules = gateway.backend.group(group).await?;

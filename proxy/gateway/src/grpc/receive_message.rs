@@ -23,10 +23,11 @@ use super::framing::Unsent;
 use super::status::{Failure, ok};
 use super::{check, settings, time};
 use crate::gateway::{Gateway, Return};
+use crate::http2::Arrival;
 use crate::http2::stream::Gone;
-use crate::lite;
 use crate::popped::{self, Taken};
-use crate::receipts::Left;
+use crate::receipts::{Attempt, Delivery, Left};
+use crate::{lite, renewal};
 
 /// How long after the end of its poll a broker may still answer.
 const GRACE: Duration = Duration::from_secs(10);
@@ -47,6 +48,8 @@ struct ReceiveRequest {
     invisible_ms: i64,
     renew: bool,
     attempt_id: Option<String>,
+    /// Present if the call has an attempt id and its receipts are renewed.
+    attempt: Option<Attempt>,
     copies: auth::CopyCheck,
 }
 
@@ -110,7 +113,7 @@ fn within(deadline: Duration, spare: Duration) -> Duration {
 
 /// Checks the request; what it leaves open comes from the group and the client's settings, if there are any.
 async fn wanted(
-    gateway: &Gateway,
+    gateway: &Arc<Gateway>,
     context: &Context,
     request: ReceiveMessageRequest,
 ) -> Result<ReceiveRequest, Failure> {
@@ -131,18 +134,13 @@ async fn wanted(
         check::invisible_on_receive(&gateway.config, asked)?;
         asked
     };
+    let attempt = renew.then(|| begin_attempt(gateway, context, &request)).flatten();
     let rules = gateway.backend.group(group).await?;
     let client_kind = gateway.clients.kind(&context.client_id);
     let lite = lite::reads(client_kind, group, &rules)?;
     if lite {
         lite::check_topic(topic, group, &rules)?;
-        let held = gateway.receipts.lock().held_by(&context.client_id);
-        if held >= gateway.config.lite_receipts_max {
-            let message = format!(
-                "the client already has {held} unacknowledged messages of lite topics; acknowledge some first"
-            );
-            return Err(Failure::new(Code::Forbidden, message));
-        }
+        check_lite_receipts(gateway, &context.client_id).await?;
     }
     let in_order = rules.consume_message_orderly;
     let route = gateway.route(topic).await?;
@@ -183,8 +181,45 @@ async fn wanted(
         renew,
         topic: queue.and_then(|queue| queue.topic.clone()).unwrap_or_default(),
         attempt_id: request.attempt_id,
+        attempt,
         copies: context.copies.clone(),
     })
+}
+
+/// A client repeats an attempt id only if it has not received the messages of that attempt.
+fn begin_attempt(
+    gateway: &Gateway,
+    context: &Context,
+    request: &ReceiveMessageRequest,
+) -> Option<Attempt> {
+    let id = request.attempt_id.as_deref().filter(|id| !id.is_empty())?;
+    let queue = request.message_queue.as_ref()?;
+    let topic = &queue.topic.as_ref()?.name;
+    let broker = queue.broker.as_ref().map(|broker| &broker.name);
+
+    let attempt = Attempt::new((&context.client_id, topic, broker, queue.id), id);
+    gateway.receipts.lock().attempts.begin(attempt);
+    Some(attempt)
+}
+
+/// Refuses a client that holds too many messages of lite topics.
+async fn check_lite_receipts(gateway: &Arc<Gateway>, client: &str) -> Result<(), Failure> {
+    let limit = gateway.config.lite_receipts_max;
+    let count = || gateway.receipts.lock().held_by(client);
+    if count() < limit {
+        return Ok(());
+    }
+
+    // The client may have acknowledged them through other proxies.
+    Box::pin(renewal::verify(gateway, client)).await;
+    let held = count();
+    if held < limit {
+        return Ok(());
+    }
+    let message = format!(
+        "the client already has {held} unacknowledged messages of lite topics; acknowledge some first"
+    );
+    Err(Failure::new(Code::Forbidden, message))
 }
 
 type Pop = Pin<Box<dyn Future<Output = Result<Vec<Taken>, Failure>> + Send>>;
@@ -396,24 +431,30 @@ pub struct Answers {
     handed_over: usize,
     delivered_ms: Option<i64>,
     owner: Option<(Arc<Gateway>, Arc<ReceiveRequest>)>,
+    /// Present if the receipts are renewed.
+    arrival: Option<Arc<Arrival>>,
 }
 
 pub(super) fn failed(failure: Failure) -> Answers {
     let (status, delivered_ms) = (Some(failure.status()), Some(clock::now_ms()));
-    Answers { status, taken: Vec::new(), handed_over: 0, delivered_ms, owner: None }
+    Answers { status, taken: Vec::new(), handed_over: 0, delivered_ms, owner: None, arrival: None }
 }
 
 /// Renews the receipts from now on. Not for a client that has left while the pop went on: nobody would ever
 /// acknowledge them.
-fn registered(gateway: &Gateway, given: &Given) -> bool {
+fn registered(gateway: &Gateway, given: &Given, arrival: &Arc<Arrival>) -> bool {
     let Given { taken, wanted } = given;
     let ReceiveRequest { client, group, .. } = &**wanted;
     let topic = &wanted.topic.name;
     let now_ms = gateway.running_ms();
     let visible_at_ms = now_ms.saturating_add(wanted.invisible_ms);
+    let delivery = Delivery { client, group, topic, visible_at_ms, arrival };
     let mut receipts = gateway.receipts.lock();
     for one in taken {
-        receipts.take(client, group, topic, &one.handle, visible_at_ms, now_ms);
+        receipts.take(&delivery, &one.handle, now_ms);
+    }
+    if let Some(attempt) = wanted.attempt {
+        receipts.attempts.answered(attempt, arrival);
     }
     drop(receipts);
     // Whoever leaves from here on finds them.
@@ -421,7 +462,8 @@ fn registered(gateway: &Gateway, given: &Given) -> bool {
 }
 
 fn found(gateway: &Arc<Gateway>, given: Given) -> Answers {
-    if given.wanted.renew && !registered(gateway, &given) {
+    let arrival = given.wanted.renew.then(Arc::<Arrival>::default);
+    if arrival.as_ref().is_some_and(|arrival| !registered(gateway, &given, arrival)) {
         let handles = given.taken.into_iter().map(|taken| taken.handle);
         give_back(gateway, &given.wanted, handles);
         return failed(nothing());
@@ -433,6 +475,7 @@ fn found(gateway: &Arc<Gateway>, given: Given) -> Answers {
         handed_over: 0,
         delivered_ms: Some(clock::now_ms()),
         owner: Some((gateway.clone(), given.wanted)),
+        arrival,
     }
 }
 
@@ -455,7 +498,15 @@ impl Iterator for Answers {
 impl Parts for Answers {
     fn take_back(&mut self, Unsent(count): Unsent) -> Gone {
         self.handed_over -= count;
+        // Most clients discard the messages of a response that is incomplete.
+        if let Some(arrival) = &self.arrival {
+            arrival.mark_lost();
+        }
         Gone
+    }
+
+    fn arrival(&self) -> Option<Arc<Arrival>> {
+        self.arrival.clone()
     }
 }
 

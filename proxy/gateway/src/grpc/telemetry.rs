@@ -68,6 +68,7 @@ async fn serve(
         let _ = out.send(Err(Status::resource_exhausted(too_many_clients().message))).await;
         return;
     };
+    suspect_silence(&gateway, &context.client_id);
     loop {
         let command = tokio::select! {
             command = commands.message() => command,
@@ -102,6 +103,15 @@ async fn serve(
     }
     // What the client holds stays with it until it takes its leave or is silent for too long.
     gateway.clients.detach(&context.client_id, stream, clock::instant());
+    suspect_silence(&gateway, &context.client_id);
+}
+
+/// A client whose stream ends or is replaced after a silence has lost its network, and the responses of that time. If a
+/// load balancer has accepted these responses, their connection does not show the loss.
+fn suspect_silence(gateway: &Gateway, client_id: &str) {
+    let Some(silence) = gateway.clients.recent_silence(client_id, clock::instant()) else { return };
+    let period_ms = gateway.running_ms_at(silence.start)..gateway.running_ms_at(silence.end);
+    gateway.receipts.lock().mark_lost(client_id, &period_ms);
 }
 
 /// Asks a client to go to another proxy, or to this one when it is back.

@@ -18,9 +18,9 @@ const HELD_BYTES_MAX: usize = 64 * 1024;
 /// What is larger is written as it is; to copy it would cost as much as a write.
 const COPIED_BYTES_MAX: usize = 16 * 1024;
 
-/// A stream whose flushes wait for the end of a turn.
+/// A stream whose flushes wait for the end of a turn, and a function that sees the bytes that are read.
 #[derive(Debug)]
-pub(crate) struct Gathered<S>(Arc<Mutex<Inner<S>>>);
+pub(crate) struct Gathered<S, O>(Arc<Mutex<Inner<S>>>, O);
 
 /// The end of each turn of whoever uses the stream.
 #[derive(Debug)]
@@ -35,14 +35,14 @@ struct Inner<S> {
     last_read: Instant,
 }
 
-pub(crate) fn gather<S>(stream: S) -> (Gathered<S>, Turns<S>) {
+pub(crate) fn gather<S, O: FnMut(&[u8])>(stream: S, observe: O) -> (Gathered<S, O>, Turns<S>) {
     let inner = Arc::new(Mutex::new(Inner {
         stream,
         held: Vec::new(),
         written: 0,
         last_read: clock::instant(),
     }));
-    (Gathered(inner.clone()), Turns(inner))
+    (Gathered(inner.clone(), observe), Turns(inner))
 }
 
 impl<S: AsyncWrite + Unpin> Turns<S> {
@@ -84,20 +84,23 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
+impl<S: AsyncRead + Unpin, O: FnMut(&[u8]) + Unpin> AsyncRead for Gathered<S, O> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut inner = self.0.lock();
+        let Self(inner, observe) = self.get_mut();
+        let mut inner = inner.lock();
+        let before = buffer.filled().len();
         ready!(Pin::new(&mut inner.stream).poll_read(cx, buffer))?;
         inner.last_read = clock::instant();
+        observe(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
+impl<S: AsyncWrite + Unpin, O> AsyncWrite for Gathered<S, O> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -167,7 +170,7 @@ mod tests {
 
     #[tokio::test]
     async fn small_writes_of_one_turn_are_one_and_large_ones_stay_alone() {
-        let (mut stream, turns) = gather(Writes(Vec::new()));
+        let (mut stream, turns) = gather(Writes(Vec::new()), |_| {});
         let say = async {
             for bytes in [100, 1000, 10] {
                 stream.write_all(&vec![0; bytes]).await.unwrap();
@@ -218,7 +221,7 @@ mod tests {
     #[tokio::test]
     async fn what_a_stream_holds_back_is_flushed_until_it_is_gone() {
         for bytes in [10, COPIED_BYTES_MAX + 1] {
-            let (mut stream, turns) = gather(Reluctant::default());
+            let (mut stream, turns) = gather(Reluctant::default(), |_| {});
             let say = std::pin::pin!(async {
                 stream.write_all(&vec![0; bytes]).await.unwrap();
                 std::future::pending::<()>().await;
@@ -235,7 +238,7 @@ mod tests {
     #[tokio::test]
     async fn what_the_other_side_takes_slowly_comes_whole_and_in_order() {
         let (ours, mut theirs) = tokio::io::duplex(1000);
-        let (mut stream, turns) = gather(ours);
+        let (mut stream, turns) = gather(ours, |_| {});
         let said: Vec<u8> = (0..200_000_u32).map(|n| (n % 251) as u8).collect();
         let say = async {
             for part in said.chunks(777) {

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -12,6 +13,8 @@ use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderMap, Response};
 use hyper::body::{Body, Frame, SizeHint};
 use remoting::clock;
+
+use super::arrivals::{Arrival, Arrivals};
 
 /// These headers describe a connection of HTTP/1.1, and HTTP/2 forbids them.
 const CONNECTION_HEADERS: [&str; 6] =
@@ -65,9 +68,18 @@ pub(crate) struct Responder {
     pub(super) stream: SendResponse<Bytes>,
     /// The response to a HEAD request has the headers of its body, but not the body.
     pub(super) is_head: bool,
+    /// While this is present, the call counts as open.
+    pub(super) arrivals: Option<Arc<Arrivals>>,
 }
 
 impl Responder {
+    /// Marks `arrival` if the response, whose end follows at once, may not reach the client.
+    pub(crate) fn watch(&mut self, arrival: Arc<Arrival>) {
+        if let Some(arrivals) = self.arrivals.take() {
+            arrivals.watch(self.stream.stream_id().as_u32(), arrival);
+        }
+    }
+
     /// Awaits `work` for as long as the client waits for the response.
     pub(crate) async fn await_work<F: Future>(
         &mut self,

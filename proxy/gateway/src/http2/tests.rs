@@ -126,3 +126,20 @@ async fn a_head_request_gets_the_length_of_the_body_without_the_body() {
     assert_eq!(response.headers()["content-length"], "4");
     assert!(response.body().is_end_stream());
 }
+
+#[tokio::test]
+async fn a_reset_that_crosses_a_complete_response_loses_it() {
+    const REQUEST: &[u8] = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01h";
+    const CANCEL: &[u8] = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x08";
+    let (mut server, mut stream) = server(Timeouts::with_drain(LONG));
+    stream.write_all(&[HELLO, REQUEST].concat()).await.unwrap();
+    let mut responder = server.responders.recv().await.unwrap();
+    let arrival = Arc::new(Arrival::default());
+    responder.watch(arrival.clone());
+    responder.end(Response::new(())).unwrap();
+
+    stream.write_all(CANCEL).await.unwrap();
+    stream.shutdown().await.unwrap();
+    drop(server.ended.await.unwrap());
+    assert!(arrival.is_lost());
+}

@@ -32,6 +32,7 @@ use tracing::{debug, warn};
 use super::service::{Outcome, RemotingService};
 use super::target::{self, Target};
 use super::{queues, route, schemas};
+use crate::broker_requests::Notice;
 use crate::gateway::Gateway;
 use crate::grpc::access;
 use crate::members;
@@ -50,6 +51,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 const LINKS_MAX: usize = 1024;
 /// The maximum number of distinct queries for which one client's repetitions are counted.
 const REPEATED_MAX: usize = 1024;
+/// The maximum number of groups that a client is known to have left since its latest heartbeat.
+const UNREGISTRATIONS_MAX: usize = 64;
 
 /// Connections by broker name. The first request for a broker connects, and concurrent requests
 /// wait for that attempt.
@@ -80,6 +83,8 @@ pub(super) struct Client {
 #[derive(Debug, Default)]
 struct Heard {
     heartbeat: Option<Command<'static>>,
+    /// The requests since then to leave a group. The heartbeat is signed, so these groups cannot be removed from it.
+    unregistrations: Vec<Command<'static>>,
     /// The topics of each consumer group.
     topics: HashMap<String, BTreeSet<String>>,
 }
@@ -212,6 +217,7 @@ impl Client {
                 wanted.extend(known.iter().cloned());
             }
             heard.heartbeat = Some(request.clone());
+            heard.unregistrations.clear();
         }
         if is_idle_producer {
             self.register_everywhere().await;
@@ -240,6 +246,12 @@ impl Client {
     }
 
     async fn unregister(&self, request: Command<'static>) -> Outcome {
+        {
+            let mut heard = self.heard.lock();
+            if heard.unregistrations.len() < UNREGISTRATIONS_MAX && request.body.is_empty() {
+                heard.unregistrations.push(request.clone());
+            }
+        }
         let linked = self.linked();
         let told = linked.iter().map(|broker| self.ask(broker, request.clone(), ANSWER_MAX));
         first_success(join_all(told).await)
@@ -443,11 +455,15 @@ impl Client {
             failed(format!("cannot connect to the broker within {CONNECT_MAX:?}"))
         })??;
         // Send the latest heartbeat first, so that the broker knows the client before any request.
-        let heartbeat = self.heard.lock().heartbeat.clone();
-        if let Some(heartbeat) = heartbeat
-            && let Err(error) = peer.call(heartbeat, ANSWER_MAX).await
-        {
-            debug!(broker, %error, "a broker did not accept a heartbeat");
+        let registration: Vec<_> = {
+            let heard = self.heard.lock();
+            heard.heartbeat.iter().chain(&heard.unregistrations).cloned().collect()
+        };
+        for request in registration {
+            if let Err(error) = peer.call(request, ANSWER_MAX).await {
+                debug!(broker, %error, "a broker did not accept a heartbeat");
+                break;
+            }
         }
         Ok(Link { address: address.into(), peer })
     }
@@ -502,8 +518,12 @@ impl connection::Session for Asking {
         self.gateway.half_messages.checked(&self.broker, &request);
         let (client, request) = (self.client.clone(), request.into_owned());
         if to.oneway {
+            let notice = Notice::read(&request);
             if let Err(error) = client.push(request) {
                 debug!(%error, "cannot forward a broker's request to a client");
+                if let Some(Notice::Transaction(question)) = notice {
+                    question.return_to_broker(&self.gateway);
+                }
             }
             return;
         }
