@@ -13,7 +13,7 @@ use serde_json::json;
 use super::finding::{Finding, FindingCode as Code};
 use crate::cluster::{self, Cluster};
 use crate::error::{Error, ErrorKind};
-use crate::figures::{GroupRow, GroupState, LagCause, SubscriptionRow};
+use crate::figures::{CauseCode, GroupRow, GroupState, LagCause, SubscriptionRow};
 use crate::handle::Admin;
 use crate::masters::{MissingBroker, ask_each};
 use crate::query::lag;
@@ -218,6 +218,9 @@ fn stuck(subject: String, subscription: &SubscriptionRow, cause: Option<&LagCaus
             "; queue {} of {} {verb} at offset {}",
             queue.queue, queue.broker, head.offset
         );
+        if cause.code == CauseCode::UnacknowledgedMessage && subscription.pops {
+            message += "; if a network failure has lost that delivery, the queue resumes after the invisible time";
+        }
         (values["broker"], values["queue"]) = (queue.broker.clone().into(), queue.queue.into());
         (values["offset"], values["attempts"]) = (head.offset.into(), head.attempts.into());
     }

@@ -133,7 +133,7 @@ fn text(code: CauseCode, subscription: &SubscriptionRow, queue: Option<&GroupQue
             "{message} has been delivered {attempts} times and blocks the messages behind it. Look for its error in the consumer's log."
         ),
         CauseCode::UnacknowledgedMessage => format!(
-            "{message} was delivered and has not been acknowledged. Check whether the consumer is busy, hangs or fails on it."
+            "{message} was delivered and has not been acknowledged. Check whether the consumer is busy, hangs or fails on it. If a network failure has lost the delivery, the message returns after its invisible time."
         ),
         CauseCode::SubscriptionsDiffer => format!(
             "Members have different subscriptions, so {place} may be assigned to a member that does not read it. Give all members the same subscriptions."
