@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use integration_tests::cluster::{until, until_ok};
 use integration_tests::demo::{leading_controller, master_address, switch_master};
 use integration_tests::image::freeze;
+use integration_tests::link::Link;
 use rand::Rng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
@@ -17,6 +18,16 @@ enum Kind {
     Terminate,
     Freeze,
     PowerCut,
+    /// No process fails, but the network between clients and proxies does.
+    Cut(CutEnd),
+}
+
+/// What happens to the connections at the end of a network cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CutEnd {
+    Resume,
+    Reset,
+    StaySilent,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +59,8 @@ pub(crate) fn round(random: &mut impl Rng) -> Vec<Fault> {
     let targets = roles.map(Target::Any).into_iter().chain(others);
     let pairs = targets.flat_map(|target| kinds.map(|kind| (kind, target)));
     let pairs = pairs.chain([(Kind::Freeze, Target::Any(Role::Broker))]);
+    let cuts = [CutEnd::Resume, CutEnd::Reset, CutEnd::StaySilent].repeat(2);
+    let pairs = pairs.chain(cuts.into_iter().map(|end| (Kind::Cut(end), Target::Any(Role::Proxy))));
     let faults = pairs.map(|(kind, target)| {
         // These lie on both sides of the timeouts of heartbeats, sends and the in-sync set.
         let longest_ms = [500, 3000, 8000, 20_000].choose(random).expect("the list is not empty");
@@ -62,6 +75,9 @@ pub(crate) fn round(random: &mut impl Rng) -> Vec<Fault> {
 impl Fault {
     /// The indexes of the affected processes. The cluster must be healthy.
     pub(crate) fn victims(&self, site: &Site<'_>) -> Result<Vec<usize>> {
+        if matches!(self.kind, Kind::Cut(_)) {
+            return Ok(Vec::new());
+        }
         let controllers = CONTROLLERS.map(address);
         let master = || until_ok("a master", || master_address(address(NAMESERVERS[0])));
         let is_spared = |node: &Node| node.is_permanent && self.kind != Kind::Freeze;
@@ -106,7 +122,10 @@ impl Fault {
         let names = victims.iter().map(|at| &site.nodes[*at]).map(|node| {
             format!("{}{}", node.name, if Some(node.address) == master { " (master)" } else { "" })
         });
-        let names = names.collect::<Vec<_>>().join(", ");
+        let names = match self.kind {
+            Kind::Cut(_) => "the links to the proxies".to_owned(),
+            _ => names.collect::<Vec<_>>().join(", "),
+        };
         format!("{:?} of {names} for {:.1} s", self.kind, self.duration.as_secs_f64())
     }
 
@@ -118,6 +137,7 @@ impl Fault {
         }
         match self.kind {
             Kind::Freeze => return Ok(()),
+            Kind::Cut(_) => site.links.iter().for_each(Link::cut),
             Kind::Kill => {}
             Kind::PowerCut => nodes.iter().try_for_each(|node| node.disk.cut_power())?,
             Kind::Terminate => {
@@ -141,9 +161,20 @@ impl Fault {
     }
 
     pub(crate) fn end(&self, site: &mut Site<'_>, victims: &[usize]) -> Result<()> {
+        for link in &site.links {
+            match self.kind {
+                Kind::Cut(CutEnd::StaySilent) => link.heal_for_new_connections(),
+                Kind::Cut(CutEnd::Reset) => {
+                    link.reset();
+                    link.heal();
+                }
+                _ => link.heal(),
+            }
+        }
         victims.iter().try_for_each(|at| {
             let node = &mut site.nodes[*at];
             match self.kind {
+                Kind::Cut(_) => Ok(()),
                 Kind::Freeze => node.process.resume(),
                 Kind::Kill | Kind::Terminate => node.restart(),
                 Kind::PowerCut => node.disk.remount().and_then(|()| node.restart()),

@@ -139,7 +139,8 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
     let run = Arc::new(Run::new(errors, Duration::from_secs(1) / arguments.rate, end_ms));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let tasks = runtime.block_on(sdk::start(&run)).context("cannot start the clients")?;
+    let tasks =
+        runtime.block_on(sdk::start(&run, &site.links)).context("cannot start the clients")?;
     let mut threads = Vec::from_iter(direct::start(&run).into_iter().chain(kafka::start(&run)));
     let (bulk, producers) = arguments.half_capacity.then(|| Bulk::start(&run)).unzip();
     threads.extend(producers.into_iter().flatten());

@@ -30,6 +30,8 @@ pub(crate) enum Path {
     Mirror,
     Pop,
     Fifo,
+    Push,
+    PushFifo,
     Timer,
     Transaction,
     Kafka,
@@ -41,7 +43,8 @@ impl Path {
     pub(crate) const OF_ORDERS: [Self; 5] =
         [Self::Plain, Self::Archive, Self::Rule, Self::Flow, Self::Mirror];
     /// The paths that the SDK writes and reads through the proxies.
-    pub(crate) const OF_SDK: [Self; 4] = [Self::Pop, Self::Fifo, Self::Timer, Self::Transaction];
+    pub(crate) const OF_SDK: [Self; 6] =
+        [Self::Pop, Self::Fifo, Self::Push, Self::PushFifo, Self::Timer, Self::Transaction];
     pub(crate) const OF_KAFKA: [Self; 2] = [Self::Kafka, Self::KafkaTransaction];
 
     /// The topic at the end of the path. Its consumer group has the same name.
@@ -52,6 +55,8 @@ impl Path {
             Self::Flow => "counted",
             Self::Pop => "jobs",
             Self::Fifo => "steps",
+            Self::Push => "tasks",
+            Self::PushFifo => "stages",
             Self::Timer => "reminders",
             Self::Transaction => "payments",
             Self::Kafka => "records",
@@ -67,7 +72,7 @@ impl Path {
     /// The SDK repeats a call on another proxy, so none of its paths is exactly once.
     fn promise(self) -> Promise {
         Promise {
-            ordered: !matches!(self, Self::Pop | Self::Timer | Self::Transaction),
+            ordered: !matches!(self, Self::Pop | Self::Push | Self::Timer | Self::Transaction),
             exactly_once: self != Self::Rule && !Self::OF_SDK.contains(&self),
             deadline_ms: DEADLINE_MS + if self == Self::Archive { ARCHIVE_LAG_MS } else { 0 },
         }

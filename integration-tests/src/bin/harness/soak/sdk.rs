@@ -1,12 +1,14 @@
-//! The clients that use the SDK and the proxies: pops, ordered pops, delayed messages and transactions.
+//! The clients that use the SDK and the proxies: pops, ordered pops, push consumers, delayed messages and transactions.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use client::{
-    Credentials, Delivery, Filter, Message, Options, Producer, Resolution, SimpleConsumer,
+    Credentials, Delivery, Filter, Message, Options, Outcome, Producer, PushConsumer, Resolution,
+    SimpleConsumer,
 };
+use integration_tests::link::Link;
 use remoting::clock;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -24,24 +26,53 @@ const PAUSE_FACTOR: u32 = 4;
 const DELAYS_MS: [i64; 7] = [50, 700, 2000, 5000, 15_000, 45_000, 200_000];
 
 /// Starts all clients and returns the producers. The consumers run until the program ends.
-pub(crate) async fn start(run: &Arc<Run>) -> Result<Vec<JoinHandle<()>>> {
-    let credentials = Credentials::new(APPLICATION.0, APPLICATION.1);
-    let options = Options::new(&address_list(&PROXIES))?.plaintext().credentials(credentials);
+pub(crate) async fn start(run: &Arc<Run>, links: &[Link]) -> Result<Vec<JoinHandle<()>>> {
+    let link_ports: Vec<u16> = links.iter().map(|link| link.address.port()).collect();
+    let direct = options(&PROXIES)?;
+    let linked = options(&link_ports)?;
     let mut producers = Vec::new();
     for path in Path::OF_SDK {
-        let consumer = SimpleConsumer::builder(options.clone(), path.topic());
-        let consumer = consumer.subscribe(path.topic(), Filter::All).start().await?;
-        tokio::spawn(consume(run.clone(), path, consumer));
+        // Cuts affect the clients for which a proxy keeps state: push consumers and transactional producers.
+        if matches!(path, Path::Push | Path::PushFifo) {
+            start_push_consumer(run.clone(), path, linked.clone()).await?;
+        } else {
+            let consumer = SimpleConsumer::builder(direct.clone(), path.topic());
+            let consumer = consumer.subscribe(path.topic(), Filter::All).start().await?;
+            tokio::spawn(consume(run.clone(), path, consumer));
+        }
         for producer in 0..PRODUCERS {
-            let mut builder = Producer::builder(options.clone()).topic(path.topic());
-            if path == Path::Transaction {
-                builder = builder.checker(|delivery| async move { resolve(&delivery) });
-            }
-            let client = builder.start().await?;
+            let builder = match path {
+                Path::Transaction => Producer::builder(linked.clone())
+                    .checker(|delivery| async move { resolve(&delivery) }),
+                _ => Producer::builder(direct.clone()),
+            };
+            let client = builder.topic(path.topic()).start().await?;
             producers.push(tokio::spawn(produce(run.clone(), path, producer, client)));
         }
     }
     Ok(producers)
+}
+
+fn options(ports: &[u16]) -> Result<Options> {
+    let credentials = Credentials::new(APPLICATION.0, APPLICATION.1);
+    Ok(Options::new(&address_list(ports))?.plaintext().credentials(credentials))
+}
+
+async fn start_push_consumer(run: Arc<Run>, path: Path, options: Options) -> Result<()> {
+    let listener = move |delivery: Arc<Delivery>| {
+        if let Err(error) = accept(&run, path, &delivery) {
+            let (queue, offset) = (delivery.queue_id, delivery.queue_offset);
+            run.fail(format!("{path:?}: queue {queue}, offset {offset}: {error:#}"));
+        }
+        std::future::ready(Outcome::Success)
+    };
+    let consumer = PushConsumer::builder(options, path.topic());
+    let consumer = consumer.subscribe(path.topic(), Filter::All).start(listener).await?;
+    tokio::spawn(async move {
+        let _consumer = consumer;
+        std::future::pending::<()>().await;
+    });
+    Ok(())
 }
 
 fn resolve(delivery: &Delivery) -> Resolution {
@@ -82,7 +113,7 @@ async fn send(run: &Run, path: Path, client: &Producer, body: &Body) -> Result<(
     let message = message.key(format!("{}-{number}", body.producer));
     let due = SystemTime::UNIX_EPOCH + Duration::from_millis(due_ms.cast_unsigned());
     let message = match path {
-        Path::Fifo => message.message_group(format!("producer-{}", body.producer)),
+        Path::Fifo | Path::PushFifo => message.message_group(format!("producer-{}", body.producer)),
         Path::Timer => message.deliver_at(due),
         _ => message,
     };

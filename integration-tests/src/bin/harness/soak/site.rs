@@ -2,6 +2,7 @@
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use auth::Credentials;
@@ -11,6 +12,7 @@ use integration_tests::demo::{
     GROUP, leading_controller, master_address, master_address_of, replicas,
 };
 use integration_tests::image::{FileSystem, Image, Scratch};
+use integration_tests::link::Link;
 use integration_tests::shell::{Shell, printed};
 use tempfile::TempDir;
 
@@ -89,6 +91,8 @@ pub(crate) fn spawn(arguments: &[String], log: &Path) -> Result<Process> {
 #[derive(Debug)]
 pub(crate) struct Site<'a> {
     pub(crate) nodes: Vec<Node>,
+    /// The network between some of the SDK's clients and each proxy.
+    pub(crate) links: Vec<Link>,
     scratch: &'a Scratch,
     logs: &'a Path,
     bulk: Option<BulkStorage>,
@@ -115,7 +119,7 @@ impl BulkStorage {
 
 impl<'a> Site<'a> {
     pub(crate) fn new(scratch: &'a Scratch, logs: &'a Path, bulk: Option<BulkStorage>) -> Self {
-        Self { nodes: Vec::new(), scratch, logs, bulk }
+        Self { nodes: Vec::new(), links: Vec::new(), scratch, logs, bulk }
     }
 
     pub(crate) fn start(&mut self) -> Result<()> {
@@ -125,11 +129,20 @@ impl<'a> Site<'a> {
         self.add(Role::Standalone, &[MIRROR_BROKER])?;
         until_ok("the start of the brokers", || self.health())?;
         self.add(Role::Proxy, &PROXIES)?;
+        for proxy in PROXIES {
+            self.links.push(Link::transparent(address(proxy), Duration::ZERO)?);
+        }
         let (main, mirror) =
             (shell(NAMESERVERS[0], PROXIES[0]), shell(MIRROR_NAMESERVER, MIRROR_PROXY));
         create_users(&mirror)?;
         // These topics exist before `broker-b`, so each has one order, and the faults of `broker-a` affect it.
-        for topic in ["orders -q 2", "forwarded -q 1", "counted -q 1", "steps -q 2 -k fifo"] {
+        for topic in [
+            "orders -q 2",
+            "forwarded -q 1",
+            "counted -q 1",
+            "steps -q 2 -k fifo",
+            "stages -q 2 -k fifo",
+        ] {
             command(&main, &format!("topic create {topic}"), "")?;
         }
         if self.bulk.is_some() {
@@ -141,14 +154,17 @@ impl<'a> Site<'a> {
         until_ok("the start of broker-b", || self.health())?;
         for line in [
             "topic create jobs -q 2 -k normal",
+            "topic create tasks -q 2 -k normal",
             "topic create reminders -q 2 -k delay",
             "topic create payments -q 2 -k transaction",
             "topic create records -q 1",
             "topic create transfers -q 1",
             "group create jobs",
+            "group create tasks",
             "group create reminders",
             "group create payments",
             "group create steps --ordered true",
+            "group create stages --ordered true",
         ] {
             command(&main, line, "")?;
         }
