@@ -7,9 +7,11 @@ use std::{env, fs};
 
 use flate2::write::GzEncoder;
 use flate2::{Compression, Crc};
+use protox::prost::Message as _;
 
 fn main() -> Result<(), Box<dyn Error>> {
     compile_services()?;
+    compile_health()?;
     embed_console()
 }
 
@@ -34,6 +36,20 @@ fn compile_services() -> Result<(), Box<dyn Error>> {
         .extern_path(".apache.rocketmq.v2", "::protocol::grpc")
         .compile_fds(descriptors)?;
     println!("cargo:rerun-if-changed={include}");
+    Ok(())
+}
+
+/// Generates the messages and the server of `grpc.health.v1`, and its descriptors for reflection.
+fn compile_health() -> Result<(), Box<dyn Error>> {
+    let descriptors = protox::compile(["grpc/health/v1/health.proto"], ["proto"])?;
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    fs::write(out.join("health.bin"), descriptors.encode_to_vec())?;
+
+    tonic_prost_build::configure()
+        .build_client(false)
+        .build_transport(false)
+        .compile_fds(descriptors)?;
+    println!("cargo:rerun-if-changed=proto");
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use admin_api::{cluster, history, messages};
 use api::{Context, Features, Gate, Port, Service, Table};
 use auth::Credentials;
 use catalog_api::Catalogs;
-use remoting::http::{API_KEY, Health, Refused, Reply, Request, Router, StatusCode};
+use remoting::http::{API_KEY, Refused, Reply, Request, Router, StatusCode};
 use remoting::tls;
 use tracing::warn;
 
@@ -87,7 +87,6 @@ fn apply_route(Events { bridge, flows, mirrors }: &Events, catalogs: &Arc<Catalo
 impl Routes {
     pub(crate) fn new(
         proxy: &Arc<Proxy>,
-        health: &Arc<Health>,
         Cluster { context, members }: Cluster,
         events: Option<&Arc<Events>>,
         catalogs: &Arc<Catalogs>,
@@ -109,7 +108,7 @@ impl Routes {
         };
         let gate = Gate::new(Box::new(access::Users(proxy.clone())), settings)?;
         let api = Arc::new(Service::new(table(proxy, &context, events, catalogs), gate));
-        Ok(Self { proxy: proxy.clone(), probes: health.routes(), api })
+        Ok(Self { proxy: proxy.clone(), probes: proxy.health.routes(), api })
     }
 
     /// The routes of a client port that listens on `listener`.

@@ -6,6 +6,7 @@ pub mod config;
 mod connectors;
 mod console;
 mod console_links;
+mod health;
 mod http;
 mod kafka_host;
 mod known_groups;
@@ -21,7 +22,7 @@ mod services;
 pub use http::Routes;
 pub use rules::make_key as make_event_key;
 
-/// The generated server of the gRPC service for operators.
+/// The generated servers of the gRPC services for operators and for health checks.
 pub mod service {
     #![allow(
         clippy::all,
@@ -34,4 +35,5 @@ pub mod service {
     )]
 
     include!(concat!(env!("OUT_DIR"), "/apache.rocketmq.v2.rs"));
+    include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
 }

@@ -154,7 +154,6 @@ fn serve(
     let period = config.certificate_watch;
     serving.spawn(acceptor.clone().watch(period, shutdown.clone()).boxed());
     let brokers = Connector::new(&config.tls)?;
-    let health = Health::new(shutdown.clone());
     // A proxy that shares its process with a broker serves only that broker.
     let is_remote = matches!(*gateway.backend, Backend::Cluster(_));
     // The clusters of the same nameservers share the event bridge and the list of broker groups.
@@ -168,7 +167,7 @@ fn serve(
     let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
     let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
     let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
-    let routes = Routes::new(&proxy, &health, cluster, events.as_ref(), &catalogs)?;
+    let routes = Routes::new(&proxy, cluster, events.as_ref(), &catalogs)?;
     let (mut addresses, mut urls) = (Vec::new(), Vec::new());
     for (index, listener) in proxy.config.listeners.iter().enumerate() {
         let advertise = listener.advertise.as_deref().map(advertised).transpose()?;
@@ -206,7 +205,7 @@ fn serve(
         reports::run(proxy.clone(), events, addresses.clone(), urls, shutdown.clone()).boxed(),
     );
     serving.spawn(proxy_gateway::members::report(gateway.clone(), shutdown).boxed());
-    health.started();
+    proxy.health.started();
     let served = Shutdown::new();
     let renewing = tokio::spawn(renewal::run(gateway.clone(), served.clone()));
     Ok(Running {
@@ -231,7 +230,8 @@ fn proxy_of(
 ) -> anyhow::Result<Arc<Proxy>> {
     let bridge = config.event_bridge.then(|| bridge_of(&config, &gateway, remote)).transpose()?;
     let client_metrics = ClientMetrics::default();
-    Ok(Arc::new(Proxy { config, gateway, bridge, client_metrics, changes: Arc::default() }))
+    let health = Health::new(gateway.ending.clone());
+    Ok(Arc::new(Proxy { config, gateway, health, bridge, client_metrics, changes: Arc::default() }))
 }
 
 fn bridge_of(

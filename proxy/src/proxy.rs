@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use proxy_gateway::Gateway;
 use remoting::audit::PendingChanges;
+use remoting::http::Health;
 use rules::Bridge;
 
 use crate::client_metrics::ClientMetrics;
@@ -13,6 +14,8 @@ use crate::config::Config;
 pub(crate) struct Proxy {
     pub config: Config,
     pub gateway: Arc<Gateway>,
+    /// The readiness that the client ports report.
+    pub health: Arc<Health>,
     /// `None` if the event bridge is off.
     pub bridge: Option<Arc<Bridge>>,
     /// The metrics that gRPC clients export to this proxy.

@@ -23,6 +23,7 @@ use tower::util::BoxCloneSyncService;
 use crate::admin::Admin;
 use crate::client_metrics::opencensus;
 use crate::client_metrics::otlp::{self, MetricsReceiver, MetricsServiceServer};
+use crate::health::{self, Readiness};
 use crate::http::{ClientRoutes, check_host};
 use crate::proxy::Proxy;
 use crate::service::admin_server::AdminServer;
@@ -79,6 +80,10 @@ impl Services {
             && gateway.config.collector == Collector::Proxy
         {
             self.export_metrics(request).await
+        } else if path.starts_with(health::PATH) {
+            let readiness =
+                Readiness { health: proxy.health.clone(), shutdown: gateway.ending.clone() };
+            readiness.into_server().call(request.map(Body::new)).await
         } else if path.starts_with("/grpc.reflection.") {
             let old = path.starts_with("/grpc.reflection.v1alpha.");
             let mut reflection = REFLECTION.get_or_init(reflection)[usize::from(old)].clone();
@@ -139,6 +144,7 @@ fn reflection() -> [Reflection; 2] {
     let builder = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(protocol::grpc::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(health::DESCRIPTORS)
     };
     let known = "the descriptors are those we are compiled from";
     [

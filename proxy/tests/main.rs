@@ -12,6 +12,7 @@ mod brokers;
 mod client_metrics;
 mod custom_sink;
 mod framing;
+mod health;
 mod lite;
 mod receipts;
 mod rpcs;
