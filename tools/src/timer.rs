@@ -73,7 +73,7 @@ pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             let of_all = topic.is_none() && from.is_none() && until.is_none();
             let query = Query { topic: topic.clone(), from, until, max };
             let mut waiting = list(&timers, &cluster, &query).await?;
-            // Brokers count what was taken back until it is due; a whole list knows better.
+            // The total of a broker may include cancelled messages; a whole list is exact.
             if of_all && (max == 0 || waiting.timers.len() < max) {
                 waiting.pending = waiting.timers.len() as u64;
             }

@@ -1,6 +1,6 @@
 //! Recalls, cancels and lists pending delayed messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
@@ -29,6 +29,8 @@ const LISTED_MAX: i32 = 1000;
 const SCANNED_MAX: usize = 64 * 1024;
 /// The maximum number of records with one key that a recall reads, and that a cancellation reads at a time.
 const CANCELLED_MAX: usize = 64;
+/// The maximum number of records that a list reads to leave the recalled messages out of its total.
+const RECOUNTED_MAX: usize = 4096;
 /// The tag of a recall record, as a stock broker writes it.
 const RECALL_TAG: &str = "_RECALL_TAG_";
 
@@ -58,17 +60,20 @@ pub fn recall(context: &Context<'_>) -> Outcome {
     if handle.broker != config.name {
         return Err(refused("recall failed, broker service not available"));
     }
-    let (pending, rest) = waiting(broker, &handle.topic, &handle.id, KeyKind::Unique, u64::MAX)?;
-    let sent = Sent::select(&handle, &pending, rest.is_none(), broker.timers.now_ms());
-    // A successful recall promises that the message is not delivered, and another group may deliver it.
-    let is_here = pending.iter().any(|it| it.due_ms == sent.due_ms);
-    if !is_here && broker.state.scaling.status().has_released_timers {
-        return Err(refused(
-            "recall failed, the message may have moved to another broker group; use `ferromq timer cancel`",
-        ));
+    let page = waiting(broker, &handle.topic, &handle.id, KeyKind::Unique, u64::MAX)?;
+    let sent = Sent::select(&handle, &page.sends, page.rest.is_none(), broker.timers.now_ms());
+    // A client repeats a recall whose answer was lost, so the repetition succeeds too.
+    if !sent.is_among(&page.recalls) {
+        // A successful recall promises that the message is not delivered, and another group may deliver it.
+        let is_here = page.sends.iter().any(|it| it.due_ms == sent.due_ms);
+        if !is_here && broker.state.scaling.status().has_released_timers {
+            return Err(refused(
+                "recall failed, the message may have moved to another broker group; use `ferromq timer cancel`",
+            ));
+        }
+        let group = request.producer_group.unwrap_or_default();
+        cancel(broker, &handle.topic, &sent, &group)?;
     }
-    let group = request.producer_group.unwrap_or_default();
-    cancel(broker, &handle.topic, &sent, &group)?;
     let region = Some(config.region.clone());
     Ok(Command::reply(&RecallMessageReply { msg_id: handle.id.into_owned(), region }))
 }
@@ -83,33 +88,67 @@ pub fn level_offsets(context: &Context<'_>) -> Outcome {
 
 /// FerroMQ extension: cancels the pending messages that have a given key or message id.
 pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
-    let request: CancelTimers = context.header()?;
+    let (broker, CancelTimers { topic, key }) = (context.broker, context.header()?);
     let (mut cancelled, mut rest) = (0, Some(u64::MAX));
+    let (mut ids, mut recalls) = (HashSet::new(), HashSet::new());
     while let Some(before) = rest {
-        let found;
-        (found, rest) =
-            waiting(context.broker, &request.topic, &request.key, KeyKind::Any, before)?;
-        for sent in &found {
-            match cancel(context.broker, &request.topic, sent, "") {
-                Ok(()) => cancelled += 1,
-                // The message became due before it could be cancelled.
-                Err(refusal) if refusal.code == ReplyCode::IllegalOperation => {}
-                Err(refusal) => return Err(refusal),
+        let page = waiting(broker, &topic, &key, KeyKind::Any, before)?;
+        rest = page.rest;
+        for sent in page.sends {
+            // A recall has the id of its message, but not its keys.
+            if ids.insert(sent.id.clone()) {
+                recalls.extend(recalls_of(broker, &topic, &sent.id)?);
+            }
+            if !sent.is_among(&recalls) && cancel_unless_due(broker, &topic, &sent)? {
+                cancelled += 1;
+                recalls.insert(sent);
             }
         }
     }
     Ok(Command::reply(&CancelTimersReply { cancelled }))
 }
 
-/// The pending messages of a topic with this key before a log position, the newest first. If there may be more, it also
-/// returns the position at which to continue.
+/// Returns false if the message became due before it could be cancelled.
+pub(super) fn cancel_unless_due(
+    broker: &Broker,
+    topic: &str,
+    sent: &Sent,
+) -> Result<bool, Refusal> {
+    match cancel(broker, topic, sent, "") {
+        Ok(()) => Ok(true),
+        Err(refusal) if refusal.code == ReplyCode::IllegalOperation => Ok(false),
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// Some records of the timer queue that have one topic and key.
+#[derive(Debug, Default)]
+struct Page {
+    /// The messages that are not delivered, the newest first. They may have been recalled.
+    sends: Vec<Sent>,
+    recalls: HashSet<Sent>,
+    /// The log position at which to continue, if there may be more.
+    rest: Option<u64>,
+}
+
+fn recalls_of(broker: &Broker, topic: &str, id: &str) -> Result<HashSet<Sent>, Refusal> {
+    let (mut recalls, mut rest) = (HashSet::new(), Some(u64::MAX));
+    while let Some(before) = rest {
+        let page = waiting(broker, topic, id, KeyKind::Unique, before)?;
+        recalls.extend(page.recalls);
+        rest = page.rest;
+    }
+    Ok(recalls)
+}
+
+/// Reads the newest records of a topic with this key before a log position.
 fn waiting(
     broker: &Broker,
     topic: &str,
     key: &str,
     kind: KeyKind,
     before: u64,
-) -> Result<(Vec<Sent>, Option<u64>), Refusal> {
+) -> Result<Page, Refusal> {
     let query = KeyQuery {
         topic: name::TIMER_TOPIC,
         key,
@@ -120,22 +159,30 @@ fn waiting(
     };
     let (records, rest) = broker.store.query_before(&query, before).map_err(unreadable)?;
     let progress = broker.state.timers.lock().clone();
-    let mut found = Vec::new();
+    let now_ms = broker.timers.now_ms();
+    let mut page = Page { rest, ..Page::default() };
     for bytes in &records {
         let Ok((record, _)) = Record::decode(bytes) else { continue };
         let position = record.physical_offset.cast_unsigned();
-        let waits = entry(&record, position, bytes.len() as u32);
-        let Some(waits) = waits.filter(|entry| !entry.is_recall() && !progress.is_done(entry))
-        else {
+        let Some(entry) = entry(&record, position, bytes.len() as u32) else { continue };
+        if properties::get_str(record.properties, property::REAL_TOPIC) != Some(topic) {
             continue;
-        };
-        let sent = Sent::of(&record, waits.due_ms);
-        let real_topic = properties::get_str(record.properties, property::REAL_TOPIC);
-        if real_topic == Some(topic) && !found.contains(&sent) {
-            found.push(sent);
+        }
+
+        let is_pending = !progress.is_done(&entry);
+        if entry.is_recall() {
+            // A recall that has left the index before its due time does not stop a message that returns to it.
+            if is_pending || entry.due_ms <= now_ms {
+                page.recalls.insert(Sent::recalled_by(&record, entry.due_ms));
+            }
+            continue;
+        }
+        let sent = Sent::of(&record, entry.due_ms);
+        if is_pending && !page.sends.contains(&sent) {
+            page.sends.push(sent);
         }
     }
-    Ok((found, rest))
+    Ok(page)
 }
 
 /// Appends a recall record to the timer queue. The record has the message's due time, so the index
@@ -163,14 +210,14 @@ fn cancel(broker: &Broker, topic: &str, sent: &Sent, producer_group: &str) -> Re
     broker.store.push(&mut batch, timers.queue, &message).map_err(not_pushed)?;
     // The lock blocks deliveries during the check and the append. Each later step indexes the
     // recall before it delivers.
-    let pending = timers.pending.lock();
+    let mut pending = timers.pending.lock();
     if due_ms <= timers.now_ms().max(pending.now_ms) {
         return Err(refused("recall failed, timestamp invalid: the message was delivered already"));
     }
     broker.append(&mut batch)?;
-    // Lists show the message until the recall is in the index.
     timers.arrived();
-    Ok(())
+    // Lists show the message until the recall is in the index.
+    pending.follow(broker)
 }
 
 fn refused(remark: impl Into<std::borrow::Cow<'static, str>>) -> Refusal {
@@ -198,25 +245,65 @@ pub fn list(context: &Context<'_>) -> Outcome {
         }
         None => scan(broker, &request, from, until_ms)?,
     };
-    let next_ms = broker.timers.pending.lock().index.next_ms();
-    let (mut list, mut recalled) = (TimerList::default(), Recalled::default());
-    for entry in found {
+    let mut list = TimerList::default();
+    each_message(broker, &found, |entry, record| {
+        let timer = described(record, entry);
+        if request.topic.as_ref().is_none_or(|topic| *topic == timer.topic) {
+            list.timers.push(timer);
+        }
+    })?;
+
+    let (pending, next_ms) = totals(broker)?;
+    let after = last.map(|entry| entry.to_string());
+    let reply = ListTimersReply { pending: pending.cast_signed(), next_ms, after };
+    Ok(Command::reply(&reply).with_body(json::write(&list, Dialect::Standard)))
+}
+
+/// Visits the messages of these entries that no recall among them cancels. The entries are in the order of the index.
+fn each_message(
+    broker: &Broker,
+    entries: &[Entry],
+    mut visit: impl FnMut(&Entry, &Record<'_>),
+) -> Result<(), Refusal> {
+    let mut recalled = Recalled::default();
+    for entry in entries {
         let bytes = broker.store.message_at(entry.position(), Access::Blocking);
         let Some(bytes) = bytes.map_err(unreadable)? else { continue };
         let Ok((record, _)) = Record::decode(&bytes) else { continue };
-        let timer = described(&record, &entry);
-        if recalled.lets_pass(entry.due_ms, &record)
-            && request.topic.as_ref().is_none_or(|topic| *topic == timer.topic)
-        {
-            list.timers.push(timer);
+        if recalled.lets_pass(entry.due_ms, &record) {
+            visit(entry, &record);
         }
     }
-    let reply = ListTimersReply {
-        pending: broker.timers.count(&broker.state.timers).cast_signed(),
-        next_ms,
-        after: last.map(|entry| entry.to_string()),
+    Ok(())
+}
+
+/// The number of pending messages and their first due time. Both include the recalled messages if it would take too
+/// long to find them.
+fn totals(broker: &Broker) -> Result<(u64, Option<i64>), Refusal> {
+    let estimate = || Ok((broker.timers.count(&broker.state.timers), broker.timers.next_ms()));
+    if broker.timers.pending.lock().index.len() > SCANNED_MAX as u64 {
+        return estimate();
+    }
+
+    // A recall precedes the messages of its millisecond, and affects no others.
+    let (mut affected, mut due_times) = (Vec::<Entry>::new(), Vec::new());
+    let see = |entry: Entry| {
+        if entry.is_recall() || affected.last().is_some_and(|it| it.due_ms == entry.due_ms) {
+            affected.push(entry);
+        } else {
+            due_times.push(entry.due_ms);
+        }
+        affected.len() <= RECOUNTED_MAX
     };
-    Ok(Command::reply(&reply).with_body(json::write(&list, Dialect::Standard)))
+    let progress = broker.state.timers.lock().clone();
+    let start = Entry::first_at(i64::MIN);
+    broker.timers.pending.lock().index.each(start, &progress, see).map_err(unreadable)?;
+    if affected.len() > RECOUNTED_MAX {
+        return estimate();
+    }
+
+    each_message(broker, &affected, |entry, _| due_times.push(entry.due_ms))?;
+    Ok((due_times.len() as u64, due_times.into_iter().min()))
 }
 
 /// Reads a page of the index. Also returns the last entry that was read, unless the list is complete.

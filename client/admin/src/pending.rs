@@ -91,7 +91,7 @@ impl std::fmt::Debug for Selection<'_> {
 pub struct PendingPage<T> {
     pub items: Vec<T>,
     pub next: Option<String>,
-    /// The number that the brokers hold, whatever was selected. A cancelled message counts until it is due.
+    /// The number that the brokers hold, whatever was selected. A cancelled message may count until it is due.
     pub total: u64,
     /// The broker groups that did not answer.
     pub missing: Vec<MissingBroker>,
@@ -361,7 +361,7 @@ impl CancelPlan {
         let page = self.admin.timers(selection, None, None).await?;
         self.masters.retain_mut(|(master, max)| {
             let count = page.items.iter().filter(|it| it.broker == master.name).count();
-            // A broker also counts the messages that were cancelled earlier, which the list leaves out.
+            // An older broker also counts the messages that were cancelled earlier, which the list leaves out.
             *max = if page.next.is_none() { count } else { usize::MAX };
             count > 0
         });

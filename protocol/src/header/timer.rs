@@ -19,7 +19,7 @@ header! {
 
 header! {
     pub struct ListTimersReply {
-        /// All that wait in this broker, whatever was asked for; those taken back are counted until they are due.
+        /// All that wait in this broker, whatever was asked for; with very many, recalled ones count until they are due.
         pub pending: i64,
         /// When the next of all is due.
         pub next_ms: Option<i64>,

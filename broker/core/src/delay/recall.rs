@@ -37,7 +37,7 @@ impl SendNumbers {
 }
 
 /// One send of a delayed message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Sent {
     pub due_ms: i64,
     pub id: String,
@@ -49,6 +49,16 @@ impl Sent {
     pub fn of(record: &Record<'_>, due_ms: i64) -> Self {
         let id = properties::get_str(record.properties, property::UNIQ_KEY).unwrap_or_default();
         Self { due_ms, id: id.to_owned(), number: Some(number_of(record).unwrap_or(UNNUMBERED)) }
+    }
+
+    /// The sends that a recall record selects.
+    pub fn recalled_by(record: &Record<'_>, due_ms: i64) -> Self {
+        Self { number: number_of(record), ..Self::of(record, due_ms) }
+    }
+
+    /// Whether one of the recalls selects this send.
+    pub fn is_among(&self, recalls: &HashSet<Self>) -> bool {
+        recalls.contains(self) || recalls.contains(&Self { number: None, ..self.clone() })
     }
 
     /// Finds the send that a handle refers to. `pending` lists pending messages with the handle's

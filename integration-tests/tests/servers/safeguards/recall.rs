@@ -54,6 +54,7 @@ fn only_the_recalled_send_is_not_delivered() {
     assert!(!server.ok("sub reminders --no-follow -o json").contains("TIMER_SEND_NUMBER"));
     let late = recall(&mut wire, &handles[0]).unwrap_err().to_string();
     assert!(late.contains("delivered already"), "{late}");
+    recall(&mut wire, &handles[1]).expect("a recalled message was not delivered");
     expect_pending(&server, &["later"]);
 }
 
@@ -83,6 +84,36 @@ fn handles_work_after_a_restart_over_grpc_and_in_the_released_format() {
     remind(&mut wire, "f", due_ms + 1);
     server.ok("timer cancel -t reminders 0A01");
     expect_pending(&server, &[]);
+}
+
+#[tokio::test]
+async fn a_cancelled_message_is_not_counted_again() {
+    const NONE: &str = "no pending message";
+    let server = Server::start(&[]);
+    let mut wire = server.wire();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    let due_ms = clock::now_ms() + HOUR_MS;
+    let recalled = remind(&mut wire, "recalled", due_ms - 1);
+    // The sends fill more than one page of the key index.
+    for key in ["many"; 70].into_iter().chain(["kept"]) {
+        remind(&mut wire, key, due_ms);
+    }
+
+    for _ in 0..2 {
+        recall(&mut wire, &recalled).unwrap();
+    }
+    server.refuses("timer cancel -t reminders recalled", "", NONE);
+    assert_eq!(server.ok("timer cancel -t reminders many"), "70 cancelled\n");
+    server.refuses("timer cancel -t reminders many", "", NONE);
+    server.refuses("timer cancel -t reminders many --dry-run", "", NONE);
+    assert!(server.ok("timer list --topic reminders").starts_with("1 wait\n"));
+
+    let timers = client::timers::Timers::new(&server.standalone.nameserver.to_string()).unwrap();
+    let waiting = timers.list(&client::timers::Query::default()).await.unwrap();
+    assert_eq!((waiting.pending, waiting.next), (1, Some(waiting.timers[0].due)));
+    for expected in [1, 0] {
+        assert_eq!(timers.cancel(TOPIC, "0A01").await.unwrap(), expected);
+    }
 }
 
 #[tokio::test]
