@@ -64,6 +64,7 @@ enum Command {
 pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
     let cluster = args.target.cluster()?;
     let timers = Timers::new(&cluster.nameservers.join(";"))?.over(cluster.connections());
+    let mut rounds = args.watch.rounds();
     match args.command {
         Command::List { topic, since, until, limit: max } => loop {
             let time = |ms: i64| SystemTime::UNIX_EPOCH + Duration::from_millis(ms.max(0) as u64);
@@ -72,18 +73,27 @@ pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             let now = time(now_ms);
             let of_all = topic.is_none() && from.is_none() && until.is_none();
             let query = Query { topic: topic.clone(), from, until, max };
-            let mut waiting = list(&timers, &cluster, &query).await?;
+            let mut waiting = match list(&timers, &cluster, &query).await {
+                Ok(waiting) => waiting,
+                Err(error) => {
+                    let pause = rounds.pause_after(error.as_ref()).ok_or(error)?;
+                    tokio::time::sleep(pause).await;
+                    continue;
+                }
+            };
             // The total of a broker may include cancelled messages; a whole list is exact.
             if of_all && (max == 0 || waiting.timers.len() < max) {
                 waiting.pending = waiting.timers.len() as u64;
             }
+            let warnings = cli::missing_groups(&cluster, &[]).await;
             args.watch.clear(out)?;
             match args.output {
                 Format::Table => write!(out, "{}", table(&waiting, now))?,
                 format => fields(&waiting).print(format, out)?,
             }
-            let Some(pause) = args.watch.pause() else { break };
             out.flush()?;
+            warnings.iter().for_each(|warning| cli::notice(warning));
+            let Some(pause) = rounds.pause() else { break };
             tokio::time::sleep(pause).await;
         },
         Command::Cancel { topic, key, dry_run } => {

@@ -261,10 +261,10 @@ impl Consumer {
     }
 
     /// Schedules a retry by the group's policy, or moves the message to the dead letters after its last attempt.
-    pub async fn fail(&self, mut delivery: Delivery) -> Result<Failed, Error> {
+    pub async fn fail(&self, delivery: &mut Delivery) -> Result<Failed, Error> {
         if delivery.attempt < self.attempts_max() {
             let delay_ms = delay_ms(&self.group.group_retry_policy, delivery.attempt).max(1);
-            self.hide(&mut delivery, delay_ms, false).await?;
+            self.hide(delivery, delay_ms, false).await?;
             return Ok(Failed::RetryAfter(Duration::from_millis(delay_ms.unsigned_abs())));
         }
         let request = ConsumerSendMsgBack {
@@ -278,14 +278,14 @@ impl Consumer {
         };
         // A broker ignores this request for a group without retry queues, so the message must stay unacknowledged.
         if self.group.retry_queue_nums <= 0 {
-            return self.hide(&mut delivery, 1, false).await.map(|()| Failed::DeadLetter);
+            return self.hide(delivery, 1, false).await.map(|()| Failed::DeadLetter);
         }
         // RocketMQ ignores this field, and counts one attempt.
         let attempts = delivery.attempt.to_string();
         let fields = Fields::of(&request).with("deliveryAttempts", &attempts);
         let (address, code) = (&delivery.broker.address, RequestCode::ConsumerSendMsgBack);
         self.cluster.with_fields(address, code, fields, Vec::new()).await?;
-        self.acknowledge(&delivery).await.map(|()| Failed::DeadLetter)
+        self.acknowledge(delivery).await.map(|()| Failed::DeadLetter)
     }
 
     async fn hide(&self, delivery: &mut Delivery, ms: i64, suspend: bool) -> Result<(), Error> {

@@ -72,6 +72,8 @@ impl Error {
                     | ReplyCode::PolicyNotExist,
                 ) => ErrorKind::NotFound,
                 Some(ReplyCode::NoPermission) => ErrorKind::PermissionDenied,
+                // The server is shutting down, and has not looked at the request.
+                Some(ReplyCode::GoAway) => ErrorKind::Unreachable,
                 _ => ErrorKind::Other,
             },
             Self::Call(_) | Self::ClosedWithoutTls(_) | Self::BrokerUnavailable { .. } => {
@@ -86,6 +88,15 @@ impl Error {
             | Self::NotAMaster(_) => ErrorKind::NotFound,
             Self::Unreadable { .. } => ErrorKind::Other,
         }
+    }
+
+    /// Whether the error may end by itself, as it does after a restart or a failover.
+    pub fn is_temporary(&self) -> bool {
+        let codes =
+            [ReplyCode::SystemBusy, ReplyCode::ServiceNotAvailable, ReplyCode::NotLeaderForQueue];
+        self.kind() == ErrorKind::Unreachable
+            || matches!(self, Self::NoRoute { .. })
+            || codes.into_iter().any(|code| self.is(code))
     }
 
     /// Whether a request was rejected with this reply code.

@@ -34,6 +34,7 @@ pub async fn run(
     Args { disk, proxy, common }: Args,
     out: &mut dyn Write,
 ) -> Result<Option<Exit>, Failure> {
+    let mut rounds = common.watch.rounds();
     loop {
         let admin = Admin::from(common.target.cluster()?);
         let mut findings = admin.doctor().await;
@@ -56,7 +57,7 @@ pub async fn run(
         }
         common.watch.clear(out)?;
         Table::of("result about said todo", &findings).print(common.output, out)?;
-        let Some(pause) = common.watch.pause() else {
+        let Some(pause) = rounds.pause() else {
             return Ok(findings
                 .iter()
                 .any(|it| it.severity == Severity::Problem)

@@ -16,6 +16,7 @@ mod interrupt;
 mod kafka_text;
 pub mod login;
 pub mod manage;
+mod outage;
 pub mod output;
 pub mod printable;
 pub mod progress;
@@ -31,11 +32,12 @@ mod watch;
 
 use failure::{Exit, Failure};
 use manage::common::Args;
+pub use manage::common::missing_groups;
 use printable::Printable;
 pub use target::{Encryption, Target};
 pub use terminal::{notice, require_confirmation};
 pub use time::duration_ms as parse_duration_ms;
-pub use watch::Watch;
+pub use watch::{Rounds, Watch};
 
 /// The commands that work on a cluster.
 #[derive(Debug, clap::Subcommand)]

@@ -164,6 +164,7 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
         }
         return producer.finish();
     }
+    producer.is_stream = true;
     template.sends_empty_lines = args.key.is_some() && producer.is_compacted().await;
     let is_json = input == Input::Json;
     let is_file = args.file.as_ref().is_some_and(|path| path.is_file());

@@ -5,28 +5,31 @@ mod format;
 mod group;
 mod pipe;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::io::Write;
 use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
-use admin::Admin;
 use admin::cluster::{BrokerQueue, Cluster, queues};
 use admin::message::Message;
-use admin::pull::{Pull, PullResult};
+use admin::pull::{Pull, PullResult, Status};
 use admin::scan::{Direction, Messages, ReadOptions, Reader};
+use admin::{Admin, Error};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap_complete::engine::ArgValueCompleter;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use protocol::attributes::MESSAGE_TYPE;
+use protocol::body::MessageQueue;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset, SearchOffset};
 use protocol::perm;
 use protocol::reply::ReplyCode;
+use remoting::clock;
 
 use crate::failure::Failure;
+use crate::outage::Outage;
 use crate::target::Target;
 use crate::terminal::notice;
 use crate::time::{self, Moment};
@@ -250,9 +253,13 @@ fn selected(mut all: Vec<BrokerQueue>, args: &Args) -> Result<Vec<BrokerQueue>> 
 /// Returns the queues of the topic, and whether the command had to wait for the topic to be created.
 async fn broker_queues(cluster: &Cluster, args: &Args) -> Result<(Vec<BrokerQueue>, bool)> {
     let mut waited = false;
+    let mut outage = Outage::default();
     loop {
-        if let Some(route) = cluster.route_if_any(&args.topic).await? {
-            return Ok((queues(&args.topic, &route, perm::READ), waited));
+        match cluster.route_if_any(&args.topic).await {
+            Ok(Some(route)) => return Ok((queues(&args.topic, &route, perm::READ), waited)),
+            Ok(None) => outage.end("nameserver"),
+            Err(error) if waited && error.is_temporary() => outage.report("nameserver", &error),
+            Err(error) => return Err(error.into()),
         }
         if args.no_follow {
             bail!(Failure::NotFound(format!("the topic `{}` does not exist", args.topic)));
@@ -282,7 +289,7 @@ async fn start_of(
             cluster.ask(&broker_queue.address, &GetMinOffset { topic, queue_id }).await?.0.offset
         }
         Some(From::At(moment)) => {
-            let timestamp = moment.at(remoting::clock::now_ms());
+            let timestamp = moment.at(clock::now_ms());
             let search =
                 SearchOffset { topic, lite_topic: None, queue_id, timestamp, boundary_type: None };
             cluster.ask(&broker_queue.address, &search).await?.0.offset
@@ -342,7 +349,7 @@ fn matching(
     Reader::new(cluster.source(&reading.broker_queue), offsets, options).messages()
 }
 
-type Pulled = (Reading, Result<PullResult, admin::Error>);
+type Pulled = (Reading, Result<PullResult, Error>);
 type Pulling<'c> = Pin<Box<dyn Future<Output = Pulled> + 'c>>;
 
 /// Follows new messages with one long poll for each queue. A newly added queue is read from its start.
@@ -358,45 +365,54 @@ async fn follow(
     let identity =
         |it: &BrokerQueue| ((!is_static).then(|| it.queue.broker_name.clone()), it.queue.queue_id);
     let mut known: HashSet<_> = readings.iter().map(|it| identity(&it.broker_queue)).collect();
-    let start = |reading: Reading, after: Duration| -> Pulling<'_> {
+    let start = |reading: Reading, has_failed: bool| -> Pulling<'_> {
         Box::pin(async move {
-            tokio::time::sleep(after).await;
-            let how = Pull { wait: SUSPEND, ..wanted(args) };
+            // A pull that does not wait shows at once that the broker is back.
+            let wait = if has_failed { Duration::ZERO } else { SUSPEND };
+            if has_failed {
+                tokio::time::sleep(RETRY).await;
+            }
+            let how = Pull { wait, ..wanted(args) };
             let pulled = cluster.pull(&reading.broker_queue, reading.next, how).await;
             (reading, pulled)
         })
     };
     let mut pulls: FuturesUnordered<Pulling<'_>> =
-        readings.into_iter().map(|reading| start(reading, Duration::ZERO)).collect();
+        readings.into_iter().map(|reading| start(reading, false)).collect();
     let mut route_refresh = tokio::time::interval(ROUTE_PERIOD);
+    let mut outages = Outages::default();
     while printer.left > 0 {
         tokio::select! {
             Some((mut reading, pulled)) = pulls.next() => match pulled {
-                Ok(PullResult { messages, next, .. }) => {
-                    for message in &messages {
-                        printer.print(message, &reading)?;
-                    }
-                    reading.next = next;
-                    pulls.push(start(reading, Duration::ZERO));
+                Ok(pulled) => {
+                    outages.end(&reading);
+                    printer.print_pulled(&pulled, &reading)?;
+                    reading.next = pulled.next;
+                    pulls.push(start(reading, false));
                 }
                 Err(error) => {
-                    if !error.is(ReplyCode::NotLeaderForQueue) {
-                        notice(&format!("{}: {error}; trying again", reading.broker_queue.address));
-                    }
                     // The broker group may have a new master.
-                    let mut all = current_queues(cluster, args).await.into_iter();
-                    let moved = all.find(|it| identity(it) == identity(&reading.broker_queue));
-                    reading.broker_queue = moved.unwrap_or(reading.broker_queue);
-                    pulls.push(start(reading, RETRY));
+                    let all = current_queues(cluster, args).await;
+                    let is_it = |it: &&BrokerQueue| identity(it) == identity(&reading.broker_queue);
+                    let listed = all.iter().flatten().find(is_it);
+                    outages.record(&reading, error, all.is_some() && listed.is_none())?;
+                    reading.broker_queue = listed.cloned().unwrap_or(reading.broker_queue);
+                    pulls.push(start(reading, true));
                 }
             },
             _ = route_refresh.tick() => {
-                for broker_queue in current_queues(cluster, args).await {
+                for broker_queue in current_queues(cluster, args).await.unwrap_or_default() {
                     let is_wanted = args.offset.is_none() && is_selected(&broker_queue, args);
-                    if is_wanted && known.insert(identity(&broker_queue)) {
-                        let reading = start_of(cluster, broker_queue, Some(From::Start)).await?;
-                        pulls.push(start(reading, Duration::ZERO));
+                    if !is_wanted || known.contains(&identity(&broker_queue)) {
+                        continue;
                     }
+                    let reading = match start_of(cluster, broker_queue, Some(From::Start)).await {
+                        // The next refresh finds the queue again.
+                        Err(error) if error.downcast_ref().is_some_and(Error::is_temporary) => continue,
+                        reading => reading?,
+                    };
+                    known.insert(identity(&reading.broker_queue));
+                    pulls.push(start(reading, false));
                 }
             }
         }
@@ -404,10 +420,53 @@ async fn follow(
     Ok(())
 }
 
-/// The queues of the topic, or none if the route cannot be read.
-async fn current_queues(cluster: &Cluster, args: &Args) -> Vec<BrokerQueue> {
-    let route = cluster.route_if_any(&args.topic).await.ok().flatten().unwrap_or_default();
-    queues(&args.topic, &route, perm::READ)
+/// The failures of the followed queues.
+#[derive(Debug, Default)]
+struct Outages {
+    by_queue: HashMap<MessageQueue, Outage>,
+    /// The user gets one notice for all queues of a broker group.
+    by_broker: HashMap<String, Outage>,
+}
+
+impl Outages {
+    /// Returns the error if it ends the command. A queue `is_closed` if the route has the topic but not this queue, as
+    /// after a retirement. It may open again, and the other queues are still read.
+    fn record(&mut self, reading: &Reading, error: Error, is_closed: bool) -> Result<()> {
+        let queue = &reading.broker_queue.queue;
+        let of_queue = self.by_queue.entry(queue.clone()).or_default();
+        if error.is(ReplyCode::NotLeaderForQueue) {
+            return Ok(());
+        }
+        if !is_closed && !of_queue.tolerates(&error, clock::instant()) {
+            return Err(error).context(format!("cannot read `{}`", queue.topic));
+        }
+
+        if error.is_temporary() {
+            let of_broker = self.by_broker.entry(queue.broker_name.clone()).or_default();
+            of_broker.report(&queue.broker_name, &error);
+        } else {
+            of_queue.report(&Self::name(queue), &error);
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, reading: &Reading) {
+        let queue = &reading.broker_queue.queue;
+        if let Some(mut outage) = self.by_queue.remove(queue) {
+            outage.end(&Self::name(queue));
+            self.by_broker.entry(queue.broker_name.clone()).or_default().end(&queue.broker_name);
+        }
+    }
+
+    fn name(queue: &MessageQueue) -> String {
+        format!("{}, queue {}", queue.broker_name, queue.queue_id)
+    }
+}
+
+/// The readable queues of the topic, or `None` if it has no route or the route cannot be read.
+async fn current_queues(cluster: &Cluster, args: &Args) -> Option<Vec<BrokerQueue>> {
+    let route = cluster.route(&args.topic).await.ok()?;
+    Some(queues(&args.topic, &route, perm::READ))
 }
 
 fn wanted(args: &Args) -> Pull<'_> {
@@ -421,6 +480,15 @@ struct Printer<'o> {
 }
 
 impl Printer<'_> {
+    fn print_pulled(&mut self, pulled: &PullResult, from: &Reading) -> Result<()> {
+        if pulled.status == Status::NoSuchOffset && pulled.next != from.next {
+            let queue = Outages::name(&from.broker_queue.queue);
+            let (lost, next) = (from.next, pulled.next);
+            notice(&format!("{queue}: offset {lost} no longer exists; continuing at {next}"));
+        }
+        pulled.messages.iter().try_for_each(|message| self.print(message, from))
+    }
+
     fn print(&mut self, message: &Message, from: &Reading) -> Result<()> {
         if self.left == 0 {
             return Ok(());

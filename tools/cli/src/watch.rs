@@ -1,8 +1,13 @@
 //! `--watch`: repeats a read-only command at an interval.
 
+use std::error::Error;
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use remoting::clock;
+
+use crate::outage::Outage;
 
 static IS_REPEATING: AtomicBool = AtomicBool::new(false);
 
@@ -19,11 +24,40 @@ pub struct Watch {
     watch: Option<Duration>,
 }
 
+/// The repetitions of a command.
+#[derive(Debug)]
+pub struct Rounds {
+    interval: Option<Duration>,
+    has_succeeded: bool,
+    outage: Outage,
+}
+
+impl Rounds {
+    const SUBJECT: &str = "--watch";
+
+    /// The time to wait after a successful round, or `None` without `--watch`.
+    pub fn pause(&mut self) -> Option<Duration> {
+        IS_REPEATING.store(self.interval.is_some(), Ordering::Relaxed);
+        self.has_succeeded = true;
+        self.outage.end(Self::SUBJECT);
+        self.interval
+    }
+
+    /// The time to wait after a failed round, or `None` if the error ends the command. An error in the first round does,
+    /// because it more likely means a wrong address or name than a restart.
+    pub fn pause_after(&mut self, error: &(dyn Error + 'static)) -> Option<Duration> {
+        if !self.has_succeeded || !self.outage.tolerates(error, clock::instant()) {
+            return None;
+        }
+        self.outage.report(Self::SUBJECT, error);
+        self.interval
+    }
+}
+
 impl Watch {
-    /// The time to wait before the command is repeated, or `None` without `--watch`.
-    pub fn pause(self) -> Option<Duration> {
-        IS_REPEATING.store(self.watch.is_some(), Ordering::Relaxed);
-        self.watch.map(|interval| interval.max(Duration::from_secs(1)))
+    pub fn rounds(self) -> Rounds {
+        let interval = self.watch.map(|interval| interval.max(Duration::from_secs(1)));
+        Rounds { interval, has_succeeded: false, outage: Outage::default() }
     }
 
     /// Clears the screen before the next output, if the output is a terminal.

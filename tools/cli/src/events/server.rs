@@ -208,12 +208,23 @@ impl Server {
 
     /// Runs a command. With `--watch`, a read-only command is repeated.
     pub(super) fn watching(&self, command: impl Fn() -> Result<()>) -> Result<()> {
+        let mut rounds = self.watch.rounds();
+        let mut has_failed = false;
         loop {
-            self.watch.clear(&mut Stdout)?;
-            if let Err(error) = command() {
-                return error.downcast::<DryRun>()?.print(self.out.format());
+            // The notice of an outage stays on the screen.
+            if !has_failed {
+                self.watch.clear(&mut Stdout)?;
             }
-            match self.watch.pause() {
+            let outcome = command();
+            has_failed = outcome.is_err();
+            let pause = match outcome {
+                Ok(()) => rounds.pause(),
+                Err(error) => match rounds.pause_after(error.as_ref()) {
+                    None => return error.downcast::<DryRun>()?.print(self.out.format()),
+                    pause => pause,
+                },
+            };
+            match pause {
                 Some(pause) if !self.has_sent.load(Ordering::Relaxed) => std::thread::sleep(pause),
                 _ => return Ok(()),
             }

@@ -1,6 +1,7 @@
 //! Shared code of the management commands: flags, printing, and the confirmation before a destructive action.
 
 use std::io::Write;
+use std::time::Duration;
 
 use admin::cluster::Cluster;
 use admin::hazard::{Hazard, Severity, Summary};
@@ -12,7 +13,7 @@ use crate::failure::Failure;
 use crate::output::{Format, Table};
 use crate::target::Target;
 use crate::terminal;
-use crate::watch::Watch;
+use crate::watch::{Rounds, Watch};
 
 /// The arguments of a management command that has subcommands.
 #[derive(Debug, clap::Args)]
@@ -79,8 +80,7 @@ impl Output {
         records: &[T],
         missing: &[MissingBroker],
     ) -> Self {
-        let warning = |it: &MissingBroker| format!("cannot read {}: {}", it.broker, it.error);
-        Self::Table(Table::of(columns, records), missing.iter().map(warning).collect())
+        Self::Table(Table::of(columns, records), missing.iter().map(cannot_read).collect())
     }
 
     /// Describes a change that was not applied because of `--dry-run`.
@@ -99,25 +99,24 @@ impl Common {
         command: impl AsyncFn(&Admin) -> Result<Output, Failure>,
     ) -> Result<(), Failure> {
         let admin = Admin::from(self.target.cluster()?);
+        let mut rounds = self.watch.rounds();
         loop {
-            let mut output = command(&admin).await;
-            match &mut output {
-                Ok(Output::Table(_, warnings)) => {
-                    let more = missing_groups(admin.cluster(), warnings).await;
-                    warnings.extend(more);
+            let mut output = match command(&admin).await {
+                Ok(output) => output,
+                Err(failure) => {
+                    let pause = pause_after(&mut rounds, admin.cluster(), failure).await?;
+                    tokio::time::sleep(pause).await;
+                    continue;
                 }
-                // The object may be on a missing group.
-                Err(Failure::Admin(error)) if error.kind() == ErrorKind::NotFound => {
-                    let warnings = missing_groups(admin.cluster(), &[]).await;
-                    warnings.iter().for_each(|warning| terminal::notice(warning));
-                }
-                _ => {}
+            };
+            if let Output::Table(_, warnings) = &mut output {
+                let more = missing_groups(admin.cluster(), warnings).await;
+                warnings.extend(more);
             }
-            let output = output?;
             // Clear the screen only when the new output is ready.
             self.watch.clear(out)?;
             self.print(&output, out)?;
-            let (Output::Table(..), Some(pause)) = (output, self.watch.pause()) else {
+            let (Output::Table(..), Some(pause)) = (output, rounds.pause()) else {
                 return Ok(());
             };
             tokio::time::sleep(pause).await;
@@ -176,12 +175,39 @@ impl Common {
     }
 }
 
+/// The time to wait after a failed round of `--watch`. Returns the failure if it ends the command.
+async fn pause_after(
+    rounds: &mut Rounds,
+    cluster: &Cluster,
+    failure: Failure,
+) -> Result<Duration, Failure> {
+    // The object may be on a missing group.
+    let missing = match &failure {
+        Failure::Admin(error) if error.kind() == ErrorKind::NotFound => {
+            Box::pin(cluster.with_timeout(QUERY_TIMEOUT).missing_groups_if_known()).await
+        }
+        _ => Vec::new(),
+    };
+    let pause = match missing.first() {
+        Some(group) => rounds.pause_after(&admin::Error::from(group.clone())),
+        None => rounds.pause_after(&failure),
+    };
+    if pause.is_none() {
+        missing.iter().for_each(|group| terminal::notice(&cannot_read(group)));
+    }
+    pause.ok_or(failure)
+}
+
+fn cannot_read(group: &MissingBroker) -> String {
+    format!("cannot read {}: {}", group.broker, group.error)
+}
+
 /// A warning for each broker group that no route shows, unless one of the `earlier` warnings names it.
-pub(crate) async fn missing_groups(cluster: &Cluster, earlier: &[String]) -> Vec<String> {
+pub async fn missing_groups(cluster: &Cluster, earlier: &[String]) -> Vec<String> {
     let cluster = cluster.with_timeout(QUERY_TIMEOUT);
     let mut missing = Box::pin(cluster.missing_groups_if_known()).await;
     missing.retain(|it| earlier.iter().all(|warning| !warning.contains(&it.error)));
-    missing.iter().map(|it| format!("cannot read {}: {}", it.broker, it.error)).collect()
+    missing.iter().map(cannot_read).collect()
 }
 
 /// Joins an action and the effects of the hazards that are more than warnings; `None` if there are neither.

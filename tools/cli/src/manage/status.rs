@@ -28,8 +28,16 @@ pub struct Args {
 
 pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = Admin::from(args.target.cluster()?);
+    let mut rounds = args.watch.rounds();
     loop {
-        let status = Box::pin(admin.status()).await?;
+        let status = match Box::pin(admin.status()).await {
+            Ok(status) => status,
+            Err(error) => {
+                let pause = rounds.pause_after(&error).ok_or(error)?;
+                tokio::time::sleep(pause).await;
+                continue;
+            }
+        };
         args.watch.clear(out)?;
         if args.output.is_for_people() {
             print(&status, args.output, out)?;
@@ -37,7 +45,7 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             print_record(&status, args.output, out)?;
         }
         out.flush()?;
-        let Some(pause) = args.watch.pause() else { return Ok(()) };
+        let Some(pause) = rounds.pause() else { return Ok(()) };
         tokio::time::sleep(pause).await;
     }
 }

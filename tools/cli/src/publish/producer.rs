@@ -13,7 +13,9 @@ use protocol::perm;
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
 use remoting::clock;
+use remoting::peer::CallError;
 
+use crate::outage::Outage;
 use crate::terminal::notice;
 
 /// The maximum number of messages and of bytes in one send request. The size is well below a broker's limit.
@@ -21,6 +23,8 @@ pub(super) const BATCH_MESSAGES_MAX: usize = 1024;
 pub(super) const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// How long a failed send is retried. A failover to a new master takes less time than this.
 const SWITCH_MAX: Duration = Duration::from_secs(10);
+/// The same for a stream of lines. It also waits for a restart, because its input often cannot be read again.
+const RESTART_MAX: Duration = Duration::from_secs(300);
 /// How long a send is retried while the broker is busy. A rate quota can delay a batch for a long time.
 const BUSY_MAX: Duration = Duration::from_secs(120);
 /// The route is read again after this time, so that a long stream follows drains, moves and new broker groups.
@@ -54,9 +58,12 @@ pub(super) struct Producer<'c> {
     /// The queues that currently accept messages.
     available: Vec<BrokerQueue>,
     route_read: Instant,
+    /// The topic did not exist at the start.
+    is_new: bool,
     next: usize,
     ids: UniqueIds,
     batch_messages_max: usize,
+    pub(super) is_stream: bool,
     /// The number of stored messages.
     pub(super) sent: u64,
     /// Messages that the master has stored, but that its disk or its replicas did not confirm in time.
@@ -65,7 +72,8 @@ pub(super) struct Producer<'c> {
 
 impl<'c> Producer<'c> {
     pub(super) async fn new(cluster: &'c Cluster, topic: &'c str) -> Result<Self> {
-        let (available, now) = (writable_queues(cluster, topic).await?.0, clock::now_ms());
+        let Writable { queues: available, is_new, .. } = writable_queues(cluster, topic).await?;
+        let now = clock::now_ms();
         let is_retry = topic.starts_with(protocol::name::RETRY_PREFIX);
         Ok(Self {
             cluster,
@@ -75,8 +83,10 @@ impl<'c> Producer<'c> {
             next: usize::try_from(now).unwrap_or_default() % available.len(),
             available,
             route_read: clock::instant(),
+            is_new,
             ids: ids(now),
             batch_messages_max: if is_retry { 1 } else { BATCH_MESSAGES_MAX },
+            is_stream: false,
             sent: 0,
             unconfirmed: 0,
         })
@@ -148,6 +158,9 @@ impl<'c> Producer<'c> {
             self.read_route().await;
         }
         let begun = clock::instant();
+        let subject = format!("message {}", self.sent + 1);
+        let mut outage = Outage::default();
+        let mut may_be_stored = false;
         loop {
             self.next += 1;
             let broker_queue = match messages[0].queue {
@@ -162,10 +175,28 @@ impl<'c> Producer<'c> {
                         }
                         self.unconfirmed += messages.len();
                     }
+                    outage.end(&subject);
+                    if may_be_stored {
+                        notice(&format!(
+                            "{subject}: an attempt got no answer, so {} may be stored twice",
+                            if batch {
+                                format!("{} messages", messages.len())
+                            } else {
+                                "it".into()
+                            }
+                        ));
+                    }
                     self.sent += messages.len() as u64;
                     return Ok(reply);
                 }
-                Err(error) if begun.elapsed() < patience(&error) => {
+                Err(error) if begun.elapsed() < patience(&error, self.is_stream) => {
+                    may_be_stored |= is_unanswered(&error);
+                    // Quotas and moved queues are no outage.
+                    if error.kind() == ErrorKind::Unreachable
+                        || error.is(ReplyCode::ServiceNotAvailable)
+                    {
+                        outage.report(&subject, &error);
+                    }
                     tokio::time::sleep(AGAIN).await;
                     self.read_route().await;
                 }
@@ -178,7 +209,12 @@ impl<'c> Producer<'c> {
 
     /// Keeps the known queues if the route cannot be read.
     async fn read_route(&mut self) {
-        if let Ok((found, is_static)) = writable_queues(self.cluster, self.topic).await {
+        // A topic has no route while its brokers restart, and must not be created on others then.
+        let exists = !self.is_new || self.sent > 0;
+        if let Ok(Writable { queues: found, is_static, is_new }) =
+            writable_queues(self.cluster, self.topic).await
+            && !(is_new && exists)
+        {
             match found.get(..self.ordered.len()).filter(|_| is_static) {
                 Some(moved) => self.ordered.clone_from_slice(moved),
                 None => follow_masters(&mut self.ordered, &found),
@@ -202,31 +238,46 @@ fn is_illegal(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Error>().is_some_and(|it| it.is(ReplyCode::MessageIllegal))
 }
 
+/// Whether a broker may have received the request.
+fn is_unanswered(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::ClosedWithoutTls(_) | Error::Call(CallError::Closed(_) | CallError::Timeout { .. })
+    )
+}
+
 /// How long a send may be retried after this error, on the same broker or on another one.
-fn patience(error: &Error) -> Duration {
+fn patience(error: &Error, is_stream: bool) -> Duration {
     let is_retired =
         error.is(ReplyCode::NoPermission) && error.to_string().contains("being retired");
-    let has_moved = is_retired || error.is(ReplyCode::NotLeaderForQueue);
-    let is_away =
-        error.kind() == ErrorKind::Unreachable || error.is(ReplyCode::ServiceNotAvailable);
     if error.is(ReplyCode::SystemBusy) {
         BUSY_MAX
-    } else if is_away || has_moved {
+    } else if error.is_temporary() && is_stream {
+        RESTART_MAX
+    } else if error.is_temporary() || is_retired {
         SWITCH_MAX
     } else {
         Duration::ZERO
     }
 }
 
-/// Also returns whether the topic is static.
-async fn writable_queues(cluster: &Cluster, topic: &str) -> Result<(Vec<BrokerQueue>, bool)> {
-    let (route, new) = cluster.route_for_sending(topic).await?;
+/// The queues that accept the messages of a topic.
+struct Writable {
+    queues: Vec<BrokerQueue>,
+    is_static: bool,
+    /// The topic has no route, and the brokers of these queues create it.
+    is_new: bool,
+}
+
+async fn writable_queues(cluster: &Cluster, topic: &str) -> Result<Writable> {
+    let (route, is_new) = cluster.route_for_sending(topic).await?;
     let mut broker_queues = queues(topic, &route, perm::WRITE);
-    if new {
+    if is_new {
         broker_queues.retain(|broker_queue| broker_queue.queue.queue_id < NEW_TOPIC_QUEUES);
     }
     ensure!(!broker_queues.is_empty(), "no broker currently accepts messages for `{topic}`");
-    Ok((broker_queues, route.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty())))
+    let is_static = route.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty());
+    Ok(Writable { queues: broker_queues, is_static, is_new })
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
 //! `ferromq sub --group`: consumes as a member of a group. A message is acknowledged only after it has been processed.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use admin::Error;
 use admin::cluster::Master;
 use admin::consumer::{Consumer, Delivery, Failed, POP_MAX};
 use admin::message::Message;
-use admin::{Error, ErrorKind};
 use anyhow::{Context as _, Result, bail};
 use futures_util::StreamExt as _;
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -20,6 +20,7 @@ use super::exec::{self, Run};
 use super::format::Shape;
 use super::pipe::Pipe;
 use crate::interrupt::Interrupts;
+use crate::outage::Outage;
 use crate::terminal::notice;
 use crate::time;
 
@@ -30,6 +31,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(50);
 /// How often the route is refreshed to find new brokers.
 const ROUTE_PERIOD: Duration = Duration::from_secs(20);
+/// How long the acknowledgement of a message waits for its broker. No other message is processed meanwhile.
+const SETTLE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Options<'a> {
@@ -59,6 +62,8 @@ struct Member<'a> {
     renewed: Instant,
     /// The number of messages until the command ends.
     left: u64,
+    /// By the name of the broker group.
+    outages: BTreeMap<String, Outage>,
 }
 
 pub(super) async fn run(
@@ -75,6 +80,7 @@ pub(super) async fn run(
         held: VecDeque::new(),
         renewed: clock::instant(),
         left: options.limit,
+        outages: BTreeMap::new(),
     };
     let result = member.consume(out).await;
     member.release().await;
@@ -86,10 +92,12 @@ impl Member<'_> {
         let consumer = self.consumer;
         let (mut brokers, mut routed) = (consumer.brokers().await?, clock::instant());
         // Each broker is either asked for messages in turn, or has one request in `waits`.
-        let mut waits = FuturesUnordered::<LocalBoxFuture<'_, String>>::new();
+        let mut waits = FuturesUnordered::<LocalBoxFuture<'_, Waited>>::new();
         let (mut waiting, mut turn, mut rest) = (BTreeSet::new(), 0, 0);
         while self.left > 0 {
-            if routed.elapsed() >= ROUTE_PERIOD {
+            // A broker leaves the route while it restarts, and its group may get a new master.
+            let has_outage = self.outages.values().any(Outage::is_reported);
+            if routed.elapsed() >= if has_outage { RETRY } else { ROUTE_PERIOD } {
                 (brokers, routed) = (consumer.brokers().await.unwrap_or(brokers), clock::instant());
             }
             let ready: Vec<_> =
@@ -99,10 +107,13 @@ impl Member<'_> {
             tokio::select! {
                 biased;
                 () = self.interrupts.next() => break,
-                Some(address) = waits.next() => waiting.remove(&address),
-                () = std::future::ready(()), if broker.is_some() || !self.options.follows => false,
-                () = tokio::time::sleep(WAIT) => false,
-            };
+                Some(Waited { broker, error }) = waits.next() => {
+                    waiting.remove(&broker.address);
+                    error.iter().for_each(|error| self.report(&broker, error));
+                }
+                () = std::future::ready(()), if broker.is_some() || !self.options.follows => {}
+                () = tokio::time::sleep(if has_outage { RETRY } else { WAIT }) => {}
+            }
             let Some(broker) = broker else {
                 if self.options.follows {
                     continue;
@@ -118,9 +129,7 @@ impl Member<'_> {
                 Ok(now) if now > 0 && std::mem::replace(&mut rest, now) != now => continue,
                 Ok(_) => PAUSE,
                 Err(error) if self.options.follows && is_passing(&error) => {
-                    notice(&format!("{}: {error}; trying again", broker.name));
-                    // The broker group may have a new master.
-                    brokers = consumer.brokers().await.unwrap_or(brokers);
+                    self.report(&broker, &error);
                     RETRY
                 }
                 Err(error) => return Err(error).context("cannot receive messages"),
@@ -140,7 +149,14 @@ impl Member<'_> {
         self.renewed = clock::instant();
         let popped = self.consumer.pop(broker, batch.min(self.left) as usize).await?;
         self.held = popped.deliveries.into();
+        if let Some(mut outage) = self.outages.remove(&broker.name) {
+            outage.end(&broker.name);
+        }
         Ok(popped.rest)
+    }
+
+    fn report(&mut self, broker: &Master, error: &Error) {
+        self.outages.entry(broker.name.clone()).or_default().report(&broker.name, error);
     }
 
     async fn process_held(&mut self, out: &mut dyn Write) -> Result<()> {
@@ -163,12 +179,8 @@ impl Member<'_> {
             }
             // The list is empty if the message has gone to another member in the meantime.
             let Some(delivery) = self.held.pop_front() else { break };
-            let settled = match result {
-                Processed::Failed(reason) => self.fail(delivery, &id, &reason).await,
-                _ => self.consumer.acknowledge(&delivery).await,
-            };
-            if let Err(error) = settled {
-                let text = format!("cannot settle the message {id}, so it will be delivered again");
+            if let Err(error) = self.settle(delivery, &id, &result).await {
+                let text = format!("cannot settle the message {id}, so it may be delivered again");
                 if !self.options.follows || !is_passing(&error) {
                     return Err(error).context(text);
                 }
@@ -177,6 +189,43 @@ impl Member<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Acknowledges a message or schedules its retry. It waits for a broker that restarts, because otherwise the message
+    /// would come twice, and the other held messages would stay hidden for their invisible time.
+    async fn settle(
+        &mut self,
+        mut delivery: Delivery,
+        id: &str,
+        result: &Processed,
+    ) -> Result<(), Error> {
+        let begun = clock::instant();
+        loop {
+            let settled = match result {
+                Processed::Failed(reason) => self.fail(&mut delivery, id, reason).await,
+                _ => self.consumer.acknowledge(&delivery).await,
+            };
+            let may_wait = self.options.follows && begun.elapsed() < SETTLE_MAX;
+            let error = match settled {
+                Err(error) if may_wait && error.is_temporary() => error,
+                settled => return settled,
+            };
+
+            self.report(&delivery.broker, &error);
+            tokio::select! {
+                () = tokio::time::sleep(RETRY) => {}
+                () = self.interrupts.next() => {
+                    self.left = 0;
+                    return Err(error);
+                }
+            }
+            // The broker group may have a new master.
+            let brokers = self.consumer.brokers().await.unwrap_or_default();
+            if let Some(master) = brokers.iter().find(|it| it.name == delivery.broker.name) {
+                let all = self.held.iter_mut().chain([&mut delivery]);
+                all.for_each(|it| it.broker.clone_from(master));
+            }
+        }
     }
 
     async fn process(
@@ -253,7 +302,7 @@ impl Member<'_> {
         }
     }
 
-    async fn fail(&self, delivery: Delivery, id: &str, reason: &str) -> Result<(), Error> {
+    async fn fail(&self, delivery: &mut Delivery, id: &str, reason: &str) -> Result<(), Error> {
         let attempts = format!("attempt {} of {}", delivery.attempt, self.consumer.attempts_max());
         let next = match self.consumer.fail(delivery).await? {
             Failed::RetryAfter(delay) => format!("retry in {}", time::duration_text(delay)),
@@ -269,22 +318,23 @@ impl Member<'_> {
     }
 }
 
-/// Waits until the broker is worth asking again, and at least for `pause`. Returns its address.
-async fn wait(consumer: &Consumer, broker: Master, pause: Duration) -> String {
+/// The end of a long poll.
+struct Waited {
+    broker: Master,
+    /// The error that shows that the broker is away. The next pop finds any other.
+    error: Option<Error>,
+}
+
+/// Waits until the broker is worth asking again, and at least for `pause`.
+async fn wait(consumer: &Consumer, broker: Master, pause: Duration) -> Waited {
     let (reply, ()) = tokio::join!(consumer.wait(&broker, WAIT), tokio::time::sleep(pause));
     if reply.is_err() {
         tokio::time::sleep(RETRY).await;
     }
-    broker.address
+    Waited { broker, error: reply.err().filter(Error::is_temporary) }
 }
 
 /// Whether an error may end by itself, as during a restart or a failover.
 fn is_passing(error: &Error) -> bool {
-    let passing = [
-        ReplyCode::SystemBusy,
-        ReplyCode::SystemError,
-        ReplyCode::ServiceNotAvailable,
-        ReplyCode::NoMessage,
-    ];
-    error.kind() == ErrorKind::Unreachable || passing.into_iter().any(|code| error.is(code))
+    error.is_temporary() || error.is(ReplyCode::SystemError) || error.is(ReplyCode::NoMessage)
 }
