@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use protocol::proxy_header::{self, Origin, Start};
+use rustls::PeerMisbehaved;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -66,6 +67,11 @@ pub enum Refused {
     Encrypted,
     #[error("the connection does not use TLS, which this port requires")]
     Plain,
+    #[error(
+        "the server name in the TLS handshake is not one host name; the official Go client sends such a name if \
+         its endpoint is a list of IP addresses, so give it one host name that resolves to all proxies"
+    )]
+    ServerName,
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
@@ -125,7 +131,7 @@ async fn shake_hands(
         return Err(Refused::Encrypted);
     }
     let accepting = TlsAcceptor::from(acceptor.config()?).accept(stream);
-    let mut stream = quickly(async { Ok(accepting.await?) }).await?;
+    let mut stream = quickly(async { accepting.await.map_err(failed_handshake) }).await?;
     let mut head = Vec::with_capacity(HEAD_BYTES);
     if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
         first(&mut stream, &mut head).await?;
@@ -133,6 +139,15 @@ async fn shake_hands(
     let protocol = quickly(detect_protocol(&mut stream, &mut head)).await?;
     let certified = acceptor.user(stream.get_ref().1);
     Ok(Opened { stream: Stream::Tls(Box::new(stream)), head, protocol, origin, certified })
+}
+
+fn failed_handshake(error: io::Error) -> Refused {
+    match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName)) => {
+            Refused::ServerName
+        }
+        _ => Refused::Io(error),
+    }
 }
 
 async fn first(stream: &mut (impl AsyncRead + Unpin), head: &mut Vec<u8>) -> Result<(), Refused> {
@@ -306,6 +321,37 @@ mod tests {
 
     use super::*;
     use crate::tls::Settings;
+
+    /// Puts a length of two bytes before the content.
+    fn sized(content: &[u8]) -> Vec<u8> {
+        [&u16::try_from(content.len()).unwrap().to_be_bytes(), content].concat()
+    }
+
+    /// A TLS record with a ClientHello whose only extension is this server name.
+    fn client_hello(name: &str) -> Vec<u8> {
+        let names = sized(&[vec![0], sized(name.as_bytes())].concat());
+        let extensions = sized(&[vec![0, 0], sized(&names)].concat());
+        let version_random_session = [vec![3, 3], vec![0; 33]].concat();
+        let suites_compression = vec![0, 2, 0xc0, 0x2b, 1, 0];
+
+        let hello = sized(&[version_random_session, suites_compression, extensions].concat());
+        [vec![HANDSHAKE, 3, 1], sized(&[vec![1, 0], hello].concat())].concat()
+    }
+
+    #[tokio::test]
+    async fn a_list_of_addresses_as_the_server_name_is_refused_with_advice() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let acceptor = Acceptor::new(Settings::default(), &[b"h2"]).unwrap();
+        for (name, is_about_name) in [("10.0.0.1:8081;10.0.0.2:8081", true), ("mq.example", false)]
+        {
+            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            client.write_all(&client_hello(name)).await.unwrap();
+            let (stream, _) = listener.accept().await.unwrap();
+
+            let refused = open(stream, &acceptor).await.unwrap_err();
+            assert_eq!(matches!(refused, Refused::ServerName), is_about_name, "{name}: {refused}");
+        }
+    }
 
     #[tokio::test]
     async fn who_begins_and_does_not_go_on_is_closed() {
