@@ -19,6 +19,7 @@ pub mod roles;
 pub mod runtime;
 pub mod size;
 pub mod static_topics;
+pub mod subscriptions;
 pub mod timers;
 pub mod topics;
 pub mod transactions;

@@ -28,7 +28,7 @@ use crate::admin::timers;
 use crate::admin::users as access;
 use crate::admin::{
     self, cleaning, cold, config, groups, layout, listing, offsets, queue, reset, runtime,
-    static_topics, topics,
+    static_topics, subscriptions, topics,
 };
 use crate::backup;
 use crate::dead_letters;
@@ -262,8 +262,8 @@ pub const TABLE: &[Request] = &[
         .writes()
         .all_members()
         .names(Body(resources::deleted_groups)),
-    group(DELETE, Code::DeleteSubscription, BlockingCommitted(groups::delete_subscription))
-        .writes(),
+    group(DELETE, Code::DeleteSubscription, BlockingCommitted(subscriptions::delete)).writes(),
+    group(DELETE, Code::ForgetTopic, BlockingCommitted(subscriptions::forget_topic)).writes(),
     group(GET, Code::GetSubscriptionGroupConfig, Committed(groups::config)),
     cluster(LIST, Code::GetAllSubscriptionGroupConfig, Blocking(listing::groups)),
     group(UPDATE, Code::UpdateAndGetGroupForbidden, Committed(groups::forbid)).writes(),

@@ -269,6 +269,7 @@ requests! {
     300055  DeleteSubscription:                DeleteSubscription               => Empty,                     Broker;
     300056  GetPopState:                       GetPopState                      => Empty,                     Broker;
     300057  MergePopState:                     MergePopState                    => MergePopStateReply,        Broker;
+    300058  ForgetTopic:                       ForgetTopic                      => ForgetTopicReply,          Broker;
     300060  ReadHistory:                       Empty                            => Empty,                     Broker;
     300061  ReadChanges:                       Empty                            => Empty,                     Broker;
     300062  GetHealth:                         Empty                            => Empty,                     Broker;

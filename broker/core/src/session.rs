@@ -7,6 +7,7 @@ use std::time::Instant;
 use auth::Principal;
 use futures_util::future::BoxFuture;
 use protocol::frame::Command;
+use protocol::header::group::ForgetTopic;
 use protocol::header::send::Send;
 use protocol::header::topic::PurgeTopic;
 use protocol::reply::Refusal;
@@ -283,10 +284,15 @@ impl Session {
         let authenticates = self.guard.authenticates;
         let certified = if authenticates { self.certified(request) } else { None };
         let request = certified.as_ref().unwrap_or(request);
-        // The plan of a purge must not look like a purge in the list of changes.
-        let is_plan = || {
-            request.code == RequestCode::PurgeTopic.to_wire()
-                && request.fields.read::<PurgeTopic>().is_ok_and(|it| it.dry_run)
+        // A dry run must not appear in the list of changes.
+        let is_plan = || match RequestCode::from_wire(request.code) {
+            Some(RequestCode::PurgeTopic) => {
+                request.fields.read::<PurgeTopic>().is_ok_and(|it| it.dry_run)
+            }
+            Some(RequestCode::ForgetTopic) => {
+                request.fields.read::<ForgetTopic>().is_ok_and(|it| it.dry_run)
+            }
+            _ => false,
         };
         if !row.is_some_and(Request::is_audited) || is_plan() {
             return self.serve_row(request, row, to, out);

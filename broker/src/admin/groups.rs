@@ -15,9 +15,8 @@ use protocol::body::{
     SubscriptionGroupList,
 };
 use protocol::header::group::{
-    DeleteSubscription, DeleteSubscriptionGroup, GetSubscriptionGroupConfig, UpdateGroupForbidden,
+    DeleteSubscriptionGroup, GetSubscriptionGroupConfig, UpdateGroupForbidden,
 };
-use protocol::light;
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -25,12 +24,9 @@ use tracing::info;
 
 use super::once::delete_once;
 use super::to_delete;
-use super::topics::check_not_system;
 
 /// An import changes thousands of groups with one request.
 const NAMES_LOGGED_MAX: usize = 20;
-/// The lite topics whose offsets one record removes.
-const REMOVED_AT_ONCE: usize = 1000;
 
 /// Code 200.
 pub fn update(context: &Context<'_>) -> Outcome {
@@ -128,37 +124,6 @@ fn delete_one(context: &Context<'_>, group: &str, clean_offset: bool) -> Outcome
         }
         Ok(done())
     })
-}
-
-/// Code 300055: removes the offsets and the deliveries of a group in one topic and its lite topics.
-pub fn delete_subscription(context: &Context<'_>) -> Outcome {
-    let (broker, DeleteSubscription { group, topic }) = (context.broker, context.header()?);
-    name::check_group(&group).map_err(invalid)?;
-    name::check_topic(&topic).map_err(invalid)?;
-    // The broker keeps its own progress, such as that of transactions, in the offsets of such topics.
-    check_not_system(broker, &topic)?;
-    let mut topics = broker.state.offsets.topics_of(&group);
-    if topics.is_empty() && broker.state.groups.get(&group).is_none() {
-        let remark = format!("group {group} does not exist");
-        return Err(Refusal::new(ReplyCode::SubscriptionGroupNotExist, remark));
-    }
-    if broker.clients.subscribes(&group, &topic)
-        || broker.grpc_consumers.groups_consuming(&topic).contains(&group)
-    {
-        let remark =
-            format!("consumers of group {group} subscribe to topic {topic}; stop them first");
-        return Err(Refusal::new(ReplyCode::IllegalOperation, remark));
-    }
-    topics.retain(|it| light::lite_topic(it).is_some_and(|(parent, _)| parent == topic));
-    topics.push(topic.clone());
-    let removed = |topic| Event::OffsetsRemoved { group: group.clone(), topic: Some(topic) };
-    let events: Vec<Event> = topics.into_iter().map(removed).collect();
-    for events in events.chunks(REMOVED_AT_ONCE) {
-        broker.record(events)?;
-    }
-    broker.figures.pull_filters.record(&group, &topic, "TAG", "*");
-    info!(group, topic, "subscription deleted");
-    Ok(done())
 }
 
 /// Code 352. Where groups make themselves, asking for one makes it.

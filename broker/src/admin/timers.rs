@@ -306,6 +306,34 @@ fn totals(broker: &Broker) -> Result<(u64, Option<i64>), Refusal> {
     Ok((due_times.len() as u64, due_times.into_iter().min()))
 }
 
+/// Visits all pending messages of a topic.
+pub(super) fn each_pending(
+    broker: &Broker,
+    topic: &str,
+    mut visit: impl FnMut(Sent, &Record<'_>),
+) -> Result<(), Refusal> {
+    broker.timers.pending.lock().follow(broker)?;
+    let request = ListTimers {
+        topic: Some(topic.to_owned()),
+        from_ms: None,
+        until_ms: None,
+        max_num: LISTED_MAX,
+        after: None,
+        key: None,
+    };
+    let mut next = Some(Entry::first_at(i64::MIN));
+    while let Some(from) = next {
+        let (found, last) = scan(broker, &request, from, i64::MAX)?;
+        each_message(broker, &found, |entry, record| {
+            if properties::get_str(record.properties, property::REAL_TOPIC) == Some(topic) {
+                visit(Sent::of(record, entry.due_ms), record);
+            }
+        })?;
+        next = last.and_then(|entry| Entry::behind(&entry.to_string()));
+    }
+    Ok(())
+}
+
 /// Reads a page of the index. Also returns the last entry that was read, unless the list is complete.
 fn scan(
     broker: &Broker,

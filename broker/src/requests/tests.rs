@@ -99,6 +99,7 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
         Code::GetSubscriptionGroupConfig
         | Code::UpdateAndGetGroupForbidden
         | Code::DeleteSubscription
+        | Code::ForgetTopic
         | Code::QueryTopicsByConsumer
         | Code::QuerySubscriptionByConsumer
         | Code::InvokeBrokerToResetOffset

@@ -190,7 +190,7 @@ impl Admin {
         Ok(GroupDeletion { group: group.to_owned(), members, lag, hazards, admin: self.clone() })
     }
 
-    async fn group_hazards(&self, group: &str) -> Result<Vec<Hazard>, Error> {
+    pub(crate) async fn group_hazards(&self, group: &str) -> Result<Vec<Hazard>, Error> {
         self.cluster.require_one_cluster(None).await?;
         let info = self.cluster.known_info().await?;
         let absent = Object::Group(group).absent_masters(&self.cluster, &info, None).await?;

@@ -132,6 +132,10 @@ pub enum Hazard {
     DiscardedRetries {
         count: i64,
     },
+    /// Retries of a forgotten topic follow retries of other topics in the queues that they share.
+    KeptRetries {
+        count: i64,
+    },
     /// These broker groups have the topic of a reset, but not its group.
     SkippedQueues {
         brokers: Vec<String>,
@@ -232,6 +236,8 @@ impl Hazard {
                 format!("affect open Kafka transactions ({}): {effect}", listed(ids, ", "))),
             Self::DiscardedRetries { count } => ("discardsRetries", Warning,
                 format!("discard {count} popped message{} an acknowledgement or a retry", if *count == 1 { " that awaits" } else { "s that await" })),
+            Self::KeptRetries { count } => ("keepsRetries", Warning,
+                format!("leave {count} of the topic's retries, which follow retries of other topics; repeat the change when the group has consumed those")),
             Self::SkippedQueues { brokers } => ("skipsQueues", Warning,
                 format!("leave out the queues on {}, where the group does not exist; save the group to create it there", listed(brokers, ", "))),
             Self::DiscardedDeadLetters { group, count } => ("discardsDeadLetters", Warning,

@@ -12,6 +12,7 @@ pub mod dead_letters;
 pub mod doctor;
 mod error;
 pub mod figures;
+pub mod forget_topic;
 pub mod groups;
 mod handle;
 pub mod hazard;

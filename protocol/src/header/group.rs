@@ -18,6 +18,31 @@ header! {
 }
 
 header! {
+    /// A FerroMQ extension: like [`DeleteSubscription`], but it also drops the group's retries of the topic.
+    pub struct ForgetTopic {
+        pub group: String,
+        pub topic: String,
+        /// Checks the request and counts, but changes nothing.
+        pub dry_run: bool = false,
+    }
+}
+
+header! {
+    pub struct ForgetTopicReply {
+        /// The group has offsets or pop state in the topic.
+        pub has_position: bool = false,
+        /// The messages that the group has not acknowledged.
+        pub unread: i64 = 0,
+        /// The messages in the retry topic or on their way to it that are dropped.
+        pub retries: i64 = 0,
+        /// The messages that stay in the retry topic, because retries of other topics precede them.
+        pub kept_retries: i64 = 0,
+        /// The time since the group last popped the topic.
+        pub idle_ms: Option<i64>,
+    }
+}
+
+header! {
     pub struct GetAllSubscriptionGroup {
         pub group_seq: Option<i32>,
         pub data_version: Option<String>,

@@ -83,7 +83,8 @@ fn commit_queue(
     Ok(open.is_none() && to < read.max_offset)
 }
 
-fn is_acked(broker: &Broker, group: &str, queue_id: i32, offset: i64, record: &[u8]) -> bool {
+/// Whether a record of the retry topic needs no further delivery to a group that pops.
+pub fn is_acked(broker: &Broker, group: &str, queue_id: i32, offset: i64, record: &[u8]) -> bool {
     let Ok((record, _)) = Record::decode(record) else { return false };
     let Some(topic) = properties::get_str(record.properties, property::RETRY_TOPIC) else {
         return false;

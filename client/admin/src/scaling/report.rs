@@ -117,7 +117,7 @@ impl Rows {
                 ),
                 false => (
                     Handling::Manual,
-                    "no consumer is running; start one, or reset or delete the group",
+                    "no consumer is running; start one, make the group forget the topic, or reset or delete the group",
                 ),
             };
             self.add(

@@ -40,6 +40,14 @@ pub enum Command {
     Update(Settings),
     /// Reset the offsets of a group in a topic, to skip messages or to consume them again
     Reset(reset::Args),
+    /// Make a group forget a topic that it no longer consumes: its offsets, unacknowledged messages and retries
+    Forget {
+        #[command(flatten)]
+        name: GroupName,
+        /// The topic to forget
+        #[arg(short, long, add = ArgValueCompleter::new(complete::topics))]
+        topic: String,
+    },
     /// List the dead letters of a group, oldest first; without a group, count them for all groups
     Dead(dead_letters::List),
     /// Deliver dead letters to their group again; each is delivered once, and other groups do not receive it
@@ -106,6 +114,7 @@ pub async fn run(
             save(&common, admin.plan_update_group(&it.spec()).await?, "changed").await
         }
         Command::Reset(args) => reset::run(admin, &common, args).await,
+        Command::Forget { name, topic } => forget(admin, &common, &name.group, topic).await,
         Command::Dead(args) => dead_letters::list(admin, args).await,
         Command::Redrive(args) => dead_letters::settle(admin, &common, args, true).await,
         Command::PurgeDead(args) => dead_letters::settle(admin, &common, args, false).await,
@@ -149,6 +158,24 @@ async fn save(common: &Common, plan: GroupPlan, verb: &str) -> Result<Output, Fa
     }
     report(plan.apply().await)?;
     Ok(Output::Change(change))
+}
+
+async fn forget(
+    admin: &Admin,
+    common: &Common,
+    group: &str,
+    topic: &str,
+) -> Result<Output, Failure> {
+    let plan = Box::pin(admin.plan_forget_topic(group, topic)).await?;
+    let dropped = format!("{} unread messages, {} retries", plan.unread, plan.retries);
+    let action = format!(
+        "make the group {group} forget the topic {topic} and its offsets there ({dropped})"
+    );
+    if !common.guard(Some(&action), &plan.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.hazards));
+    }
+    report(plan.apply().await)?;
+    Ok(Output::Change(format!("{group} forgot {topic} ({dropped})")))
 }
 
 async fn delete(admin: &Admin, common: &Common, group: &str) -> Result<Output, Failure> {

@@ -19,7 +19,8 @@ use protocol::reply::ReplyCode;
 
 use crate::cluster::guard::{ForceQuery, guard, unavailable, warnings};
 use crate::cluster::types::{
-    GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted, TopicPurged,
+    GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted, TopicForgotten,
+    TopicPurged,
 };
 
 type Attributes = BTreeMap<String, String>;
@@ -56,6 +57,9 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
         .dry_run();
     let summary = "Reset a group's offsets in a topic, which needs Update on the topic too";
     routes.post("/v1/groups/{group}/reset", summary, update(), reset).dry_run();
+    let path = "/v1/groups/{group}/topics/{topic}";
+    let summary = "Make a group forget its offsets and retries in a topic";
+    routes.delete(path, summary, On(Kind::Group, DELETE), forget_topic).dry_run();
 }
 
 async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<Json<Saved>> {
@@ -122,12 +126,7 @@ async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<J
 
 async fn purge_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<TopicPurged>> {
     let (admin, name, dry_run) = (context.admin()?, call.param("topic").to_owned(), call.dry_run);
-    let plan = Box::pin(admin.plan_purge_topic(&name)).await.map_err(|error| {
-        match error.is(ReplyCode::IllegalOperation) {
-            true => Error::conflict(error.to_string()),
-            false => Error::from(error),
-        }
-    })?;
+    let plan = Box::pin(admin.plan_purge_topic(&name)).await.map_err(conflict_if_illegal)?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || dry_run)?;
     let (mut messages, mut unread) = (plan.messages, plan.unread.clone());
     if !dry_run {
@@ -217,6 +216,27 @@ async fn delete_group(context: Arc<Context>, call: Call<ForceQuery>) -> Result<J
     }))
 }
 
+async fn forget_topic(
+    context: Arc<Context>,
+    call: Call<ForceQuery>,
+) -> Result<Json<TopicForgotten>> {
+    let (admin, group, topic) = (context.admin()?, call.param("group"), call.param("topic"));
+    let plan =
+        Box::pin(admin.plan_forget_topic(group, topic)).await.map_err(conflict_if_illegal)?;
+    let forgotten = TopicForgotten {
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+        dry_run: call.dry_run,
+        unread: plan.unread,
+        retries: plan.retries,
+        hazards: guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?,
+    };
+    if !call.dry_run {
+        finish(admin, plan.apply().await)?;
+    }
+    Ok(Json(forgotten))
+}
+
 async fn reset(
     context: Arc<Context>,
     call: Call<ForceQuery, ResetBody>,
@@ -293,13 +313,20 @@ fn edits(
     Ok(wanted.into_iter().collect())
 }
 
+fn conflict_if_illegal(error: admin::Error) -> Error {
+    match error.is(ReplyCode::IllegalOperation) {
+        true => Error::conflict(error.to_string()),
+        false => Error::from(error),
+    }
+}
+
 fn finish(admin: &Admin, outcome: Outcome) -> Result<()> {
     admin.invalidate_figures();
     let Some(error) = outcome.errors.into_iter().next() else { return Ok(()) };
     // Brokers refuse a change that contradicts their state with this general code.
     let mut error = match error.is(ReplyCode::SystemError) {
         true => Error::conflict(error.to_string()),
-        false => Error::from(error),
+        false => conflict_if_illegal(error),
     };
     if !outcome.changed.is_empty() {
         error.message +=

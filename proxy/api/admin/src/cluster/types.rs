@@ -142,6 +142,21 @@ pub(crate) struct GroupDeleted {
     pub hazards: Vec<Hazard>,
 }
 
+/// The result of making a group forget a topic.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TopicForgotten {
+    pub group: String,
+    pub topic: String,
+    pub dry_run: bool,
+    /// The number of messages that the group has not acknowledged. Its filter is not applied.
+    pub unread: i64,
+    /// The number of dropped messages in the group's retry topic, or on their way to it.
+    pub retries: i64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
+}
+
 /// The body of `POST /v1/groups/{group}/reset`. It has exactly one of `to`, `timeMs` and `offsets`.
 ///
 /// To undo a reset, send the `undo` of its answer as `offsets`.
