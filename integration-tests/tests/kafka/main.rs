@@ -9,6 +9,7 @@ mod engines;
 mod faults;
 mod features;
 mod figures;
+mod gaps;
 mod groups;
 mod limits;
 mod records;

@@ -21,7 +21,7 @@ use crate::context::{ByTopic, Context, Decode, Encode as _, Frame, by_topic, wit
 use crate::error::Refusal;
 use crate::reads::Slice;
 use crate::topics::Topic;
-use conversion::encode;
+use conversion::{cut_batch, encode};
 use response::{Partition, Response};
 
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
@@ -29,6 +29,10 @@ const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 const INLINE_BYTES_MAX: usize = 128 << 10;
 /// Some clients repeat a failed fetch at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
+/// The time for which a fetch with a shorter wait may look for a record behind replaced values.
+const SEARCH_MIN_MS: u32 = 2000;
+/// The version of Fetch that kafka-go sends. sarama can send it too, and takes a cut batch for an oversized record.
+const KAFKA_GO_VERSION: i16 = 10;
 
 #[derive(Debug)]
 pub struct Fetch {
@@ -47,6 +51,13 @@ struct Position {
 }
 
 type Part = (Position, Result<(Arc<Topic>, Slice), Refusal>);
+
+/// The outcome of reading each partition once.
+struct Round {
+    parts: Vec<Part>,
+    /// A partition had only offsets without records, and has more offsets behind them.
+    has_skipped: bool,
+}
 
 impl Decode for Fetch {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
@@ -93,7 +104,8 @@ async fn fetch(context: &Context, mut request: Fetch) -> Response {
         tokio::time::sleep(FAILURE_PAUSE).await;
     }
     let (bytes_max, version) = (request.bytes_max as usize, context.version);
-    let work = move || encode_all(parts, bytes_max, version);
+    let is_kafka_go = version == KAFKA_GO_VERSION && !context.client_id.starts_with("sarama");
+    let work = move || encode_all(parts, bytes_max, version, is_kafka_go);
     let encoded = match bytes {
         0..INLINE_BYTES_MAX => work(),
         _ => spawn_blocking(work).await.unwrap_or_default(),
@@ -111,7 +123,21 @@ async fn fetch(context: &Context, mut request: Fetch) -> Response {
 /// Continues to read behind the records so far, until they have `fetch.min.bytes` or the wait has ended.
 async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
     let (started, wait_ms) = (clock::instant(), request.wait_ms);
-    let mut parts = read(context, request).await;
+    let left_ms = |of_ms: u32| of_ms.saturating_sub(started.elapsed().as_millis() as u32);
+
+    // Soon after the wait, kafka-go closes its connection, and the search would have to begin again.
+    let search_ms = match context.version {
+        KAFKA_GO_VERSION => wait_ms / 2,
+        _ => wait_ms.max(SEARCH_MIN_MS),
+    };
+    // A broker examines a limited number of messages, all of which compaction may have replaced.
+    let mut parts = loop {
+        let Round { parts, has_skipped } = read(context, request).await;
+        if !has_skipped || stored_bytes(&parts) > 0 || left_ms(search_ms) == 0 {
+            break parts;
+        }
+        request.wait_ms = left_ms(wait_ms);
+    };
     if request.bytes_min == 1 {
         return parts;
     }
@@ -122,7 +148,7 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
     };
     let mut has_failed = false;
     loop {
-        request.wait_ms = wait_ms.saturating_sub(started.elapsed().as_millis() as u32);
+        request.wait_ms = left_ms(wait_ms);
         let is_enough = request.wait_ms == 0 || stored_bytes(&parts) >= request.bytes_min as usize;
         if is_enough || has_failed || !parts.iter().all(can_wait) {
             return parts;
@@ -131,7 +157,7 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
         for (at, (_, slice)) in positions.zip(parts.iter().flat_map(|it| &it.1)) {
             at.offset = slice.next;
         }
-        let more = Box::pin(read(context, request)).await;
+        let more = Box::pin(read(context, request)).await.parts;
         for ((topic, slice), (_, more)) in parts.iter_mut().flat_map(|it| &mut it.1).zip(more) {
             match more {
                 Ok((same, more)) if same.id == topic.id => slice.extend(&more),
@@ -146,7 +172,7 @@ fn stored_bytes(parts: &[Part]) -> usize {
     parts.iter().flat_map(|it| &it.1).map(|it| it.1.bytes()).sum()
 }
 
-async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
+async fn read(context: &Context, request: &Fetch) -> Round {
     let (server, &Fetch { wait_ms, bytes_max, .. }) = (&context.server, request);
     let (mut parts, mut requests) = (Vec::<Part>::new(), BTreeMap::new());
     let mut indexes = BTreeMap::new();
@@ -155,7 +181,8 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
             if topic.is_removed(at.partition) {
                 return Ok((topic, Slice::empty(at.offset, at.offset, at.offset)));
             }
-            let queue = topic.queue_at(at.partition, at.offset)?;
+            let offset = context.session.skips.lock().start((topic.id, at.partition), at.offset);
+            let queue = topic.queue_at(at.partition, offset)?;
             server.outages.check(&queue.broker)?;
             if at.offset < 0 {
                 return Err(Refusal::new(
@@ -167,10 +194,10 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
             requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {
                 topic: queue.topic.clone(),
                 queue_id: queue.id,
-                offset: at.offset,
+                offset,
                 bytes_max: at.bytes_max,
             });
-            indexes.insert((queue.clone(), at.offset), parts.len());
+            indexes.insert((queue.clone(), offset), parts.len());
             // The response must have every partition, also those whose broker group is still waiting.
             Ok((topic, Slice::empty(-1, -1, at.offset)))
         });
@@ -180,17 +207,20 @@ async fn read(context: &Context, request: &Fetch) -> Vec<Part> {
         tokio::time::sleep(Duration::from_millis(wait_ms.into())).await;
     }
     let mut open = std::mem::take(&mut *context.session.reads.lock());
+    let mut has_skipped = false;
     for (place, slice) in open.first((&server.backend, &server.outages), requests).await {
-        let part = &mut parts[indexes[&place]].1;
+        let (at, part) = &mut parts[indexes[&place]];
         let Ok((topic, _)) = part.clone() else { continue };
         let slice = match slice {
             Ok(it) if CopyCheck::applies_to(&topic.name) => check_copies(context, &topic, it).await,
             slice => slice.inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name)),
         };
+        has_skipped |=
+            context.session.skips.lock().note((topic.id, at.partition), at.offset, &slice);
         *part = slice.map(|it| (topic, it));
     }
     *context.session.reads.lock() = open;
-    parts
+    Round { parts, has_skipped }
 }
 
 /// Refuses a slice with copies from a topic that is denied to the caller, such as its dead letters.
@@ -210,6 +240,7 @@ fn encode_all(
     parts: Vec<Part>,
     bytes_max: usize,
     version: i16,
+    is_kafka_go: bool,
 ) -> Vec<(i32, Result<Slice, Refusal>)> {
     let mut used = 0;
     let mut convert = |at: Position, (topic, slice): (Arc<Topic>, Slice)| {
@@ -221,7 +252,7 @@ fn encode_all(
             Codec::Zstd if version < 10 => Codec::None,
             codec => codec,
         };
-        let (records, bytes) = encode(&topic, at.offset, &slice, (room, used == 0), codec)
+        let (mut records, bytes) = encode(&topic, at.offset, &slice, (room, used == 0), codec)
             .inspect_err(|it| {
                 warn!(
                     topic = topic.name,
@@ -232,6 +263,9 @@ fn encode_all(
                 );
             })?;
         used += bytes;
+        if is_kafka_go && slice.bytes() == 0 {
+            records.push(cut_batch(slice.next)?);
+        }
         Ok(Slice { records, ..slice })
     };
     parts.into_iter().map(|(at, it)| (at.partition, it.and_then(|it| convert(at, it)))).collect()

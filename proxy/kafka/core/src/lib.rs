@@ -17,6 +17,7 @@ pub mod reads;
 pub mod records;
 pub mod server;
 pub mod session;
+mod skips;
 pub mod topics;
 
 pub use metrics::METRICS;

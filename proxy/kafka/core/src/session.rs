@@ -6,11 +6,13 @@ use parking_lot::Mutex;
 
 use crate::gaps::Gaps;
 use crate::reads::OpenReads;
+use crate::skips::Skips;
 
 #[derive(Debug, Default)]
 pub struct Session {
     pub login: Mutex<Login>,
     pub(crate) reads: Mutex<OpenReads>,
+    pub(crate) skips: Mutex<Skips>,
     pub(crate) gaps: Mutex<Gaps>,
 }
 

@@ -1,5 +1,7 @@
 //! Converts the stored messages of one partition to record batches.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_wire::batch::Builder;
@@ -12,7 +14,7 @@ use crate::records;
 use crate::topics::Topic;
 
 /// Encodes the messages that fit into `room`, and at least one if this is the first partition with records. Also returns
-/// the size before compression.
+/// the size before compression, which is 0 without records.
 pub(super) fn encode(
     topic: &Topic,
     from: i64,
@@ -28,10 +30,11 @@ pub(super) fn encode(
     };
     let (mut builder, mut earlier, mut done) =
         (begin(from, slice.bytes().min(room)), Vec::<u8>::new(), 0);
+    let mut is_empty = true;
     let next = take_while(slice, from, &mut |stored| {
         let mut record = match records::to_record(stored, is_compacted) {
             Ok(it) if needs_one || done + builder.bytes() + it.bytes() <= room => it,
-            Err(error) if stored.queue_offset == from => return Err(corrupt(error)),
+            Err(error) if is_empty => return Err(corrupt_at(stored, error)),
             _ => return Ok(false),
         };
         if has_append_time {
@@ -44,14 +47,27 @@ pub(super) fn encode(
         }
         builder.push(record.offset, &record);
         needs_one = false;
+        is_empty = false;
         Ok(true)
     })?;
-    if next <= from {
+    if next <= from || is_empty && slice.bytes() > 0 {
         return Ok((Vec::new(), 0));
     }
     // A batch without records takes the consumer over a gap.
     let (bytes, last) = (done + builder.bytes(), builder.finish(next, codec)?);
-    Ok((vec![earlier.into(), last.into()], bytes))
+    // It must not count, or a large record of a later partition would never be the first of a response.
+    Ok((vec![earlier.into(), last.into()], if is_empty { 0 } else { bytes }))
+}
+
+/// The header of a batch whose rest is missing, as at the size limit of a response from Kafka. Clients ignore it.
+///
+/// If a response ends with a batch without records, kafka-go returns to offset 1 and delivers the partition again.
+pub(super) fn cut_batch(offset: i64) -> Result<Bytes, Refusal> {
+    let mut header = Builder::new(offset, 0).finish(offset + 1, Codec::None)?;
+    let length = header.len() as i32;
+    // The true length excludes the offset and this field.
+    header[8..12].copy_from_slice(&length.to_be_bytes());
+    Ok(header.into())
 }
 
 /// Offers each message to `take` until it returns false. Returns the offset at which the consumer continues.
@@ -60,14 +76,15 @@ fn take_while(
     from: i64,
     take: &mut dyn FnMut(&Stored<'_>) -> Result<bool, Refusal>,
 ) -> Result<i64, Refusal> {
+    let mut is_first = true;
     for buffer in &slice.records {
         let mut rest = &buffer[..];
         while !rest.is_empty() {
             let (stored, size) = Stored::decode(rest).map_err(corrupt)?;
             if stored.sys_flag & sys_flag::INNER_BATCH != 0 {
                 let batch = match worker::unpack(buffer.slice_ref(&rest[..size]), from) {
-                    Err(_) if stored.queue_offset > from => return Ok(stored.queue_offset),
-                    batch => batch.map_err(corrupt)?,
+                    Err(_) if !is_first => return Ok(stored.queue_offset),
+                    batch => batch.map_err(|error| corrupt_at(&stored, error))?,
                 };
                 for inner in worker::topics::decode(&batch) {
                     if !take(&inner)? {
@@ -78,9 +95,14 @@ fn take_while(
                 return Ok(stored.queue_offset);
             }
             rest = &rest[size..];
+            is_first = false;
         }
     }
     Ok(slice.next)
+}
+
+fn corrupt_at(stored: &Stored<'_>, reason: impl Display) -> Refusal {
+    corrupt(format_args!("offset {}: {reason}", stored.queue_offset))
 }
 
 fn corrupt(reason: impl ToString) -> Refusal {
