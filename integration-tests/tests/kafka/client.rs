@@ -275,7 +275,7 @@ impl Client {
 
     /// The time -1 stands for the end, and -2 for the first offset.
     pub(crate) fn offset(&mut self, topic: &str, partition: i32, time_ms: i64) -> Answer<i64> {
-        let part = &self.ask(6, &offset_request(topic, partition, time_ms)).topics[0].partitions[0];
+        let part = &self.ask(9, &offset_request(topic, partition, time_ms)).topics[0].partitions[0];
         answer(part.error_code, part.offset)
     }
 

@@ -212,6 +212,37 @@ fn a_time_finds_the_first_record_that_is_not_earlier() {
 }
 
 #[test]
+fn a_time_is_found_however_far_it_is_from_the_store_time() {
+    const HOUR_MS: i64 = 3_600_000;
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    let now_ms = clock::now_ms();
+    let large = |time_ms| Record { time_ms, value: Some(vec![0; 1 << 20].into()), ..record(0) };
+
+    for (topic, first_ms, count) in [("past", HOUR_MS, 80), ("future", now_ms + HOUR_MS, 20)] {
+        retry(|| client.create(topic, 1, &[]));
+        for hour in 0..count {
+            client.produce(topic, 0, plain(&[large(first_ms + hour * HOUR_MS)])).unwrap();
+        }
+        for hour in [0, 5, count - 1] {
+            assert_eq!(client.offset(topic, 0, first_ms + hour * HOUR_MS), Ok(hour), "{topic}");
+        }
+        assert_eq!(client.offset(topic, 0, first_ms + count * HOUR_MS), Ok(-1), "{topic}");
+        assert_eq!(client.offset(topic, 0, -3), Ok(count - 1), "{topic}");
+    }
+
+    client.create("mixed", 1, &[]).unwrap();
+    assert_eq!(client.offset("mixed", 0, -3), Ok(-1));
+    let times = [now_ms, now_ms + HOUR_MS, now_ms + HOUR_MS, now_ms];
+    client
+        .produce("mixed", 0, plain(&times.map(|time_ms| Record { time_ms, ..record(0) })))
+        .unwrap();
+    for (time_ms, offset) in [(now_ms + HOUR_MS, 1), (-3, 1), (-4, 0), (-5, -1)] {
+        assert_eq!(client.offset("mixed", 0, time_ms), Ok(offset), "{time_ms}");
+    }
+}
+
+#[test]
 fn an_enforced_schema_refuses_the_whole_batch() {
     let site = Site::standalone(&[]);
     let mut client = site.client();

@@ -23,6 +23,7 @@ use protocol::frame::Command;
 use protocol::header::topic::{KEEP_OFFSETS, PurgeTopic};
 use protocol::kafka::stored_topic;
 use protocol::request::Request as _;
+use remoting::clock;
 
 use crate::configs::{self, limited};
 use crate::context::Context;
@@ -215,7 +216,9 @@ async fn purge(
         command.fields = command.fields.with(KEEP_OFFSETS, "true");
         server.backend.command(&queue.broker, command).await?;
     }
-    Ok(list_offsets::find(server, topic, partition, list_offsets::EARLIEST).await?.0)
+    Ok(list_offsets::find(server, topic, partition, list_offsets::EARLIEST, clock::instant())
+        .await?
+        .0)
 }
 
 async fn changeable(context: &Context, name: &str, action: Action) -> Result<Arc<Topic>, Refusal> {

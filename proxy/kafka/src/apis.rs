@@ -65,7 +65,7 @@ apis! {
         Produce 3..=9 => produce,
         Fetch 4..=12 => fetch,
     }
-    ListOffsets 1..=6 => list_offsets::list,
+    ListOffsets 1..=9 => list_offsets::list,
     Metadata 0..=12 => metadata::metadata,
     FindCoordinator 0..=3 => metadata::find_coordinator,
     OffsetCommit 2..=8 => groups::commit_offsets,

@@ -1,12 +1,14 @@
 //! ListOffsets: the first offset of a partition, its end, or the offset for a time.
 
+mod search;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use kafka_core::context::{ByTopic, Decode, by_topic, concurrently, with_topics};
 use kafka_core::error::{Refusal, text};
 use kafka_core::reads::{self, Slice};
-use kafka_core::records;
 use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ListOffsetsResponse;
@@ -15,18 +17,20 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_wire::Reader;
 use protocol::read_queues::{QueueRead, ReadQueues};
+use remoting::clock;
 use worker::Queue;
 
 use crate::context::{Context, DESCRIBE};
 use crate::server::Server;
 use crate::transactions::unsettled;
+use search::Search;
 
 const LATEST: i64 = -1;
 pub(crate) const EARLIEST: i64 = -2;
-/// Brokers index the store time. A search begins this much earlier, for producers whose clocks are ahead.
-const CLOCK_LEAD_MS: i64 = 10_000;
-const SCAN_BYTES_MAX: usize = 64 << 20;
-const SCAN_STEP_BYTES: u32 = 512 << 10;
+const LARGEST_TIME: i64 = -3;
+/// These two refer to Kafka's own tiered storage, which no topic has.
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 
 /// The partitions, each with a time, and whether the isolation level is `read_uncommitted`.
 pub(crate) struct ListOffsets(ByTopic<(i32, i64)>, bool);
@@ -45,6 +49,7 @@ impl Decode for ListOffsets {
 }
 
 pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsetsResponse {
+    let started = clock::instant();
     let (server, mut parts) = (&context.server, with_topics(context, &request.0, DESCRIBE).await);
     if request.1 {
         let is_same = |a: &Part<'_>, b: &Part<'_>| matches!((&a.0, &b.0), (Ok(a), Ok(b)) if Arc::ptr_eq(a, b));
@@ -54,7 +59,7 @@ pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsets
     let answers = concurrently(parts, |(topic, &(partition, time_ms))| async move {
         let found = match topic {
             Ok(topic) => {
-                let found = find(server, &topic, partition, time_ms).await;
+                let found = find(server, &topic, partition, time_ms, started).await;
                 found.inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name))
             }
             Err(refusal) => Err(refusal),
@@ -96,15 +101,18 @@ async fn await_commits(context: &Context, parts: &mut [Part<'_>]) {
     }
 }
 
-/// Returns an offset and the time of its record. Either is -1 if there is none.
+/// Returns an offset and the time of its record. Either is -1 if there is none. The time limit of a search counts from
+/// `started`.
 pub(crate) async fn find(
     server: &Server,
     topic: &Topic,
     partition: i32,
     time_ms: i64,
+    started: Instant,
 ) -> Result<(i64, i64), Refusal> {
     if topic.is_removed(partition) {
-        return Ok((if time_ms < 0 { 0 } else { -1 }, -1));
+        let is_boundary = matches!(time_ms, LATEST | EARLIEST | EARLIEST_LOCAL);
+        return Ok((if is_boundary { 0 } else { -1 }, -1));
     }
     let queue = topic.queue(partition)?;
     // A queue that was closed meanwhile refuses an offset beyond its end.
@@ -121,48 +129,16 @@ pub(crate) async fn find(
         start = Box::pin(read(server, queue, 0, 0)).await?.start.min(start);
         queues.insert(0, (queue, start, *end));
     }
-    match time_ms {
-        EARLIEST => return Ok((start, -1)),
-        ..0 => return Err(Refusal::new(ResponseError::UnsupportedVersion, "the time is negative")),
-        _ => {}
-    }
-    for range in queues {
-        if let found @ (0.., _) = search(server, topic, range, time_ms).await? {
-            return Ok(found);
-        }
-    }
-    Ok((-1, -1))
-}
 
-/// Finds the first record of a queue whose time is not earlier.
-async fn search(
-    server: &Server,
-    topic: &Topic,
-    (queue, start, end): (&Queue, i64, i64),
-    time_ms: i64,
-) -> Result<(i64, i64), Refusal> {
-    let near = worker::offsets::at_time(&server.backend, queue, (time_ms - CLOCK_LEAD_MS).max(0));
-    let (mut offset, mut scanned) = (Box::pin(near).await?.max(start), 0);
-    while offset < end {
-        // Retention may have removed the offset meanwhile, and then the client must ask again.
-        let slice = read(server, queue, offset, SCAN_STEP_BYTES).await;
-        let Slice { records, next, .. } = slice.map_err(|it| Refusal::unavailable(it.message))?;
-        if next <= offset {
-            return Err(Refusal::unavailable(format!("the offset {offset} cannot be read yet")));
-        }
-        let records =
-            worker::unpack(records.concat().into(), offset).map_err(Refusal::unavailable)?;
-        for it in worker::topics::decode(&records) {
-            let own_ms =
-                if topic.has_append_time() { it.store_timestamp } else { records::time_ms(&it) };
-            // At the limit, an early offset repeats records, whereas a late one would skip some.
-            if own_ms >= time_ms || scanned >= SCAN_BYTES_MAX {
-                return Ok((it.queue_offset, own_ms.max(0)));
-            }
-        }
-        (offset, scanned) = (next, scanned + records.len());
-    }
-    Ok((-1, -1))
+    let search = Search::new(server, topic, started);
+    let found = match time_ms {
+        EARLIEST | EARLIEST_LOCAL => return Ok((start, -1)),
+        LATEST_TIERED => None,
+        LARGEST_TIME => Box::pin(search.latest(&queues)).await?,
+        ..0 => return Err(Refusal::new(ResponseError::UnsupportedVersion, "the time is negative")),
+        _ => Box::pin(search.first_since(&queues, time_ms)).await?,
+    };
+    Ok(found.map_or((-1, -1), |record| (record.offset, record.time_ms)))
 }
 
 /// Reads one queue without waiting. With a limit of 0 bytes, the result has only the first and the end offset.

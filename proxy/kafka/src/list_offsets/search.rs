@@ -1,0 +1,155 @@
+//! Finds a record by its own timestamp. Brokers index only the store time, so this reads the records.
+
+use std::time::{Duration, Instant};
+
+use kafka_core::error::Refusal;
+use kafka_core::records;
+use kafka_core::topics::Topic;
+use kafka_protocol::error::ResponseError;
+use tracing::warn;
+use worker::Queue;
+
+use super::read;
+use crate::server::Server;
+
+/// A search begins this much before the wanted time, for producers whose clocks are ahead.
+const CLOCK_LEAD_MS: i64 = 10_000;
+/// It also includes about this many bytes of the records before that, whose timestamps may be in any order.
+const LOOK_BACK_BYTES: usize = 2 << 20;
+const STEP_BYTES: u32 = 512 << 10;
+/// The time for all searches of a request. Java's clients give up on a request after 30 seconds.
+const TIME_MAX: Duration = Duration::from_secs(20);
+/// Each partition may read 64 MiB even after that time, so that one long search does not fail the others.
+const STEPS_GRANTED: u32 = 128;
+
+/// A queue of a partition, with its first offset and its end.
+pub(super) type Span<'a> = (&'a Queue, i64, i64);
+
+#[derive(Clone, Copy)]
+pub(super) struct Found {
+    pub(super) offset: i64,
+    pub(super) time_ms: i64,
+}
+
+/// The result of one read.
+struct Step {
+    records: Vec<Found>,
+    bytes: usize,
+    next: i64,
+}
+
+/// The search in one partition.
+pub(super) struct Search<'a> {
+    server: &'a Server,
+    topic: &'a Topic,
+    /// The start of the request.
+    started: Instant,
+    steps: u32,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(server: &'a Server, topic: &'a Topic, started: Instant) -> Self {
+        Self { server, topic, started, steps: 0 }
+    }
+
+    /// The first record whose time is not earlier.
+    pub(super) async fn first_since(
+        mut self,
+        spans: &[Span<'_>],
+        time_ms: i64,
+    ) -> Result<Option<Found>, Refusal> {
+        for &(queue, start, end) in spans {
+            let mut offset = self.beginning((queue, start, end), time_ms).await?;
+            while offset < end {
+                let step = self.step(queue, offset, STEP_BYTES).await?;
+                if let Some(found) = step.records.iter().find(|record| record.time_ms >= time_ms) {
+                    return Ok(Some(*found));
+                }
+                offset = step.next;
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first record with the largest time.
+    pub(super) async fn latest(mut self, spans: &[Span<'_>]) -> Result<Option<Found>, Refusal> {
+        let mut latest = None::<Found>;
+        for &(queue, mut offset, end) in spans {
+            while offset < end {
+                let step = self.step(queue, offset, STEP_BYTES).await?;
+                for record in step.records {
+                    if record.time_ms > latest.map_or(-1, |found| found.time_ms) {
+                        latest = Some(record);
+                    }
+                }
+                offset = step.next;
+            }
+        }
+        Ok(latest)
+    }
+
+    /// The offset from which the records must be read.
+    async fn beginning(
+        &mut self,
+        (queue, start, end): Span<'_>,
+        time_ms: i64,
+    ) -> Result<i64, Refusal> {
+        let stored_ms = (time_ms - CLOCK_LEAD_MS).max(0);
+        let near = Box::pin(worker::offsets::at_time(&self.server.backend, queue, stored_ms));
+        let near = near.await?.min(end).max(start);
+        if near == start || self.topic.has_append_time() {
+            return Ok(near);
+        }
+
+        // Timestamps can be any distance ahead of the store time, so go back until a record is earlier.
+        let record_bytes = self.step(queue, near - 1, 1).await?.bytes;
+        let mut distance = LOOK_BACK_BYTES.checked_div(record_bytes).unwrap_or(1).max(1) as i64;
+        while distance < near - start {
+            let probe = self.step(queue, near - distance, 1).await?;
+            if probe.records.first().is_some_and(|record| record.time_ms < time_ms) {
+                return Ok(near - distance);
+            }
+            distance = distance.saturating_mul(2);
+        }
+        Ok(start)
+    }
+
+    async fn step(&mut self, queue: &Queue, offset: i64, bytes_max: u32) -> Result<Step, Refusal> {
+        self.steps += 1;
+        if self.steps > STEPS_GRANTED && self.started.elapsed() > TIME_MAX {
+            let message = format!(
+                "the search for a timestamp has reached offset {offset} within the limit of {} seconds; ask for fewer \
+                 partitions at once, or use offsets",
+                TIME_MAX.as_secs()
+            );
+            // The response has no field for the message.
+            warn!(
+                topic = self.topic.name,
+                queue = queue.id,
+                reason = message,
+                "cannot list an offset"
+            );
+            return Err(Refusal::new(ResponseError::PolicyViolation, message));
+        }
+
+        // Retention may have removed the offset meanwhile, and then the client must ask again.
+        let slice = read(self.server, queue, offset, bytes_max).await;
+        let slice = slice.map_err(|refusal| Refusal::unavailable(refusal.message))?;
+        if slice.next <= offset {
+            return Err(Refusal::unavailable(format!("the offset {offset} cannot be read yet")));
+        }
+
+        let stored = worker::unpack(slice.records.concat().into(), offset);
+        let stored = stored.map_err(Refusal::unavailable)?;
+        let has_append_time = self.topic.has_append_time();
+        let records = worker::topics::decode(&stored).map(|record| Found {
+            offset: record.queue_offset,
+            time_ms: if has_append_time {
+                record.store_timestamp
+            } else {
+                records::time_ms(&record)
+            },
+        });
+        Ok(Step { records: records.collect(), bytes: stored.len(), next: slice.next })
+    }
+}
