@@ -192,7 +192,7 @@ impl Client {
         let topic =
             topic.with_num_partitions(count).with_configs(settings.iter().map(setting).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-        answer(self.ask(5, &request).topics[0].error_code, ())
+        answer(self.ask(7, &request).topics[0].error_code, ())
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Answer<()> {
@@ -263,12 +263,12 @@ impl Client {
     }
 
     pub(crate) fn producer_id(&mut self) -> Answer<i64> {
-        let response = self.ask(4, &InitProducerIdRequest::default().with_transactional_id(None));
+        let response = self.ask(5, &InitProducerIdRequest::default().with_transactional_id(None));
         answer(response.error_code, response.producer_id.0)
     }
 
     pub(crate) fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> Answer<i64> {
-        let response = self.ask(9, &produce_request(topic, partition, batch));
+        let response = self.ask(11, &produce_request(topic, partition, batch));
         let part = &response.responses[0].partition_responses[0];
         answer(part.error_code, part.base_offset)
     }

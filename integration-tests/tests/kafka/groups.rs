@@ -32,7 +32,7 @@ impl Client {
             .with_session_timeout_ms(600_000)
             .with_protocol_type(text("consumer"))
             .with_protocols(vec![protocol.with_metadata(Bytes::from_static(SUBSCRIPTION))]);
-        let joined = self.ask(7, &request);
+        let joined = self.ask(9, &request);
         if joined.error_code == E::MemberIdRequired.code() {
             return self.join(&joined.member_id);
         }
@@ -72,10 +72,12 @@ impl Client {
         let request = match self.version {
             ..3 => request.with_member_id(id),
             _ => request.with_members(vec![
-                leave_group_request::MemberIdentity::default().with_member_id(id),
+                leave_group_request::MemberIdentity::default()
+                    .with_member_id(id)
+                    .with_reason(Some(text("done"))),
             ]),
         };
-        let left = self.ask(4, &request);
+        let left = self.ask(5, &request);
         answer(left.members.first().map_or(left.error_code, |it| it.error_code), ())
     }
 
@@ -97,7 +99,7 @@ impl Client {
             .with_member_id(text(&member.0))
             .with_generation_id_or_member_epoch(member.1)
             .with_topics(vec![topic.with_partitions(vec![part])]);
-        answer(self.ask(8, &request).topics[0].partitions[0].error_code, ())
+        answer(self.ask(9, &request).topics[0].partitions[0].error_code, ())
     }
 
     /// The offset and the metadata of the partitions 0 and 1 of a topic, or of all partitions that have an offset.
@@ -140,7 +142,7 @@ impl Client {
     }
 
     fn count_groups(&mut self) -> Answer<usize> {
-        let response = self.ask(4, &ListGroupsRequest::default());
+        let response = self.ask(5, &ListGroupsRequest::default());
         answer(response.error_code, response.groups.len())
     }
 
@@ -159,7 +161,7 @@ fn every_version_serves_the_whole_life_of_a_group() {
     let site = Site::standalone(&[]);
     let mut client = site.client();
     retry(|| client.create("a.t", 2, &[]));
-    for version in 0..=8 {
+    for version in 0..=9 {
         client.version = version;
         assert_eq!(retry(|| client.group_state()), "Dead 0");
         let member = retry(|| client.join(""));

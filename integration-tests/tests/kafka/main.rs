@@ -18,3 +18,4 @@ mod setup;
 mod topics;
 mod transactions;
 mod under_faults;
+mod versions;

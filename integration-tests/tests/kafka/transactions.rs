@@ -51,7 +51,7 @@ fn staged(site: &Site, producer: &Producer) -> usize {
 fn only_committed_records_and_offsets_appear_in_every_version_and_for_both_protocols() {
     let site = Site::standalone(&[]);
     let (mut reader, mut expected) = (begin(&site).client, Vec::<String>::new());
-    for version in 0..4 {
+    for version in 0..5 {
         let mut client = site.client();
         client.version = version;
         let (mut producer, at) = (Producer::start(client, "p"), i64::from(version));
@@ -70,7 +70,7 @@ fn only_committed_records_and_offsets_appear_in_every_version_and_for_both_proto
             (0..2).for_each(|it| assert_eq!(reader.values("t", it), expected));
         }
     }
-    assert_eq!(reader.committed(None).unwrap(), "3note");
+    assert_eq!(reader.committed(None).unwrap(), "4note");
     let read = site.shell.ok("sub t --from start --no-follow", "");
     assert!(expected.iter().all(|it| read.contains(it)) && !read.contains("false"), "{read}");
 }

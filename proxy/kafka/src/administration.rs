@@ -1,5 +1,6 @@
 //! CreateTopics, DeleteTopics, CreatePartitions and DeleteRecords.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use auth::{Action, Kind};
@@ -37,7 +38,7 @@ pub(crate) struct CreateTopics {
 }
 
 impl Decode for CreateTopics {
-    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let topics = reader.structs(|it| {
             let (name, count, _replicas) = (it.string()?, it.i32()?, it.i16()?);
             let assigned = it.structs(|it| it.skip(4).and_then(|()| it.array(Reader::i32)))?.len();
@@ -48,7 +49,7 @@ impl Decode for CreateTopics {
                 Settings::from_iter(settings),
             ))
         })?;
-        let (_timeout_ms, dry_run) = (reader.i32()?, reader.bool()?);
+        let (_timeout_ms, dry_run) = (reader.i32()?, version >= 1 && reader.bool()?);
         Ok(Self { topics: limited(topics)?, dry_run })
     }
 }
@@ -73,7 +74,7 @@ pub(crate) async fn create_topics(
             context.audit("CreateTopics", &object(&name), &created);
         }
         let mut result = CreatableTopicResult::default()
-            .with_name(text(name).into())
+            .with_name(text(&name).into())
             .with_error_code(context.code(&created))
             .with_error_message(message(&created));
         if let Ok(entries) = created {
@@ -83,17 +84,31 @@ pub(crate) async fn create_topics(
             });
             result.configs = Some(entries.collect());
             (result.num_partitions, result.replication_factor) = (count, 1);
+            if !request.dry_run
+                && let Some(record) = server.topics.loader.record(&stored_topic(&name)).0
+            {
+                result.topic_id = record.id.parse().unwrap_or_default();
+            }
         }
         response.topics.push(result);
     }
     response
 }
 
-pub(crate) struct DeleteTopics(Vec<String>);
+/// The name of each topic, or else its id.
+pub(crate) struct DeleteTopics(Vec<Result<String, u128>>);
 
 impl Decode for DeleteTopics {
-    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
-        limited(reader.array(Reader::string)?).map(Self)
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let topics = match version {
+            ..6 => reader.array(|it| it.string().map(Ok))?,
+            _ => reader.structs(|it| {
+                let name = it.nullable_string()?;
+                let id = it.uuid()?;
+                Ok(name.filter(|_| id == 0).ok_or(id))
+            })?,
+        };
+        limited(topics).map(Self)
     }
 }
 
@@ -101,18 +116,52 @@ pub(crate) async fn delete_topics(
     context: &Context,
     request: DeleteTopics,
 ) -> DeleteTopicsResponse {
+    let mut names = Ok(HashMap::new());
+    if request.0.iter().any(Result::is_err) {
+        names = context.server.topics.names_by_id().await;
+    }
+
     let mut response = DeleteTopicsResponse::default();
-    for name in request.0 {
-        let deleted = match changeable(context, &name, Action::Delete).await {
-            Ok(topic) => topic_changes::delete(&context.server, &topic).await,
-            Err(refusal) => Err(refusal),
+    for wanted in request.0 {
+        let topic = match &wanted {
+            Ok(name) => changeable(context, name, Action::Delete).await,
+            Err(id) => deletable_by_id(context, &names, *id).await,
         };
-        context.audit("DeleteTopics", &object(&name), &deleted);
-        let result = DeletableTopicResult::default().with_name(Some(text(name).into()));
-        let result = result.with_error_code(context.code(&deleted));
-        response.responses.push(result.with_error_message(message(&deleted)));
+        let deleted = match &topic {
+            Ok(topic) => topic_changes::delete(&context.server, topic).await,
+            Err(refusal) => Err(refusal.clone()),
+        };
+
+        let id = format!("{:032x}", wanted.as_ref().err().unwrap_or(&0));
+        let name = wanted.ok().or_else(|| Some(topic.ok()?.kafka_name.clone()));
+        context.audit("DeleteTopics", &object(name.as_ref().unwrap_or(&id)), &deleted);
+        let result = DeletableTopicResult::default()
+            .with_name(name.map(|name| text(name).into()))
+            .with_topic_id(id.parse().unwrap_or_default())
+            .with_error_code(context.code(&deleted))
+            .with_error_message(message(&deleted));
+        response.responses.push(result);
     }
     response
+}
+
+async fn deletable_by_id(
+    context: &Context,
+    names: &Result<HashMap<u128, String>, Refusal>,
+    id: u128,
+) -> Result<Arc<Topic>, Refusal> {
+    let unknown = || Refusal::new(ResponseError::UnknownTopicId, "no topic has this id");
+    let name = names.as_ref().map_err(Refusal::clone)?.get(&id).ok_or_else(unknown)?;
+    match changeable(context, name, Action::Delete).await {
+        Ok(topic) if topic.id == id => Ok(topic),
+        Ok(_) => Err(unknown()),
+        Err(refusal) if refusal.code == ResponseError::UnknownTopicOrPartition => Err(unknown()),
+        // The usual message would reveal the topic's name.
+        Err(Refusal { code: code @ ResponseError::TopicAuthorizationFailed, .. }) => {
+            Err(Refusal::new(code, "deleting a topic needs the permission Delete for it"))
+        }
+        Err(refusal) => Err(refusal),
+    }
 }
 
 pub(crate) struct CreatePartitions {

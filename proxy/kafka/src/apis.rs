@@ -13,7 +13,9 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 use kafka_wire::{Error, Reader, Result};
 
 use crate::context::Context;
-use crate::{administration, configs, groups, list_offsets, metadata, sasl, transactions};
+use crate::{
+    administration, configs, groups, list_offsets, metadata, old_versions, sasl, transactions,
+};
 
 /// The limit for the topics, partitions and other elements of all arrays in a request.
 const ELEMENTS_MAX: usize = 100_000;
@@ -30,10 +32,20 @@ pub(crate) struct Api {
     pub(crate) check: fn(&mut Reader, i16) -> bool,
 }
 
+/// Encodes a response, with the function of [`old_versions`] that its row names.
+macro_rules! frame {
+    ($response:expr, $correlation:expr, $version:expr) => {
+        $response.frame($correlation, $version)
+    };
+    ($response:expr, $correlation:expr, $version:expr, $old:ident) => {
+        old_versions::frame($response, $correlation, $version, old_versions::$old)
+    };
+}
+
 macro_rules! apis {
     (
         core { $($core_key:ident $core_versions:expr => $module:ident,)* }
-        $($key:ident $versions:expr => $handler:path,)*
+        $($key:ident $versions:expr => $handler:path $(| $old:ident)?,)*
     ) => {
         static APIS: &[Api] = &[
             $(Api {
@@ -51,7 +63,8 @@ macro_rules! apis {
                 versions: $versions,
                 serve: |context, mut reader, correlation| Box::pin(async move {
                     let request = Decode::decode(&mut reader, context.version)?;
-                    $handler(context, request).await.frame(correlation, context.version)
+                    let response = $handler(context, request).await;
+                    frame!(response, correlation, context.version $(, $old)?)
                 }),
                 check: |reader, version| decodes($handler, reader, version),
             },)*
@@ -62,36 +75,36 @@ macro_rules! apis {
 apis! {
     // `kafka-core` decodes these requests and encodes their responses, so that this work is optimized.
     core {
-        Produce 3..=9 => produce,
+        Produce 3..=11 => produce,
         Fetch 4..=12 => fetch,
     }
-    ListOffsets 1..=9 => list_offsets::list,
+    ListOffsets 0..=9 => list_offsets::list | list_offsets,
     Metadata 0..=12 => metadata::metadata,
-    FindCoordinator 0..=3 => metadata::find_coordinator,
-    OffsetCommit 2..=8 => groups::commit_offsets,
-    OffsetFetch 1..=7 => groups::fetch_offsets,
+    FindCoordinator 0..=6 => metadata::find_coordinator,
+    OffsetCommit 0..=9 => groups::commit_offsets | offset_commit,
+    OffsetFetch 0..=9 => groups::fetch_offsets | offset_fetch,
     OffsetDelete 0..=0 => groups::delete_offsets,
-    JoinGroup 0..=7 => groups::join,
+    JoinGroup 0..=9 => groups::join,
     SyncGroup 0..=5 => groups::sync,
     Heartbeat 0..=4 => groups::heartbeat,
-    LeaveGroup 0..=4 => groups::leave,
+    LeaveGroup 0..=5 => groups::leave,
     DescribeGroups 0..=5 => groups::describe,
-    ListGroups 0..=4 => groups::list,
+    ListGroups 0..=5 => groups::list,
     DeleteGroups 0..=2 => groups::delete,
     SaslHandshake 0..=1 => sasl::handshake,
     ApiVersions 0..=4 => versions,
-    CreateTopics 2..=5 => administration::create_topics,
-    DeleteTopics 1..=5 => administration::delete_topics,
+    CreateTopics 0..=7 => administration::create_topics | create_topics,
+    DeleteTopics 0..=6 => administration::delete_topics | delete_topics,
     DeleteRecords 0..=2 => administration::delete_records,
-    InitProducerId 0..=4 => transactions::init_producer,
+    InitProducerId 0..=5 => transactions::init_producer,
     AddPartitionsToTxn 0..=3 => transactions::add_partitions,
-    AddOffsetsToTxn 0..=3 => transactions::add_offsets,
-    TxnOffsetCommit 0..=3 => transactions::commit_offsets,
-    EndTxn 0..=3 => transactions::end,
-    ListTransactions 0..=0 => transactions::list,
+    AddOffsetsToTxn 0..=4 => transactions::add_offsets,
+    TxnOffsetCommit 0..=4 => transactions::commit_offsets,
+    EndTxn 0..=4 => transactions::end,
+    ListTransactions 0..=1 => transactions::list,
     DescribeTransactions 0..=0 => transactions::describe,
     DescribeProducers 0..=0 => transactions::describe_producers,
-    DescribeConfigs 1..=4 => configs::describe,
+    DescribeConfigs 0..=4 => configs::describe | describe_configs,
     AlterConfigs 0..=2 => configs::replace,
     SaslAuthenticate 0..=2 => sasl::authenticate,
     CreatePartitions 0..=3 => administration::create_partitions,

@@ -26,7 +26,7 @@ const TOPIC: i8 = 2;
 const NODE: i8 = 4;
 /// The sources of values.
 const FROM_TOPIC: i8 = 1;
-const FROM_DEFAULT: i8 = 5;
+pub(crate) const FROM_DEFAULT: i8 = 5;
 /// The operations on a setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;

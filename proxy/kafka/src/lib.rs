@@ -12,6 +12,7 @@ mod groups;
 mod list_offsets;
 mod metadata;
 mod nodes;
+mod old_versions;
 mod producers;
 mod receipts;
 mod sasl;

@@ -42,7 +42,11 @@ impl Decode for ListOffsets {
         let is_uncommitted = version < 2 || reader.i8()? == 0;
         let topics = by_topic(reader, |it| {
             let (partition, ()) = (it.i32()?, it.skip(if version >= 4 { 4 } else { 0 })?);
-            Ok((partition, it.i64()?))
+            let time_ms = it.i64()?;
+            if version == 0 {
+                let _offsets_max = it.i32()?;
+            }
+            Ok((partition, time_ms))
         });
         Ok(Self(topics?, is_uncommitted))
     }
@@ -59,7 +63,11 @@ pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsets
     let answers = concurrently(parts, |(topic, &(partition, time_ms))| async move {
         let found = match topic {
             Ok(topic) => {
-                let found = find(server, &topic, partition, time_ms, started).await;
+                let mut found = find(server, &topic, partition, time_ms, started).await;
+                // Version 0 has no answer for a time behind all records but the end.
+                if context.version == 0 && time_ms >= 0 && matches!(found, Ok((-1, _))) {
+                    found = find(server, &topic, partition, LATEST, started).await;
+                }
                 found.inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name))
             }
             Err(refusal) => Err(refusal),

@@ -10,6 +10,7 @@ use kafka_core::topics::table::{Partition, State};
 use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -117,8 +118,8 @@ async fn named(
     may_create: bool,
 ) -> Vec<(Result<String, u128>, Found)> {
     let mut names = HashMap::new();
-    if topics.iter().any(Result::is_err) && context.server.topics.recorded().await.is_ok() {
-        names.extend(context.server.topics.records().into_iter().map(|it| (it.id, it.name)));
+    if topics.iter().any(Result::is_err) {
+        names = context.server.topics.names_by_id().await.unwrap_or_default();
     }
     let names = &names;
     let find = |wanted: Result<String, u128>| async move {
@@ -126,7 +127,7 @@ async fn named(
             Ok(name) => return (Ok(name.clone()), find(context, &name, may_create).await),
             Err(id) => id,
         };
-        if let Some(name) = names.get(&format!("{id:032x}"))
+        if let Some(name) = names.get(&id)
             && let Ok(topic) = context.current_topic(name, DESCRIBE).await
             && topic.id == id
         {
@@ -246,20 +247,43 @@ pub(crate) async fn describe_cluster(
 }
 
 pub(crate) struct FindCoordinator {
-    key: String,
+    /// Before version 4, there is exactly one key.
+    keys: Vec<String>,
     is_group: bool,
 }
 
 impl Decode for FindCoordinator {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self { key: reader.string()?, is_group: version == 0 || reader.i8()? == 0 })
+        if version >= 4 {
+            return Ok(Self { is_group: reader.i8()? == 0, keys: reader.array(Reader::string)? });
+        }
+        Ok(Self { keys: vec![reader.string()?], is_group: version == 0 || reader.i8()? == 0 })
     }
 }
 
 pub(crate) async fn find_coordinator(
     context: &Context,
-    FindCoordinator { key, is_group }: FindCoordinator,
+    FindCoordinator { keys, is_group }: FindCoordinator,
 ) -> FindCoordinatorResponse {
+    let mut coordinators = Vec::new();
+    for key in keys {
+        let found = coordinator_of(context, key.clone(), is_group).await;
+        if context.version < 4 {
+            return found;
+        }
+        let coordinator = Coordinator::default()
+            .with_key(text(key))
+            .with_error_code(found.error_code)
+            .with_error_message(found.error_message)
+            .with_node_id(found.node_id)
+            .with_host(found.host)
+            .with_port(found.port);
+        coordinators.push(coordinator);
+    }
+    FindCoordinatorResponse::default().with_coordinators(coordinators)
+}
+
+async fn coordinator_of(context: &Context, key: String, is_group: bool) -> FindCoordinatorResponse {
     let any = [Action::Sub, Action::Get, Action::Delete];
     let permitted = match is_group {
         true => context.authorize(Kind::Group, &stored_group(&key), &any).await,

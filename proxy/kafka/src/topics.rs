@@ -2,7 +2,7 @@
 
 pub(crate) mod loader;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use admin::cluster::Cluster;
@@ -35,6 +35,14 @@ impl Topics {
     pub(crate) async fn recorded(&self) -> Result<Vec<String>, Refusal> {
         self.loader.catch_up().await?;
         Ok(self.records().into_iter().map(|it| it.name).collect())
+    }
+
+    /// Like [`Self::recorded`], by the ids of the topics.
+    pub(crate) async fn names_by_id(&self) -> Result<HashMap<u128, String>, Refusal> {
+        self.loader.catch_up().await?;
+        let entry =
+            |record: TopicRecord| Some((u128::from_str_radix(&record.id, 16).ok()?, record.name));
+        Ok(self.records().into_iter().filter_map(entry).collect())
     }
 
     /// The local copy of all records.

@@ -46,7 +46,7 @@ impl Producer {
             .with_producer_id(self.id.0.into())
             .with_producer_epoch(self.id.1);
         self.id = settled(|| {
-            let it = self.client.ask(4, &request);
+            let it = self.client.ask(5, &request);
             answer(it.error_code, (it.producer_id.0, it.producer_epoch))
         })?;
         self.sequences.clear();
@@ -97,10 +97,10 @@ impl Producer {
             .with_producer_id(self.id.0.into())
             .with_producer_epoch(self.id.1)
             .with_group_id(text("g"));
-        let added = settled(|| answer(self.client.ask(3, &request).error_code, ()));
+        let added = settled(|| answer(self.client.ask(4, &request).error_code, ()));
         let request = self.offset_request(member, topic, offset);
         let sent =
-            settled(|| answer(self.client.ask(3, &request).topics[0].partitions[0].error_code, ()));
+            settled(|| answer(self.client.ask(4, &request).topics[0].partitions[0].error_code, ()));
         assert!(added.is_ok() || added == sent, "{added:?}, {sent:?}");
         sent
     }
@@ -140,7 +140,7 @@ impl Producer {
 
     pub(crate) fn end(&mut self, commits: bool) -> Answer<()> {
         let request = self.end_request(commits);
-        settled(|| answer(self.client.ask(3, &request).error_code, ()))
+        settled(|| answer(self.client.ask(4, &request).error_code, ()))
     }
 
     pub(crate) fn state(&mut self) -> Answer<String> {

@@ -21,8 +21,15 @@ use crate::metadata::operations;
 
 pub(super) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];
 
-/// The states to list, in lower case. An empty set selects all.
-pub(crate) struct States(BTreeSet<String>);
+/// The type of all groups.
+const CLASSIC: &str = "classic";
+
+/// The states and the types to list, in lower case. An empty set selects all.
+pub(crate) struct Filters {
+    states: BTreeSet<String>,
+    types: BTreeSet<String>,
+}
+
 pub(crate) struct Names(Vec<String>);
 /// The groups, and whether the caller asks for its permitted operations.
 pub(crate) struct Describe(Vec<String>, bool);
@@ -33,10 +40,14 @@ impl Decode for Describe {
     }
 }
 
-impl Decode for States {
+impl Decode for Filters {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let states = if version >= 4 { reader.array(Reader::string)? } else { Vec::new() };
-        Ok(Self(states.iter().map(|it| it.to_lowercase()).collect()))
+        let mut filter = |first_version| {
+            let names =
+                if version >= first_version { reader.array(Reader::string)? } else { Vec::new() };
+            kafka_wire::Result::Ok(names.iter().map(|name| name.to_lowercase()).collect())
+        };
+        Ok(Self { states: filter(4)?, types: filter(5)? })
     }
 }
 
@@ -49,7 +60,13 @@ impl Decode for Names {
     }
 }
 
-pub(crate) async fn list(context: &Context, States(states): States) -> ListGroupsResponse {
+pub(crate) async fn list(
+    context: &Context,
+    Filters { states, types }: Filters,
+) -> ListGroupsResponse {
+    if !types.is_empty() && !types.contains(CLASSIC) {
+        return ListGroupsResponse::default();
+    }
     let (mut response, mut after) = (ListGroupsResponse::default(), String::new());
     loop {
         let page = match call(context, &Call::List { after }).await {
@@ -66,6 +83,7 @@ pub(crate) async fn list(context: &Context, States(states): States) -> ListGroup
                 && permit(context, &name, READ).await.is_ok()
             {
                 let listed = ListedGroup::default().with_group_id(text(name).into());
+                let listed = listed.with_group_type(text(CLASSIC));
                 response.groups.push(
                     listed.with_protocol_type(text(protocol_type)).with_group_state(text(state)),
                 );

@@ -60,7 +60,13 @@ impl Decode for LeaveGroup {
         let group = reader.string()?;
         let members = match version {
             ..3 => vec![identity(reader, false)?],
-            _ => reader.structs(|it| identity(it, true))?,
+            _ => reader.structs(|it| {
+                let member = identity(it, true)?;
+                if version >= 5 {
+                    let _reason = it.nullable_string()?;
+                }
+                Ok(member)
+            })?,
         };
         Ok(Self(group, members))
     }

@@ -15,7 +15,8 @@ use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use kafka_protocol::messages::offset_fetch_response::{
-    OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
 use kafka_wire::Reader;
@@ -32,27 +33,49 @@ use crate::context::Context;
 const METADATA_BYTES_MAX: usize = 4096;
 
 pub(crate) struct OffsetCommit(String, Sender, Topics);
-/// Without topics, it asks for all offsets of the group. The flag is `RequireStable`.
-pub(crate) struct OffsetFetch(String, Option<Topics>, bool);
 pub(crate) struct OffsetDelete(String, Topics);
+
+pub(crate) struct OffsetFetch {
+    /// A group without topics asks for all its offsets. Before version 8, there is exactly one group.
+    groups: Vec<(String, Option<Topics>)>,
+    wants_stable: bool,
+}
 
 impl Decode for OffsetCommit {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let (group, sender) = (reader.string()?, sender(reader, version >= 7)?);
-        if version <= 4 {
+        let group = reader.string()?;
+        let sender = match version {
+            0 => Sender { generation: -1, ..Sender::default() },
+            _ => sender(reader, version >= 7)?,
+        };
+        if (2..=4).contains(&version) {
             let _retention_ms = reader.i64()?;
         }
-        Ok(Self(group, sender, with_offsets(reader, version >= 6)?))
+        // Version 1 has a time of the commit where later versions have a leader epoch.
+        let unused_bytes = match version {
+            1 => 8,
+            6.. => 4,
+            _ => 0,
+        };
+        Ok(Self(group, sender, offsets_with(reader, unused_bytes)?))
     }
 }
 
 impl Decode for OffsetFetch {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self(
-            reader.string()?,
-            reader.nullable_structs(partitions)?,
-            version >= 7 && reader.bool()?,
-        ))
+        let group = |reader: &mut Reader| {
+            let name = reader.string()?;
+            if version >= 9 {
+                let _member_and_epoch = (reader.nullable_string()?, reader.i32()?);
+            }
+            Ok((name, reader.nullable_structs(partitions)?))
+        };
+        let mut groups = if version >= 8 { reader.structs(group)? } else { vec![group(reader)?] };
+
+        // A repeated name must not multiply the size of the response.
+        let mut seen = BTreeSet::new();
+        groups.retain(|(name, _)| seen.insert(name.clone()));
+        Ok(Self { groups, wants_stable: version >= 7 && reader.bool()? })
     }
 }
 
@@ -66,9 +89,14 @@ pub(crate) fn with_offsets(
     reader: &mut Reader,
     has_leader_epoch: bool,
 ) -> kafka_wire::Result<Topics> {
+    offsets_with(reader, if has_leader_epoch { 4 } else { 0 })
+}
+
+/// Reads offsets that each have a field of `unused_bytes` before their metadata.
+fn offsets_with(reader: &mut Reader, unused_bytes: usize) -> kafka_wire::Result<Topics> {
     let slot = |reader: &mut Reader| {
         let (partition, offset) = (reader.i32()?, reader.i64()?);
-        reader.skip(if has_leader_epoch { 4 } else { 0 })?;
+        reader.skip(unused_bytes)?;
         Ok(Slot { offset, metadata: reader.string()?, ..Slot::new(partition) })
     };
     reader.structs(|it| Ok((it.string()?, it.structs(slot)?)))
@@ -137,12 +165,45 @@ fn named_slots(topics: &mut Topics) -> impl Iterator<Item = (&String, &mut Slot)
     topics.iter_mut().flat_map(|(name, slots)| std::iter::repeat(&*name).zip(slots))
 }
 
-pub(crate) async fn fetch_offsets(
+pub(crate) async fn fetch_offsets(context: &Context, request: OffsetFetch) -> OffsetFetchResponse {
+    let mut groups = Vec::new();
+    for (group, topics) in request.groups {
+        let response = Box::pin(fetch_group(context, &group, topics, request.wants_stable)).await;
+        if context.version < 8 {
+            return response;
+        }
+        groups.push(as_group(response).with_group_id(text(group).into()));
+    }
+    OffsetFetchResponse::default().with_groups(groups)
+}
+
+/// From version 8 on, the same fields have other types.
+fn as_group(response: OffsetFetchResponse) -> OffsetFetchResponseGroup {
+    let partition = |old: OffsetFetchResponsePartition| {
+        OffsetFetchResponsePartitions::default()
+            .with_partition_index(old.partition_index)
+            .with_committed_offset(old.committed_offset)
+            .with_metadata(old.metadata)
+            .with_error_code(old.error_code)
+    };
+    let topics = response.topics.into_iter().map(|old| {
+        OffsetFetchResponseTopics::default()
+            .with_name(old.name)
+            .with_partitions(old.partitions.into_iter().map(partition).collect())
+    });
+    OffsetFetchResponseGroup::default()
+        .with_error_code(response.error_code)
+        .with_topics(topics.collect())
+}
+
+async fn fetch_group(
     context: &Context,
-    OffsetFetch(group, topics, wants_stable): OffsetFetch,
+    group: &str,
+    topics: Option<Topics>,
+    wants_stable: bool,
 ) -> OffsetFetchResponse {
     let (wants_all, mut topics) = (topics.is_none(), topics.unwrap_or_default());
-    let outcome = fetch(context, &group, (wants_all, wants_stable), &mut topics).await;
+    let outcome = fetch(context, group, (wants_all, wants_stable), &mut topics).await;
     if outcome.is_err() && context.version >= 2 {
         return OffsetFetchResponse::default().with_error_code(context.code(&outcome));
     }

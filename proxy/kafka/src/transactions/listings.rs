@@ -33,8 +33,9 @@ const STATES: &str =
 const SETTLE_MAX: Duration = Duration::from_secs(20);
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The wanted states and producer ids. An empty set selects all.
-pub(crate) struct Filters(BTreeSet<String>, BTreeSet<i64>);
+/// The wanted states and producer ids. An empty set selects all. Unless the number is negative, a transaction must have
+/// begun more than so many milliseconds ago.
+pub(crate) struct Filters(BTreeSet<String>, BTreeSet<i64>, i64);
 /// Repetitions are removed here and in [`Partitions`], so that they do not multiply the size of the response.
 pub(crate) struct Ids(BTreeSet<String>);
 pub(crate) struct Partitions(BTreeMap<String, BTreeSet<i32>>);
@@ -47,8 +48,10 @@ fn set<T: Ord>(
 }
 
 impl Decode for Filters {
-    fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
-        Ok(Self(set(reader, Reader::string)?, set(reader, Reader::i64)?))
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        let states = set(reader, Reader::string)?;
+        let producers = set(reader, Reader::i64)?;
+        Ok(Self(states, producers, if version >= 1 { reader.i64()? } else { -1 }))
     }
 }
 
@@ -95,7 +98,7 @@ fn is_visible(it: &Transaction, user: Option<&String>) -> bool {
 
 pub(crate) async fn list(
     context: &Context,
-    Filters(states, producers): Filters,
+    Filters(states, producers, age_ms): Filters,
 ) -> ListTransactionsResponse {
     let user = restricted_user(context).await;
     let only_open =
@@ -103,7 +106,8 @@ pub(crate) async fn list(
     let listed = scan(&context.server, only_open, None, |it| {
         let state = format!("{:?}", it.state);
         let is_wanted = (states.is_empty() || states.contains(&state))
-            && (producers.is_empty() || producers.contains(&it.producer.0));
+            && (producers.is_empty() || producers.contains(&it.producer.0))
+            && (age_ms < 0 || clock::now_ms() - it.started_ms > age_ms);
         (is_wanted && is_visible(&it, user.as_ref()) && context.coordinates(&it.id)).then(|| {
             let listing = Listing::default().with_transactional_id(text(it.id).into());
             listing.with_producer_id(it.producer.0.into()).with_transaction_state(text(state))
