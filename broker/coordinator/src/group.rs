@@ -54,6 +54,9 @@ pub struct Group {
 struct Member {
     profile: Profile,
     assignment: Blob,
+    /// The digest of [`Request::Withhold`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    withheld: Option<u64>,
     #[serde(skip)]
     heard_ms: i64,
     /// It has joined the rebalance that is being prepared.
@@ -102,7 +105,24 @@ impl Group {
             Request::Join(join) => self.join(join, now_ms),
             Request::Sync { sender, assignments } => self.sync(sender, assignments, now_ms),
             Request::Heartbeat(sender) => {
-                self.hear(sender, State::PreparingRebalance, now_ms).map(|()| Reply::Done)
+                self.hear(sender, State::PreparingRebalance, now_ms)?;
+                match self.member(&sender.member, None)?.withheld {
+                    None => Ok(Reply::Done),
+                    Some(_) => Err(Error::RebalanceInProgress),
+                }
+            }
+            Request::Withhold { sender, digest } => {
+                // A rebalance may have begun since the member's sync, which its next heartbeat reports.
+                self.hear(sender, State::Empty, now_ms)?;
+                self.member(&sender.member, None)?.withheld = Some(*digest);
+                self.is_unsaved = true;
+                Ok(Reply::Done)
+            }
+            Request::Withheld(sender) => {
+                self.hear(sender, State::PreparingRebalance, now_ms)?;
+                let member = self.member(&sender.member, None)?;
+                let digest = member.withheld.ok_or(Error::RebalanceInProgress)?;
+                Ok(Reply::Withheld { assignment: member.assignment.clone(), digest })
             }
             Request::Leave(senders) => Ok(Reply::Left(self.leave(senders, now_ms))),
             Request::Commit { sender, notes } => {
@@ -203,7 +223,8 @@ impl Group {
             self.not_before_ms = now_ms + FIRST_DELAY_MS;
         }
         let old = self.members.remove(old_id).unwrap_or_default();
-        let member = Member { profile: profile.clone(), heard_ms: now_ms, bytes, ..old };
+        let member =
+            Member { profile: profile.clone(), withheld: None, heard_ms: now_ms, bytes, ..old };
         self.members.insert(id.clone(), member);
         self.protocol_type.clone_from(&join.protocol_type);
         if !continues {

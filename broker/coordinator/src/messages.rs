@@ -24,6 +24,15 @@ pub enum Request {
     },
     Notes,
     Describe,
+    /// Records that a member has received only a part of its assignment. Its heartbeats are then refused with
+    /// [`Error::RebalanceInProgress`] until it joins again, so a proxy of an earlier release does not leave it so.
+    Withhold {
+        sender: Sender,
+        /// Identifies the partitions that it lacks.
+        digest: u64,
+    },
+    /// Asks whether a heartbeat was refused only because of [`Self::Withhold`].
+    Withheld(Sender),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +101,11 @@ pub enum Reply {
     Described(Description),
     /// The page is empty after the last group.
     Listed(Vec<Description>),
+    Withheld {
+        /// The whole assignment.
+        assignment: Blob,
+        digest: u64,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -95,6 +95,48 @@ fn a_refused_request_leaves_the_group_as_it_is() {
 }
 
 #[test]
+fn a_member_with_withheld_partitions_is_told_to_join_again_even_after_a_failover() {
+    let member = sender("a", Some("i"), 3);
+    let heartbeat = Request::Heartbeat(member.clone());
+    let question = Request::Withheld(member.clone());
+    let mut group = stable();
+    assert_eq!(group.handle(&question, 1), Err(Error::RebalanceInProgress));
+    group.handle(&Request::Withhold { sender: member, digest: u64::MAX }, 1).unwrap();
+    assert!(group.is_unsaved);
+
+    let mut group = Group::restore(&encode(&group), 2).unwrap();
+    assert_eq!(group.handle(&heartbeat, 2), Err(Error::RebalanceInProgress));
+    let withheld = Reply::Withheld { assignment: Blob(vec![1]), digest: u64::MAX };
+    assert_eq!(group.handle(&question, 2), Ok(withheld));
+
+    group.handle(&Request::Join(join("a", "", Some("i"), b"")), 3).unwrap();
+    assert_eq!(group.handle(&Request::Heartbeat(sender("a", Some("i"), 4)), 3), Ok(Reply::Done));
+}
+
+#[test]
+fn an_assignment_loses_partitions_only_if_no_user_data_depends_on_them() {
+    let both =
+        b"\0\x01\0\0\0\x02\0\x01s\0\0\0\x01\0\0\0\0\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x01u";
+    let one = b"\0\x01\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x01\0\0\0\x01u";
+    assert_eq!(consumer::retain(both, |_, partition| partition == 1).unwrap(), one);
+
+    let plain = &both[..both.len() - 5];
+    for (protocol_type, protocol, assignment, expected) in [
+        ("consumer", "range", plain, true),
+        ("consumer", "cooperative-sticky", both, true),
+        ("consumer", "stream", both, false),
+        ("connect", "range", plain, false),
+        ("consumer", "range", &both[..9], false),
+    ] {
+        assert_eq!(
+            consumer::is_divisible(protocol_type, protocol, assignment),
+            expected,
+            "{protocol}"
+        );
+    }
+}
+
+#[test]
 fn a_leader_that_sends_heartbeats_but_no_assignment_is_removed() {
     let mut group = stable();
     group.handle(&Request::Join(join("a", "", Some("i"), b"")), 0).unwrap();

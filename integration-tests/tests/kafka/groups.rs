@@ -14,6 +14,8 @@ use crate::setup::Site;
 /// A subscription to the topic `a.t`, and the assignment of its partition 0.
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x03a.t\xff\xff\xff\xff";
 const ASSIGNMENT: &[u8] = b"\0\0\0\0\0\x01\0\x03a.t\0\0\0\x01\0\0\0\0\xff\xff\xff\xff";
+/// The assignment of its partitions 0 and 1.
+const BOTH: &[u8] = b"\0\0\0\0\0\x01\0\x03a.t\0\0\0\x02\0\0\0\0\0\0\0\x01\xff\xff\xff\xff";
 
 /// The id and the generation of a member of the group `g`.
 #[derive(Debug, Clone, PartialEq)]
@@ -22,8 +24,14 @@ pub(crate) struct Member(pub(crate) String, pub(crate) i32);
 pub(crate) const OUTSIDER: &Member = &Member(String::new(), -1);
 
 impl Client {
-    /// Joins and syncs. A leader gives every member the same assignment.
     pub(crate) fn join(&mut self, id: &str) -> Answer<Member> {
+        let (member, received) = self.join_with(id, ASSIGNMENT)?;
+        assert_eq!(received, ASSIGNMENT);
+        Ok(member)
+    }
+
+    /// Joins and syncs, and also returns the member's assignment. A leader gives every member the same one.
+    fn join_with(&mut self, id: &str, assignment: &'static [u8]) -> Answer<(Member, Bytes)> {
         let protocol =
             join_group_request::JoinGroupRequestProtocol::default().with_name(text("range"));
         let request = JoinGroupRequest::default()
@@ -34,7 +42,7 @@ impl Client {
             .with_protocols(vec![protocol.with_metadata(Bytes::from_static(SUBSCRIPTION))]);
         let joined = self.ask(9, &request);
         if joined.error_code == E::MemberIdRequired.code() {
-            return self.join(&joined.member_id);
+            return self.join_with(&joined.member_id, assignment);
         }
         let member =
             answer(joined.error_code, Member(joined.member_id.to_string(), joined.generation_id))?;
@@ -42,10 +50,10 @@ impl Client {
             assert_eq!(it.metadata, SUBSCRIPTION);
             sync_group_request::SyncGroupRequestAssignment::default()
                 .with_member_id(it.member_id)
-                .with_assignment(Bytes::from_static(ASSIGNMENT))
+                .with_assignment(Bytes::from_static(assignment))
         });
-        assert_eq!(self.sync(&member, assignments.collect())?, ASSIGNMENT);
-        Ok(member)
+        let received = self.sync(&member, assignments.collect())?;
+        Ok((member, received))
     }
 
     fn sync(
@@ -319,4 +327,53 @@ fn operators_see_pause_and_reset_a_group_on_every_broker() {
     for topic in [None, Some("a.t")] {
         assert_eq!(client.committed(topic), Err(E::CoordinatorLoadInProgress));
     }
+}
+
+/// Two broker groups with one partition each, and a member that has committed offset 1 for both.
+fn member_on_two_groups(proxies: usize) -> (Site, Client, Member) {
+    let site = Site::cluster(2, proxies);
+    let mut client = site.client();
+    site.shell.ok("topic create a%t --queues 1", "");
+    wait_until("two partitions", || client.leaders("a.t") == Ok(vec![true; 2]));
+
+    let (member, received) = retry(|| client.join_with("", BOTH));
+    assert_eq!(received, BOTH);
+    for partition in 0..2 {
+        retry(|| client.commit(&member, "a.t", partition, 1));
+    }
+    (site, client, member)
+}
+
+#[test]
+fn a_member_joins_without_the_partitions_of_a_group_that_is_down_and_gets_them_back() {
+    let (mut site, mut client, member) = member_on_two_groups(2);
+    site.brokers[1].kill();
+    assert_eq!(client.list(), ["a.t"]);
+    let (member, received) = retry(|| client.join_with(&member.0, BOTH));
+    assert_eq!(received, ASSIGNMENT);
+    assert_eq!(client.committed(Some("a.t")), Err(E::CoordinatorLoadInProgress));
+
+    // The member needs no particular proxy.
+    let mut client = Client::connect(site.proxies[1].1);
+    assert_eq!(client.heartbeat(&member), Ok(()));
+    retry(|| client.commit(&member, "a.t", 0, 2));
+
+    site.brokers[1] = site.start_broker(1);
+    wait_until("the rebalance", || client.heartbeat(&member) == Err(E::RebalanceInProgress));
+    let (member, received) = retry(|| client.join_with(&member.0, BOTH));
+    assert_eq!(received, BOTH);
+    assert_eq!(client.heartbeat(&member), Ok(()));
+    assert!(client.committed(Some("a.t")).unwrap().starts_with("2note "));
+}
+
+#[test]
+fn the_commits_of_a_member_do_not_wait_for_ever_for_a_group_that_is_down() {
+    let (mut site, mut client, member) = member_on_two_groups(1);
+    site.brokers[1].kill();
+    assert_eq!(client.commit(&member, "a.t", 1, 1), Ok(()), "this offset is already stored");
+    assert_eq!(client.commit(&member, "a.t", 1, 2), Err(E::CoordinatorLoadInProgress));
+    wait_until("the request to join again", || {
+        client.commit(&member, "a.t", 1, 2) == Err(E::RebalanceInProgress)
+    });
+    assert_eq!(client.commit(&member, "a.t", 0, 2), Ok(()));
 }

@@ -15,10 +15,12 @@ use kafka_core::producers::Verdict;
 use kafka_core::topics::Topic;
 use kafka_protocol::messages::ApiKey;
 use kafka_wire::Reader;
+use parking_lot::Mutex;
 use remoting::process::Shutdown;
 use worker::Queue;
 
 use crate::context::{Context, Endpoint};
+use crate::groups::commits::Commits;
 use crate::server::Server;
 use crate::{apis, sasl, transactions};
 
@@ -47,7 +49,7 @@ pub fn serve(
 
     Box::pin(async move {
         server.nodes.ready().await;
-        let handlers = Arc::new(Dispatcher { server, endpoint });
+        let handlers = Arc::new(Dispatcher { server, endpoint, commits: Arc::default() });
         connection::serve(core, handlers, stream, remote, credentials, reserve, shutdown).await;
     })
 }
@@ -56,11 +58,17 @@ pub fn serve(
 struct Dispatcher {
     server: Arc<Server>,
     endpoint: Arc<Endpoint>,
+    commits: Arc<Mutex<Commits>>,
 }
 
 impl Dispatcher {
     fn extend(&self, core: Arc<CoreContext>) -> Context {
-        Context { core, server: self.server.clone(), endpoint: self.endpoint.clone() }
+        Context {
+            core,
+            server: self.server.clone(),
+            endpoint: self.endpoint.clone(),
+            commits: self.commits.clone(),
+        }
     }
 }
 

@@ -7,11 +7,13 @@ use auth::Action;
 use kafka_core::error::Refusal;
 use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
+use parking_lot::Mutex;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::reply::{self, ReplyCode};
 use remoting::audit;
 
+use crate::groups::commits::Commits;
 use crate::nodes::{self, Node};
 use crate::server::Server;
 
@@ -30,6 +32,7 @@ pub(crate) struct Context {
     pub(crate) core: Arc<kafka_core::context::Context>,
     pub(crate) server: Arc<Server>,
     pub(crate) endpoint: Arc<Endpoint>,
+    pub(crate) commits: Arc<Mutex<Commits>>,
 }
 
 impl Deref for Context {

@@ -1,10 +1,12 @@
 //! Consumer groups. One broker coordinates their members, and the broker of each queue stores its committed offset.
 
 pub(crate) mod client;
+pub(crate) mod commits;
 mod listings;
 pub(crate) mod members;
 pub(crate) mod offsets;
 pub(crate) mod queues;
+mod withholding;
 
 pub(crate) use listings::{delete, describe, list};
 pub(crate) use members::{heartbeat, join, leave, sync};

@@ -89,10 +89,25 @@ type Part<'r> = (Result<Arc<Topic>, Refusal>, &'r (i32, i64));
 
 /// In Kafka, the uncommitted end includes open transactions. For the parts of one topic with state, this waits instead.
 async fn await_commits(context: &Context, parts: &mut [Part<'_>]) {
-    let ends = BTreeSet::from_iter(parts.iter().filter(|it| it.1.1 == LATEST).map(|it| it.1.0));
+    // A group that does not respond must fail only its own partitions.
+    for (topic, (partition, time_ms)) in parts.iter_mut() {
+        let queue = topic.as_ref().ok().and_then(|topic| topic.queue(*partition).ok());
+        if *time_ms == LATEST
+            && let Some(Err(refusal)) =
+                queue.map(|queue| context.server.outages.check(&queue.broker))
+        {
+            *topic = Err(refusal);
+        }
+    }
+
+    let is_end = |part: &&Part<'_>| part.0.is_ok() && part.1.1 == LATEST;
+    let ends = BTreeSet::from_iter(parts.iter().filter(is_end).map(|it| it.1.0));
     // Kafka Streams does not compact the changelogs of joins.
     let has_state = |it: &Topic| it.config.is_compacted() || it.kafka_name.ends_with("-changelog");
-    let topic = parts[0].0.clone().ok().filter(|it| has_state(it) && !ends.is_empty());
+    let topic = parts
+        .iter()
+        .find_map(|it| it.0.clone().ok())
+        .filter(|it| has_state(it) && !ends.is_empty());
     let Some(topic) = topic else { return };
     let late = unsettled(&context.server, &topic, ends).await;
     let code = if context.version >= 5 {

@@ -172,14 +172,13 @@ impl Defaults {
         let mut all = Self { creates_topics: false, message_bytes_max, retentions: Vec::new() };
         let mut masters = Box::pin(cluster.masters()).await?;
         masters.sort_by_cached_key(|it| server.outages.check(&it.name).is_err());
+        let mut outage = Ok(());
         for master in masters {
             let asking = cluster.settings(&master.address, RequestCode::GetBrokerConfig);
             let settings = match server.outages.ask(&master.name, asking).await {
                 // A master that hangs is left out like one that is down.
-                Err(_)
-                    if !all.retentions.is_empty()
-                        && server.outages.check(&master.name).is_err() =>
-                {
+                Err(refusal) if server.outages.check(&master.name).is_err() => {
+                    outage = Err(refusal);
                     continue;
                 }
                 settings => settings?,
@@ -187,6 +186,9 @@ impl Defaults {
             all.creates_topics |=
                 settings.get("autoCreateTopicEnable").is_some_and(|it| it == "true");
             all.retentions.push((master.name, BrokerRetention::of(&settings)));
+        }
+        if all.retentions.is_empty() {
+            outage?;
         }
         Ok(all)
     }

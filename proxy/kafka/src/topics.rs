@@ -58,10 +58,11 @@ impl Topics {
         let mut all = BTreeMap::from_iter(recorded.into_iter().map(|it| (it, None)));
         let info = cluster.info().await?;
         for master in cluster.masters().await? {
-            if outages.check(&master.name).is_err() {
+            let table = outages.ask(&master.name, cluster.topic_configs(&master.address)).await;
+            // This request may be the first to notice that the group is down.
+            if table.is_err() && outages.check(&master.name).is_err() {
                 continue;
             }
-            let table = outages.ask(&master.name, cluster.topic_configs(&master.address)).await;
             for (stored, config) in table?.topic_config_table {
                 let name = names::of_stored(&stored, config.attributes.get(KAFKA_NAME));
                 if let Some(name) =

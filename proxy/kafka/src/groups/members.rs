@@ -13,13 +13,14 @@ use kafka_protocol::messages::{
 use kafka_wire::Reader;
 
 use super::client::{ask, permit, refusal};
+use super::withholding;
 use crate::context::Context;
 
 /// A member id begins with at most this much of the instance id or the client id.
 const PREFIX_CHARS_MAX: usize = 200;
 
 pub(crate) struct JoinGroup(String, Join);
-pub(crate) struct SyncGroup(String, Request);
+pub(crate) struct SyncGroup(String, Sender, Vec<(String, Blob)>);
 pub(crate) struct Heartbeat(String, Sender);
 pub(crate) struct LeaveGroup(String, Vec<Sender>);
 
@@ -45,7 +46,7 @@ impl Decode for SyncGroup {
         if version >= 5 {
             let _protocol_type_and_name = (reader.nullable_string()?, reader.nullable_string()?);
         }
-        Ok(Self(group, Request::Sync { sender, assignments: reader.structs(named_blob)? }))
+        Ok(Self(group, sender, reader.structs(named_blob)?))
     }
 }
 
@@ -124,22 +125,29 @@ pub(crate) async fn join(
 
 pub(crate) async fn sync(
     context: &Context,
-    SyncGroup(group, request): SyncGroup,
+    SyncGroup(group, sender, assignments): SyncGroup,
 ) -> SyncGroupResponse {
+    let request = Request::Sync { sender: sender.clone(), assignments };
     let reply = as_member(context, &group, request).await;
     let response = SyncGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Synced { assignment, group }) = reply else { return response };
+    let assignment = Box::pin(withholding::reduce(context, &group, sender, assignment.0)).await;
     response
         .with_protocol_type(Some(text(group.protocol_type)))
         .with_protocol_name(Some(text(group.protocol)))
-        .with_assignment(assignment.0.into())
+        .with_assignment(assignment.into())
 }
 
 pub(crate) async fn heartbeat(
     context: &Context,
     Heartbeat(group, sender): Heartbeat,
 ) -> HeartbeatResponse {
-    let reply = as_member(context, &group, Request::Heartbeat(sender)).await;
+    let reply = as_member(context, &group, Request::Heartbeat(sender.clone())).await;
+    if reply.as_ref().is_err_and(|refusal| refusal.code == ResponseError::RebalanceInProgress)
+        && Box::pin(withholding::continues(context, &group, sender)).await
+    {
+        return HeartbeatResponse::default();
+    }
     HeartbeatResponse::default().with_error_code(context.code(&reply))
 }
 

@@ -21,12 +21,16 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
 use kafka_wire::Reader;
 use protocol::body::OffsetAction;
+use protocol::flows::hash;
 use protocol::kafka::stored_group;
+use remoting::clock;
 
 use super::client::{ask, call_transactions, permit};
+use super::commits::Answer;
 use super::listings::{READ, description};
 use super::members::sender;
-use super::queues::{self, RETRY, Slot, Topics, slots};
+use super::queues::{self, RETRY, Slot, Topics, named_slots, slots};
+use super::withholding;
 use crate::context::Context;
 
 /// The default of Kafka's `offset.metadata.max.bytes`.
@@ -110,7 +114,16 @@ pub(crate) async fn commit_offsets(
     context: &Context,
     OffsetCommit(group, sender, mut topics): OffsetCommit,
 ) -> OffsetCommitResponse {
-    let outcome = commit(context, &group, sender, &mut topics).await;
+    let offsets = named_slots(&mut topics).map(|(name, slot)| {
+        (partition_key(name, slot), hash(&[&slot.offset.to_be_bytes(), slot.metadata.as_bytes()]))
+    });
+    let offsets = HashMap::from_iter(offsets);
+
+    let outcome = commit(context, &group, sender.clone(), &mut topics).await;
+    if outcome.is_ok() && sender.generation >= 0 {
+        Box::pin(answer_unreachable(context, &group, &sender, &offsets, &mut topics)).await;
+    }
+
     let partition = |it: Slot| {
         let code = context.code(&outcome.clone().and(it.queue));
         OffsetCommitResponsePartition::default()
@@ -137,6 +150,46 @@ async fn commit(
     queues::commit(&context.server, (&stored, false), topics, Box::pin(confirm)).await
 }
 
+/// Keeps the unreachable partitions of a member's commit from blocking it. `offsets` has the hash of each offset.
+async fn answer_unreachable(
+    context: &Context,
+    group: &str,
+    sender: &Sender,
+    offsets: &HashMap<u64, u64>,
+    topics: &mut Topics,
+) {
+    let mut overdue = Vec::new();
+    {
+        let mut commits = context.commits.lock();
+        commits.begin(group, sender);
+        for (name, slot) in named_slots(topics) {
+            let key = partition_key(name, slot);
+            if slot.queue.is_ok() {
+                commits.stored(key, offsets[&key]);
+            } else if !slot.is_unreachable() {
+                commits.forget(key);
+            } else {
+                match commits.unreachable(key, offsets[&key], clock::instant()) {
+                    Answer::Stored => slot.queue = Ok(None),
+                    Answer::Repeat => {}
+                    Answer::GiveUp => overdue.push(slot),
+                }
+            }
+        }
+    }
+
+    if !overdue.is_empty() && withholding::would_apply(context, group, &sender.member).await {
+        let message = "the partition's broker group is down; join again to continue without it";
+        for slot in overdue {
+            slot.queue = Err(Refusal::new(ResponseError::RebalanceInProgress, message));
+        }
+    }
+}
+
+fn partition_key(topic: &str, slot: &Slot) -> u64 {
+    hash(&[topic.as_bytes(), &slot.partition.to_be_bytes()])
+}
+
 /// Returns the offsets that can be committed. The slots of the others get their errors.
 pub(crate) async fn validate(
     context: &Context,
@@ -159,10 +212,6 @@ pub(crate) async fn validate(
         }
     }
     offsets
-}
-
-fn named_slots(topics: &mut Topics) -> impl Iterator<Item = (&String, &mut Slot)> {
-    topics.iter_mut().flat_map(|(name, slots)| std::iter::repeat(&*name).zip(slots))
 }
 
 pub(crate) async fn fetch_offsets(context: &Context, request: OffsetFetch) -> OffsetFetchResponse {

@@ -58,6 +58,11 @@ impl Slot {
         }
     }
 
+    /// Whether the partition has failed temporarily, without a response from its broker.
+    pub(super) fn is_unreachable(&self) -> bool {
+        self.seen.is_none() && self.queue.as_ref().is_err_and(|refusal| refusal.code == RETRY)
+    }
+
     pub(crate) fn locate(&mut self, topic: &Result<Arc<Topic>, Refusal>) {
         self.topic_id = topic.as_ref().map_or(0, |it| it.id as u64);
         for (queue, end) in topic.iter().flat_map(|it| it.earlier(self.partition)) {
@@ -80,6 +85,10 @@ impl Slot {
 
 pub(crate) fn slots(topics: &mut Topics) -> impl Iterator<Item = &mut Slot> {
     topics.iter_mut().flat_map(|it| &mut it.1)
+}
+
+pub(super) fn named_slots(topics: &mut Topics) -> impl Iterator<Item = (&String, &mut Slot)> {
+    topics.iter_mut().flat_map(|(name, slots)| std::iter::repeat(&*name).zip(slots))
 }
 
 fn retry(reason: impl Display) -> Refusal {
@@ -188,6 +197,7 @@ pub(crate) async fn apply(
         for (part, end) in slot.earlier.iter().rev() {
             if part.queue.is_err() {
                 slot.queue.clone_from(&part.queue);
+                slot.seen = part.seen;
             } else if slot.offset == *end || slot.offset < 0 {
                 slot.offset = part.offset;
             }

@@ -1,0 +1,95 @@
+//! Keeps the partitions whose offsets cannot be read out of a member's assignment.
+//!
+//! A consumer asks for the offsets of all its partitions together, and reads none until it has them all. No error of
+//! OffsetFetch makes it start with the others, and "no offset" would make it skip or repeat records.
+//!
+//! The coordinator stores the whole assignment, and a digest of the withheld partitions. Each heartbeat compares that
+//! digest with the partitions that are unreachable now, and a difference makes the member join again.
+
+use std::collections::BTreeSet;
+
+use auth::Action;
+use coordinator::{Description, Reply, Request, Sender, consumer, encode};
+use protocol::body::OffsetAction;
+use protocol::flows::hash;
+use protocol::kafka::stored_group;
+use tracing::info;
+
+use super::client::ask;
+use super::queues::{self, Slot, Topics};
+use crate::context::Context;
+
+/// The limit of a request's elements does not cover the bytes of an assignment. A larger one is left whole.
+const ASSIGNMENT_BYTES_MAX: usize = 400_000;
+
+/// The assignment that the member receives.
+pub(super) async fn reduce(
+    context: &Context,
+    group: &Description,
+    sender: Sender,
+    assignment: Vec<u8>,
+) -> Vec<u8> {
+    if !applies(group, &assignment) {
+        return assignment;
+    }
+    let withheld = unreachable(context, &group.name, &assignment).await;
+    if withheld.is_empty() {
+        return assignment;
+    }
+
+    let member = sender.member.clone();
+    let request = Request::Withhold { sender, digest: digest(&withheld) };
+    // Without the record, the member would not get the partitions back. An earlier release refuses the request.
+    if ask(context, &group.name, request).await.is_err() {
+        return assignment;
+    }
+    info!(
+        group = group.name,
+        member,
+        partitions = withheld.len(),
+        "a Kafka consumer starts without the partitions whose offsets are unreachable"
+    );
+    let keep = |name: &str, partition| !withheld.contains(&(name.to_owned(), partition));
+    consumer::retain(&assignment, keep).unwrap_or(assignment)
+}
+
+/// Whether a member whose heartbeat was refused only lacks partitions, and exactly these are still unreachable.
+pub(super) async fn continues(context: &Context, group: &str, sender: Sender) -> bool {
+    match ask(context, group, Request::Withheld(sender)).await {
+        Ok(Reply::Withheld { assignment, digest: recorded }) => {
+            digest(&unreachable(context, group, &assignment.0).await) == recorded
+        }
+        _ => false,
+    }
+}
+
+/// Whether a member that joins again would lose its unreachable partitions.
+pub(super) async fn would_apply(context: &Context, group: &str, member: &str) -> bool {
+    let Ok(Reply::Described(group)) = ask(context, group, Request::Describe).await else {
+        return false;
+    };
+    group.members.iter().any(|known| known.id == member && applies(&group, &known.assignment.0))
+}
+
+fn applies(group: &Description, assignment: &[u8]) -> bool {
+    assignment.len() <= ASSIGNMENT_BYTES_MAX
+        && consumer::is_divisible(&group.protocol_type, &group.protocol, assignment)
+}
+
+/// The partitions of an assignment for which OffsetFetch would fail temporarily.
+async fn unreachable(context: &Context, group: &str, assignment: &[u8]) -> BTreeSet<(String, i32)> {
+    let mut topics = Topics::new();
+    for (name, partitions) in consumer::partitions(assignment).unwrap_or_default() {
+        topics.push((name.to_owned(), partitions.into_iter().map(Slot::new).collect()));
+    }
+    queues::locate(context, &mut topics, &[Action::Sub]).await;
+    let stored = stored_group(group);
+    queues::apply(&context.server, (&stored, false), OffsetAction::Read, &mut topics).await;
+
+    let slots = queues::named_slots(&mut topics).filter(|(_, slot)| slot.is_unreachable());
+    slots.map(|(name, slot)| (name.clone(), slot.partition)).collect()
+}
+
+fn digest(partitions: &BTreeSet<(String, i32)>) -> u64 {
+    hash(&[&encode(partitions)])
+}
