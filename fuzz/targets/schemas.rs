@@ -75,7 +75,7 @@ fn subject(input: &[u8]) -> bool {
     let stored = Codec::new(kind, codec.text(), &imports).expect("the stored text compiles");
     assert_eq!(stored.canonical(), codec.canonical());
     let message = Some("Order").filter(|it| codec.text().contains(it));
-    drop((codec.validate(), codec.json_schema(message), codec.serialized()));
+    drop((codec.mistakes(), codec.details(), codec.json_schema(message), codec.serialized()));
     codec.incompatibilities(Default::default(), &stored);
     let Ok(body) = codec.encode(1, &String::from_utf8_lossy(json), message) else { return false };
     codec.decode(&body[5..]).map(|json| check_json(&json)).is_ok()

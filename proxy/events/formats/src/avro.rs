@@ -4,6 +4,7 @@ pub(crate) mod codec;
 mod compatible;
 mod decode;
 mod describe;
+mod details;
 mod encode;
 mod logical;
 mod scalar;

@@ -71,9 +71,9 @@ impl Codec {
         Ok(codec)
     }
 
-    /// The further checks for a new schema. An imported one only has to be readable, because messages depend on it.
-    pub fn validate(&self) -> Result<(), Invalid> {
-        if let Compiled::Avro(it) = &self.0 { it.validate() } else { Ok(()) }
+    /// The reasons to refuse a new schema. An imported one only has to be readable, because messages depend on it.
+    pub fn mistakes(&self) -> Vec<String> {
+        if let Compiled::Avro(it) = &self.0 { it.mistakes() } else { Vec::new() }
     }
 
     pub fn kind(&self) -> FormatKind {
@@ -92,6 +92,15 @@ impl Codec {
     /// A text that is equal for schemas that differ only in their layout. Ids are derived from it.
     pub fn canonical(&self) -> String {
         each!(self, it => it.canonical())
+    }
+
+    /// The parts that [`Self::canonical`] lacks, such as custom options. Most schemas have none.
+    pub fn details(&self) -> Vec<String> {
+        match &self.0 {
+            Compiled::Json(_) => Vec::new(),
+            Compiled::Avro(it) => it.details(),
+            Compiled::Protobuf(it) => it.details(),
+        }
     }
 
     /// For Protobuf, the Base64 of the file descriptor, which Confluent's clients ask for with `format=serialized`.

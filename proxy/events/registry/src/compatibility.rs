@@ -40,5 +40,17 @@ pub fn compare(
     if level == Compatibility::None {
         return Ok(Vec::new());
     }
-    Ok(registry.codec(new)?.incompatibilities(level, registry.codec_of(old)?))
+    let new = registry.codec(new)?;
+    match registry.codec_of(old) {
+        // The error would seem to be about the new schema.
+        Err(Error::Invalid(invalid)) => {
+            let error = format!(
+                "cannot be compared, because this release cannot read version {} ({invalid}); save the new version \
+                 with the compatibility `none`",
+                old.version
+            );
+            Ok(vec![Fault { path: "data".to_owned(), error }])
+        }
+        old => Ok(new.incompatibilities(level, old?)),
+    }
 }

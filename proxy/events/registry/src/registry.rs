@@ -223,7 +223,7 @@ impl Registry {
     }
 
     /// Like [`Self::compile`]. A lookup of a deleted version sets `with_deleted`, because its references can be deleted too.
-    pub fn compile_with(
+    fn compile_with(
         &self,
         mut definition: Definition,
         with_deleted: bool,
@@ -249,26 +249,71 @@ impl Registry {
     /// as invalid.
     pub fn compile_for(&self, name: &str, definition: Definition) -> Result<Arc<Schema>, Error> {
         let schema = self.compile(definition)?;
-        let mut live = self.subject(name).into_iter().flat_map(Subject::live);
-        if !live.any(|it| self.schema_of(it).is_ok_and(|it| it.hash == schema.hash)) {
-            self.validate(&schema)?;
-        }
+        self.validate(self.subject(name), &schema)?;
         Ok(schema)
     }
 
-    /// The checks from which imported versions are exempt.
-    pub(crate) fn validate(&self, schema: &Schema) -> Result<(), Error> {
-        schema.definition.check_urls(&|id| self.schema(id).cloned())?;
-        Ok(self.codec(schema)?.validate()?)
+    /// The checks from which imported versions are exempt. A new version may keep the mistakes of the subject's live
+    /// versions and of its references, because correcting them can be an incompatible change.
+    pub(crate) fn validate(&self, subject: Option<&Subject>, schema: &Schema) -> Result<(), Error> {
+        let live = subject.into_iter().flat_map(|it| it.live().rev());
+        let versions = live.filter_map(|it| self.schema_of(it).ok());
+        let references = schema.definition.references.iter().filter_map(|it| self.schema(it.id));
+
+        let mut mistakes = self.mistakes(schema);
+        for stored in versions.chain(references) {
+            if mistakes.is_empty() {
+                break;
+            }
+            let inherited =
+                BTreeSet::from_iter(self.mistakes(stored).into_iter().map(|it| it.reason));
+            mistakes.retain(|mistake| !inherited.contains(&mistake.reason));
+        }
+        mistakes.into_iter().next().map_or(Ok(()), |mistake| Err(mistake.into()))
+    }
+
+    fn mistakes(&self, schema: &Schema) -> Vec<Invalid> {
+        let mut mistakes = schema.definition.ambiguous_urls(&|id| self.schema(id).cloned());
+        let own = self.codec(schema).map(|codec| codec.mistakes()).unwrap_or_default();
+        mistakes.extend(own.into_iter().map(|reason| Invalid::new("schema", reason)));
+        mistakes
+    }
+
+    /// Whether two schemas differ at most in their layout.
+    pub(crate) fn is_same(&self, one: &Schema, other: &Schema) -> bool {
+        one.is_same(other, &|id| self.schema(id).cloned())
+    }
+
+    /// The newest of these versions that has the schema which a client has sent.
+    pub fn find_version<'v>(
+        &self,
+        versions: &[&'v Version],
+        sent: Definition,
+        with_deleted: bool,
+    ) -> Result<Option<&'v Version>, Error> {
+        let is_descriptor = sent.is_descriptor();
+        let sent = self.compile_with(sent, with_deleted)?;
+        let find = |is_wanted: &dyn Fn(&Schema) -> bool| {
+            let mut newest_first = versions.iter().copied().rev();
+            newest_first.find(|it| self.schema_of(it).is_ok_and(|stored| is_wanted(stored)))
+        };
+
+        // Older releases rounded a JSON Schema before they computed its hash.
+        let rounded = sent.definition.plain_json().map(|it| events::schema::id(&it));
+        Ok(find(&|stored| self.is_same(stored, &sent)).or_else(|| {
+            find(&|stored| {
+                rounded.as_ref() == Some(&stored.hash)
+                    || stored.was_stored_for(&sent, is_descriptor, &|id| self.schema(id).cloned())
+            })
+        }))
     }
 
     pub(crate) fn id_for(&self, schema: &Schema) -> u32 {
-        let mut id = self
-            .ids_by_hash
-            .get(&schema.hash)
-            .and_then(BTreeSet::first)
-            .map_or(schema.id, |it| *it);
-        while id == 0 || self.schema(id).is_some_and(|it| it.hash != schema.hash) {
+        let is_taken = |id: u32| self.schema(id).is_some_and(|it| !self.is_same(it, schema));
+        let mut similar = self.ids_by_hash.get(&schema.hash).into_iter().flatten().copied();
+
+        let mut id = similar.find(|id| !is_taken(*id)).unwrap_or(schema.id);
+        while id == 0 || is_taken(id) {
             id = id % ID_MAX + 1;
         }
         id

@@ -52,8 +52,11 @@ pub struct Definition {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Schema {
     pub id: u32,
-    /// Definitions that differ only in their layout have the same hash.
+    /// Definitions that differ only in their layout or their details have the same hash.
     pub hash: String,
+    /// The hash of [`Codec::details`], or empty if there are none. The records of earlier releases lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    details: Option<String>,
     #[serde(flatten)]
     pub definition: Definition,
     #[serde(skip)]
@@ -65,6 +68,11 @@ impl Definition {
         Self { format, text, references: Vec::new(), metadata: None }
     }
 
+    /// Whether a client has sent the Base64 of a file descriptor in place of `.proto` text.
+    pub fn is_descriptor(&self) -> bool {
+        self.format == FormatKind::Protobuf && !self.text.contains([';', '{'])
+    }
+
     /// The JSON Schema, if that is all that the definition has. Older releases know only such schemas.
     pub(crate) fn plain_json(&self) -> Option<Exact> {
         let is_plain = self.format == FormatKind::Json
@@ -73,10 +81,11 @@ impl Definition {
         is_plain.then(|| Exact::parse(self.text.as_bytes()).ok())?
     }
 
-    /// Fails if a URL in a JSON Schema's references stands for the schemas of two subjects, because only one would apply.
-    pub(crate) fn check_urls(&self, lookup: Lookup<'_>) -> Result<(), Invalid> {
+    /// The URLs in a JSON Schema's references that stand for the schemas of two subjects, of which only one would apply.
+    pub(crate) fn ambiguous_urls(&self, lookup: Lookup<'_>) -> Vec<Invalid> {
+        let mut mistakes = Vec::new();
         if self.format != FormatKind::Json {
-            return Ok(());
+            return mistakes;
         }
         let (mut open, mut known) = (VecDeque::from(self.references.clone()), BTreeMap::new());
         while let Some(Reference { name, subject, id, .. }) = open.pop_front() {
@@ -85,7 +94,7 @@ impl Definition {
                     let reason = format!(
                         "use the name `{name:.200}` for both `{other}` and `{subject}`; give each schema its own URL"
                     );
-                    return Err(Invalid::new("references", reason));
+                    mistakes.push(Invalid::new("references", reason));
                 }
                 Some(_) => {}
                 None => {
@@ -94,7 +103,7 @@ impl Definition {
                 }
             }
         }
-        Ok(())
+        mistakes
     }
 
     /// The names and texts of the direct and indirect references, nearest first. Only for Avro, a name can occur twice.
@@ -127,7 +136,7 @@ impl Definition {
 impl Schema {
     /// A schema whose id is derived from its hash, so that all clusters give it the same id.
     pub(crate) fn new(hash: String, definition: Definition) -> Self {
-        Self { id: derived_id(&hash), hash, definition, codec: OnceLock::new() }
+        Self { id: derived_id(&hash), hash, details: None, definition, codec: OnceLock::new() }
     }
 
     /// Validates a definition whose references have their ids.
@@ -148,7 +157,41 @@ impl Schema {
             let references = BTreeMap::from_iter(references.iter().map(|it| (&it.name, it)));
             json!([format, codec.canonical(), references, metadata]).into()
         });
-        Ok(Self { codec: Ok(Arc::new(codec)).into(), ..Self::new(exact_id(&identity), definition) })
+        let mut schema = Self::new(exact_id(&identity), definition);
+
+        let details = details_hash(&codec);
+        if !details.is_empty() {
+            schema.id = derived_id(&exact_id(&json!([schema.hash, details]).into()));
+        }
+        Ok(Self { details: Some(details), codec: Ok(Arc::new(codec)).into(), ..schema })
+    }
+
+    /// Whether two schemas differ at most in their layout.
+    pub(crate) fn is_same(&self, other: &Self, lookup: Lookup<'_>) -> bool {
+        self.hash == other.hash
+            && (self.definition == other.definition
+                || self.details(lookup) == other.details(lookup))
+    }
+
+    /// Whether an earlier release has stored this schema for the one that a client sends. It kept no custom options of
+    /// a descriptor, and served the clients that send a schema without its details.
+    pub(crate) fn was_stored_for(
+        &self,
+        sent: &Self,
+        is_descriptor: bool,
+        lookup: Lookup<'_>,
+    ) -> bool {
+        let is_plain = |schema: &Self| schema.details(lookup).is_some_and(|it| it.is_empty());
+        self.details.is_none()
+            && self.hash == sent.hash
+            && (is_plain(sent) || is_descriptor && is_plain(self))
+    }
+
+    fn details(&self, lookup: Lookup<'_>) -> Option<String> {
+        match self.definition.format {
+            FormatKind::Json => Some(String::new()),
+            _ => self.details.clone().or_else(|| Some(details_hash(self.codec(lookup).ok()?))),
+        }
     }
 
     pub(crate) fn with_id(&self, id: u32) -> Arc<Self> {
@@ -172,6 +215,11 @@ impl Schema {
         };
         compiled.as_ref().map_err(|it| it.clone().into())
     }
+}
+
+fn details_hash(codec: &Codec) -> String {
+    let details = codec.details();
+    if details.is_empty() { String::new() } else { exact_id(&json!(details).into()) }
 }
 
 fn derived_id(hash: &str) -> u32 {

@@ -394,3 +394,142 @@ fn a_subject_with_a_kafka_name_belongs_to_the_stored_topic() {
         }
     }
 }
+
+impl Site {
+    /// Saves a text, and returns the number and the id of its version.
+    fn save_text(&mut self, name: &str, format: &str, text: &str) -> (u32, u32) {
+        let document =
+            json!({"name": name, "format": format, "schema": text, "compatibility": "none"});
+        let version = self.save(document).unwrap().registered.unwrap();
+        (version.version, version.id)
+    }
+
+    /// The id that a lookup finds in the subject `s`.
+    fn look_up(&self, text: &str) -> Option<u32> {
+        let versions = Vec::from_iter(self.0.subject("s").unwrap().live());
+        let sent = Definition::new(FormatKind::Protobuf, text.to_owned());
+        self.0.find_version(&versions, sent, false).unwrap().map(|it| it.id)
+    }
+
+    /// Has the subject `s` as an earlier release stored it: without details, and with the id of the hash.
+    fn of_earlier_release(text: &str) -> (Self, u32) {
+        let mut site = Self::default();
+        let (_, id) = site.save_text("s", "protobuf", &user(""));
+        let mut record = json!(**site.0.schema(id).unwrap());
+        record.as_object_mut().unwrap().remove("details").unwrap();
+        record["schema"] = text.into();
+        site.0.change(&name::id_key(id), Some(&record.into())).unwrap();
+        (site, id)
+    }
+}
+
+fn user(options: &str) -> String {
+    format!(
+        "syntax = 'proto3'; import 'confluent/meta.proto'; message User {{ string email = 1 {options}; }}"
+    )
+}
+
+const PII: &str = "[(confluent.field_meta).tags = 'PII']";
+
+#[test]
+fn every_difference_makes_a_version_with_the_same_id_in_all_clusters() {
+    let avro = |kind: &str, field: &str| {
+        format!(r#"{{"type": "{kind}", "name": "A", "fields": [{{"name": "f", {field}}}]}}"#)
+    };
+    let avro_texts = [
+        avro("record", r#""type": "double""#),
+        avro("error", r#""type": "double""#),
+        avro("record", r#""type": "double", "default": 0.123456789012345678901"#),
+        avro("record", r#""type": "double", "default": 0.123456789012345678902"#),
+        avro("record", r#""type": {"type": "double", "values": [1]}"#),
+        avro("record", r#""type": {"type": {"type": "double"}, "unit": "kg"}"#),
+        avro("record", r#""type": ["null", "A"]"#),
+        avro("record", r#""type": ["null", {"type": "A", "tags": ["PII"]}]"#),
+    ];
+    let proto_texts = [user(""), user(PII), user("[debug_redact = true]"), user("[(other) = 1]")];
+
+    for (format, texts) in [("avro", &avro_texts[..]), ("protobuf", &proto_texts[..])] {
+        let mut site = Site::default();
+        for (number, text) in (1..).zip(texts) {
+            let (_, id) = Site::default().save_text("other", format, text);
+            assert_eq!(site.save_text("s", format, text), (number, id), "{text}");
+            assert_eq!(site.save_text("s", format, &format!(" {text} ")), (number, id), "{text}");
+        }
+        let mut copy = Site::default();
+        assert_eq!(copy.import(&site, Merge::Add), Ok(1));
+        assert_eq!(copy.import(&site, Merge::Add), Ok(0));
+    }
+}
+
+#[test]
+fn a_schema_with_options_keeps_the_id_that_an_earlier_release_gave_it() {
+    let (mut site, id) = Site::of_earlier_release(&user(PII));
+    let respelled = user("[(confluent.field_meta) = { tags: ['PII'] }]");
+    assert_eq!(site.save_text("s", "protobuf", &respelled), (1, id));
+    assert_eq!(site.look_up(&user("")), Some(id));
+    assert_eq!(site.look_up(&user("[debug_redact = true]")), None);
+
+    let (number, plain_id) = site.save_text("s", "protobuf", &user(""));
+    assert_eq!((number, plain_id), (2, id + 1));
+    assert_eq!([user(""), user(PII)].map(|it| site.look_up(&it)), [Some(plain_id), Some(id)]);
+    assert_eq!(site.save_text("t", "protobuf", &respelled), (1, id));
+}
+
+#[test]
+fn a_descriptor_finds_the_version_for_which_an_earlier_release_dropped_its_options() {
+    let codec = formats::Codec::new(FormatKind::Protobuf, &user(PII), &BTreeMap::new()).unwrap();
+    let descriptor = codec.serialized().unwrap();
+    let (site, id) = Site::of_earlier_release(&user(""));
+    assert_eq!([&descriptor, &user(PII)].map(|it| site.look_up(it)), [Some(id), None]);
+
+    let mut site = Site::default();
+    site.save_text("s", "protobuf", &user(""));
+    assert_eq!(site.look_up(&descriptor), None);
+}
+
+#[test]
+fn a_new_version_may_keep_the_mistakes_of_an_imported_one_but_add_none() {
+    let record = |fields: &[&Value]| json!({"type": "record", "name": "A", "fields": fields});
+    let good = json!({"name": "good", "type": "int", "default": 0});
+    let bad = json!({"name": "bad", "type": "int", "default": "0"});
+
+    for imported in [
+        json!({"name": "f", "type": "string", "default": null}),
+        json!({"name": "first-name", "type": "string"}),
+        json!({"name": "f", "type": state(&["A", "A"])}),
+        json!({"name": "f", "type": ["int", "int"]}),
+    ] {
+        let mut site = Site::default();
+        site.save(json!({"name": "s", "mode": "import"})).unwrap();
+        site.register("s", Avro, &record(&[&imported]), Some(7)).unwrap();
+        site.save(json!({"name": "s", "mode": "readwrite"})).unwrap();
+
+        let next = record(&[&imported, &good]);
+        site.0.compile_for("s", Definition::new(Avro, next.to_string())).unwrap();
+        site.register("s", Avro, &next, None).unwrap();
+        assert_eq!(site.numbers("s"), [1, 2]);
+        site.register("new", Avro, &next, None).unwrap_err();
+        let refused = site.register("s", Avro, &record(&[&imported, &bad]), None).unwrap_err();
+        assert!(refused.to_string().contains("the default of `A.bad`"), "{refused}");
+
+        let references = json!([{"name": "A", "subject": "s", "version": 1}]);
+        let list = json!({"type": "array", "items": "A"});
+        site.save(
+            json!({"name": "list", "format": "avro", "schema": list, "references": references}),
+        )
+        .unwrap();
+    }
+}
+
+#[test]
+fn a_stored_version_that_cannot_be_read_is_named_with_the_remedy() {
+    let schema = json!({"pattern": "("});
+    let record = json!({"bus": "shop", "type": "a",
+        "versions": [{"version": 1, "id": id(&schema), "schema": schema}]});
+    let mut site = Site::default();
+    site.0.change("schema/shop/a", Some(&record.into())).unwrap();
+
+    let refused = site.register("bus:shop:a", Json, &json!({}), None).unwrap_err();
+    assert!(refused.to_string().contains("cannot read version 1"), "{refused}");
+    assert_eq!(site.save_text("bus:shop:a", "json", "{}").0, 2);
+}

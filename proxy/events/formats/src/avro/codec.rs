@@ -7,7 +7,7 @@ use events::schema::Fault;
 use serde_json::Value;
 
 use super::schema::{Kind, Node, Schema};
-use super::{compatible, decode, describe, encode, versions};
+use super::{compatible, decode, describe, details, encode, versions};
 use crate::input::Input;
 
 const VARIANTS_MAX: usize = 16;
@@ -92,11 +92,11 @@ impl AvroCodec {
     }
 
     /// Finds the mistakes that do not prevent decoding, but for which clients refuse a schema.
-    pub(crate) fn validate(&self) -> Result<(), Invalid> {
-        self.check_references().map_err(|why| Invalid::new("schema", why))?;
+    pub(crate) fn mistakes(&self) -> Vec<String> {
+        let mut mistakes = Vec::from_iter(self.check_references().err());
         let nodes = &self.schema.nodes;
         for node @ Node { name, kind, properties, .. } in nodes {
-            check_names(node).map_err(|why| Invalid::new("schema", why))?;
+            mistakes.extend(invalid_names(node));
             let mut names = HashSet::new();
             let mistake = match kind {
                 Kind::Union(branches) => {
@@ -116,9 +116,10 @@ impl AvroCodec {
                 }
                 _ => None,
             };
-            mistake.map_or(Ok(()), |why| Err(Invalid::new("schema", why)))?;
+            mistakes.extend(mistake);
         }
-        encode::check_defaults(nodes).map_err(|why| Invalid::new("schema", why))
+        mistakes.extend(encode::invalid_defaults(nodes));
+        mistakes
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -127,6 +128,10 @@ impl AvroCodec {
 
     pub(crate) fn canonical(&self) -> String {
         self.schema.canonical(true).expect("parsing has checked the depth")
+    }
+
+    pub(crate) fn details(&self) -> Vec<String> {
+        details::details(&self.text)
     }
 
     /// Confluent's serializers omit the length if the whole schema is `bytes`.
@@ -167,7 +172,7 @@ impl AvroCodec {
 }
 
 /// Namespaces are not checked, because older releases of Avro's Java library accept any.
-fn check_names(node: &Node) -> Result<(), String> {
+fn invalid_names(node: &Node) -> Vec<String> {
     let mut names = match &node.kind {
         Kind::Record(fields) => fields.iter().map(|it| it.name.as_str()).collect(),
         Kind::Enum(symbols) => symbols.iter().map(String::as_str).collect(),
@@ -178,10 +183,11 @@ fn check_names(node: &Node) -> Result<(), String> {
         name.starts_with(|it: char| it.is_alphabetic() || it == '_')
             && name.chars().all(|it| it.is_alphanumeric() || it == '_')
     };
-    names.into_iter().find(|it| !is_valid(it)).map_or(Ok(()), |name| {
-        Err(format!(
+    let mistake = |name: &str| {
+        format!(
             "the name `{name:.200}` in `{}` must have only letters, digits and `_`, and not begin with a digit",
             node.name
-        ))
-    })
+        )
+    };
+    names.into_iter().filter(|it| !is_valid(it)).map(mistake).collect()
 }

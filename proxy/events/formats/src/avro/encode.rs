@@ -48,17 +48,18 @@ pub(super) fn from_json(schema: &Schema, text: &str) -> Result<Vec<u8>, String> 
     result.map(|_| encoder.out).map_err(|it| format!("`data{}` {}", it.path, it.reason))
 }
 
-pub(super) fn check_defaults(nodes: &[Node]) -> Result<(), String> {
+pub(super) fn invalid_defaults(nodes: &[Node]) -> Vec<String> {
+    let mut mistakes = Vec::new();
     let mut encoder = Encoder::new(nodes, 0);
     for node in nodes {
         let Kind::Record(fields) = &node.kind else { continue };
         for field in fields.iter().filter(|it| it.properties.default_value().is_some()) {
-            encoder.default(field, 0).map_err(|Misfit { path, reason }| {
+            mistakes.extend(encoder.default(field, 0).err().map(|Misfit { path, reason }| {
                 format!("the default of `{}.{:.200}{path}` {reason}", node.name, field.name)
-            })?;
+            }));
         }
     }
-    Ok(())
+    mistakes
 }
 
 impl<'s> Encoder<'s> {

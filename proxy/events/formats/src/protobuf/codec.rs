@@ -1,6 +1,6 @@
 //! A Protobuf schema of the registry, from `.proto` text or from a file descriptor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use events::rule::Invalid;
@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::compile::{FILE_NAME, compile_main, parse_whole};
 use super::model::Model;
+use super::options::{self, Options};
 use super::print::{is_map_entry, print};
 use super::simplify::simplify;
 use super::{compatible, decode, encode, indexes, json_schema};
@@ -21,21 +22,26 @@ pub(crate) struct ProtobufCodec {
     text: String,
     /// The main file with full type names, without comments and custom options.
     file: FileDescriptorProto,
+    /// `None` if the file is nested too deeply to read them.
+    options: Option<Options>,
     model: Model,
 }
 
 impl ProtobufCodec {
     pub(crate) fn new(text: &str, imports: &BTreeMap<String, String>) -> Result<Self, Invalid> {
         let invalid = |why: String| Invalid::new("schema", why);
-        let text = proto_text(text).map_err(invalid)?;
+        let text = proto_text(text, imports)?;
         check_size(&text, imports)?;
         let compiled = compile_main(&text, imports, "references").map_err(invalid)?;
-        let whole = parse_whole(FILE_NAME, &text).map_err(invalid)?;
+        let mut whole = parse_whole(FILE_NAME, &text).map_err(invalid)?;
+        whole.source_code_info = None;
+        let options = Options::of(&whole, compiled.parent_pool()).ok();
+
         let mut file = compiled.file_descriptor_proto().clone();
         file.source_code_info = None;
         restore(&mut file.message_type, whole.message_type);
         restore_enums(&mut file.enum_type, whole.enum_type);
-        Ok(Self { text, file, model: Model::new(&compiled) })
+        Ok(Self { text, file, options, model: Model::new(&compiled) })
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -45,12 +51,25 @@ impl ProtobufCodec {
     /// Clients print imports, fields and maps in different orders. The order of messages counts, because of the indexes.
     pub(crate) fn canonical(&self) -> String {
         let mut file = self.file.clone();
+        file.weak_dependency.clear();
         sort_fields(&mut file.message_type);
         print(&file) + &outline(&file.message_type)
     }
 
+    pub(crate) fn details(&self) -> Vec<String> {
+        let Some(options) = &self.options else { return vec![self.text.clone()] };
+
+        let weak = self.file.weak_dependency.iter();
+        let paths = weak.filter_map(|index| self.file.dependency.get(*index as usize));
+        let imports = BTreeSet::from_iter(paths.map(|path| format!("import weak {path}")));
+        imports.into_iter().chain(options.lines()).collect()
+    }
+
     pub(crate) fn serialized(&self) -> String {
-        BASE64_STANDARD.encode(self.file.encode_to_vec())
+        BASE64_STANDARD.encode(match &self.options {
+            Some(options) => options.encode(&self.file),
+            None => self.file.encode_to_vec(),
+        })
     }
 
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<String, String> {
@@ -99,9 +118,19 @@ impl ProtobufCodec {
 }
 
 /// Every statement of a `.proto` file has a character that Base64 lacks.
-fn proto_text(given: &str) -> Result<String, String> {
+fn proto_text(given: &str, imports: &BTreeMap<String, String>) -> Result<String, Invalid> {
+    let invalid = |why: String| Invalid::new("schema", why);
     let Ok(bytes) = BASE64_STANDARD.decode(given.trim()) else { return Ok(given.to_owned()) };
-    let file = FileDescriptorProto::decode(&bytes[..]).ok().filter(|it| it.encoded_len() > 0);
+
+    // Only the compiled file tells the names and the types of its custom options.
+    let plain = without_custom_options(&bytes).map_err(invalid)?;
+    check_size(&plain, imports)?;
+    let compiled = compile_main(&plain, imports, "references").map_err(invalid)?;
+    Ok(print(&options::decode(&bytes, compiled.parent_pool()).map_err(invalid)?))
+}
+
+fn without_custom_options(descriptor: &[u8]) -> Result<String, String> {
+    let file = FileDescriptorProto::decode(descriptor).ok().filter(|it| it.encoded_len() > 0);
     let file =
         file.ok_or("must be the text of a .proto file, or the Base64 of its file descriptor")?;
     // This checks the syntax and the lengths of names.

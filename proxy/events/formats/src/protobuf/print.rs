@@ -8,6 +8,9 @@ use prost_reflect::prost_types::{
 };
 use prost_reflect::{ReflectMessage, Value};
 
+use super::literal::quoted;
+use super::options::spelled;
+
 /// This bounds the size of the text for deeply nested messages.
 const INDENT_MAX: usize = 8;
 
@@ -33,8 +36,13 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
         package = format!(".{}", file.package());
     }
     let public = BTreeSet::from_iter(&file.public_dependency);
+    let weak = BTreeSet::from_iter(&file.weak_dependency);
     for (path, index) in BTreeMap::from_iter(file.dependency.iter().zip(0..)) {
-        let kind = if public.contains(&index) { "public " } else { "" };
+        let kind = match (public.contains(&index), weak.contains(&index)) {
+            (true, _) => "public ",
+            (_, true) => "weak ",
+            _ => "",
+        };
         out.line(format!("import {kind}{};", quoted(path)));
     }
     out.options(options(&file.options));
@@ -70,9 +78,9 @@ impl Printer {
         options.iter().for_each(|it| self.line(format!("option {it};")));
     }
 
-    fn range(&mut self, keyword: &str, first: i32, last: i32) {
+    fn range(&mut self, keyword: &str, first: i32, last: i32, options: &[String]) {
         let end = if first == last { String::new() } else { format!(" to {last}") };
-        self.line(format!("{keyword} {first}{end};"));
+        self.line(format!("{keyword} {first}{end}{};", brackets(options)));
     }
 
     fn message(&mut self, head: &str, message: &DescriptorProto, parent: &str) {
@@ -89,15 +97,17 @@ impl Printer {
                 continue;
             };
             if let Some(fields) = members.remove(&Some(index)) {
-                let name = message.oneof_decl.get(index as usize).map_or("", |it| it.name());
-                self.block(format!("oneof {name} {{"), &fields, &mut scope);
+                let declared = message.oneof_decl.get(index as usize).cloned().unwrap_or_default();
+                let head = format!("oneof {} {{", declared.name());
+                self.block(head, options(&declared.options), &fields, &mut scope);
             }
         }
         for range in &message.extension_range {
-            self.range("extensions", range.start(), range.end().saturating_sub(1));
+            let last = range.end().saturating_sub(1);
+            self.range("extensions", range.start(), last, &options(&range.options));
         }
         for range in &message.reserved_range {
-            self.range("reserved", range.start(), range.end().saturating_sub(1));
+            self.range("reserved", range.start(), range.end().saturating_sub(1), &[]);
         }
         message.reserved_name.iter().for_each(|it| self.line(format!("reserved {};", quoted(it))));
         self.definitions(&message.extension, scope, &message.enum_type);
@@ -111,7 +121,7 @@ impl Printer {
         enums: &[EnumDescriptorProto],
     ) {
         for field in extensions {
-            self.block(format!("extend {} {{", field.extendee()), &[field], &mut scope);
+            self.block(format!("extend {} {{", field.extendee()), Vec::new(), &[field], &mut scope);
         }
         self.messages_before(Some(usize::MAX), &mut scope);
         for item in enums {
@@ -121,15 +131,24 @@ impl Printer {
                 let options = brackets(&options(&value.options));
                 self.line(format!("{} = {}{options};", value.name(), value.number()));
             }
-            item.reserved_range.iter().for_each(|it| self.range("reserved", it.start(), it.end()));
+            for range in &item.reserved_range {
+                self.range("reserved", range.start(), range.end(), &[]);
+            }
             item.reserved_name.iter().for_each(|it| self.line(format!("reserved {};", quoted(it))));
             self.close();
         }
     }
 
-    fn block(&mut self, head: String, fields: &[&FieldDescriptorProto], scope: &mut Scope<'_>) {
+    fn block(
+        &mut self,
+        head: String,
+        options: Vec<String>,
+        fields: &[&FieldDescriptorProto],
+        scope: &mut Scope<'_>,
+    ) {
         self.messages_before(fields.iter().find_map(|it| scope.declared_by(it)), scope);
         self.line(head);
+        self.options(options);
         fields.iter().for_each(|it| self.field(it, scope));
         self.close();
     }
@@ -201,12 +220,15 @@ fn type_name(field: &FieldDescriptorProto) -> String {
     }
 }
 
-/// The standard options that are set, as `name = value`.
+/// The options that are set, as `name = value`.
 fn options(options: &Option<impl ReflectMessage>) -> Vec<String> {
     let Some(options) = options.as_ref().map(|it| it.transcode_to_dynamic()) else {
         return Vec::new();
     };
-    Vec::from_iter(options.fields().filter_map(|(field, value)| {
+    let lists = options.fields().filter_map(|(_, value)| value.as_list());
+    let uninterpreted = lists.flatten().filter_map(|it| it.as_message()?.transcode_to().ok());
+
+    let standard = options.fields().filter_map(|(field, value)| {
         let value = match value {
             Value::Bool(it) => it.to_string(),
             Value::String(it) => quoted(it),
@@ -214,20 +236,12 @@ fn options(options: &Option<impl ReflectMessage>) -> Vec<String> {
             _ => return None,
         };
         Some(format!("{} = {value}", field.name()))
-    }))
+    });
+    standard.chain(uninterpreted.map(|it| spelled(&it))).collect()
 }
 
 fn brackets(options: &[String]) -> String {
     if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
-}
-
-fn quoted(text: &str) -> String {
-    let escaped = text.chars().map(|it| match it {
-        '"' | '\\' => format!("\\{it}"),
-        ..' ' => format!("\\{:03o}", it as u8),
-        _ => it.to_string(),
-    });
-    format!("\"{}\"", String::from_iter(escaped))
 }
 
 fn lower_camel(name: &str) -> String {

@@ -52,7 +52,7 @@ fn a_body_that_versions_read_differently_is_not_guessed() {
 fn encoding_restores_the_bodies_of_the_official_libraries() {
     let codec = codec(&include_str!("../golden/payment.avsc").parse().unwrap());
     let (checker, mut count) = (Checker::new(&codec.json_schema(None).unwrap()).unwrap(), 0);
-    codec.validate().unwrap();
+    assert_eq!(codec.mistakes(), [""; 0]);
     for (_, body) in cases() {
         let Ok(json) = codec.decode_plain(&body) else { continue };
         assert!(body.ends_with(&codec.encode(1, &json, None).unwrap()[5..]), "{json}");
@@ -143,7 +143,7 @@ fn a_schema_that_clients_refuse_is_readable_but_not_valid() {
         (json!(["int", logical("int", "date")]), "`int` twice"),
         (symbols(&["A", "A"]), "a symbol twice"),
     ] {
-        let reason = codec(&schema).validate().unwrap_err().to_string();
+        let reason = codec(&schema).mistakes().concat();
         assert!(reason.contains(expected), "{reason}");
     }
 }

@@ -132,7 +132,7 @@ fn the_verdicts_on_a_thousand_pairs_are_those_of_the_java_library() {
             let text = generator.schema(seed, 0).0.to_string();
             Codec::new(FormatKind::Avro, &text, &BTreeMap::new())
                 .ok()
-                .filter(|it| it.validate().is_ok())
+                .filter(|it| it.mistakes().is_empty())
         });
         if let [Some(reader), Some(writer)] = pair
             && reader.text() != writer.text()

@@ -1,6 +1,6 @@
 //! Protobuf schemas of the registry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use events::schema::{Checker, Compatibility};
@@ -63,6 +63,99 @@ fn the_canonical_form_is_fixed_and_ignores_only_the_layout() {
     for other in ["message B {} message A {}", "message A { reserved 1; } message B {}"] {
         assert_ne!(proto3("message A {} message B {}").canonical(), proto3(other).canonical());
     }
+}
+
+/// A file with definitions of options, whose message `M` has this body.
+fn with_options(body: &str) -> Codec {
+    let head = r#"package a.b; import "confluent/meta.proto"; import "google/protobuf/descriptor.proto";
+        enum Level { LOW = 0; HIGH = 1; }
+        message Range { optional float least = 1; optional sint64 most = 2; repeated Level levels = 3; optional bytes key = 4; }
+        extend google.protobuf.FieldOptions { optional Range range = 5000; repeated string labels = 5001; }
+        extend google.protobuf.OneofOptions { optional bool is_needed = 5000; }
+        extend google.protobuf.ExtensionRangeOptions { optional double weight = 5000; }"#;
+    compile(&format!("{head} message M {{ {body} }}")).unwrap()
+}
+
+#[test]
+fn options_count_by_their_values_in_text_and_in_descriptors() {
+    let field = |options: &str| format!("optional string f = 1 [{options}];");
+    let schemas = [
+        vec!["optional string f = 1;".to_owned()],
+        vec![
+            field("(confluent.field_meta).tags = 'PII'"),
+            field("(.confluent.field_meta) = { tags: ['PII'] /* { */ }"),
+        ],
+        vec![field(r#"(confluent.field_meta).tags = '密 "{'"#)],
+        vec![
+            field(
+                "(confluent.field_meta) = { params: [{key: 'b', value: '2'}, {key: 'a', value: '1'}] }",
+            ),
+            field(
+                "(confluent.field_meta).params = {key: 'a' value: '1'}, (confluent.field_meta).params = {value: '2' key: 'b'}",
+            ),
+        ],
+        vec![
+            field("(range).least = 1, (range).most = -2, (labels) = 'x'"),
+            field("(labels) = 'x', (a.b.range) = { most: -0x2 least: 1.0 }"),
+        ],
+        vec![field(r"(range) = { least: -inf levels: [HIGH, LOW] key: '\377' }")],
+        vec![field("(labels) = 'x', (labels) = 'y'")],
+        vec![field("(labels) = 'y', (labels) = 'x'")],
+        vec![field("debug_redact = true")],
+        vec![field("targets = TARGET_TYPE_FILE")],
+        vec!["oneof o { string f = 1; }".to_owned()],
+        vec!["oneof o { option (is_needed) = true; string f = 1; }".to_owned()],
+        vec!["extensions 5 to 9;".to_owned()],
+        vec!["extensions 5 to 9 [(weight) = 0.1];".to_owned()],
+        vec!["option (confluent.message_meta).doc = 'd'; extensions 5 to 9;".to_owned()],
+    ];
+
+    let identity = |codec: &Codec| (codec.canonical(), codec.details());
+    let mut seen = BTreeSet::new();
+    for spellings in schemas {
+        let first = identity(&with_options(&spellings[0]));
+        for spelling in &spellings {
+            let given = with_options(spelling);
+            let printed = compile(&given.serialized().unwrap()).unwrap();
+            assert_eq!(identity(&given), first, "{spelling}");
+            assert_eq!(identity(&printed), first, "{}", printed.text());
+        }
+        assert!(seen.insert(first), "{}", spellings[0]);
+    }
+}
+
+#[test]
+fn the_details_are_fixed_and_need_no_definitions() {
+    let deep = format!("{}{}", "a { ".repeat(5000), "} ".repeat(5000));
+    for (text, expected) in [
+        ("message M { optional int32 f = 1 [deprecated = true]; }", ""),
+        ("import weak 'shop/money.proto';", "import weak shop/money.proto"),
+        ("enum E { A = 0 [(x).y = { z:1 }]; }", "EnumValueDescriptorProto E.A: (x).y = { z : 1 }"),
+        (
+            "import 'confluent/meta.proto'; option (confluent.file_meta).tags = 'a';",
+            r#"FileDescriptorProto : (confluent.file_meta) = { tags: "a" }"#,
+        ),
+        (
+            "message M { extensions 1; } extend M { optional bytes b = 1 [default = 'x']; }",
+            r#"FieldDescriptorProto b: default = "x""#,
+        ),
+    ] {
+        assert_eq!(compile(text).unwrap().details().concat(), expected);
+    }
+
+    let recursive = format!(
+        "import 'google/protobuf/descriptor.proto'; message R {{ optional R a = 1; }} \
+         extend google.protobuf.FileOptions {{ optional R r = 5000; }} option (r) = {{ {deep} }};"
+    );
+    assert_eq!(compile(&recursive).unwrap().details().len(), 1);
+}
+
+#[test]
+fn a_descriptor_with_an_undefined_option_is_refused() {
+    // The options of the file have the field 5000.
+    let descriptor = BASE64_STANDARD.encode(field(8, &[0xc0, 0xb8, 0x02, 1]));
+    let reason = compile(&descriptor).unwrap_err();
+    assert!(reason.contains("no imported file defines its field 5000"), "{reason}");
 }
 
 #[test]

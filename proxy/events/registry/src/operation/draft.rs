@@ -58,7 +58,7 @@ impl Draft<'_> {
             // The routes of buses show every format as JSON Schema, and their users save what they have read.
             let is_same = match schema.definition.plain_json() {
                 Some(given) => self.registry.json_schema(old).is_ok_and(|it| it == given),
-                None => old.hash == schema.hash,
+                None => self.registry.is_same(old, &schema),
             };
             if is_same {
                 self.update.registered = Some(newest.clone());
@@ -73,7 +73,7 @@ impl Draft<'_> {
         let is_same = |it: &&Version| {
             given.id.is_none_or(|id| id == it.id)
                 && given.version.is_none_or(|number| number == it.version)
-                && self.registry.schema_of(it).is_ok_and(|it| it.hash == schema.hash)
+                && self.registry.schema_of(it).is_ok_and(|it| self.registry.is_same(it, &schema))
         };
         self.update.registered = self.update.after.live().rfind(is_same).cloned();
         match (given.id, self.mode() == Mode::Import) {
@@ -90,7 +90,7 @@ impl Draft<'_> {
     fn with_given_id(&self, schema: &Schema, id: u32) -> Result<Arc<Schema>, Error> {
         match self.find(id) {
             _ if id > ID_MAX => Err(Invalid::new("id", format!("must be at most {ID_MAX}")).into()),
-            Some(known) if known.hash == schema.hash => Ok(known),
+            Some(known) if self.registry.is_same(&known, schema) => Ok(known),
             // Older releases could give two JSON Schemas one id. It decodes the bodies of both alike.
             Some(known)
                 if schema.id != id
@@ -120,7 +120,7 @@ impl Draft<'_> {
                 .refuse(&format!("cannot get the version {version}; its next version is {next}"));
         }
         if is_checked {
-            self.registry.validate(&schema)?;
+            self.registry.validate(Some(subject), &schema)?;
         }
         let compatibility =
             subject.compatibility.unwrap_or_else(|| self.registry.compatibility(GLOBAL));
@@ -212,10 +212,18 @@ impl Draft<'_> {
         match self.find(id) {
             Some(known) if known.definition == *definition => Ok(known),
             _ => {
-                let schema = self.with_given_id(
-                    &Schema::compile(definition.clone(), &|id| self.find(id))?,
-                    id,
-                )?;
+                let given = Schema::compile(definition.clone(), &|id| self.find(id))?;
+                // Earlier releases gave one id to schemas with different details. They decode bodies alike.
+                if let Some(known) = self.find(id).filter(|it| it.hash == given.hash) {
+                    if !known.is_same(&given, &|id| self.find(id)) {
+                        self.update.warnings.push(format!(
+                            "the schema {id} keeps its options and attributes, which differ from the imported ones"
+                        ));
+                    }
+                    return Ok(known);
+                }
+
+                let schema = self.with_given_id(&given, id)?;
                 if self.find(id).is_none() {
                     self.update.schemas.insert(id, schema.clone());
                 }

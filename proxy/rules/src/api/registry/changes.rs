@@ -1,13 +1,13 @@
 //! The requests of Confluent's API that register and delete schemas, and those about settings.
 
-use formats::FormatKind;
 use registry::name::GLOBAL;
-use registry::{Definition, Deletion, Mode, Operation, Subject, Update};
+use registry::{Deletion, Mode, Operation, Registration, Subject, Update, Version};
 use serde_json::{Map, Value, json};
 
+use super::lookups::find_version;
 use super::session::{Refusal, Result, Session, is_set, refuse, version_number};
 use crate::api::handler::body;
-use crate::control::subjects::{compiling, may_read_subject, require_subject};
+use crate::control::subjects::{may_read_subject, require_subject};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Setting {
@@ -36,27 +36,28 @@ async fn change(session: Session<'_>, operation: Operation) -> Result<Update> {
 
 pub(super) async fn register(session: Session<'_>, name: &str) -> Result {
     let registration = session.submitted()?;
-    let Definition { format, text, .. } = &registration.definition;
-    let descriptor =
-        (*format == FormatKind::Protobuf && !text.contains([';', '{'])).then(|| text.clone());
+    let Registration { definition, id, version, .. } = registration.clone();
+    let descriptor = definition.is_descriptor().then(|| definition.text.clone());
     let operation =
         Operation { registration: Some(registration), ..Operation::save(session.document(name)) };
-    let update = match change(session, operation.clone()).await {
-        // Serializers register at every start. That needs no permission to change a subject which has the schema.
-        Err(denied @ Refusal { code: 40301, .. })
+    let version = match change(session, operation).await {
+        // Serializers register at every start. That needs no permission to change a subject which has the schema, and
+        // also works if the subject is read-only.
+        Err(denied @ Refusal { code: 40301 | 42205, .. })
             if may_read_subject(&session.bridge.registry(), &session.call.caller, name) =>
         {
             let registry = session.bridge.registry();
-            compiling(move || operation.plan(&registry, 0))
-                .await
-                .ok()
-                .filter(|it| !it.is_change())
-                .ok_or(denied)?
+            let live = registry.subject(name).into_iter().flat_map(Subject::live);
+            let is_named = |it: &&Version| {
+                id.is_none_or(|id| id == it.id) && version.is_none_or(|number| number == it.version)
+            };
+            let versions = Vec::from_iter(live.filter(is_named).cloned());
+            find_version(session, versions, definition).await.ok().flatten().ok_or(denied)?
         }
-        outcome => outcome?,
+        outcome => {
+            outcome?.registered.ok_or_else(|| refuse(50001, "the schema was not registered"))?
+        }
     };
-    let version =
-        update.registered.ok_or_else(|| refuse(50001, "the schema was not registered"))?;
     let mut shown = session.shown(&session.bridge.registry(), name, &version)?;
     // Python's client keeps the answer for its deserializers, which cannot read `.proto` text.
     if let Some(descriptor) = descriptor {

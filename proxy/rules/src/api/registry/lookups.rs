@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use events::schema::Fault;
-use formats::FormatKind;
-use registry::{Registry, Subject, Version};
-use serde_json::{Value, json};
+use registry::{Definition, Registry, Subject, Version};
+use serde_json::json;
 
 use super::session::{INVALID, NO_SCHEMA, Result, Session, refuse, version_number};
 use crate::control::subjects::{compiling, require_subject};
@@ -143,22 +142,26 @@ pub(super) fn by_metadata(session: Session<'_>, name: &str) -> Result {
 /// The version of a subject that has the schema in the body.
 pub(super) async fn by_schema(session: Session<'_>, name: &str) -> Result {
     let registry = session.bridge.registry();
-    let (versions, definition) =
-        (session.subject(&registry, name)?, session.submitted()?.definition);
-    // Older releases rounded a JSON Schema before they computed its hash.
-    let rounded = serde_json::from_str::<Value>(&definition.text)
-        .ok()
-        .filter(|_| definition.format == FormatKind::Json);
-    let (compiler, with_deleted) = (registry.clone(), session.flag("deleted"));
-    let hash =
-        compiling(move || compiler.compile_with(definition, with_deleted)).await?.hash.clone();
-    let with_hash = |hash: String| {
-        versions.iter().rfind(|it| registry.schema_of(it).is_ok_and(|it| it.hash == hash))
-    };
-    let found = with_hash(hash).or_else(|| with_hash(events::schema::id(&rounded?)));
+    let versions = Vec::from_iter(session.subject(&registry, name)?.into_iter().cloned());
+    let definition = session.submitted()?.definition;
+
+    let found = find_version(session, versions, definition).await?;
     let missing =
         || refuse(NO_SCHEMA, format!("the subject `{name}` has no version with this schema"));
-    session.shown(&registry, name, found.ok_or_else(missing)?)
+    session.shown(&registry, name, &found.ok_or_else(missing)?)
+}
+
+pub(super) async fn find_version(
+    session: Session<'_>,
+    versions: Vec<Version>,
+    definition: Definition,
+) -> Result<Option<Version>> {
+    let registry = session.bridge.registry();
+    let with_deleted = session.flag("deleted");
+    let find = move || {
+        Ok(registry.find_version(&Vec::from_iter(&versions), definition, with_deleted)?.cloned())
+    };
+    Ok(compiling(find).await?)
 }
 
 /// Compares the schema in the body with one version, or with those that a registration would.
