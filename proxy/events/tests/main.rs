@@ -6,4 +6,5 @@ mod agreement;
 mod cesql;
 mod docs;
 mod event_ruler;
+mod schema_patterns;
 mod schemas;

@@ -43,7 +43,11 @@ fn compare(reader: (&Value, &'static str), writer: (&Value, &'static str)) -> Ve
         steps: 0,
         faults: Vec::new(),
     };
-    comparison.values(&[reader.0], &[writer.0], "data", 0);
+    let compared =
+        validator::within_budget(|| comparison.values(&[reader.0], &[writer.0], "data", 0));
+    if let Err(limit) = compared {
+        return vec![Fault { path: "data".to_owned(), error: limit.to_string() }];
+    }
     comparison.faults
 }
 

@@ -36,7 +36,7 @@ fn a_schema_that_cannot_be_used_is_refused_with_its_place() {
         (json!({"$ref": "file:///etc/hostname"}), "schema", "are not fetched"),
         (json!({"$schema": "http://json-schema.org/draft-03/schema#"}), "schema", "draft"),
         (json!({"pattern": "("}), "schema/pattern", "("),
-        (json!({"pattern": "^(?=a)b"}), "schema/pattern", "(?=a)"),
+        (json!({"pattern": "^(?=a"}), "schema/pattern", "(?=a"),
         (json!({"pattern": "(\\p{L}{1,100}){1,100}"}), "schema/pattern", ""),
         (json!({ "pattern": long }), "schema/pattern", "1024 bytes"),
         (json!({ "patternProperties": many }), "schema/patternProperties", "200 patterns"),

@@ -1,20 +1,26 @@
 #![doc = include_str!("../README.md")]
 
+mod patterns;
 mod references;
+
+use std::sync::Arc;
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::paths::LocationSegment;
-use jsonschema::{Draft, PatternOptions, ValidationError};
+use jsonschema::{Draft, PatternOptions, ValidationError, ValidationOptions};
 use serde_json::Value;
 
+use patterns::{COMPILED_BYTES_MAX, Counted, Survey};
+pub use patterns::{Exceeded, within_budget};
 pub use references::{References, references};
-
-/// Memory that one compiled pattern may take.
-const PATTERN_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// A schema that was read.
 #[derive(Debug, Clone)]
-pub struct Validator(jsonschema::Validator);
+pub struct Validator {
+    library: jsonschema::Validator,
+    /// The patterns of `patternProperties` that backtrack; `None` if the linear engine takes all patterns.
+    key_patterns: Option<Arc<[Counted]>>,
+}
 
 /// Why a document is no schema.
 #[derive(Debug)]
@@ -40,25 +46,62 @@ pub enum Step {
 impl Validator {
     /// Reads a schema. Nothing is ever fetched for it, and its patterns take time in proportion to the text.
     pub fn new(schema: &Value) -> Result<Self, Unreadable> {
-        let patterns = PatternOptions::regex().size_limit(PATTERN_COMPILED_BYTES_MAX);
-        let mut options = jsonschema::options().offline().with_pattern_options(patterns);
-        if implies_draft_7(schema) {
-            options = options.with_draft(Draft::Draft7);
+        let engine = PatternOptions::regex().size_limit(COMPILED_BYTES_MAX);
+        let refusal = match build(jsonschema::options().with_pattern_options(engine), schema) {
+            Ok(library) => return Ok(Self { library, key_patterns: None }),
+            Err(refusal) => refusal,
+        };
+
+        let mut schema = schema.clone();
+        let mut survey = Survey::default();
+        survey.visit(&mut schema);
+        if !survey.has_refused {
+            return Err(refusal);
         }
-        options.build(schema).map(Self).map_err(|error| Unreadable {
-            pointer: error.instance_path().as_str().to_owned(),
-            error: error.to_string(),
-        })
+
+        let engine = PatternOptions::fancy_regex().size_limit(COMPILED_BYTES_MAX);
+        let options = jsonschema::options().with_pattern_options(engine);
+        let options = options.with_keyword("pattern", |_, value, _| patterns::keyword(value));
+        let library = build(options, &schema)?;
+        let key_patterns =
+            survey.key_patterns().map_err(|error| Unreadable { pointer: String::new(), error })?;
+        Ok(Self { library, key_patterns: Some(key_patterns.into()) })
     }
 
+    /// Data for which a pattern reaches its limit does not fit.
     pub fn fits(&self, data: &Value) -> bool {
-        self.0.is_valid(data)
+        self.verdict(data).unwrap_or(false)
+    }
+
+    fn verdict(&self, data: &Value) -> Result<bool, Exceeded> {
+        let Some(of_keys) = &self.key_patterns else { return Ok(self.library.is_valid(data)) };
+        within_budget(|| patterns::try_keys(of_keys, data) && self.library.is_valid(data))
     }
 
     /// The first `max` places that do not fit.
     pub fn mismatches(&self, data: &Value, max: usize) -> Vec<Mismatch> {
-        self.0.iter_errors(data).take(max).map(|error| mismatch(&error)).collect()
+        let find = || self.library.iter_errors(data).take(max).map(|it| mismatch(&it)).collect();
+        if self.key_patterns.is_none() {
+            return find();
+        }
+
+        let found = self.verdict(data).and_then(|_| within_budget(find));
+        found.unwrap_or_else(|limit| vec![Mismatch { path: Vec::new(), error: limit.to_string() }])
     }
+}
+
+fn build(
+    mut options: ValidationOptions<'_>,
+    schema: &Value,
+) -> Result<jsonschema::Validator, Unreadable> {
+    if implies_draft_7(schema) {
+        options = options.with_draft(Draft::Draft7);
+    }
+    options.offline().build(schema).map_err(|error| {
+        let is_own_keyword = matches!(error.kind(), ValidationErrorKind::Custom { .. });
+        let place = if is_own_keyword { error.schema_path() } else { error.instance_path() };
+        Unreadable { pointer: place.as_str().to_owned(), error: error.to_string() }
+    })
 }
 
 /// Whether a schema has no `$schema` and uses syntax that draft 2020-12 forbids: a list in `items`, or an anchor in
