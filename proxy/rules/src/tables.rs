@@ -17,6 +17,8 @@ pub const HISTORY_TOPIC: &str = history::TOPIC;
 #[derive(Debug, Clone)]
 pub struct DeliveryRecord {
     pub event_id: String,
+    /// The source in a history entry. A dead letter has its whole event.
+    pub event_source: Option<String>,
     pub bus: String,
     pub rule: String,
     pub target: String,
@@ -52,6 +54,7 @@ pub fn attempts(body: &[u8]) -> impl Iterator<Item = Option<DeliveryRecord>> {
         let entry: HistoryEntry = serde_json::from_slice(line).ok()?;
         Some(DeliveryRecord {
             event_id: entry.event,
+            event_source: entry.source,
             bus: entry.bus,
             rule: entry.rule,
             target: entry.target,
@@ -78,6 +81,7 @@ pub fn dead_letter(stored: &[u8], event_id: &str) -> Option<DeliveryRecord> {
     let delivery = StoredDelivery::read(stored)?;
     Some(DeliveryRecord {
         event_id: event_id.to_owned(),
+        event_source: None,
         bus: delivery.bus,
         rule: delivery.rule,
         target: delivery.target,

@@ -47,6 +47,7 @@ pub struct Message {
 #[derive(Debug, Clone, Default)]
 pub struct Delivery {
     pub event_id: String,
+    pub event_source: Option<String>,
     pub rule: String,
     pub target: String,
     pub delivery: String,
@@ -157,6 +158,7 @@ impl Delivery {
     fn value(&self, field: Field) -> Option<Value<'_>> {
         match field {
             Field::Id => Some(text(&self.event_id)),
+            Field::EventSource => self.event_source.as_deref().map(text),
             Field::Rule => Some(text(&self.rule)),
             Field::Target => Some(text(&self.target)),
             Field::Delivery => Some(text(&self.delivery)),

@@ -70,6 +70,7 @@ pub(crate) enum Field {
     Reason,
     AtMs,
     TookMs,
+    EventSource,
     Replay,
 }
 
@@ -187,6 +188,7 @@ mod columns {
     pub(super) const ATTEMPT: &[Column] = &[
         Column::new("at_ms", Timestamp, Field::AtMs, "The start of the attempt in milliseconds since 1970"),
         Column::new("took_ms", Integer, Field::TookMs, "The duration of the attempt"),
+        Column::new("event_source", Text, Field::EventSource, "The source of the event").hidden(),
     ];
 }
 use columns::{

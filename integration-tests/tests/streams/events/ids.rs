@@ -1,6 +1,6 @@
 //! Delivery ids: one for each event, rule and target, whatever happens in between.
 
-use integration_tests::cluster::{Standalone, wait_until};
+use integration_tests::cluster::{Standalone, ferromq, wait_until};
 use serde_json::{Value, json};
 
 use super::deliveries::start;
@@ -41,6 +41,46 @@ fn what_an_earlier_release_stored_keeps_its_id() {
     ask(proxy, "POST", "/v1/buses/default/redrive", &Value::Null);
     store(&server.0, "EVENTBRIDGE_RETRY", DEAD);
     assert_eq!(ids(&target, 3), [ID; 3]);
+}
+
+#[test]
+fn events_of_two_sources_with_one_id_have_their_own_attempts() {
+    let (_server, proxy, target) = start(TAKES);
+    rule(proxy, "r", &target.with(json!({})));
+    let show = |query: &str| {
+        ask(proxy, "GET", &format!("/v1/buses/default/events/1{query}"), &Value::Null)
+    };
+    for (count, source) in [(1, "shop"), (2, "crm")] {
+        let event = json!({"specversion": "1.0", "id": "1", "source": source, "type": "order"});
+        ask(proxy, "POST", "/v1/buses/default/events", &event);
+        ids(&target, count);
+        wait_until("the attempt", || show("")["attempts"][0]["source"] == source);
+    }
+
+    let delivery_ids = ids(&target, 2);
+    for (query, source, delivery) in
+        [("", "crm", 1), ("?source=crm", "crm", 1), ("?source=shop", "shop", 0)]
+    {
+        let trace = show(query);
+        let attempts = trace["attempts"].as_array().unwrap().iter();
+        assert_eq!(Vec::from_iter(attempts.map(|it| &it["delivery"])), [&delivery_ids[delivery]]);
+        assert_eq!(
+            json!([trace["event"]["source"], trace["copies"], trace["sources"]]),
+            json!([source, 1, ["crm", "shop"]])
+        );
+    }
+
+    let run = |words: &[&str]| {
+        let output = ferromq().args(words).args(["--proxy", &proxy.to_string()]).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let sql = "SELECT event_source FROM deliveries('default') WHERE id = '1' ORDER BY 1";
+    let rows = run(&["sql", sql, "-o", "csv"]);
+    assert_eq!(Vec::from_iter(rows.lines()), ["event_source", "crm", "shop"]);
+
+    let shown = run(&["event", "show", "1"]);
+    let sections = Vec::from_iter(shown.split("\n\n").map(|it| it.matches("attempt 1").count()));
+    assert_eq!(sections, [1, 1], "{shown}");
 }
 
 /// Sends [`EVENT`] with more properties to the first queue of a topic.

@@ -26,7 +26,8 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::DELETE, one, "Delete a bus that has no rules; its topic is kept", On(Kind::Bus, DELETE), delete).id("deleteBus");
     rows.add(Method::GET, "/v1/buses/{bus}/events", "List the stored events of a bus", On(Kind::Bus, READ), events)
         .id("listEvents").own_query::<EventQuery>();
-    rows.add(Method::GET, "/v1/buses/{bus}/events/{event}", "Show an event with its matching rules and delivery attempts", On(Kind::Bus, READ), event).id("getEvent");
+    rows.add(Method::GET, "/v1/buses/{bus}/events/{event}", "Show an event with its matching rules and delivery attempts", On(Kind::Bus, READ), event)
+        .id("getEvent").own_query::<SourceQuery>();
     rows.add(Method::GET, "/v1/buses/{bus}/dead-letters", "List the events that could not be delivered, with the reason for each", On(Kind::Bus, READ), dead)
         .id("listDeadLetters").own_query::<SelectionQuery>();
     rows.add(Method::POST, "/v1/buses/{bus}/redrive", "Retry the dead letters that have not been redriven", On(Kind::Bus, UPDATE), redrive)
@@ -79,6 +80,13 @@ struct EventQuery {
 
 #[derive(JsonSchema)]
 #[expect(dead_code, reason = "the type only describes a query")]
+struct SourceQuery {
+    /// The source of the event. The default is the source of the newest event with this id.
+    source: Option<String>,
+}
+
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "the type only describes a query")]
 struct RedriveQuery {
     /// Only the dead letters of this rule.
     rule: Option<String>,
@@ -124,7 +132,10 @@ async fn events(bridge: Arc<Bridge>, request: Request) -> Answer<EventList> {
 }
 
 async fn event(bridge: Arc<Bridge>, request: Request) -> Answer<EventTrace> {
-    trace::event(&bridge.buses, request.param("bus"), request.param("event")).await.map(Json)
+    let source = request.query("source");
+    trace::event(&bridge.buses, request.param("bus"), request.param("event"), source)
+        .await
+        .map(Json)
 }
 
 async fn dead(bridge: Arc<Bridge>, request: Request) -> Answer<EventDeadLetterList> {

@@ -1,9 +1,11 @@
 //! Traces one event: when it was stored, which rules match it, and each attempt to deliver it.
 
+use std::cmp::{Reverse, max_by_key};
 use std::collections::BTreeMap;
 
 use api::{Error, Result};
 use bytes::Bytes;
+use events::event::Event;
 use protocol::properties;
 use protocol::record::Record;
 use schemars::JsonSchema;
@@ -23,14 +25,16 @@ use crate::plan::validator::CHECKED;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct EventTrace {
     bus: String,
-    /// The newest stored event with this id.
+    /// The newest stored event with this id and, if the request names one, this source.
     event: CloudEvent,
     /// The same event with JSON in place of its data, if a schema has decoded it.
     #[serde(skip_serializing_if = "Option::is_none")]
     decoded: Option<CloudEvent>,
     stored_ms: i64,
-    /// The number of stored events with this id.
+    /// The number of stored events with this id and source.
     copies: usize,
+    /// The sources that have an event with this id, newest first.
+    sources: Vec<String>,
     rules: Vec<RuleVerdict>,
     attempts: Vec<HistoryEntry>,
 }
@@ -45,69 +49,101 @@ struct RuleVerdict {
     targets: BTreeMap<String, &'static str>,
 }
 
-/// Looks up an event by id, with the result of matching it against each rule and all delivery attempts.
-pub(crate) async fn event(buses: &Buses, bus: &str, id: &str) -> Result<EventTrace> {
+/// The newest copy of an event.
+struct Stored {
+    event: Event,
+    stored_ms: i64,
+    copies: usize,
+    is_checked: bool,
+}
+
+/// Looks up an event, with the result of matching it against each rule and all delivery attempts. Without `source`, it
+/// takes the newest event with this id.
+pub(crate) async fn event(
+    buses: &Buses,
+    bus: &str,
+    id: &str,
+    source: Option<&str>,
+) -> Result<EventTrace> {
+    let is_wanted = |stored: &Stored| source.is_none_or(|source| source == stored.event.source);
     let topic = buses.configuration.bus(bus)?.topic().to_owned();
-    let backend = &buses.backend;
-    let (mut stored_ms, mut copies, mut event, mut is_checked) = (i64::MIN, 0, None, false);
+    let mut all = find(buses, bus, &topic, id).await?;
     // An event that a schedule generated is not on the bus; it is stored only in the retry topic.
-    for topic in [topic.as_str(), RETRY_TOPIC] {
-        history::find(backend, topic, id, |record| {
-            let delivery = || StoredDelivery::read(record.properties);
-            if topic == RETRY_TOPIC
-                && (event.is_some() || delivery().is_none_or(|delivery| delivery.bus != bus))
-            {
-                return;
-            }
-            let records = Bytes::copy_from_slice(record.body);
-            let whole = Record { body: &records, ..record.clone() };
-            if let Ok(one) = read_event(topic, &whole, &records)
-                && one.id == id
-            {
-                copies += 1;
-                if stored_ms > record.store_timestamp {
-                    return;
-                }
-                stored_ms = record.store_timestamp;
-                is_checked =
-                    delivery().is_some() || properties::get(record.properties, CHECKED).is_some();
-                event = Some(one);
-            }
-        })
-        .await?;
-        if event.is_some() {
-            break;
-        }
+    if !all.iter().any(is_wanted) {
+        all = find(buses, bus, RETRY_TOPIC, id).await?;
     }
-    let event = event.ok_or_else(|| {
-        Error::not_found(format!("the bus `{bus}` has no event `{id}`; it may have expired"))
-    })?;
+
+    let sources = Vec::from_iter(all.iter().map(|stored| stored.event.source.clone()));
+    let Stored { event, stored_ms, copies, is_checked } =
+        all.into_iter().find(is_wanted).ok_or_else(|| {
+            let from = source.map(|source| format!(" from `{source}`")).unwrap_or_default();
+            Error::not_found(format!(
+                "the bus `{bus}` has no event `{id}`{from}; it may have expired"
+            ))
+        })?;
+
     let event = Decoder::new(&buses.configuration, bus).attach(event);
     let validator = buses.configuration.validator(bus).filter(|_| !is_checked);
     let refused = validator.and_then(|validator| validator.validate(&mut event.clone()).err());
-    let mut attempts = history::of(backend, id).await?;
-    attempts.retain(|line| line.bus == bus);
-    let rules = buses.configuration.plan().rules(bus);
-    let rules: Vec<RuleVerdict> = rules
-        .iter()
-        .map(|compiled| {
-            let (rule, why) = (&compiled.rule.name, compiled.explain(&event));
-            let (matches, reason) = match &refused {
-                Some(refused) => (false, format!("All rules skip this event: {refused}.")),
-                None => (why.matched, why.reason),
-            };
-            RuleVerdict { rule: rule.clone(), matches, reason, targets: targets(&attempts, rule) }
-        })
-        .collect();
+    let mut attempts = history::of(&buses.backend, bus, &event).await?;
+
+    let mut rules = Vec::new();
+    for compiled in buses.configuration.plan().rules(bus) {
+        let rule = compiled.rule.name.clone();
+        let why = compiled.explain(&event);
+        let (matches, reason) = match &refused {
+            Some(refused) => (false, format!("All rules skip this event: {refused}.")),
+            None => (why.matched, why.reason),
+        };
+        // An entry of an earlier release names no source, so it may be about another event.
+        if !matches && sources.len() > 1 {
+            attempts.retain(|entry| entry.rule != rule || entry.source.is_some());
+        }
+        rules.push(RuleVerdict { targets: targets(&attempts, &rule), rule, matches, reason });
+    }
+
     Ok(EventTrace {
         bus: bus.to_owned(),
         event: (&event).into(),
         decoded: CloudEvent::decoded(&event),
         stored_ms,
         copies,
+        sources,
         rules,
         attempts,
     })
+}
+
+/// The events of a bus that have an id in one topic: one for each source, newest first.
+async fn find(buses: &Buses, bus: &str, topic: &str, id: &str) -> Result<Vec<Stored>> {
+    let mut by_source = BTreeMap::<String, Stored>::new();
+    history::find(&buses.backend, topic, id, |record| {
+        let delivery = StoredDelivery::read(record.properties);
+        let is_retry = topic == RETRY_TOPIC;
+        if is_retry && delivery.as_ref().is_none_or(|delivery| delivery.bus != bus) {
+            return;
+        }
+
+        let records = Bytes::copy_from_slice(record.body);
+        let whole = Record { body: &records, ..record.clone() };
+        let Some(event) = read_event(topic, &whole, &records).ok().filter(|it| it.id == id) else {
+            return;
+        };
+
+        let is_checked =
+            delivery.is_some() || properties::get(record.properties, CHECKED).is_some();
+        let mut newest = Stored { event, stored_ms: record.store_timestamp, copies: 1, is_checked };
+        if let Some(other) = by_source.remove(&newest.event.source) {
+            let copies = other.copies + usize::from(!is_retry);
+            newest = Stored { copies, ..max_by_key(other, newest, |stored| stored.stored_ms) };
+        }
+        by_source.insert(newest.event.source.clone(), newest);
+    })
+    .await?;
+
+    let mut all = Vec::from_iter(by_source.into_values());
+    all.sort_by_key(|stored| Reverse(stored.stored_ms));
+    Ok(all)
 }
 
 /// The latest delivery state of an event for each target of a rule.

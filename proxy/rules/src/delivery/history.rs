@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use backend::{Backend, Entry, Failed};
 use connector::{CompiledTarget, SinkError};
+use events::event::Event;
 use parking_lot::Mutex;
 use protocol::frame::Command;
 use protocol::header::query::QueryMessage;
@@ -54,6 +55,9 @@ pub(crate) enum Outcome {
 #[schemars(rename = "Attempt")]
 pub(crate) struct HistoryEntry {
     pub(crate) event: String,
+    /// The source of the event. The entries of earlier releases lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<String>,
     pub(crate) bus: String,
     pub(crate) rule: String,
     pub(crate) target: String,
@@ -80,6 +84,7 @@ impl HistoryEntry {
     ) -> Self {
         Self {
             event: job.event.id.clone(),
+            source: Some(job.event.source.clone()),
             bus: target.bus.clone(),
             rule: target.rule.clone(),
             target: target.target.name.clone(),
@@ -180,13 +185,22 @@ pub(crate) fn key(id: &str) -> &str {
     word.char_indices().nth(256).map_or(word, |(end, _)| &word[..end])
 }
 
-/// Returns the history entries of an event, oldest first.
-pub(crate) async fn of(backend: &Backend, event: &str) -> Result<Vec<HistoryEntry>, Failed> {
+/// Returns the history entries of an event on a bus, oldest first. An id is unique only within its source.
+pub(crate) async fn of(
+    backend: &Backend,
+    bus: &str,
+    event: &Event,
+) -> Result<Vec<HistoryEntry>, Failed> {
+    let is_own = |entry: &HistoryEntry| {
+        (entry.bus == bus && entry.event == event.id)
+            && entry.source.as_ref().is_none_or(|source| *source == event.source)
+    };
+
     let mut entries = Vec::new();
-    find(backend, TOPIC, event, |record| {
+    find(backend, TOPIC, &event.id, |record| {
         let found = record.body.split(|byte| *byte == b'\n');
         let found = found.filter_map(|entry| serde_json::from_slice::<HistoryEntry>(entry).ok());
-        entries.extend(found.filter(|entry| entry.event == event));
+        entries.extend(found.filter(is_own));
     })
     .await?;
     entries.sort_by_key(|entry| entry.at_ms);

@@ -172,6 +172,7 @@ fn shared(buffer: &Bytes, part: &[u8]) -> Bytes {
 fn delivery(record: DeliveryRecord) -> Box<Delivery> {
     Box::new(Delivery {
         event_id: record.event_id,
+        event_source: record.event_source,
         rule: record.rule,
         target: record.target,
         delivery: record.delivery,

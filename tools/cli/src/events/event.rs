@@ -56,6 +56,9 @@ enum EventCommand {
     Show {
         /// The event id.
         id: String,
+        /// Show only the event from this source [default: the events of all sources with this id]
+        #[arg(short, long)]
+        source: Option<String>,
     },
     /// List events, oldest first; by default those of the last 24 hours.
     #[command(visible_alias = "ls")]
@@ -117,12 +120,7 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
     let base = format!("/v1/buses/{bus}");
     match args.command {
         EventCommand::Put(put) => put_event(server, &base, put),
-        EventCommand::Show { id } => {
-            let answer = server.get(&format!("{base}/events/{}", encoded(&id)))?;
-            server
-                .out
-                .tell(&answer, || history_lines(&answer).iter().try_for_each(|line| say(line)))
-        }
+        EventCommand::Show { id, source } => show(server, &base, &id, source.as_deref()),
         EventCommand::List { r#type, source, since, limit } => {
             let mut path = format!("{base}/events?limit={limit}&fromMs={}", since.or_hours_ago(24));
             for (name, value) in [("type", r#type), ("source", source)] {
@@ -174,6 +172,24 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
         }
         EventCommand::Counters => counters(server),
     }
+}
+
+/// An id is unique only within its source, so the text has one section for each source.
+fn show(server: &Server, base: &str, id: &str, source: Option<&str>) -> Result<()> {
+    let get = |source: Option<&str>| {
+        let query = source.map(|source| format!("?source={}", encoded(source))).unwrap_or_default();
+        server.get(&format!("{base}/events/{}{query}", encoded(id)))
+    };
+
+    let answer = get(source)?;
+    server.out.tell(&answer, || {
+        let mut lines = history_lines(&answer);
+        for other in list(&answer["sources"]).skip(1).filter(|_| source.is_none()) {
+            lines.push(String::new());
+            lines.extend(history_lines(&get(other.as_str())?));
+        }
+        lines.iter().try_for_each(|line| say(line))
+    })
 }
 
 /// Adds an archive to a replay, and returns the path of the bus. Without `--bus`, that is the bus of the archive.
