@@ -29,6 +29,7 @@ pub mod recall;
 pub mod record;
 pub mod reply;
 pub mod request;
+pub mod spelling;
 pub mod sql;
 pub mod whole_batch;
 pub mod wildcard;

@@ -6,6 +6,8 @@ pub mod file;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+pub use protocol::spelling::closest;
+
 /// One key of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Setting {
@@ -126,30 +128,6 @@ impl Kind {
 /// Whether a value of `socksProxyConfig` is more than an empty JSON object.
 pub fn names_socks_proxy(value: &str) -> bool {
     value != "null" && value.chars().any(|it| !it.is_whitespace() && !"{}".contains(it))
-}
-
-/// The known key with the smallest edit distance from `key`, if that distance is small.
-pub fn closest<'k>(known: impl Iterator<Item = &'k str>, key: &str) -> Option<&'k str> {
-    const KEY_CHARS_MAX: usize = 128;
-    let wanted: Vec<char> = key.chars().take(KEY_CHARS_MAX).flat_map(char::to_lowercase).collect();
-    let (distance, best) = known.map(|known| (distance(&wanted, known), known)).min()?;
-    (distance <= (best.len() / 3).max(2)).then_some(best)
-}
-
-/// The case-insensitive Levenshtein distance. `wanted` must already be in lower case.
-fn distance(wanted: &[char], known: &str) -> usize {
-    let known: Vec<char> = known.chars().flat_map(char::to_lowercase).collect();
-    let mut row: Vec<usize> = (0..=known.len()).collect();
-    for (at, wanted) in wanted.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = at + 1;
-        for (column, known) in known.iter().enumerate() {
-            let changed = diagonal + usize::from(wanted != known);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(row[column] + 1).min(diagonal + 1);
-        }
-    }
-    row[known.len()]
 }
 
 /// Truncates user input for an error message.

@@ -104,7 +104,7 @@ pub fn protects(key: &str, value: &str) -> bool {
     let family = key.split(|letter: char| !letter.is_alphabetic()).find(|word| !word.is_empty());
     let letters: Vec<char> = key.chars().collect();
     family.is_some_and(|family| FAMILIES.contains(&family))
-        || KEYS.iter().any(|known| super::distance(&letters, known) <= TYPOS_MAX)
+        || KEYS.iter().any(|known| protocol::spelling::distance(&letters, known) <= TYPOS_MAX)
 }
 
 fn pairs_of(lines: &[Line]) -> Vec<(String, String)> {
