@@ -1,11 +1,26 @@
 //! The JSON body of a request, and the field in which parsing it failed.
 
-use crate::error::Error;
+use events::unknown::{self, UnknownField};
+use schemars::JsonSchema;
+
+use crate::error::{Error, Result};
 
 /// The body without a byte order mark. An empty body is an empty object.
 pub(crate) fn text(body: &[u8]) -> &[u8] {
     let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     if text.trim_ascii().is_empty() { b"{}" } else { text }
+}
+
+/// Refuses a body with a field that `T` does not have. Other mistakes are left to the parser.
+pub fn check_fields<T: JsonSchema>(body: &[u8]) -> Result<()> {
+    let Ok(given) = serde_json::from_slice::<serde_json::Value>(text(body)) else { return Ok(()) };
+    unknown::check::<T>(&given).map_err(|unknown| Error::from(unknown).code("invalidBody"))
+}
+
+impl From<UnknownField> for Error {
+    fn from(unknown: UnknownField) -> Self {
+        Self::invalid(unknown.to_string()).with("field", unknown.path())
+    }
 }
 
 pub(crate) fn invalid(text: &[u8], error: &serde_json::Error) -> Error {

@@ -28,13 +28,15 @@ mod table;
 pub use answer::{Answer, Deleted, Download, Json, Lines, NoContent};
 pub use auth::copies::Lineage;
 pub use auth::{Action, Kind};
+pub use body::check_fields;
 pub use call::Call;
 pub use caller::{Caller, Readable};
 pub use context::Context;
 pub use error::{Error, Result};
+pub use events::unknown;
 pub use gate::{Features, Gate, NoUsers, Port, Settings, Users};
 pub use json::{Exact, Raw};
-pub use manifest::{List, Manifest};
+pub use manifest::{List, Manifest, only_lists};
 pub use origin::is_cross_origin;
 pub use page::{Key, ListQuery, Missing, Page, Sort};
 pub use permission::{

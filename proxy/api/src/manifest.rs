@@ -5,9 +5,12 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
+use events::unknown::{self, UnknownField};
+use protocol::spelling::suggestion;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, DeserializeOwned, MapAccess};
 use serde::{Deserialize, Deserializer as _};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
@@ -23,6 +26,8 @@ pub struct List {
     pub description: &'static str,
     /// Whether one entry can be parsed. All entries are checked before any kind plans its changes.
     pub check: fn(&[u8]) -> serde_json::Result<()>,
+    /// Whether one entry has only known fields.
+    pub check_fields: fn(&Value) -> Result<(), UnknownField>,
     pub schema: fn(&mut SchemaGenerator) -> Schema,
 }
 
@@ -33,6 +38,7 @@ impl List {
             name,
             description: "",
             check: |entry| serde_json::from_slice::<T>(entry).map(drop),
+            check_fields: unknown::check::<T>,
             schema: |it| json_schema!({"type": "array", "items": it.subschema_for::<T>(), "default": []}),
         }
     }
@@ -40,7 +46,16 @@ impl List {
     /// A list whose kind reports the entries that it cannot parse.
     pub fn unchecked(name: &'static str, description: &'static str) -> Self {
         let schema = |_: &mut SchemaGenerator| json_schema!({"type": "array", "items": true});
-        Self { name, description, check: |_| Ok(()), schema }
+        Self { name, description, check: |_| Ok(()), check_fields: |_| Ok(()), schema }
+    }
+
+    fn unknown_field(&self, entry: &[u8]) -> Option<UnknownField> {
+        let given: Value = serde_json::from_slice(entry).ok()?;
+        (self.check_fields)(&given).err()
+    }
+
+    fn accepts(&self, entry: &[u8]) -> bool {
+        (self.check)(entry).is_ok() && self.unknown_field(entry).is_none()
     }
 }
 
@@ -85,18 +100,40 @@ fn find_entries(
     let mut found = BTreeMap::new();
     for (list, entries) in given {
         let ranges: &mut Vec<_> = found.entry(list.name).or_default();
-        for entry in entries.iter().map(|entry| entry.get().as_bytes()) {
+        for (at, entry) in entries.iter().map(|entry| entry.get().as_bytes()).enumerate() {
             let start = entry.as_ptr().addr() - text.as_ptr().addr();
-            if let Err(error) = (list.check)(entry) {
+            let error = (list.check)(entry).err().map(|error| {
                 // With the text before it as white space, the error has the entry's line and column in the manifest.
                 let blank = |byte: &u8| if *byte == b'\n' { b'\n' } else { b' ' };
                 let placed = [&Vec::from_iter(text[..start].iter().map(blank)), entry].concat();
-                return Err((list.check)(&placed).err().unwrap_or(error));
+                (list.check)(&placed).err().unwrap_or(error)
+            });
+            if let Some(unknown) = list.unknown_field(entry) {
+                return Err(unknown_error(&unknown.within(&format!("{}[{at}]", list.name)), error));
             }
+            error.map_or(Ok(()), Err)?;
             ranges.push(start..start + entry.len());
         }
     }
     Ok(found)
+}
+
+/// The error for an unknown field, with the position from the parser's error if the parser has found the field too.
+fn unknown_error(unknown: &UnknownField, parsed: Option<serde_json::Error>) -> serde_json::Error {
+    let quoted = format!("unknown field `{}`", unknown.name);
+    let position = parsed.filter(|error| error.to_string().starts_with(&quoted));
+    let position = position.map(|it| format!(" at line {} column {}", it.line(), it.column()));
+    de::Error::custom(format!("{unknown}{}", position.unwrap_or_default()))
+}
+
+/// Refuses the fields of a body that are not lists, for a route that saves one list of a manifest and skips the others.
+pub fn only_lists<'a>(fields: impl IntoIterator<Item = (&'a str, bool)>) -> Result<()> {
+    match fields.into_iter().find(|(_, is_list)| !is_list) {
+        Some((name, _)) => Err(Error::invalid(format!(
+            "unknown field `{name:.100}`; the body has only lists, and options belong into the query"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Reads the lists of a manifest, and refuses unknown and repeated ones.
@@ -113,8 +150,10 @@ impl<'de> de::Visitor<'de> for KnownLists<'_> {
         let mut given = Self::Value::new();
         while let Some(name) = fields.next_key::<String>()? {
             let Some(list) = self.0.iter().find(|list| list.name == name) else {
-                let known = Vec::from_iter(self.0.iter().map(|list| list.name)).join("`, `");
-                let message = format!("unknown field `{name}`, expected one of `{known}`");
+                let names = self.0.iter().map(|list| list.name);
+                let meant = suggestion(names.clone(), &name);
+                let known = Vec::from_iter(names).join("`, `");
+                let message = format!("unknown field `{name}`, expected one of `{known}`{meant}");
                 return Err(de::Error::custom(message));
             };
             if given.iter().any(|(earlier, _)| earlier.name == name) {
@@ -133,7 +172,7 @@ fn unreadable_entries(text: &[u8], lists: &[List]) -> Option<String> {
     for (name, entries) in &given {
         let list = lists.iter().find(|list| list.name == name);
         for (at, entry) in entries.iter().map(|entry| entry.get().as_bytes()).enumerate() {
-            if found.len() < NAMED_MAX && list.is_none_or(|list| (list.check)(entry).is_err()) {
+            if found.len() < NAMED_MAX && list.is_none_or(|list| !list.accepts(entry)) {
                 let entry = name_of(entry).map(|name| format!(" `{name}`")).unwrap_or_default();
                 found.push(format!("{name}[{at}]{entry}"));
             }

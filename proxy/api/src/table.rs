@@ -156,12 +156,14 @@ fn is_unit<T: 'static>() -> bool {
 fn call<Q, B>(input: Input) -> Result<Call<Q, B>>
 where
     Q: DeserializeOwned + 'static,
-    B: DeserializeOwned + 'static,
+    B: DeserializeOwned + JsonSchema + 'static,
 {
     let Input { request, caller, query, dry_run, .. } = input;
     let query = serde_json::from_value(if is_unit::<Q>() { Value::Null } else { query })
         .map_err(|error| Error::invalid(format!("the query is invalid: {error}")))?;
     let text = if is_unit::<B>() { &b"null"[..] } else { body::text(&request.body) };
-    let body = serde_json::from_slice(text).map_err(|error| body::invalid(text, &error))?;
+    let body = serde_json::from_slice(text).map_err(|error| {
+        body::check_fields::<B>(text).err().unwrap_or_else(|| body::invalid(text, &error))
+    })?;
     Ok(Call { query, body, dry_run, caller, request })
 }

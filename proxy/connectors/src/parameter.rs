@@ -98,7 +98,11 @@ impl Parameter {
             Some(prefix) => key.len() > prefix.len() && key.starts_with(prefix),
             None => key == parameter.name,
         });
-        found.ok_or_else(|| all.iter().map(|it| it.name).collect::<Vec<_>>().join(", "))
+        found.ok_or_else(|| {
+            let names = Vec::from_iter(all.iter().map(|it| it.name));
+            let meant = protocol::spelling::suggestion(names.iter().copied(), key);
+            format!("{}{meant}", names.join(", "))
+        })
     }
 
     /// The part of the name up to and including the dot, if the name has one.

@@ -14,5 +14,6 @@ pub mod schedule;
 pub mod schema;
 pub mod standby;
 pub mod transform;
+pub mod unknown;
 mod view;
 pub mod webhook;

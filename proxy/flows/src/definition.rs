@@ -50,6 +50,29 @@ impl Definition {
         Ok(Self { name, added: Vec::new(), root })
     }
 
+    /// Like [`Self::from_node`], and refuses unknown fields in the start of an outside source and in the transforms of
+    /// targets. A stored flow may have such fields and must still run, so [`crate::Plan::compile`] ignores them.
+    pub fn from_user(root: Node) -> Result<Self, DefinitionError> {
+        let definition = Self::from_node(root)?;
+        let flow = Field::root(&definition.root);
+        let start = flow.get("source").and_then(|source| source.get("config")?.get("start"));
+        if let Some(start) = start.filter(|start| start.get("timestamp").is_some()) {
+            start.only(&["timestamp"]).map_err(|error| error.in_flow(&definition.name))?;
+        }
+
+        let targets = flow.optional("targets", Field::items);
+        for target in targets.ok().flatten().unwrap_or_default() {
+            let config = target.optional("config", Field::entries).ok().flatten();
+            for (_, parameter) in config.unwrap_or_default() {
+                if let Err(unknown) = events::unknown::check_parameter(&parameter.node.to_serde()) {
+                    let unknown = unknown.within(&parameter.path);
+                    return Err(definition.locate(&unknown.path(), unknown.reason()));
+                }
+            }
+        }
+        Ok(definition)
+    }
+
     /// Reads JSON without rounding its numbers.
     pub fn from_json(text: &str) -> Result<Self, DefinitionError> {
         Self::from_node(Node::from_json(text)?)
@@ -127,7 +150,7 @@ pub fn read_file(text: &str) -> Result<Vec<Definition>, DefinitionError> {
             return Err(root.error("the file must consist of lists under keys such as `flows:`"));
         }
         for entry in root.optional("flows", Field::items)?.unwrap_or_default() {
-            let definition = Definition::from_node(entry.node.clone())?;
+            let definition = Definition::from_user(entry.node.clone())?;
             if !names.insert(definition.name.clone()) {
                 return Err(definition.locate("name", "the file already has a flow of this name"));
             }

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use json::node::{Node, Value};
+use protocol::spelling::suggestion;
 
 use crate::error::DefinitionError;
 
@@ -46,8 +47,9 @@ impl<'a> Field<'a> {
     pub(crate) fn only(&self, known: &[&str]) -> Checked<()> {
         match self.entries()?.into_iter().find(|(key, _)| !known.contains(key)) {
             None => Ok(()),
-            Some((_, field)) => {
-                Err(field.error(format!("unknown field; the fields are {}", listed(known))))
+            Some((key, field)) => {
+                let meant = suggestion(known.iter().copied(), key);
+                Err(field.error(format!("unknown field; the fields are {}{meant}", listed(known))))
             }
         }
     }

@@ -83,13 +83,18 @@ impl Step {
     pub(crate) fn compile(field: &Field<'_>, added: &[&str]) -> Checked<Self> {
         let entries = field.entries()?;
         let [(key, value)] = &entries[..] else {
-            return Err(field.error(
+            let keys = Vec::from_iter(entries.iter().map(|(key, _)| *key));
+            return Err(field.error(format!(
                 "a step must have exactly one key, which is its kind; indent its settings below that key, and begin \
-                 each step with `- `",
-            ));
+                 each step with `- `; this step has the keys [{}]",
+                listed(&keys)
+            )));
         };
         let Some(kind) = KINDS.into_iter().find(|kind| kind == key) else {
-            return Err(value.error(format!("unknown step; the steps are {}", listed(&KINDS))));
+            let meant = protocol::spelling::suggestion(KINDS.into_iter(), key);
+            return Err(
+                value.error(format!("unknown step; the steps are {}{meant}", listed(&KINDS)))
+            );
         };
         if value.node.value == Value::Null {
             return Err(value.error("the step has no settings"));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::{Caller, Change, List, Manifest, Plan, Resource, Result};
 use catalog::consumer::Consumer;
-use catalog::declaration::TypeDeclaration;
+use catalog::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration};
 use catalog::loops::{self, Loop, Step};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
@@ -13,6 +13,7 @@ use events::rule::{Bus, Rule};
 use events::schema::precision_warning;
 use registry::Formats;
 use rules::{Bridge, Extension};
+use schemars::JsonSchema;
 
 use crate::access::Access;
 use crate::decoding::Index;
@@ -27,21 +28,31 @@ const RULES_MAX: usize = 1000;
 /// The row of the declarations for the table of [`api::apply_route`]. Its four lists are validated together.
 pub fn resource(catalogs: &Arc<Catalogs>) -> Resource {
     let lists = [
-        List::unchecked("teams", "Declarations of the catalogue, as for `PUT /v1/catalog/teams`."),
-        List::unchecked(
+        declarations::<Team>(
+            "teams",
+            "Declarations of the catalogue, as for `PUT /v1/catalog/teams`.",
+        ),
+        declarations::<Service>(
             "services",
             "Declarations of the catalogue, as for `PUT /v1/catalog/services`.",
         ),
-        List::unchecked(
+        declarations::<ChannelDeclaration>(
             "channels",
             "Declarations of the catalogue, as for `PUT /v1/catalog/channels`.",
         ),
-        List::unchecked("types", "Declarations of the catalogue, as for `PUT /v1/catalog/types`."),
+        declarations::<TypeDeclaration>(
+            "types",
+            "Declarations of the catalogue, as for `PUT /v1/catalog/types`.",
+        ),
     ];
     let save = |catalogs, manifest| async { apply(catalogs, manifest, false).await.map(drop) };
     let mut row = Resource::new(catalogs, &lists, |it, manifest| apply(it, manifest, true), save);
     row.count = ("declarations", "The teams, services, channels and types of the catalogue.");
     row
+}
+
+fn declarations<D: JsonSchema>(name: &'static str, description: &'static str) -> List {
+    List { check_fields: events::unknown::check::<D>, ..List::unchecked(name, description) }
 }
 
 async fn apply(catalogs: Arc<Catalogs>, manifest: Arc<Manifest>, dry_run: bool) -> Result<Plan> {

@@ -311,6 +311,7 @@ pub(crate) async fn impact(
     catalogs: Arc<Catalogs>,
     mut call: Call<(), ImpactRequest>,
 ) -> Result<Json<SchemaImpact>> {
+    api::check_fields::<ImpactRequest>(&call.request.body)?;
     let (view, access, formats) =
         (catalogs.view().await?, Access(&call.caller), catalogs.formats());
     let (name, registry) =

@@ -66,6 +66,9 @@ pub(super) fn compile(
 fn function_call<'a>(field: &Field<'a>) -> Checked<(Function, Field<'a>)> {
     let mut entries = field.entries().unwrap_or_default();
     entries.retain(|(name, _)| !matches!(*name, "when" | "p"));
+    if entries.len() > 1 {
+        field.only(&[&FUNCTIONS.map(|(name, _)| name)[..], &["when", "p"]].concat())?;
+    }
     let call = match &entries[..] {
         [(name, value)] => {
             FUNCTIONS.iter().find(|(it, _)| it == name).map(|it| (it, value.clone()))

@@ -1,9 +1,17 @@
 //! Parses the definitions in requests, and names the field of a mistake.
 
-use api::{Error, Result};
+use api::{Error, Result, unknown};
 use mirror::definition::{Definition, Invalid};
+use schemars::JsonSchema;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
+
+/// The form of `start` that flows use. The schema of a definition has only the text form.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "the type only describes a field")]
+struct StartTime {
+    timestamp: Value,
+}
 
 pub(crate) fn json_of(body: &[u8]) -> Result<Value> {
     serde_json::from_slice(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body))
@@ -23,6 +31,10 @@ pub(crate) fn named(mut value: Value, name: &str) -> Result<Definition> {
 /// Parses and validates a definition.
 pub(crate) fn definition(value: &Value) -> Result<Definition> {
     let name = value["name"].as_str().unwrap_or_default();
+    let start = || unknown::check::<StartTime>(&value["start"]).map_err(|it| it.within("start"));
+    unknown::check::<Definition>(value).and_then(|()| start()).map_err(|unknown| {
+        invalid(name, Invalid { field: unknown.path(), reason: unknown.reason() })
+    })?;
     let parsed = Definition::deserialize(value).map_err(|error| locate(value, &error));
     let valid = parsed.and_then(|definition| definition.validate().map(|()| definition));
     valid.map_err(|mistake| invalid(name, mistake))

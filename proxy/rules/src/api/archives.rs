@@ -64,6 +64,7 @@ async fn save(
     if let Some(fields) = given.as_object_mut() {
         fields.retain(|field, _| !matches!(field.as_str(), "losses" | "warnings"));
     }
+    events::unknown::check::<Archive>(&given)?;
     let archive =
         Archive::deserialize(&given).map_err(|error| Error::invalid(error.to_string()))?;
     // The bus of an existing archive cannot be changed, so these permissions also cover the stored archive.

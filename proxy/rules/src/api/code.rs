@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-use super::handler::{Answer, Rows, body};
+use super::handler::{Answer, Rows, strict_body};
 use crate::bridge::Bridge;
 use crate::control::schemas::no_version;
 use crate::control::subjects::{refused, require_subject};
@@ -50,7 +50,7 @@ struct CodeRequest {
 }
 
 async fn generate(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Answer<Code> {
-    let wanted: CodeRequest = body(&request)?;
+    let wanted: CodeRequest = strict_body(&request)?;
     if wanted.types.len() > TYPES_MAX {
         return Err(Error::invalid(bindings::Error::TypeCount(wanted.types.len()).to_string()));
     }

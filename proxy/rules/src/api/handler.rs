@@ -8,6 +8,7 @@ use std::sync::Arc;
 use api::{Call, Error, Json, Permission, Result, Route, Routes};
 use connector::Connector;
 use events::pattern::keep_exact;
+use events::unknown;
 use json::Exact;
 use remoting::clock;
 use remoting::http::{Method, Request};
@@ -39,7 +40,7 @@ pub(super) type Fields = BTreeMap<String, Exact>;
 
 /// The routes of the event bridge.
 ///
-/// Released clients may send parameters and fields that a route does not know, so these handlers parse their requests
+/// Released clients may send query parameters that a route does not know, so these handlers parse their requests
 /// themselves, and each row describes the query and the body.
 pub(super) struct Rows {
     pub(super) routes: Routes<Bridge>,
@@ -186,6 +187,12 @@ pub(super) fn body<T: DeserializeOwned>(request: &Request) -> Result<T> {
     parse(without_mark(request))
 }
 
+/// Like [`body`], but refuses unknown fields. The APIs of other products ignore them.
+pub(super) fn strict_body<T: DeserializeOwned + JsonSchema>(request: &Request) -> Result<T> {
+    api::check_fields::<T>(&request.body)?;
+    body(request)
+}
+
 /// The body without a byte order mark.
 fn without_mark(request: &Request) -> &[u8] {
     request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body)
@@ -208,7 +215,10 @@ fn invalid_body(error: serde_json::Error) -> Error {
 
 /// Parses the body and fills in the names from the URL path. The body may omit these names, but must not contradict
 /// them.
-pub(super) fn named<T: DeserializeOwned>(request: &Request, names: &[(&str, &str)]) -> Result<T> {
+pub(super) fn named<T: DeserializeOwned + JsonSchema>(
+    request: &Request,
+    names: &[(&str, &str)],
+) -> Result<T> {
     from_fields(&named_fields(request, names)?)
 }
 
@@ -232,8 +242,11 @@ pub(super) fn named_fields(request: &Request, names: &[(&str, &str)]) -> Result<
     Ok(fields)
 }
 
-pub(super) fn from_fields<T: DeserializeOwned>(fields: &Fields) -> Result<T> {
-    Exact::of(fields).and_then(|it| it.read()).map_err(|error| Error::invalid(error.to_string()))
+pub(super) fn from_fields<T: DeserializeOwned + JsonSchema>(fields: &Fields) -> Result<T> {
+    let invalid = |error: serde_json::Error| Error::invalid(error.to_string());
+    let given = Exact::of(fields).map_err(invalid)?;
+    unknown::check::<T>(&given.rounded)?;
+    given.read().map_err(invalid)
 }
 
 pub(super) fn number(request: &Request, name: &str) -> Result<Option<i64>> {

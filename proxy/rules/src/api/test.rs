@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::handler::{Answer, Rows, body, number};
+use super::handler::{Answer, Rows, number, strict_body};
 use crate::bridge::Bridge;
 use crate::bus::shown::sample_event;
 use crate::plan::keys::{CLAIM, key};
@@ -54,7 +54,7 @@ struct Test {
 /// Tests an event pattern against any JSON document, or another kind of filter against an event, and explains the
 /// result.
 async fn test_pattern(_: Arc<Bridge>, request: Request) -> Answer<Explanation> {
-    let test: Test = body(&request)?;
+    let test: Test = strict_body(&request)?;
     let event =
         serde_json::from_str(test.event.get()).unwrap_or_else(|_| test.event.get().to_owned());
     let others = [
@@ -112,7 +112,7 @@ struct ScheduleTest {
 
 /// Lists the times at which a schedule would fire if it were created now.
 async fn test_schedule(_: Arc<Bridge>, request: Request) -> Answer<Times> {
-    let ScheduleTest { schedule, time_zone } = body(&request)?;
+    let ScheduleTest { schedule, time_zone } = strict_body(&request)?;
     let schedule = Schedule::parse(&schedule, time_zone.as_deref());
     let schedule = schedule.map_err(|error| Error::invalid(format!("schedule: {error}")))?;
     let now_ms = clock::now_ms();

@@ -9,7 +9,7 @@ use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::handler::{Answer, Named, Rows, body, is_dry_run, named};
+use super::handler::{Answer, Named, Rows, is_dry_run, named, strict_body};
 use super::needs::SAVE_WEBHOOK;
 use crate::bridge::Bridge;
 
@@ -58,7 +58,7 @@ async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Source>
 async fn rotate(bridge: Arc<Bridge>, request: Request) -> Answer<Source> {
     let (bus, name) = (request.param("bus"), request.param("webhook"));
     if is_dry_run(&request) {
-        return bridge.control.try_rotation(bus, name, &body(&request)?).map(Json);
+        return bridge.control.try_rotation(bus, name, &strict_body(&request)?).map(Json);
     }
-    bridge.control.rotate_webhook(bus, name, &body(&request)?).await.map(Json)
+    bridge.control.rotate_webhook(bus, name, &strict_body(&request)?).await.map(Json)
 }

@@ -84,6 +84,9 @@ pub(super) fn connections(request: &Request) -> Result<Vec<Connection>> {
         return Ok(Vec::new());
     }
     let json = request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body);
+    let body: serde_json::Value = serde_json::from_slice(json).unwrap_or_default();
+    events::unknown::check::<Vec<Connection>>(&body["connections"])
+        .map_err(|unknown| unknown.within("connections"))?;
     // The parser's message can quote a secret.
     let DraftConnections { connections } = serde_json::from_slice(json).map_err(|_| {
         Error::invalid("`connections` is invalid; `ferromq apply --dry-run` names the mistake")
@@ -112,7 +115,7 @@ fn named(mut node: Node, name: &str) -> Result<Definition> {
         let name = Node { value: Value::Text(name.to_owned()), line: node.line };
         fields.insert(0, ("name".to_owned(), name));
     }
-    let definition = Definition::from_node(node).map_err(invalid)?;
+    let definition = Definition::from_user(node).map_err(invalid)?;
     if definition.name != name {
         let reason = format!("the name must be the same as in the URL path, which has `{name}`");
         return Err(invalid_field(&definition, "name", reason));
@@ -126,5 +129,9 @@ pub(crate) fn definitions(body: &[u8]) -> Result<Vec<Definition>> {
     let Some(Node { value: Value::List(flows), .. }) = manifest.get("flows") else {
         return Err(Error::invalid("the request body must be a JSON object with the list `flows`"));
     };
-    flows.iter().map(|node| Definition::from_node(node.clone()).map_err(invalid)).collect()
+    if let Value::Map(fields) = &manifest.value {
+        let is_list = |node: &Node| matches!(node.value, Value::List(_));
+        api::only_lists(fields.iter().map(|(name, node)| (name.as_str(), is_list(node))))?;
+    }
+    flows.iter().map(|node| Definition::from_user(node.clone()).map_err(invalid)).collect()
 }

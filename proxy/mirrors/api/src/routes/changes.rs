@@ -83,6 +83,8 @@ pub(super) async fn save_all(
     let values = manifest["mirrors"].as_array().ok_or_else(|| {
         Error::invalid("the request body must be a JSON object with the list `mirrors`")
     })?;
+    let fields = manifest.as_object().into_iter().flatten();
+    api::only_lists(fields.map(|(name, value)| (name.as_str(), value.is_array())))?;
     let definitions = values.iter().map(parse::definition).collect::<Result<Vec<_>>>()?;
     let mirrors = save(&mirrors.store, &mirrors.runner, &definitions, options(&call)).await?;
     Ok(Json(MirrorChangeList { mirrors }))
