@@ -50,3 +50,14 @@ pub(super) fn warning(broker: &Broker, old: &TopicConfig, new: &TopicConfig) -> 
         )
     })
 }
+
+/// A warning if producers can write to queues that consumers do not read.
+pub(super) fn unread_queues(config: &TopicConfig) -> Option<String> {
+    let TopicConfig { topic_name, read_queue_nums, write_queue_nums, .. } = config;
+    (write_queue_nums > read_queue_nums && perm::may_write(config.perm)).then(|| {
+        format!(
+            "producers write to {write_queue_nums} queues of topic {topic_name}, but consumers read only \
+             {read_queue_nums}. Set readQueueNums={write_queue_nums} to make all messages readable"
+        )
+    })
+}

@@ -84,10 +84,12 @@ fn change(broker: &Broker, wanted: Vec<TopicConfig>) -> Outcome {
     Ok(reply)
 }
 
-/// A warning if the event, which is not recorded yet, hides unread messages.
+/// A warning if the event, which is not recorded yet, hides unread or future messages.
 fn hides(broker: &Broker, event: &Event) -> Option<String> {
     let Event::Topic(new) = event else { return None };
-    hidden::warning(broker, &broker.state.topics.made(&new.topic_name)?.config, new)
+    let old = broker.state.topics.made(&new.topic_name);
+    let of_stored = old.and_then(|old| hidden::warning(broker, &old.config, new));
+    of_stored.or_else(|| hidden::unread_queues(new))
 }
 
 /// What becomes of topics when these are wanted; their attributes are the signed changes of a request.

@@ -8,6 +8,7 @@ use protocol::header::auth::{
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::Request;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +59,7 @@ pub struct Policy {
     pub entries: Vec<PolicyEntry>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyEntry {
     pub resource: String,

@@ -100,6 +100,7 @@ impl Admin {
         plan.review_roles(&masters).await?;
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
+        plan.review_queues();
         let info = plan.cluster.known_info().await?;
         plan.changes.retain(|Change { kind, name, action, .. }| {
             *action != Action::Delete
@@ -134,13 +135,19 @@ impl Admin {
     }
 }
 
-/// Warnings about the entries that are accepted, because an export can contain them, but have no effect.
+/// Warnings about the entries that are accepted, because an export can contain them, but have no effect or an unlikely one.
 fn without_effect(desired: &Setup) -> Vec<String> {
     let names = desired.topics.keys().chain(desired.groups.keys()).filter(|it| is_of_proxies(it));
     let mut warnings =
         Vec::from_iter(names.map(|it| format!("`{it}` is ignored, because the proxies manage it")));
     for (name, user) in &desired.users {
         for entry in &user.permissions {
+            if entry.decision.is_none() {
+                warnings.push(format!(
+                    "user `{name}`: the entry for `{}` has no `decision`, so it denies; add `decision: Allow` or `decision: Deny`",
+                    entry.resource
+                ));
+            }
             if validate::stored(entry).is_ok_and(|it| it.matches_nothing()) {
                 warnings.push(format!(
                     "user `{name}`: `{}` matches nothing, because `*` is a wildcard only at the end of a name",
@@ -236,6 +243,23 @@ impl ImportPlan {
             delete_routes(&self.cluster, &names).await?;
         }
         Ok(())
+    }
+
+    /// Finds the topics with more write queues than read queues. An export can contain them, so they are not refused.
+    fn review_queues(&mut self) {
+        let mut places = BTreeMap::new();
+        for (name, topic) in &self.desired.topics {
+            let Some(unread) = topic.unread_queues() else { continue };
+            let place = format!("topic `{name}`: {unread}");
+            if self.current.topics.get(name).and_then(setup::Topic::unread_queues) == Some(unread) {
+                self.warnings.push(place);
+            } else {
+                places.insert(name.clone(), place);
+            }
+        }
+        self.hazards.extend(Hazard::if_any(places.keys().cloned(), |topics| {
+            Hazard::HiddenMessages { topics, places: places.values().cloned().collect() }
+        }));
     }
 
     /// Adds the roles that differ only on later masters, and warns about members that do not exist.

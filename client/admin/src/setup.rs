@@ -8,6 +8,7 @@ use protocol::body::{
 };
 use protocol::internal::is_of_proxies;
 use protocol::reply::ReplyCode;
+use schemars::{JsonSchema, Schema, SchemaGenerator, schema_for_value};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::access::PolicyEntry;
@@ -24,7 +25,7 @@ pub const FLOW_HEARTBEAT_TOPIC: &str = "FLOW_PULSE";
 pub const MIRROR_HEARTBEAT_TOPIC: &str = "MIRROR_PULSE";
 
 /// The topics, groups and users of a cluster, by name. It contains no passwords.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Setup {
     pub topics: BTreeMap<String, Topic>,
@@ -34,7 +35,7 @@ pub struct Setup {
     pub roles: BTreeMap<String, RoleSpec>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Topic {
     /// The number of readable queues on each broker, or in the whole cluster if the topic is static.
@@ -74,7 +75,7 @@ impl Default for Topic {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Group {
     pub enabled: bool,
@@ -85,9 +86,19 @@ pub struct Group {
     pub timeout_minutes: i32,
     /// The number of retry queues. If this field or `retry_policy` is `None`, an import keeps the group's current value.
     pub retry_queues: Option<i32>,
+    #[schemars(schema_with = "retry_policy_schema")]
     pub retry_policy: Option<GroupRetryPolicy>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
+}
+
+/// The types of the protocol have no schemas, so this one is derived from a policy that has every field.
+fn retry_policy_schema(_: &mut SchemaGenerator) -> Schema {
+    schema_for_value!(GroupRetryPolicy {
+        customized_retry_policy: Some(Default::default()),
+        exponential_retry_policy: Some(Default::default()),
+        r#type: Default::default(),
+    })
 }
 
 impl Default for Group {
@@ -97,7 +108,7 @@ impl Default for Group {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Account {
     pub admin: bool,
@@ -153,6 +164,26 @@ impl Setup {
 }
 
 impl Topic {
+    /// Adjusts a number of queues that is missing in `given`, the entry of a file, so that consumers read all queues to
+    /// which producers write.
+    pub fn fit_omitted_queues(&mut self, given: &serde_json::Value) {
+        if given["readQueues"].is_null() {
+            self.read_queues = self.read_queues.max(self.write_queues);
+        } else if given["writeQueues"].is_null() && protocol::perm::may_read(self.perm) {
+            self.write_queues = self.write_queues.min(self.read_queues);
+        }
+    }
+
+    /// Describes the queues to which producers write, but which consumers do not read.
+    pub(crate) fn unread_queues(&self) -> Option<String> {
+        let Self { read_queues, write_queues, .. } = self;
+        (write_queues > read_queues && protocol::perm::may_write(self.perm)).then(|| {
+            format!(
+                "producers write to {write_queues} queues, but consumers read only {read_queues}; set readQueues to {write_queues}"
+            )
+        })
+    }
+
     fn set_static_queues(&mut self, queues: Vec<String>) {
         if !queues.is_empty() {
             let count = i32::try_from(queues.len()).unwrap_or(i32::MAX);

@@ -50,6 +50,24 @@ fn a_broker_warns_a_tool_that_cannot_ask() {
 }
 
 #[test]
+fn producers_get_no_unread_queues_without_a_warning() {
+    let server = Server::start(&[]);
+    let unread = "producers write to 8 queues, but consumers read only 4";
+    let yaml = "topics: [{name: orders, readQueues: 4, writeQueues: 8}]";
+    server.refuses("apply -f -", yaml, unread);
+    server.refuses("import -", "[topics.orders]\nreadQueues = 4\nwriteQueues = 8", unread);
+
+    assert!(server.run("apply -f -", "topics: [{name: wide, writeQueues: 16}]").is_ok);
+    assert!(server.ok("export").contains("[topics.wide]\nreadQueues = 16\nwriteQueues = 16"));
+
+    let ran = server.run("admin updateTopic -c DefaultCluster -t orders -r 4 -w 8", "");
+    assert!(ran.is_ok && ran.err.contains("Set readQueueNums=8"), "{ran:?}");
+    // The cluster's own export is accepted.
+    let ran = server.run("import -", &server.ok("export"));
+    assert!(ran.is_ok && ran.err.contains(unread), "{ran:?}");
+}
+
+#[test]
 fn pending_messages_reach_a_readable_queue_or_are_named() {
     let server = Server::start(&[]);
     let mut wire = server.wire();

@@ -16,6 +16,7 @@ mod secrets;
 mod sinks;
 pub(crate) mod target;
 mod truncation;
+mod unknown_fields;
 mod webhooks;
 
 use std::process::Command;

@@ -11,7 +11,6 @@ use super::change::Resource;
 use super::flags::{json_of, read_text};
 use super::print::{text, time};
 use super::server::Server;
-use crate::terminal::notice;
 
 /// The fields of a connection's `tls`. In a file for `ferromq apply`, `NAMEFile` names a file with the field's value.
 const TLS_FIELDS: [&str; 3] = ["authority", "certificate", "privateKey"];
@@ -146,10 +145,8 @@ pub(super) fn include_files(manifest: &mut Value, folder: &Path) -> Result<bool>
     Ok(has_included)
 }
 
-/// Finds the mistakes for which a proxy would quote a secret in its error, and the fields that it would ignore.
+/// Finds the mistakes for which a proxy would quote a secret in its error, and the fields that an older one would ignore.
 fn check_auth(name: &str, auth: &Value) -> Result<()> {
-    const OPTIONAL: [&str; 7] =
-        ["clientIn", "scope", "parameters", "sessionToken", "key", "signature", "secret"];
     let Some(fields) = auth.as_object() else {
         ensure!(
             auth.is_null(),
@@ -157,22 +154,13 @@ fn check_auth(name: &str, auth: &Value) -> Result<()> {
         );
         return Ok(());
     };
-    let Ok(known) = serde_json::from_value::<Auth>(auth.clone()) else {
-        return match fields.iter().find(|(_, value)| value.is_number() || value.is_boolean()) {
-            Some((field, _)) => {
-                bail!("`auth.{field}` of the connection `{name}` must be text; put it in quotes")
-            }
-            None => Ok(()),
-        };
-    };
-    let known = serde_json::to_value(known)?;
-    // An unknown field is not named, because it can be the rest of a password.
-    if fields.keys().any(|field| known.get(field).is_none() && !OPTIONAL.contains(&field.as_str()))
-    {
-        notice(&format!(
-            "warning: the `auth` of the connection `{name}` has an unknown field, which is ignored; check the spelling, \
-             and put a secret that contains a comma in quotes"
-        ));
+    events::unknown::check::<Auth>(auth)
+        .map_err(|unknown| unknown.within("auth"))
+        .with_context(|| format!("the connection `{name}` is invalid"))?;
+
+    let mistyped = fields.iter().find(|(_, value)| value.is_number() || value.is_boolean());
+    if let Some((field, _)) = mistyped {
+        bail!("`auth.{field}` of the connection `{name}` must be text; put it in quotes");
     }
     Ok(())
 }

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use admin::roles::RoleSpec;
 use admin::setup::{Account, Group, Setup, Topic};
 use anyhow::{Context as _, Result, bail, ensure};
+use events::unknown;
 use json::node::{self, Node};
 use json::{indented, scan, yaml};
+use protocol::spelling::suggestion;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -40,8 +44,36 @@ struct Sections {
     events: Node,
 }
 
+impl Sections {
+    fn read(text: &str) -> Result<Self> {
+        let given: Value = parse(text)?;
+        for section in of_brokers() {
+            unknown::check::<Setup>(&json!({section: given[section]}))?;
+        }
+
+        // The text is parsed again, so that an error has its line.
+        let mut sections: Self = parse(text)?;
+        for (name, topic) in &mut sections.topics {
+            topic.fit_omitted_queues(&given["topics"][name]);
+        }
+        Ok(sections)
+    }
+}
+
+fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
+    Ok(match text.trim_start().starts_with('{') {
+        true => serde_json::from_str(text)?,
+        false => toml::from_str(text)?,
+    })
+}
+
+/// The sections that belong to a [`Setup`].
+fn of_brokers() -> impl Iterator<Item = &'static str> {
+    KINDS.iter().filter(|kind| kind.is_of_brokers()).map(|kind| kind.list)
+}
+
 /// An entry of the form [`Form::Definition`].
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Definition {
     definition: String,
@@ -54,21 +86,16 @@ struct Definition {
 impl Snapshot {
     /// Reads the export format, as TOML or JSON.
     pub(crate) fn read(text: &str) -> Result<Self> {
-        let Sections { topics, groups, users, roles, events: sections } =
-            match text.trim_start().starts_with('{') {
-                true => serde_json::from_str(text)?,
-                false => toml::from_str(text)?,
-            };
+        let Sections { topics, groups, users, roles, events: sections } = Sections::read(text)?;
         let mut events = Lists::default();
         for (section, entries) in sections.to_serde().as_object().into_iter().flatten() {
             let kinds = Vec::from_iter(exported().filter(|it| it.section().0 == section));
             let Some(first) = kinds.first() else {
-                let mut known = Vec::from_iter(exported().map(|it| it.section().0));
+                let mut known =
+                    Vec::from_iter(of_brokers().chain(exported().map(|it| it.section().0)));
                 known.dedup();
-                bail!(
-                    "unknown field `{section}`, expected one of `topics`, `groups`, `users`, `roles`, `{}`",
-                    known.join("`, `")
-                );
+                let meant = suggestion(known.iter().copied(), section);
+                bail!("unknown field `{section}`, expected one of `{}`{meant}", known.join("`, `"));
             };
             events.0.extend(kinds.iter().map(|kind| (kind.list, BTreeMap::new())));
             let entries = entries.as_object().with_context(|| {
@@ -178,6 +205,7 @@ fn read_entry(kinds: &[&'static Kind], key: &str, value: &Value) -> Result<(&'st
     Ok(match kind.form {
         Form::Absent | Form::Fields => (kind, Entry::named(kind.key_fields(), key, text()?)?),
         Form::Definition => {
+            unknown::check::<Definition>(value)?;
             let Definition { definition, paused, switched } = Definition::deserialize(value)?;
             ensure!(!switched || kind.name == "mirror", "unknown field `switched`");
             (kind, Entry { paused, switched, ..Entry::named(kind.key_fields(), key, &definition)? })
@@ -243,9 +271,35 @@ mod tests {
     }
 
     #[test]
+    fn an_omitted_number_of_queues_hides_no_messages() {
+        for (given, expected) in [
+            ("writeQueues = 16", (16, 16)),
+            ("writeQueues = 4", (8, 4)),
+            ("readQueues = 4", (4, 4)),
+            ("readQueues = 16", (16, 8)),
+            ("readQueues = 2\nwriteQueues = 4", (2, 4)),
+        ] {
+            let setup = Snapshot::read(&format!("[topics.t]\n{given}")).unwrap().setup;
+            let Topic { read_queues, write_queues, .. } = setup.topics["t"];
+            assert_eq!((read_queues, write_queues), expected, "{given}");
+        }
+    }
+
+    #[test]
     fn a_mistake_in_the_export_format_is_named() {
         for (from, to, words) in [
             ("[rules]", "[rule]", "unknown field `rule`"),
+            ("[topics.orders]", "[topic.orders]", "did you mean `topics`?"),
+            (
+                "[topics.orders]",
+                "[[users.shop.permissions]]\nsourceIp = ['10.0.0.1']",
+                "users.shop.permissions[0].sourceIp: unknown field",
+            ),
+            (
+                "[topics.orders]",
+                "[groups.g.retryPolicy.exponentialRetryPolicy]\nmultipler = 3",
+                "did you mean `multiplier`?",
+            ),
             ("shop/big", "big", "rule `big`: the name must have the form BUS/NAME"),
             ("paused", "pause", "flow `f`: unknown field `pause`"),
             ("type/bus", "kind/bus", "must begin with one of `team/`"),

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use admin::Admin;
 use admin::import::{Action, Change, ImportOptions, ImportPlan};
 use admin::setup::{self, Setup};
-use anyhow::{Context as _, Result, bail, ensure};
-use serde::Serialize;
+use anyhow::{Context as _, Result, ensure};
+use events::unknown;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -20,15 +21,30 @@ use crate::terminal::{notice, report};
 
 /// The topics, groups and users of the files.
 pub(super) fn setup(files: &Files) -> Result<Setup> {
-    Ok(Setup {
+    let mut setup = Setup {
         topics: entries(files, "topics", &json!({}))?,
         groups: entries(files, "groups", &json!({}))?,
         users: entries(files, "users", &json!({"enabled": true}))?,
         roles: entries(files, "roles", &json!({}))?,
-    })
+    };
+    for entry in files.entries("topics") {
+        if let Some(topic) = entry["name"].as_str().and_then(|name| setup.topics.get_mut(name)) {
+            topic.fit_omitted_queues(entry);
+        }
+    }
+    Ok(setup)
 }
 
-fn entries<T: DeserializeOwned + Serialize>(
+/// An entry of a list, for the check of its fields.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "the type only describes an entry")]
+struct Named<T> {
+    name: String,
+    #[schemars(flatten)]
+    settings: T,
+}
+
+fn entries<T: DeserializeOwned + JsonSchema>(
     files: &Files,
     list: &str,
     defaults: &Value,
@@ -37,29 +53,19 @@ fn entries<T: DeserializeOwned + Serialize>(
     for (at, entry) in files.entries(list).enumerate() {
         let name = entry["name"].as_str();
         let name = name.with_context(|| format!("{list}[{at}] needs a `name` that is text"))?;
+        let place = || format!("{list}[{at}] `{name}`");
+        unknown::check::<Named<T>>(entry).with_context(place)?;
+
         let mut fields = defaults.clone();
         merge::fields(&mut fields, entry.as_object().cloned().unwrap_or_default());
         merge::remove(&mut fields, &["name"]);
-        let settings = serde_json::from_value::<T>(fields)
-            .with_context(|| format!("{list}[{at}] `{name}`"))?;
-        // The retry policy is a type of the protocol, which ignores unknown fields.
-        if let Some(key) = ignored_key(&entry["retryPolicy"], &json!(settings)["retryPolicy"]) {
-            bail!("{list}[{at}] `{name}`: unknown field `{key}` in `retryPolicy`");
-        }
+        let settings = serde_json::from_value::<T>(fields).with_context(place)?;
         ensure!(
             all.insert(name.to_owned(), settings).is_none(),
             "`{name}` is listed twice under `{list}`"
         );
     }
     Ok(all)
-}
-
-/// The first key of `given`, at any depth, that `read` lacks.
-fn ignored_key<'a>(given: &'a Value, read: &Value) -> Option<&'a str> {
-    given.as_object()?.iter().find_map(|(key, value)| match read.get(key) {
-        Some(read) => ignored_key(value, read),
-        None => (!value.is_null()).then_some(key.as_str()),
-    })
 }
 
 /// The planned changes of topics, groups and users.

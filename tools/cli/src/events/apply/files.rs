@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use protocol::spelling::closest;
 use serde_json::Value;
 
 use crate::events::flags::read_text;
@@ -42,6 +43,7 @@ impl Files {
                 text = manifest.with_context(|| format!("cannot read {}", path.display()))?;
             }
             let file = File::parse(path, text)?;
+            check_list_names(&file)?;
             if file.is_yaml
                 && let Some(line) = json::yaml::ignored_tags(&file.text).first()
             {
@@ -217,6 +219,17 @@ impl Files {
             error.context(paths.join(" or "))
         }
     }
+}
+
+/// Refuses a misspelled list. A proxy refuses all unknown lists, but cannot suggest those that it does not get.
+fn check_list_names(file: &File) -> Result<()> {
+    for (key, _) in file.lists.as_object().into_iter().flatten() {
+        let known = KINDS.iter().map(|kind| kind.list).chain([CREATE_PAUSED]);
+        if let Some(meant) = closest(known, key).filter(|meant| *meant != key.as_str()) {
+            bail!("{}: unknown field `{key}`; did you mean `{meant}`?", file.path.display());
+        }
+    }
+    Ok(())
 }
 
 /// Adds the subjects of a file, with the contents of the files that their field `schemaFile` names.
