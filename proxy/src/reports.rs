@@ -162,11 +162,12 @@ impl Reporter {
     }
 
     async fn send_to_all(&mut self, is_last: bool) {
-        self.reported = Some(clock::instant());
         let update =
             ProxyUpdate { report: Some(self.report.clone()), is_last, ..ProxyUpdate::default() };
         let (brokers, body) =
             (self.brokers().await, serde_json::to_vec(&update).unwrap_or_default());
+        // The command line finds a proxy by its report, so the report stays due until there is a broker.
+        self.reported = (!brokers.is_empty() || !self.unsupported.is_empty()).then(clock::instant);
         let sends: Vec<_> =
             brokers.iter().map(|broker| send(&self.proxy, broker, body.clone())).collect();
         for (broker, result) in brokers.iter().zip(join_all(sends).await) {

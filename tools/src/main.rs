@@ -60,7 +60,7 @@ enum Command {
     /// Write a man page for each command to a directory.
     Man(explain::Man),
     #[command(flatten)]
-    Events(cli::events::Command),
+    Events(Box<cli::events::Command>),
     /// Run a small shop to explore in the console, or a cluster to try failover.
     Demo(demo::Args),
     /// Run benchmarks.
@@ -115,7 +115,7 @@ fn main() -> ExitCode {
             return cli::run_simply(async |_| explain::man(args, Cli::command()));
         }
         Command::Events(command) => {
-            return cli::run_simply(async |_| cli::events::run(command));
+            return cli::run_simply(async |_| cli::events::run(*command));
         }
         Command::Demo(args) => roles::run(demo::run(args)),
         Command::Backup(args) => return cli::run_simply(async |out| backup::run(args, out)),

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::masters::Answers;
 
 impl Cluster {
     pub async fn history_at(
@@ -56,14 +57,28 @@ impl Cluster {
 impl Admin {
     /// The proxies that report to the cluster's masters, with their gRPC clients, sorted by id.
     pub async fn proxy_reports(&self) -> Result<Vec<ProxyReport>, Error> {
-        let answers = self.ask_masters(|cluster, master| async move {
-            let code = RequestCode::ListProxies;
-            cluster.optional_request::<Vec<ProxyReport>>(&master.address, code, Vec::new()).await
-        });
-        let mut reports: Vec<_> =
-            answers.await?.found.into_iter().filter_map(|it| it.1).flatten().collect();
+        let answers = self.proxies_of_masters().await?;
+        let mut reports: Vec<_> = answers.found.into_iter().flat_map(|it| it.1).collect();
         reports.sort_by(|one, other| (&one.id, &one.addresses).cmp(&(&other.id, &other.addresses)));
         reports.dedup_by(|one, other| one.id == other.id && one.addresses == other.addresses);
         Ok(reports)
+    }
+
+    /// Whether a proxy with one of these ids reports to a master. Fails if only a master that does not answer could know.
+    pub async fn has_any_proxy(&self, ids: &[String]) -> Result<bool, Error> {
+        let Answers { found, missing } = self.proxies_of_masters().await?;
+        if found.iter().flat_map(|it| &it.1).any(|report| ids.contains(&report.id)) {
+            return Ok(true);
+        }
+        missing.into_iter().next().map_or(Ok(false), |broker| Err(broker.into()))
+    }
+
+    async fn proxies_of_masters(&self) -> Result<Answers<Vec<ProxyReport>>, Error> {
+        let answers = self.ask_masters(|cluster, master| async move {
+            let code = RequestCode::ListProxies;
+            let reports = cluster.optional_request(&master.address, code, Vec::new()).await?;
+            Ok(reports.unwrap_or_default())
+        });
+        answers.await
     }
 }

@@ -59,13 +59,16 @@ fn names(
 /// The cluster that the flags typed so far on the command line select.
 fn target(words: &[String]) -> Target {
     let after = |flags: [&str; 2]| {
-        let at = words.iter().position(|word| flags.contains(&word.as_str()))?;
-        words.get(at + 1).cloned()
+        words.iter().enumerate().find_map(|(at, word)| match word.split_once('=') {
+            Some((flag, value)) => flags.contains(&flag).then(|| value.to_owned()),
+            None => words.get(at + 1).filter(|_| flags.contains(&word.as_str())).cloned(),
+        })
     };
     Target {
         namesrv: after(["-n", "--namesrv"]),
         context: after(["--context", "--context"]),
         cluster: after(["--cluster"; 2]),
+        proxy: after(["--proxy"; 2]),
         encryption: Encryption {
             tls: words.iter().any(|word| word == "--tls"),
             trust: after(["--trust", "--trust"]).map(Into::into),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use auth::Credentials;
 use machine::atomic_file::write_secret;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -13,7 +14,7 @@ use crate::failure::Failure;
 use crate::output::{Format, Table};
 
 /// All contexts of a user.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Contexts {
     /// The name of the context that applies when `--context` is not given.
@@ -23,10 +24,11 @@ pub struct Contexts {
 }
 
 /// The addresses, credentials and TLS settings of one cluster.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Context {
-    /// The nameserver addresses (`host:port`), separated by semicolons.
+    /// The nameserver addresses (`host:port`), separated by semicolons. Without them, the proxy is asked.
+    #[serde(default)]
     pub namesrv: String,
     /// The name of the cluster, if several share the nameservers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,7 +48,7 @@ pub struct Context {
     pub tls_cert: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_key: Option<PathBuf>,
-    /// The address of a proxy (`host:port`) for the event commands.
+    /// The address of a proxy (`host:port`) for the event commands. Without it, the brokers are asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
 }
@@ -63,6 +65,12 @@ impl std::fmt::Debug for Context {
 impl Context {
     pub fn credentials(&self) -> Option<Credentials> {
         Some(Credentials::new(self.access_key.clone()?, self.secret_key.clone()?))
+    }
+
+    /// Whether one of these nameservers is a nameserver of this context.
+    pub(crate) fn has_any_of(&self, nameservers: &str) -> bool {
+        let own = Vec::from_iter(self.namesrv.split([';', ',']).map(str::trim));
+        nameservers.split([';', ',']).map(str::trim).any(|it| !it.is_empty() && own.contains(&it))
     }
 }
 
@@ -100,6 +108,8 @@ impl Contexts {
     }
 
     fn read(text: &str) -> Result<Self, String> {
+        let given: serde_json::Value = toml::from_str(text).map_err(|error| error.to_string())?;
+        events::unknown::check::<Self>(&given).map_err(|unknown| unknown.to_string())?;
         toml::from_str(text).map_err(|error| error.to_string())
     }
 
@@ -146,9 +156,9 @@ enum Command {
     Create {
         /// Name of the context
         name: String,
-        /// Nameserver addresses (`host:port`), separated by semicolons
-        #[arg(short, long)]
-        namesrv: String,
+        /// Nameserver addresses (`host:port`), separated by semicolons [default: those of the proxy]
+        #[arg(short, long, required_unless_present = "proxy")]
+        namesrv: Option<String>,
         /// Name of the cluster, if several share the nameservers
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
@@ -167,7 +177,7 @@ enum Command {
         /// Private key of the client certificate, if it is in a separate file
         #[arg(long, requires = "tls_cert")]
         tls_key: Option<PathBuf>,
-        /// Proxy address (`host:port`) for the event commands
+        /// Proxy address (`host:port`) for the event commands [default: one that the brokers know]
         #[arg(long)]
         proxy: Option<String>,
     },
@@ -188,7 +198,7 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut all = Contexts::load()?;
     match args.command {
         Command::List => {
-            let mut table = Table::new("name current namesrv accessKey | tls cluster");
+            let mut table = Table::new("name current namesrv accessKey | tls cluster proxy");
             for (name, it) in &all.contexts {
                 let current = all.current.as_ref() == Some(name);
                 let person = it.access_key.as_deref().and_then(auth::temporary::person);
@@ -199,6 +209,7 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
                     json!(person.as_ref().or(it.access_key.as_ref())),
                     json!(it.tls),
                     json!(it.cluster),
+                    json!(it.proxy),
                 ]);
             }
             table.print(args.output, out)?;
@@ -223,7 +234,7 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             all.contexts.insert(
                 name,
                 Context {
-                    namesrv,
+                    namesrv: namesrv.unwrap_or_default(),
                     cluster,
                     access_key,
                     secret_key,
@@ -274,6 +285,6 @@ mod tests {
         assert_eq!(all.find(None).unwrap().unwrap().credentials().unwrap().access_key, "key");
         assert!(all.find(Some("test")).is_err());
         let said = Contexts::read("[contexts.a]\nnamesrv = 'x:1'\nnamesvr = 'y'\n").unwrap_err();
-        assert!(said.contains("line 3"), "{said}");
+        assert!(said.starts_with("contexts.a.namesvr: ") && said.ends_with("`namesrv`?"), "{said}");
     }
 }

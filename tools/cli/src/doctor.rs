@@ -4,11 +4,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin::Admin;
 use admin::doctor::{Finding, FindingCode as Code, Remedy, Severity};
 use remoting::clock;
 use serde_json::json;
 
+use crate::events::server::Server;
 use crate::failure::{Exit, Failure};
 use crate::manage::common::Common;
 use crate::output::Table;
@@ -31,12 +31,13 @@ pub struct Args {
 
 /// Prints the findings. The exit status is 1 if any of them is a problem.
 pub async fn run(
-    Args { disk, proxy, common }: Args,
+    Args { disk, proxy, mut common }: Args,
     out: &mut dyn Write,
 ) -> Result<Option<Exit>, Failure> {
     let mut rounds = common.watch.rounds();
+    common.target.proxy.clone_from(&proxy);
+    let mut admin = Server::brokers(&common.target).await?;
     loop {
-        let admin = Admin::from(common.target.cluster()?);
         let mut findings = admin.doctor().await;
         flows::check(&admin, &common.target, proxy.clone(), &mut findings).await?;
         if common.target.encryption.accepts_any_server(&common.target.context()?)? {
@@ -65,6 +66,9 @@ pub async fn run(
         };
         out.flush()?;
         tokio::time::sleep(pause).await;
+
+        // While a server restarts, the addresses of the last round remain, and the findings report the failure.
+        admin = Server::brokers(&common.target).await.unwrap_or(admin);
     }
 }
 

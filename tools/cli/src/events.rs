@@ -11,7 +11,7 @@ mod event;
 mod flags;
 pub(crate) mod flows;
 mod format_files;
-mod http;
+pub(crate) mod http;
 mod manifest;
 mod merge;
 pub(crate) mod mirrors;

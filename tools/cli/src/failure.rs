@@ -13,6 +13,9 @@ pub enum Failure {
     Admin(Error),
     #[error("cannot reach a proxy at {address}: {reason}; use --proxy to give another address")]
     NoProxy { address: String, reason: String },
+    /// One address of a cluster did not lead to the other. The exit status is that of the cause.
+    #[error("{said}")]
+    Undiscovered { said: String, exit: Exit },
     /// An HTTP error response from a proxy.
     #[error("{}", one_line(said))]
     Http { status: u16, said: String },
@@ -47,6 +50,7 @@ impl Failure {
         match self {
             Self::Admin(error) => Exit::of(error),
             Self::NoProxy { .. } => Exit::Unreachable,
+            Self::Undiscovered { exit, .. } => *exit,
             Self::Http { status: 401 | 403, .. } => Exit::NotAllowed,
             Self::Http { status: 404, .. } | Self::NotFound(_) => Exit::NotFound,
             Self::Wrong(_) => Exit::Usage,

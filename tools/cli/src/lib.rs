@@ -8,6 +8,7 @@ use anyhow::Result;
 pub mod bundle;
 mod complete;
 pub mod context;
+mod discovery;
 pub mod doctor;
 pub mod events;
 pub mod explain;

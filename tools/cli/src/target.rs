@@ -7,7 +7,9 @@ use admin::scope::Scope;
 use remoting::tls;
 
 use crate::context::{self, Context, Contexts};
-use crate::failure::Failure;
+use crate::discovery;
+use crate::events::http::Endpoint;
+use crate::failure::{self, Failure};
 
 /// The flags that select a cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -18,11 +20,14 @@ pub struct Target {
     /// Use the cluster that is saved under this name; see `ferromq context`
     #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
     pub context: Option<String>,
-    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the context's cluster]
+    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the current context's cluster]
     #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
     pub cluster: Option<String>,
     #[command(flatten)]
     pub encryption: Encryption,
+    /// The value of `--proxy`, in the commands that have this flag.
+    #[arg(skip)]
+    pub proxy: Option<String>,
 }
 
 /// The flags that configure TLS.
@@ -51,6 +56,26 @@ impl Encryption {
         let has_trust =
             self.trust.is_some() || set("FERROMQ_TRUST").is_some() || context.trust.is_some();
         Ok(!has_trust && self.connector(context)?.is_some())
+    }
+
+    /// The proxy at `host:port` or at a URL, with the credentials from the context, or else from the environment.
+    pub(crate) fn endpoint<'a>(
+        &self,
+        proxy: &'a str,
+        context: &Context,
+    ) -> Result<Endpoint<'a>, Failure> {
+        let address = proxy.trim_start_matches("http://").trim_start_matches("https://");
+        let address = address.trim_end_matches('/');
+        if address.is_empty() {
+            return Err(Failure::Wrong(
+                "the address of the proxy is empty; give it as HOST:PORT".to_owned(),
+            ));
+        }
+
+        let encryption = Self { tls: self.tls || proxy.starts_with("https://"), ..self.clone() };
+        let of_context = context.access_key.clone().zip(context.secret_key.clone());
+        let user = of_context.or_else(|| set("FERROMQ_ACCESS_KEY").zip(set("FERROMQ_SECRET_KEY")));
+        Ok(Endpoint { address, tls: encryption.connector(context)?, user })
     }
 
     /// The TLS connector, if TLS is enabled. Flags override the environment, which overrides the context.
@@ -101,21 +126,46 @@ pub(crate) fn set(name: &str) -> Option<String> {
 }
 
 impl Target {
-    /// A client for the selected cluster. Its address comes from the flags, the environment, the current context or the default,
-    /// in this order.
+    /// A client for the selected cluster. Its nameservers come from the flags, the environment or the current context, in
+    /// this order, or else from its proxy. The local default applies only if no address is named at all.
     pub fn cluster(&self) -> Result<Cluster, Failure> {
         let context = self.context()?;
         let of_context = Some(context.namesrv.clone()).filter(|it| !it.is_empty());
-        let nameservers =
-            self.given().or(of_context).unwrap_or_else(|| cluster::DEFAULT_NAMESERVER.to_owned());
-        let tls = self.encryption.connector(&context)?;
-        let cluster = Cluster::new(&nameservers, credentials(&context), tls)?;
-        let name = self.cluster.clone().or_else(|| set("FERROMQ_CLUSTER")).or(context.cluster);
-        Ok(cluster.with_scope(match name {
+        let proxy = self.proxy.as_ref().or(context.proxy.as_ref());
+        let nameservers = match (self.given().or(of_context), proxy) {
+            (Some(nameservers), _) => nameservers,
+            (None, Some(proxy)) => self.nameservers_of(proxy, &context)?,
+            (None, None) => cluster::DEFAULT_NAMESERVER.to_owned(),
+        };
+        self.connect(&nameservers, &context)
+    }
+
+    fn connect(&self, nameservers: &str, context: &Context) -> Result<Cluster, Failure> {
+        let tls = self.encryption.connector(context)?;
+        let cluster = Cluster::new(nameservers, credentials(context), tls)?;
+        Ok(cluster.with_scope(match self.cluster_name(context) {
             None => Scope::Unnamed,
             Some(name) if name == "*" => Scope::All,
             Some(name) => Scope::Named(name),
         }))
+    }
+
+    /// Like `$NAMESRV_ADDR`, the variable overrides the current context, but not one that `--context` names.
+    fn cluster_name(&self, context: &Context) -> Option<String> {
+        let of_named = context.cluster.clone().filter(|_| self.context.is_some());
+        let of_others = || set("FERROMQ_CLUSTER").or_else(|| context.cluster.clone());
+        self.cluster.clone().or(of_named).or_else(of_others)
+    }
+
+    fn nameservers_of(&self, proxy: &str, context: &Context) -> Result<String, Failure> {
+        let endpoint = self.encryption.endpoint(proxy, context)?;
+        discovery::nameservers(&endpoint, |found| self.connect(found, context)).map_err(|error| {
+            let (reason, exit) = failure::describe(&error);
+            let said = format!(
+                "cannot find the nameservers of the proxy {proxy}: {reason}; add --namesrv HOST:PORT, or save them in the context"
+            );
+            Failure::Undiscovered { said, exit }
+        })
     }
 
     /// The name of the user with which requests are signed.
@@ -123,17 +173,48 @@ impl Target {
         Ok(credentials(&self.context()?).map(|it| it.access_key))
     }
 
-    /// The selected context. It is empty if nameservers are given without `--context`.
+    /// The selected context, without the parts that belong to another cluster than the flags and variables name.
     pub(crate) fn context(&self) -> Result<Context, Failure> {
-        if self.given().is_some() && self.context.is_none() {
+        let (given, is_named) = (self.given(), self.context.is_some());
+        if given.is_some() && !is_named {
             return Ok(Context::default());
         }
-        Ok(Contexts::load()?.find(self.context.as_deref())?.cloned().unwrap_or_default())
+        let Some(mut context) = Contexts::load()?.find(self.context.as_deref())?.cloned() else {
+            return Ok(Context::default());
+        };
+
+        if context.namesrv.is_empty() && given.is_none() {
+            match (&self.proxy, &context.proxy) {
+                (None, None) => {
+                    let message =
+                        "the context has no address; create it again with --namesrv or --proxy";
+                    return Err(Failure::Wrong(message.to_owned()));
+                }
+                (Some(_), own) if !is_named && *own != self.proxy => return Ok(Context::default()),
+                _ => {}
+            }
+        }
+
+        let has_other_nameservers = given.is_some_and(|given| !context.has_any_of(&given));
+        let selected = self.cluster_name(&context).filter(|name| name != "*");
+        let has_other_name =
+            selected.zip(context.cluster.as_ref()).is_some_and(|(it, own)| it != *own);
+        // Without nameservers, the proxy is the only way to the cluster.
+        if has_other_nameservers || has_other_name && !context.namesrv.is_empty() {
+            context.proxy = None;
+        }
+        Ok(context)
     }
 
-    /// Whether neither flags, the environment nor a context name a nameserver.
+    /// Whether the named nameserver is that of a local server, as `$NAMESRV_ADDR` often is.
+    pub(crate) fn has_default_nameserver(&self) -> Result<bool, Failure> {
+        let named = self.given().unwrap_or(self.context()?.namesrv);
+        Ok(named.replace("localhost", "127.0.0.1") == cluster::DEFAULT_NAMESERVER)
+    }
+
+    /// Whether neither flags, the environment nor a context name an address.
     pub(crate) fn is_default(&self) -> Result<bool, Failure> {
-        Ok(self.given().is_none() && self.context()?.namesrv.is_empty())
+        Ok(self.given().is_none() && self.proxy.is_none() && self.context()? == Context::default())
     }
 
     pub(crate) fn given(&self) -> Option<String> {
@@ -142,7 +223,7 @@ impl Target {
 }
 
 /// The credentials from the context, the environment or the configuration of RocketMQ's tools, in this order.
-fn credentials(context: &Context) -> Option<auth::Credentials> {
+pub(crate) fn credentials(context: &Context) -> Option<auth::Credentials> {
     let from_environment =
         || Some(auth::Credentials::new(set("FERROMQ_ACCESS_KEY")?, set("FERROMQ_SECRET_KEY")?));
     context.credentials().or_else(from_environment).or_else(context::of_stock_tools)

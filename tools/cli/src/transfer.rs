@@ -74,8 +74,9 @@ pub struct Import {
     common: Common,
 }
 
-pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
-    let admin = Admin::from(args.common.target.cluster()?);
+pub async fn export(mut args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
+    args.common.target.proxy.clone_from(&args.proxy);
+    let admin = Server::brokers(&args.common.target).await?;
     let setup = load(&admin).await?;
     if !setup.users.is_empty() {
         notice(
@@ -196,12 +197,13 @@ fn read(file: &Path) -> Result<Option<Snapshot>, Failure> {
     }
 }
 
-pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
+pub async fn import(mut args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
+    args.common.target.proxy.clone_from(&args.proxy);
     let Some(Snapshot { setup, events: mut desired }) = read(&args.file)? else {
         return import_manifest(args);
     };
     let Import { prune, every_broker, reset_state, no_events, ref common, .. } = args;
-    let admin = Admin::from(common.target.cluster()?);
+    let admin = Server::brokers(&common.target).await?;
     // If a file has no event definitions, the existing ones must not be pruned.
     let mut proxy = None;
     if !no_events && !desired.is_empty() {
@@ -290,8 +292,6 @@ fn import_manifest(args: Import) -> anyhow::Result<()> {
     }
     crate::events::run(crate::events::Command::Apply(ApplyArgs {
         server: Server::with_flags(&common, proxy),
-        namesrv: common.target.namesrv,
-        cluster: common.target.cluster,
         files: vec![file],
         prune,
         every_broker,

@@ -36,7 +36,7 @@ pub(super) struct Flags {
     /// Use the cluster that is saved under this name; see `ferromq context`
     #[arg(long, value_name = "NAME", requires = "topic", help_heading = "Cluster")]
     context: Option<String>,
-    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the context's cluster]
+    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the current context's cluster]
     #[arg(long, value_name = "NAME", requires = "topic", help_heading = "Cluster")]
     cluster: Option<String>,
     #[command(flatten)]
@@ -63,7 +63,8 @@ impl Flags {
 
     pub(super) fn cluster(&self, namesrv: Option<String>) -> Result<Cluster> {
         let (context, encryption) = (self.context.clone(), self.encryption.clone());
-        Ok(cli::Target { namesrv, context, cluster: self.cluster.clone(), encryption }.cluster()?)
+        let cluster = self.cluster.clone();
+        Ok(cli::Target { namesrv, context, cluster, encryption, proxy: None }.cluster()?)
     }
 }
 

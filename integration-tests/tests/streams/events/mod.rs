@@ -4,6 +4,7 @@
 mod amazon;
 mod apache;
 mod apply;
+mod clusters;
 mod command_line;
 mod deliveries;
 mod faults;

@@ -31,7 +31,7 @@ pub(super) async fn check(
     let proxy = match Server::discovered(admin, target, proxy).await? {
         Some(proxy) => Some(proxy),
         // The default nameserver and the default proxy belong to the same local server.
-        None if target.is_default()? => Server::of(target, Some("127.0.0.1:8081".to_owned()))?,
+        None if target.is_default()? => Some(Server::at(None, None, target.encryption.clone())),
         None => None,
     };
     if let Some(proxy) = proxy.as_ref().filter(|_| has_mirrored) {

@@ -18,6 +18,7 @@ use super::print::{counted, list, say, text};
 use super::server::{DryRun, JSON, Server, encoded};
 use super::waiting::{self, rule_path};
 use super::{change, diff};
+use crate::discovery;
 use crate::failure::Failure;
 use crate::manage::common::{Common, effects};
 use crate::output::Format;
@@ -36,15 +37,10 @@ use files::Files;
 const PATH: &str = "/v1/apply";
 
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("namesrv", |flag| flag.short('n')))]
 pub struct ApplyArgs {
     #[command(flatten)]
     pub(crate) server: Server,
-    /// Nameserver addresses (host:port), separated by semicolons, for topics, groups and users [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
-    #[arg(short, long, value_name = "ADDRESSES", help_heading = "Cluster")]
-    pub(crate) namesrv: Option<String>,
-    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the context's cluster]
-    #[arg(long, value_name = "NAME", help_heading = "Cluster")]
-    pub(crate) cluster: Option<String>,
     /// A JSON or YAML file with `topics`, `groups`, `users`, `roles`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
@@ -61,24 +57,17 @@ pub struct ApplyArgs {
     /// Allow a flow to get another outside source, and discard the positions and the state of such flows.
     #[arg(long)]
     pub(crate) reset_positions: bool,
-    /// `ferromq import` always uses a nameserver, so it may be the default one even with `--proxy`.
+    /// `ferromq import` always uses a nameserver, which may be that of the current context even with `--proxy`.
     #[arg(skip)]
     pub(crate) is_import: bool,
 }
 
 pub(super) fn run(args: &ApplyArgs) -> Result<()> {
-    // Event commands block the runtime that calls them, so the requests to brokers need their own.
-    let run = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(apply(args))
-    };
-    let joined = std::thread::scope(|scope| scope.spawn(run).join());
-    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    discovery::block_on(async || apply(args).await)
 }
 
 async fn apply(args: &ApplyArgs) -> Result<()> {
-    let (mut files, common) =
-        (Files::read(&args.files)?, args.server.common(args.namesrv.clone(), args.cluster.clone()));
+    let (mut files, common) = (Files::read(&args.files)?, args.server.common());
     let (wanted, setup) = (files.lists()?, brokers::setup(&files)?);
     let progress = Progress::start("validating the files");
     let (admin, proxy) = connect(args, &common, &files, &wanted).await?;
@@ -149,15 +138,16 @@ async fn connect(
     wanted: &Lists,
 ) -> Result<(Option<Admin>, Option<Server>)> {
     let needs_brokers = KINDS.iter().any(|kind| kind.is_of_brokers() && wanted.has(kind.list));
-    if !needs_brokers && args.namesrv.is_none() && !args.is_import {
+    if !needs_brokers && args.server.namesrv.is_none() && !args.is_import {
         return Ok((None, Some(args.server.clone())));
     }
-    if target.given().is_none() && !args.is_import && args.server.is_outside_contexts()? {
-        let message = "the files have topics, groups or users, which a proxy does not manage; \
-                       add --namesrv with the nameservers of the cluster of --proxy";
+    let uses_current = target.given().is_none() && !target.context()?.namesrv.is_empty();
+    if uses_current && !args.is_import && args.server.is_outside_contexts()? {
+        let message = "the files have topics, groups or users, and --proxy is not the proxy of the current context; \
+                       add --namesrv with the nameservers of the cluster of --proxy, or add --context";
         return Err(Failure::Wrong(message.to_owned()).into());
     }
-    let admin = Admin::from(target.cluster()?);
+    let admin = Server::brokers(target).await?;
     let reason = if files.need_route() || wanted.has("flows") || wanted.has(subjects::LIST) {
         "the files have resources that need a proxy"
     } else if args.prune

@@ -29,17 +29,17 @@ pub(crate) fn encoded(text: &str) -> String {
 }
 
 /// A proxy's address, with the settings for connecting to it.
-pub(super) struct Endpoint<'a> {
+pub(crate) struct Endpoint<'a> {
     /// `host:port`.
-    pub(super) address: &'a str,
-    pub(super) tls: Option<Connector>,
+    pub(crate) address: &'a str,
+    pub(crate) tls: Option<Connector>,
     /// The access key and secret key for HTTP Basic authentication.
-    pub(super) user: Option<(String, String)>,
+    pub(crate) user: Option<(String, String)>,
 }
 
 impl Endpoint<'_> {
     /// Returns the status and body of the response. Redirects are not followed.
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         method: &str,
         path: &str,
@@ -134,7 +134,7 @@ impl Endpoint<'_> {
 }
 
 /// Whether the host of a URL is this machine's loopback interface.
-fn is_loopback(host: &str) -> bool {
+pub(crate) fn is_loopback(host: &str) -> bool {
     match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
         Err(_) => host.trim_end_matches('.').rsplit('.').next() == Some("localhost"),

@@ -1,7 +1,7 @@
 //! The client for a proxy's HTTP API.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use admin::Admin;
 use anyhow::{Context as _, Result, bail};
@@ -14,21 +14,31 @@ pub(crate) use super::http::encoded;
 use super::numbers;
 use super::print::{Output, say};
 use crate::context::{Context, Contexts};
+use crate::discovery;
 use crate::failure::Failure;
 use crate::manage::common::Common;
 use crate::output::{Format, Table};
 use crate::printable::Printable;
 use crate::progress::Stdout;
-use crate::target::{Encryption, Target, set};
+use crate::target::{Encryption, Target, credentials};
 use crate::terminal;
 use crate::watch::Watch;
+
+/// The proxy of a local server. It is used only with the default nameserver.
+const DEFAULT_PROXY: &str = "127.0.0.1:8081";
 
 /// The flags that all event commands share: the proxy, TLS, the output format and confirmations.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Server {
-    /// Address of a proxy, as `host:port` [default: the context's proxy, or 127.0.0.1:8081]
+    /// Address of a proxy, as `host:port` [default: the context's proxy, or one of the cluster's]
     #[arg(long, global = true)]
     proxy: Option<String>,
+    /// Nameserver addresses (host:port), separated by semicolons [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
+    #[arg(long, global = true, value_name = "ADDRESSES", help_heading = "Cluster")]
+    pub(super) namesrv: Option<String>,
+    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the current context's cluster]
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
+    cluster: Option<String>,
     /// Use the cluster saved under this name; see `ferromq context`
     #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
     context: Option<String>,
@@ -49,6 +59,12 @@ pub(crate) struct Server {
     has_sent: Arc<AtomicBool>,
     #[arg(skip)]
     is_exact: bool,
+    /// The proxy that was found through the nameservers, if none is named. Clones share it.
+    #[arg(skip)]
+    found: Arc<OnceLock<Server>>,
+    /// Whether the brokers have named this proxy, so that their credentials apply to it.
+    #[arg(skip)]
+    is_reported: bool,
 }
 
 /// Ends a command with `--dry-run` after its change was validated.
@@ -76,12 +92,6 @@ impl DryRun {
     }
 }
 
-/// The access key and secret key from the context, or else from the environment.
-fn user(context: &Context) -> Option<(String, String)> {
-    let of_context = context.access_key.clone().zip(context.secret_key.clone());
-    of_context.or_else(|| set("FERROMQ_ACCESS_KEY").zip(set("FERROMQ_SECRET_KEY")))
-}
-
 /// Whether a proxy answered with one of these statuses.
 pub(crate) fn has_status(error: &anyhow::Error, statuses: &[u16]) -> bool {
     matches!(error.downcast_ref(), Some(Failure::Http { status, .. }) if statuses.contains(status))
@@ -104,6 +114,24 @@ pub(super) fn refusal(status: u16, response: &Value) -> anyhow::Error {
 }
 
 impl Server {
+    /// The brokers for a command that also uses a proxy. Fails if the named proxy belongs to another cluster.
+    pub(crate) async fn brokers(target: &Target) -> Result<Admin, Failure> {
+        let cluster = target.cluster()?;
+        // A user without the permission to list proxies, or with RocketMQ's brokers, must be trusted with both addresses.
+        if let Some(named) = Self::of(target, target.proxy.clone())?
+            && let Ok(ids) = named.with_endpoint(discovery::proxy_ids)
+            && !ids.is_empty()
+            && matches!(discovery::has_any_proxy(&cluster, &ids).await, Ok(false))
+        {
+            return Err(Failure::Wrong(format!(
+                "the proxy {} and the nameservers {} belong to different clusters; give --namesrv and --proxy of one cluster",
+                named.proxy.unwrap_or_default(),
+                cluster.nameservers.join(";")
+            )));
+        }
+        Ok(Admin::from(cluster))
+    }
+
     /// The proxy for a command that otherwise talks to brokers; `None` if neither the flag nor the context names one.
     pub(crate) fn of(target: &Target, proxy: Option<String>) -> Result<Option<Self>, Failure> {
         let known = target.context()?;
@@ -128,11 +156,13 @@ impl Server {
         if let Some(named) = Self::of(target, proxy)? {
             return Ok(Some(named));
         }
+        // The credentials for a remote cluster must not be sent to a server on this machine.
+        let is_local = admin.cluster().nameservers.iter().any(|it| discovery::is_local(it));
         // A cluster whose brokers do not list proxies has none to offer.
         for report in admin.proxy_reports().await.unwrap_or_default() {
-            for url in report.urls {
-                let Some(mut server) = Self::of(target, Some(url.clone()))? else { continue };
-                server.encryption.tls |= url.starts_with("https://");
+            for url in report.urls.into_iter().filter(|it| is_local || !discovery::is_local(it)) {
+                let Some(mut server) = Self::of(target, Some(url))? else { continue };
+                server.is_reported = true;
                 if server.is_proxy(&report.id) {
                     return Ok(Some(server));
                 }
@@ -150,14 +180,23 @@ impl Server {
     pub(crate) fn with_flags(common: &Common, proxy: Option<String>) -> Self {
         let Common { target, output, dry_run, yes, .. } = common.clone();
         let out = Output { output: Some(output) };
-        Self { out, dry_run, yes, ..Self::at(proxy, target.context, target.encryption) }
+        Self { out, dry_run, yes, ..Self::with_target(Target { proxy, ..target }) }
+    }
+
+    pub(super) fn with_target(target: Target) -> Self {
+        let Target { namesrv, context, cluster, encryption, proxy } = target;
+        Self { namesrv, cluster, ..Self::at(proxy, context, encryption) }
+    }
+
+    fn target(&self) -> Target {
+        let Self { namesrv, context, cluster, encryption, proxy, .. } = self.clone();
+        Target { namesrv, context, cluster, encryption, proxy }
     }
 
     /// The reverse of [`Self::with_flags`].
-    pub(super) fn common(&self, namesrv: Option<String>, cluster: Option<String>) -> Common {
-        let Self { context, encryption, watch, dry_run, yes, .. } = self.clone();
-        let target = Target { namesrv, context, cluster, encryption };
-        Common { target, output: self.out.format(), watch, dry_run, yes }
+    pub(super) fn common(&self) -> Common {
+        let Self { watch, dry_run, yes, .. } = self.clone();
+        Common { target: self.target(), output: self.out.format(), watch, dry_run, yes }
     }
 
     /// These flags with a proxy of the cluster, unless they name a proxy; `None` if there is none.
@@ -172,8 +211,8 @@ impl Server {
         let Some(found) = Self::discovered(admin, target, None).await? else {
             return Ok(target.is_default()?.then(|| self.clone()));
         };
-        let Self { proxy, context, encryption, .. } = found;
-        Ok(Some(Self { proxy, context, encryption, ..self.clone() }))
+        let Self { proxy, context, is_reported, .. } = found;
+        Ok(Some(Self { proxy, context, is_reported, ..self.clone() }))
     }
 
     /// Whether `--proxy` names a proxy that belongs to no context.
@@ -195,15 +234,50 @@ impl Server {
     /// The context whose settings apply. Unless `--context` is given, the current context's credentials are sent only
     /// to that context's own proxy.
     fn context(&self) -> Result<Context, Failure> {
-        let applies = |it: &&Context| {
-            self.context.is_some()
-                || (it.proxy.is_some() && (self.proxy.is_none() || self.proxy == it.proxy))
+        let saved = Contexts::load()?.find(self.context.as_deref())?.cloned().unwrap_or_default();
+        if self.proxy.is_some() {
+            let applies = self.context.is_some() || self.proxy == saved.proxy;
+            return Ok(if applies { saved } else { Context::default() });
+        }
+
+        // The current context knows the proxy of its own nameservers, even if `$NAMESRV_ADDR` repeats them.
+        let target = self.target();
+        let is_repeated =
+            self.context.is_none() && target.given().is_some_and(|it| saved.has_any_of(&it));
+        if is_repeated && saved.proxy.is_some() && self.cluster.is_none() {
+            Ok(saved)
+        } else {
+            target.context()
+        }
+    }
+
+    /// A proxy of the cluster whose nameservers are named.
+    fn found(&self) -> Result<&Self> {
+        const REMEDY: &str = "cannot find a proxy of the cluster; add --proxy HOST:PORT, or save one in the context with \
+                              `ferromq context create`";
+        const REASON: &str = "its brokers list none that can be used from here, or you lack Get and List on the cluster";
+        if let Some(found) = self.found.get() {
+            return Ok(found);
+        }
+
+        let target = self.target();
+        let found = discovery::block_on(async || {
+            let admin = Admin::from(target.cluster()?);
+            admin.cluster().require_one_cluster(None).await?;
+            discovery::wait_for_proxies(&admin).await?;
+            let found = Self::discovered(&admin, &target, None).await?;
+            Ok(found.ok_or_else(|| Failure::Wrong(REASON.to_owned()))?)
+        });
+        let found = match found {
+            Ok(found) => found,
+            // The default nameserver and the default proxy belong to the same local server.
+            Err(_) if target.has_default_nameserver()? => {
+                let proxy = Some(DEFAULT_PROXY.to_owned());
+                Self { proxy, found: Arc::default(), ..self.clone() }
+            }
+            Err(error) => return Err(error.context(REMEDY)),
         };
-        Ok(Contexts::load()?
-            .find(self.context.as_deref())?
-            .filter(applies)
-            .cloned()
-            .unwrap_or_default())
+        Ok(self.found.get_or_init(|| found))
     }
 
     /// Runs a command. With `--watch`, a read-only command is repeated.
@@ -324,12 +398,18 @@ impl Server {
         call: impl FnOnce(&Endpoint<'_>) -> Result<T>,
     ) -> Result<T> {
         let context = self.context()?;
-        let address =
-            self.proxy.as_deref().or(context.proxy.as_deref()).unwrap_or("127.0.0.1:8081");
-        let address = address.trim_start_matches("http://").trim_start_matches("https://");
-        let address = address.trim_end_matches('/');
-        let tls = self.encryption.connector(&context)?;
-        call(&Endpoint { address, tls, user: user(&context) })
+        let address = match self.proxy.as_deref().or(context.proxy.as_deref()) {
+            Some(address) => address,
+            None if self.target().is_default()? => DEFAULT_PROXY,
+            None => return self.found()?.with_endpoint(call),
+        };
+
+        let mut endpoint = self.encryption.endpoint(address, &context)?;
+        if self.is_reported {
+            endpoint.user =
+                credentials(&context).map(|it| (it.access_key, it.secret.reveal().to_owned()));
+        }
+        call(&endpoint)
     }
 
     /// Sends one request. An error status, or a failed event in the response, becomes an error.

@@ -18,7 +18,7 @@ pub(super) use self::result::Summary;
 use self::result::{Column, Stream};
 use super::server::{JSON, Server};
 use crate::failure::Failure;
-use crate::target::Encryption;
+use crate::target::Target;
 use crate::terminal::notice;
 use crate::time;
 
@@ -45,14 +45,11 @@ pub struct SqlArgs {
     /// Read all messages instead of using indexes and filters
     #[arg(long)]
     no_pushdown: bool,
-    /// Address of a proxy, as `host:port` [default: the context's proxy, or 127.0.0.1:8081]
+    /// Address of a proxy, as `host:port` [default: the context's proxy, or one of the cluster's]
     #[arg(long)]
     proxy: Option<String>,
-    /// Use the cluster saved under this name; see `ferromq context`
-    #[arg(long, value_name = "NAME", help_heading = "Cluster")]
-    context: Option<String>,
     #[command(flatten)]
-    encryption: Encryption,
+    target: Target,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -107,7 +104,7 @@ pub(super) fn run(args: &SqlArgs) -> Result<()> {
         "pushdown": !args.no_pushdown,
     });
     let mut destination = Destination::open(args.file.as_deref())?;
-    let server = Server::at(args.proxy.clone(), args.context.clone(), args.encryption.clone());
+    let server = Server::with_target(Target { proxy: args.proxy.clone(), ..args.target.clone() });
     let summary = send(&server, &request, |response| write(response, format, &mut destination))?;
     if summary.truncated {
         destination.flush()?;
