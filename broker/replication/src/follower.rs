@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
 use remoting::blocking::spawn_blocking;
+use remoting::clock;
 use remoting::process::Shutdown;
 use remoting::server::host_of;
 use remoting::socket;
@@ -17,8 +18,8 @@ use tracing::{debug, info};
 
 use crate::authentication::{self, Side};
 use crate::frame::{Frame, GREETING, Hello, Offer, PROBE, Start};
-use crate::leader::{LeaderError, read_frame, send, with_heartbeats};
-use crate::{SILENCE_MAX, STOCK_SILENCE, evidence, intact, stock};
+use crate::leader::{LeaderError, send, with_heartbeats};
+use crate::{BEAT, SILENCE_MAX, STOCK_SILENCE, evidence, intact, stock};
 
 /// Whom to follow, and as who.
 #[derive(Clone, Debug)]
@@ -293,6 +294,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
     ) -> Result<Never, Ended> {
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut acked = None;
+        let mut acked_at = clock::instant();
         loop {
             // All that is here already is answered at once.
             while let Some(frame) = Frame::decode(&mut input)? {
@@ -308,6 +310,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
             if acked != Some(ack) {
                 send(&mut writer, &Frame::Ack { received: ack.0, synced: ack.1 }).await?;
                 acked = Some(ack);
+                acked_at = clock::instant();
             }
             let durable = async {
                 if all || !self.synced {
@@ -328,6 +331,10 @@ impl<T: FnMut(News)> Copy<'_, T> {
                     // A master that hears nothing lets go of its follower.
                     if input.len() < 64 {
                         acked = None;
+                    } else if acked_at.elapsed() >= 2 * BEAT {
+                        // On a slow link, one frame can take longer than the master waits.
+                        acked = None;
+                        (self.told)(News::Heard);
                     }
                 }
                 flushed = durable => flushed?,
@@ -441,10 +448,19 @@ impl Drop for PendingWrite {
     }
 }
 
+/// Reads the next frame, for as long as bytes keep arriving.
 async fn read_in_time(
     stream: &mut (impl AsyncRead + Unpin),
     input: &mut BytesMut,
 ) -> Result<Frame, Ended> {
-    let read = tokio::time::timeout(SILENCE_MAX, read_frame(stream, input)).await;
-    Ok(read.map_err(|_| LeaderError::Silent)??)
+    loop {
+        if let Some(frame) = Frame::decode(input)? {
+            return Ok(frame);
+        }
+
+        let read = tokio::time::timeout(SILENCE_MAX, stream.read_buf(input)).await;
+        if read.map_err(|_| LeaderError::Silent)?? == 0 {
+            return Err(Ended::Lost("the master has closed the connection".into()));
+        }
+    }
 }

@@ -557,17 +557,10 @@ impl Leader {
         let synced = self.settings.synced;
         send(&mut stream, &Frame::Welcome { epochs, start, synced, end: Some(end) }).await?;
         let is_empty = hello.min == hello.end;
-        let from = match start {
-            Start::GoOn => hello.end,
-            Start::Anew if is_empty => {
-                // Those of queues that have messages are told by the log.
-                for ends in self.store.queue_ends().chunks(QUEUE_ENDS_MAX) {
-                    let ends = Frame::QueueEnds(ends.to_vec());
-                    let sent = tokio::time::timeout(SILENCE_MAX, send(&mut stream, &ends)).await;
-                    sent.map_err(|_| LeaderError::Silent)??;
-                }
-                min
-            }
+        let (from, queue_ends) = match start {
+            Start::GoOn => (hello.end, Vec::new()),
+            // Those of queues that have messages are told by the log.
+            Start::Anew if is_empty => (min, self.store.queue_ends()),
             // It comes again when it has done that.
             Start::Cut(_) | Start::Anew | Start::Compare => return Ok(()),
         };
@@ -582,8 +575,16 @@ impl Leader {
             Stream::Tls(_) => None,
         };
         let (mut reader, mut writer) = tokio::io::split(stream);
+        // No write has a time limit, because the link may be slow. The follower's silence ends the connection.
+        let giving = async {
+            for ends in queue_ends.chunks(QUEUE_ENDS_MAX) {
+                send(&mut writer, &Frame::QueueEnds(ends.to_vec())).await?;
+            }
+            drop(queue_ends);
+            self.give(&mut writer, plain, from).await
+        };
         let outcome = tokio::select! {
-            outcome = self.give(&mut writer, plain, from) => outcome,
+            outcome = giving => outcome,
             outcome = self.listen(&mut reader, input, hello.id, connection) => outcome,
         };
         if self.link(hello.id).is_some_and(|link| link.number == connection) {
@@ -770,7 +771,7 @@ pub(crate) async fn send(
     writer.flush().await
 }
 
-pub(crate) async fn read_frame(
+async fn read_frame(
     reader: &mut (impl AsyncReadExt + Unpin),
     input: &mut BytesMut,
 ) -> Result<Frame, LeaderError> {

@@ -391,3 +391,43 @@ async fn a_follower_that_cannot_append_still_learns_what_it_may_delete() {
     assert_eq!((b.appended_position(), hold.position()), (0, masters.position()));
     master.stop().await;
 }
+
+#[tokio::test]
+async fn a_frame_that_takes_longer_than_the_timeout_arrives_over_one_connection() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let check = async |rule, epoch| {
+        let dir = tempfile::tempdir().unwrap();
+        let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+        let master = Master::start(&a, 1, rule, epoch).await;
+        let end = put(&a, 1, &"x".repeat(200_000));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let target = Target { address, ..master.target(2, epoch) };
+
+        // The link carries 40 kB per second.
+        let link = async {
+            let (mut follower, _) = listener.accept().await.unwrap();
+            let mut upstream = TcpStream::connect(&master.address).await.unwrap();
+            let (mut from_follower, mut to_follower) = follower.split();
+            let (mut from_master, mut to_master) = upstream.split();
+            let slowly = async {
+                let mut piece = [0; 2000];
+                while let Ok(length @ 1..) = from_master.read(&mut piece).await {
+                    to_follower.write_all(&piece[..length]).await.unwrap();
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            };
+            tokio::join!(slowly, tokio::io::copy(&mut from_follower, &mut to_master)).1
+        };
+        tokio::select! {
+            () = follow_until(&b, &master, &target, end) => {}
+            closed = link => panic!("the connection has ended: {closed:?}"),
+        }
+        master.stop().await;
+    };
+
+    let fixed = Box::pin(check(Rule::Copies(2), None));
+    let elected = Box::pin(check(Rule::InSync { min: Some(2) }, Some(7)));
+    tokio::join!(fixed, elected);
+}

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use protocol::frame::Command;
 use protocol::header::replication::{GetLogRange, GetLogRangeReply};
 use protocol::reply::{Refusal, ReplyCode};
-use remoting::pool::{Failed, Pool};
+use protocol::request::Request as _;
+use remoting::pool::{Failed, Pool, read_reply};
 use store::{Access, CopyError, LogFile, LogRange};
 
 /// Bytes of the log in one answer; one record or group may be larger.
 const BYTES_MAX: usize = 4 << 20;
+/// How long the slave may send nothing.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Code 300010. The log holds every topic and the broker's users, so no user may read it.
@@ -52,7 +54,8 @@ pub(crate) fn give(context: &Context<'_>) -> Outcome {
 /// The next records of a slave's log; nothing at its end.
 pub(super) async fn ask(pool: &Pool, slave: &str, from: u64) -> Result<Option<LogRange>, Failed> {
     let request = GetLogRange { position: from.cast_signed() };
-    let (header, reply) = pool.ask(slave, &request, Vec::new(), TIMEOUT).await?;
+    let request = Command::request(GetLogRange::CODE.to_wire(), &request);
+    let (header, reply) = read_reply::<GetLogRange>(pool.download(slave, request, TIMEOUT).await?)?;
     let (base, bytes) = (header.file_base.cast_unsigned(), header.file_bytes.cast_unsigned());
     Ok((!reply.body.is_empty()).then(|| LogRange {
         position: header.position.cast_unsigned(),

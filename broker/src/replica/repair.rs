@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use broker_core::broker::Broker;
+use protocol::frame::Command;
 use protocol::header::query::ViewMessage;
+use protocol::request::Request as _;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
+use remoting::pool::successful;
 use store::{Access, CopyError, Damaged, Epochs, Store, damaged_in};
 use tokio::time::sleep;
 use tracing::{error, warn};
@@ -186,7 +189,8 @@ async fn copy_record(broker: &Broker, other: &str, position: u64) -> Result<()> 
     )?;
     let (theirs, their_end) = epochs::extent(&log);
     let request = ViewMessage { topic: None, offset: position.cast_signed() };
-    let (_, record) = broker.pool.ask(other, &request, Vec::new(), ASK_TIMEOUT).await?;
+    let request = Command::request(ViewMessage::CODE.to_wire(), &request);
+    let record = successful(broker.pool.download(other, request, ASK_TIMEOUT).await?)?;
     let store = broker.store.clone();
     let write = move || {
         let common =

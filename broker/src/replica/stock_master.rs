@@ -296,7 +296,9 @@ async fn copy_tables(broker: &Arc<Broker>, master: &str, pages: bool) -> Result<
                 in_pages::<SubscriptionGroupWrapper>(broker, master).await
             }
             _ => {
-                let reply = broker.pool.ask_plain(master, code, Vec::new(), TIMEOUT).await;
+                let request = Command::request(code.to_wire(), &Empty {});
+                let reply = broker.pool.download(master, request, TIMEOUT).await;
+                let reply = reply.map_err(Failed::from).and_then(successful);
                 reply.map(|reply| reply.body.into_owned())
             }
         };
@@ -323,7 +325,7 @@ async fn in_pages<T: Table + Serialize>(broker: &Broker, master: &str) -> Result
     while let Some(fields) = pager.request() {
         let mut request = Command::request(T::CODE.to_wire(), &Empty {});
         request.fields = fields;
-        let reply = successful(broker.pool.call(master, request, TIMEOUT).await?)?;
+        let reply = successful(broker.pool.download(master, request, TIMEOUT).await?)?;
         pager.add(&reply).map_err(|error| Failed::Unreadable(error.to_string()))?;
         (pages, last_body) = (pages + 1, reply.body.into_owned());
     }

@@ -197,6 +197,28 @@ impl Peer {
         }
     }
 
+    /// Like [`Self::call`], for a large response on a link that may be slow. The call times out only after a period of
+    /// `silence` in which no data has arrived.
+    pub async fn download(
+        &self,
+        request: Command<'static>,
+        silence: Duration,
+    ) -> Result<Command<'static>, CallError> {
+        /// Other responses also count as data, so a lost request needs a limit of its own.
+        const DOWNLOAD_MAX: Duration = Duration::from_secs(600);
+
+        let mut call = Box::pin(self.call(request, DOWNLOAD_MAX));
+        loop {
+            let reads = self.reads.load(Ordering::Relaxed);
+            if let Ok(outcome) = tokio::time::timeout(silence, &mut call).await {
+                return outcome;
+            }
+            if self.reads.load(Ordering::Relaxed) == reads {
+                return Err(CallError::Timeout { address: self.remote, timeout: silence });
+            }
+        }
+    }
+
     /// The number of calls that are waiting for a response from this peer.
     pub fn outstanding(&self) -> usize {
         self.waiting.lock().len()

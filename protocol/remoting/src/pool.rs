@@ -121,6 +121,16 @@ impl Pool {
         self.peer_within(address, timeout).await?.call(self.signed(request), timeout).await
     }
 
+    /// Like [`Self::call`], but waits for as long as data keeps arriving; see [`Peer::download`].
+    pub async fn download(
+        &self,
+        address: &str,
+        request: Command<'static>,
+        silence: Duration,
+    ) -> Result<Command<'static>, CallError> {
+        self.peer_within(address, silence).await?.download(self.signed(request), silence).await
+    }
+
     /// Like [`Self::call`], but does not sign. A forwarded request keeps the signature of its original sender.
     pub async fn forward(
         &self,
@@ -305,6 +315,35 @@ mod tests {
             pool.ask_plain(&address, code, Vec::new(), timeout).await.unwrap_err();
         }
         assert!(first.is_closed() && begun.elapsed() >= socket::SILENCE_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_download_times_out_only_when_its_bytes_stop_arriving() {
+        use tokio::io::AsyncWriteExt as _;
+
+        const SILENCE: Duration = Duration::from_secs(1);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let pool = Pool::new(Shutdown::new());
+        let request = Command::request(1, &protocol::header::Empty {});
+        let begun = crate::clock::instant();
+
+        // The server sends the beginning of a long frame, byte by byte.
+        let serving = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.write_all(&[0, 0, 16, 0, 0, 0, 1, 0]).await.unwrap();
+            while begun.elapsed() < 3 * SILENCE {
+                stream.write_all(b" ").await.unwrap();
+                tokio::time::sleep(SILENCE / 20).await;
+            }
+            stream
+        };
+        let downloading =
+            async { (pool.download(&address, request, SILENCE).await, begun.elapsed()) };
+        let (_stream, (outcome, took)) = tokio::join!(serving, downloading);
+
+        assert!(matches!(outcome, Err(CallError::Timeout { .. })), "{outcome:?}");
+        assert!(took >= 3 * SILENCE, "{took:?}");
     }
 
     #[tokio::test]

@@ -45,7 +45,7 @@ pub(super) async fn copy(
     while offset < end {
         let pull = PullMessage::everything(GROUP, topic, queue_id, offset, PULL_MESSAGES);
         let request = Command::request(RequestCode::PullMessage.to_wire(), &pull);
-        let reply = broker.pool.call(master, request, TIMEOUT).await?;
+        let reply = broker.pool.download(master, request, TIMEOUT).await?;
         if !ANSWERS.iter().any(|code| code.to_wire() == reply.code) {
             bail!(
                 "the master refused a pull request with code {}: {}",
