@@ -190,6 +190,7 @@ async fn lead(
     settings: Settings,
     tls: &Arc<Acceptor>,
 ) -> anyhow::Result<Leading> {
+    in_place(|| replication::incomplete::check(store))?;
     let address = SocketAddr::new(config.bind_ip, config.ha_port);
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => {

@@ -119,9 +119,26 @@ impl Store {
         self.core.holds.first()
     }
 
-    /// Whether retention would delete a log file if this hold did not protect the file.
+    /// Whether retention, here or on a replica, would delete a log file if this hold did not protect the file.
     pub fn is_wanted(&self, hold: &Hold) -> bool {
-        hold.position() < self.core.holds.wanted.load(Ordering::Acquire)
+        let holds = &self.core.holds;
+        let own = holds.wanted.load(Ordering::Acquire);
+        hold.position() < own.max(holds.wanted_by_replica.load(Ordering::Acquire))
+    }
+
+    /// The end of the log files that a cleanup waits to delete because they are held, or 0. The holders of a replica's
+    /// log are on its master, which gets this position for [`Store::ask_holders`].
+    pub fn wanted_end(&self) -> u64 {
+        let holds = &self.core.holds;
+        let is_stopped = holds.postponed.load(Ordering::Acquire) > 0;
+        if is_stopped { holds.wanted.load(Ordering::Acquire) } else { 0 }
+    }
+
+    /// Asks the holders to leave the log before `end`, which a replica has to delete.
+    pub fn ask_holders(&self, end: u64) {
+        // Copies go to the last file, so holders could never leave it.
+        let end = end.min(self.last_file().base);
+        self.core.holds.wanted_by_replica.fetch_max(end, Ordering::AcqRel);
     }
 
     /// Runs retention once, which deletes log files and their queue and key entries. Reads and writes the disk.
@@ -521,6 +538,36 @@ mod tests {
                 store.confirm(u64::MAX);
             }
             assert_eq!((12..60).find(|second| clean(*second) > 0), Some(expected_second));
+        }
+    }
+
+    #[test]
+    fn holders_leave_the_closed_files_that_a_replica_asks_for() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = filled(dir.path(), &Arc::new(900.into()), false);
+        let hold = store.hold(0);
+
+        for (asked, expected) in [(0, 0), (3 * FILE, 3), (FILE, 3), (u64::MAX, 16)] {
+            store.ask_holders(asked);
+            leave_wanted_files(&store, &hold);
+            assert_eq!(hold.position(), expected * FILE, "{asked}");
+        }
+    }
+
+    #[test]
+    fn a_replica_asks_for_held_files_as_soon_as_its_disk_is_crowded() {
+        let dir = tempfile::tempdir().unwrap();
+        let free_files = Arc::new(900.into());
+        let store = filled(dir.path(), &free_files, false);
+        let _hold = store.hold(0);
+        let mut cleaner = Cleaner::new(NOW);
+        store.follow();
+
+        for (second, free, expected) in [(1, 900, 0), (2, 107, 3 * FILE)] {
+            free_files.store(free, Ordering::SeqCst);
+            store.observe_disk();
+            assert_eq!(cleaner.step(&store.core, NOW + second * 1000).unwrap().files, 0);
+            assert_eq!(store.wanted_end(), expected);
         }
     }
 

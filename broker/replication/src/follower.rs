@@ -14,12 +14,12 @@ use remoting::socket;
 use remoting::tls::Connector;
 use store::{Epochs, Hold, QueueRef, Receiver, Store};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::authentication::{self, Side};
 use crate::frame::{Frame, GREETING, Hello, Offer, PROBE, Start};
 use crate::leader::{LeaderError, send, with_heartbeats};
-use crate::{BEAT, SILENCE_MAX, STOCK_SILENCE, evidence, intact, stock};
+use crate::{BEAT, SILENCE_MAX, STOCK_SILENCE, evidence, incomplete, intact, stock};
 
 /// Whom to follow, and as who.
 #[derive(Clone, Debug)]
@@ -295,6 +295,10 @@ impl<T: FnMut(News)> Copy<'_, T> {
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut acked = None;
         let mut acked_at = clock::instant();
+        // If the disk is full, the first frame ends the connection, and the master must still learn what to copy.
+        if self.store.wanted_end() > 0 {
+            send(&mut writer, &self.ack(self.store.durable_position())).await?;
+        }
         loop {
             // All that is here already is answered at once.
             while let Some(frame) = Frame::decode(&mut input)? {
@@ -306,9 +310,9 @@ impl<T: FnMut(News)> Copy<'_, T> {
                 intact::note_flushed(self.store.root(), end);
             }
             let all = synced >= self.store.appended_position();
-            let ack = self.progress(synced);
-            if acked != Some(ack) {
-                send(&mut writer, &Frame::Ack { received: ack.0, synced: ack.1 }).await?;
+            let ack = self.ack(synced);
+            if acked.as_ref() != Some(&ack) {
+                send(&mut writer, &ack).await?;
                 acked = Some(ack);
                 acked_at = clock::instant();
             }
@@ -342,10 +346,40 @@ impl<T: FnMut(News)> Copy<'_, T> {
         }
     }
 
-    /// The received and the flushed position, as the master counts, if the log is durable up to `synced`.
-    fn progress(&self, synced: u64) -> (u64, u64) {
+    /// The positions of this log, as the master counts, if the log is durable up to `synced`.
+    fn ack(&self, synced: u64) -> Frame {
         let all = synced >= self.store.appended_position();
-        (self.end, if all { self.end } else { synced.min(self.end) })
+        let synced = if all { self.end } else { synced.min(self.end) };
+        Frame::Ack { received: self.end, synced, wanted: self.store.wanted_end() }
+    }
+
+    /// Follows the master's hold. Its first position on a connection relies on copies up to `master_end`.
+    fn move_hold(&self, held_from: u64, confirmed: u64) {
+        let has_copies = self.master_end.is_none_or(|end| self.end.min(confirmed) >= end);
+        if has_copies || held_from < self.hold.position() {
+            self.hold.move_to(held_from);
+        }
+    }
+
+    /// After a failed append, releases the originals of copies that end before `copies_end`, if no other log file can
+    /// be deleted. The disk would otherwise never have room for the copies.
+    fn make_room(&self, held_from: u64, confirmed: u64, copies_end: u64) -> std::io::Result<()> {
+        let (store, held) = (self.store, self.hold.position());
+        let holds_first_file = held < store.min_position() + store.last_file().bytes;
+        // A master confirms more than this log has only if the controller would not elect this replica.
+        let may_be_elected = confirmed <= self.end;
+        if held_from <= held || !holds_first_file || !store.is_wanted(self.hold) || may_be_elected {
+            return Ok(());
+        }
+
+        in_place(|| incomplete::record(store, held, copies_end))?;
+        warn!(
+            until = copies_end,
+            "this slave deletes old log files to make room for the copies of their state and delayed messages; it \
+             cannot become the master until it has these copies"
+        );
+        self.hold.move_to(held_from);
+        Ok(())
     }
 
     async fn take(
@@ -356,11 +390,14 @@ impl<T: FnMut(News)> Copy<'_, T> {
         match frame {
             Frame::Data { confirmed, held_from, range } => {
                 let start = range.position.saturating_sub(self.receiver.held_bytes());
+                let copies_end = range.end().max(self.master_end.unwrap_or(0));
                 let begun = self.begin_epochs(start, writer).await;
                 let appended = begun.and_then(|()| Ok(self.receiver.append(self.store, range)?));
-                // The hold also moves after a failure, or a full disk could never get free space.
-                self.hold.move_to(held_from);
+                if appended.is_err() {
+                    self.make_room(held_from, confirmed, copies_end)?;
+                }
                 self.end = appended?.unwrap_or(self.end);
+                self.move_hold(held_from, confirmed);
                 self.confirm(confirmed);
                 let epoch_start = self.theirs.last().map_or(0, |epoch| epoch.start);
                 self.check_caught_up(self.master_end.unwrap_or_else(|| confirmed.max(epoch_start)));
@@ -370,7 +407,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
                 self.receiver.finish(self.store)?;
                 self.begin_epochs(end, writer).await?;
                 self.end = self.end.max(end);
-                self.hold.move_to(held_from);
+                self.move_hold(held_from, confirmed);
                 self.confirm(confirmed);
                 self.check_caught_up(end);
             }
@@ -410,7 +447,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
         known.truncate(position);
         if known != self.ours {
             debug!(epochs = ?known.all(), "the replicated log has entered a new master epoch");
-            let (received, synced) = self.progress(self.store.durable_position());
+            let ack = self.ack(self.store.durable_position());
             let pending = PendingWrite::default();
             let (is_cancelled, store, epochs) =
                 (pending.0.clone(), self.store.clone(), known.clone());
@@ -418,7 +455,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
                 let is_cancelled = is_cancelled.lock();
                 if *is_cancelled { Ok(()) } else { epochs.write(store.root()) }
             };
-            with_heartbeats(writer, &Frame::Ack { received, synced }, write).await??;
+            with_heartbeats(writer, &ack, write).await??;
             self.ours = known;
         }
         Ok(())

@@ -114,6 +114,8 @@ pub enum Frame {
     Ack {
         received: u64,
         synced: u64,
+        /// The end of the held log files that it has to delete, or 0. Earlier releases neither send nor read it.
+        wanted: u64,
     },
     /// A master wants to know whether its follower belongs here.
     Question(String),
@@ -194,10 +196,11 @@ impl Frame {
                 out.put_u64(*held_from);
                 out.put_u64(*end);
             }
-            Self::Ack { received, synced } => {
+            Self::Ack { received, synced, wanted } => {
                 out.put_u8(7);
                 out.put_u64(*received);
                 out.put_u64(*synced);
+                out.put_u64(*wanted);
             }
             Self::Question(text) | Self::Proof(text) => {
                 out.put_u8(if matches!(self, Self::Question(_)) { 8 } else { 9 });
@@ -280,7 +283,11 @@ impl Frame {
                 Self::Data { confirmed, held_from, range: LogRange { position, file, bytes } }
             }
             6 => Self::Beat { confirmed: next(input)?, held_from: next(input)?, end: next(input)? },
-            7 => Self::Ack { received: next(input)?, synced: next(input)? },
+            7 => Self::Ack {
+                received: next(input)?,
+                synced: next(input)?,
+                wanted: next(input).unwrap_or(0),
+            },
             8 => Self::Question(text(input)?),
             9 => Self::Proof(text(input)?),
             kind => return Err(FrameError::Kind(kind)),
@@ -418,7 +425,7 @@ mod tests {
             Frame::QueueEnds(vec![QueueEnd { topic: "t".into(), queue_id: 3, end: 17 }]),
             Frame::Data { confirmed: 1, held_from: 2, range },
             Frame::Beat { confirmed: 1, held_from: 2, end: 3 },
-            Frame::Ack { received: 5, synced: 4 },
+            Frame::Ack { received: 5, synced: 4, wanted: 3 },
             Frame::Question("who?".into()),
             Frame::Proof("I".into()),
         ]

@@ -542,7 +542,7 @@ impl Leader {
             Some(reason) => Err(reason),
             None => self.admit(&hello).await?,
         };
-        let Admitted { start, epochs, min, end } = match admitted {
+        let Admitted { start, epochs, min, end, held_from } = match admitted {
             Ok(admitted) => admitted,
             Err(reason) => {
                 warn!(%remote, id = hello.id, reason, "rejecting a follower");
@@ -581,7 +581,7 @@ impl Leader {
                 send(&mut writer, &Frame::QueueEnds(ends.to_vec())).await?;
             }
             drop(queue_ends);
-            self.give(&mut writer, plain, from).await
+            self.give(&mut writer, plain, from, TrailingHold::new(held_from)).await
         };
         let outcome = tokio::select! {
             outcome = giving => outcome,
@@ -614,11 +614,10 @@ impl Leader {
         writer: &mut (impl AsyncWrite + Unpin),
         plain: Option<OwnedFd>,
         mut from: u64,
+        mut hold: TrailingHold,
     ) -> Result<(), LeaderError> {
         // The follower may have disconnected because of a checksum from before a repair of the log.
         self.checksums.clear();
-        // A follower whose disk is too full for the copies connects again, and must then be able to make room.
-        let mut hold = TrailingHold::new(self.store.held_from());
         let mut held_from = |sent: u64| {
             let (held, end) = (self.store.held_from(), self.store.appended_position());
             hold.follow(held, end, sent.min(self.confirmed()))
@@ -680,7 +679,9 @@ impl Leader {
     ) -> Result<(), LeaderError> {
         loop {
             let read = tokio::time::timeout(SILENCE_MAX, read_frame(reader, &mut input)).await;
-            let Frame::Ack { received, synced } = read.map_err(|_| LeaderError::Silent)?? else {
+            let Frame::Ack { received, synced, wanted } =
+                read.map_err(|_| LeaderError::Silent)??
+            else {
                 return Err(LeaderError::Unexpected);
             };
             if !self.heard(id, connection, received) {
@@ -690,6 +691,9 @@ impl Leader {
             let known = self.change(|set, now_ms| set.acked(id, progress, now_ms));
             if known.is_none() {
                 return Err(LeaderError::Beyond { received });
+            }
+            if wanted > 0 {
+                self.store.ask_holders(wanted);
             }
         }
     }

@@ -6,6 +6,7 @@ mod evidence;
 pub mod follower;
 pub mod frame;
 pub mod history;
+pub mod incomplete;
 pub mod intact;
 pub mod leader;
 pub mod replica;

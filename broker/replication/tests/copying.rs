@@ -9,12 +9,12 @@ use auth::Credentials;
 use remoting::clock;
 use remoting::process::Shutdown;
 use remoting::tls::Acceptor;
-use replication::InSync;
 use replication::authentication::Entry;
 use replication::follower::{Ended, News, Target, follow};
 use replication::leader::{Leader, Settings};
 use replication::replica_set::{Limits, Rule};
-use store::{Batch, Clock, Config, Epochs, NewMessage, Store};
+use replication::{InSync, incomplete};
+use store::{Batch, Cleaning, Clock, Config, Epochs, Hold, NewMessage, Store};
 use tokio::net::{TcpListener, TcpStream};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -379,17 +379,78 @@ async fn a_group_that_needs_several_frames_is_appended_only_after_the_last() {
     master.stop().await;
 }
 
+/// A master and a follower with four log files each, of which the follower's retention waits to delete three. Also
+/// returns the master's hold and the follower's.
+async fn short_of_space(dir: &Path, epoch: Option<i32>) -> ([Arc<Store>; 2], Master, [Hold; 2]) {
+    let (a, b) = (open(&dir.join("a")), open(&dir.join("b")));
+    let holds = [a.hold(0), b.hold(0)];
+    let rule = if epoch.is_some() { Rule::InSync { min: Some(1) } } else { Rule::Copies(2) };
+    let master = Master::start(&a, 1, rule, epoch).await;
+    let end = put(&a, 90, &"x".repeat(10_000));
+    follow_until(&b, &master, &master.target(2, epoch), end).await;
+
+    assert_eq!(clean(&b), 0);
+    assert_eq!(b.wanted_end(), b.last_file().base);
+    ([a, b], master, holds)
+}
+
+/// Deletes the closed log files that are not held, and returns their number.
+fn clean(store: &Store) -> usize {
+    store.delete_expired(Cleaning::Manual, 2 * clock::now_ms()).unwrap().files
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 #[tokio::test]
-async fn a_follower_that_cannot_append_still_learns_what_it_may_delete() {
-    let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
-    let master = Master::start(&a, 1, Rule::Copies(2), None).await;
-    let (masters, hold) = (a.hold(put(&a, 1, "no longer needed")), b.hold(0));
-    // A store that leads refuses replicated data, as one with a full disk does.
-    let refuse_appends = |_| b.lead();
-    within(follow(&b, &master.target(2, None), &hold, refuse_appends, &Shutdown::new())).await;
-    assert_eq!((b.appended_position(), hold.position()), (0, masters.position()));
-    master.stop().await;
+async fn a_follower_asks_its_master_to_release_the_files_that_it_has_to_delete() {
+    for epoch in [None, Some(7)] {
+        let dir = tempfile::tempdir().unwrap();
+        let ([a, b], master, [masters, hold]) = short_of_space(dir.path(), epoch).await;
+        let (target, stop) = (master.target(2, epoch), Shutdown::new());
+
+        let holder = async {
+            until(|| a.is_wanted(&masters)).await;
+            let originals_end = a.appended_position();
+            let copies_end = put(&a, 1, "copy");
+            masters.move_to(originals_end);
+
+            until(|| hold.position() == originals_end).await;
+            assert_eq!(b.appended_position(), copies_end);
+            stop.cancel();
+        };
+        let following = Box::pin(follow(&b, &target, &hold, |_| (), &stop));
+        within(async { tokio::join!(following, holder) }).await;
+
+        assert_eq!(clean(&b), 3);
+        incomplete::check(&b).unwrap();
+        master.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_follower_without_room_for_the_copies_deletes_the_originals_only_if_it_cannot_lead() {
+    for (epoch, deleted) in [(None, 3), (Some(7), 0)] {
+        let dir = tempfile::tempdir().unwrap();
+        let ([a, b], master, [masters, hold]) = short_of_space(dir.path(), epoch).await;
+        let target = master.target(2, epoch);
+        let originals_end = a.appended_position();
+        let copies_end = put(&a, 1, "copy");
+        masters.move_to(originals_end);
+
+        // A store that leads refuses replicated data, as one with a full disk does.
+        let refuse_appends = |_| b.lead();
+        within(follow(&b, &target, &hold, refuse_appends, &Shutdown::new())).await;
+        assert_eq!((b.appended_position(), clean(&b)), (originals_end, deleted), "{epoch:?}");
+        assert_eq!(incomplete::check(&b).is_ok(), deleted == 0);
+
+        follow_until(&b, &master, &target, copies_end).await;
+        incomplete::check(&b).unwrap();
+        master.stop().await;
+    }
 }
 
 #[tokio::test]

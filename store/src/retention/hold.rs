@@ -55,6 +55,8 @@ pub(crate) struct Holds {
     all: Mutex<Vec<Weak<AtomicU64>>>,
     /// The end of the files that holders are asked to leave.
     pub(crate) wanted: AtomicU64,
+    /// The same for the files that a replica has to delete.
+    pub(crate) wanted_by_replica: AtomicU64,
     /// If a hold has stopped the last cleanup, the end of the files that it had selected; otherwise 0.
     pub(crate) postponed: AtomicU64,
     /// When the store last discarded data that a backup of an earlier time needs.

@@ -82,22 +82,40 @@ pub(super) struct Cleaner {
     /// The end of the log at the last periodic cleanup.
     last_end: u64,
     hold: TrailingHold,
+    /// Whether the disk was above the limit for forced deletion after the last step.
+    was_crowded: bool,
 }
 
 impl Cleaner {
     pub(super) fn new(now_ms: i64) -> Cleaner {
-        Cleaner { last_ms: now_ms, last_end: 0, hold: TrailingHold::new(0) }
+        Cleaner { last_ms: now_ms, last_end: 0, hold: TrailingHold::new(0), was_crowded: false }
     }
 
     pub(super) fn step(&mut self, core: &Core, now_ms: i64) -> io::Result<CleanupResult> {
+        let cleaned = self.clean(core, now_ms);
+        self.was_crowded = is_crowded(core);
+        cleaned
+    }
+
+    fn clean(&mut self, core: &Core, now_ms: i64) -> io::Result<CleanupResult> {
         let (held, end) = (core.holds.first(), core.durable.appended());
         let confirmed = core.visible_end();
         if now_ms.abs_diff(self.last_ms) < CLEANING_PERIOD_MS {
-            return core.resume_cleanup(self.hold.follow(held, end, confirmed), now_ms);
+            let held = self.hold.follow(held, end, confirmed);
+            // A replica cannot refuse sends, so it must ask its master for copies while it still has room for them.
+            if !self.was_crowded && is_crowded(core) && core.log.lock().is_replica {
+                return core.delete_expired(Cleaning::Scheduled, held, now_ms);
+            }
+            return core.resume_cleanup(held, now_ms);
         }
         // Copies that have waited for a whole period count as replicated, so that a missing replica cannot fill the disk.
         let held = self.hold.follow(held, end, confirmed.max(self.last_end));
         (self.last_ms, self.last_end) = (now_ms, end);
         core.delete_expired(Cleaning::Scheduled, held, now_ms)
     }
+}
+
+fn is_crowded(core: &Core) -> bool {
+    let force_ratio = core.retention.lock().force_ratio;
+    core.disk_monitor.room().zip(force_ratio).is_some_and(|(room, ratio)| room.used_ratio() > ratio)
 }

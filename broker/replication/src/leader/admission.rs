@@ -19,6 +19,8 @@ pub(super) struct Admitted {
     pub(super) epochs: Epochs,
     pub(super) min: u64,
     pub(super) end: u64,
+    /// A log that reaches `end` does not need the part before this position.
+    pub(super) held_from: u64,
 }
 
 impl Leader {
@@ -99,6 +101,8 @@ impl Leader {
             shared = spawn_blocking(find).await.map_err(std::io::Error::other)?;
         }
         let epochs = in_place(|| self.epochs_for_followers())?;
+        // The hold is read first, because a holder moves after it has written its copies.
+        let held_from = self.store.held_from();
         let (min, end) = (self.store.min_position(), self.store.appended_position());
         let own = Log { epochs: &epochs, min, end };
         let start = history::start(hello, own, looks_unrelated, |mark| shared.contains(mark));
@@ -106,7 +110,7 @@ impl Leader {
             Some(_) => "re-register the group and start the slave first",
             None => "make the slave the master",
         };
-        Ok(start.map(|start| Admitted { start, epochs, min, end }).ok_or_else(|| {
+        Ok(start.map(|start| Admitted { start, epochs, min, end, held_from }).ok_or_else(|| {
             format!(
                 "the slave has a different log than the master (the slave's ends at {}, the master's at {end}). The \
                  slave's log may be the only copy of its messages. To keep them, {promote}. To discard them, start \

@@ -1,0 +1,68 @@
+//! Marks a log that has lost the originals of records whose copies it has not received yet.
+//!
+//! A slave with a full disk must delete before it can receive. Until its log reaches the copies, it may lack topics,
+//! offsets and delayed messages, and must not become the master. The marker is the empty file
+//! `ferromq/incomplete-FROM-UNTIL`, because a full disk has no room for content. These functions wait for the disk.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+
+use store::Store;
+
+const FOLDER: &str = "ferromq";
+const PREFIX: &str = "incomplete-";
+
+#[derive(Debug)]
+struct Marker {
+    path: PathBuf,
+    /// The originals are at or after this position.
+    from: u64,
+    /// The copies end before this position.
+    until: u64,
+}
+
+/// Records that the log may lose records at or after `from`, of which it has copies when it reaches `until`.
+pub(crate) fn record(store: &Store, from: u64, until: u64) -> io::Result<()> {
+    let earlier = markers(store)?;
+    let open = earlier.iter().filter(|marker| marker.until > store.appended_position());
+    let from = open.map(|marker| marker.from).fold(from, u64::min);
+
+    let folder = store.root().join(FOLDER);
+    let path = folder.join(format!("{PREFIX}{from}-{until}"));
+    File::create(&path)?;
+    File::open(folder)?.sync_all()?;
+
+    let mut replaced = earlier.iter().filter(|marker| marker.path != path);
+    replaced.try_for_each(|marker| fs::remove_file(&marker.path))
+}
+
+/// Fails if the log lacks records that a master needs. Otherwise removes the markers.
+pub fn check(store: &Store) -> io::Result<()> {
+    let end = store.appended_position();
+    for Marker { path, from, until } in markers(store)? {
+        if store.min_position() > from && end < until {
+            return Err(io::Error::other(format!(
+                "this store may lack topics, offsets and delayed messages: as a slave with a full disk, it deleted \
+                 them before it had their copies (its log ends at {end}, and the copies at {until}). Let it catch \
+                 up as a slave, or promote another slave. To accept the loss, delete {}",
+                path.display()
+            )));
+        }
+        fs::remove_file(path)?;
+    }
+    Ok(())
+}
+
+fn markers(store: &Store) -> io::Result<Vec<Marker>> {
+    let parse = |path: PathBuf| {
+        let (from, until) = path.file_name()?.to_str()?.strip_prefix(PREFIX)?.split_once('-')?;
+        Some(Marker { from: from.parse().ok()?, until: until.parse().ok()?, path })
+    };
+
+    let mut markers = Vec::new();
+    for entry in fs::read_dir(store.root().join(FOLDER))? {
+        markers.extend(parse(entry?.path()));
+    }
+    Ok(markers)
+}
