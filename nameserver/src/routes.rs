@@ -71,6 +71,8 @@ struct Group {
     data: Arc<BrokerData>,
     filter_servers: Arc<FilterServers>,
     members: BTreeMap<i64, Member>,
+    /// While the master registers its table in parts: its connection, and the topics that no part has named yet.
+    unlisted: Option<(u64, HashSet<Arc<str>>)>,
 }
 
 #[derive(Debug)]
@@ -261,7 +263,12 @@ impl Group {
             cluster: cluster.to_owned(),
             ..BrokerData::default()
         };
-        Self { data: Arc::new(data), filter_servers: Arc::default(), members: BTreeMap::new() }
+        Self {
+            data: Arc::new(data),
+            filter_servers: Arc::default(),
+            members: BTreeMap::new(),
+            unlisted: None,
+        }
     }
 
     fn member(&self, address: &str) -> Option<&Member> {

@@ -12,15 +12,18 @@ use protocol::body::{
     DataVersion, KVTable, QueueData, RegisterBrokerBody, TopicConfig,
     TopicConfigAndMappingSerializeWrapper, TopicRouteData, body_crc32,
 };
-use protocol::frame::FRAME_BYTES_MAX;
-use protocol::header::route::{QueryDataVersion, RegisterBroker, RegisterTopic, UnregisterBroker};
+use protocol::frame::{Command, FRAME_BYTES_MAX};
+use protocol::header::route::{
+    BEGINS_TABLE, ENDS_TABLE, QueryDataVersion, RegisterBroker, RegisterTopic, UnregisterBroker,
+};
 use protocol::json::{self, Dialect};
 use protocol::perm;
+use protocol::request::RequestCode;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::names::LOOK_UP_PERIOD;
 use remoting::peer::Peer;
-use remoting::pool::Failed;
+use remoting::pool::{Failed, read_reply};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
@@ -194,6 +197,8 @@ struct Registered {
     due: bool,
     /// Signs of life since it was told the whole table.
     signs: u32,
+    /// A topic was deleted since then.
+    has_deletions: bool,
 }
 
 /// Tells a nameserver what is new to it, and at times everything.
@@ -215,19 +220,20 @@ async fn tell(
         found.map(|topic| shown(broker, permission, &topic.config)).collect()
     };
     let is_split = broker.state.topics.len() * TOPIC_BYTES > PART_BYTES_MAX;
+    let is_deleted = |topic: &Arc<str>| broker.state.topics.made(topic).is_none();
+    registered.has_deletions |= topics.iter().flatten().any(is_deleted);
     let has_changes = topics.as_ref().is_some_and(|changed| !changed.is_empty());
     match topics {
+        // That a topic is gone only a whole table says, which can wait for the next period if it is a large one.
+        _ if registered.has_deletions && (small || due) => {
+            register_all(broker, address, version, registered).await?;
+        }
         Some(changed) if is_split && changed.len() > SINGLE_TOPICS_MAX => {
             register_changes(broker, address, existing(&changed), version).await?;
         }
         Some(changed) if !changed.is_empty() && changed.len() <= singles_max => {
             let found = existing(&changed);
-            // That a topic is gone only a whole table says, which can wait if it is a large one.
-            if found.len() < changed.len() && small {
-                register_all(broker, address, version).await?;
-            } else if config.single_topic_register
-                && !changed.iter().any(|it| is_static(broker, it))
-            {
+            if config.single_topic_register && !changed.iter().any(|it| is_static(broker, it)) {
                 register_queues(broker, address, &found).await?;
             } else {
                 register_singly(broker, address, found, version).await?;
@@ -238,15 +244,14 @@ async fn tell(
             registered.signs += 1;
             let whole = config.force_register && registered.signs >= WHOLE_AFTER_SIGNS;
             if whole || lacks(broker, address, version).await? {
-                register_all(broker, address, version).await?;
-                registered.signs = 0;
+                register_all(broker, address, version, registered).await?;
             }
         }
-        _ => register_all(broker, address, version).await?,
+        _ => register_all(broker, address, version, registered).await?,
     }
-    // If the changes were only deletions, nothing was sent above.
+    // Topics that are registered alone (217) are no sign of life.
     if due && has_changes && lacks(broker, address, version).await? {
-        register_all(broker, address, version).await?;
+        register_all(broker, address, version, registered).await?;
     }
     registered.has = Some(generation);
     Ok(())
@@ -262,6 +267,7 @@ async fn register_all(
     broker: &Arc<Broker>,
     address: &str,
     version: DataVersion,
+    registered: &mut Registered,
 ) -> Result<(), Failed> {
     let (config, table) = (broker.config.load_full(), broker.state.topics.clone());
     let (permission, own) = (shown_permission(broker), broker.clone());
@@ -273,7 +279,12 @@ async fn register_all(
     // Copying a million topics would stall the connections of this thread.
     let parts = spawn_blocking(copy).await;
     let parts = parts.map_err(|error| Failed::Unreadable(error.to_string()))?;
-    register_parts(broker, address, parts, version).await
+    // A slave's table may be behind its master's.
+    register_parts(broker, address, parts, version, !broker.follows).await?;
+
+    registered.signs = 0;
+    registered.has_deletions = false;
+    Ok(())
 }
 
 /// Registers only the changed topics of a table that exceeds one registration, so that the cost of an import does not
@@ -289,18 +300,24 @@ async fn register_changes(
     let mut parts = parts(topics, broker.config.load().split_registration, PART_BYTES_MAX);
     parts.retain(|part| !part.is_empty());
     parts.push(vec![last]);
-    register_parts(broker, address, parts, version).await
+    register_parts(broker, address, parts, version, false).await
 }
 
+/// If the parts are the whole table of a master, a FerroMQ nameserver removes the group's other topics.
 async fn register_parts(
     broker: &Arc<Broker>,
     address: &str,
     parts: Vec<Vec<TopicConfig>>,
     version: DataVersion,
+    is_whole: bool,
 ) -> Result<(), Failed> {
     let count = parts.len();
     for (at, part) in parts.into_iter().enumerate() {
-        register(broker, address, part, unlike(version, count - 1 - at)).await?;
+        let following = count - 1 - at;
+        let begins = (is_whole && at == 0).then_some(BEGINS_TABLE);
+        let ends = (is_whole && following == 0).then_some(ENDS_TABLE);
+        let flags = Vec::from_iter(begins.into_iter().chain(ends));
+        register(broker, address, part, unlike(version, following), &flags).await?;
     }
     Ok(())
 }
@@ -338,7 +355,7 @@ async fn register_singly(
 ) -> Result<(), Failed> {
     let count = topics.len();
     for (at, topic) in topics.into_iter().enumerate() {
-        register(broker, address, vec![topic], unlike(version, count - 1 - at)).await?;
+        register(broker, address, vec![topic], unlike(version, count - 1 - at), &[]).await?;
     }
     Ok(())
 }
@@ -357,6 +374,7 @@ async fn register(
     address: &str,
     topics: Vec<TopicConfig>,
     version: DataVersion,
+    flags: &[&str],
 ) -> Result<(), Failed> {
     let config = broker.config.load_full();
     let compressed = config.compressed_register;
@@ -390,7 +408,13 @@ async fn register(
         compressed,
         body_crc32: Some(body_crc32(&body)),
     };
-    let (told, reply) = broker.pool.ask(address, &header, body, config.register_timeout).await?;
+    let mut request =
+        Command::request(RequestCode::RegisterBroker.to_wire(), &header).with_body(body);
+    for flag in flags {
+        request.fields = request.fields.with(flag, "true");
+    }
+    let reply = broker.pool.call(address, request, config.register_timeout).await?;
+    let (told, reply) = read_reply::<RegisterBroker>(reply)?;
     if broker.follows {
         // A controller knows of a new master before nameservers do.
         if !config.replicas.by_controller

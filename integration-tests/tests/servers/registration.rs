@@ -140,6 +140,38 @@ fn a_broker_that_keeps_deleting_topics_still_sends_its_periodic_heartbeat() {
 }
 
 #[test]
+fn a_deleted_topic_leaves_every_nameserver_and_stays_on_other_brokers() {
+    let whole = [("registerNameServerPeriod", "10000"), ("enableSplitRegistration", "false")];
+    let split = [("registerNameServerPeriod", "10000"), ("enableSplitRegistration", "true")];
+    for (topics, settings) in [(3, whole), (2100, split)] {
+        let data = tempfile::tempdir().unwrap();
+        let servers =
+            ["n1", "n2"].map(|name| cluster::nameserver(&data.path().join(name)).unwrap());
+        let both = format!("{};{}", servers[0].1, servers[1].1);
+        let (_a, a) = cluster::broker(&data.path().join("a"), &both, &settings).unwrap();
+        let (_b, b) =
+            cluster::broker(&data.path().join("b"), &both, &[("brokerName", "b")]).unwrap();
+        make(a, 0, topics);
+        make(b, 1, 2);
+        let mut names = servers.each_ref().map(|server| Wire::connect(server.1).unwrap());
+        names.iter_mut().for_each(|names| found(names, &name(0), 4));
+
+        // No nameserver is asked to delete anything, and a later change must not hide the deletions.
+        let mut wire = Wire::connect(a).unwrap();
+        wire.ask(&DeleteTopic { topic: name(1) }).unwrap();
+        wire.ask(&DeleteTopic { topic: name(0) }).unwrap();
+        make(a, topics, topics + 1);
+
+        for names in &mut names {
+            cluster::wait_until("the end of the route", || queues(names, &name(0)).is_none());
+            for kept in [1, 2, topics - 1, topics] {
+                found(names, &name(kept), 4);
+            }
+        }
+    }
+}
+
+#[test]
 fn whoever_hears_that_a_first_message_is_stored_finds_its_topic() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();

@@ -8,9 +8,9 @@ use protocol::body::{
 };
 use protocol::frame::Command;
 use protocol::header::route::{
-    AddWritePermOfBroker, AddWritePermOfBrokerReply, BrokerHeartbeat, GetBrokerMemberGroup,
-    QueryDataVersion, QueryDataVersionReply, RegisterBroker, RegisterBrokerReply, UnregisterBroker,
-    WipeWritePermOfBroker, WipeWritePermOfBrokerReply,
+    AddWritePermOfBroker, AddWritePermOfBrokerReply, BEGINS_TABLE, BrokerHeartbeat, ENDS_TABLE,
+    GetBrokerMemberGroup, QueryDataVersion, QueryDataVersionReply, RegisterBroker,
+    RegisterBrokerReply, UnregisterBroker, WipeWritePermOfBroker, WipeWritePermOfBrokerReply,
 };
 use protocol::json::{self, Dialect};
 use protocol::language::version;
@@ -86,6 +86,8 @@ fn take_in(
         mappings: topics.topic_queue_mapping_info_map,
         filter_servers,
         connection,
+        begins_table: request.fields.get(BEGINS_TABLE).is_some(),
+        ends_table: request.fields.get(ENDS_TABLE).is_some(),
     };
     match server.register(&registration, server.running_ms()) {
         Ok(registered) => {

@@ -30,6 +30,9 @@ pub struct Registration {
     /// `None` leaves those it named before.
     pub filter_servers: Option<Vec<String>>,
     pub connection: u64,
+    /// This is the first part of a master's whole table, or the last one, or both.
+    pub begins_table: bool,
+    pub ends_table: bool,
 }
 
 /// What a broker is told, and what to do besides.
@@ -115,8 +118,10 @@ impl Table {
                 && registration.topics.len() != 1
                 && !part(registration.version)
                 && !known_version.is_some_and(part);
-            if delete_missing && full {
+            if (delete_missing && full) || (registration.begins_table && registration.ends_table) {
                 self.delete_missing(&name, &registration.topics);
+            } else {
+                self.delete_unlisted(&name, registration);
             }
             self.take_topics(&name, registration, changed, read_only);
         }
@@ -188,6 +193,29 @@ impl Table {
                 let mappings = self.mappings.entry(topic.clone()).or_default();
                 Arc::make_mut(mappings).insert(mapping.bname.clone(), mapping.clone());
             }
+        }
+    }
+
+    /// At the last part of a whole table, removes the topics that no part has named.
+    fn delete_unlisted(&mut self, name: &str, part: &Registration) {
+        let Some(group) = self.groups.get_mut(name) else { return };
+        if part.begins_table {
+            let hosted = self.hosted.get(name).cloned().unwrap_or_default();
+            group.unlisted = Some((part.connection, hosted));
+        }
+
+        // Parts from another connection belong to another table, or some may be lost.
+        let unlisted =
+            group.unlisted.take().filter(|(connection, _)| *connection == part.connection);
+        let Some((connection, mut unlisted)) = unlisted else { return };
+        for topic in part.topics.keys() {
+            unlisted.remove(topic.as_str());
+        }
+
+        if part.ends_table {
+            unlisted.iter().for_each(|topic| self.remove_queues(name, topic));
+        } else {
+            group.unlisted = Some((connection, unlisted));
         }
     }
 

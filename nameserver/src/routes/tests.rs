@@ -193,6 +193,32 @@ fn a_missing_topic_is_deleted_only_if_so_configured() {
 }
 
 #[test]
+fn a_masters_whole_table_removes_its_other_topics_also_if_it_comes_in_parts() {
+    let part = |names: &[&str], begins_table, ends_table| Registration {
+        topics: topics(names),
+        begins_table,
+        ends_table,
+        ..broker(0)
+    };
+    let reconnected = Registration { connection: 7, ..part(&["V"], false, true) };
+
+    for (parts, expected) in [
+        (vec![part(&["T", "V"], true, true)], "T V"),
+        (
+            vec![part(&["V"], true, false), part(&["T"], false, false), part(&["W"], false, true)],
+            "T V W",
+        ),
+        (vec![part(&["V"], true, false)], "T U V"),
+        (vec![part(&["V"], false, true)], "T U V"),
+        (vec![part(&["T"], true, false), reconnected], "T U V"),
+    ] {
+        let table = with(&[vec![broker(0)], parts].concat());
+        let routed = ["T", "U", "V", "W"].into_iter().filter(|topic| table.route(topic).is_some());
+        assert_eq!(routed.collect::<Vec<_>>().join(" "), expected);
+    }
+}
+
+#[test]
 fn wiped_permissions_stay_wiped_until_the_broker_has_news() {
     let mut table = with(&[broker(0)]);
     assert_eq!(table.wipe_write_perm("a"), 2);

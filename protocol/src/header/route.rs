@@ -2,6 +2,11 @@
 
 use crate::header;
 
+/// Additional fields of [`RegisterBroker`], which other nameservers ignore. A FerroMQ master sets them in the first and
+/// the last registration of its whole topic table. The group has no topic that these registrations omit.
+pub const BEGINS_TABLE: &str = "beginsTopicTable";
+pub const ENDS_TABLE: &str = "endsTopicTable";
+
 header! {
     pub struct GetBrokerMemberGroup {
         pub cluster_name: String,
