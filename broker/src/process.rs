@@ -487,6 +487,9 @@ async fn expire_clients(broker: Arc<Broker>) {
         let expiry_ms = broker.config.load().channel_expiry_ms;
         broker.grpc_consumers.expire(clock::now_ms(), expiry_ms);
         broker.backups.expire(clock::instant());
+        if let Some(leader) = broker.leader.get() {
+            leader.expire_slaves(broker.config.load().replicas.absent_max_ms);
+        }
         let changes = broker.clients.expire(clock::now_ms(), expiry_ms);
         broker.notify_changed(changes);
         // Locks are renewed at the master alone, and a follower that may be elected has to know them.

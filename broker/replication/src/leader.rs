@@ -3,7 +3,7 @@
 mod admission;
 mod checksums;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -20,7 +20,7 @@ use remoting::clock;
 use remoting::detect::{self, Prefixed, Refused, Stream};
 use remoting::process::Shutdown;
 use remoting::tls::Acceptor;
-use store::{Access, CopyError, Epochs, LogRange, QueueRef, Store, TrailingHold};
+use store::{Access, CopyError, Epochs, LogRange, QueueEnd, QueueRef, Store, TrailingHold};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -29,10 +29,11 @@ use tracing::{debug, info, warn};
 
 use self::admission::Admitted;
 use self::checksums::Checksums;
+use crate::attendance::Attendance;
 use crate::authentication::Entry;
-use crate::frame::{Frame, GREETING, PROBE, Start};
+use crate::frame::{Frame, GREETING, Hello, PROBE, Start};
 use crate::replica_set::{InSync, Limits, Progress, ReplicaSet, Rule};
-use crate::roster::Roster;
+use crate::roster::{self, Roster};
 use crate::safe::{Safe, WaitSafe};
 use crate::transfer::Transfer;
 use crate::{BEAT, SILENCE_MAX, history, intact, stock};
@@ -51,6 +52,8 @@ const FOLLOWERS_MAX: usize = 64;
 const QUEUE_ENDS_MAX: usize = 10_000;
 /// How often slaves that have long been absent are removed from the roster.
 const ROSTER_PERIOD: Duration = Duration::from_secs(10);
+/// A follower that has not caught up for so long is reported.
+const BEHIND_MAX_MS: u64 = 10_000;
 
 /// What a master is told at its start.
 #[derive(Clone, Debug)]
@@ -82,6 +85,13 @@ pub struct Link {
     pub transfer: Transfer,
 }
 
+/// What a follower gets first.
+struct Beginning {
+    from: u64,
+    queue_ends: Vec<QueueEnd>,
+    held_from: u64,
+}
+
 /// The master of a group.
 pub struct Leader {
     store: Arc<Store>,
@@ -96,6 +106,8 @@ pub struct Leader {
     set: Mutex<ReplicaSet>,
     /// The slaves that the next start has to ask, where roles are fixed.
     roster: Option<Mutex<Roster>>,
+    /// Empty with a controller, which knows the replicas itself.
+    attendance: Mutex<Attendance>,
     safe: Arc<Safe>,
     /// Up to where senders are told of success: what is safe, but for `Settings::copies_for_senders`.
     committed: Arc<Safe>,
@@ -144,6 +156,8 @@ impl Leader {
             store.wait_for_confirmation();
         }
         let Settings { id, rule, synced, limits, in_sync, .. } = settings.clone();
+        let roster = settings.epoch.is_none().then(|| Roster::read(root));
+        let expected = roster.as_ref().map(Roster::addresses).unwrap_or_default();
         let leader = Arc::new(Self {
             store,
             started: clock::instant(),
@@ -151,7 +165,8 @@ impl Leader {
             epochs: Mutex::new(epochs),
             unrelated: Mutex::default(),
             set: Mutex::new(ReplicaSet::new(id, rule, synced, limits, in_sync, begun_at, 0)),
-            roster: settings.epoch.is_none().then(|| Mutex::new(Roster::read(root))),
+            roster: roster.map(Mutex::new),
+            attendance: Mutex::new(Attendance::new(expected)),
             safe: Arc::default(),
             committed: Arc::default(),
             seen: Box::new(seen),
@@ -274,6 +289,48 @@ impl Leader {
     /// Whether anybody follows.
     pub fn is_followed(&self) -> bool {
         self.ask(|set| set.followers().any(|(_, _, connected)| connected))
+    }
+
+    /// The addresses for clients of the slaves that a master with fixed roles expects, by id.
+    pub fn expected_slaves(&self) -> BTreeMap<i64, String> {
+        self.attendance.lock().addresses()
+    }
+
+    /// Stops reporting the slaves that have been absent for so long.
+    pub fn expire_slaves(&self, absent_max_ms: u64) {
+        let expired = self.attendance.lock().expire(absent_max_ms, self.now_ms());
+        for slave in expired {
+            info!(
+                slave,
+                "a slave has been absent for slaveAbsenceTimeoutMillis, and is no longer reported"
+            );
+            self.change(|set, _| set.forget(slave));
+        }
+    }
+
+    /// The followers that are absent, that have not caught up for some time, or that a controller has not admitted, with
+    /// the bytes that each lacks.
+    pub fn lagging(&self) -> BTreeMap<i64, u64> {
+        let end = self.store.appended_position();
+        // Of a slave that has not connected to this master, only the log since its start is known to be missing.
+        let absent = |id| (id, end.saturating_sub(self.begun_at));
+        let mut lagging: BTreeMap<_, _> = self.expected_slaves().into_keys().map(absent).collect();
+
+        self.change(|set, now_ms| {
+            for ((id, progress, is_connected), (_, behind_ms)) in
+                set.followers().zip(set.behind_ms(now_ms))
+            {
+                let is_excluded =
+                    self.is_of_an_epoch() && id >= 0 && !set.in_sync().members.contains(&id);
+                let is_behind = progress.received < end && behind_ms > BEHIND_MAX_MS;
+                if !is_connected || is_excluded || is_behind {
+                    lagging.insert(id, end.saturating_sub(progress.received));
+                } else {
+                    lagging.remove(&id);
+                }
+            }
+        });
+        lagging
     }
 
     /// Resolves when every follower that is connected has the whole log.
@@ -564,12 +621,28 @@ impl Leader {
             // It comes again when it has done that.
             Start::Cut(_) | Start::Anew | Start::Compare => return Ok(()),
         };
+        self.replicate(stream, input, remote, &hello, Beginning { from, queue_ends, held_from })
+            .await
+    }
+
+    /// Serves an admitted follower until its connection ends.
+    async fn replicate(
+        &self,
+        stream: Prefixed<Stream>,
+        input: BytesMut,
+        remote: SocketAddr,
+        hello: &Hello,
+        Beginning { from, queue_ends, held_from }: Beginning,
+    ) -> Result<(), LeaderError> {
         let connection = self.next_connection.fetch_add(1, Ordering::Relaxed);
         self.connections
             .lock()
             .insert(hello.id, Link { number: connection, remote, transfer: Transfer::default() });
         let progress = Progress { received: from, synced: 0 };
         self.change(|set, now_ms| set.joined(hello.id, progress, now_ms));
+        if !self.is_of_an_epoch() {
+            self.attendance.lock().joined(hello.id, roster::checked(&hello.address));
+        }
         let plain = match &stream.stream {
             Stream::Plain(socket) => socket.as_fd().try_clone_to_owned().ok(),
             Stream::Tls(_) => None,
@@ -594,6 +667,7 @@ impl Leader {
                 }
                 set.left(hello.id);
             });
+            self.attendance.lock().left(hello.id, self.now_ms());
         }
         outcome
     }

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod attendance;
 pub mod authentication;
 pub mod controlled;
 mod evidence;

@@ -195,6 +195,11 @@ impl ReplicaSet {
         self.advance_safe();
     }
 
+    /// Drops a follower that is not expected to return, unless it is connected.
+    pub fn forget(&mut self, id: i64) {
+        self.followers.retain(|other, follower| *other != id || follower.connected);
+    }
+
     /// A follower says what it has. Returns whether more is safe; nothing for what it cannot have.
     pub fn acked(&mut self, id: i64, progress: Progress, now_ms: u64) -> Option<bool> {
         let (own, has) = (self.own, self.counted(progress));

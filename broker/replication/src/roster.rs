@@ -62,9 +62,7 @@ impl Roster {
                 "the list of slaves is full; after a restart, the master will not wait for this slave"
             );
         }
-        let is_plain =
-            address.len() <= ADDRESS_BYTES_MAX && address.bytes().all(|it| it.is_ascii_graphic());
-        let address = if is_plain { address } else { "" };
+        let address = checked(address);
         let before = self.slaves.insert(id, Slave { address: address.to_owned(), seen_ms: now_ms });
         if before.is_none_or(|before| before.address != address) {
             self.write();
@@ -104,6 +102,13 @@ impl Roster {
             warn!(path = %self.path.display(), %error, "cannot write the list of slaves; after a restart, the master might not wait for its slaves to reconnect");
         }
     }
+}
+
+/// The address that a slave has sent, or an empty one if it cannot be an address.
+pub(crate) fn checked(address: &str) -> &str {
+    let is_plain =
+        address.len() <= ADDRESS_BYTES_MAX && address.bytes().all(|it| it.is_ascii_graphic());
+    if is_plain { address } else { "" }
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ pub fn info(context: &Context<'_>) -> Outcome {
     if let Some(trouble) = replication_trouble(broker, now_ms) {
         put(&mut table, "replicationTrouble", trouble);
     }
+    slaves_out_of_sync(broker, &mut table);
     if let Some(refusal) = broker.store.refusal() {
         put(&mut table, "storeTrouble", refusal);
     }
@@ -200,6 +201,17 @@ fn replication_trouble(broker: &Broker, now_ms: i64) -> Option<String> {
     let refuses = leader.lacks().map(|lack| format!("refuses writes: {lack}"));
     let refuses = refuses.or_else(|| leader.lacks_failover.lock().clone());
     refuses.or_else(|| (!leader.ask(|set| set.is_complete())).then(|| too_few.to_owned()))
+}
+
+/// The slaves of a master with fixed roles that are absent or behind, as `ID=ADDRESS` with spaces between them.
+fn slaves_out_of_sync(broker: &Broker, table: &mut Table) {
+    let Some(leader) = broker.leader.get() else { return };
+    let lagging = leader.lagging();
+    let slaves = leader.expected_slaves().into_iter().filter(|(id, _)| lagging.contains_key(id));
+    let slaves = Vec::from_iter(slaves.map(|(id, address)| format!("{id}={address}")));
+    if !slaves.is_empty() {
+        put(table, "slavesOutOfSync", slaves.join(" "));
+    }
 }
 
 /// How far closed log files have moved to the object store.

@@ -27,8 +27,6 @@ const CHANGES_MAX: usize = 10_000;
 const LIST_BYTES_MAX: usize = 12 * 1024 * 1024;
 /// The failing targets, and the buses with dead letters, that a reply lists.
 const FINDINGS_MAX: usize = 1000;
-/// A replica that has lacked a message for this long is out of sync.
-const REPLICA_BEHIND_MAX_MS: u64 = 10_000;
 const BUS_DEAD_LETTER_PREFIX: &str = protocol::internal::EVENT_DEAD_PREFIX;
 
 fn reply(value: &impl Serialize) -> Outcome {
@@ -97,7 +95,7 @@ pub fn health(context: &Context<'_>) -> Outcome {
         rates,
         dead_letters: bus_dead_letters(broker),
         failing_targets: redacted(context, failing.take(FINDINGS_MAX).cloned().collect()),
-        lagging_replicas: lagging_replicas(broker),
+        lagging_replicas: broker.leader.get().into_iter().flat_map(|it| it.lagging()).collect(),
         delayed: broker.timers.count(&broker.state.timers),
         proxies: reports.iter().take(FINDINGS_MAX).map(|(report, _)| summary(report)).collect(),
     })
@@ -112,27 +110,6 @@ fn summary(report: &ProxyReport) -> ProxyReport {
         clock_differences: report.clock_differences.clone(),
         ..ProxyReport::default()
     }
-}
-
-/// The replicas that are disconnected, that have not caught up for some time, or that a controller has not admitted.
-fn lagging_replicas(broker: &Broker) -> Vec<(i64, u64)> {
-    let Some(leader) = broker.leader.get() else { return Vec::new() };
-    let (end, is_elected) = (broker.store.appended_position(), leader.is_of_an_epoch());
-    leader.change(|set, now_ms| {
-        let mut lagging = Vec::new();
-        for ((id, progress, is_connected), (_, behind_ms)) in
-            set.followers().zip(set.behind_ms(now_ms))
-        {
-            let is_excluded = is_elected && id >= 0 && !set.in_sync().members.contains(&id);
-            if !is_connected
-                || is_excluded
-                || progress.received < end && behind_ms > REPLICA_BEHIND_MAX_MS
-            {
-                lagging.push((id, end.saturating_sub(progress.received)));
-            }
-        }
-        lagging
-    })
 }
 
 /// A redrive records its progress as a consumer offset, so the dead letters after the highest offset are new.

@@ -126,12 +126,17 @@ async fn read_group(cluster: &Cluster, data: &BrokerData) -> (BrokerGroup, Vec<B
         let settings = cluster.settings(&address, RequestCode::GetBrokerConfig);
         let (runtime, values) = join(cluster.runtime(&address), settings).await;
         let settings = values.ok().map(|values| BrokerSettings::new(data, &address, values));
-        (Replica::new(address, id == 0, runtime), settings)
+        let out_of_sync = runtime.as_ref().ok().and_then(|it| it.get("slavesOutOfSync").cloned());
+        ((Replica::new(address, id == 0, runtime), settings), out_of_sync)
     };
     let replicas = join_all(data.broker_addrs.clone().into_iter().map(read));
     // Every group has a topic with its own name, which is read-only while the group is drained.
     let (replicas, route) = join(replicas, cluster.route(&data.broker_name)).await;
-    let (mut replicas, settings): (Vec<Replica>, Vec<_>) = replicas.into_iter().unzip();
+    let ((mut replicas, settings), out_of_sync): ((Vec<Replica>, Vec<_>), Vec<_>) =
+        replicas.into_iter().unzip();
+    for slaves in out_of_sync.iter().flatten() {
+        add_out_of_sync(&mut replicas, data, slaves);
+    }
     let master = replicas.iter().find(|it| it.master);
     let (has_master, end) = (master.is_some(), master.and_then(|it| it.log_end));
     for replica in replicas.iter_mut().filter(|it| !it.master) {
@@ -151,6 +156,20 @@ async fn read_group(cluster: &Cluster, data: &BrokerData) -> (BrokerGroup, Vec<B
     (group, settings.into_iter().flatten().collect())
 }
 
+/// Adds the view of a master with fixed roles, which includes the slaves that have left the nameservers.
+fn add_out_of_sync(replicas: &mut Vec<Replica>, data: &BrokerData, slaves: &str) {
+    for (id, address) in slaves.split(' ').filter_map(|slave| slave.split_once('=')) {
+        let registered = id.parse().ok().and_then(|id: i64| data.broker_addrs.get(&id));
+        if let Some(replica) = replicas.iter_mut().find(|it| Some(&it.address) == registered) {
+            replica
+                .problem
+                .get_or_insert_with(|| "the slave is not in sync with its master".to_owned());
+        } else if replicas.iter().all(|it| it.address != address) {
+            replicas.push(Replica::unregistered(address));
+        }
+    }
+}
+
 impl BrokerGroup {
     /// Whether producers can send to this group.
     pub fn is_writable(&self) -> bool {
@@ -167,8 +186,7 @@ impl BrokerGroup {
     fn add_member(&mut self, member: &ReplicaIdentity, in_sync: bool) {
         let address = &member.broker_address;
         if self.replicas.iter().all(|it| it.address != *address) {
-            let error = Some("the broker is not registered with the nameserver".to_owned());
-            self.replicas.push(Replica { address: address.clone(), error, ..Replica::default() });
+            self.replicas.push(Replica::unregistered(address));
         }
         for replica in self.replicas.iter_mut().filter(|it| it.address == *address) {
             replica.in_sync = Some(in_sync);
@@ -197,6 +215,11 @@ impl BrokerGroup {
 }
 
 impl Replica {
+    fn unregistered(address: &str) -> Self {
+        let error = Some("the broker is not registered with the nameserver".to_owned());
+        Self { address: address.to_owned(), error, ..Self::default() }
+    }
+
     fn new(address: String, master: bool, table: Result<BTreeMap<String, String>, Error>) -> Self {
         let replica = Self { address, master, ..Self::default() };
         let table = match table {

@@ -44,7 +44,7 @@ pub struct BrokerStatus {
     /// `master` or `replica`.
     pub role: &'static str,
     pub address: String,
-    /// `dead` if the broker does not answer. Otherwise its group is `ok`, `noMaster`, `drained`, `retiring` or `retired`.
+    /// `dead` if the broker does not answer. Otherwise its group is `ok`, `degraded`, `noMaster`, `drained`, `retiring` or `retired`.
     /// A group of which no broker is known has one row, which is `missing` and has no role or address.
     pub state: &'static str,
     /// Whether the broker is in the controller's in-sync set. It is absent without a controller.
@@ -95,7 +95,7 @@ impl Admin {
         join_all(self.cluster.all_nameservers().await.into_iter().map(status)).await
     }
 
-    /// Lists all brokers, including replicas, and the members that only a controller still knows.
+    /// Lists all brokers, including replicas, and the members that only a controller or their master still knows.
     pub async fn brokers(&self) -> Result<Vec<BrokerStatus>, Error> {
         let (groups, (cluster, info)) = (self.broker_groups().await?, self.for_query().await?);
         let status =
@@ -108,6 +108,7 @@ impl Admin {
                 GroupStatus { retirement: Some(_), .. } => "retiring",
                 _ if group.drained => "drained",
                 _ if group.state == BrokerGroupState::NoMaster => "noMaster",
+                _ if group.state == BrokerGroupState::Degraded => "degraded",
                 _ => "ok",
             };
             let ids =

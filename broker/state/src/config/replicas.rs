@@ -42,6 +42,8 @@ pub struct Replicas {
     pub gap_max: u64,
     /// How long a master with fixed roles waits at its start for the reports of its slaves.
     pub recovery_timeout: Duration,
+    /// How long a master with fixed roles reports an absent slave.
+    pub absent_max_ms: u64,
     /// How long a sender waits for replicas.
     pub slave_timeout: Duration,
     /// When a follower that has not all there is leaves the in-sync set.
@@ -98,6 +100,7 @@ impl Replicas {
             auto_in_sync: read.flag("enableAutoInSyncReplicas").unwrap_or(false),
             gap_max: read.number("haMaxGapNotInSync", 0, i64::MAX).unwrap_or(256 << 20) as u64,
             recovery_timeout,
+            absent_max_ms: read.number("slaveAbsenceTimeoutMillis", 0, i64::MAX)? as u64,
             slave_timeout: read.millis("slaveTimeout")?,
             behind_max_ms: read.number("haMaxTimeSlaveNotCatchup", 1, i64::MAX)? as u64,
             master: addresses(&values["haMasterAddress"]).into_iter().next(),

@@ -105,7 +105,7 @@ pub(super) const KEPT_PROMISES: [&str; 12] = [
 ];
 
 /// Where our default is not stock's, and the keys that stock does not have.
-pub const OUR_DEFAULTS: [(&str, &str); 27] = [
+pub const OUR_DEFAULTS: [(&str, &str); 28] = [
     // They cost nothing where nobody names one.
     ("enableLmq", "true"),
     ("enableMultiDispatch", "true"),
@@ -138,6 +138,7 @@ pub const OUR_DEFAULTS: [(&str, &str); 27] = [
     ("minInSyncReplicas", "0"),
     // By the role of the master.
     ("replicaRecoveryTimeoutMillis", "null"),
+    ("slaveAbsenceTimeoutMillis", "86400000"),
     ("enableHistory", "true"),
     ("enableDiscovery", "true"),
 ];

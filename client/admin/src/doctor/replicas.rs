@@ -51,9 +51,11 @@ pub(super) fn add_lagging(broker: &str, health: &BrokerHealth, findings: &mut Ve
         }
         // A stock slave does not report its id.
         let replica = if *id < 0 { "a stock slave".to_owned() } else { format!("replica {id}") };
-        let message =
-            format!("{replica} is not in sync; it lacks {bytes} bytes of the master's log");
-        let advice = "start the replica, or check its disk and network; a replica that was removed on purpose is reported until the master restarts";
+        let message = match bytes {
+            0 => format!("{replica} is not in sync; it is disconnected, or has only just returned"),
+            _ => format!("{replica} is not in sync; it lacks {bytes} bytes of the master's log"),
+        };
+        let advice = "start the replica, or check its disk and network; with fixed roles, a slave that was removed on purpose is reported until it has been absent for the master's `slaveAbsenceTimeoutMillis`";
         let values = json!({"broker": broker, "replica": id, "lagBytes": bytes});
         findings
             .push(Finding::warning(subject, message, advice).coded(Code::ReplicaOutOfSync, values));

@@ -1,6 +1,6 @@
 //! A master with fixed roles that returns with less than its slaves have.
 
-use integration_tests::cluster::Process;
+use integration_tests::cluster::{Process, wait_until};
 
 use crate::recovery::{Settings, Site, assert_holds, connect, logs, send, stop};
 
@@ -10,9 +10,7 @@ const SLAVE: Settings<'static> = &[("brokerRole", "SLAVE"), ("brokerId", "1")];
 /// Epochs with fixed roles are numbered by the second.
 fn wait_for_a_later_epoch() {
     let second = remoting::clock::now_ms() / 1000;
-    integration_tests::cluster::wait_until("a later second", || {
-        (remoting::clock::now_ms() / 1000 > second + 2).then_some(())
-    });
+    wait_until("a later second", || (remoting::clock::now_ms() / 1000 > second + 2).then_some(()));
 }
 
 /// A group whose master is dead. The store `old` is a snapshot of it after a clean shutdown, with 10 of the 100 messages.
@@ -163,4 +161,39 @@ fn the_tools_report_that_a_sync_master_has_no_slave() {
 fn a_sync_master_that_waits_for_no_slave_warns() {
     let site = Site::new(&[]);
     logs(&site.start("a", &[("brokerRole", "SYNC_MASTER")]), "does not wait for any slave");
+}
+
+/// The JSON output of a command.
+fn output(site: &Site, words: &[&str]) -> serde_json::Value {
+    let nameserver = site.nameserver.to_string();
+    let output = Site::command(&[words, &["-n", &nameserver, "-o", "json"]].concat());
+    serde_json::from_slice(&output.stdout).unwrap_or_default()
+}
+
+#[test]
+fn a_group_is_degraded_while_its_slave_is_dead_and_until_that_is_forgotten() {
+    let site = Site::new(&[]);
+    let has_states = |expected: &[&str]| {
+        wait_until(&expected.join(" "), || {
+            let brokers = output(&site, &["broker", "list"]);
+            let states = brokers.as_array().into_iter().flatten().map(|it| it["state"].as_str());
+            states.flatten().eq(expected.iter().copied())
+        });
+    };
+    let is_reported =
+        || output(&site, &["doctor"]).to_string().contains("replica 1 is not in sync");
+    let _master = site.start("a", &[]);
+
+    for _ in 0..2 {
+        let slave = site.start("b", SLAVE);
+        logs(&slave, "following");
+        has_states(&["ok", "ok"]);
+        drop(slave);
+        has_states(&["degraded", "dead"]);
+        assert!(is_reported());
+    }
+
+    output(&site, &["broker", "config", "broker-a", "slaveAbsenceTimeoutMillis", "0"]);
+    has_states(&["ok"]);
+    assert!(!is_reported());
 }
