@@ -307,6 +307,7 @@ pub(crate) async fn serve(
         serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
         serving.spawn(broker_core::placement::run(broker.clone()).boxed());
         serving.spawn(crate::known_groups::run(broker.clone()).boxed());
+        serving.spawn(replica::second_master::run(broker.clone()).boxed());
         serving.spawn(broker_core::moved::run(broker.clone()).boxed());
         serving.spawn(broker_core::consume::subscribed::run(broker.clone()).boxed());
         serving.spawn(broker_core::deleted_unread::run(broker.clone()).boxed());
@@ -354,11 +355,14 @@ impl Running {
     /// Waits for the shutdown, drains, and leaves the store as a clean start wants it.
     pub async fn finished(self) -> anyhow::Result<()> {
         let store = self.broker.store.clone();
-        let has_replicas = self.broker.leader.get().is_some_and(|leader| leader.waits());
+        let leader = self.broker.leader.get().cloned();
+        let has_replicas = leader.as_ref().is_some_and(|leader| leader.waits());
         self.ended().await?;
         spawn_blocking(move || replication::intact::close(&store, has_replicas)).await??;
         info!("the store is closed");
-        Ok(())
+
+        let replaced = leader.and_then(|leader| leader.replaced.get().cloned());
+        replaced.map_or(Ok(()), |reason| Err(anyhow::Error::msg(reason)))
     }
 
     /// Waits for the shutdown and drains; the store stays open.

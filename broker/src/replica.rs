@@ -10,6 +10,7 @@ mod members;
 mod no_role;
 pub mod recovery;
 pub(crate) mod repair;
+pub(crate) mod second_master;
 mod stock_master;
 
 use std::path::Path;

@@ -73,6 +73,8 @@ struct Group {
     members: BTreeMap<i64, Member>,
     /// While the master registers its table in parts: its connection, and the topics that no part has named yet.
     unlisted: Option<(u64, HashSet<Arc<str>>)>,
+    /// A broker that keeps registering as the master, although the group has a newer one.
+    outdated: Option<Member>,
 }
 
 #[derive(Debug)]
@@ -145,6 +147,15 @@ impl Table {
                 .map(|(cluster, names)| (cluster.clone(), named(names)))
                 .collect(),
         }
+    }
+
+    /// The address of a second master that is kept out of the routes, for some of the groups that have one.
+    pub fn outdated_masters(&self) -> BTreeMap<String, String> {
+        const GROUPS_MAX: usize = 64;
+        let outdated = self.groups.iter().filter_map(|(name, group)| {
+            Some((name.to_string(), group.outdated.as_ref()?.address.clone()))
+        });
+        outdated.take(GROUPS_MAX).collect()
     }
 
     /// The members of one group (901); of a group nobody knows there are none.
@@ -268,6 +279,7 @@ impl Group {
             filter_servers: Arc::default(),
             members: BTreeMap::new(),
             unlisted: None,
+            outdated: None,
         }
     }
 

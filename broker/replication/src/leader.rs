@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
@@ -121,6 +121,12 @@ pub struct Leader {
     lacks: AtomicBool,
     /// Another broker is about to lead: until when nothing new is taken, or 0.
     hands_over_until_ms: AtomicU64,
+    /// Until when this process is known to run, or 0. After that it has hung, and may have been replaced.
+    awake_until_ms: AtomicU64,
+    /// Why this master takes nothing any more, if an operator has replaced it.
+    pub replaced: OnceLock<String>,
+    /// The address of an older master of this group that still runs.
+    pub second_master: Mutex<Option<String>>,
     /// Connections that were closed for what they said.
     refused: AtomicU64,
     /// Why no controller would replace this master, if none would.
@@ -176,6 +182,9 @@ impl Leader {
             lacks: AtomicBool::new(false),
             entry: Mutex::new(settings.entry.clone()),
             hands_over_until_ms: AtomicU64::new(0),
+            awake_until_ms: AtomicU64::new(0),
+            replaced: OnceLock::new(),
+            second_master: Mutex::default(),
             refused: AtomicU64::new(0),
             lacks_failover: Mutex::default(),
             settings,
@@ -214,6 +223,9 @@ impl Leader {
 
     /// Why nothing may be written at the moment, if it may not.
     pub fn lacks(&self) -> Option<String> {
+        if let Some(reason) = self.replaced.get() {
+            return Some(reason.clone());
+        }
         if !self.lacks.load(Ordering::Relaxed) {
             return None;
         }
@@ -379,8 +391,28 @@ impl Leader {
         let _ = tokio::time::timeout(HAND_OVER_MAX, answered).await;
     }
 
-    /// While this master hands over: resolves when it has ended, or goes on after all.
+    /// The newest epoch of the log. A master that has never had a replica has none.
+    pub fn last_epoch(&self) -> Option<i32> {
+        self.epochs.lock().last().map(|epoch| epoch.number)
+    }
+
+    /// Holds back writes if the next call does not come `within` this time. `None` ends that.
+    pub fn stay_awake(&self, within: Option<Duration>) {
+        let until_ms = within.map_or(0, |within| self.now_ms() + within.as_millis() as u64);
+        self.awake_until_ms.store(until_ms, Ordering::SeqCst);
+    }
+
+    /// Whether the time given to [`Self::stay_awake`] has passed.
+    pub fn has_hung(&self) -> bool {
+        let until_ms = self.awake_until_ms.load(Ordering::Relaxed);
+        until_ms > 0 && self.now_ms() > until_ms
+    }
+
+    /// While this master hands over, or may have been replaced: resolves when a write should ask again.
     pub fn handed_over(&self) -> Option<Timeout<WaitSafe>> {
+        if self.has_hung() {
+            return Some(tokio::time::timeout(A_MOMENT, self.safe.until(u64::MAX)));
+        }
         let until_ms =
             Some(self.hands_over_until_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)?;
         let left = Duration::from_millis(until_ms.checked_sub(self.now_ms())?);

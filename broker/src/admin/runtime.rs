@@ -36,7 +36,12 @@ pub fn info(context: &Context<'_>) -> Outcome {
     delays(broker, &mut table);
     waiting(broker, &mut table);
     outside(&mut table);
-    if let Some(trouble) = replication_trouble(broker, now_ms) {
+    if let Some(other) = broker.leader.get().and_then(|it| it.second_master.lock().clone()) {
+        let trouble =
+            format!("the broker group has two masters: this one, and an older one at {other}");
+        put(&mut table, "replicationTrouble", trouble);
+        put(&mut table, "secondMaster", other);
+    } else if let Some(trouble) = replication_trouble(broker, now_ms) {
         put(&mut table, "replicationTrouble", trouble);
     }
     slaves_out_of_sync(broker, &mut table);

@@ -27,6 +27,8 @@ use remoting::pool::{Failed, read_reply};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
+use crate::replica::second_master;
+
 /// Changes within this time go out together.
 const GATHER: Duration = Duration::from_millis(2);
 /// How long a start waits for its first registration.
@@ -135,11 +137,16 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
     let (mut known, mut again) = (false, AGAIN);
     // Changes of topics must not postpone this time, or the nameserver would drop a broker that keeps deleting topics.
     let mut heartbeat_at = None;
+    // Whether any attempt has succeeded, once there has been one.
+    let mut was_reached = None;
     loop {
         changes.mark_unchanged();
         let mut connection = None;
         let telling = async {
             connection = broker.pool.peer(&address).await.ok();
+            if was_reached == Some(false) && !is_known(&broker) {
+                Box::pin(second_master::check_late(&broker, &address)).await?;
+            }
             tell(&broker, &address, &mut registered).await
         };
         let outcome = tokio::select! {
@@ -159,6 +166,7 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
             all.insert(address.clone(), registered.has);
         });
         known = reached;
+        was_reached = was_reached.max(Some(reached));
         let period = broker.config.load().register_period;
         // A slave comes again soon as long as nobody knows its master.
         let is_lost = broker.follows && broker.master.borrow().is_none();
@@ -177,7 +185,9 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
             () = broker.shutdown.cancelled() => break,
         }
     }
-    if known && !broker.changes_role() {
+    // A nameserver of RocketMQ 4.x would remove the new master, which has the same id.
+    let is_replaced = broker.leader.get().is_some_and(|leader| leader.replaced.get().is_some());
+    if known && !broker.changes_role() && !is_replaced {
         unregister(&broker, &address).await;
     }
 }
@@ -210,8 +220,10 @@ async fn tell(
     let News { generation, version, topics } = broker.state.topics.news(registered.has);
     let due = std::mem::take(&mut registered.due);
     let config = broker.config.load_full();
-    let version =
-        DataVersion { state_version: version.state_version.max(config.state_version), ..version };
+    // Of two masters, nameservers keep the one with the higher state version.
+    let fixed_master = broker.leader.get().filter(|leader| !leader.is_of_an_epoch());
+    let epoch = fixed_master.and_then(|it| it.last_epoch()).map_or(config.state_version, i64::from);
+    let version = DataVersion { state_version: version.state_version.max(epoch), ..version };
     let small = broker.state.topics.len() <= SMALL_TABLE_TOPICS;
     let singles_max = SINGLE_TOPICS_MAX.max(broker.state.topics.len() / TOPICS_PER_SINGLE);
     let permission = shown_permission(broker);

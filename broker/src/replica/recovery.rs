@@ -11,8 +11,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow};
 use broker_state::config::Config;
 use broker_state::config::replicas::RECOVERY_TIMEOUT;
-use protocol::java_properties;
-use protocol::request::RequestCode;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::pool::{Failed, Pool};
@@ -23,10 +21,9 @@ use replication::{Replica, intact};
 use store::{Epochs, Store};
 use tracing::{debug, info, warn};
 
-use super::{commits, epochs, log_range, members, no_role};
+use super::{commits, epochs, log_range, members, no_role, second_master};
 use crate::process::Ports;
 
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// For how long a failed fetch is repeated, however short the configured wait is.
 const FETCH_RETRY_MIN: Duration = Duration::from_secs(30);
@@ -113,25 +110,12 @@ pub(crate) async fn run(
 
 /// Two masters with one name would each acknowledge other messages at the same offsets.
 async fn refuse_second_master(pool: &Pool, config: &Config, other: Option<&String>) -> Result<()> {
-    let Some(other) = other else { return Ok(()) };
-    let asked = pool.ask_plain(other, RequestCode::GetBrokerConfig, Vec::new(), ASK_TIMEOUT);
-    let Ok(reply) = asked.await else { return Ok(()) };
-    // The registration may be outdated, and another broker may have that address now.
-    let settings = java_properties::read(&String::from_utf8_lossy(&reply.body));
-    let is = |key: &str, value: &str| settings.get(key).is_some_and(|it| it == value);
-    let is_slave = is("brokerRole", "SLAVE") && !is("enableControllerMode", "true");
-    if is("brokerName", &config.name) && !is_slave {
-        return Err(second_master(config, other));
+    match other {
+        Some(other) if second_master::responds(pool, config, other).await => {
+            Err(anyhow!(second_master::refusal(config, other)))
+        }
+        _ => Ok(()),
     }
-    Ok(())
-}
-
-fn second_master(config: &Config, other: &str) -> anyhow::Error {
-    anyhow!(
-        "broker group {} already has a running master at {other}; stop that broker, give this one another \
-         brokerName, or start it with brokerRole=SLAVE and its own brokerId",
-        config.name
-    )
 }
 
 fn unfetchable(slaves: &str) -> anyhow::Error {
@@ -242,7 +226,7 @@ impl Recovery<'_> {
         }
         let (theirs, their_end) = match epochs::ask(&self.pool, address).await {
             Ok(Some(log)) if (log.broker_id, &log.broker_name) == (0, &self.config.name) => {
-                return Err(second_master(self.config, address));
+                return Err(anyhow!(second_master::refusal(self.config, address)));
             }
             Ok(Some(log)) if (log.broker_id, &log.broker_name) != (id, &self.config.name) => {
                 return Ok(Err(

@@ -299,6 +299,7 @@ async fn nameservers(cluster: &Cluster, findings: &mut Vec<Finding>) -> ClusterI
             }
         }
     }
+    findings.extend(Box::pin(replicas::two_masters(cluster, &known)).await);
     // A nameserver that has just started knows no brokers yet.
     known.sort_by_key(|(_, it)| std::cmp::Reverse(it.broker_addr_table.len()));
     let Some((first, info)) = known.first().cloned() else { return ClusterInfo::default() };
@@ -470,7 +471,11 @@ fn object_store_of(report: &BrokerReport) -> Option<Finding> {
 
 fn replication_of(report: &BrokerReport) -> Option<Finding> {
     let subject = format!("replication of {} ({})", report.name, report.address);
-    let advice = "start the other brokers of the group; if they are running, their logs show why they do not replicate";
+    let advice = if report.runtime.contains_key("secondMaster") {
+        replicas::TWO_MASTERS_ADVICE
+    } else {
+        "start the other brokers of the group; if they are running, their logs show why they do not replicate"
+    };
     let trouble = report.runtime.get("replicationTrouble")?;
     Some(
         Finding::problem(subject, trouble, advice)

@@ -9,8 +9,9 @@ use protocol::body::{
 use protocol::frame::Command;
 use protocol::header::route::{
     AddWritePermOfBroker, AddWritePermOfBrokerReply, BEGINS_TABLE, BrokerHeartbeat, ENDS_TABLE,
-    GetBrokerMemberGroup, QueryDataVersion, QueryDataVersionReply, RegisterBroker,
-    RegisterBrokerReply, UnregisterBroker, WipeWritePermOfBroker, WipeWritePermOfBrokerReply,
+    GetBrokerMemberGroup, OUTDATED_MASTERS, QueryDataVersion, QueryDataVersionReply,
+    RegisterBroker, RegisterBrokerReply, UnregisterBroker, WipeWritePermOfBroker,
+    WipeWritePermOfBrokerReply,
 };
 use protocol::json::{self, Dialect};
 use protocol::language::version;
@@ -109,7 +110,7 @@ fn take_in(
             Ok(registered)
         }
         Err(rejected @ Rejected::Outdated { .. }) => {
-            // The broker is not told: it goes on registering until the other is gone.
+            // As with RocketMQ, the request succeeds. A FerroMQ master learns the outcome from `cluster_info`.
             let Registration { name, id, address, .. } = &registration;
             warn!(name, id, address, %rejected, "ignoring a registration");
             Ok(Registered::default())
@@ -170,8 +171,17 @@ pub(crate) fn member_group(server: &NameServer, request: &Command<'_>) -> Answer
 }
 
 pub(crate) fn cluster_info(server: &NameServer) -> Answer {
-    let clusters = server.routes.read().clusters();
-    Ok(body(&clusters))
+    let (clusters, outdated) = {
+        let routes = server.routes.read();
+        (routes.clusters(), routes.outdated_masters())
+    };
+
+    let mut reply = body(&clusters);
+    if !outdated.is_empty() {
+        let text = json::write(&outdated, Dialect::Standard);
+        reply.fields = reply.fields.with(OUTDATED_MASTERS, String::from_utf8_lossy(&text));
+    }
+    Ok(reply)
 }
 
 pub(crate) fn wipe_write_perm(server: &NameServer, request: &Command<'_>) -> Answer {

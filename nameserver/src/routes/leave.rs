@@ -31,6 +31,9 @@ impl Table {
                 continue;
             }
             group.show_members();
+            if !group.members.contains_key(&MASTER) {
+                group.outdated = None;
+            }
             let replaced = group.min_id() != before.1 && group.data.enable_acting_master;
             let notice = if replaced { group.notice_of_departure(&broker.address) } else { None };
             touched.insert(broker.name.clone());
@@ -60,9 +63,11 @@ impl Table {
         self.leave(cut_off)
     }
 
-    fn leaving(&self, which: impl Fn(&Member) -> bool) -> Vec<Leaving> {
+    /// Lists the members for which `which` holds, and forgets such outdated masters.
+    fn leaving(&mut self, which: impl Fn(&Member) -> bool) -> Vec<Leaving> {
         let mut leaving = Vec::new();
-        for (name, group) in &self.groups {
+        for (name, group) in &mut self.groups {
+            group.outdated.take_if(|outdated| which(outdated));
             for member in group.members.values().filter(|member| which(member)) {
                 leaving.push(Leaving { name: name.to_string(), address: member.address.clone() });
             }

@@ -83,7 +83,7 @@ impl Table {
         delete_missing: bool,
         now_ms: i64,
     ) -> Result<Registered, Rejected> {
-        self.refuse(registration)?;
+        self.refuse(registration, now_ms)?;
         let Registration { cluster, name, id, address, .. } = registration;
         let name: Arc<str> = match self.groups.get_key_value(name.as_str()) {
             Some((name, _)) => name.clone(),
@@ -95,6 +95,7 @@ impl Table {
         let known_version = group.member(address).map(|member| member.version);
         // One address is one broker: a replica that became the master is no replica any more.
         group.members.retain(|other, member| member.address != *address || other == id);
+        group.outdated.take_if(|outdated| outdated.address == *address);
         let before = group.members.insert(*id, Member::new(registration, now_ms));
         let first = before.is_none();
         let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
@@ -128,7 +129,7 @@ impl Table {
         Ok(answer)
     }
 
-    fn refuse(&mut self, registration: &Registration) -> Result<(), Rejected> {
+    fn refuse(&mut self, registration: &Registration, now_ms: i64) -> Result<(), Rejected> {
         refuse_long(registration)?;
         let Registration { name, id, address, version, topics, .. } = registration;
         let cluster = &registration.cluster;
@@ -145,6 +146,9 @@ impl Table {
                 };
                 // It gave up the id it had by claiming this one.
                 self.leave_quietly(name, address);
+                if let Some(group) = self.groups.get_mut(name.as_str()).filter(|_| *id == MASTER) {
+                    group.outdated = Some(Member::new(registration, now_ms));
+                }
                 return Err(rejected);
             }
             Some(_) => {}

@@ -249,6 +249,25 @@ fn the_same_id_from_another_address_wins_unless_its_state_is_older() {
 }
 
 #[test]
+fn an_outdated_master_is_named_until_one_of_the_two_is_gone() {
+    let new = Registration { version: DataVersion { state_version: 5, ..version(1) }, ..broker(0) };
+    let old = Registration { address: "old:1".into(), connection: 7, ..broker(0) };
+    let ends: [&dyn Fn(&mut Table); 3] = [
+        &|table| drop(table.connection_closed(old.connection)),
+        &|table| drop(table.connection_closed(new.connection)),
+        &|table| drop(table.register(&Registration { id: 2, ..old.clone() }, false, T0)),
+    ];
+
+    for end in ends {
+        let mut table = with(&[new.clone(), broker(1)]);
+        table.register(&old, false, T0).unwrap_err();
+        assert_eq!(table.outdated_masters(), [("a".to_owned(), "old:1".to_owned())].into());
+        end(&mut table);
+        assert!(table.outdated_masters().is_empty());
+    }
+}
+
+#[test]
 fn a_replica_that_becomes_the_master_is_there_once() {
     let mut table = with(&[broker(0), broker(1)]);
     table.leave([Leaving { name: "a".into(), address: "a:0".into() }]);

@@ -7,6 +7,10 @@ use crate::header;
 pub const BEGINS_TABLE: &str = "beginsTopicTable";
 pub const ENDS_TABLE: &str = "endsTopicTable";
 
+/// An additional field of the reply to request 106: the masters that a FerroMQ nameserver keeps out of the routes,
+/// because their group has a newer one. It is a JSON object with an address for each such group.
+pub const OUTDATED_MASTERS: &str = "outdatedMasters";
+
 header! {
     pub struct GetBrokerMemberGroup {
         pub cluster_name: String,

@@ -1,12 +1,53 @@
-//! Finds the replicas that lag or have stopped. Nameservers drop a stopped replica, but its master or a controller knows it.
+//! Finds second masters, and the replicas that lag or have stopped. Nameservers drop a stopped replica, but its master or a controller knows it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
 use protocol::body::history::BrokerHealth;
 use protocol::body::{ClusterInfo, ReplicaIdentity};
+use protocol::request::RequestCode;
 use serde_json::json;
 
 use super::finding::{Finding, FindingCode as Code};
 use crate::cluster::Cluster;
 use crate::controllers::sync_states;
+
+pub(super) const TWO_MASTERS_ADVICE: &str = "stop the master that was replaced and start it as a slave, or give it another `brokerName`; each master accepts messages that the other lacks";
+
+/// The groups with fixed roles for which the nameservers list different masters, of which several are running.
+pub(super) async fn two_masters(
+    cluster: &Cluster,
+    known: &[(String, ClusterInfo)],
+) -> Vec<Finding> {
+    let mut masters: BTreeMap<&String, BTreeSet<&String>> = BTreeMap::new();
+    for (name, group) in known.iter().flat_map(|(_, info)| &info.broker_addr_table) {
+        masters.entry(name).or_default().extend(group.broker_addrs.get(&0));
+    }
+    masters.retain(|_, addresses| addresses.len() > 1);
+
+    let mut findings = Vec::new();
+    for (broker, addresses) in masters {
+        let asked = Vec::from_iter(addresses.iter().map(|it| is_fixed_master(cluster, broker, it)));
+        let answers = join_all(asked).await;
+        let running = addresses.iter().zip(answers).filter(|(_, is_master)| *is_master);
+        let running = Vec::from_iter(running.map(|(address, _)| address.as_str()));
+        let [first, second, ..] = running[..] else { continue };
+
+        let message = format!("the broker group has two masters, at {first} and {second}");
+        let values = json!({"broker": broker, "address": first, "error": message});
+        let finding = Finding::problem(format!("group {broker}"), message, TWO_MASTERS_ADVICE);
+        findings.push(finding.coded(Code::ReplicationFailing, values));
+    }
+    findings
+}
+
+async fn is_fixed_master(cluster: &Cluster, broker: &str, address: &str) -> bool {
+    let Ok(settings) = cluster.settings(address, RequestCode::GetBrokerConfig).await else {
+        return false;
+    };
+    let is = |key: &str, value: &str| settings.get(key).is_some_and(|it| it == value);
+    is("brokerName", broker) && !is("brokerRole", "SLAVE") && !is("enableControllerMode", "true")
+}
 
 /// The replicas that the controllers know and the nameserver does not. A group that is missing as a whole has its own finding.
 pub(super) async fn unregistered(

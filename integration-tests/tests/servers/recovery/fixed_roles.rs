@@ -1,8 +1,9 @@
-//! A master with fixed roles that returns with less than its slaves have.
+//! Fixed roles: a master that returns with less than its slaves have or after it was replaced, and a slave that is lost.
 
-use integration_tests::cluster::{Process, wait_until};
+use integration_tests::cluster::{self, Process, wait_until};
+use integration_tests::{ask, image};
 
-use crate::recovery::{Settings, Site, assert_holds, connect, logs, send, stop};
+use crate::recovery::{Settings, Site, TOPIC, assert_holds, connect, logs, send, stop};
 
 const MASTER: Settings<'static> = &[("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "2")];
 const SLAVE: Settings<'static> = &[("brokerRole", "SLAVE"), ("brokerId", "1")];
@@ -196,4 +197,58 @@ fn a_group_is_degraded_while_its_slave_is_dead_and_until_that_is_forgotten() {
     output(&site, &["broker", "config", "broker-a", "slaveAbsenceTimeoutMillis", "0"]);
     has_states(&["ok"]);
     assert!(!is_reported());
+}
+
+#[test]
+fn a_hung_master_that_was_replaced_accepts_no_message_and_ends() {
+    let (site, mut sent) = (Site::new(&[]), Vec::new());
+    let (mut old, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    send(&mut connect(&old), &mut sent, 3);
+    stop(old);
+    // Without a wait for its slave, nothing else keeps it from acknowledging.
+    old = site.start("a", &[]);
+    let mut stale = connect(&old);
+    wait_until("the slave", || slave.said().matches(" following ").count() > 1);
+
+    image::freeze(&[&old]).unwrap();
+    stop(slave);
+    let promoted = site.start("b", &[]);
+    logs(&promoted, "registered");
+    stale.push(ask::plain_send(TOPIC, 0, b"late"));
+    stale.flush().unwrap();
+    old.resume().unwrap();
+
+    assert!(!stale.receive().is_ok_and(|reply| reply.code == 0), "{}", old.said());
+    assert!(!old.ended().unwrap().success());
+    assert!(old.said().contains("already has a running master"), "{}", old.said());
+    let address = super::address_after(&promoted, "broker ready").to_string();
+    assert_eq!(output(&site, &["broker", "list"])[0]["address"], address);
+    assert_holds(&mut connect(&promoted), &sent);
+}
+
+#[test]
+fn a_hung_master_without_slaves_also_gives_way_to_its_replacement() {
+    let site = Site::new(&[]);
+    let mut old = site.start("a", &[]);
+    logs(&old, "registered");
+
+    image::freeze(&[&old]).unwrap();
+    let new = site.start("b", &[]);
+    logs(&new, "registered");
+    old.resume().unwrap();
+
+    assert!(!old.ended().unwrap().success());
+    send(&mut connect(&new), &mut Vec::new(), 1);
+}
+
+#[test]
+fn doctor_reports_two_masters_that_do_not_know_each_other() {
+    let sites = [Site::new(&[]), Site::new(&[])];
+    let masters = sites.each_ref().map(|site| site.start("a", &[]));
+    masters.iter().for_each(|master| logs(master, "registered"));
+
+    let both = format!("{};{}", sites[0].nameserver, sites[1].nameserver);
+    let output = cluster::ferromq().args(["doctor", "-n", &both]).output().unwrap();
+    let is_named = String::from_utf8_lossy(&output.stdout).contains("two masters");
+    assert!(is_named && !output.status.success(), "{output:?}");
 }
