@@ -2,6 +2,6 @@
 import "./style/index.css";
 import { render } from "preact";
 import { App } from "./frame/App";
-import { finishSingleSignOn } from "./frame/singleSignOn";
+import { continueSingleSignOn } from "./frame/singleSignOn";
 
-finishSingleSignOn().then(() => render(<App />, document.getElementById("app") as HTMLElement));
+continueSingleSignOn().then(() => render(<App />, document.getElementById("app") as HTMLElement));

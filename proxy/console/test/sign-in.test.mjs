@@ -71,9 +71,43 @@ test("a new password ends the sign-in, and the page keeps its input", async (t) 
   await tab.fill("Tag", "draft");
   await cluster.cli(["user", "password", "writer"], "another-secret\n");
   await tab.see("Your sign-in has ended.");
+  for (const key of ["Escape", "Escape", "Escape"]) await tab.page.keyboard.press(key);
   await tab.signIn({ user: "writer", password: "another-secret" });
   await tab.gone("Your sign-in has ended.");
   assert.equal(await tab.page.getByLabel("Tag", { exact: true }).inputValue(), "draft");
+});
+
+test("an editor keeps its input when the cookie expires, and only signing out discards it", async (t) => {
+  const tab = await open(t, cluster, "#/rules", { account: ADMIN });
+  await tab.click("New rule");
+  const name = tab.page.getByLabel("Rule name", { exact: true });
+  await name.fill("half-typed");
+  await tab.page.context().clearCookies();
+  await tab.see("Your sign-in has ended.");
+  await tab.page.keyboard.press("Escape");
+  await tab.signIn(ADMIN);
+  await tab.gone("Your sign-in has ended.");
+  assert.equal(await name.inputValue(), "half-typed");
+
+  await tab.page.context().clearCookies();
+  await tab.see("Your sign-in has ended.");
+  await tab.click("Sign out");
+  await tab.page.locator("main.sign-in").waitFor();
+});
+
+test("two consoles on one host keep their own sign-ins", async (t) => {
+  const first = await open(t, cluster, "#/topics", { account: viewer });
+  const second = await first.beside((await startCluster({ auth: true })).url);
+  const user = async ({ page }) => {
+    await page.reload();
+    await page.locator(".screen, main.sign-in").waitFor();
+    return page.locator(".user .clip").allInnerTexts();
+  };
+  await second.signIn(ADMIN);
+  assert.deepEqual([await user(first), await user(second)], [["viewer"], ["admin"]]);
+  await second.click("Sign out");
+  await second.see("Sign in to FerroMQ");
+  assert.deepEqual([await user(first), await user(second)], [["viewer"], []]);
 });
 
 test("a read-only console disables changes for everybody", async (t) => {

@@ -161,14 +161,80 @@ test("sign-ins and keys expire, and a disabled account gets no new ones", async 
   await assert.rejects(run(keys, ["pub", "shop-orders", "x"]), /keys have expired/);
   await assert.rejects(run(keys, ["admin", "brokerStatus", "-b", broker.address]), /keys have expired/);
   // The provider still has its session, so one click is enough.
-  const finished = tab.page.waitForResponse((it) => it.request().method() === "PUT");
   await signIn(tab);
-  assert.equal((await finished).status(), 204);
+  await tab.gone("Your sign-in has ended.");
   await tab.click("Sign out");
   delete provider.accounts.eve;
   await tab.page.context().clearCookies();
   await signIn(tab, "eve");
   await tab.see("the account is disabled");
+});
+
+test("a page keeps its input while another tab renews the sign-in, even after a failure", async (t) => {
+  const tab = await open(t, first, "#/topics/shop-orders");
+  await signIn(tab, "ann");
+  await tab.click("Send message");
+  await tab.fill("Tag", "draft");
+  await tab.page.context().clearCookies();
+  await tab.see("Your sign-in has ended.");
+  for (const key of ["a", "Space", "Enter", "Escape", "Escape"]) await tab.page.keyboard.press(key);
+
+  const renewal = await tab.opened(() => signIn(tab));
+  await enterAccount(renewal, "nobody");
+  await renewal.see("the account is disabled");
+  assert.equal(await renewal.page.evaluate(() => window.opener), null);
+  await signIn(renewal, "ann");
+  await until("the other tab to close", () => renewal.page.isClosed());
+  await tab.gone("Your sign-in has ended.");
+  assert.equal(await tab.page.getByLabel("Tag", { exact: true }).inputValue(), "draft");
+});
+
+test("an address has its roles and its block in any letter case, but an id does not", async (t) => {
+  const token = provider.token("", { email: "Fay.Lee@Example.com" });
+  const check = () => first.json(["user", "check", "sso:FAY.LEE@example.com", "Topic:salaries", "Sub"]);
+  const both = ["--user", "sso:fay.lee@example.com", "--user", "sso:Fay.Lee@example.com"];
+  await first.cli(["role", "grant", "reader", ...both]);
+  const keys = await until("the role", () => keysOf(token));
+  assert.deepEqual([keys.user, keys.roles], ["sso:Fay.Lee@Example.com", ["reader"]]);
+  assert.equal((await check())[0].allowed, true);
+
+  const ids = await startProxy({ oidcNameClaim: "sub" });
+  t.after(() => ids.stop());
+  const keysOfId = (sub) => keysOf(provider.token("", { sub }), ids);
+  await until("the id", () => keysOfId("fay.lee@example.com"));
+  await assert.rejects(keysOfId("FAY.lee@example.com"), /noRole/);
+
+  await first.cli(["role", "grant", "blocked", ...both]);
+  await assert.rejects(run(keys, ["topic", "list"]), /is blocked/);
+  await refused(() => topics(second, basic(keys)), /is blocked/);
+  assert.equal((await check())[0].reason, "disabled");
+
+  // Removing one of two spellings in the console leaves the person blocked.
+  const members = async (role) => (await first.api("GET", `/v1/roles/${role}`)).users.filter((it) => /fay/i.test(it));
+  const tab = await open(t, first, "#/users?tab=roles");
+  await signIn(tab, "root");
+  await tab.click("blocked");
+  await tab.fill("Users", "sso:fay.lee@example.com");
+  await tab.click("Save");
+  await until("the change", async () => (await members("blocked")).length < 2);
+  assert.deepEqual(await members("blocked"), ["sso:fay.lee@example.com"]);
+
+  await first.cli(["role", "revoke", "reader", "--user", "sso:FAY.LEE@EXAMPLE.COM"]);
+  assert.deepEqual(await members("reader"), []);
+});
+
+test("a person whose groups the provider has left out is told so, and passes no denial of a group", async (t) => {
+  const tokens = [{ _claim_names: { groups: "src1" } }, { hasgroups: true }].map((it) => provider.token("gil", it));
+  for (const token of tokens) await assert.rejects(keysOf(token), /403.*left out the groups of sso:gil@example.com/);
+  await assert.rejects(keysOf(provider.token("gil", { _claim_names: { address: "src1" } })), /noRole/);
+
+  await first.cli(["role", "grant", "reader", "--user", "sso:gil@example.com"]);
+  const keys = await until("the role", () => keysOf(tokens[0]));
+  const policies = [{ resource: "Topic:salaries", actions: ["All"], allow: false }];
+  await first.api("PUT", "/v1/roles/interns", { policies, grant: { groups: ["interns"] } });
+  t.after(() => first.api("DELETE", "/v1/roles/interns"));
+  await assert.rejects(run(keys, ["topic", "list"]), /left out the groups/);
+  await refused(() => topics(second, bearer(tokens[1])), /unknownGroups/);
 });
 
 test("a bearer token needs the provider's signature, issuer, audience and period", async () => {
@@ -285,6 +351,7 @@ test("ferromq login saves keys, and the broker's audit log names the person", as
     const { items } = await first.api("GET", "/v1/changes");
     return items.some(({ user, object }) => user === "sso:ann@example.com" && object.includes("shop-by-ann"));
   });
+  assert.deepEqual(provider.namedTwice, []);
   await person.cli(["logout"]);
   await assert.rejects(person.cli(["topic", "list"]), /not signed/);
 });

@@ -18,7 +18,7 @@ import {
 import { t } from "../texts";
 import { Switches } from "./Switches";
 import { session } from "./session";
-import { promptNextTime, singleSignOnError, startSingleSignOn } from "./singleSignOn";
+import { promptNextTime, renewSingleSignOn, singleSignOnError, startSingleSignOn } from "./singleSignOn";
 
 /** The reason why the sign-in dialog is open. A user can choose to sign in when the cluster does not require it. */
 export const signInPrompt = signal<"expired" | "chosen" | undefined>(undefined);
@@ -39,7 +39,7 @@ function useSignIn() {
   const known = session.value?.user?.replace(/^sso:.*/, "") ?? "";
   const [user, setUser] = useState(known);
   const [byProvider, setByProvider] = useState(Boolean(session.value?.singleSignOn) && !known);
-  const redirect = useAction(startSingleSignOn);
+  const redirect = useAction(signInPrompt.value === "expired" ? renewSingleSignOn : startSingleSignOn);
   const [password, setPassword] = useState("");
   const action = useAction(async () => {
     await post("/v1/sign-in", { body: { user: user.trim(), password } });
@@ -113,17 +113,21 @@ export function SignInDialog() {
   const { fields, button, switcher, text, run } = useSignIn();
   const expired = signInPrompt.value === "expired";
   const close = () => {
-    if (expired) session.value = undefined;
     signInPrompt.value = undefined;
-    refreshAll();
   };
   return (
     <Dialog
       title={t.signInTitle}
-      onClose={close}
+      // The user may be typing when this dialog opens, so no key may close it or the page behind it.
+      onClose={expired ? undefined : close}
       onSubmit={run}
       footer={
         <>
+          {expired && (
+            <Button kind="quiet" onClick={signOut}>
+              {t.signOut}
+            </Button>
+          )}
           {switcher}
           {button}
         </>

@@ -29,10 +29,32 @@ interface DialogProps {
   children?: ComponentChildren;
 }
 
-export function Dialog(
-  props: DialogProps & { footer?: ComponentChildren; onSubmit?: () => void; onInput?: () => void },
-) {
+interface FormDialogProps extends Omit<DialogProps, "onClose"> {
+  /** Without it, the dialog has no button to close it, and ignores Escape. */
+  onClose?: () => void;
+  footer?: ComponentChildren;
+  onSubmit?: () => void;
+  onInput?: () => void;
+}
+
+export function Dialog(props: FormDialogProps) {
   const id = useId();
+  const dialog = useModal();
+  const stays = !props.onClose;
+  useLayoutEffect(() => {
+    if (!stays) return;
+    // Keys that were meant for the page must not press the first button.
+    if (!dialog.current?.querySelector(".input:enabled")) dialog.current?.querySelector("h2")?.focus();
+
+    // A browser allows no veto on `cancel` twice in a row, and may close the dialogs below together with this one.
+    const ignoreEscape = (event: KeyboardEvent) => {
+      if (event.key !== "Escape") return;
+      event.preventDefault();
+      event.stopPropagation();
+    };
+    addEventListener("keydown", ignoreEscape, true);
+    return () => removeEventListener("keydown", ignoreEscape, true);
+  }, [stays]);
   const submit = (event: Event) => {
     event.preventDefault();
     event.stopPropagation();
@@ -40,17 +62,17 @@ export function Dialog(
   };
   return (
     <dialog
-      ref={useModal()}
+      ref={dialog}
       class={classes("dialog", props.wide && "wide")}
       aria-labelledby={id}
-      onClose={props.onClose}
+      onClose={props.onClose ?? (() => dialog.current?.showModal())}
     >
       <form onSubmit={submit} onInput={props.onInput}>
         <div class="row dialog-head">
-          <h2 id={id} class="grow">
+          <h2 id={id} class="grow" tabIndex={stays ? -1 : undefined}>
             {props.title}
           </h2>
-          <Button kind="quiet" icon={X} label={t.close} onClick={props.onClose} />
+          {!stays && <Button kind="quiet" icon={X} label={t.close} onClick={props.onClose} />}
         </div>
         <div class="stack dialog-body">{props.children}</div>
         {props.footer && <div class="row wrap dialog-foot">{props.footer}</div>}

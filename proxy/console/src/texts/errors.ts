@@ -38,6 +38,8 @@ const zh: Sentences = {
   wrongCredentials: () => "用户名或密码错误，或者该用户已被禁用。",
   noRole: ({ user, groups }) =>
     `${user} 在本集群中没有角色，或已被封禁。请向管理员申请角色。你所在的用户组：${[groups].flat().join("、") || "无"}。`,
+  unknownGroups: ({ user }) =>
+    `身份提供方没有返回 ${user} 的用户组，通常是因为用户组过多。请让它只返回分配给此应用的用户组。`,
   providerUnavailable: () => "身份提供方不可用，原因见 Proxy 日志。请稍后重试，或使用密码登录。",
   providerRefused: () => "身份提供方拒绝了请求，原因见 Proxy 日志。请重新登录。",
   invalidToken: () => "身份提供方的令牌未通过校验，原因见 Proxy 日志。",

@@ -57,6 +57,7 @@ export default {
   providerRefused: (reason: string) => `The identity provider refused the sign-in: ${reason}`,
   signInEnded: "Your sign-in has ended. Sign in again to continue where you were.",
   firstUser: "A new cluster stores the password of the user admin in the broker's file config/first-user.txt.",
+  newTabRefused: "The browser did not open a tab for the sign-in. Allow pop-ups for this site.",
   cookieRefused: "The browser did not keep the sign-in. Allow cookies for this site.",
   user: "User",
   password: "Password",

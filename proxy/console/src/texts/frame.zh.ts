@@ -53,6 +53,7 @@ export default {
   providerRefused: (reason: string) => `身份提供方拒绝了登录：${reason}`,
   signInEnded: "登录已失效。重新登录后可以继续当前操作。",
   firstUser: "新集群会把用户 admin 的密码保存在 Broker 的 config/first-user.txt 文件中。",
+  newTabRefused: "浏览器没有打开用于登录的标签页。请允许此站点显示弹出式窗口。",
   cookieRefused: "浏览器没有保存登录状态。请允许此站点使用 Cookie。",
   user: "用户名",
   password: "密码",

@@ -52,12 +52,16 @@ function changes(old: Role, now: Role) {
     users: without(of.users, not.users),
     groups: without(of.groups, not.groups),
   });
+  const [grant, revoke] = [members(now, old), members(old, now)];
+  // A revocation removes every spelling of an address, so the spellings that stay are granted again.
+  const revoked = revoke.users.map((user) => user.toLowerCase());
+  grant.users = now.users.filter((user) => grant.users.includes(user) || revoked.includes(user.toLowerCase()));
   return {
     base: edited("base"),
     names: edited("names"),
     policies: edited("policies"),
-    grant: members(now, old),
-    revoke: members(old, now),
+    grant,
+    revoke,
   };
 }
 

@@ -203,6 +203,19 @@ class Tab {
     return this.page.locator(".command code").last().innerText();
   }
 
+  /** Runs an action that opens another tab, and returns that tab. */
+  async opened(action) {
+    const [page] = await Promise.all([this.page.context().waitForEvent("page"), action()]);
+    return new Tab(page, this.url);
+  }
+
+  /** Opens an address in another tab, which shares the cookies. */
+  async beside(url) {
+    const page = await this.page.context().newPage();
+    await page.goto(url);
+    return new Tab(page, url);
+  }
+
   async signIn({ user, password }) {
     await this.page.locator("[autocomplete=username]").fill(user);
     await this.page.locator("[autocomplete=current-password]").fill(password);

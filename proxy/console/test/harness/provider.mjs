@@ -88,6 +88,8 @@ export async function newProvider(accounts, tls) {
     redirects: [],
     keys: ["RS256", "PS256", "ES256"].map(newKey),
     keyRequests: 0,
+    /** The grants of the token requests that named the client both in the header and in the form. */
+    namedTwice: [],
     settings: {
       oidcIssuer: issuer,
       oidcClientId: "ferromq",
@@ -97,6 +99,9 @@ export async function newProvider(accounts, tls) {
     async start() {
       await this.stop();
       const provider = new Provider(issuer, configuration(this));
+      provider.on("grant.success", ({ headers, oidc: { body } }) => {
+        if (headers.authorization && body.client_id) this.namedTwice.push(body.grant_type);
+      });
       const serve = provider.callback();
       server = (tls ? createTlsServer(tls) : createServer()).on("request", (request, response) => {
         if (request.url === "/jwks") this.keyRequests++;
