@@ -387,9 +387,14 @@ fn nested(depth: usize) -> Value {
     (0..depth).fold(json!({}), |inner, _| json!({ "x": inner }))
 }
 
-/// Tests run with the stack that the threads of a proxy have.
+/// A thread of the proxy has 2 MiB of stack, and a check must leave a part of it to its callers.
 #[test]
 fn entangled_schemas_take_neither_the_stack_nor_the_day() {
+    let thread = std::thread::Builder::new().stack_size(1536 * 1024);
+    thread.spawn(check_entangled_schemas).unwrap().join().unwrap();
+}
+
+fn check_entangled_schemas() {
     let refused = |schema: &Value| Checker::new(schema).map(|_| ()).unwrap_err().reason;
     assert!(refused(&json!({"$ref": "#"})).contains("back to itself"));
     let circle = json!({"anyOf": [{"not": {"$ref": "#"}}, {"type": "string"}]});
@@ -412,9 +417,7 @@ fn entangled_schemas_take_neither_the_stack_nor_the_day() {
         |inner, _| json!({"allOf": [inner]}))}});
     let checker = Checker::new(&tree).unwrap();
     assert!(checker.check_data(&nested(126)).is_empty());
-    let mut bad = json!(1);
-    for _ in 0..126 {
-        bad = json!({ "x": bad });
-    }
-    assert_eq!(checker.check_data(&bad).len(), 1);
+    let faults = |depth| checker.check_data(&(0..depth).fold(json!(1), |it, _| json!({ "x": it })));
+    assert_eq!(faults(46)[0].path, format!("data{}", ".x".repeat(46)));
+    assert!(faults(126)[0].error.contains("too many branches"));
 }

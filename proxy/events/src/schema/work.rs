@@ -100,48 +100,63 @@ impl<'a> Chains<'a> {
     }
 }
 
-/// Whether all that is wrong with a value can be found in reasonable time. Whether something is wrong always can:
-/// results are remembered then.
+/// Whether the validator can list the faults of a value within the limits of time and stack. It can always say whether
+/// a value fits, because it then remembers its results.
 pub(super) fn can_tell(schema: &Value, data: &Value) -> bool {
-    let mut telling = Telling { document: Document::new(schema), steps: 0 };
-    telling.visit(schema, data, 0)
-}
+    let document = Document::new(schema);
 
-struct Telling<'a> {
-    document: Document<'a>,
-    steps: usize,
-}
-
-impl Telling<'_> {
-    fn visit(&mut self, schema: &Value, data: &Value, level: usize) -> bool {
-        self.steps += 1;
-        if self.steps > STEPS_MAX || level > LEVELS_MAX {
+    // A list instead of recursion, because `LEVELS_MAX` nested calls would take most of a thread's stack.
+    let mut pending = vec![(schema, data, 0)];
+    let mut steps = 1;
+    while let Some((schema, data, level)) = pending.pop() {
+        if level > LEVELS_MAX {
             return false;
         }
-        let Some(members) = schema.as_object() else { return true };
-        let level = level + 1;
-        let targets = reference(members).map(|it| self.document.find_all(members, it));
-        if !targets.into_iter().flatten().all(|target| self.visit(target, data, level)) {
-            return false;
-        }
-        branches(members).chain(members.get("not")).all(|branch| self.visit(branch, data, level))
-            && match data {
-                Value::Object(fields) => fields.iter().all(|(name, value)| {
-                    let named = members.get("properties").and_then(|named| named.get(name));
-                    let patterns = members.get("patternProperties").and_then(Value::as_object);
-                    let others = ["additionalProperties", "unevaluatedProperties"];
-                    let others = others.iter().filter_map(|name| members.get(*name));
-                    let mut all =
-                        named.into_iter().chain(patterns.into_iter().flat_map(Map::values));
-                    all.all(|schema| self.visit(schema, value, level))
-                        && others.into_iter().all(|schema| self.visit(schema, value, level))
-                }),
-                Value::Array(items) => items.iter().enumerate().all(|(at, item)| {
-                    elements(members, Some(at)).all(|schema| self.visit(schema, item, level))
-                }),
-                _ => true,
+        let Some(members) = schema.as_object() else { continue };
+
+        for (schema, data) in applications(&document, members, data) {
+            steps += 1;
+            if steps > STEPS_MAX {
+                return false;
             }
+            pending.push((schema, data, level + 1));
+        }
     }
+    true
+}
+
+/// The subschemas that may apply to a value or to its parts, each with the value that it applies to.
+fn applications<'a>(
+    document: &Document<'a>,
+    members: &'a Map<String, Value>,
+    data: &'a Value,
+) -> impl Iterator<Item = (&'a Value, &'a Value)> + use<'a> {
+    let targets = reference(members).map(|reference| document.find_all(members, reference));
+    let whole = targets.into_iter().flatten().chain(branches(members)).chain(members.get("not"));
+
+    let fields = data.as_object().into_iter().flatten();
+    let fields = fields.flat_map(move |(name, value)| {
+        properties(members, name).map(move |schema| (schema, value))
+    });
+
+    let items = data.as_array().into_iter().flatten().enumerate();
+    let items = items
+        .flat_map(move |(at, item)| elements(members, Some(at)).map(move |schema| (schema, item)));
+
+    whole.map(move |schema| (schema, data)).chain(fields).chain(items)
+}
+
+/// The schemas that may apply to a field of an object.
+fn properties<'a>(
+    members: &'a Map<String, Value>,
+    name: &str,
+) -> impl Iterator<Item = &'a Value> + use<'a> {
+    let named = members.get("properties").and_then(|named| named.get(name));
+    let patterns = members.get("patternProperties").and_then(Value::as_object);
+    let others = ["additionalProperties", "unevaluatedProperties"].map(|name| members.get(name));
+
+    let by_pattern = patterns.into_iter().flat_map(Map::values);
+    named.into_iter().chain(by_pattern).chain(others.into_iter().flatten())
 }
 
 /// The schemas of the elements of an array: of one place, or of all.
