@@ -264,7 +264,8 @@ pub const TABLE: &[Request] = &[
         .names(Body(resources::deleted_groups)),
     group(DELETE, Code::DeleteSubscription, BlockingCommitted(subscriptions::delete)).writes(),
     group(DELETE, Code::ForgetTopic, BlockingCommitted(subscriptions::forget_topic)).writes(),
-    group(GET, Code::GetSubscriptionGroupConfig, Committed(groups::config)),
+    // A consumer reads its group's order and retry policy.
+    group(OFFSETS, Code::GetSubscriptionGroupConfig, Committed(groups::config)),
     cluster(LIST, Code::GetAllSubscriptionGroupConfig, Blocking(listing::groups)),
     group(UPDATE, Code::UpdateAndGetGroupForbidden, Committed(groups::forbid)).writes(),
     // Where groups stand

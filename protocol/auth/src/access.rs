@@ -31,12 +31,20 @@ pub struct Access {
 
 /// Why somebody may not do something.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("User:{user} has no permission to access {resource} from {source_ip}, {why}")]
+#[error("User:{user} has no permission to access {resource} from {source_ip}, {why} {}", needed(.actions))]
 pub struct Denied {
     user: String,
     resource: String,
     source_ip: IpAddr,
     why: &'static str,
+    /// One of these would have been enough.
+    actions: Vec<Action>,
+}
+
+/// This follows RocketMQ's sentence, which names no action, so that tools still recognize that sentence.
+fn needed(actions: &[Action]) -> String {
+    let names = Vec::from_iter(actions.iter().map(|action| action.name()));
+    format!("The request needs the action {}.", names.join(" or "))
 }
 
 /// Whether a permission would read the staged batches of Kafka transactions, or forge them or their state.
@@ -180,6 +188,7 @@ impl Access {
             resource: named.to_string(),
             source_ip: source,
             why,
+            actions: any.to_vec(),
         })
     }
 

@@ -84,8 +84,13 @@ pub fn authorize(
         let named =
             name::retry_group(topic).map_or(of_topic, |name| Named { kind: Kind::Group, name });
         let is_unambiguous = request.fields.iter().filter(|it| it.0 == b"topic").count() == 1;
-        if is_unambiguous && access.authorize(principal, named, &[Action::Delete], source).is_ok() {
-            return Ok(());
+        if is_unambiguous {
+            // The refusal names the smaller of the two permissions that allow it.
+            let of_cluster = Named { kind, name: cluster };
+            let allowed = access.authorize(principal, named, &[Action::Delete], source);
+            return allowed.or_else(|denied| {
+                access.authorize(principal, of_cluster, any, source).map_err(|_| denied)
+            });
         }
     }
     let named = match (kind, name::retry_group(topic)) {

@@ -159,3 +159,19 @@ fn a_pattern_cannot_reach_internal_topics() {
     assert_eq!(limited("a", "blocked", "a").check(), Err(InvalidRole::Base));
     assert_eq!(limited("a", "admin", "r").check(), Ok(()));
 }
+
+#[test]
+fn a_refusal_names_the_actions_that_would_allow_the_request() {
+    let ann = Principal::new("ann".into(), Rank::Normal);
+    let named = Named { kind: Kind::Topic, name: "orders" };
+    for (any, names) in
+        [(&[Action::Update][..], "Update"), (&[Action::Sub, Action::Get], "Sub or Get")]
+    {
+        let denied = cluster().authorize(&ann, named, any, [10, 0, 0, 1].into()).unwrap_err();
+        let expected = format!(
+            "User:ann has no permission to access Topic:orders from 10.0.0.1, no matched policies. \
+             The request needs the action {names}."
+        );
+        assert_eq!(denied.to_string(), expected);
+    }
+}
