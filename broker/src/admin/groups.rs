@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use auth::{Action, Kind, Named};
+use broker_core::access::permit::also_allows;
 use broker_core::answer::{Context, Outcome, body, done};
 use broker_core::broker::Broker;
 use broker_core::lite::Rules;
@@ -126,15 +128,22 @@ fn delete_one(context: &Context<'_>, group: &str, clean_offset: bool) -> Outcome
     })
 }
 
-/// Code 352. Where groups make themselves, asking for one makes it.
+/// Code 352. Where groups make themselves, asking for one makes it, unless the caller may only look at it.
 pub fn config(context: &Context<'_>) -> Outcome {
     let request: GetSubscriptionGroupConfig = context.header()?;
+    let missing = || {
+        let remark = format!("No group in this broker. group: {}", request.group);
+        Refusal::new(ReplyCode::SubscriptionGroupNotExist, remark)
+    };
+
+    let named = Named { kind: Kind::Group, name: &request.group };
+    if !also_allows(context, named, &[Action::Sub, Action::Create]) {
+        return body(&*context.broker.known_group(&request.group).ok_or_else(missing)?);
+    }
+
     match context.broker.group(&request.group) {
         Ok(config) => body(&*config),
-        Err(refusal) if refusal.code == ReplyCode::SubscriptionGroupNotExist => {
-            let remark = format!("No group in this broker. group: {}", request.group);
-            Err(Refusal::new(ReplyCode::SubscriptionGroupNotExist, remark))
-        }
+        Err(refusal) if refusal.code == ReplyCode::SubscriptionGroupNotExist => Err(missing()),
         Err(refusal) => Err(refusal),
     }
 }

@@ -208,6 +208,28 @@ fn a_viewer_gets_no_messages_and_a_reader_changes_nothing() {
 }
 
 #[test]
+fn an_operator_deletes_nothing_and_changes_no_server() {
+    let stage = Stage::new();
+    stage.user("operator", UserType::Normal, &[], &[]);
+    let users = ["operator".to_owned()].into();
+    stage.users.put_role(&auth::role::Role {
+        name: "operator".into(),
+        users,
+        ..Default::default()
+    });
+
+    for row in TABLE.iter().filter(|row| !is_checked_later(row.code)) {
+        let name = format!("{:?}", row.code);
+        let destroys =
+            ["Delete", "Purge", "Clean", "Forget"].iter().any(|word| name.contains(word));
+        let changes_server = row.needs.kind == Kind::Cluster && row.needs.any == [Action::Update];
+
+        let request = signed(request(row.code, "orders", "billing"), "operator", SECRET);
+        assert_eq!(stage.admits(row, &request).is_err(), destroys || changes_server, "{name}");
+    }
+}
+
+#[test]
 fn a_producer_of_all_topics_cannot_store_copies() {
     let stage = Stage::new();
     stage.user("producer", UserType::Normal, &["Topic:*"], &[Action::Pub]);

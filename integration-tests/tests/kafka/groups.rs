@@ -200,6 +200,35 @@ fn every_version_serves_the_whole_life_of_a_group() {
 }
 
 #[test]
+fn every_role_reads_offsets_and_only_an_admin_deletes() {
+    let site = secured(&[]);
+    let mut root = signed_in(&site, "root");
+    retry(|| root.create("a.t", 1, &[]));
+    retry(|| root.commit(OUTSIDER, "a.t", 0, 1));
+
+    for role in ["viewer", "reader", "operator"] {
+        site.shell.ok(&format!("user create {role}"), "secret");
+        site.shell.ok(&format!("role grant {role} --user {role}"), "");
+        let mut client = signed_in(&site, role);
+
+        let found = client.call(3, &FindCoordinatorRequest::default().with_key(text("g")));
+        assert_eq!(answer(found.error_code, ()), Ok(()), "{role}");
+        assert_eq!(client.committed(None), root.committed(None), "{role}");
+        assert_eq!((client.group_state().map(drop), client.count_groups()), (Ok(()), Ok(1)));
+        assert_eq!(client.commit(OUTSIDER, "a.t", 0, 1).is_ok(), role == "operator");
+
+        assert_eq!(
+            [client.delete_offset(), client.delete_group()],
+            [Err(E::GroupAuthorizationFailed); 2]
+        );
+        assert_eq!(
+            [client.purge("a.t", 0).map(drop), client.delete("a.t")],
+            [Err(E::TopicAuthorizationFailed); 2]
+        );
+    }
+}
+
+#[test]
 fn every_request_of_a_group_needs_its_permission() {
     type Call = fn(&mut Client) -> Answer<()>;
     let table: [(&str, Call); 10] = [

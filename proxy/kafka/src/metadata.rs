@@ -284,7 +284,7 @@ pub(crate) async fn find_coordinator(
 }
 
 async fn coordinator_of(context: &Context, key: String, is_group: bool) -> FindCoordinatorResponse {
-    let any = [Action::Sub, Action::Get, Action::Delete];
+    let any = [Action::Sub, Action::Get, Action::View, Action::Delete];
     let permitted = match is_group {
         true => context.authorize(Kind::Group, &stored_group(&key), &any).await,
         false => Ok(()),

@@ -87,6 +87,14 @@ fn on_retries(any: &[Action]) -> &'static [Action] {
     }
 }
 
+/// Whether the caller may also do one of these actions, beyond those that the request needs.
+pub fn also_allows(context: &Context<'_>, named: Named<'_>, any: &[Action]) -> bool {
+    let Context { broker, principal, peer, .. } = context;
+    principal.filter(|_| broker.config.load().authorizes).is_none_or(|principal| {
+        broker.state.users.access().authorize(principal, named, any, peer.remote.ip()).is_ok()
+    })
+}
+
 /// Refuses whoever is asked who they are, and has limits.
 pub fn takes_super(context: &Context<'_>, remark: &'static str) -> Result<(), Refusal> {
     let is_asked = context.broker.config.load().authenticates && !context.peer.is_inside;

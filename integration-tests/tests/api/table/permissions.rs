@@ -1,6 +1,13 @@
 //! Calls every route of the OpenAPI document as callers who may do little or nothing.
 
+use std::net::SocketAddr;
+
 use integration_tests::cluster::wait_until;
+use integration_tests::wire::Wire;
+use protocol::frame::Command;
+use protocol::header::group::GetSubscriptionGroupConfig;
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
 use super::{FIRST_USER, ROOT, run, start};
@@ -138,6 +145,107 @@ fn no_route_changes_or_shows_more_than_the_policies_allow() {
     wait_until("the policy", || preview(Value::Null).status == 200);
     let refusal = preview(json!({"sample": [{}]})).error(403, "forbidden");
     assert_eq!(refusal["values"]["actions"], json!(["Update"]));
+}
+
+/// The removals that count as changes, which the page on roles allows to an operator.
+const OPERATOR_REMOVES: [&str; 12] = [
+    "/v1/buses/payroll/replays/payroll",
+    "/v1/buses/payroll/rules/payroll/targets/payroll",
+    "/v1/buses/payroll/schemas/payroll",
+    "/v1/buses/payroll/schemas/payroll/versions/payroll",
+    "/v1/buses/payroll/webhooks/payroll",
+    "/v1/dead-letters/flows/payroll/purge",
+    "/v1/dead-letters/rules/payroll/payroll/purge",
+    "/v1/groups/payroll/purge-dead-letters",
+    "/v1/subjects/payroll",
+    "/v1/catalog/channels",
+    "/v1/catalog/formats",
+    "/v1/catalog/types",
+];
+
+/// Creates the topic `payroll`, and returns a user for each of `viewer`, `reader` and `operator`.
+fn members(nameserver: SocketAddr, anonymous: &Api) -> [Api; 3] {
+    run(nameserver, "topic create payroll", "");
+    ["viewer", "reader", "operator"].map(|role| {
+        run(nameserver, &format!("user create {role}"), "secret");
+        run(nameserver, &format!("role grant {role} --user {role}"), "");
+        let member = anonymous.as_user(role, "secret");
+        wait_until("the role", || member.get("/v1/topics/payroll").status == 200);
+        member
+    })
+}
+
+#[test]
+fn only_an_admin_may_call_the_routes_that_destroy_data() {
+    let (server, anonymous, _data) = start(&[("auth.enabled", "true"), FIRST_USER]);
+    let [viewer, reader, operator] = members(server.nameserver, &anonymous);
+
+    for mut probe in probes().into_iter().filter(|it| it.operation["x-effect"] == "change") {
+        if probe.path.starts_with("/v1/catalog/") && probe.method == "DELETE" {
+            probe.query = "?channel=topic:payroll".to_owned();
+        }
+        probe.assert_refused(&viewer, 403);
+        probe.assert_refused(&reader, 403);
+
+        let removes = probe.method == "DELETE" || probe.path.contains("/purge");
+        // This route publishes an event, whatever its method is.
+        if removes && !probe.path.starts_with("/v1/webhooks/") {
+            let (status, body) = probe.send(&operator);
+            let is_allowed = OPERATOR_REMOVES.contains(&probe.path.as_str());
+            assert_eq!(status != 403, is_allowed, "{} {}: {body}", probe.method, probe.path);
+        }
+    }
+}
+
+#[test]
+fn an_operator_cannot_make_the_id_of_a_schema_unreadable() {
+    let (server, anonymous, _data) = start(&[("auth.enabled", "true"), FIRST_USER]);
+    let [.., operator] = members(server.nameserver, &anonymous);
+    let root = anonymous.as_user(ROOT.0, ROOT.1);
+    // Confluent's API is not in the OpenAPI document.
+    let call = |api: &Api, method: &str, path: &str, body: &str| {
+        let response = api.open(method, path, "application/json", body.to_owned().into());
+        (response.status().as_u16(), response.text().unwrap())
+    };
+
+    for (subject, query) in [
+        ("schema-registry/subjects/payroll-value", ""),
+        ("schema-registry/subjects/payroll-value", "/versions/1"),
+        ("registry/default/subjects/paid", ""),
+        ("subjects/payroll-value", ""),
+    ] {
+        let name = subject.rsplit('/').next().unwrap();
+        let versions = format!("/v1/schema-registry/subjects/{name}/versions");
+        assert_eq!(call(&operator, "POST", &versions, r#"{"schema": "\"int\""}"#).0, 200);
+
+        let permanent = format!("/v1/{subject}{query}?permanent=true");
+        let (status, body) = call(&operator, "DELETE", &permanent, "");
+        assert!(status == 403 && body.contains("needs the action Delete"), "{subject}: {body}");
+        assert_eq!(call(&operator, "GET", &versions, "").1, "[1]");
+
+        assert!(call(&operator, "DELETE", &format!("/v1/{subject}"), "").0 < 300);
+        assert_eq!(call(&operator, "DELETE", &permanent, "").0, 403);
+        assert!(call(&root, "DELETE", &permanent, "").0 < 300);
+    }
+}
+
+#[test]
+fn a_consumer_creates_its_group_by_asking_for_it_and_a_viewer_does_not() {
+    let (server, anonymous, _data) = start(&[("auth.enabled", "true"), FIRST_USER]);
+    let [viewer, ..] = members(server.nameserver, &anonymous);
+    run(server.nameserver, "user create shop", "secret");
+    run(server.nameserver, "user allow shop Topic:payroll Group:billing", "");
+
+    let header = GetSubscriptionGroupConfig { group: "billing".to_owned() };
+    for (user, code, status) in
+        [("viewer", ReplyCode::SubscriptionGroupNotExist, 404), ("shop", ReplyCode::Success, 200)]
+    {
+        let credentials = Some(auth::Credentials::new(user, "secret"));
+        let mut wire = Wire::connect(server.broker).unwrap().signing_as(credentials);
+        let request = Command::request(RequestCode::GetSubscriptionGroupConfig.to_wire(), &header);
+        assert_eq!(wire.call(request).unwrap().code, code.to_wire(), "{user}");
+        wait_until("the group", || viewer.get("/v1/groups/billing").status == status);
+    }
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use api::{Caller, Error, Kind, UPDATE};
+use api::{Caller, DELETE, Error, Kind, UPDATE};
 use connector::{look_up_permission, subject_permission};
 use registry::name::{self, Owner};
-use registry::{Operation, Registry, Schema, Subject, Update};
+use registry::{Deletion, Operation, Registry, Schema, Subject, Update};
 use remoting::clock;
 
 use crate::control::Control;
@@ -84,12 +84,21 @@ pub fn require_subject(registry: &Registry, caller: &Caller, name: &str) -> api:
     missing.map_or(Ok(()), |(kind, name, any)| caller.require(kind, &name, any))
 }
 
-fn authorize(registry: &Registry, caller: &Caller, operation: &Operation) -> api::Result<()> {
+pub(crate) fn authorize(
+    registry: &Registry,
+    caller: &Caller,
+    operation: &Operation,
+) -> api::Result<()> {
     for subject in operation.ownerships(registry) {
-        resource(subject.owner()).map_or_else(
-            || caller.require_super(),
-            |(kind, name)| caller.require(kind, name, UPDATE),
-        )?;
+        let Some((kind, name)) = resource(subject.owner()) else {
+            caller.require_super()?;
+            continue;
+        };
+        caller.require(kind, name, UPDATE)?;
+        // Stored messages cannot be decoded without their schema.
+        if matches!(operation.deletion, Some(Deletion::Permanent(_))) {
+            caller.require(kind, name, DELETE)?;
+        }
     }
     // A given id decides how the bodies of every topic are read.
     if !operation.document.versions.is_empty()

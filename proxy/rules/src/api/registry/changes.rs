@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::lookups::find_version;
 use super::session::{Refusal, Result, Session, is_set, refuse, version_number};
 use crate::api::handler::body;
-use crate::control::subjects::{may_read_subject, require_subject};
+use crate::control::subjects::{authorize, may_read_subject, require_subject};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Setting {
@@ -80,6 +80,8 @@ pub(super) async fn delete(session: Session<'_>, name: &str, version: Option<&st
     };
     // The URL of a bus has always deleted a subject with one request.
     if is_permanent && session.bus().is_some() && number.is_none() && stored.newest().is_some() {
+        let permanent = operation(Deletion::Permanent(None));
+        authorize(&session.bridge.registry(), &session.call.caller, &permanent)?;
         change(session, operation(Deletion::Soft(None))).await?;
     }
     let update = change(
