@@ -135,7 +135,16 @@ impl Store {
     }
 
     /// Asks the holders to leave the log before `end`, which a replica has to delete.
+    ///
+    /// A replica whose disk stays crowded asks for the copies too, again and again. The request is therefore ignored
+    /// before the copies could cost this store its own messages.
     pub fn ask_holders(&self, end: u64) {
+        let Retention { clean_ratio, force_ratio, full_ratio, .. } = *self.core.retention.lock();
+        let ratio_max = clean_ratio.midpoint(force_ratio.unwrap_or(full_ratio));
+        if self.core.disk_monitor.room().is_some_and(|room| room.used_ratio() > ratio_max) {
+            return;
+        }
+
         // Copies go to the last file, so holders could never leave it.
         let end = end.min(self.last_file().base);
         self.core.holds.wanted_by_replica.fetch_max(end, Ordering::AcqRel);
@@ -551,6 +560,21 @@ mod tests {
             store.ask_holders(asked);
             leave_wanted_files(&store, &hold);
             assert_eq!(hold.position(), expected * FILE, "{asked}");
+        }
+    }
+
+    #[test]
+    fn a_master_makes_no_copies_for_a_replica_when_its_own_disk_is_nearly_crowded() {
+        let dir = tempfile::tempdir().unwrap();
+        let free_files = Arc::new(190.into());
+        let store = filled(dir.path(), &free_files, false);
+        let hold = store.hold(0);
+
+        for (free, expected) in [(190, false), (210, true)] {
+            free_files.store(free, Ordering::SeqCst);
+            store.observe_disk();
+            store.ask_holders(3 * FILE);
+            assert_eq!(store.is_wanted(&hold), expected, "{free}");
         }
     }
 
