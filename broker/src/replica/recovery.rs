@@ -75,9 +75,9 @@ pub(crate) async fn run(
     let pool = Pool::new(life.clone()).with_tls(tls.clone()).signing_as(config.members.clone());
     let registered = members::registered(&pool, config).await;
     refuse_second_master(&pool, config, registered.get(&0)).await?;
-    if Epochs::read(store.root())?.last().is_none() {
-        return Ok(store);
-    }
+    let Some(last_epoch) = newest(&Epochs::read(store.root())?) else { return Ok(store) };
+    second_master::check_not_replaced(store.root(), last_epoch)?;
+
     let (replica, _) = Replica::new();
     tokio::spawn(no_role::serve(ports.clone(), config.clone(), replica.clone(), tls, life));
     let mut roster = Roster::read(store.root());

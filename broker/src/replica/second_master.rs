@@ -4,19 +4,26 @@
 //! register with their epoch as the state version, which keeps the older one out of the routes. The older one asks the
 //! nameservers regularly, and its former slaves if no nameserver routes to it. After its process has hung, it holds back
 //! writes until it has asked.
+//!
+//! A replaced master records that in its store. A service manager starts it again at once, and with the new epoch of that
+//! start it would replace its replacement if the two cannot reach each other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::ensure;
 use broker_core::broker::Broker;
 use broker_state::config::Config;
 use futures_util::future::join_all;
+use machine::atomic_file::write_atomically;
 use protocol::body::{ClusterInfo, KVTable};
 use protocol::header::route::OUTDATED_MASTERS;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use protocol::{java_properties, json};
+use remoting::blocking::in_place;
 use remoting::clock;
 use remoting::pool::{Failed, Pool};
 use replication::leader::Leader;
@@ -32,6 +39,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A replacement waits [`ASK_TIMEOUT`] for the old master before it starts, so a shorter pause is harmless.
 const PAUSE_MAX: Duration = ASK_TIMEOUT;
 const TICK: Duration = Duration::from_millis(200);
+/// The last epoch of a master that was replaced, and the address of the replacement.
+const REPLACED_FILE: &str = "ferromq/replaced";
 
 /// The error of a master that finds another one.
 pub(super) fn refusal(config: &Config, other: &str) -> String {
@@ -42,15 +51,43 @@ pub(super) fn refusal(config: &Config, other: &str) -> String {
     )
 }
 
+/// Refuses the start of a master that was replaced, unless its log has followed another master since.
+pub(super) fn check_not_replaced(root: &Path, last_epoch: i32) -> anyhow::Result<()> {
+    let path = root.join(REPLACED_FILE);
+    let Ok(text) = std::fs::read_to_string(&path) else { return Ok(()) };
+    let (epoch, other) = text.trim().split_once(' ').unwrap_or_default();
+
+    ensure!(
+        epoch.parse() != Ok(last_epoch),
+        "the broker at {other} has replaced this master, and may have messages that this one lacks; start this one with \
+         brokerRole=SLAVE and its own brokerId. To make it the master without those messages, delete {}",
+        path.display()
+    );
+    Ok(std::fs::remove_file(path)?)
+}
+
+fn record_replacement(broker: &Broker, leader: &Leader, other: &str) {
+    let Some(epoch) = leader.last_epoch() else { return };
+    let path = broker.store.root().join(REPLACED_FILE);
+    let text = format!("{epoch} {other}\n");
+    if let Err(error) = in_place(|| write_atomically(&path, text.as_bytes())) {
+        error!(%error, "cannot record that this master was replaced; do not start it as a master again");
+    }
+}
+
 /// Whether a master of this group responds at a registered address. Another broker may have that address now.
 pub(super) async fn responds(pool: &Pool, config: &Config, other: &str) -> bool {
-    let asked = pool.ask_plain(other, RequestCode::GetBrokerConfig, Vec::new(), ASK_TIMEOUT);
-    let Ok(reply) = asked.await else { return false };
+    let Some(settings) = settings(pool, other).await else { return false };
 
-    let settings = java_properties::read(&String::from_utf8_lossy(&reply.body));
     let is = |key: &str, value: &str| settings.get(key).is_some_and(|it| it == value);
     let is_slave = is("brokerRole", "SLAVE") && !is("enableControllerMode", "true");
     is("brokerName", &config.name) && !is_slave
+}
+
+async fn settings(pool: &Pool, address: &str) -> Option<BTreeMap<String, String>> {
+    let asked = pool.ask_plain(address, RequestCode::GetBrokerConfig, Vec::new(), ASK_TIMEOUT);
+    let reply = asked.await.ok()?;
+    Some(java_properties::read(&String::from_utf8_lossy(&reply.body)))
 }
 
 /// Makes up for the check at the start, if no nameserver answered then. The new epoch of such a master does not show that
@@ -73,6 +110,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 
     let watching = Box::pin(until_replaced(&broker, leader));
     if let Some(other) = broker.shutdown.run_until_cancelled(watching).await {
+        record_replacement(&broker, leader, &other);
         stop(&broker, leader, &other);
     }
     leader.stay_awake(None);
@@ -168,21 +206,26 @@ async fn look(broker: &Broker, leader: &Leader) -> Option<String> {
     None
 }
 
-/// A former slave that now continues this master's log as a master. Any other broker at its address may belong to
-/// another cluster.
+/// A former slave that now continues this master's log as a master, with the same nameservers. With other nameservers it
+/// is a copy of the cluster, such as for a recovery drill.
 async fn promoted_slave(broker: &Broker, leader: &Leader) -> Option<String> {
     let own = leader.last_epoch()?;
-    let name = &broker.config.load_full().name;
+    let config = broker.config.load_full();
     let mut slaves = Vec::from_iter(leader.expected_slaves().into_values());
     slaves.retain(|address| !address.is_empty());
 
     let asked = slaves.iter().map(|it| timeout(PROBE_TIMEOUT, epochs::ask(&broker.pool, it)));
     let logs = join_all(Vec::from_iter(asked)).await;
-    slaves.into_iter().zip(logs).find_map(|(address, log)| {
+    let promoted = slaves.into_iter().zip(logs).find_map(|(address, log)| {
         let log = log.ok()?.ok()??;
         let continues = log.epoch_list.iter().rev().skip(1).any(|entry| entry.epoch == own);
-        (log.broker_id == 0 && log.broker_name == *name && continues).then_some(address)
-    })
+        (log.broker_id == 0 && log.broker_name == config.name && continues).then_some(address)
+    })?;
+
+    let settings = settings(&broker.pool, &promoted).await?;
+    let mut nameservers = settings.get("namesrvAddr")?.split([';', ',']).map(str::trim);
+    let is_shared = nameservers.any(|theirs| config.nameservers.iter().any(|own| own == theirs));
+    is_shared.then_some(promoted)
 }
 
 fn report(broker: &Broker, leader: &Leader, older: Option<String>, routed: &BTreeSet<String>) {
@@ -230,7 +273,7 @@ async fn listing(broker: &Broker, nameserver: &str) -> Result<Listing, Failed> {
 }
 
 /// When another master began, compared with this one.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Age {
     Older,
     Newer,
@@ -241,12 +284,24 @@ async fn compare(broker: &Broker, leader: &Leader, other: &str) -> Option<Age> {
     let theirs = timeout(PROBE_TIMEOUT, Box::pin(beginning(broker, other))).await.ok()??;
     let own = (leader.last_epoch(), broker.started_ms);
 
-    // With the same beginning, it is this broker under another address.
-    (theirs != own).then_some(if theirs > own { Age::Newer } else { Age::Older })
+    age(theirs, own)
 }
 
-/// The last epoch and the start time of the master of this group at an address.
-async fn beginning(broker: &Broker, address: &str) -> Option<(Option<i32>, i64)> {
+/// The last epoch of a master, if it has ever had a slave, and the time of its start.
+type Beginning = (Option<i32>, i64);
+
+/// With the same beginning, the other master is this broker under another address.
+fn age(theirs: Beginning, own: Beginning) -> Option<Age> {
+    let order = match (theirs, own) {
+        ((Some(_), _), (Some(_), _)) => theirs.cmp(&own),
+        // A replacement has no epochs if it is RocketMQ's, or was restored from a backup.
+        ((_, their_start_ms), (_, own_start_ms)) => their_start_ms.cmp(&own_start_ms),
+    };
+    order.is_ne().then_some(if order.is_gt() { Age::Newer } else { Age::Older })
+}
+
+/// The beginning of the master of this group at an address.
+async fn beginning(broker: &Broker, address: &str) -> Option<Beginning> {
     let (pool, config) = (&broker.pool, broker.config.load_full());
     let log = match epochs::ask(pool, address).await {
         Err(error) if error.has_code(ReplyCode::RequestCodeNotSupported) => None,
@@ -264,4 +319,22 @@ async fn beginning(broker: &Broker, address: &str) -> Option<(Option<i32>, i64)>
     let runtime: KVTable = json::read(&asked.await.ok()?.body).ok()?;
     let epoch = log.and_then(|log| log.epoch_list.last().map(|entry| entry.epoch));
     Some((epoch, runtime.table.get("bootTimestamp")?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn epochs_decide_only_between_masters_that_both_have_one() {
+        for (theirs, own, expected) in [
+            ((Some(8), 100), (Some(7), 200), Some(Age::Newer)),
+            ((Some(7), 200), (Some(8), 100), Some(Age::Older)),
+            ((None, 200), (Some(7), 100), Some(Age::Newer)),
+            ((Some(7), 100), (None, 200), Some(Age::Older)),
+            ((Some(7), 100), (Some(7), 100), None),
+        ] {
+            assert_eq!(age(theirs, own), expected, "{theirs:?} {own:?}");
+        }
+    }
 }

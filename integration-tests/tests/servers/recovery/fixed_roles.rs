@@ -223,7 +223,22 @@ fn a_hung_master_that_was_replaced_accepts_no_message_and_ends() {
     assert!(old.said().contains("already has a running master"), "{}", old.said());
     let address = super::address_after(&promoted, "broker ready").to_string();
     assert_eq!(output(&site, &["broker", "list"])[0]["address"], address);
+    send(&mut connect(&promoted), &mut sent, 2);
     assert_holds(&mut connect(&promoted), &sent);
+
+    // A service manager starts the old master again, perhaps while the new one does not respond.
+    stop(promoted);
+    let mut again = site.start("a", &[]);
+    assert!(!again.ended().unwrap().success());
+    assert!(again.said().contains("has replaced this master"), "{}", again.said());
+
+    // After it has followed its replacement, it can be promoted.
+    let (promoted, slave) = (site.start("b", MASTER), site.start("a", SLAVE));
+    send(&mut connect(&promoted), &mut sent, 2);
+    stop(promoted);
+    stop(slave);
+    let master = site.start("a", &[("replicaRecoveryTimeoutMillis", "500")]);
+    assert_holds(&mut connect(&master), &sent);
 }
 
 #[test]
