@@ -47,7 +47,11 @@ export function Events({ rule, publish }: { rule: Rule; publish: ComponentChildr
   );
   const [id, setId] = useState("");
   const open = param("event");
+  // Events of different sources can have the same id. Without a source, the newest one is shown.
+  const source = param("source") || undefined;
   const idOf = (trial: Trial) => textOf(trial.event.id);
+  const sourceOf = (trial: Trial) => textOf(trial.event.source);
+  const isOpen = (trial: Trial) => idOf(trial) === open && (!source || sourceOf(trial) === source);
   const result = ({ explanation: { matched } }: Trial) => (
     <Status tone={matched ? "good" : undefined}>{matched ? t.match : t.noMatch}</Status>
   );
@@ -70,7 +74,7 @@ export function Events({ rule, publish }: { rule: Rule; publish: ComponentChildr
   ];
   const find = (event: Event) => {
     event.preventDefault();
-    setParams({ event: id.trim() }, { push: true });
+    setParams({ event: id.trim(), source: null }, { push: true });
   };
   const search = (
     <form onSubmit={find}>
@@ -78,7 +82,7 @@ export function Events({ rule, publish }: { rule: Rule; publish: ComponentChildr
     </form>
   );
   return (
-    <Split panel={open && <EventPanel rule={rule} id={open} />}>
+    <Split panel={open && <EventPanel rule={rule} id={open} source={source} />}>
       <Card class="roomy" title={t.newestEvents} note={t.newestEventsNote} actions={search}>
         <Loaded query={query}>
           {({ trials }) =>
@@ -88,8 +92,8 @@ export function Events({ rule, publish }: { rule: Rule; publish: ComponentChildr
                 columns={columns}
                 rows={trials}
                 rowKey={(trial) => `${idOf(trial)} ${trial.storedMs}`}
-                rowHref={(trial) => hrefWith({ event: idOf(trial) })}
-                current={`${open} ${trials.find((trial) => idOf(trial) === open)?.storedMs}`}
+                rowHref={(trial) => hrefWith({ event: idOf(trial), source: sourceOf(trial) })}
+                current={`${open} ${trials.find(isOpen)?.storedMs}`}
               />
             ) : (
               <Empty
@@ -107,10 +111,11 @@ export function Events({ rule, publish }: { rule: Rule; publish: ComponentChildr
   );
 }
 
-function EventPanel({ rule, id }: { rule: Rule; id: string }) {
-  const query = useQuery([rule.bus, rule.name, rule.modifiedMs, id], async (signal) => {
+function EventPanel({ rule, id, source }: { rule: Rule; id: string; source: string | undefined }) {
+  const query = useQuery([rule.bus, rule.name, rule.modifiedMs, id, source], async (signal) => {
     const trace = await exact("GET", "/v1/buses/{bus}/events/{event}", {
       path: { bus: rule.bus, event: id },
+      query: { source },
       signal,
     });
     const [trial] = (await tryRule(filterOf(rule), { events: [trace.event], signal })).trials;
@@ -123,12 +128,12 @@ function EventPanel({ rule, id }: { rule: Rule; id: string }) {
     };
   });
   const footer = (
-    <CopyButton kind="link" text={ferromq("event show", [id], { bus: rule.bus })}>
+    <CopyButton kind="link" text={ferromq("event show", [id], { bus: rule.bus, source })}>
       {common.copyCommand}
     </CopyButton>
   );
   return (
-    <Panel title={id} onClose={() => setParams({ event: null })} footer={footer}>
+    <Panel title={id} onClose={() => setParams({ event: null, source: null })} footer={footer}>
       <Loaded query={query}>
         {({ trace, explanation }) => (
           <>
