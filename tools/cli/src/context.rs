@@ -230,7 +230,12 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             // Store absolute paths, so that the context works from any working directory.
             let whole = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
             let (trust, tls_cert, tls_key) = (whole(trust)?, whole(tls_cert)?, whole(tls_key)?);
-            all.current.get_or_insert_with(|| name.clone());
+            if all.current.is_none() {
+                let text =
+                    format!("{name} is now the current context, so commands go to its cluster");
+                crate::terminal::notice(&text);
+                all.current = Some(name.clone());
+            }
             all.contexts.insert(
                 name,
                 Context {
