@@ -7,12 +7,14 @@
 //! digest with the partitions that are unreachable now, and a difference makes the member join again.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use auth::Action;
 use coordinator::{Description, Reply, Request, Sender, consumer, encode};
 use protocol::body::OffsetAction;
 use protocol::flows::hash;
 use protocol::kafka::stored_group;
+use remoting::clock;
 use tracing::info;
 
 use super::client::ask;
@@ -21,6 +23,9 @@ use crate::context::Context;
 
 /// The limit of a request's elements does not cover the bytes of an assignment. A larger one is left whole.
 const ASSIGNMENT_BYTES_MAX: usize = 400_000;
+/// A failure that ends within this time, such as an outdated route after a move, is not worth a second rebalance.
+const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
 /// The assignment that the member receives.
 pub(super) async fn reduce(
@@ -32,10 +37,18 @@ pub(super) async fn reduce(
     if !applies(group, &assignment) {
         return assignment;
     }
-    let withheld = unreachable(context, &group.name, &assignment).await;
-    if withheld.is_empty() {
-        return assignment;
-    }
+
+    let started = clock::instant();
+    let withheld = loop {
+        let partitions = unreachable(context, &group.name, &assignment).await;
+        if partitions.is_empty() {
+            return assignment;
+        }
+        if started.elapsed() >= PATIENCE {
+            break partitions;
+        }
+        tokio::time::sleep(PROBE_PAUSE).await;
+    };
 
     let member = sender.member.clone();
     let request = Request::Withhold { sender, digest: digest(&withheld) };
