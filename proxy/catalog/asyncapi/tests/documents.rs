@@ -227,7 +227,7 @@ fn the_parts_that_are_left_out_are_named() {
             "SchemaFormat application/vnd.apache.avro",
         ),
         ("contentType: text/xml, payload: {}", "ContentType text/xml"),
-        ("payload: {pattern: '(?=a)'}", "InvalidSchema "),
+        ("payload: {pattern: '(a'}", "InvalidSchema "),
     ] {
         let plan = fresh(&with_message(fields));
         assert!(
