@@ -75,7 +75,8 @@ func simpleEmpty(s *stage) {
 		started := time.Now()
 		nothingMore(consumer)
 		took := time.Since(started)
-		that(took > 3*time.Second && took < 9*time.Second, "an empty receive of 5 s took %v", took)
+		// This client sends only its deadline. A proxy then also waits for half of the request timeout.
+		that(took > 3*time.Second && took < 8*time.Second+requestTimeout/2, "an empty receive of 5 s took %v", took)
 	}
 }
 
