@@ -364,7 +364,8 @@ impl<T: FnMut(News)> Copy<'_, T> {
     /// After a failed append, releases the originals of copies that end before `copies_end`, if no other log file can
     /// be deleted. The disk would otherwise never have room for the copies.
     fn make_room(&self, held_from: u64, confirmed: u64, copies_end: u64) -> std::io::Result<()> {
-        let (store, held) = (self.store, self.hold.position());
+        let store = self.store;
+        let held = self.hold.position();
         let holds_first_file = held < store.min_position() + store.last_file().bytes;
         // A master confirms more than this log has only if the controller would not elect this replica.
         let may_be_elected = confirmed <= self.end;

@@ -85,7 +85,7 @@ pub struct Link {
     pub transfer: Transfer,
 }
 
-/// What a follower gets first.
+/// The starting point of a follower's connection.
 struct Beginning {
     from: u64,
     queue_ends: Vec<QueueEnd>,
@@ -648,7 +648,7 @@ impl Leader {
         let is_empty = hello.min == hello.end;
         let (from, queue_ends) = match start {
             Start::GoOn => (hello.end, Vec::new()),
-            // Those of queues that have messages are told by the log.
+            // The follower derives the ends of the queues that have messages from the log.
             Start::Anew if is_empty => (min, self.store.queue_ends()),
             // It comes again when it has done that.
             Start::Cut(_) | Start::Anew | Start::Compare => return Ok(()),

@@ -29,7 +29,8 @@ const LIMITS: Limits = Limits { messages: 1024, bytes: 4 << 20, scan: 1024 };
 
 /// Code 300055: removes the offsets and the deliveries of a group in one topic and its lite topics.
 pub fn delete(context: &Context<'_>) -> Outcome {
-    let (broker, DeleteSubscription { group, topic }) = (context.broker, context.header()?);
+    let broker = context.broker;
+    let DeleteSubscription { group, topic } = context.header()?;
     let subscription = Subscription { broker, group: &group, topic: &topic };
     subscription.check()?;
     if broker.state.offsets.topics_of(&group).is_empty()
@@ -44,7 +45,8 @@ pub fn delete(context: &Context<'_>) -> Outcome {
 
 /// Code 300058: like 300055, but it also drops the group's retries of the topic.
 pub fn forget_topic(context: &Context<'_>) -> Outcome {
-    let (broker, ForgetTopic { group, topic, dry_run }) = (context.broker, context.header()?);
+    let broker = context.broker;
+    let ForgetTopic { group, topic, dry_run } = context.header()?;
     let subscription = Subscription { broker, group: &group, topic: &topic };
     subscription.check()?;
     if name::retry_group(&topic).is_some() {

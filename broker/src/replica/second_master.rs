@@ -245,7 +245,7 @@ fn report(broker: &Broker, leader: &Leader, older: Option<String>, routed: &BTre
     }
 }
 
-/// What one nameserver knows of this group.
+/// The masters of this group, as one nameserver lists them.
 struct Listing {
     /// Whether this broker is the master in the routes.
     is_routed: bool,
@@ -302,7 +302,8 @@ fn age(theirs: Beginning, own: Beginning) -> Option<Age> {
 
 /// The beginning of the master of this group at an address.
 async fn beginning(broker: &Broker, address: &str) -> Option<Beginning> {
-    let (pool, config) = (&broker.pool, broker.config.load_full());
+    let pool = &broker.pool;
+    let config = broker.config.load_full();
     let log = match epochs::ask(pool, address).await {
         Err(error) if error.has_code(ReplyCode::RequestCodeNotSupported) => None,
         log => log.ok()?,

@@ -23,7 +23,7 @@ impl Skips {
         self.0.get(&key).filter(|run| run.contains(&offset)).map_or(offset, |run| run.end)
     }
 
-    /// Notes the result of a read. Returns whether it has advanced without records, and the partition goes on.
+    /// Records the result of a read. Returns true if it passed only offsets without records, and more offsets follow.
     pub(crate) fn note(&mut self, key: Key, offset: i64, read: &Result<Slice, Refusal>) -> bool {
         let start = self.start(key, offset);
         match read {

@@ -22,7 +22,7 @@ enum Kind {
     Cut(CutEnd),
 }
 
-/// What happens to the connections at the end of a network cut.
+/// The state of the connections after a network cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CutEnd {
     Resume,
