@@ -268,12 +268,16 @@ fn a_query_returns_only_messages_of_its_topic_key_and_time() {
     assert_eq!(ask("two", "BB", KeyKind::Any, 10, 15, 99), [15, 13, 11]);
     assert_eq!(ask("one", "k7", KeyKind::Any, 0, 999, 99), [7]);
     assert_eq!(ask("one", "u9", KeyKind::Unique, 0, 999, 99), [9]);
-    assert_eq!(ask("one", "k9", KeyKind::Unique, 0, 999, 99), []);
+    assert_eq!(ask("one", "k9", KeyKind::Unique, 0, 999, 99), Vec::<i64>::new());
     assert_eq!(ask("one", "t3", KeyKind::Tags, 0, 999, 99), every(5, 3).collect::<Vec<_>>());
-    assert_eq!(ask("one", "nothing", KeyKind::Any, 0, 999, 99), []);
-    assert_eq!(ask("three", "Aa", KeyKind::Any, 0, 999, 99), []);
+    assert_eq!(ask("one", "nothing", KeyKind::Any, 0, 999, 99), Vec::<i64>::new());
+    assert_eq!(ask("three", "Aa", KeyKind::Any, 0, 999, 99), Vec::<i64>::new());
     store.delete_topic("one", NOW).unwrap();
-    assert_eq!(ask("one", "k7", KeyKind::Any, 0, 999, 99), [], "deleted with its topic");
+    assert_eq!(
+        ask("one", "k7", KeyKind::Any, 0, 999, 99),
+        Vec::<i64>::new(),
+        "deleted with its topic"
+    );
     assert_eq!(ask("two", "k7", KeyKind::Any, 0, 999, 99), [7]);
 }
 

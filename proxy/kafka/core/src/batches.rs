@@ -8,10 +8,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_wire::batch::{Batch, Records};
 use protocol::attributes::{KEY_PARTITIONER, MESSAGE_TYPE};
 use protocol::kafka::key_hash;
+use protocol::kafka::records::{self, Message};
 use worker::Queue;
 
 use crate::error::Refusal;
-use crate::records::{self, Message};
 use crate::topics::Topic;
 
 /// The limit of a converted batch, which leaves room for the producer's state.

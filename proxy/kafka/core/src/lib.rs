@@ -14,7 +14,6 @@ pub mod outages;
 pub mod produce;
 pub mod producers;
 pub mod reads;
-pub mod records;
 pub mod server;
 pub mod session;
 mod skips;

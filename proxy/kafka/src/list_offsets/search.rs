@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use kafka_core::error::Refusal;
-use kafka_core::records;
 use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
+use protocol::kafka::records;
 use tracing::warn;
 use worker::Queue;
 

@@ -3,10 +3,12 @@
 use std::ops::Deref;
 
 use bytes::{BufMut as _, Bytes};
+pub use protocol::kafka::records::{Header, Record, RecordOf};
+use protocol::kafka::varint::{put_field, put_varint};
 
 use crate::codec::Codec;
 use crate::error::{Error, Result};
-use crate::reader::{Reader, put_field, put_varint};
+use crate::reader::Reader;
 
 /// The size limit of one batch after decompression.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
@@ -24,20 +26,6 @@ const CODEC_BITS: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
-
-pub type Header<F = Bytes> = (F, Option<F>);
-pub type Record = RecordOf<Bytes>;
-
-/// A record whose key, value and headers are byte strings of the type `F`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RecordOf<F> {
-    pub offset: i64,
-    /// Negative if the record has no time.
-    pub time_ms: i64,
-    pub key: Option<F>,
-    pub value: Option<F>,
-    pub headers: Vec<Header<F>>,
-}
 
 #[derive(Debug, Clone)]
 pub struct Batch {
@@ -82,15 +70,6 @@ impl Iterator for Records {
             self.batch.count -= 1;
             self.batch.record(&mut self.reader)
         })
-    }
-}
-
-impl<F: Deref<Target = [u8]>> RecordOf<F> {
-    /// An upper bound of the encoded size.
-    pub fn bytes(&self) -> usize {
-        let length = |field: &Option<F>| field.as_deref().map_or(0, <[u8]>::len);
-        let headers = self.headers.iter().map(|(name, value)| 10 + name.len() + length(value));
-        36 + length(&self.key) + length(&self.value) + headers.sum::<usize>()
     }
 }
 

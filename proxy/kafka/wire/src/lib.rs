@@ -7,4 +7,5 @@ mod reader;
 pub mod sasl;
 
 pub use error::{Error, Result};
-pub use reader::{Reader, put_field, put_unsigned, put_varint};
+pub use protocol::kafka::varint::{put_field, put_unsigned, put_varint};
+pub use reader::Reader;

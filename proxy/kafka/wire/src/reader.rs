@@ -1,6 +1,7 @@
 //! Reads Kafka's primitive types. No length is trusted before the bytes are there.
 
 use bytes::{Buf as _, Bytes};
+use protocol::kafka::varint;
 
 use crate::error::{Error, Result};
 
@@ -76,20 +77,14 @@ impl Reader {
     }
 
     fn unsigned(&mut self) -> Result<u64> {
-        let mut value = 0;
-        for (index, byte) in self.bytes.iter().copied().take(10).enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * index);
-            if byte < 0x80 {
-                self.bytes.advance(index + 1);
-                return Ok(value);
-            }
-        }
-        Err(Error::Malformed)
+        let (value, size) = varint::unsigned(&self.bytes).ok_or(Error::Malformed)?;
+        self.bytes.advance(size);
+        Ok(value)
     }
 
     /// A zigzag-encoded integer of a record.
     pub fn varint(&mut self) -> Result<i64> {
-        self.unsigned().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
+        self.unsigned().map(varint::signed)
     }
 
     /// A key, a value or a part of a header in a record.
@@ -179,26 +174,6 @@ impl Reader {
     }
 }
 
-#[inline]
-pub fn put_varint(out: &mut Vec<u8>, value: i64) {
-    put_unsigned(out, ((value << 1) ^ (value >> 63)) as u64);
-}
-
-#[inline]
-pub fn put_unsigned(out: &mut Vec<u8>, mut rest: u64) {
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
-}
-
-#[inline]
-pub fn put_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
-    put_varint(out, field.map_or(-1, |bytes| bytes.len() as i64));
-    out.extend_from_slice(field.unwrap_or_default());
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -207,7 +182,7 @@ mod tests {
     fn varints_survive_a_round_trip() {
         for value in [0, -1, 63, 64, -65, i64::from(i32::MAX), i64::MIN, i64::MAX] {
             let mut out = Vec::new();
-            put_varint(&mut out, value);
+            varint::put_varint(&mut out, value);
             assert_eq!(Reader::new(out.into(), false).varint(), Ok(value));
         }
     }

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_wire::batch::Builder;
 use kafka_wire::codec::Codec;
+use protocol::kafka::records;
 use protocol::record::{Record as Stored, sys_flag};
 
 use crate::error::Refusal;
 use crate::reads::Slice;
-use crate::records;
 use crate::topics::Topic;
 
 /// Encodes the messages that fit into `room`, and at least one if this is the first partition with records. Also returns

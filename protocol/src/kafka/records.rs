@@ -4,19 +4,20 @@ mod headers;
 
 use std::borrow::Cow;
 use std::io::Write as _;
-use std::ops::{Range, RangeInclusive};
+use std::ops::{Deref, Range, RangeInclusive};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use kafka_wire::batch::{Record, RecordOf};
-use kafka_wire::{Reader, put_field};
-use protocol::compression::{DecompressError, decompress};
-use protocol::hex;
-use protocol::kafka::{BINARY_KEY_PREFIX, EMPTY_BODY, HEADERS_PROPERTY, NULL_MARK, PROPERTY};
-use protocol::properties::{self, NAME_END, VALUE_END, name};
-use protocol::record::{Record as Stored, sys_flag};
-use ring::digest::{SHA256, digest};
+use sha2::{Digest as _, Sha256};
+
+pub use self::headers::Header;
+use super::varint::{put_field, take_field};
+use super::{BINARY_KEY_PREFIX, EMPTY_BODY, HEADERS_PROPERTY, NULL_MARK, PROPERTY};
+use crate::compression::{DecompressError, decompress};
+use crate::hex;
+use crate::properties::{self, NAME_END, VALUE_END, name};
+use crate::record::{Record as Stored, sys_flag};
 
 /// A longer key is stored in the body, and `KEYS` has its hash.
 const KEY_BYTES_MAX: usize = 8 << 10;
@@ -25,6 +26,28 @@ const HASHED_KEY_PREFIX: &str = "sha256:";
 const PROPERTIES_BYTES_MAX: usize = 28 << 10;
 /// An append takes 0 as absent, and gRPC clients refuse times after the year 9999.
 const BORN_MS: RangeInclusive<i64> = 1..=253_402_300_799_999;
+
+pub type Record = RecordOf<Bytes>;
+
+/// A record whose key, value and headers are byte strings of the type `F`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RecordOf<F> {
+    pub offset: i64,
+    /// Negative if the record has no time.
+    pub time_ms: i64,
+    pub key: Option<F>,
+    pub value: Option<F>,
+    pub headers: Vec<Header<F>>,
+}
+
+impl<F: Deref<Target = [u8]>> RecordOf<F> {
+    /// An upper bound of the encoded size.
+    pub fn bytes(&self) -> usize {
+        let length = |field: &Option<F>| field.as_deref().map_or(0, <[u8]>::len);
+        let headers = self.headers.iter().map(|(name, value)| 10 + name.len() + length(value));
+        36 + length(&self.key) + length(&self.value) + headers.sum::<usize>()
+    }
+}
 
 #[derive(Debug)]
 pub struct Message {
@@ -72,11 +95,11 @@ pub fn to_message(record: Record, is_ordered: bool, out: &mut Vec<u8>) -> Messag
 }
 
 /// The value of `KEYS` for a key. Different keys get different values.
-pub(crate) fn key_text(key: &[u8]) -> Cow<'_, str> {
+pub fn key_text(key: &[u8]) -> Cow<'_, str> {
     let is_plain =
         |it: &&str| !it.starts_with(BINARY_KEY_PREFIX) && !it.starts_with(HASHED_KEY_PREFIX);
     if key.len() > KEY_BYTES_MAX {
-        return format!("{HASHED_KEY_PREFIX}{}", hex::lower(digest(&SHA256, key).as_ref())).into();
+        return format!("{HASHED_KEY_PREFIX}{}", hex::lower(&Sha256::digest(key))).into();
     }
     let encoded = || format!("{BINARY_KEY_PREFIX}{}", BASE64.encode(key)).into();
     headers::printable(key).filter(is_plain).map_or_else(encoded, Cow::Borrowed)
@@ -110,7 +133,7 @@ pub fn to_record<'a>(
     }
     let mut body = stored.body;
     let [long_key, long_headers] = take_trailer(mark, &mut body).unwrap_or_default();
-    let merged = long_headers.as_deref().or(others).and_then(|it| headers::merge(&headers, it));
+    let merged = long_headers.or(others).and_then(|it| headers::merge(&headers, it));
     let binary =
         key.and_then(|it| BASE64.decode(it.strip_prefix(BINARY_KEY_PREFIX.as_bytes())?).ok());
     let body = match body {
@@ -135,12 +158,13 @@ pub fn time_ms(stored: &Stored<'_>) -> i64 {
 }
 
 /// Removes the long key and headers from the end of a body, unless the body was replaced after the conversion.
-fn take_trailer(mark: Option<&[u8]>, body: &mut &[u8]) -> Option<[Option<Bytes>; 2]> {
-    let (start, end) = (number(mark, 's')? as usize, number(mark, 'e')? as usize);
-    let mut reader = (start < end && end == body.len())
-        .then(|| Reader::new(Bytes::copy_from_slice(&body[start..]), false))?;
-    let fields = [reader.field().ok()?, reader.field().ok()?];
-    *body = &body[..start];
+fn take_trailer<'a>(mark: Option<&[u8]>, body: &mut &'a [u8]) -> Option<[Option<&'a [u8]>; 2]> {
+    let start = number(mark, 's')? as usize;
+    let end = number(mark, 'e')? as usize;
+    let (value, mut trailer) = (start < end && end == body.len()).then(|| body.split_at(start))?;
+
+    let fields = [take_field(&mut trailer)?, take_field(&mut trailer)?];
+    *body = value;
     Some(fields)
 }
 

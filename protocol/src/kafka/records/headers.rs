@@ -5,9 +5,12 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use kafka_wire::batch::Header;
-use protocol::properties::{self, name};
 use serde::{Deserialize, Serialize};
+
+use crate::properties::{self, name};
+
+/// The name and the value of a header.
+pub type Header<F = Bytes> = (F, Option<F>);
 
 /// The names that a broker or a client interprets, in addition to the reserved ones.
 const SYSTEM_NAMES: &[&str] = &[
