@@ -49,7 +49,7 @@ pub const MIRROR_READ_ONLY: &str = "mirror.read.only";
 
 /// The id that a topic gets when a Kafka client first uses it.
 pub const KAFKA_ID: &str = "kafka.id";
-/// The Kafka name of a topic whose stored name is shortened.
+/// The Kafka name of a topic whose stored name is shortened, or that was created under that name without a Kafka client.
 pub const KAFKA_NAME: &str = "kafka.name";
 /// With `murmur2`, a key of a compacted topic has the queue that Kafka's Java producer chooses, and a Kafka record or a
 /// copy stays in the queue that it names.

@@ -20,6 +20,7 @@ pub mod language;
 pub mod light;
 pub mod message;
 pub mod mirrors;
+pub mod naming;
 pub mod offsets;
 pub mod paging;
 pub mod perm;

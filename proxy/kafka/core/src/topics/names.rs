@@ -1,36 +1,31 @@
 //! The stored names that a Kafka topic can have, and the topics that Kafka's clients see.
 
 use kafka_protocol::error::ResponseError;
+use protocol::naming::{KAFKA_DEAD_LETTER_PREFIX, KAFKA_TOPIC_BYTES_MAX, Name, is_kafka_topic};
 use protocol::{internal, kafka};
 
 use crate::error::Refusal;
 
-const NAME_BYTES_MAX: usize = 249;
-const DEAD_LETTERS: &str = ".DLQ.";
-
 /// The stored name of a topic. The second name applies if only that topic exists: buses write a dot as `|`.
 pub fn stored(name: &str) -> Result<(String, Option<String>), Refusal> {
     let invalid = |message| Err(Refusal::new(ResponseError::InvalidTopicException, message));
-    let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"._-".contains(&it);
-    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_legal) {
+    if !is_kafka_topic(name) {
         return invalid(format!(
-            "a topic's name must have 1 to {NAME_BYTES_MAX} ASCII letters, digits, `.`, `_` or `-`"
+            "a topic's name must have 1 to {KAFKA_TOPIC_BYTES_MAX} ASCII letters, digits, `.`, `_` or `-`"
         ));
     }
-    let stored = kafka::stored_topic(name);
-    if is_read_only(name) {
-        return Ok((stored, None));
-    }
-    if name.starts_with('.') || internal::contents(&stored).is_some() {
+
+    let is_open =
+        |parsed: &Name| is_read_only(name) || internal::contents(parsed.stored()).is_none();
+    let Some(parsed) = Name::topic(name).ok().filter(is_open) else {
         return invalid(format!("the name `{name}` is reserved for an internal topic"));
-    }
-    let other = stored.contains('%').then(|| stored.replace('%', "|"));
-    Ok((stored, other))
+    };
+    Ok((parsed.stored().to_owned(), parsed.bus_topic()))
 }
 
 /// Whether the name stands for the dead letters of a group.
 pub fn is_read_only(name: &str) -> bool {
-    name.starts_with(DEAD_LETTERS)
+    name.starts_with(KAFKA_DEAD_LETTER_PREFIX)
 }
 
 pub fn check_writable(name: &str) -> Result<(), Refusal> {
