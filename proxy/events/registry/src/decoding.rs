@@ -9,6 +9,8 @@ use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use protocol::properties::{self, name as property};
 use serde::de::IgnoredAny;
 
+use crate::error::unknown_id;
+use crate::key::{Key, KeyFormat};
 use crate::name::{self, Owner, Place};
 use crate::registry::Registry;
 use crate::subject::Subject;
@@ -74,12 +76,6 @@ fn type_of_event(event: &Event) -> &str {
         PLAIN_TYPE => event.attribute("tags").unwrap_or_default(),
         kind => kind,
     }
-}
-
-fn unknown_id(id: u32) -> String {
-    format!(
-        "the registry has no schema with the id {id}; import the producer's schema with that id"
-    )
 }
 
 pub(crate) fn is_json(body: &[u8]) -> bool {
@@ -350,12 +346,30 @@ impl TopicFormats {
         if self.skips(body) || (body.len() == 1 && event().is_ok_and(|it| it.data.is_none())) {
             return None;
         }
-        let topic = match &self.hidden {
-            Some(hidden) => properties::get_str(stored_properties, property::RETRY_TOPIC)
-                .filter(|it| !hidden.contains(*it))?,
-            None => &self.topic,
-        };
+        let topic = self.topic_of(stored_properties)?;
         self.all.decode(topic, type_of_message(stored_properties), body)
+    }
+
+    /// Decodes the key of a message, as [`Registry::decode_key`] does.
+    pub fn decode_key(
+        &self,
+        stored_properties: &[u8],
+        key: &[u8],
+        format: KeyFormat,
+    ) -> Result<Key, String> {
+        match self.topic_of(stored_properties) {
+            Some(topic) => self.all.registry.decode_key(topic, key, format),
+            None => Registry::default().decode_key(&self.topic, key, format),
+        }
+    }
+
+    /// The topic whose schemas apply to a message, unless they are hidden from the caller.
+    fn topic_of<'a>(&'a self, stored_properties: &'a [u8]) -> Option<&'a str> {
+        match &self.hidden {
+            Some(hidden) => properties::get_str(stored_properties, property::RETRY_TOPIC)
+                .filter(|topic| !hidden.contains(*topic)),
+            None => Some(&self.topic),
+        }
     }
 
     /// Like [`Self::decode_message`], for the data of an event.

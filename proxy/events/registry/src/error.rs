@@ -34,3 +34,10 @@ fn part(subject: &str, version: Option<u32>) -> String {
         |it| format!("version {it} of `{subject}`"),
     )
 }
+
+/// The reason why a key or a body with this id in its prefix cannot be decoded.
+pub(crate) fn unknown_id(id: u32) -> String {
+    format!(
+        "the registry has no schema with the id {id}; import the producer's schema with that id"
+    )
+}

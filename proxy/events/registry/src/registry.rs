@@ -29,6 +29,8 @@ pub struct Registry {
     types: Relation<String, String>,
     /// The subjects `TOPIC-value` of each topic.
     values: Relation<String, String>,
+    /// The subjects `TOPIC-key` of each topic.
+    keys: Relation<String, String>,
     enforced_on_buses: Relation<String, String>,
     enforced_on_topics: Relation<String, String>,
     /// The errors of the records that cannot be read, by key. A newer release may have written them.
@@ -98,9 +100,11 @@ impl Registry {
             if let Some((bus, _)) = subject.event_type() {
                 list(&mut self.types, bus);
             }
-            if let Some(topic) = subject.named_topic.as_deref().filter(|_| name.ends_with("-value"))
-            {
-                list(&mut self.values, topic);
+            if let Some(topic) = &subject.named_topic {
+                list(
+                    if name.ends_with("-value") { &mut self.values } else { &mut self.keys },
+                    topic,
+                );
             }
             match (subject.enforce != Enforce::Off, subject.owner()) {
                 (true, Owner::Bus(bus)) => list(&mut self.enforced_on_buses, bus),
@@ -130,6 +134,11 @@ impl Registry {
     /// The subjects `TOPIC-value` with the stored name and the Kafka name of a topic.
     pub fn values_of(&self, topic: &str) -> impl Iterator<Item = &Subject> + use<'_> {
         self.values.get(topic).into_iter().flatten().filter_map(|it| self.subject(it))
+    }
+
+    /// Like [`Self::values_of`], for the subjects `TOPIC-key`.
+    pub fn keys_of(&self, topic: &str) -> impl Iterator<Item = &Subject> + use<'_> {
+        self.keys.get(topic).into_iter().flatten().filter_map(|name| self.subject(name))
     }
 
     /// The subjects of the event types of a bus.

@@ -13,8 +13,8 @@ use protocol::properties;
 use rand::prelude::*;
 use registry::name::{self, Owner};
 use registry::{
-    Definition, Deletion, Document, Error, Formats, Merge, Operation, Registration, Registry,
-    Update, check_message, export,
+    Definition, Deletion, Document, Error, Formats, Key, KeyFormat, Merge, Operation, Registration,
+    Registry, Update, check_message, export,
 };
 use serde_json::{Value, json};
 
@@ -532,4 +532,36 @@ fn a_stored_version_that_cannot_be_read_is_named_with_the_remedy() {
     let refused = site.register("bus:shop:a", Json, &json!({}), None).unwrap_err();
     assert!(refused.to_string().contains("cannot read version 1"), "{refused}");
     assert_eq!(site.save_text("bus:shop:a", "json", "{}").0, 2);
+}
+
+#[test]
+fn a_key_is_text_or_has_a_schema_and_is_a_number_only_on_request() {
+    use KeyFormat::{Auto, Int32, Int64};
+    let mut site = Site::default();
+    let id = site.register("shop.orders-key", Avro, &json!("string"), None).unwrap();
+    let text =
+        |topic: &str, key: &[u8], format| site.0.decode_key(topic, key, format).map(Key::into_text);
+
+    for (topic, key, format, expected) in [
+        ("other", b"New York".to_vec(), Auto, Some("New York")),
+        ("other", Vec::new(), Auto, Some("")),
+        ("other", 7_i32.to_be_bytes().to_vec(), Auto, None),
+        ("other", 7_i64.to_be_bytes().to_vec(), Auto, None),
+        ("other", (-7_i32).to_be_bytes().to_vec(), Int32, Some("-7")),
+        ("other", i64::MAX.to_be_bytes().to_vec(), Int64, Some("9223372036854775807")),
+        ("shop%orders", prefixed(id, b"\x04ab"), Auto, Some("ab")),
+        ("other", prefixed(id, b"\x04ab"), Auto, None),
+        ("other", prefixed(id, b"\x06abc"), Auto, Some("abc")),
+    ] {
+        assert_eq!(text(topic, &key, format).unwrap().as_deref(), expected, "{topic} {key:?}");
+    }
+
+    for (key, format, reason) in [
+        (prefixed(5, b"\x02a"), Auto, "no schema with the id 5"),
+        (prefixed(id, b"\x08a"), Auto, "ends in the middle"),
+        (b"abc".to_vec(), Int32, "has 3 bytes, but an `int32` has 4"),
+    ] {
+        let error = text("shop%orders", &key, format).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
 }
