@@ -54,7 +54,7 @@ pub const KAFKA_NAME: &str = "kafka.name";
 /// With `murmur2`, a key of a compacted topic has the queue that Kafka's Java producer chooses, and a Kafka record or a
 /// copy stays in the queue that it names.
 pub const KEY_PARTITIONER: &str = "key.partitioner";
-/// The age up to which Kafka clients also read the replaced values of a compacted topic. At least one hour applies.
+/// The age up to which the replaced values of a compacted topic can be read; see [`compaction_lag_ms`].
 pub const COMPACTION_LAG_MS: &str = "compaction.lag.ms";
 /// The age after which a value of a compacted topic is deleted with its log file.
 pub const COMPACTION_RETENTION_MS: &str = "compaction.retention.ms";
@@ -64,6 +64,14 @@ pub const RETENTION_UNLIMITED: &str = "retention.unlimited";
 /// The value of a numeric attribute.
 pub fn number(attributes: &BTreeMap<String, String>, name: &str) -> Option<i64> {
     attributes.get(name)?.parse().ok()
+}
+
+/// The age up to which Kafka clients, flows, rules and mirrors also read the replaced values of a compacted topic. It is
+/// at least one hour, because change streams and tables need every change.
+pub fn compaction_lag_ms(attributes: &BTreeMap<String, String>) -> i64 {
+    const LAG_MIN_MS: i64 = 3_600_000;
+
+    number(attributes, COMPACTION_LAG_MS).unwrap_or(0).max(LAG_MIN_MS)
 }
 
 /// Whether a topic keeps all its messages until they are purged.

@@ -33,6 +33,9 @@ header! {
 
 /// The bit of `sys_flag` that says that the pull brings its subscription.
 pub const BRINGS_SUBSCRIPTION: i32 = 4;
+/// The bit of `sys_flag` that asks for the replaced values of a compacted topic that Kafka's consumers get too. Only
+/// FerroMQ has it; other brokers ignore it.
+pub const WANTS_REPLACED: i32 = 1 << 20;
 
 impl PullMessage {
     /// A pull of so many messages, whatever their tags, that is answered at once.
@@ -60,6 +63,12 @@ impl PullMessage {
             request_source: None,
             proxy_froward_client_id: None,
         }
+    }
+
+    /// The same pull with [`WANTS_REPLACED`].
+    #[must_use]
+    pub fn with_replaced(self) -> PullMessage {
+        PullMessage { sys_flag: self.sys_flag | WANTS_REPLACED, ..self }
     }
 }
 

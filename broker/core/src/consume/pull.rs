@@ -14,7 +14,7 @@ use bytes::Bytes;
 use protocol::body::{MessageModel, Passage};
 use protocol::fields::Header;
 use protocol::frame::Head;
-use protocol::header::pull::{PullMessage, PullMessageReply};
+use protocol::header::pull::{PullMessage, PullMessageReply, WANTS_REPLACED};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name, perm};
@@ -388,7 +388,11 @@ impl Pull {
     }
 
     fn readable(&self) -> Readable<'_> {
-        Readable::of(&self.broker, &self.topic, self.queue)
+        let readable = Readable::of(&self.broker, &self.topic, self.queue);
+        if self.request.sys_flag & WANTS_REPLACED == 0 {
+            return readable;
+        }
+        readable.with_replaced(&self.topic)
     }
 
     fn read(&self, offset: i64, access: Access) -> Result<Read, Refusal> {

@@ -11,7 +11,6 @@ use broker_state::segments::{self, Segment};
 use broker_state::topics::Topic;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, select_all};
-use protocol::attributes::{self, COMPACTION_LAG_MS};
 use protocol::body::scaling::Phase;
 use protocol::header::Empty;
 use protocol::header::pull::PullMessage;
@@ -19,7 +18,6 @@ use protocol::perm;
 use protocol::read_queues::{BYTES_MAX, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::blocking::spawn_blocking;
-use remoting::clock;
 use remoting::outbox::{Chunk, Outbox};
 use store::{Access, Limits, QueueRef, Status};
 use tokio::sync::Semaphore;
@@ -30,8 +28,6 @@ use crate::answer::Context;
 use crate::broker::Broker;
 use crate::moved::reads::{self, WholeQueue};
 
-/// Replaced values are read for at least this time, because change streams and tables need every change.
-const COMPACTION_LAG_MIN_MS: i64 = 3_600_000;
 /// The number of messages that are examined in one queue.
 const SCAN_MAX: usize = 16_384;
 /// A request with more queues is read on a thread that may block, and its refusals have no remarks.
@@ -195,8 +191,8 @@ impl Reader {
     ) -> Result<Option<Part>, Refusal> {
         let (broker, QueueRead { queue_id, offset, .. }) = (&*self.broker, wanted);
         let (topic, queue) = find(broker, wanted)?;
-        let (mut readable, items) =
-            (Readable::of(broker, &topic, queue), topic.segments(*queue_id));
+        let readable = Readable::of(broker, &topic, queue).with_replaced(&topic);
+        let items = topic.segments(*queue_id);
         let whole = WholeQueue::of(broker, &topic, *queue_id);
         let min_offset = match whole {
             Some(_) if wanted.bytes_max > 0 => {
@@ -230,12 +226,6 @@ impl Reader {
             }
             self.read_earlier(wanted, room, segment, &mut part, round)?;
         } else {
-            if topic.is_compacted {
-                let lag_ms = attributes::number(&topic.config.attributes, COMPACTION_LAG_MS);
-                readable = readable.with_replaced(
-                    clock::now_ms() - lag_ms.unwrap_or(0).max(COMPACTION_LAG_MIN_MS),
-                );
-            }
             let (from, end) =
                 segment.map_or((*offset, i64::MAX), |it| (it.start.max(*offset), it.end));
             let limits = Limits { messages: SCAN_MAX, bytes: room.max(1), scan: SCAN_MAX };

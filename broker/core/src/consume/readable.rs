@@ -4,7 +4,9 @@ use std::io;
 
 use broker_state::compaction::View;
 use broker_state::topics::Topic;
+use protocol::attributes;
 use protocol::record::Record;
+use remoting::clock;
 use store::{Access, Boundary, Filter, Limits, QueueRef, Read, Status};
 
 use crate::broker::Broker;
@@ -29,8 +31,14 @@ impl<'b> Readable<'b> {
         Self { broker, queue, view: topic.outlives_log().then_some(view) }
     }
 
-    /// The view of a compacted queue that also has the replaced messages from this store time on.
-    pub fn with_replaced(self, all_since_ms: i64) -> Self {
+    /// The view that also has the replaced messages of a compacted topic, up to the topic's compaction lag.
+    pub fn with_replaced(self, topic: &Topic) -> Self {
+        if !topic.is_compacted {
+            return self;
+        }
+
+        let lag_ms = attributes::compaction_lag_ms(&topic.config.attributes);
+        let all_since_ms = clock::now_ms().saturating_sub(lag_ms);
         Self { view: Some(View::Compacted { all_since_ms }), ..self }
     }
 
