@@ -205,6 +205,7 @@ impl QueueReader {
         let (detector, polling, next) = (self.detector, self.polling(), progress.next_offset());
         let Queue { topic, id, .. } = &progress.queue;
         let request = PullMessage::everything(&self.options.group, topic, *id, next, PULL_BATCH);
+        let request = request.with_replaced();
         async move {
             if let Some(ready) = ready {
                 ready.await;
