@@ -49,7 +49,8 @@ pub const MIRROR_READ_ONLY: &str = "mirror.read.only";
 
 /// The id that a topic gets when a Kafka client first uses it.
 pub const KAFKA_ID: &str = "kafka.id";
-/// The Kafka name of a topic whose stored name is shortened, or that was created under that name without a Kafka client.
+/// The Kafka name of a topic whose stored name is shortened, or of a topic or group that was created under that name
+/// without a Kafka client.
 pub const KAFKA_NAME: &str = "kafka.name";
 /// With `murmur2`, a key of a compacted topic has the queue that Kafka's Java producer chooses, and a Kafka record or a
 /// copy stays in the queue that it names.
@@ -121,7 +122,7 @@ pub static TOPIC: [Attribute; 12] = [
 ];
 
 /// Attributes of groups.
-pub static GROUP: [Attribute; 8] = [
+pub static GROUP: [Attribute; 9] = [
     attribute("priority.factor", Values::Range(0, 100)),
     attribute("lite.bind.topic", Values::Text),
     attribute("lite.sub.model", Values::OneOf(&["Shared", "Exclusive"])),
@@ -130,6 +131,7 @@ pub static GROUP: [Attribute; 8] = [
     attribute("lite.sub.client.quota", Values::Range(-1, i64::MAX)),
     attribute("lite.sub.client.max.event.cnt", Values::Range(10, i64::MAX)),
     attribute("lite.sub.wildcard", Values::Text),
+    attribute(KAFKA_NAME, Values::Text),
 ];
 
 /// Changes by their signed names.
