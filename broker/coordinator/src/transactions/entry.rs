@@ -77,6 +77,10 @@ impl Entry {
                 *self = next.within_limit()?;
                 return Ok(Reply::Number(self.stored.offset_requests));
             }
+            Request::Abort if self.stored.state != State::Ongoing => {
+                return Err(Error::InvalidState);
+            }
+            Request::Abort => self.fence(Some(self.stored.producer), now),
             _ if !self.stored.state.is_decided() => return Err(Error::Stale),
             Request::Renew => self.due_ms = now.running_ms + LEASE_MS,
             Request::Release { problem, aborts: true } => self.abandon(problem, now),

@@ -197,6 +197,8 @@ pub enum Request {
         producer: Producer,
         commits: bool,
     },
+    /// An operator ends an undecided transaction. Its producer sees the same as after a timeout.
+    Abort,
     /// Extends the lease of a decided transaction.
     Renew,
     /// Ends the lease after a failure.

@@ -67,6 +67,25 @@ fn near_the_last_epoch(left: i16) -> Broker {
 }
 
 #[test]
+fn an_operator_aborts_only_an_undecided_transaction_and_fences_its_producer() {
+    let (mut broker, producer) = (Broker::default(), (7, 0));
+    broker.send(None, init(None, 7)).unwrap();
+    assert_eq!(broker.send(None, Request::Abort), Err(Error::InvalidState));
+
+    broker.send(None, add(producer, 1)).unwrap();
+    let mut committing = Broker { all: broker.all.clone(), ..Broker::default() };
+    committing.send(None, Request::End { producer, commits: true }).unwrap();
+    assert_eq!(committing.send(None, Request::Abort), Err(Error::InvalidState));
+
+    let number = broker.all.get("p").unwrap().number;
+    assert_eq!(broker.send(Some(number - 1), Request::Abort), Err(Error::Stale));
+    assert_eq!(broker.send(Some(number), Request::Abort), Ok(Reply::Done));
+    broker.fail_over();
+    assert_eq!(broker.all.get("p").unwrap().state, State::PrepareAbort);
+    assert_eq!(broker.send(None, Request::End { producer, commits: true }), Err(Error::Fenced));
+}
+
+#[test]
 fn a_repeated_bump_has_the_same_result_also_when_the_epochs_are_used_up() {
     let mut broker = near_the_last_epoch(2);
     for (current, next) in [((0, 32765), (0, 32766)), ((0, 32766), (7, 0)), ((7, 0), (7, 1))] {
