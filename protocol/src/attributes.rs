@@ -52,8 +52,8 @@ pub const KAFKA_ID: &str = "kafka.id";
 /// The Kafka name of a topic whose stored name is shortened, or of a topic or group that was created under that name
 /// without a Kafka client.
 pub const KAFKA_NAME: &str = "kafka.name";
-/// With `murmur2`, a key of a compacted topic has the queue that Kafka's Java producer chooses, and a Kafka record or a
-/// copy stays in the queue that it names.
+/// With `murmur2`, a key has the queue that Kafka's Java producer chooses, and a Kafka record or a copy stays in the
+/// queue that it names.
 pub const KEY_PARTITIONER: &str = "key.partitioner";
 /// The age up to which the replaced values of a compacted topic can be read; see [`compaction_lag_ms`].
 pub const COMPACTION_LAG_MS: &str = "compaction.lag.ms";

@@ -1,6 +1,7 @@
 //! The names, marks and hashes that brokers, proxies and tools share for the Kafka protocol. Clusters store them, so
 //! they must not change.
 
+pub mod placement;
 pub mod records;
 pub mod varint;
 
@@ -173,6 +174,12 @@ fn mark(properties: &[u8]) -> Option<u8> {
     properties::get(properties, PROPERTY)?.first().copied()
 }
 
+/// Whether a search for `wanted` finds a message with this value of `KEYS`. Blanks separate the keys of a RocketMQ
+/// message, but a Kafka record has one key.
+pub fn has_key(keys: &str, is_record: bool, wanted: &str) -> bool {
+    keys == wanted || !is_record && keys.split(' ').any(|key| key == wanted)
+}
+
 /// The hash of `KEYS` in a compacted topic. Its remainder by the number of queues is the key's queue.
 pub fn key_hash(attributes: &BTreeMap<String, String>, keys: &[u8]) -> u32 {
     if !attributes.contains_key(attributes::KEY_PARTITIONER) {
@@ -228,6 +235,12 @@ mod tests {
         let stored = std::collections::BTreeSet::from(names.map(stored_group));
         assert_eq!(stored.len(), names.len());
         assert!(stored.iter().all(|it| crate::name::check_group(it).is_ok()), "{stored:?}");
+    }
+
+    #[test]
+    fn the_key_of_a_record_is_not_cut_at_blanks() {
+        assert!(has_key("New York", true, "New York") && !has_key("New York", true, "York"));
+        assert!(has_key("New York", false, "New York") && has_key("New York", false, "York"));
     }
 
     #[test]

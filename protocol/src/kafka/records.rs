@@ -21,7 +21,7 @@ use crate::record::{Record as Stored, sys_flag};
 
 /// A longer key is stored in the body, and `KEYS` has its hash.
 const KEY_BYTES_MAX: usize = 8 << 10;
-const HASHED_KEY_PREFIX: &str = "sha256:";
+pub const HASHED_KEY_PREFIX: &str = "sha256:";
 /// This leaves room for the properties that brokers, retries and mirrors add.
 const PROPERTIES_BYTES_MAX: usize = 28 << 10;
 /// An append takes 0 as absent, and gRPC clients refuse times after the year 9999.

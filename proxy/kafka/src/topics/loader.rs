@@ -19,11 +19,10 @@ use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::GroupStatus;
-use protocol::hex;
+use protocol::kafka::placement::derived_id;
 use protocol::kafka::{CONFIG_TOPIC, HEIR_PREFIX, TopicRecord};
 use protocol::request::RequestCode;
 use remoting::clock;
-use ring::digest::{SHA256, digest};
 use worker::{ConfigStore, PutError};
 
 pub(super) const KEY_PREFIX: &str = "topic/";
@@ -318,8 +317,7 @@ enum Loaded {
 fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicRecord {
     let (stored, attributes) = (&config.topic_name, &config.attributes);
     // Attributes cannot be set conditionally, so proxies that race must arrive at the same id.
-    let seed = format!("{stored}/{}", previous.map_or("", |it| &it.id));
-    let derived = hex::lower(&digest(&SHA256, seed.as_bytes()).as_ref()[..16]);
+    let derived = derived_id(stored, previous.map_or("", |it| &it.id));
     TopicRecord {
         id: attributes.get(KAFKA_ID).cloned().unwrap_or(derived),
         name: names::of_stored(stored, attributes.get(KAFKA_NAME)).unwrap_or_default(),
