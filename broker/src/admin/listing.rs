@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use broker_core::answer::{Context, Outcome, done, reply};
+use broker_core::broker::Broker;
 use broker_state::error::failed;
 use broker_state::names::{Names, Start};
+use protocol::attributes::KAFKA_NAME;
 use protocol::body::{
-    DataVersion, SubscriptionGroupWrapper, TopicConfigAndMappingSerializeWrapper,
-    TopicConfigSerializeWrapper,
+    DataVersion, SubscriptionGroupConfig, SubscriptionGroupWrapper,
+    TopicConfigAndMappingSerializeWrapper, TopicConfigSerializeWrapper,
 };
 use protocol::fields::Sink as _;
 use protocol::frame::{Command, FRAME_BYTES_MAX};
@@ -56,13 +58,21 @@ pub fn topics(context: &Context<'_>) -> Outcome {
     })
 }
 
-/// Code 201.
+/// Code 201. With the field `kafka.name`, each group of a Kafka client is listed with that attribute.
 pub fn groups(context: &Context<'_>) -> Outcome {
     let GetAllSubscriptionGroup { group_seq, data_version, max_group_num } = context.header()?;
     let request = Numbered { first: group_seq, size: max_group_num, version: data_version };
     let groups = &context.broker.state.groups;
     let (version, total_field) = (groups.version(), SubscriptionGroupWrapper::TOTAL);
     let source = Source { names: &groups.names, total: groups.len(), version, total_field };
+    let wants_kafka_names = context.request.fields.get(KAFKA_NAME).is_some();
+    let config_of = |stored: &SubscriptionGroupConfig| {
+        let mut config = stored.clone();
+        if wants_kafka_names && let Some(name) = kafka_name(context.broker, &config.group_name) {
+            config.attributes.insert(KAFKA_NAME.to_owned(), name);
+        }
+        config
+    };
     list(context, &request, &source, |names| {
         let found = names.iter().filter_map(|name| groups.get(name));
         let forbidden = |name: &Arc<str>| Some((name.to_string(), groups.forbidden_of(name)?));
@@ -70,10 +80,16 @@ pub fn groups(context: &Context<'_>) -> Outcome {
             data_version: version,
             forbidden_table: names.iter().filter_map(forbidden).collect(),
             subscription_group_table: found
-                .map(|it| (it.group_name.clone(), (*it).clone()))
+                .map(|it| (it.group_name.clone(), config_of(&it)))
                 .collect(),
         }
     })
+}
+
+/// The name that Kafka's clients gave a group. Only the coordinator knows it.
+fn kafka_name(broker: &Broker, group: &str) -> Option<String> {
+    let table = broker.kafka_groups.lock();
+    Some(table.as_ref()?.groups.get(group)?.group.describe(false).name)
 }
 
 fn list<B: Serialize>(

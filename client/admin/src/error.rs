@@ -32,7 +32,7 @@ pub enum Error {
     /// `kind` is `topic` or `group`.
     #[error("the {kind} `{name}` already exists")]
     AlreadyExists { kind: &'static str, name: String },
-    #[error("the {kind} `{name}` does not exist{}", stored_name_hint(kind, name))]
+    #[error("the {kind} `{name}` does not exist")]
     NoSuch { kind: String, name: String },
     #[error("{0}")]
     NotFound(String),
@@ -169,16 +169,6 @@ impl Serialize for Error {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
-}
-
-/// No topic or group has a dot in its name, but Kafka clients show one.
-fn stored_name_hint(kind: &str, name: &str) -> String {
-    let stored = match kind {
-        "topic" if name.contains('.') => protocol::kafka::stored_topic(name),
-        "group" if name.contains('.') => protocol::kafka::stored_group(name),
-        _ => return String::new(),
-    };
-    format!("; if that is its Kafka name, use `{stored}`")
 }
 
 fn refusal_prefix(address: &str, code: i32) -> String {

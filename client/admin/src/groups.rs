@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use protocol::attributes::KAFKA_NAME;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::name;
+use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -18,7 +20,7 @@ use crate::hazard::Hazard;
 use crate::kafka_transactions::Change;
 use crate::query::{backlog, known_time, last_consumed};
 use crate::update::{attribute_edits, put_group};
-use crate::validate;
+use crate::{names, validate};
 
 /// The allowed number of retries of a group.
 pub const RETRIES: RangeInclusive<i64> = -1..=10_000;
@@ -28,6 +30,9 @@ pub const RETRIES: RangeInclusive<i64> = -1..=10_000;
 #[serde(rename_all = "camelCase")]
 pub struct GroupSummary {
     pub name: String,
+    /// The Kafka name, if it differs from the stored name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_name: Option<String>,
     /// The number of messages that the group has yet to consume, including retries.
     pub lag: i64,
     pub last_consumed_ms: Option<i64>,
@@ -80,6 +85,7 @@ pub struct Member {
 /// The settings of a group to create or change. `None` keeps the current value, or selects the default for a new group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupSpec {
+    /// The stored name or the Kafka name. A group that is created under its Kafka name is shown under that name.
     pub name: String,
     pub retries: Option<i32>,
     pub ordered: Option<bool>,
@@ -118,7 +124,14 @@ impl Admin {
                 }
             }
         }
-        Ok(groups.into_iter().map(|(name, group)| GroupSummary { name, ..group }).collect())
+
+        let mut kafka_names = BTreeMap::new();
+        if groups.keys().any(|name| names::candidates(name).next().is_some()) {
+            kafka_names = self.cluster.kafka_group_names().await;
+        }
+        let named =
+            |(name, group)| GroupSummary { kafka_name: kafka_names.remove(&name), name, ..group };
+        Ok(groups.into_iter().map(named).collect())
     }
 
     /// The settings of a group, from the first master that has it.
@@ -160,21 +173,24 @@ impl Admin {
 
     /// Plans the creation of a consumer group on all masters.
     pub async fn plan_create_group(&self, spec: &GroupSpec) -> Result<GroupPlan, Error> {
-        check(spec)?;
-        let hazards = self.group_hazards(&spec.name).await?;
-        if self.find_group(&spec.name).await?.is_some() {
-            return Err(Error::AlreadyExists { kind: "group", name: spec.name.clone() });
+        let name = check(spec)?;
+        let hazards = self.group_hazards(name.stored()).await?;
+        if self.find_group(name.stored()).await?.is_some() {
+            return Err(Error::AlreadyExists { kind: "group", name: name.to_string() });
         }
+
+        let mut spec = spec.clone();
+        spec.attributes.extend(names::group_attribute(&name).map(|text| (KAFKA_NAME.into(), text)));
         let config =
-            SubscriptionGroupConfig { group_name: spec.name.clone(), ..Default::default() };
-        self.plan_group(spec, config, hazards).await
+            SubscriptionGroupConfig { group_name: name.into_stored(), ..Default::default() };
+        self.plan_group(&spec, config, hazards).await
     }
 
     /// Plans a change of a group on all masters.
     pub async fn plan_update_group(&self, spec: &GroupSpec) -> Result<GroupPlan, Error> {
-        check(spec)?;
-        let hazards = self.group_hazards(&spec.name).await?;
-        self.plan_group(spec, self.existing_group(&spec.name).await?, hazards).await
+        let name = check(spec)?;
+        let hazards = self.group_hazards(name.stored()).await?;
+        self.plan_group(spec, self.existing_group(name.stored()).await?, hazards).await
     }
 
     /// Plans the deletion of a group with its offsets.
@@ -225,9 +241,10 @@ impl Admin {
     }
 }
 
-fn check(spec: &GroupSpec) -> Result<(), Error> {
-    name::check_group(&spec.name).map_err(|error| Error::Invalid(error.to_string()))?;
-    Error::check_range("retries", spec.retries, RETRIES)
+fn check(spec: &GroupSpec) -> Result<Name, Error> {
+    let name = Name::group(&spec.name)?;
+    Error::check_range("retries", spec.retries, RETRIES)?;
+    Ok(name)
 }
 
 /// A planned creation or change of a group.

@@ -26,6 +26,7 @@ pub mod locate;
 pub mod masters;
 pub mod message;
 pub mod mirrors;
+pub mod names;
 pub mod offsets;
 mod order_keys;
 pub mod pending;

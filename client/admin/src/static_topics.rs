@@ -114,7 +114,7 @@ impl Admin {
             |(name, value): (String, String)| Some((name.strip_prefix('+')?.to_owned(), value));
         config.attributes = config.attributes.into_iter().filter_map(set).collect();
         check_movable(&config.attributes)?;
-        let mut mappings = Mappings::read(&self.cluster, &spec.name).await?;
+        let mut mappings = Mappings::read(&self.cluster, &config.topic_name).await?;
         mappings.layout.grow(config.write_queue_nums, &brokers).map_err(Error::Invalid)?;
         mappings.layout.template = config;
         mappings.layout.next_epoch(clock::now_ms());

@@ -11,9 +11,10 @@ pub mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use protocol::attributes::KAFKA_NAME;
 use protocol::body::TopicConfig;
 use protocol::header::topic::DeleteTopic;
-use protocol::name;
+use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -26,7 +27,7 @@ use crate::hazard::Hazard;
 use crate::kafka_transactions::Change;
 use crate::query::{backlog, is_closed, is_internal, known_time, last_consumed, message_count};
 use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
-use crate::validate;
+use crate::{names, validate};
 pub use access::Access;
 use review::Review;
 use waiting::Waiting;
@@ -38,6 +39,9 @@ pub const QUEUES: RangeInclusive<i64> = 1..=16384;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TopicSummary {
     pub name: String,
+    /// The Kafka name, if it differs from the stored name.
+    #[serde(rename = "kafkaName", skip_serializing_if = "Option::is_none")]
+    pub kafka_name: Option<String>,
     /// The message type in lower case, such as `normal` or `fifo`.
     pub kind: String,
     /// The number of write queues on all brokers together.
@@ -107,11 +111,15 @@ impl Admin {
                 let kind = config.attributes.get("message.type");
                 let topic = topics.entry(name).or_insert_with_key(|name| TopicSummary {
                     name: name.clone(),
+                    kafka_name: None,
                     kind: kind.map_or("NORMAL", String::as_str).to_lowercase(),
                     queues: 0,
                     access: Access::of(config.perm),
                     brokers: Vec::new(),
                 });
+                if let Some((_, kafka_name)) = names::topic_entry(&config) {
+                    topic.kafka_name = Some(kafka_name);
+                }
                 topic.queues += config.write_queue_nums;
                 topic.brokers.push(master.name.clone());
             }
@@ -157,9 +165,13 @@ impl Admin {
     /// Plans the creation of a topic on all masters. A compacted topic is placed only on the first master in service.
     pub async fn plan_create_topic(&self, spec: &TopicSpec) -> Result<TopicPlan, Error> {
         self.cluster.require_one_cluster(None).await?;
-        if self.topic_exists(spec).await? {
-            return Err(Error::AlreadyExists { kind: "topic", name: spec.name.clone() });
+        let name = Name::topic(&spec.name)?;
+        let (mut spec, exists) = self.with_stored_name(spec).await?;
+        if exists {
+            return Err(Error::AlreadyExists { kind: "topic", name: name.to_string() });
         }
+        spec.attributes.extend(names::topic_attribute(&name).map(|text| (KAFKA_NAME.into(), text)));
+
         let hazards = self.topic_hazards(&spec.name).await?;
         let (mut masters, config) = (self.cluster.masters().await?, spec.applied_to(None));
         if config.is_compacted() {
@@ -173,9 +185,9 @@ impl Admin {
 
     /// Plans a change of a topic on the masters that have it. See also [`TopicSpec::every_broker`].
     pub async fn plan_update_topic(&self, spec: &TopicSpec) -> Result<TopicPlan, Error> {
-        if !self.topic_exists(spec).await? {
+        let (spec, true) = self.with_stored_name(spec).await? else {
             return Err(Error::no_such("topic", &spec.name));
-        }
+        };
         let reached = (!spec.every_broker).then_some(spec.name.as_str());
         self.cluster.require_one_cluster(reached).await?;
         let (mut hazards, mut current) = (self.topic_hazards(&spec.name).await?, Vec::new());
@@ -265,18 +277,21 @@ impl Admin {
         })
     }
 
-    /// Fails if the name or the number of queues is not valid.
-    async fn topic_exists(&self, spec: &TopicSpec) -> Result<bool, Error> {
-        let topic = &spec.name;
-        name::check_topic(topic).map_err(|error| Error::Invalid(error.to_string()))?;
+    /// The settings under the stored name, and whether the topic exists. Fails for an invalid name or number of queues.
+    async fn with_stored_name(&self, spec: &TopicSpec) -> Result<(TopicSpec, bool), Error> {
+        let name = Name::topic(&spec.name)?;
         Error::check_range("queues", spec.queues, QUEUES)?;
-        Ok(self.cluster.route_if_any(topic).await?.is_some())
+
+        let stored = self.cluster.resolve_topic(&name).await?;
+        let exists = self.cluster.route_if_any(&stored).await?.is_some();
+        Ok((TopicSpec { name: stored, ..spec.clone() }, exists))
     }
 }
 
 /// The settings of a topic to create or change. `None` keeps the current value, or selects the default for a new topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicSpec {
+    /// The stored name or the Kafka name. A topic that is created under its Kafka name is shown under that name.
     pub name: String,
     /// The number of queues on each broker; 8 by default.
     pub queues: Option<i32>,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::attributes::KAFKA_NAME;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::route::DeleteTopicFromNamesrv;
@@ -18,6 +19,35 @@ pub(crate) const DEFAULT_QUEUES: i32 = 8;
 
 /// Creates or changes a topic on one broker. Returns the broker's warning, if it has one.
 pub async fn put_topic(
+    cluster: &Cluster,
+    address: &str,
+    config: &TopicConfig,
+) -> Result<Option<String>, Error> {
+    let result = send_topic(cluster, address, config).await;
+    let Some(attributes) = without_refused_name(&result, &config.attributes) else { return result };
+
+    Box::pin(send_topic(cluster, address, &TopicConfig { attributes, ..config.clone() })).await?;
+    let topic = &config.topic_name;
+    Ok(Some(format!(
+        "{address} cannot store Kafka names, so lists show the stored name of {topic}"
+    )))
+}
+
+/// The other attributes, if a broker has refused `kafka.name`. RocketMQ and earlier releases do not know it.
+fn without_refused_name<T>(
+    result: &Result<T, Error>,
+    attributes: &BTreeMap<String, String>,
+) -> Option<BTreeMap<String, String>> {
+    let Err(Error::Refused { remark, .. }) = result else { return None };
+    if !remark.contains(&format!("unsupported key: {KAFKA_NAME}")) {
+        return None;
+    }
+
+    let mut others = attributes.clone();
+    others.remove(&format!("+{KAFKA_NAME}")).map(|_| others)
+}
+
+async fn send_topic(
     cluster: &Cluster,
     address: &str,
     config: &TopicConfig,
@@ -66,6 +96,18 @@ pub async fn put_group(
     address: &str,
     config: &SubscriptionGroupConfig,
 ) -> Result<(), Error> {
+    let result = send_group(cluster, address, config).await;
+    let Some(attributes) = without_refused_name(&result, &config.attributes) else { return result };
+
+    let unnamed = SubscriptionGroupConfig { attributes, ..config.clone() };
+    Box::pin(send_group(cluster, address, &unnamed)).await
+}
+
+async fn send_group(
+    cluster: &Cluster,
+    address: &str,
+    config: &SubscriptionGroupConfig,
+) -> Result<(), Error> {
     let body = json::write(config, Dialect::Fastjson);
     cluster.plain(address, RequestCode::UpdateSubscriptionGroup, body).await.map(drop)
 }
@@ -82,6 +124,18 @@ pub(crate) fn attribute_edits(attributes: &[(String, String)]) -> BTreeMap<Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_refused_kafka_name_is_left_out() {
+        let edits = attribute_edits(&[KAFKA_NAME, "a"].map(|name| (name.into(), "1".into())));
+        let after = |remark: &str| {
+            let refusal = crate::validate::refusal(remark.to_owned());
+            without_refused_name::<()>(&Err(refusal), &edits).map(|rest| rest.into_keys().collect())
+        };
+
+        assert_eq!(after("unsupported key: kafka.name"), Some(vec!["+a".to_owned()]));
+        assert_eq!(after("unsupported key: a; the supported keys are kafka.name"), None);
+    }
 
     #[test]
     fn an_empty_value_removes_an_attribute() {
