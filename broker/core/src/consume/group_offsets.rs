@@ -109,9 +109,19 @@ fn commit(progress: Progress<'_>, before: Option<i64>, offset: i64) -> Vec<Event
     subscribed::note(broker, group, &topic.name);
     // A pull would end a pending reset, but a Fetch names no group. For the same reason, deliveries are counted here.
     broker.state.offsets.take_reset(group, &topic.name, queue_id);
-    let end = broker.store.find_queue(&topic.name, queue_id).map(|it| broker.store.max_offset(it));
-    if let Some(count @ 1..) = before.zip(end).map(|(before, end)| offset.min(end) - before) {
-        broker.stats.given(group, &topic.name, count as usize, 0);
-    }
+    count_deliveries(progress, before, offset);
     if before == Some(offset) { Vec::new() } else { progress.events(offset) }
+}
+
+fn count_deliveries(progress: Progress<'_>, before: Option<i64>, offset: i64) {
+    let Progress { broker, topic, queue_id, group } = progress;
+    let Some(queue) = broker.store.find_queue(&topic.name, queue_id) else { return };
+    let fetched = &topic.traffic.fetched;
+
+    let start = before.unwrap_or_else(|| broker.store.min_offset(queue));
+    let passed = (offset.min(broker.store.max_offset(queue)) - start).max(0).cast_unsigned();
+    let count = if before.is_some() { passed } else { passed.min(fetched.unattributed()) };
+    if count > 0 {
+        broker.stats.given(group, &topic.name, count as usize, fetched.attribute(count) as usize);
+    }
 }

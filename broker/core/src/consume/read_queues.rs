@@ -239,6 +239,8 @@ impl Reader {
             (part.result.next_offset, part.result.max_offset) =
                 (read.next_offset.min(end), read.max_offset);
             (part.messages, part.result.records) = (read.entries.len(), read.slices.into_vec());
+            let bytes = part.result.records.iter().map(Bytes::len).sum();
+            topic.traffic.fetched.add(part.messages, bytes);
         }
         if let Some(copies) = &self.copies
             && CopyCheck::applies_to(&wanted.topic)

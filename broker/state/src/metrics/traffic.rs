@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use telemetry::{Counter, Histogram};
 
+use super::fetched::Fetched;
 use super::names::{self, SIZES};
 
 /// The type of a message, as producers know it.
@@ -36,6 +37,7 @@ pub struct Traffic {
     pub sizes: [OnceLock<Box<Histogram>>; MessageType::ALL.len()],
     pub transactions: OnceLock<Box<Transactions>>,
     pub delayed: OnceLock<Box<Delayed>>,
+    pub fetched: Fetched,
 }
 
 /// Messages that wait for their time.
