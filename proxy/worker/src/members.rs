@@ -15,8 +15,6 @@ use tokio::sync::watch;
 
 use crate::assignment::{Membership, WorkerGroup};
 
-const REFRESH_PERIOD: Duration = Duration::from_secs(1);
-
 /// This proxy's memberships in one group.
 #[derive(Debug)]
 pub struct Members {
@@ -42,6 +40,9 @@ struct View {
 }
 
 impl Members {
+    /// How often the list of proxies is fetched from a broker.
+    pub const REFRESH_PERIOD: Duration = Duration::from_secs(1);
+
     pub fn new(
         backend: Arc<Backend>,
         group: WorkerGroup,
@@ -88,7 +89,7 @@ impl Members {
             }
             tokio::select! {
                 () = membership.changed() => {}
-                () = tokio::time::sleep(REFRESH_PERIOD) => {}
+                () = tokio::time::sleep(Self::REFRESH_PERIOD) => {}
                 () = self.shutdown.cancelled() => break,
             }
         }

@@ -1,14 +1,17 @@
 //! Proxies that are added, stopped and killed while a flow runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use integration_tests::cluster::{self, wait_until};
+use integration_tests::wire::Wire;
+use protocol::body::GetConsumerListByGroupResponseBody;
+use protocol::flows::hash;
+use protocol::header::client::GetConsumerListByGroup;
 use serde_json::{Value, json};
 
 use super::shell::{Shell, flow_file, parsed, start};
 
-/// The time without a move after which the assignment of tasks counts as final.
-const SETTLING: std::time::Duration = std::time::Duration::from_secs(3);
 const KEYS: u64 = 20;
 const ROUND: u64 = 400;
 
@@ -33,45 +36,50 @@ fn publish(shell: &Shell, sent: &mut u64) {
     *sent += ROUND;
 }
 
-/// Waits until exactly `count` proxies run the flow, and returns the owner of each task.
-fn owners(shell: &Shell, count: usize) -> BTreeMap<String, String> {
-    let owners = |status: &Value| -> BTreeMap<String, String> {
-        let tasks = status["tasks"].as_array().unwrap().iter();
-        tasks.map(|task| (task["name"].to_string(), task["proxy"].to_string())).collect()
+/// The ids of the proxies that take the tasks of flows.
+fn members(broker: SocketAddr) -> Vec<String> {
+    let request = GetConsumerListByGroup { consumer_group: "FLOW_WORKERS".to_owned() };
+    let Ok((_, body)) = Wire::connect(broker).unwrap().ask(&request) else { return Vec::new() };
+    protocol::json::read::<GetConsumerListByGroupResponseBody>(&body).unwrap().consumer_id_list
+}
+
+/// Waits until `count` proxies have registered, and the status names the proxy with the highest hash for each task. With
+/// this rule, a proxy that joins takes only its own share, and no other task moves.
+fn wait_for_owners(shell: &Shell, broker: SocketAddr, count: usize) {
+    let flow = shell.json("flow show x");
+    let members =
+        wait_until("the proxies", || Some(members(broker)).filter(|ids| ids.len() == count));
+
+    let is_with_its_owner = |task: &Value| {
+        let key = format!("{}/{}", flow["id"].as_str().unwrap(), task["name"].as_str().unwrap());
+        let owner = members.iter().max_by_key(|id| hash(&[id.as_bytes(), key.as_bytes()])).unwrap();
+        task["proxy"].as_str().is_some_and(|proxy| owner.starts_with(&format!("{proxy}@")))
     };
-    owners(&shell.wait_for_status("x", |status| {
-        status["state"] == "running"
-            && owners(status).values().collect::<BTreeSet<_>>().len() == count
-    }))
+    shell.wait_for_status("x", |status| {
+        let tasks = status["tasks"].as_array().unwrap();
+        status["state"] == "running" && !tasks.is_empty() && tasks.iter().all(is_with_its_owner)
+    });
 }
 
 #[test]
 fn no_event_is_lost_or_repeated_from_one_proxy_to_three_and_back() {
     // The standalone server only serves the API, so that every task runs in a proxy that the test can end.
-    let (_server, shell) = start(&[("FERROMQ_PROXY__ENABLE_FLOWS", "false")]);
+    let ((server, _data), shell) = start(&[("FERROMQ_PROXY__ENABLE_FLOWS", "false")]);
     let proxy =
         |number| cluster::mixed_proxy(number, shell.nameserver, &[("httpPort", "off")]).unwrap().0;
     shell.ok("topic create x-in", "");
     shell.apply(&flow_file("x", COUNTER));
     let (mut first, mut sent) = (proxy(0), 0);
     publish(&shell, &mut sent);
-    owners(&shell, 1);
+    wait_for_owners(&shell, server.broker, 1);
 
     let mut second = proxy(1);
     publish(&shell, &mut sent);
-    // The second proxy appears with its first task, while others are still moving to it.
-    let mut before = BTreeMap::new();
-    wait_until("the tasks to stay in place", || {
-        std::thread::sleep(SETTLING);
-        let now = owners(&shell, 2);
-        std::mem::replace(&mut before, now) == before
-    });
+    wait_for_owners(&shell, server.broker, 2);
+
     let _third = proxy(2);
     publish(&shell, &mut sent);
-    let old: BTreeSet<&String> = before.values().collect();
-    wait_until("tasks that moved only to the new proxy", || {
-        owners(&shell, 3).iter().all(|(task, owner)| before[task] == *owner || !old.contains(owner))
-    });
+    wait_for_owners(&shell, server.broker, 3);
 
     publish(&shell, &mut sent);
     first.kill();
@@ -79,7 +87,7 @@ fn no_event_is_lost_or_repeated_from_one_proxy_to_three_and_back() {
     second.terminate().unwrap();
     publish(&shell, &mut sent);
     assert!(second.ended().unwrap().success());
-    owners(&shell, 1);
+    wait_for_owners(&shell, server.broker, 1);
 
     shell.wait_for("x-out", sent as usize);
     shell.wait_for_status("x", |status| status["lagMessages"] == 0 && status["lagSeconds"] == 0.0);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 use remoting::process::Shutdown;
 use tokio::sync::{Mutex, watch};
+use worker::Members;
 
 use crate::batch::Batch;
 use crate::census::Rounds;
@@ -21,8 +22,11 @@ use crate::topology::{Kind, Spec};
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a stopping task gives an outside source to acknowledge the last commit to its server.
 const ACKNOWLEDGE_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after another proxy has taken the task over. Usually the task is stopped here meanwhile.
-const FENCED_PAUSE: Duration = Duration::from_millis(300);
+/// The pause after another proxy has taken the task over. This proxy refreshes its list of proxies meanwhile, and then
+/// stops the task instead of taking it back.
+const FENCED_PAUSE: Duration = Members::REFRESH_PERIOD.saturating_add(Duration::from_millis(500));
+/// How often a task that commits nothing checks that the checkpoint still names it as the owner.
+const OWNER_CHECK_PERIOD: Duration = Duration::from_secs(10);
 /// The pause before a task starts again whose checkpoint has disappeared. If the flow was deleted, this proxy learns of it
 /// meanwhile.
 const DELETED_PAUSE: Duration = Duration::from_secs(30);
@@ -121,6 +125,7 @@ impl<'t> Session<'t> {
             biased;
             outcome = attempts => outcome?,
             halt = self.report_waiting() => return Err(halt),
+            () = self.wait_until_replaced() => return Err(Halt::Fenced),
             () = self.copy_positions() => {}
         }
         // The group of a paused flow then shows its exact position.
@@ -231,6 +236,30 @@ impl<'t> Session<'t> {
             reasons.mark_unchanged();
             if let Err(halt) = Box::pin(store.report(self.task.meter.waiting())).await {
                 return halt;
+            }
+        }
+    }
+
+    /// Returns when the checkpoint names another owner. A proxy with an outdated list of proxies can claim a task and then
+    /// stop it. An idle task would not notice that, and the flow's status would name the wrong proxy.
+    async fn wait_until_replaced(&self) {
+        let mut checked_sequence = None;
+        loop {
+            tokio::time::sleep(OWNER_CHECK_PERIOD).await;
+            let (owner, sequence) = match &*self.store.lock().await {
+                Store::Journal(journal, _) => {
+                    (journal.checkpoint().owner.clone(), journal.checkpoint().sequence)
+                }
+                Store::Group { .. } => continue,
+            };
+
+            let has_committed =
+                checked_sequence.replace(sequence).is_some_and(|before| before != sequence);
+            if !has_committed
+                && let Ok(Some(stored)) = Box::pin(self.task.stored()).await
+                && stored.owner != owner
+            {
+                return;
             }
         }
     }
