@@ -1,5 +1,6 @@
 //! Converts Kafka records to messages and back. `docs/internals/storage-format.md` describes the stored form.
 
+mod binding;
 mod headers;
 
 use std::borrow::Cow;
@@ -143,13 +144,18 @@ pub fn to_record<'a>(
     };
     let is_null =
         stored.body.is_empty() || body.is_empty() && mark.is_some_and(|it| it[0] == NULL_MARK);
-    Ok(RecordOf {
+    let mut record = RecordOf {
         offset: stored.queue_offset,
         time_ms: number(mark, 't').unwrap_or(stored.born_timestamp),
         key: long_key.map(Vec::from).or(binary).map(Cow::Owned).or_else(|| key.map(slice)),
         value: (!is_null).then_some(body),
         headers: merged.unwrap_or(headers),
-    })
+    };
+    // A record of a Kafka client is read exactly as it was written.
+    if mark.is_none() {
+        binding::apply(&mut record);
+    }
+    Ok(record)
 }
 
 /// The time that the producer has given to a message.
