@@ -90,6 +90,10 @@ pub fn properties(original: &Record<'_>) -> Vec<u8> {
         let id = crate::id::encode_offset_id(original.store_host, original.physical_offset);
         properties::append(&mut copied, name::UNIQ_KEY, id.as_bytes());
     }
+    if !properties::contains(&copied, name::BORN_TIMESTAMP) && original.born_timestamp > 0 {
+        let born_ms = original.born_timestamp.to_string();
+        properties::append(&mut copied, name::BORN_TIMESTAMP, born_ms.as_bytes());
+    }
     mark(&mut copied, original);
     copied
 }

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-pub use self::headers::Header;
+pub use self::headers::{Header, is_shared, merge as merge_headers};
 use super::varint::{put_field, take_field};
 use super::{BINARY_KEY_PREFIX, EMPTY_BODY, HEADERS_PROPERTY, NULL_MARK, PROPERTY};
 use crate::compression::{DecompressError, decompress};
@@ -27,6 +27,8 @@ pub const HASHED_KEY_PREFIX: &str = "sha256:";
 const PROPERTIES_BYTES_MAX: usize = 28 << 10;
 /// An append takes 0 as absent, and gRPC clients refuse times after the year 9999.
 const BORN_MS: RangeInclusive<i64> = 1..=253_402_300_799_999;
+/// The word of the mark for a body that is [`EMPTY_BODY`] in place of a null or empty value.
+const NO_VALUE_WORD: &str = " z";
 
 pub type Record = RecordOf<Bytes>;
 
@@ -95,12 +97,85 @@ pub fn to_message(record: Record, is_ordered: bool, out: &mut Vec<u8>) -> Messag
     Message { body, properties: start..out.len(), sys_flag, born_ms }
 }
 
+/// Like [`to_message`], for a writer that keeps only the properties and the body of a message. The properties then also
+/// state the time, unless it is `None`, and the result of [`send_flags`]. Returns the body.
+pub fn to_sent_message(record: Record, time_ms: Option<i64>, out: &mut Vec<u8>) -> Bytes {
+    let record = Record { time_ms: time_ms.unwrap_or(*BORN_MS.start()), ..record };
+    let Message { body, sys_flag, born_ms, .. } = to_message(record, false, out);
+    let born_ms = time_ms.filter(|_| born_ms != 0);
+
+    // The mark is the last property. It has the time too, because only FerroMQ's brokers apply `BORN_TIMESTAMP`.
+    out.pop();
+    if let Some(born_ms) = born_ms {
+        write!(out, " t{born_ms}").expect("a vector accepts all bytes");
+    }
+    if sys_flag != 0 {
+        out.extend_from_slice(NO_VALUE_WORD.as_bytes());
+    }
+    out.push(VALUE_END);
+
+    if let Some(born_ms) = born_ms {
+        properties::append(out, name::BORN_TIMESTAMP, born_ms.to_string().as_bytes());
+    }
+    body
+}
+
+/// The system flag with which a result of [`to_sent_message`] must be stored. It is 0 for all other messages.
+#[inline]
+pub fn send_flags(properties: &[u8], body: &[u8]) -> i32 {
+    let has_word = |mark: &[u8]| mark.ends_with(NO_VALUE_WORD.as_bytes());
+    match body.starts_with(EMPTY_BODY)
+        && properties::get(properties, PROPERTY).is_some_and(has_word)
+    {
+        true => sys_flag::COMPRESSED | sys_flag::COMPRESSION_ZLIB,
+        false => 0,
+    }
+}
+
+/// The parts of a stored body.
+#[derive(Debug)]
+pub struct Body<'a> {
+    /// It is still compressed if the message is.
+    pub value: &'a [u8],
+    pub long_key: Option<&'a [u8]>,
+    /// The JSON for [`merge_headers`], if the properties had no room for it.
+    pub long_headers: Option<&'a [u8]>,
+}
+
+impl<'a> Body<'a> {
+    pub fn of(properties: &[u8], body: &'a [u8]) -> Self {
+        Self::with_mark(properties::get(properties, PROPERTY), body)
+    }
+
+    /// `mark` is the value of [`PROPERTY`].
+    pub fn with_mark(mark: Option<&[u8]>, mut value: &'a [u8]) -> Self {
+        let [long_key, long_headers] = take_trailer(mark, &mut value).unwrap_or_default();
+        Self { value, long_key, long_headers }
+    }
+}
+
+/// The time that a value of [`PROPERTY`] states.
+pub fn marked_time_ms(mark: &[u8]) -> Option<i64> {
+    number(Some(mark), 't')
+}
+
+/// The key for a value of `KEYS`, unless that is the hash of a long key.
+pub fn key_bytes(text: &[u8]) -> Cow<'_, [u8]> {
+    let encoded = text.strip_prefix(BINARY_KEY_PREFIX.as_bytes());
+    encoded.and_then(|encoded| BASE64.decode(encoded).ok()).map_or(Cow::Borrowed(text), Cow::Owned)
+}
+
+/// The text that stands for a key which is too long.
+pub fn hashed_key(key: &[u8]) -> String {
+    format!("{HASHED_KEY_PREFIX}{}", hex::lower(&Sha256::digest(key)))
+}
+
 /// The value of `KEYS` for a key. Different keys get different values.
 pub fn key_text(key: &[u8]) -> Cow<'_, str> {
     let is_plain =
         |it: &&str| !it.starts_with(BINARY_KEY_PREFIX) && !it.starts_with(HASHED_KEY_PREFIX);
     if key.len() > KEY_BYTES_MAX {
-        return format!("{HASHED_KEY_PREFIX}{}", hex::lower(&Sha256::digest(key))).into();
+        return hashed_key(key).into();
     }
     let encoded = || format!("{BINARY_KEY_PREFIX}{}", BASE64.encode(key)).into();
     headers::printable(key).filter(is_plain).map_or_else(encoded, Cow::Borrowed)
@@ -132,12 +207,11 @@ pub fn to_record<'a>(
             headers.extend(value.map(|it| (slice(name.as_bytes()), Some(slice(it)))));
         }
     }
-    let mut body = stored.body;
-    let [long_key, long_headers] = take_trailer(mark, &mut body).unwrap_or_default();
+    let Body { value: body, long_key, long_headers } = Body::with_mark(mark, stored.body);
     let merged = long_headers.or(others).and_then(|it| headers::merge(&headers, it));
-    let binary =
-        key.and_then(|it| BASE64.decode(it.strip_prefix(BINARY_KEY_PREFIX.as_bytes())?).ok());
     let body = match body {
+        // A proxy of an earlier release forwards the messages of an outbox without their flags.
+        EMPTY_BODY if send_flags(stored.properties, body) != 0 => Cow::default(),
         _ if stored.sys_flag & sys_flag::COMPRESSED == 0 || body.is_empty() => slice(body),
         EMPTY_BODY => Cow::default(),
         _ => Cow::Owned(decompress(body)?),
@@ -147,7 +221,7 @@ pub fn to_record<'a>(
     let mut record = RecordOf {
         offset: stored.queue_offset,
         time_ms: number(mark, 't').unwrap_or(stored.born_timestamp),
-        key: long_key.map(Vec::from).or(binary).map(Cow::Owned).or_else(|| key.map(slice)),
+        key: long_key.map(slice).or_else(|| key.map(key_bytes)),
         value: (!is_null).then_some(body),
         headers: merged.unwrap_or(headers),
     };

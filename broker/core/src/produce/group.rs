@@ -390,7 +390,7 @@ impl Encoder<'_> {
         let send = Send {
             flag: message.flag,
             sys_flag: message.sys_flag,
-            born_timestamp: self.header.born_timestamp,
+            born_timestamp: props.own_born_ms().unwrap_or(self.header.born_timestamp),
             properties: Some(text),
             ..Send::plain("", message.topic, queue_id)
         };

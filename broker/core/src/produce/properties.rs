@@ -21,7 +21,7 @@ pub(super) struct SendProperties<'a> {
     /// Light queues that also receive the message.
     pub light_queues: Option<&'a [u8]>,
     pub lite_topic: Option<&'a [u8]>,
-    /// The message's own born time, which the header of a batch cannot carry.
+    /// The message's own born time, which the header of a batch or a group cannot carry.
     pub born_ms: Option<&'a [u8]>,
     /// The message has properties that only the broker may set.
     pub broker_only: bool,
@@ -56,6 +56,10 @@ impl<'a> SendProperties<'a> {
             }
         }
         props
+    }
+
+    pub(super) fn own_born_ms(&self) -> Option<i64> {
+        std::str::from_utf8(self.born_ms?).ok()?.parse().ok().filter(|ms| *ms > 0)
     }
 
     /// Whether the message names a queue by its priority, or light queues.

@@ -413,10 +413,9 @@ impl SendBatch {
         message: &batch::Message<'_>,
     ) -> Result<(), Refusal> {
         let batch::Message { entry, text, props, queue_id } = message;
-        let own_ms = props.born_ms.and_then(|it| std::str::from_utf8(it).ok()?.parse().ok());
         let send = Send {
             flag: entry.flag,
-            born_timestamp: own_ms.filter(|ms| *ms > 0).unwrap_or(send.born_timestamp),
+            born_timestamp: props.own_born_ms().unwrap_or(send.born_timestamp),
             properties: Some(text),
             ..*send
         };

@@ -33,7 +33,7 @@ enum Field {
 }
 
 /// Whether a property with this name is a header, and the reverse.
-pub(super) fn is_shared(key: &str) -> bool {
+pub fn is_shared(key: &str) -> bool {
     let is_system = || {
         properties::is_reserved(key)
             || SYSTEM_NAMES.contains(&key)
@@ -70,8 +70,8 @@ pub(super) fn split(headers: &[Header], out: &mut Vec<u8>, end: usize) -> Option
     (!others.is_empty()).then(|| serde_json::to_vec(&others).expect("arrays can be written"))
 }
 
-/// Inserts the result of [`split`] between the headers from properties. Returns `None` if `json` is malformed.
-pub(super) fn merge<'a>(
+/// Inserts the headers in `json` between those from properties. Returns `None` if `json` is malformed.
+pub fn merge<'a>(
     plain: &[Header<Cow<'a, [u8]>>],
     json: &[u8],
 ) -> Option<Vec<Header<Cow<'a, [u8]>>>> {
