@@ -72,6 +72,8 @@ pub struct ImportPlan {
 impl Admin {
     /// Plans the changes that make the cluster match `desired`. It fails if a broker would refuse one of them.
     ///
+    /// Topics and groups can be listed under their Kafka names; the plan has the stored names.
+    ///
     /// A pruning import keeps internal topics, and the entries for whose kind and name `keeps` returns true.
     pub async fn plan_import(
         &self,
@@ -84,6 +86,7 @@ impl Admin {
         let export = setup::read(&cluster).await?;
         let current = export.value;
         let warnings = [export.warnings, without_effect(&desired)].concat();
+        let desired = desired.with_stored_names(&current)?;
         let desired = desired.without_event_runtime().completed_by(&current);
         let mut plan = ImportPlan {
             changes: changes(&desired, &current, options.prune),

@@ -1,5 +1,7 @@
 //! The configuration of a cluster as one value, for export and import.
 
+mod names;
+
 use std::collections::BTreeMap;
 
 use protocol::body::{
