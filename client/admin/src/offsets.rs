@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::body::MessageQueue;
+use protocol::kafka::CONFIG_TOPIC;
 use protocol::perm;
 use remoting::clock;
 use serde::Serialize;
@@ -12,6 +13,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::pull::Pull;
 use crate::query::{backlog, known_time, last_consumed};
+use crate::topics::KafkaTopic;
 
 /// The timestamp that stands for the end of a queue.
 pub const END: i64 = -1;
@@ -35,6 +37,10 @@ pub struct QueueLag {
     pub last_consumed_ms: Option<i64>,
     /// The number of messages that retention deleted before the group consumed them.
     pub deleted_unread: i64,
+    /// The queue's partition for Kafka clients.
+    pub partition: Option<i32>,
+    /// The id of the Kafka member that the partition is assigned to.
+    pub member: Option<String>,
 }
 
 impl Admin {
@@ -72,9 +78,39 @@ impl Admin {
                 behind_seconds: oldest_unread_ms.map(|stored| (now - stored).max(0) / 1000),
                 last_consumed_ms: known_time(last_consumed(&offsets)),
                 deleted_unread,
+                partition: None,
+                member: None,
             });
         }
+        Box::pin(add_partitions(&self.cluster, group, &mut lags)).await;
         Ok(lags)
+    }
+}
+
+/// Adds the partitions and members of Kafka topics. The queues of each topic must be adjacent.
+async fn add_partitions(cluster: &Cluster, group: &str, lags: &mut [QueueLag]) {
+    if cluster.route(CONFIG_TOPIC).await.is_err() {
+        return;
+    }
+
+    let mut members = BTreeMap::new();
+    for member in cluster.consumer_connection(group, None).await.unwrap_or_default().connection_set
+    {
+        for (topic, partitions) in member.kafka_partitions.into_iter().flatten() {
+            for partition in partitions {
+                members.insert((topic.clone(), partition), member.client_id.clone());
+            }
+        }
+    }
+
+    let topics = Vec::from_iter(lags.chunk_by_mut(|one, next| one.topic == next.topic));
+    for queues in topics {
+        let Some(topic) = KafkaTopic::read(cluster, &queues[0].topic).await else { continue };
+        for lag in queues {
+            lag.partition = topic.partition(&lag.broker, lag.queue);
+            lag.member =
+                lag.partition.and_then(|number| members.remove(&(lag.topic.clone(), number)));
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub mod contents;
 mod copies;
+pub mod kafka_settings;
 mod partitions;
 pub mod receivers;
 pub(crate) mod review;
@@ -29,6 +30,7 @@ use crate::query::{backlog, is_closed, is_internal, known_time, last_consumed, m
 use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
 use crate::{names, validate};
 pub use access::Access;
+pub use partitions::KafkaTopic;
 use review::Review;
 use waiting::Waiting;
 
@@ -63,14 +65,14 @@ pub struct TopicQueue {
     pub end: i64,
     pub messages: i64,
     pub last_stored_ms: Option<i64>,
-    /// The topic's name and the queue's partition for Kafka clients. They are absent until such a client uses the topic.
+    /// The topic's name and the queue's partition for Kafka clients. They are absent unless such a client has used the topic, or it was created under a Kafka name.
     pub kafka_name: Option<String>,
     pub partition: Option<i32>,
 }
 
-/// Sets the Kafka name and the partitions. They stay absent if the partition table cannot be read.
+/// Sets the Kafka name and the partitions. A partition stays absent if it needs a table that cannot be read.
 pub(crate) async fn add_partitions(cluster: &Cluster, topic: &str, queues: &mut [TopicQueue]) {
-    let Some(table) = Box::pin(partitions::Table::read(cluster, topic)).await else { return };
+    let Some(table) = Box::pin(KafkaTopic::read(cluster, topic)).await else { return };
     for it in queues {
         (it.kafka_name, it.partition) =
             (Some(table.name.clone()), table.partition(&it.broker, it.queue));

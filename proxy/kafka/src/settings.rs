@@ -1,8 +1,8 @@
 //! Kafka's settings of a topic: their valid values, their defaults, and the attributes that give them effect.
 
-use std::collections::BTreeMap;
-
 use admin::archives::retention::{self, BrokerRetention};
+use admin::topics::kafka_settings::{self, HOUR_MS, LAG, RETENTION, is_unlimited, retention_ms};
+pub(crate) use admin::topics::kafka_settings::{POLICY, Settings, has_policy, items};
 use kafka_core::error::Refusal;
 use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
@@ -13,14 +13,6 @@ use protocol::request::RequestCode;
 
 use crate::server::Server;
 
-pub(crate) type Settings = BTreeMap<String, String>;
-
-pub(crate) const POLICY: &str = "cleanup.policy";
-const RETENTION: &str = "retention.ms";
-const LAG: &str = "min.compaction.lag.ms";
-const HOUR_MS: i64 = 3_600_000;
-/// A retention of ten years counts as unlimited.
-const UNLIMITED_MS: i64 = 10 * 365 * 24 * HOUR_MS;
 const VALUE_BYTES_MAX: usize = 1024;
 const NEVER: &str = "9223372036854775807";
 
@@ -118,40 +110,8 @@ pub(crate) fn check(key: &str, value: &str) -> Result<(), Refusal> {
     Err(invalid(format!("`{key}` must be {expected}")))
 }
 
-pub(crate) fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim)
-}
-
-pub(crate) fn has_policy(settings: &Settings, policy: &str) -> bool {
-    items(settings.get(POLICY).map_or("delete", String::as_str)).any(|it| it == policy)
-}
-
-/// The settings that were given for a topic. Its attributes have precedence, because other tools can change them.
 pub(crate) fn given(topic: &Topic) -> Settings {
-    let (mut settings, attributes) = (topic.settings.clone(), &topic.config.attributes);
-    if attributes.contains_key(COMPACTION_RETENTION_MS)
-        && !(has_policy(&settings, "compact") && has_policy(&settings, "delete"))
-    {
-        settings.insert(POLICY.to_owned(), "compact,delete".to_owned());
-    } else if topic.config.is_compacted() {
-        settings.entry(POLICY.to_owned()).or_insert_with(|| "compact".to_owned());
-    } else if attributes.contains_key(RETENTION_UNLIMITED) && !is_unlimited(&settings) {
-        settings.insert(RETENTION.to_owned(), "-1".to_owned());
-    } else if !attributes.contains_key(RETENTION_UNLIMITED) && is_unlimited(&settings) {
-        settings.remove(RETENTION);
-    }
-    for (key, attribute) in [(LAG, COMPACTION_LAG_MS), (RETENTION, COMPACTION_RETENTION_MS)] {
-        settings.extend(attributes.get(attribute).map(|it| (key.to_owned(), it.clone())));
-    }
-    settings
-}
-
-fn retention_ms(settings: &Settings) -> Option<i64> {
-    settings.get(RETENTION)?.parse().ok()
-}
-
-fn is_unlimited(settings: &Settings) -> bool {
-    retention_ms(settings).is_some_and(|it| !(0..UNLIMITED_MS).contains(&it))
+    kafka_settings::given(&topic.settings, &topic.config)
 }
 
 pub(crate) fn invalid(message: impl ToString) -> Refusal {

@@ -177,7 +177,7 @@ pub(super) async fn detail(
     }
     queue_list.sort_by(|one, other| (&one.broker, one.queue).cmp(&(&other.broker, other.queue)));
     if missing.is_empty()
-        && brokers.iter().any(|it| it.attributes.contains_key(protocol::attributes::KAFKA_ID))
+        && brokers.iter().flat_map(|it| it.attributes.keys()).any(|key| key.starts_with("kafka."))
     {
         crate::topics::add_partitions(cluster, topic, &mut queue_list).await;
     }

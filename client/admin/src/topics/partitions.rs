@@ -1,34 +1,86 @@
-//! Reads the name and the partition numbers that a topic has for Kafka clients.
+//! Reads the name, the partition numbers and the settings that a topic has for Kafka clients.
 
 use std::collections::HashMap;
 
-use protocol::attributes::KAFKA_ID;
-use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
+use protocol::attributes::{KAFKA_ID, KAFKA_NAME};
+use protocol::body::{TopicConfig, TopicRouteData};
+use protocol::kafka::TopicRecord;
+use protocol::naming::Name;
+use protocol::request::RequestCode;
 
+use super::kafka_settings::{self, HOUR_MS, POLICY, RETENTION, Settings};
+use crate::archives::retention::{self, BrokerRetention};
 use crate::cluster::{Cluster, Master, static_leaders};
 use crate::scaling::kafka_tables::Entry;
 
-pub(super) struct Table {
-    pub(super) name: String,
+/// A topic that a Kafka client has used, or that was created under a Kafka name.
+#[derive(Debug, Clone)]
+pub struct KafkaTopic {
+    pub name: String,
     /// `None` if each partition has the id of its queue.
     numbers: Option<HashMap<(String, i32), i32>>,
+    recorded: Settings,
+    config: TopicConfig,
+    master: Master,
 }
 
-impl Table {
-    pub(super) async fn read(cluster: &Cluster, topic: &str) -> Option<Self> {
-        cluster.route_if_any(CONFIG_TOPIC).await.ok()??;
+impl KafkaTopic {
+    /// Returns `None` for another topic, and if the topic cannot be read.
+    pub async fn read(cluster: &Cluster, topic: &str) -> Option<Self> {
         let route = cluster.route(topic).await.ok()?;
         let master = route.broker_datas.iter().find_map(Master::of)?;
         let config = cluster.topic_config(&master.address, topic).await.ok()??;
-        let id = config.attributes.get(KAFKA_ID)?;
-        let value = Entry::read(cluster, format!("topic/{topic}")).await.ok()??.value;
-        let record = serde_json::from_value::<TopicRecord>(value).ok().filter(|it| it.id == *id)?;
+
+        let name = Name::of_topic(topic, &config.attributes).to_string();
+        let record = match config.attributes.get(KAFKA_ID) {
+            // The user may lack the permission to read the record.
+            Some(id) => Box::pin(stored_record(cluster, topic, id)).await.unwrap_or_default(),
+            None if config.attributes.contains_key(KAFKA_NAME) => first_record(&route),
+            None => return None,
+        };
+
+        let name = if record.name.is_empty() { name } else { record.name };
         let is_listed = !config.is_compacted() && static_leaders(&route).is_none();
         let numbers = is_listed.then(|| record.partitions.into_iter().zip(0..).collect());
-        Some(Self { name: record.name, numbers })
+        Some(Self { name, numbers, recorded: record.settings, config, master })
     }
 
-    pub(super) fn partition(&self, broker: &str, queue: i32) -> Option<i32> {
-        self.numbers.as_ref().map_or(Some(queue), |it| it.get(&(broker.to_owned(), queue)).copied())
+    pub fn partition(&self, broker: &str, queue: i32) -> Option<i32> {
+        let Some(numbers) = &self.numbers else { return Some(queue) };
+        numbers.get(&(broker.to_owned(), queue)).copied()
     }
+
+    /// The settings that were given for the topic, and the cleanup policy and retention that apply otherwise.
+    pub async fn settings(&self, cluster: &Cluster) -> Settings {
+        let mut settings = kafka_settings::given(&self.recorded, &self.config);
+        settings.entry(POLICY.to_owned()).or_insert_with(|| "delete".to_owned());
+
+        if !self.config.is_compacted()
+            && !settings.contains_key(RETENTION)
+            && let Ok(of_broker) =
+                cluster.settings(&self.master.address, RequestCode::GetBrokerConfig).await
+        {
+            let own = retention::attribute(&self.config.attributes);
+            let hours = BrokerRetention::of(&of_broker).effective(own);
+            settings.insert(RETENTION.to_owned(), hours.saturating_mul(HOUR_MS).to_string());
+        }
+        settings
+    }
+}
+
+async fn stored_record(cluster: &Cluster, topic: &str, id: &str) -> Option<TopicRecord> {
+    let value = Entry::read(cluster, format!("topic/{topic}")).await.ok()??.value;
+    serde_json::from_value::<TopicRecord>(value).ok().filter(|record| record.id == id)
+}
+
+/// The partitions that a topic gets when a Kafka client first uses it.
+fn first_record(route: &TopicRouteData) -> TopicRecord {
+    let mut holders = Vec::from_iter(&route.queue_datas);
+    holders.sort_by_key(|holder| &holder.broker_name);
+
+    let mut record = TopicRecord::default();
+    for holder in holders {
+        record.add_queues(&holder.broker_name, holder.read_queue_nums);
+    }
+    record
 }
