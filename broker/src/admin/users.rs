@@ -16,6 +16,7 @@ use protocol::header::auth::{
     UpdateUser,
 };
 use protocol::json::{self, Dialect};
+use protocol::naming::stored_part;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use serde::Serialize;
@@ -222,12 +223,11 @@ fn merge(context: &Context<'_>, subject: String) -> Outcome {
     new.check().map_err(invalid)?;
     // Stock takes these too, so scripts and exported files may have them.
     let entries = new.policies.iter().flat_map(|policy| &policy.entries);
-    for resource in entries.filter(|entry| entry.matches_nothing()).map(|entry| &entry.resource) {
-        warn!(
-            user = subject,
-            resource,
-            "this resource matches nothing, because `*` is a wildcard only at the end of a name"
-        );
+    for entry in entries {
+        if let Some(reason) = entry.why_unmatched() {
+            let resource = &entry.resource;
+            warn!(user = subject, resource, "this resource matches nothing, because {reason}");
+        }
     }
     let _deciding = context.broker.deciding.lock();
     once(context, &subject, || {
@@ -290,14 +290,14 @@ pub fn get_acl(context: &Context<'_>) -> Outcome {
 /// Code 3010: the entries of such resources, of such subjects.
 pub fn list_acls(context: &Context<'_>) -> Outcome {
     let request: ListAcls = context.header()?;
-    let (subject, resource) =
-        (request.subject_filter.unwrap_or_default(), request.resource_filter.unwrap_or_default());
+    let subject = request.subject_filter.unwrap_or_default();
+    let resource = stored_part(&request.resource_filter.unwrap_or_default());
     let access = context.broker.state.users.access();
     let wanted = access.acls().filter(|(_, acl)| acl.subject.contains(&subject));
     let matching = |acl: &Acl| {
         let mut acl = acl.clone();
         for policy in &mut acl.policies {
-            policy.entries.retain(|entry| entry.resource.contains(&resource));
+            policy.entries.retain(|entry| stored_part(&entry.resource).contains(&resource));
         }
         acl.policies.retain(|policy| !policy.entries.is_empty());
         (!acl.policies.is_empty()).then_some(acl)

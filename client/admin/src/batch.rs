@@ -12,6 +12,7 @@ use protocol::header::auth::DeleteAcl;
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::header::topic::DeleteTopic;
 use protocol::json::{self, Dialect};
+use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use serde::Serialize;
 
@@ -202,9 +203,12 @@ impl<'a> Writer<'a> {
                 {
                     let (subject, policy_type) =
                         (Some(subject.clone()), policy.policy_type.clone());
-                    cluster
-                        .ask(address, &DeleteAcl { subject, policy_type, resource: Some(resource) })
-                        .await?;
+                    let request = DeleteAcl { subject, policy_type, resource: Some(resource) };
+                    match cluster.ask(address, &request).await {
+                        // The last entry has gone with another spelling of its resource.
+                        Err(error) if error.is(ReplyCode::PolicyNotExist) => {}
+                        outcome => drop(outcome?),
+                    }
                 }
             }
         }

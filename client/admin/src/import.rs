@@ -151,9 +151,11 @@ fn without_effect(desired: &Setup) -> Vec<String> {
                     entry.resource
                 ));
             }
-            if validate::stored(entry).is_ok_and(|it| it.matches_nothing()) {
+            if let Some(reason) =
+                validate::stored(entry).ok().and_then(|entry| entry.why_unmatched())
+            {
                 warnings.push(format!(
-                    "user `{name}`: `{}` matches nothing, because `*` is a wildcard only at the end of a name",
+                    "user `{name}`: `{}` matches nothing, because {reason}",
                     entry.resource
                 ));
             }

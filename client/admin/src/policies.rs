@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use auth::role::{ADMIN, Role};
-use auth::{Action, Decision, Named, PolicyType, Secret};
+use auth::{Action, Decision, Named, Permissions, PolicyType, Secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -55,13 +55,10 @@ impl UserPolicyEntry {
     fn check(&self, old: &[Self]) -> Result<(), String> {
         let entry = self.stored();
         entry.check().map_err(|error| error.to_string())?;
-        if entry.matches_nothing() && !old.contains(self) {
-            return Err(format!(
-                "`{}` matches nothing, because `*` is a wildcard only at the end of a name",
-                self.resource
-            ));
+        match entry.why_unmatched().filter(|_| !old.contains(self)) {
+            Some(reason) => Err(format!("`{}` matches nothing, because {reason}", self.resource)),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     pub(crate) fn stored(&self) -> auth::Entry {
@@ -134,8 +131,8 @@ impl UserAccount {
             && other.policies.iter().all(|it| self.policies.contains(it))
     }
 
-    /// Decides as a broker does on a request of this user that comes from `source`.
-    pub fn decide(
+    /// Decides as a broker does on a request of this user that comes from `source`. `resource` has a stored name.
+    pub(crate) fn decide(
         &self,
         resource: Named<'_>,
         action: Action,
@@ -144,9 +141,12 @@ impl UserAccount {
         let mut acl = acl_of(&self.name, &self.policies);
         self.roles.iter().for_each(|role| acl.extend(role.policy().entries));
         let is_super = self.super_user || self.roles.iter().any(|it| it.name == ADMIN);
-        let entry = acl.deciding_entry(resource, &[action], source);
-        let (allowed, reason, entry) = match entry.map(|(kind, it)| UserPolicyEntry::new(kind, it))
-        {
+
+        let permissions = Permissions::new(&acl.policies);
+        let deciding = permissions.deciding_entry(resource, &[action], source);
+        let entry =
+            deciding.map(|compiled| UserPolicyEntry::new(compiled.policy_type, &compiled.entry));
+        let (allowed, reason, entry) = match entry {
             _ if !self.enabled => (false, DecisionReason::Disabled, None),
             _ if is_super => (true, DecisionReason::SuperUser, None),
             Some(entry) => (entry.allow, DecisionReason::Entry, Some(entry)),

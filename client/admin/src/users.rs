@@ -1,11 +1,14 @@
 //! Reads and changes users. Each broker group stores its own users, so the groups can differ.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use auth::role::BLOCKED;
 use auth::temporary::PERSON_PREFIX;
+use auth::{Action, Kind, Named};
 use protocol::header::auth::{DeleteAcl, GetAcl, UpdateAcl};
 use protocol::json::{self, Dialect};
+use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 use serde::Serialize;
 
@@ -15,7 +18,7 @@ use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::{Answers, MissingBroker};
-use crate::policies::{UserAccount, UserPolicyEntry, UserSpec, acl_of};
+use crate::policies::{PermissionDecision, UserAccount, UserPolicyEntry, UserSpec, acl_of};
 use crate::roles::has_member;
 use crate::validate;
 
@@ -278,6 +281,30 @@ impl StoredUser {
         })
     }
 
+    /// Decides as a broker does on a request from `source`. A Kafka name means what it means to a Kafka client.
+    pub async fn decide(
+        &self,
+        Named { kind, name }: Named<'_>,
+        action: Action,
+        source: IpAddr,
+    ) -> Result<PermissionDecision, Error> {
+        let account = self.existing()?;
+        let Named { kind, name } = match kind {
+            Kind::Topic => auth::copies::resource_of(name),
+            _ => Named { kind, name },
+        };
+        let decide = |name: &str| account.decide(Named { kind, name }, action, source);
+        let decision = decide(&auth::stored_name(kind, name));
+
+        // Only an entry for one of the two topics with this name makes it necessary to ask which of them exists.
+        match Name::topic(name).ok().filter(|_| kind == Kind::Topic) {
+            Some(topic) if topic.bus_topic().is_some_and(|other| decide(&other) != decision) => {
+                Ok(decide(&self.admin.cluster.resolve_topic(&topic).await?))
+            }
+            _ => Ok(decision),
+        }
+    }
+
     /// The broker groups that lack the user or differ from [`Self::existing`], each with a sentence that says so.
     pub fn differing(&self) -> Vec<(String, String)> {
         let versions = self.copies.found.iter().map(|(master, it)| (master, it.as_ref()));
@@ -411,14 +438,19 @@ async fn save(
         let request = UpdateAcl { subject: subject.clone() };
         cluster.ask_with(address, &request, json::write(&acl, Dialect::Fastjson)).await?;
     }
-    let mut settled: Vec<&UserPolicyEntry> = after.policies.iter().collect();
-    for entry in old {
-        if !settled.iter().any(|it| it.has_place_of(entry)) {
-            let policy_type = Some(if entry.default { "Default" } else { "Custom" }.to_owned());
-            let resource = Some(entry.resource.clone());
-            let request = DeleteAcl { subject: subject.clone(), policy_type, resource };
-            cluster.ask(address, &request).await?;
-            settled.push(entry);
+
+    // Each spelling of a resource is deleted, because an older broker does not know that they are the same.
+    let gone =
+        old.iter().filter(|entry| !after.policies.iter().any(|kept| kept.has_place_of(entry)));
+    for (is_default, resource) in
+        BTreeSet::from_iter(gone.map(|entry| (entry.default, &entry.resource)))
+    {
+        let policy_type = Some(if is_default { "Default" } else { "Custom" }.to_owned());
+        let request =
+            DeleteAcl { subject: subject.clone(), policy_type, resource: Some(resource.clone()) };
+        match cluster.ask(address, &request).await {
+            Err(error) if error.is(ReplyCode::PolicyNotExist) => {}
+            outcome => drop(outcome?),
         }
     }
     Ok(())

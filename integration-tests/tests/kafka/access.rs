@@ -9,7 +9,9 @@ use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::*;
 use kafka_wire::sasl::{Mechanism, Scram};
 use protocol::frame::Command;
+use protocol::header::pull::PullMessage;
 use protocol::header::send::Send;
+use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
 use crate::client::{Answer, Client, answer, plain, produce_request, record, retry, text};
@@ -79,14 +81,105 @@ fn the_dead_letters_of_a_denied_topic_are_denied() {
     }
     let mut wire = Wire::connect(master_address(site.shell.nameserver).unwrap()).unwrap();
     let send =
-        Send { properties: Some("RETRY_TOPIC\u{1}pay\u{2}"), ..Send::plain("p", "%DLQ%g", 0) };
+        Send { properties: Some("RETRY_TOPIC\u{1}hr%pay\u{2}"), ..Send::plain("p", "%DLQ%g", 0) };
     let request =
         Command::request(RequestCode::SendMessage.to_wire(), &send).with_body(b"x".to_vec());
     assert_eq!(wire.call(request).unwrap().code, 0);
     let mut client = signed_in(&site, "ann");
     assert_eq!(client.values(".DLQ.g", 0), ["x"]);
-    site.shell.ok("user deny ann Topic:pay -a Sub", "");
+    site.shell.ok("user deny ann Topic:hr.pay -a Sub", "");
     assert_eq!(client.read(".DLQ.g", 0, 0), Err(TopicAuthorizationFailed));
+}
+
+/// Whether Ann may read a topic, according to a Kafka client, a remoting client and `user check`.
+fn ann_reads(site: &Site, kafka_name: &str, stored: &str) -> [bool; 3] {
+    let fetched = signed_in(site, "ann").read(kafka_name, 0, 0);
+    assert!(matches!(fetched, Ok(_) | Err(TopicAuthorizationFailed)), "{kafka_name}: {fetched:?}");
+
+    let pull = PullMessage::everything("TOOLS_CONSUMER", stored, 0, 0, 1);
+    let request = Command::request(RequestCode::PullMessage.to_wire(), &pull);
+    let pulled = remoting_client(site, "ann").call(request).unwrap().code;
+    assert!([0, ReplyCode::NoPermission.to_wire()].contains(&pulled), "{stored}: {pulled}");
+
+    let checked = site.shell.json(&format!("user check ann Topic:{kafka_name} Sub"));
+    [fetched.is_ok(), pulled == 0, checked[0]["allowed"] == true]
+}
+
+fn remoting_client(site: &Site, user: &str) -> Wire {
+    let address = master_address(site.shell.nameserver).unwrap();
+    Wire::connect(address).unwrap().signing_as(Some(auth::Credentials::new(user, "secret")))
+}
+
+#[test]
+fn kafka_names_in_policies_decide_alike_for_kafka_and_remoting_clients() {
+    // The test asks for the broker's address without a signature. Signed requests are still checked.
+    let site = secured(&[("auth.mode", "permissive")]);
+    let long = format!("hr.{}", "long.".repeat(40));
+    let shortened = protocol::kafka::stored_topic(&long);
+    let topics = [("hr.pay", "hr%pay"), ("hr.bus", "hr|bus"), (&long, &shortened), ("hrs", "hrs")];
+
+    let mut root = signed_in(&site, "root");
+    site.shell.ok("topic create hr|bus --queues 1", "");
+    for name in ["hr.pay", &long, "hrs"] {
+        retry(|| root.create(name, 1, &[]));
+    }
+    for (name, _) in topics {
+        retry(|| root.produce(name, 0, plain(&[record(1)])));
+    }
+    site.shell.ok("user create ann", "secret");
+    site.shell.ok("user allow ann Group:TOOLS_CONSUMER", "");
+
+    let long_prefix = format!("{}*", &long[..150]);
+    for (allowed, denied, expected) in [
+        ("*", "hr.pay", [false, true, true, true]),
+        ("*", "hr.bus", [true, false, true, true]),
+        ("*", "hr%bus", [true, false, true, true]),
+        ("*", "hr.*", [false, false, false, true]),
+        ("*", &long, [true, true, false, true]),
+        ("*", &long_prefix, [true, true, false, true]),
+        ("hr.*", "hr.pay", [false, true, true, false]),
+        ("hr|bus", "other", [false, true, false, false]),
+        ("hr%bus", "other", [false, false, false, false]),
+    ] {
+        site.shell.ok(&format!("user allow ann Topic:{allowed}"), "");
+        site.shell.ok(&format!("user deny ann Topic:{denied}"), "");
+        for ((name, stored), reads) in topics.into_iter().zip(expected) {
+            assert_eq!(ann_reads(&site, name, stored), [reads; 3], "{allowed}, {denied}: {name}");
+        }
+        site.shell.ok(&format!("user revoke ann Topic:{allowed} Topic:{denied}"), "");
+    }
+
+    site.shell.ok("role create hr --base reader --names hr.* --user ann", "");
+    site.shell.ok("user allow ann Topic:hr%pay", "");
+    site.shell.ok("user deny ann Topic:hr.pay", "");
+    assert_eq!(ann_reads(&site, "hr.bus", "hr|bus"), [true; 3]);
+    assert_eq!(ann_reads(&site, "hr.pay", "hr%pay"), [false; 3]);
+
+    let shown = site.shell.ok("user show ann", "");
+    assert!(shown.contains("Topic:hr.pay") && !shown.contains('%'), "{shown}");
+    site.shell.fails("user allow ann Topic:.*", "", &["matches nothing", "Topic:.DLQ.*"]);
+}
+
+#[test]
+fn a_group_has_its_kafka_name_in_policies() {
+    let site = secured(&[]);
+    site.shell.ok("user create ann", "secret");
+    site.shell.ok("user allow ann Group:shop.* Group:app:v1", "");
+    site.shell.ok("user deny ann Group:shop.audit Group:shop.eu:*", "");
+
+    let mut client = signed_in(&site, "ann");
+    for (group, is_allowed) in [
+        ("shop.billing", true),
+        ("app:v1", true),
+        ("app:v2", false),
+        ("shop.audit", false),
+        ("shop.eu:billing", false),
+    ] {
+        let found = client.call(3, &FindCoordinatorRequest::default().with_key(text(group)));
+        let is_refused = answer(found.error_code, ()) == Err(GroupAuthorizationFailed);
+        let checked = site.shell.json(&format!("user check ann Group:{group} Sub"));
+        assert_eq!([!is_refused, checked[0]["allowed"] == true], [is_allowed; 2], "{group}");
+    }
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! All users and policies of a cluster, with authentication and authorization against them.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::credentials::Credentials;
 use crate::need::{Action, Named};
-use crate::policy::{self, Acl, Decision};
+use crate::permissions::{self, CompiledEntries, Denied, Permissions};
+use crate::policy::Acl;
 use crate::principal::{Principal, Rank};
 use crate::role::{self, Role};
 use crate::roles::{CompiledRole, Roles};
@@ -21,7 +21,7 @@ use crate::user::{User, UserStatus, UserType};
 pub struct Access {
     users: BTreeMap<Arc<str>, User>,
     /// By user.
-    acls: BTreeMap<String, Acl>,
+    acls: BTreeMap<String, CompiledAcl>,
     /// What processes of this cluster sign with. They need no user.
     members: Option<Credentials>,
     roles: Roles,
@@ -29,33 +29,10 @@ pub struct Access {
     clock: Option<fn() -> i64>,
 }
 
-/// Why somebody may not do something.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("User:{user} has no permission to access {resource} from {source_ip}, {why} {}", needed(.actions))]
-pub struct Denied {
-    user: String,
-    resource: String,
-    source_ip: IpAddr,
-    why: &'static str,
-    /// One of these would have been enough.
-    actions: Vec<Action>,
-}
-
-/// This follows RocketMQ's sentence, which names no action, so that tools still recognize that sentence.
-fn needed(actions: &[Action]) -> String {
-    let names = Vec::from_iter(actions.iter().map(|action| action.name()));
-    format!("The request needs the action {}.", names.join(" or "))
-}
-
-/// Whether a permission would read the staged batches of Kafka transactions, or forge them or their state.
-fn reaches_staged(Named { kind, name }: Named<'_>, any: &[Action]) -> bool {
-    use protocol::kafka::{COORDINATOR_TOPIC, PRODUCERS_PREFIX, STAGED_PREFIX};
-    let reaches = if name.starts_with(STAGED_PREFIX) {
-        any.iter().any(|it| matches!(it, Action::Pub | Action::Sub | Action::Get))
-    } else {
-        (name.starts_with(PRODUCERS_PREFIX) || name == COORDINATOR_TOPIC) && any == [Action::Pub]
-    };
-    reaches && kind == crate::need::Kind::Topic
+#[derive(Debug)]
+struct CompiledAcl {
+    acl: Acl,
+    entries: CompiledEntries,
 }
 
 impl Access {
@@ -172,24 +149,10 @@ impl Access {
         if principal.is_super() {
             return Ok(());
         }
-        let own = self.acls.get(principal.name()).map_or(&[][..], |acl| &acl.policies);
-        let shared =
-            self.roles.of(principal.name(), principal.grant.as_deref()).map(|it| &it.policy);
-        let why = match policy::decide(&own.iter().chain(shared), named, any, source) {
-            Some(Decision::Allow) if reaches_staged(named, any) => {
-                "only a super user can access the state of Kafka transactions."
-            }
-            Some(Decision::Allow) => return Ok(()),
-            Some(Decision::Deny) => "the decision is deny.",
-            None => "no matched policies.",
-        };
-        Err(Denied {
-            user: principal.name().to_owned(),
-            resource: named.to_string(),
-            source_ip: source,
-            why,
-            actions: any.to_vec(),
-        })
+        let own = self.acls.get(principal.name()).map_or(&[][..], |own| &own.entries);
+        let roles = self.roles.of(principal.name(), principal.grant.as_deref());
+        let entries = own.iter().chain(roles.flat_map(|role| role.entries.iter()));
+        permissions::authorize(&entries, principal, named, any, source)
     }
 
     /// The same for somebody who was authenticated a while ago, and may have been changed, disabled or deleted since.
@@ -208,13 +171,11 @@ impl Access {
         principal.is_member() || now.is_some_and(allows)
     }
 
-    /// All policies that decide for a principal: its own, and those of its roles.
-    pub fn policies(&self, principal: &Principal) -> Cow<'_, Acl> {
-        let mut acl = self.acls.get(principal.name()).map(Cow::Borrowed).unwrap_or_default();
-        for role in self.distinct_roles(principal).into_values() {
-            acl.to_mut().extend(role.policy.entries.clone());
-        }
-        acl
+    /// All entries that decide for a principal: its own, and those of its roles.
+    pub fn permissions(&self, principal: &Principal) -> Permissions {
+        let own = self.acls.get(principal.name()).map(|own| &own.entries);
+        let shared = self.distinct_roles(principal).into_values().map(|role| &role.entries);
+        Permissions(own.into_iter().chain(shared).cloned().collect())
     }
 
     pub fn role_names(&self, principal: &Principal) -> Vec<String> {
@@ -288,13 +249,13 @@ impl Access {
         self.roles.remove_user(name);
     }
 
-    /// The entries of a user without those of its roles; see [`Self::policies`].
+    /// The entries of a user without those of its roles; see [`Self::permissions`].
     pub fn acl(&self, user: &str) -> Option<&Acl> {
-        self.acls.get(user)
+        self.acls.get(user).map(|own| &own.acl)
     }
 
     pub fn acls(&self) -> impl Iterator<Item = (&str, &Acl)> {
-        self.acls.iter().map(|(user, acl)| (user.as_str(), acl))
+        self.acls.iter().map(|(user, own)| (user.as_str(), &own.acl))
     }
 
     /// Without policies there is none.
@@ -302,7 +263,8 @@ impl Access {
         if acl.policies.is_empty() {
             self.acls.remove(user);
         } else {
-            self.acls.insert(user.to_owned(), acl);
+            let entries = permissions::compile(&acl.policies);
+            self.acls.insert(user.to_owned(), CompiledAcl { acl, entries });
         }
     }
 }

@@ -7,7 +7,8 @@ use protocol::properties::{self, name as property};
 use protocol::{flows, internal, light, mirrors, name};
 
 use crate::need::{Action, Kind, Named};
-use crate::policy::{Acl, Decision, single_resource};
+use crate::permissions::{Breadth, CompiledEntry, Permissions};
+use crate::policy::Decision;
 
 /// The property of a stored delivery that names its bus.
 const BUS: &str = "EB_BUS";
@@ -24,7 +25,7 @@ pub trait Lineage: Debug + Send + Sync {
 /// The denials of one user, applied to the contents of one resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Denials<'a> {
-    pub acl: &'a Acl,
+    pub permissions: &'a Permissions,
     pub source: IpAddr,
     pub lineage: Option<&'a dyn Lineage>,
     /// The resource that the user asks for, and the actions of which one is required.
@@ -112,8 +113,8 @@ impl Denials<'_> {
     }
 
     fn of_topic(&self, topic: &str, depth: usize) -> Option<String> {
-        if self.denies(topic) {
-            return Some(topic.to_owned());
+        if let Some(denial) = self.denial(topic) {
+            return Some(denial.shown_name(topic).to_owned());
         }
         let named = Named { kind: Kind::Topic, name: topic };
         is_derived(topic).then(|| self.of_sources(named, depth + 1)).flatten()
@@ -132,29 +133,33 @@ impl Denials<'_> {
     /// Messages of an unknown source can belong to any denied topic. An entry with the holder's exact name states that
     /// they may be read.
     pub fn of_unknown_source(&self) -> Option<String> {
-        let entry = self.acl.deciding_entry(self.holder, self.any, self.source);
-        let is_named = entry.is_some_and(|(_, it)| single_resource(&it.resource).is_some());
+        let entry = self.permissions.deciding_entry(self.holder, self.any, self.source);
+        let is_named = entry.is_some_and(|entry| entry.breadth == Breadth::Name);
         self.any_topic().filter(|_| !is_named)
     }
 
     /// The name or the pattern of the first denied topic.
     pub(crate) fn any_topic(&self) -> Option<String> {
-        let entries = self.acl.policies.iter().flat_map(|policy| &policy.entries);
-        entries.filter(|entry| entry.decision == Decision::Deny).find_map(|entry| {
-            let (kind, pattern) = entry.resource.trim().split_once(':')?;
-            // A pattern matches its own text.
-            (kind.eq_ignore_ascii_case("topic") && self.denies(pattern)).then(|| pattern.to_owned())
-        })
+        let mut denials = self.permissions.entries().filter(|compiled| {
+            compiled.entry.decision == Decision::Deny && compiled.kind == Some(Kind::Topic)
+        });
+
+        // A pattern matches its own text.
+        let effective = denials.find(|compiled| {
+            compiled.spellings.patterns.iter().any(|pattern| self.denial(pattern).is_some())
+        });
+        effective.map(|compiled| compiled.entry.name().to_owned())
     }
 
     /// A denial of all topics is a default, so it yields to a permission for the holder unless that is `*`.
-    fn denies(&self, topic: &str) -> bool {
-        let entry = |named| Some(self.acl.deciding_entry(named, self.any, self.source)?.1);
-        entry(Named { kind: Kind::Topic, name: topic }).is_some_and(|it| {
-            let resource = it.resource.trim();
-            let is_default = resource == "*" || resource.eq_ignore_ascii_case("Topic:*");
-            it.decision == Decision::Deny
-                && (!is_default || entry(self.holder).is_some_and(|it| it.resource.trim() == "*"))
+    fn denial(&self, topic: &str) -> Option<&CompiledEntry> {
+        let deciding = |named| self.permissions.deciding_entry(named, self.any, self.source);
+        let has_no_kind = |compiled: &CompiledEntry| compiled.kind.is_none();
+
+        deciding(Named { kind: Kind::Topic, name: topic }).filter(|compiled| {
+            compiled.entry.decision == Decision::Deny
+                && (compiled.breadth != Breadth::All
+                    || deciding(self.holder).is_some_and(has_no_kind))
         })
     }
 }

@@ -11,7 +11,7 @@ use protocol::reply::{Refusal, ReplyCode};
 use crate::access::Access;
 use crate::copies::{Denials, is_derived, is_mixed, resource_of};
 use crate::need::Action;
-use crate::policy::Acl;
+use crate::permissions::Permissions;
 use crate::principal::Principal;
 
 /// The check of the records that one user reads from one topic. The default accepts every record.
@@ -21,7 +21,7 @@ pub struct CopyCheck(Option<Box<Reader>>);
 #[derive(Debug, Clone)]
 struct Reader {
     user: String,
-    acl: Acl,
+    permissions: Permissions,
     source: IpAddr,
     topic: String,
     any: &'static [Action],
@@ -42,11 +42,26 @@ impl CopyCheck {
         any: &'static [Action],
         source: IpAddr,
     ) -> Result<Self, Refusal> {
-        let user = principal.name();
-        let applies = !principal.is_super() && Self::applies_to(topic);
-        let policies = applies.then(|| access.policies(principal));
-        let Some(acl) = policies.as_deref() else { return Ok(Self(None)) };
-        let denials = Denials { acl, source, lineage: None, holder: resource_of(topic), any };
+        if principal.is_super() || !Self::applies_to(topic) {
+            return Ok(Self(None));
+        }
+        Self::with(&access.permissions(principal), principal.name(), topic, any, source)
+    }
+
+    /// Like [`Self::new`], with the permissions of a user who is not a super user.
+    pub fn with(
+        permissions: &Permissions,
+        user: &str,
+        topic: &str,
+        any: &'static [Action],
+        source: IpAddr,
+    ) -> Result<Self, Refusal> {
+        if !Self::applies_to(topic) {
+            return Ok(Self(None));
+        }
+
+        let denials =
+            Denials { permissions, source, lineage: None, holder: resource_of(topic), any };
         if is_derived(topic) {
             let Some(denied) = denials.of_unknown_source() else { return Ok(Self(None)) };
             let remark = format!(
@@ -57,7 +72,7 @@ impl CopyCheck {
         }
         Ok(Self(denials.any_topic().map(|_| {
             let (user, topic) = (user.to_owned(), topic.to_owned());
-            Box::new(Reader { user, acl: acl.clone(), source, topic, any })
+            Box::new(Reader { user, permissions: permissions.clone(), source, topic, any })
         })))
     }
 
@@ -79,11 +94,11 @@ impl CopyCheck {
     }
 
     pub fn record(&self, record: &Record<'_>) -> Result<(), Refusal> {
-        let Some(Reader { user, acl, source, topic, any }) = self.0.as_deref() else {
+        let Some(Reader { user, permissions, source, topic, any }) = self.0.as_deref() else {
             return Ok(());
         };
         let holder = resource_of(topic);
-        let denials = Denials { acl, source: *source, lineage: None, holder, any };
+        let denials = Denials { permissions, source: *source, lineage: None, holder, any };
         let Some(denied) = denials.of_message(record.topic, record.properties) else {
             return Ok(());
         };

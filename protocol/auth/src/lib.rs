@@ -7,6 +7,7 @@ mod credentials;
 pub mod nameserver;
 mod need;
 pub mod network;
+mod permissions;
 pub mod person;
 pub mod plain_acl;
 mod policy;
@@ -17,14 +18,16 @@ mod roles;
 mod secret;
 mod settings;
 pub mod signature;
+mod spelling;
 pub mod temporary;
 mod user;
 mod whitelist;
 
-pub use access::{Access, Denied};
+pub use access::Access;
 pub use copy_check::CopyCheck;
 pub use credentials::{Credentials, is_sealed};
 pub use need::{Action, Kind, Named, Need};
+pub use permissions::{CompiledEntry, Denied, Permissions};
 pub use policy::{
     Acl, Decision, Entry, Pattern, Policy, PolicyType, WrongPolicy, same_resource, single_resource,
 };
@@ -32,5 +35,6 @@ pub use principal::Principal;
 pub use secret::{Seal, SealError, Secret};
 pub use settings::{Asks, MODE, Mode, ONE_SWITCH, Refused, Settings};
 pub use signature::{Claim, Wrong};
+pub use spelling::stored_name;
 pub use user::{NAME_BYTES_MAX, User, UserInfo, UserStatus, UserType};
 pub use whitelist::Whitelist;

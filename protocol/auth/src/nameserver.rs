@@ -6,8 +6,9 @@ use protocol::frame::Command;
 use protocol::request::RequestCode::{self, self as Code};
 use protocol::{java_properties, name};
 
-use crate::access::{Access, Denied};
+use crate::access::Access;
 use crate::need::{Action, Kind, Named, Need};
+use crate::permissions::Denied;
 use crate::principal::Principal;
 use crate::settings::MODE;
 

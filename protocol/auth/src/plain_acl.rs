@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use serde::Deserialize;
 
 use crate::need::Action;
-use crate::policy::{Acl, Decision, Entry, Policy, PolicyType};
+use crate::policy::{Acl, Decision, Entry, Policy, PolicyType, same_resource};
 use crate::secret::Secret;
 use crate::user::{User, UserStatus, UserType};
 
@@ -123,7 +123,7 @@ impl Account {
                         let own = entry(format!("{kind}:{}", name.trim()), perm);
                         let denial = withheld(&own, default.as_deref().unwrap_or_default());
                         // The last line about a name counts.
-                        named.retain(|it| it.resource != own.resource);
+                        named.retain(|old| !same_resource(&old.resource, &own.resource));
                         named.push(own);
                         named.extend(denial);
                     }
@@ -265,7 +265,15 @@ accounts:
             ("other", Action::Pub, Decision::Allow),
         ] {
             let named = Named { kind: Kind::Topic, name };
-            assert_eq!(acl.decide(named, &[action], [10, 0, 0, 1].into()), Some(wanted), "{name}");
+            assert_eq!(
+                crate::Permissions::new(&acl.policies).decide(
+                    named,
+                    &[action],
+                    [10, 0, 0, 1].into()
+                ),
+                Some(wanted),
+                "{name}"
+            );
         }
     }
 

@@ -1,12 +1,12 @@
-//! The access policy of a user: entries by resource, of which the most specific one applies.
+//! The access policy of a user as it is written and stored: entries by resource.
 
 use std::cmp::Reverse;
-use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::need::{Action, Kind, Named};
 use crate::network;
+use crate::spelling::{self, Reach, stored_name};
 
 /// The policies of one subject, as tools send and show them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +81,7 @@ pub enum WrongPolicy {
 }
 
 /// The kind of a resource, or all kinds, and the names.
-fn target(resource: &str) -> Option<(Option<Kind>, Pattern<'_>)> {
+pub(crate) fn target(resource: &str) -> Option<(Option<Kind>, Pattern<'_>)> {
     let text = resource.trim();
     if text == "*" {
         return Some((None, Pattern::Any));
@@ -117,20 +117,41 @@ pub fn single_resource(resource: &str) -> Option<Named<'_>> {
     }
 }
 
-/// Whether two texts mean one resource, as `Topic:a` and `topic:a` do.
+/// Whether two texts mean one resource, as `Topic:a.b` and `topic:a%b` do.
 pub fn same_resource(one: &str, other: &str) -> bool {
-    one == other || target(one).is_some_and(|one| Some(one) == target(other))
+    match (target(one), target(other)) {
+        _ if one == other => true,
+        (Some((None, _)), Some((None, _))) => true,
+        (Some((Some(kind), _)), Some((Some(other_kind), _))) if kind == other_kind => {
+            stored_name(kind, name_in(one)) == stored_name(kind, name_in(other))
+        }
+        _ => false,
+    }
+}
+
+/// The name or the pattern in a resource.
+fn name_in(resource: &str) -> &str {
+    let text = resource.trim();
+    text.split_once(':').map_or(text, |(_, name)| name)
 }
 
 impl Entry {
-    /// Whether no name can match the resource: a denial of `Topic:*-secret` only looks as if it held.
-    pub fn matches_nothing(&self) -> bool {
+    /// The reason why no name can match the resource. A denial of `Topic:*-secret` only looks as if it held.
+    pub fn why_unmatched(&self) -> Option<&'static str> {
         match target(&self.resource) {
-            Some((_, Pattern::Exact(name) | Pattern::Prefix(_, name))) => {
-                name.contains('*') || name.starts_with(' ')
-            }
-            Some((_, Pattern::Any)) => false,
-            None => true,
+            Some((kind, _)) => spelling::why_unmatched(kind?, self.name(), self.reach()),
+            None => Some("it does not have the form KIND:NAME"),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        name_in(&self.resource)
+    }
+
+    pub(crate) fn reach(&self) -> Reach {
+        match self.decision {
+            Decision::Allow => Reach::Certain,
+            Decision::Deny => Reach::Possible,
         }
     }
 
@@ -146,14 +167,6 @@ impl Entry {
             Some(source) => Err(WrongPolicy::Source(source.clone())),
             None => Ok(()),
         }
-    }
-
-    fn allows(&self, any: &[Action], source: IpAddr) -> bool {
-        let action = |name: &String| Action::named(name).is_some_and(|it| it.covers(any));
-        let from =
-            |text: &String| network::parse(text).is_some_and(|net| network::contains(&net, source));
-        self.actions.iter().any(action)
-            && (self.source_ips.is_empty() || self.source_ips.iter().any(from))
     }
 }
 
@@ -212,21 +225,6 @@ impl Acl {
         self.policies.retain(|policy| !policy.entries.is_empty());
     }
 
-    /// What the most exact entry says that is about this. Where two are equally exact, a denial counts.
-    pub fn decide(&self, named: Named<'_>, any: &[Action], source: IpAddr) -> Option<Decision> {
-        decide(&self.policies.iter(), named, any, source)
-    }
-
-    /// The most specific entry that matches one of the actions, with the type of its policy.
-    pub fn deciding_entry(
-        &self,
-        named: Named<'_>,
-        any: &[Action],
-        source: IpAddr,
-    ) -> Option<(PolicyType, &Entry)> {
-        deciding_entry(&self.policies.iter(), named, any, source)
-    }
-
     /// Adds entries to the custom policy. Unlike [`Self::merge`], it replaces none.
     pub fn extend(&mut self, entries: Vec<Entry>) {
         match self.policies.iter_mut().find(|it| it.policy_type == PolicyType::Custom) {
@@ -234,43 +232,6 @@ impl Acl {
             None => self.policies.push(Policy { policy_type: PolicyType::Custom, entries }),
         }
     }
-}
-
-/// Like [`Acl::decide`], for the policies of a user and of its roles together.
-pub(crate) fn decide<'p>(
-    policies: &(impl Iterator<Item = &'p Policy> + Clone),
-    named: Named<'_>,
-    any: &[Action],
-    source: IpAddr,
-) -> Option<Decision> {
-    // Producers and consumers ask for a route alike: a denial of one role must not stop the other.
-    let roles = [Action::Pub, Action::Sub];
-    if roles.iter().all(|role| any.contains(role))
-        && roles
-            .iter()
-            .any(|role| decide(policies, named, &[*role], source) == Some(Decision::Allow))
-    {
-        return Some(Decision::Allow);
-    }
-    deciding_entry(policies, named, any, source).map(|(_, entry)| entry.decision)
-}
-
-fn deciding_entry<'p>(
-    policies: &(impl Iterator<Item = &'p Policy> + Clone),
-    named: Named<'_>,
-    any: &[Action],
-    source: IpAddr,
-) -> Option<(PolicyType, &'p Entry)> {
-    [PolicyType::Custom, PolicyType::Default].into_iter().find_map(|kind| {
-        let policies = policies.clone().filter(|policy| policy.policy_type == kind);
-        let matching = policies.flat_map(|policy| &policy.entries).filter_map(|entry| {
-            let (of, pattern) = target(&entry.resource)?;
-            let about = of.is_none_or(|of| of == named.kind) && pattern.matches(named.name);
-            let order = (of.is_none(), pattern, entry.decision == Decision::Allow);
-            (about && entry.allows(any, source)).then_some((order, entry))
-        });
-        matching.min_by_key(|(order, _)| *order).map(|(_, entry)| (kind, entry))
-    })
 }
 
 impl Pattern<'_> {
@@ -294,51 +255,22 @@ mod tests {
     }
 
     #[test]
-    fn the_most_exact_entry_counts() {
-        use Decision::{Allow, Deny};
-        let entries = vec![
-            entry("Topic:*", "Sub", "", Allow),
-            entry("Topic:pay*", "pub,".trim_end_matches(','), "", Deny),
-            entry("Topic:pay-out*", "All", "10.0.0.0/8", Allow),
-            entry("Topic:pay-out-1", "Pub", "", Deny),
-            entry("*", "Get", "", Allow),
-        ];
-        let policies = vec![Policy { policy_type: PolicyType::Custom, entries }];
-        let acl = Acl { subject: "User:ann".to_owned(), policies };
-        acl.check().unwrap();
-        let decide = |kind, name, action, source: &str| {
-            acl.decide(Named { kind, name }, &[action], source.parse().unwrap())
-        };
-        for (name, action, source, wanted) in [
-            ("orders", Action::Sub, "1.1.1.1", Some(Allow)),
-            ("orders", Action::Pub, "1.1.1.1", None),
-            ("pay", Action::Pub, "10.1.1.1", Some(Deny)),
-            ("pay-out-2", Action::Pub, "10.1.1.1", Some(Allow)),
-            ("pay-out-2", Action::Pub, "11.1.1.1", Some(Deny)),
-            ("pay-out-1", Action::Pub, "10.1.1.1", Some(Deny)),
-            ("pay-out-1", Action::Get, "::ffff:10.1.1.1", Some(Allow)),
+    fn a_kafka_name_and_its_stored_name_are_one_resource() {
+        let hashed = format!("Group:{}", protocol::kafka::stored_group("my group"));
+        for (one, other, expected) in [
+            ("Topic:hr.salaries", "topic:hr%salaries", true),
+            ("Topic:hr.*", "Topic:hr%*", true),
+            ("Topic:.DLQ.a.b", "Topic:%DLQ%a%b", true),
+            ("Group:a.*", "Group:a%*", true),
+            ("Group:my group", &hashed, true),
+            (" *", "*", true),
+            ("Topic:hr.salaries", "Topic:hr|salaries", false),
+            ("Topic:hr.", "Topic:hr.*", false),
+            ("Topic:.*", "Topic:%*", false),
+            ("Topic:a.b", "Group:a.b", false),
+            ("Bus:a.b", "Bus:a%b", false),
         ] {
-            assert_eq!(
-                decide(Kind::Topic, name, action, source),
-                wanted,
-                "{name} {action:?} {source}"
-            );
-        }
-        assert_eq!(decide(Kind::Cluster, "c", Action::Get, "1.1.1.1"), Some(Allow));
-        assert_eq!(decide(Kind::Group, "pay", Action::Sub, "1.1.1.1"), None);
-    }
-
-    #[test]
-    fn who_is_denied_one_role_gets_the_route_for_the_other() {
-        use Decision::{Allow, Deny};
-        for (denied, wanted) in [("Pub", Allow), ("Sub", Allow), ("Pub Sub", Deny), ("All", Deny)] {
-            let entries =
-                vec![entry("Topic:*", "All", "", Allow), entry("Topic:a", denied, "", Deny)];
-            let policies = vec![Policy { policy_type: PolicyType::Custom, entries }];
-            let acl = Acl { subject: "User:ann".to_owned(), policies };
-            let named = Named { kind: Kind::Topic, name: "a" };
-            let any = [Action::Pub, Action::Sub, Action::Get];
-            assert_eq!(acl.decide(named, &any, [10, 0, 0, 1].into()), Some(wanted), "{denied}");
+            assert_eq!(same_resource(one, other), expected, "{one} and {other}");
         }
     }
 
@@ -365,7 +297,8 @@ mod tests {
         let cases = [("Topic:*-a", true), ("Topic: a", true), ("Topic:a*", false), ("*", false)];
         for (resource, expected) in cases {
             let entry = entry(resource, "Pub", "", Decision::Deny);
-            assert_eq!((entry.matches_nothing(), entry.check()), (expected, Ok(())), "{resource}");
+            let found = (entry.why_unmatched().is_some(), entry.check());
+            assert_eq!(found, (expected, Ok(())), "{resource}");
         }
     }
 

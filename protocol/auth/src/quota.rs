@@ -5,8 +5,10 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::need::Kind;
 use crate::person;
 use crate::policy::Pattern;
+use crate::spelling::{Reach, Spellings};
 
 /// Whose quota it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -30,8 +32,17 @@ struct Limits {
 /// `Topic:orders* messages=1000; User:* bytes=1048576 connections=100`: each name that fits has a quota of its own.
 #[derive(Debug, Default)]
 pub struct Quotas {
-    rules: Vec<(Of, String, Limits)>,
+    rules: Vec<Rule>,
     used: Mutex<HashMap<(Of, Box<str>), Used>>,
+}
+
+#[derive(Debug)]
+struct Rule {
+    of: Of,
+    /// A name, or a prefix that ends with `*`.
+    written: String,
+    spellings: Spellings,
+    limits: Limits,
 }
 
 /// Until when what was taken is paid off.
@@ -90,7 +101,13 @@ impl Quotas {
             if name.is_empty() || limits == Limits::default() {
                 return Err(wrong());
             }
-            Ok((of, name.to_owned(), limits))
+
+            let spellings = match of {
+                Of::User => Spellings::literal(name),
+                Of::Topic => Spellings::new(Kind::Topic, name, Reach::Certain),
+                Of::Group => Spellings::new(Kind::Group, name, Reach::Certain),
+            };
+            Ok(Rule { of, written: name.to_owned(), spellings, limits })
         });
         Ok(Self { rules: rules.collect::<Result<_, _>>()?, used: Mutex::default() })
     }
@@ -103,15 +120,12 @@ impl Quotas {
     /// What the most exact rule says.
     fn limits(&self, of: Of, name: &str) -> Option<Limits> {
         let address = (of == Of::User && person::is_address(name)).then(|| person::lowercase(name));
-        let fitting = self.rules.iter().filter(|(kind, ..)| *kind == of).filter_map(|rule| {
-            let (_, text, limits) = rule;
-            let fits = match &address {
-                Some(address) => pattern(&person::lowercase(text)).matches(address),
-                None => pattern(text).matches(name),
-            };
-            fits.then(|| (pattern(text), *limits))
-        });
-        fitting.min_by_key(|(pattern, _)| *pattern).map(|(_, limits)| limits)
+        let fitting =
+            self.rules.iter().filter(|rule| rule.of == of).filter(|rule| match &address {
+                Some(address) => pattern(&person::lowercase(&rule.written)).matches(address),
+                None => rule.spellings.matches(name),
+            });
+        fitting.min_by_key(|rule| pattern(&rule.written)).map(|rule| rule.limits)
     }
 
     /// Connections a user may have.
@@ -204,6 +218,29 @@ mod tests {
         let quotas = Quotas::read(rules).unwrap();
         let names = ["sso:Ann@example.com", "sso:bob@example.com", "sso:Bob", "sso:bob"];
         assert_eq!(names.map(|name| quotas.connections(name)), [Some(1), Some(2), Some(2), None]);
+    }
+
+    #[test]
+    fn a_quota_applies_to_the_stored_names_of_a_kafka_name() {
+        let rules = "Topic:shop.* messages=1; Topic:shop.orders messages=2; Group:app:v1 messages=3; \
+                     User:a.b messages=4";
+        let quotas = Quotas::read(rules).unwrap();
+
+        for (of, name, expected) in [
+            (Of::Topic, "shop%carts", Some(1)),
+            (Of::Topic, "shop%orders", Some(2)),
+            (Of::Topic, "shop|orders", Some(2)),
+            (Of::Topic, "shopping", None),
+            (Of::Group, &protocol::kafka::stored_group("app:v1"), Some(3)),
+            (Of::User, "a.b", Some(4)),
+            (Of::User, "a%b", None),
+        ] {
+            assert_eq!(
+                quotas.limits(of, name).and_then(|limits| limits.messages),
+                expected,
+                "{name}"
+            );
+        }
     }
 
     #[test]

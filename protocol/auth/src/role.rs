@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocol::name::{EVENT_RULES_TOPIC, SYSTEM_TOPICS};
+use protocol::naming::KAFKA_DEAD_LETTER_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use crate::policy::{Decision, Entry, Policy, PolicyType, WrongPolicy};
@@ -42,8 +43,16 @@ const ACTIONS: [(&str, [&str; 4]); 9] = [
 ];
 
 /// Topics and groups with these prefixes hold the messages or the state of other resources.
-const RESERVED: [&str; 7] =
-    ["%", "rmq_sys_", "RMQ_SYS_", "CID_RMQ_SYS_", "EVENTBRIDGE", "FLOW_", "MIRROR_"];
+const RESERVED: [&str; 8] = [
+    "%",
+    KAFKA_DEAD_LETTER_PREFIX,
+    "rmq_sys_",
+    "RMQ_SYS_",
+    "CID_RMQ_SYS_",
+    "EVENTBRIDGE",
+    "FLOW_",
+    "MIRROR_",
+];
 
 /// A role with its members, as brokers store and send it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +107,8 @@ pub enum InvalidRole {
     Item(&'static str),
     #[error("`{0}` matches nothing; use one name, or a prefix with `*` at its end")]
     Pattern(String),
+    #[error("`{0}` matches nothing, because {1}")]
+    Unmatched(String, &'static str),
     #[error(
         "`{0}` also matches the internal names that begin with `{1}`; use another prefix, or omit `names` to cover all names"
     )]
@@ -137,8 +148,8 @@ impl Role {
         }
         for entry in entries {
             entry.check()?;
-            if entry.matches_nothing() {
-                return Err(InvalidRole::Pattern(entry.resource.clone()));
+            if let Some(reason) = entry.why_unmatched() {
+                return Err(InvalidRole::Unmatched(entry.resource.clone(), reason));
             }
         }
         names.iter().try_for_each(|pattern| check_pattern(pattern))
@@ -155,7 +166,10 @@ impl Role {
             add("*".to_owned(), "All", Decision::Allow);
         } else if let Some(level) = self.level() {
             let all = self.names.is_empty().then_some("*");
-            for name in self.names.iter().map(String::as_str).chain(all) {
+            // Earlier releases accepted the Kafka names of dead letters, which then matched nothing.
+            let names =
+                self.names.iter().filter(|name| !name.starts_with(KAFKA_DEAD_LETTER_PREFIX));
+            for name in names.map(String::as_str).chain(all) {
                 for (kind, actions) in ACTIONS.iter().filter(|it| !it.1[level].is_empty()) {
                     let rules = if *kind == "Rule" && !name.ends_with('*') { "/*" } else { "" };
                     add(format!("{kind}:{name}{rules}"), actions[level], Decision::Allow);

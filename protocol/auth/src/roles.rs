@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use crate::permissions::{CompiledEntries, compile};
 use crate::person::normalized;
-use crate::policy::{Decision, Policy};
+use crate::policy::Decision;
 use crate::role::Role;
 use crate::temporary::{Grant, GroupId, group_id};
 
@@ -19,7 +20,7 @@ pub(crate) struct Roles {
 #[derive(Debug)]
 pub(crate) struct CompiledRole {
     pub(crate) role: Role,
-    pub(crate) policy: Policy,
+    pub(crate) entries: CompiledEntries,
 }
 
 impl Roles {
@@ -52,7 +53,7 @@ impl Roles {
 
     pub(crate) fn put(&mut self, role: Role) {
         self.remove(&role.name);
-        let compiled = Arc::new(CompiledRole { policy: role.policy(), role });
+        let compiled = Arc::new(CompiledRole { entries: compile(&[role.policy()]), role });
         for user in &compiled.role.users {
             self.by_user.entry(normalized(user).into_owned()).or_default().push(compiled.clone());
         }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use auth::copies::{self, Denials, Lineage};
-use auth::{Access, Acl, Action, CopyCheck, Kind, Named, Principal};
+use auth::{Access, Action, CopyCheck, Kind, Named, Permissions, Principal};
 use remoting::http::StatusCode;
 
 use crate::error::{Error, Result};
@@ -37,7 +37,7 @@ pub struct Readable {
 #[derive(Debug)]
 struct User {
     principal: Principal,
-    access: Access,
+    permissions: Permissions,
     roles: Vec<String>,
     /// Without authorization, policies do not apply: every user reads and publishes, and only super users make changes.
     authorizes: bool,
@@ -69,10 +69,10 @@ impl Caller {
         known: &Access,
         authorizes: bool,
     ) -> Self {
-        let (mut access, roles) = (Access::default(), known.role_names(&principal));
-        access.put_acl(principal.name(), known.policies(&principal).into_owned());
+        let permissions = known.permissions(&principal);
+        let roles = known.role_names(&principal);
         Self {
-            user: Some(Arc::new(User { principal, access, roles, authorizes })),
+            user: Some(Arc::new(User { principal, permissions, roles, authorizes })),
             ..Self::unrestricted(source)
         }
     }
@@ -110,9 +110,9 @@ impl Caller {
             _ if self.neighbours.check_resource(kind, name).is_err() => false,
             None => true,
             Some(user) if !user.authorizes => !any.iter().any(is_change),
-            Some(_) => {
+            Some(user) => {
                 let named = resource(kind, name);
-                let decision = self.acl().and_then(|acl| acl.decide(named, any, self.source));
+                let decision = user.permissions.decide(named, any, self.source);
                 decision == Some(auth::Decision::Allow) && self.denied_source(named, any).is_none()
             }
         }
@@ -131,7 +131,7 @@ impl Caller {
             return if any.iter().any(is_change) { self.require_super() } else { Ok(()) };
         }
         let named = resource(kind, name);
-        user.access.authorize(&user.principal, named, any, self.source).map_err(|denied| {
+        user.permissions.authorize(&user.principal, named, any, self.source).map_err(|denied| {
             let actions: Vec<&str> = any.iter().map(|action| action.name()).collect();
             Error::new(StatusCode::FORBIDDEN, denied.to_string())
                 .code("forbidden")
@@ -153,8 +153,9 @@ impl Caller {
     /// The check for the messages that the caller consumes from a topic.
     pub fn copy_check(&self, topic: &str) -> CopyCheck {
         let user = self.restricted().filter(|user| user.authorizes);
-        let check =
-            |it: &User| CopyCheck::new(&it.access, &it.principal, topic, SUBSCRIBE, self.source);
+        let check = |user: &User| {
+            CopyCheck::with(&user.permissions, user.principal.name(), topic, SUBSCRIBE, self.source)
+        };
         // The only failure is an unknown source, which `require` has judged with the lineage.
         user.and_then(|it| check(it).ok()).unwrap_or_default()
     }
@@ -166,7 +167,7 @@ impl Caller {
 
     fn denials<'a>(&'a self, holder: Named<'a>, any: &'a [Action]) -> Option<Denials<'a>> {
         let (source, lineage) = (self.source, self.lineage.as_deref());
-        Some(Denials { acl: self.acl()?, source, lineage, holder, any })
+        Some(Denials { permissions: self.permissions()?, source, lineage, holder, any })
     }
 
     fn copy_refusal(&self, topic: &str, any: &[Action]) -> Error {
@@ -221,8 +222,8 @@ impl Caller {
         denied.map_or(Ok(()), |topic| Err(self.copy_refusal(&topic, SUBSCRIBE)))
     }
 
-    pub(crate) fn acl(&self) -> Option<&Acl> {
-        self.user.as_ref().and_then(|user| user.access.acl(user.principal.name()))
+    pub(crate) fn permissions(&self) -> Option<&Permissions> {
+        self.user.as_ref().map(|user| &user.permissions)
     }
 
     fn restricted(&self) -> Option<&User> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::{Acl, Action, Asks, Decision, PolicyType, Secret};
+use auth::{Asks, Decision, Permissions, PolicyType, Secret};
 use remoting::http::header::RETRY_AFTER;
 use remoting::http::{Reply, Request, StatusCode};
 use remoting::{audit, clock};
@@ -146,7 +146,7 @@ fn too_many_attempts(seconds: i64) -> Reply {
 
 fn session(gate: &Gate, caller: Option<&Caller>) -> Session {
     let user = caller.and_then(Caller::name).map(str::to_owned);
-    let policies = caller.and_then(|caller| Some(policies(caller.acl()?, caller)));
+    let policies = caller.and_then(|caller| Some(policies(caller.permissions()?, caller)));
     Session {
         access_control: gate.users.asks() != Asks::Nothing,
         authorization: gate.users.asks() == Asks::Whether,
@@ -164,39 +164,16 @@ fn session(gate: &Gate, caller: Option<&Caller>) -> Session {
     }
 }
 
-/// The entries in the order in which [`Acl::decide`] prefers them.
-fn policies(acl: &Acl, caller: &Caller) -> Vec<SessionPolicy> {
-    let mut shown = Vec::new();
-    for policy in &acl.policies {
-        for entry in &policy.entries {
-            let mut networks = entry.source_ips.iter().filter_map(|it| auth::network::parse(it));
-            if entry.source_ips.is_empty()
-                || networks.any(|network| auth::network::contains(&network, caller.source()))
-            {
-                let actions = entry.actions.iter().filter_map(|name| Action::named(name));
-                shown.push(SessionPolicy {
-                    default: policy.policy_type == PolicyType::Default,
-                    resource: capitalized(entry.resource.trim()),
-                    actions: actions.map(Action::name).collect(),
-                    allow: entry.decision == Decision::Allow,
-                });
-            }
-        }
-    }
-    shown.sort_by_key(|SessionPolicy { default, resource, allow, .. }| {
-        let name = resource.split_once(':').map(|(_, name)| name);
-        let prefix = name.and_then(|name| name.strip_suffix('*'));
-        (*default, name.is_none(), prefix.map(|it| std::cmp::Reverse(it.len())), *allow)
+/// The entries in the order in which they decide. An entry appears once for each spelling of its resource.
+fn policies(permissions: &Permissions, caller: &Caller) -> Vec<SessionPolicy> {
+    let entries = permissions.in_order(caller.source()).into_iter();
+    let shown = entries.flat_map(|compiled| {
+        compiled.resources().into_iter().map(move |resource| SessionPolicy {
+            default: compiled.policy_type == PolicyType::Default,
+            resource,
+            actions: compiled.actions().iter().map(|action| action.name()).collect(),
+            allow: compiled.entry.decision == Decision::Allow,
+        })
     });
-    shown
-}
-
-/// Writes the kind of a resource as `Topic`, although a policy may have it in any case.
-fn capitalized(resource: &str) -> String {
-    let Some((kind, name)) = resource.split_once(':') else { return resource.to_owned() };
-    let mut kind = kind.to_ascii_lowercase();
-    if let Some(first) = kind.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    format!("{kind}:{name}")
+    shown.collect()
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::need::Kind;
+use crate::policy::{self, Decision};
 use crate::role::InvalidRole;
 
 fn limited(name: &str, base: &str, pattern: &str) -> Role {
@@ -148,7 +149,9 @@ fn a_deleted_user_leaves_its_roles() {
 
 #[test]
 fn a_pattern_cannot_reach_internal_topics() {
-    for pattern in ["*", "r*", "%DLQ%*", "E*", "EVENTBRIDGE_RULES", "FLOW_STATE_a", "SCH*"] {
+    for pattern in
+        ["*", "r*", "%DLQ%*", ".*", ".DLQ.a", "E*", "EVENTBRIDGE_RULES", "FLOW_STATE_a", "SCH*"]
+    {
         assert!(
             matches!(limited("a", "reader", pattern).check(), Err(InvalidRole::Reserved(..))),
             "{pattern}"
@@ -158,6 +161,27 @@ fn a_pattern_cannot_reach_internal_topics() {
     assert_eq!(limited("admin", "viewer", "a").check(), Err(InvalidRole::BuiltIn));
     assert_eq!(limited("a", "blocked", "a").check(), Err(InvalidRole::Base));
     assert_eq!(limited("a", "admin", "r").check(), Ok(()));
+}
+
+#[test]
+fn a_role_covers_the_stored_names_of_its_kafka_names() {
+    let mut access = cluster();
+    access.put_role(Role { entries: denial("shop.cards"), ..limited("shop", "reader", "shop.*") });
+    // Earlier releases stored these names.
+    access.put_role(limited("dots", "reader", ".*"));
+    access.put_role(limited("dead", "reader", ".DLQ.*"));
+    let keys = access.issue("ann", &["shop", "dots", "dead"].map(str::to_owned), 500).unwrap();
+    let ann = access.log_in(&keys.access_key, &keys.secret).unwrap();
+
+    for (topic, expected) in [
+        ("shop%orders", true),
+        ("shop|orders", true),
+        ("shop%cards", false),
+        ("shopping", false),
+        ("%DLQ%shop%billing", false),
+    ] {
+        assert_eq!(may(&access, &ann, topic, Action::Sub), expected, "{topic}");
+    }
 }
 
 #[test]

@@ -83,7 +83,9 @@ impl Context {
         };
         let source = self.remote.ip();
         let check = |it: &Access| it.authorize(principal, Named { kind, name }, any, source);
-        Box::pin(backend.user(key, check)).await?.map_err(|denied| Refusal::new(code, denied))
+        Box::pin(backend.user(key, check))
+            .await?
+            .map_err(|denied| Refusal::new(code, denied.with_kafka_name()))
     }
 
     /// Finds a topic by its Kafka name. The result may be a few seconds old.

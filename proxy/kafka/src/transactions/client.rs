@@ -58,11 +58,14 @@ pub(super) async fn user(context: &Context) -> Result<Option<User>, Refusal> {
 
     // Each name or pattern in the policies is tried as a topic, so that denials and source addresses count.
     let may_write = |access: &Access| {
-        let acl = access.policies(principal);
-        acl.policies.iter().flat_map(|it| &it.entries).any(|entry| {
-            let name = entry.resource.trim().split_once(':').map_or("*", |it| it.1);
+        let permissions = access.permissions(principal);
+        let source = context.remote.ip();
+        let mut resources =
+            permissions.in_order(source).into_iter().flat_map(|entry| entry.resources());
+        resources.any(|resource| {
+            let name = resource.split_once(':').map_or("*", |(_, name)| name);
             let topic = Named { kind: Kind::Topic, name };
-            access.authorize(principal, topic, &[Action::Pub], context.remote.ip()).is_ok()
+            permissions.authorize(principal, topic, &[Action::Pub], source).is_ok()
         })
     };
     let may_write = is_super
@@ -90,11 +93,11 @@ pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
 pub(super) async fn permit_id(context: &Context) -> Result<(), Refusal> {
     let Some((key, user)) = caller(context).filter(|it| !it.1.is_super()) else { return Ok(()) };
     let may_add = |access: &Access| {
-        let acl = access.policies(user);
-        let entries = acl.policies.iter().flat_map(|it| &it.entries);
-        let mut actions =
-            entries.filter(|it| it.decision == Decision::Allow).flat_map(|it| &it.actions);
-        actions.any(|it| Action::named(it).is_some_and(|it| it.covers(&[Action::Pub, Action::Sub])))
+        let permissions = access.permissions(user);
+        let entries = permissions.in_order(context.remote.ip());
+        let allowing = entries.iter().filter(|compiled| compiled.entry.decision == Decision::Allow);
+        let mut actions = allowing.flat_map(|compiled| compiled.actions());
+        actions.any(|action| action.covers(&[Action::Pub, Action::Sub]))
     };
     if Box::pin(context.server.backend.user(key, may_add)).await.map_err(groups::unavailable)? {
         return Ok(());

@@ -192,7 +192,7 @@ async fn check(admin: &Admin, args: &CheckArgs) -> Result<Output, Failure> {
     })?;
     let stored = admin.user_or_person(user).await?;
     let account = stored.existing()?;
-    let decision = account.decide(named, *action, *from);
+    let decision = stored.decide(named, *action, *from).await?;
     let mut table = Table::new("allowed reason resource actions from");
     let entry = decision.entry.as_ref();
     table.row([

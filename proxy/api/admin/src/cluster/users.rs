@@ -220,5 +220,6 @@ async fn check(
         )
     })?;
     let user = context.admin()?.user_or_person(call.param("user")).await?;
-    Ok(Json(user.existing()?.decide(named, action, source_ip.unwrap_or(call.caller.source()))))
+    let source = source_ip.unwrap_or(call.caller.source());
+    Ok(Json(user.decide(named, action, source).await?))
 }
