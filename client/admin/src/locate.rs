@@ -8,6 +8,8 @@ use protocol::body::{MessageQueue, TopicRouteData};
 use protocol::fields::Fields;
 use protocol::header::query::{QueryMessage, ViewMessage};
 use protocol::header::send::ReadKey;
+use protocol::kafka::placement::ANY_QUEUE;
+use protocol::kafka::records::key_text;
 use protocol::properties::name as property;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -108,18 +110,16 @@ impl Admin {
         newest.ok_or_else(|| error.unwrap_or_else(missing))
     }
 
-    /// Reads the newest message of a key in a compacted topic.
+    /// Reads the newest message of a key in a compacted topic, whichever partition has it.
     pub async fn locate_value(&self, topic: &str, key: &str) -> Result<Located, Error> {
         let route = self.cluster.route(topic).await.map_err(Error::without_route_remark)?;
-        let request = ReadKey { broker_name: None, topic: topic.to_owned(), key: key.to_owned() };
-        for broker in brokers_of(&route) {
-            let asked = self.cluster.ask(&broker.address, &request).await;
-            let (_, reply) =
-                asked.map_err(|it| it.with_upgrade_advice("read the value of a key"))?;
-            let found =
-                decode_some(&reply.body).map_err(|it| Error::unreadable(&broker.address, it))?;
-            if let Some(message) = found.into_iter().next() {
-                return Ok(Located { broker, message });
+        // The key of a Kafka record is stored in another form if it is long or not plain text.
+        let stored = key_text(key.as_bytes());
+        for spelling in [key].into_iter().chain((stored != key).then_some(&*stored)) {
+            for broker in brokers_of(&route) {
+                if let Some(message) = self.cluster.value(&broker.address, topic, spelling).await? {
+                    return Ok(Located { broker, message });
+                }
             }
         }
         Err(Error::NotFound(format!("the topic `{topic}` has no value for the key `{key}`")))
@@ -177,6 +177,16 @@ pub(crate) async fn by_offset_id(
 }
 
 impl Cluster {
+    async fn value(&self, address: &str, topic: &str, key: &str) -> Result<Option<Message>, Error> {
+        let request = ReadKey { broker_name: None, topic: topic.to_owned(), key: key.to_owned() };
+        let fields = Fields::of(&request).with(ANY_QUEUE, "true");
+        let reply = self.with_fields(address, RequestCode::ReadKey, fields, Vec::new()).await;
+        let reply = reply.map_err(|error| error.with_upgrade_advice("read the value of a key"))?;
+
+        let found = decode_some(&reply.body).map_err(|error| Error::unreadable(address, error))?;
+        Ok(found.into_iter().next())
+    }
+
     /// The messages of a topic on one broker that have this unique id.
     pub(crate) async fn copies(
         &self,

@@ -112,6 +112,12 @@ impl Message {
         self.property(name::KEYS)
     }
 
+    /// Whether a search for this key finds the message.
+    pub fn has_key(&self, key: &str) -> bool {
+        let is_record = self.property(protocol::kafka::PROPERTY).is_some();
+        self.keys().is_some_and(|keys| protocol::kafka::has_key(keys, is_record, key))
+    }
+
     /// The message id that the producer assigned.
     pub fn unique_id(&self) -> Option<&str> {
         self.property(name::UNIQ_KEY)

@@ -374,10 +374,7 @@ impl Cluster {
             true => it.unique_id() == Some(key),
             false if kind == Some("T") => it.topic == topic && it.tags() == Some(key),
             // The broker's index compares only hashes, so its results may include other keys.
-            false => {
-                it.topic == topic
-                    && it.keys().is_some_and(|keys| keys.split(' ').any(|one| one == key))
-            }
+            false => it.topic == topic && it.has_key(key),
         });
         if found.is_empty() {
             return Err(Error::refusal(

@@ -403,6 +403,7 @@ impl KeyQuery<'_> {
             KeyKind::Unique => is(name::UNIQ_KEY),
             KeyKind::Any => {
                 is(name::UNIQ_KEY)
+                    || is(name::KEYS)
                     || keys().split(|byte| *byte == KEY_SEPARATOR).any(|one| one == key)
             }
         }

@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use protocol::properties::KEY_SEPARATOR;
 use protocol::record::{Record, key_prefix};
 
 use crate::index::keys::{KeyKind, KeyPage, KeyQuery, mix, seconds, tag_key};
@@ -26,12 +27,19 @@ impl Store {
     }
 }
 
+/// The index has the words of `KEYS`, so a key with blanks is found through one of them. The longest is the most
+/// likely to be rare.
+fn indexed_word(key: &[u8]) -> &[u8] {
+    key.split(|byte| *byte == KEY_SEPARATOR).max_by_key(|word| word.len()).unwrap_or(key)
+}
+
 impl Core {
     fn query(&self, query: &KeyQuery<'_>, before: u64) -> io::Result<KeyPage> {
         let (prefix, key) = (key_prefix(query.topic), query.key.as_bytes());
         let hash = match query.kind {
             KeyKind::Tags => tag_key(prefix, key),
-            KeyKind::Any | KeyKind::Unique => prefix.with(key),
+            KeyKind::Any => prefix.with(indexed_word(key)),
+            KeyKind::Unique => prefix.with(key),
         };
         let hash = mix(hash.for_index());
         let (from, to) = (seconds(query.begin_ms), seconds(query.end_ms));

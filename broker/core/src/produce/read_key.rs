@@ -2,9 +2,11 @@
 
 use broker_state::error::{defect, invalid, unreadable};
 use bytes::Bytes;
+use protocol::attributes::KEY_PARTITIONER;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::send::ReadKey;
+use protocol::kafka::placement::ANY_QUEUE;
 use protocol::perm;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
@@ -23,11 +25,12 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     let (broker, threads) = (context.broker.clone(), context.threads.clone());
     let request = context.header::<ReadKey>();
     let request = request.and_then(|it| Ok((copy_check(context, &it.topic)?, it)));
+    let in_any_queue = context.request.fields.get(ANY_QUEUE) == Some("true");
     later(context, out, async move {
         let ((copies, request), reader) = (request?, broker.clone());
         let found = {
             let _permit = threads.acquire().await.expect("it is never closed");
-            let work = spawn_blocking(move || newest(&reader, &request));
+            let work = spawn_blocking(move || newest(&reader, &request, in_any_queue));
             work.await.map_err(|_| defect())??
         };
         let reply = Command::reply(&Empty {});
@@ -45,15 +48,31 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
 }
 
 /// The record of the key's newest message; empty if there is none.
-fn newest(broker: &Broker, request: &ReadKey) -> Result<Bytes, Refusal> {
+fn newest(broker: &Broker, request: &ReadKey, in_any_queue: bool) -> Result<Bytes, Refusal> {
     let ReadKey { topic, key, .. } = request;
-    if !perm::may_read(broker.topic(topic)?.config.perm & broker.config.load().permission) {
+    let config = &broker.topic(topic)?.config;
+    if !perm::may_read(config.perm & broker.config.load().permission) {
         let remark = format!("topic {topic} is not readable on this broker");
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
-    let queue = queue_of_key(broker, topic, key)?;
-    let found = broker.state.compaction.newest(&broker.store, queue, key.as_bytes());
-    Ok(found.map_err(unreadable)?.unwrap_or_default())
+
+    let mut queues = vec![queue_of_key(broker, topic, key)?];
+    // Kafka's producers choose the partition, and not all of them use Java's hash.
+    if in_any_queue && config.attributes.contains_key(KEY_PARTITIONER) {
+        queues = broker.store.queues_of(topic).into_iter().map(|(_, queue)| queue).collect();
+    }
+
+    let mut candidates = Vec::new();
+    for queue in queues {
+        let found = broker.state.compaction.newest(&broker.store, queue, key.as_bytes());
+        candidates.extend(found.map_err(unreadable)?);
+    }
+    let recency = |bytes: &Bytes| {
+        Record::decode(bytes)
+            .ok()
+            .map(|(record, _)| (record.store_timestamp, record.physical_offset))
+    };
+    Ok(candidates.into_iter().max_by_key(recency).unwrap_or_default())
 }
 
 /// The queue that holds a key of a compacted topic.

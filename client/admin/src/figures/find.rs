@@ -114,8 +114,7 @@ async fn by_key(
     // The index compares only hashes, and lists a message twice if its id is also its key.
     let mut positions = BTreeSet::new();
     found.retain(|it| {
-        let has_key = it.keys().is_some_and(|keys| keys.split(' ').any(|key| key == text));
-        let is_match = it.topic == topic && (has_key || it.unique_id() == Some(text));
+        let is_match = it.topic == topic && (it.has_key(text) || it.unique_id() == Some(text));
         is_match && positions.insert((it.physical_offset, it.queue_offset))
     });
     Ok(found.iter().map(|it| describe(master, it)).collect())

@@ -8,6 +8,8 @@ use backend::{Failed, PullResult};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use parking_lot::{Mutex, RwLock};
+use protocol::attributes::KEY_PARTITIONER;
+use protocol::kafka::records::key_text;
 use protocol::properties::{self, name};
 use remoting::clock;
 use remoting::process::Shutdown;
@@ -21,7 +23,7 @@ use crate::source::{self, Cluster};
 /// The limit of one topic's keys and values in memory.
 const TABLE_BYTES_MAX: usize = 256 << 20;
 /// The memory that a key needs besides its text and its value.
-const ENTRY_OVERHEAD: usize = 96;
+const ENTRY_OVERHEAD: usize = 120;
 const POLLING: Duration = Duration::from_secs(60);
 const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 
@@ -44,13 +46,31 @@ pub(crate) enum State {
 
 #[derive(Debug, Default)]
 pub(crate) struct Values {
-    /// Each value has the event type or tag of its message, which can select its schema.
-    pub(crate) by_key: HashMap<String, (Bytes, Box<str>)>,
+    by_key: HashMap<String, Newest>,
+    /// Kafka's producers choose the partition, so a key can be in several. A deletion must then be remembered.
+    has_scattered_keys: bool,
     bytes: usize,
     /// The offset of the next message of each queue.
     next: HashMap<Queue, i64>,
     /// The values include all messages that were stored before this moment.
     pub(crate) current_at: Option<Instant>,
+}
+
+/// The newest message of a key.
+#[derive(Debug)]
+struct Newest {
+    /// The body, and the event type or tag, which can select its schema. A deletion has none.
+    value: Option<(Bytes, Box<str>)>,
+    queue_id: i32,
+    /// The store time and the log position, which order the messages of different queues.
+    stored: (i64, i64),
+}
+
+impl Newest {
+    fn bytes(&self, key: &str) -> usize {
+        let value = self.value.as_ref().map_or(0, |(body, kind)| body.len() + kind.len());
+        key.len() + value + ENTRY_OVERHEAD
+    }
 }
 
 impl Tables {
@@ -87,7 +107,11 @@ async fn load_and_follow(
     cluster: &Cluster,
     state: &watch::Sender<State>,
 ) -> worker::Result<()> {
-    let values = Arc::<RwLock<Values>>::default();
+    let backend = cluster.backend().map_err(|failed| failed.to_string())?;
+    let config = backend.topic(topic).await.map_err(|failed| failed.to_string())?;
+    let has_scattered_keys = config.is_some_and(|it| it.attributes.contains_key(KEY_PARTITIONER));
+
+    let values = Arc::new(RwLock::new(Values { has_scattered_keys, ..Values::default() }));
     let queues = catch_up(topic, cluster, &values).await?;
     state.send_replace(State::Ready(values.clone()));
     try_join_all(queues.iter().map(|queue| read(cluster, queue, None, &values))).await?;
@@ -148,20 +172,24 @@ async fn read(
 }
 
 impl Values {
+    /// The value of a key, with the event type or tag of its message.
+    pub(crate) fn get(&self, key: &str) -> Option<&(Bytes, Box<str>)> {
+        // The key of a Kafka record is stored in another form if it is long or not plain text.
+        let newest = self.by_key.get(key).or_else(|| self.by_key.get(&*key_text(key.as_bytes())));
+        newest?.value.as_ref()
+    }
+
     fn apply(&mut self, queue: &Queue, records: &Bytes, next_offset: i64) -> worker::Result<()> {
         let first = self.next.get(queue).copied().unwrap_or(0);
         for record in topics::decode(records).filter(|record| record.queue_offset >= first) {
             let Some(key) = properties::get_str(record.properties, name::KEYS) else { continue };
-            if let Some((old, kind)) = self.by_key.remove(key) {
-                self.bytes -= key.len() + old.len() + kind.len() + ENTRY_OVERHEAD;
-            }
             let body = source::body(&record, records)?;
-            if !protocol::kafka::is_plain_tombstone(&body, record.properties) {
-                let kind = registry::type_of_message(record.properties);
-                self.bytes += key.len() + body.len() + kind.len() + ENTRY_OVERHEAD;
-                // A slice would keep the whole response in memory.
-                self.by_key.insert(key.to_owned(), (Bytes::copy_from_slice(&body), kind.into()));
-            }
+            let is_deletion = protocol::kafka::is_plain_tombstone(&body, record.properties);
+            let kind = registry::type_of_message(record.properties);
+            // A slice would keep the whole response in memory.
+            let value = (!is_deletion).then(|| (Bytes::copy_from_slice(&body), kind.into()));
+            let stored = (record.store_timestamp, record.physical_offset);
+            self.set(key, Newest { value, queue_id: record.queue_id, stored });
         }
         self.next.insert(queue.clone(), first.max(next_offset));
         if self.bytes > TABLE_BYTES_MAX {
@@ -172,5 +200,48 @@ impl Values {
             .into());
         }
         Ok(())
+    }
+
+    fn set(&mut self, key: &str, new: Newest) {
+        if let Some(old) = self.by_key.get(key) {
+            if old.queue_id != new.queue_id && old.stored > new.stored {
+                return;
+            }
+            self.bytes -= old.bytes(key);
+        }
+
+        if new.value.is_none() && !self.has_scattered_keys {
+            self.by_key.remove(key);
+            return;
+        }
+        self.bytes += new.bytes(key);
+        self.by_key.insert(key.to_owned(), new);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_message_of_a_key_decides_whichever_queue_is_read_first() {
+        let message = |queue_id, position, body: Option<&'static str>| Newest {
+            value: body.map(|body| (body.into(), "".into())),
+            queue_id,
+            stored: (7, position),
+        };
+        for newest in [Some("new"), None] {
+            for is_reversed in [false, true] {
+                let mut messages = [message(0, 1, Some("old")), message(1, 2, newest)];
+                if is_reversed {
+                    messages.reverse();
+                }
+
+                let mut values = Values { has_scattered_keys: true, ..Values::default() };
+                messages.into_iter().for_each(|message| values.set("New York", message));
+                let found = values.get("New York").map(|(body, _)| &body[..]);
+                assert_eq!(found, newest.map(str::as_bytes));
+            }
+        }
     }
 }

@@ -80,7 +80,7 @@ impl flow::Services for Services {
             let current = state.borrow_and_update().clone();
             match current {
                 State::Ready(values) if values.read().current_at >= Some(self.required_at) => {
-                    let mut event = match values.read().by_key.get(key) {
+                    let mut event = match values.read().get(key) {
                         Some((body, kind)) if self.schemas.applies(topic, body) => {
                             Event { data: Some(body.clone().into()), ..Event::new("", "", &**kind) }
                         }

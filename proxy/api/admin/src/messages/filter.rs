@@ -6,7 +6,8 @@ use events::pattern::{Dialect, Pattern};
 use json::Json;
 use json::path::Path;
 use protocol::id::encode_offset_id;
-use protocol::properties::{self, KEY_SEPARATOR, name};
+use protocol::kafka;
+use protocol::properties::{self, name};
 use protocol::record::Record;
 use regex::bytes::{Regex, RegexBuilder};
 use serde_json::json;
@@ -118,9 +119,15 @@ impl Filter {
         let body = LazyCell::new(|| document(shown()));
         let holds = |term: &Term| match term {
             Term::Tags(tags) => has_tag(tags),
-            Term::Key(key) => properties::get(record.properties, name::KEYS).is_some_and(|keys| {
-                keys.split(|byte| *byte == KEY_SEPARATOR).any(|one| one == key.as_bytes())
-            }),
+            Term::Key(key) => {
+                properties::get_str(record.properties, name::KEYS).is_some_and(|keys| {
+                    kafka::has_key(
+                        keys,
+                        properties::contains(record.properties, kafka::PROPERTY),
+                        key,
+                    )
+                })
+            }
             Term::Id(id) => is_named(broker, record, id),
             Term::Text(text, regex) => {
                 regex.is_match(record.body)
