@@ -96,6 +96,8 @@ const LIST: &[Action] = &[Action::List];
 const SUB_OR_GET: &[Action] = &[Action::Sub, Action::Get];
 /// The same for requests that return no messages.
 const OFFSETS: &[Action] = &[Action::Sub, Action::Get, Action::View];
+/// A producer needs the attributes of a topic to choose the queue of a key.
+const PUB_OR_GET: &[Action] = &[Action::Pub, Action::Get];
 const SUB_OR_UPDATE: &[Action] = &[Action::Sub, Action::Update];
 
 /// Every request that a broker serves.
@@ -236,7 +238,7 @@ pub const TABLE: &[Request] = &[
         .names(Body(resources::deleted_topics)),
     topic(DELETE, Code::PurgeTopic, BlockingCommitted(admin::purge::purge)).writes(),
     topic(GET, Code::GetTopicSize, Blocking(admin::size::size)),
-    topic(GET, Code::GetTopicConfig, AtOnce(static_topics::config)),
+    topic(PUB_OR_GET, Code::GetTopicConfig, AtOnce(static_topics::config)),
     topic(CREATE, Code::UpdateStaticTopic, Own(static_topics::update))
         .writes()
         .after(layout::precheck),

@@ -30,6 +30,7 @@ pub mod names;
 pub mod offsets;
 mod order_keys;
 pub mod pending;
+pub mod placement;
 pub mod policies;
 pub mod pull;
 pub mod query;

@@ -19,6 +19,7 @@ use remoting::{clock, pool};
 use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::placement::Placement;
 
 /// The producer group of tools, as it appears in a broker's list of producers.
 const GROUP: &str = "TOOLS_PRODUCER";
@@ -149,6 +150,7 @@ pub struct Draft {
 pub struct MessageImport {
     admin: Admin,
     queues: Vec<BrokerQueue>,
+    placement: Option<Placement>,
     messages: Vec<Checked>,
     batch_bytes_max: usize,
     delay_ms_max: i64,
@@ -161,7 +163,7 @@ struct Checked {
     id: String,
     body: Vec<u8>,
     properties: Vec<u8>,
-    queue: Option<usize>,
+    queue: Option<BrokerQueue>,
     /// A broker reads the properties that delay or place a message only from a single send.
     is_single: bool,
 }
@@ -197,6 +199,7 @@ impl Admin {
         let mut import = MessageImport {
             admin: self.clone(),
             queues,
+            placement: Box::pin(Placement::read(&self.cluster, topic, &route)).await?,
             messages: Vec::new(),
             batch_bytes_max: bytes_max.min(BATCH_BYTES_MAX),
             delay_ms_max: limit("timerMaxDelaySec").map_or(i64::MAX, |it| i64::from(it) * 1000),
@@ -209,11 +212,18 @@ impl Admin {
             // The counter in an id has 16 bits, so the time in it must advance too.
             let id =
                 draft.id.take().unwrap_or_else(|| ids.next(now_ms + (index >> 16) as i64).encode());
+            let origin = draft.origin.clone();
             let checked =
                 check_body(&draft, compacted, bytes_max).and_then(|()| import.check(draft, id));
             let mut checked =
                 checked.map_err(|why| Error::Invalid(format!("message {}: {why}", index + 1)))?;
             checked.is_single |= !takes_batches;
+            if let Some(placement) = &import.placement
+                && let Some(partition) =
+                    placement.choose(origin.as_ref(), &checked.properties, &checked.body)
+            {
+                checked.queue = Some(placement.locate(&partition)?);
+            }
             import.messages.push(checked);
         }
         Ok(import)
@@ -284,6 +294,7 @@ impl MessageImport {
             || given.get(property::SHARDING_KEY).map(|key| queue_of(key, self.queues.len()));
         let queue =
             origin.map(|(broker, queue)| queue_like(&self.queues, &broker, queue)).or_else(by_key);
+        let queue = queue.map(|index| self.queues[index].clone());
         let placing = [property::TIMER_DELAY_MS, property::LITE_TOPIC, property::PRIORITY];
         let is_single = placing.iter().any(|name| given.contains_key(*name));
         Ok(Checked { id, body, properties, queue, is_single })
@@ -303,7 +314,7 @@ impl MessageImport {
             let batch;
             (batch, rest) = rest.split_at(count);
             turn += 1;
-            let queue = &self.queues[first.queue.unwrap_or(turn % self.queues.len())];
+            let queue = first.queue.as_ref().unwrap_or(&self.queues[turn % self.queues.len()]);
             match send(&self.admin.cluster, queue, batch).await {
                 Ok(sent) if sent.status == SEND_OK => {}
                 Ok(_) => imported.unconfirmed += count,

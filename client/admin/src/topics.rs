@@ -12,7 +12,7 @@ pub mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use protocol::attributes::KAFKA_NAME;
+use protocol::attributes::{KAFKA_NAME, KEY_PARTITIONER};
 use protocol::body::TopicConfig;
 use protocol::header::topic::DeleteTopic;
 use protocol::naming::Name;
@@ -26,6 +26,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::kafka_transactions::Change;
+use crate::placement::MURMUR2;
 use crate::query::{backlog, is_closed, is_internal, known_time, last_consumed, message_count};
 use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
 use crate::{names, validate};
@@ -172,7 +173,13 @@ impl Admin {
         if exists {
             return Err(Error::AlreadyExists { kind: "topic", name: name.to_string() });
         }
-        spec.attributes.extend(names::topic_attribute(&name).map(|text| (KAFKA_NAME.into(), text)));
+        if let Some(kafka_name) = names::topic_attribute(&name) {
+            spec.attributes.push((KAFKA_NAME.into(), kafka_name));
+            // The broker places the keys of a compacted topic, and would refuse the partitions of Kafka's producers.
+            if spec.applied_to(None).is_compacted() {
+                spec.attributes.insert(0, (KEY_PARTITIONER.into(), MURMUR2.into()));
+            }
+        }
 
         let hazards = self.topic_hazards(&spec.name).await?;
         let (mut masters, config) = (self.cluster.masters().await?, spec.applied_to(None));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::attributes::KAFKA_NAME;
+use protocol::attributes::{KAFKA_NAME, KEY_PARTITIONER};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::route::DeleteTopicFromNamesrv;
@@ -44,6 +44,8 @@ fn without_refused_name<T>(
     }
 
     let mut others = attributes.clone();
+    // Such a broker does not know this companion of the name either.
+    others.remove(&format!("+{KEY_PARTITIONER}"));
     others.remove(&format!("+{KAFKA_NAME}")).map(|_| others)
 }
 

@@ -42,6 +42,7 @@ use super::changes::MasterChanges;
 use super::commands::{ack, batch_ack, popped, popped_lite, pulled, send_command, stored};
 use super::directory::{BrokerDirectory, Brokers};
 use super::membership::Membership;
+use super::partitions::{PartitionTable, TABLE_PERIOD};
 use super::route::Route;
 use super::waiting::LongPollPools;
 use crate::handle::Handle;
@@ -74,6 +75,7 @@ pub struct Cluster {
     /// The topics whose last route was that of a static topic.
     pub(super) static_topics: Mutex<HashSet<String>>,
     pub(super) origins: Arc<Cache<Origins>>,
+    pub(super) partition_tables: Arc<Cache<Option<Arc<PartitionTable>>>>,
     topics: Arc<Cache<TopicConfig>>,
     groups: Arc<Cache<SubscriptionGroupConfig>>,
     tables: Arc<Cache<Brokers>>,
@@ -154,6 +156,11 @@ impl Cluster {
             routes: Cache::new(CACHE_RULES),
             static_topics: Mutex::default(),
             origins: Cache::new(CACHE_RULES),
+            partition_tables: Cache::new(Rules {
+                refresh: TABLE_PERIOD,
+                expire: TABLE_PERIOD,
+                ..CACHE_RULES
+            }),
             topics: Cache::new(CACHE_RULES),
             groups: Cache::new(CACHE_RULES),
             tables: Cache::new(Rules {

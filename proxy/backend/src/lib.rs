@@ -14,6 +14,7 @@ pub mod local;
 mod membership;
 pub mod message_types;
 pub mod overdue;
+pub mod partitions;
 pub mod route;
 pub mod waiting;
 

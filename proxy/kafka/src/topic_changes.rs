@@ -16,7 +16,7 @@ use kafka_protocol::error::ResponseError;
 use protocol::attributes::{CLEANUP_POLICY, KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER};
 use protocol::body::TopicConfig;
 use protocol::internal;
-use protocol::kafka::{TopicRecord, kafka_name};
+use protocol::kafka::TopicRecord;
 use remoting::clock;
 use worker::PutError;
 
@@ -51,9 +51,8 @@ pub(crate) async fn create(
         set(CLEANUP_POLICY, "COMPACTION");
         set(KEY_PARTITIONER, "murmur2");
     }
-    if kafka_name(stored) != name {
-        set(KAFKA_NAME, name);
-    }
+    // Unlike the id, the name survives an export and a backup, and with it the placement of keys.
+    set(KAFKA_NAME, name);
     let change = async move {
         if loader.load(name).await?.is_some() {
             let message = format!("Topic '{name}' already exists.");

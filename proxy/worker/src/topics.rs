@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use backend::route::{Holder, Route, consistent_hash};
+use backend::route::{Holder, Route};
 use backend::{Backend, Entry, Failed, PullResult, SendRequest, SendResult, refused};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
@@ -13,7 +13,7 @@ use protocol::header::pull::PullMessage;
 use protocol::header::route::DeleteTopicFromNamesrv;
 use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
 use protocol::json::{self, Dialect};
-use protocol::record::{JavaHash, Record};
+use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::{Request as _, RequestCode};
 use remoting::clock;
@@ -280,14 +280,51 @@ impl Placement {
     }
 }
 
+/// An index into `Route::brokers`, and a queue id.
+type QueueIndex = (usize, i32);
+
 /// The messages of one send request.
 struct SendBatch {
-    /// An index into `Route::writable`, or `None` if any queue may be used.
-    queue: Option<usize>,
+    /// `None` if any queue may be used.
+    queue: Option<QueueIndex>,
     /// The index of each message in the caller's list.
     indexes: Vec<usize>,
     entries: Vec<Entry>,
     bytes: usize,
+}
+
+/// Like [`store`], for a topic that a user has named. If the topic has Kafka's placement, a message with a key goes to
+/// the partition of that key, and fails while the partition is down.
+pub async fn produce(
+    backend: &Backend,
+    topic: &str,
+    messages: Vec<(Option<String>, Entry)>,
+) -> Result<Vec<Result<Placement, Failed>>, Failed> {
+    let Some(table) = backend.partition_table(topic).await? else {
+        let route = backend.route(topic).await?.ok_or_else(no_broker)?;
+        return Ok(store(backend, topic, &route, messages).await);
+    };
+
+    let route = &*table.route;
+    let partitions = table.partitions();
+    let place = |(group, entry): (Option<String>, Entry)| {
+        let queue = match partitions.place(&entry.properties, &entry.body) {
+            Some((broker, queue_id)) => index_of(route, broker, queue_id).map(Some),
+            None => Ok(group.and_then(|group| route.queue_of(&group))),
+        };
+        (queue, entry)
+    };
+    Ok(store_placed(backend, topic, route, messages.into_iter().map(place).collect()).await)
+}
+
+fn index_of(route: &Route, broker: &str, queue_id: i32) -> Result<QueueIndex, Failed> {
+    let broker = route.leader(queue_id).unwrap_or(broker);
+    let holder = route.brokers.iter().position(|holder| holder.broker == broker);
+    holder.map(|holder| (holder, queue_id)).ok_or_else(|| {
+        unavailable(&format!(
+            "messages with this key must go to queue {queue_id} of a broker group that has no master; try again"
+        ))
+    })
 }
 
 /// Stores messages in a topic, and returns one result per message. Messages with the same key go to the same queue, in
@@ -298,19 +335,25 @@ pub async fn store(
     route: &Route,
     messages: Vec<(Option<String>, Entry)>,
 ) -> Vec<Result<Placement, Failed>> {
+    let place = |(key, entry): (Option<String>, Entry)| {
+        (Ok(key.and_then(|key| route.queue_of(&key))), entry)
+    };
+    store_placed(backend, topic, route, messages.into_iter().map(place).collect()).await
+}
+
+/// Stores messages whose queues are chosen. A message whose queue is unavailable has the reason instead.
+async fn store_placed(
+    backend: &Backend,
+    topic: &str,
+    route: &Route,
+    messages: Vec<(Result<Option<QueueIndex>, Failed>, Entry)>,
+) -> Vec<Result<Placement, Failed>> {
     static TURN: AtomicUsize = AtomicUsize::new(0);
     let mut outcomes = vec![Err(no_broker()); messages.len()];
     let turn = TURN.fetch_add(1, Ordering::Relaxed);
-    let queues = i32::try_from(route.writable.len()).unwrap_or(i32::MAX);
-    if queues == 0 {
-        return outcomes;
-    }
     let mut batches: Vec<SendBatch> = Vec::new();
-    for (at, (key, entry)) in messages.into_iter().enumerate() {
-        let queue = key.map(|key| {
-            let hash = i64::from(JavaHash::default().with(key.as_bytes()).0);
-            usize::try_from(consistent_hash(hash, queues)).unwrap_or(0)
-        });
+    for (at, (queue, entry)) in messages.into_iter().enumerate() {
+        let Ok(queue) = queue.map_err(|failed| outcomes[at] = Err(failed)) else { continue };
         let bytes = entry.body.len() + entry.properties.len();
         // Only the queue's last batch may grow. Otherwise messages would be reordered.
         let last = batches.iter_mut().rev().find(|batch| batch.queue == queue);
@@ -328,9 +371,9 @@ pub async fn store(
     // After a broker has failed to respond, its other queues fail without another timeout.
     let mut down: BTreeMap<usize, Failed> = BTreeMap::new();
     // After a queue has failed, it gets no later messages, which would overtake those that the caller sends again.
-    let mut stopped: BTreeMap<usize, Failed> = BTreeMap::new();
+    let mut stopped: BTreeMap<QueueIndex, Failed> = BTreeMap::new();
     for SendBatch { queue, indexes, entries, .. } in batches {
-        let holder = queue.map(|queue| route.writable[queue].0);
+        let holder = queue.map(|(holder, _)| holder);
         let earlier = holder.and_then(|holder| down.get(&holder));
         let earlier = earlier.or_else(|| stopped.get(&queue?)).cloned();
         let mut outcome = match earlier {
@@ -374,15 +417,15 @@ async fn send_batch(
     backend: &Backend,
     topic: &str,
     route: &Route,
-    queue: Option<usize>,
+    queue: Option<QueueIndex>,
     turn: usize,
     entries: &[Entry],
 ) -> Result<(String, i32, Vec<SendResult>), Failed> {
     let count = route.writable.len();
     let mut failure = no_broker();
     let mut tried: Vec<usize> = Vec::new();
-    for step in 0..count {
-        let (holder, queue_id) = route.writable[queue.unwrap_or((turn + step) % count)];
+    for step in 0..queue.map_or(count, |_| 1) {
+        let (holder, queue_id) = queue.unwrap_or_else(|| route.writable[(turn + step) % count]);
         if tried.contains(&holder) {
             continue;
         }
@@ -397,9 +440,6 @@ async fn send_batch(
         match backend.at_leader((topic, queue_id), broker, send).await {
             Ok(placed) => return Ok(placed),
             Err(failed) => failure = failed,
-        }
-        if queue.is_some() {
-            break;
         }
     }
     Err(failure)

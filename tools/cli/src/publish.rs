@@ -232,6 +232,7 @@ async fn send_lines(
     // Batch only the lines that have already arrived: a single line is sent at once, and a file in large batches.
     let mut arrived = Vec::new();
     while drafts.recv_many(&mut arrived, BATCH_MESSAGES_MAX).await > 0 {
+        producer.follow_route().await;
         let messages: Vec<_> = arrived.drain(..).map(|draft| producer.prepare(draft)).collect();
         producer.send_all(&messages).await?;
         progress.iter().for_each(|it| it.set(producer.sent, None));

@@ -101,7 +101,7 @@ fn decode_one<'a>(
         let remark = "a lite topic, a light queue or a priority must be set on each message, not on the batch";
         return Err(illegal(remark.to_owned()));
     }
-    let queue_id = destination::queue_of(topic, &props)?.unwrap_or(queue_id);
+    let queue_id = destination::queue_of(topic, &props, entry.body)?.unwrap_or(queue_id);
     topic.check_leads(queue_id)?;
     Ok(Message { entry, text, props, queue_id })
 }

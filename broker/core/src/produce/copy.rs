@@ -79,7 +79,8 @@ pub(super) fn push(
 ) -> Result<Added, Refusal> {
     let (topic, message) = (run.topic, &copy.message);
     check(config, topic, copy)?;
-    let by_key = if topic.is_compacted { destination::queue_of(topic, props)? } else { None };
+    let by_key =
+        if topic.is_compacted { destination::queue_of(topic, props, message.body)? } else { None };
     // Kafka's producers choose the partition, and not all of them use Java's hash.
     let by_key = by_key
         .filter(|_| message.queue_id < 0 || !topic.config.attributes.contains_key(KEY_PARTITIONER));

@@ -10,9 +10,12 @@ use broker_state::config::Config;
 use broker_state::error::{illegal, invalid, topic_missing};
 use broker_state::metrics::traffic::MessageType;
 use broker_state::topics::{self, Topic};
+use protocol::attributes::KEY_PARTITIONER;
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
 use protocol::header::send::Send;
+use protocol::kafka::placement;
+use protocol::kafka::records::HASHED_KEY_PREFIX;
 use protocol::properties::{self, name as property};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name};
@@ -168,11 +171,21 @@ fn due(
 }
 
 /// The queue of a message where the topic decides on it: by its key, or by its priority.
-pub(super) fn queue_of(topic: &Topic, props: &SendProperties<'_>) -> Result<Option<i32>, Refusal> {
+pub(super) fn queue_of(
+    topic: &Topic,
+    props: &SendProperties<'_>,
+    body: &[u8],
+) -> Result<Option<i32>, Refusal> {
     let queues = topic.config.write_queue_nums;
     if topic.is_compacted {
         if props.keys.trim_ascii().is_empty() {
             return Err(illegal("Required message key is missing".to_owned()));
+        }
+        // `KEYS` has only the hash of a long key, but Kafka's producers place the key itself.
+        if props.keys.starts_with(HASHED_KEY_PREFIX.as_bytes())
+            && topic.config.attributes.contains_key(KEY_PARTITIONER)
+        {
+            return Ok(placement::partition(props.all, body, true, queues));
         }
         return Ok(topic.queue_of_key(props.keys));
     }

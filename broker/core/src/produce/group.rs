@@ -382,7 +382,7 @@ impl Encoder<'_> {
         let text = text.map_err(|_| illegal("the properties are not UTF-8".to_owned()))?;
         let props = SendProperties::of(message.properties);
         check(self.config, topic, message, &props)?;
-        let queue_id = match destination::queue_of(topic, &props)? {
+        let queue_id = match destination::queue_of(topic, &props, message.body)? {
             Some(queue_id) => queue_id,
             None => checks::queue_id(topic, message.queue_id, request.opaque)?,
         };

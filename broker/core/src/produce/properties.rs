@@ -7,6 +7,8 @@ use crate::discovery::tally::Labels;
 /// The properties of a sent message that affect how the broker stores it.
 #[derive(Debug, Default)]
 pub(super) struct SendProperties<'a> {
+    /// All properties, in their stored form.
+    pub all: &'a [u8],
     pub unique_key: Option<&'a [u8]>,
     pub delay_level: i32,
     pub transaction: bool,
@@ -30,7 +32,7 @@ pub(super) struct SendProperties<'a> {
 
 impl<'a> SendProperties<'a> {
     pub(super) fn of(properties: &'a [u8]) -> Self {
-        let mut props = Self::default();
+        let mut props = Self { all: properties, ..Self::default() };
         for (name, value) in properties::pairs(properties) {
             match name {
                 b"UNIQ_KEY" => props.unique_key = Some(value),

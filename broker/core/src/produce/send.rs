@@ -277,7 +277,8 @@ impl SendBatch {
         out: &mut Outbox,
     ) -> Result<(), Refusal> {
         let props = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
-        let queue_id = destination::queue_of(&last.topic, &props)?.unwrap_or(queue_id);
+        let queue_id =
+            destination::queue_of(&last.topic, &props, &request.body)?.unwrap_or(queue_id);
         // What waits in another topic first has to find its queue here later.
         last.topic.check_leads(queue_id)?;
         if !props.transaction {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use protocol::attributes::KAFKA_NAME;
+use protocol::attributes::{KAFKA_NAME, KEY_PARTITIONER, is_compacted};
 use protocol::naming::Name;
 
 use super::{Group, Setup, Topic};
 use crate::error::Error;
 use crate::names::{KafkaNames, group_attribute, topic_attribute};
+use crate::placement::MURMUR2;
 
 type Attributes = BTreeMap<String, String>;
 
@@ -97,6 +98,12 @@ fn stored<T: Entry>(
             None => of_new,
         };
         if let Some(name) = kafka_name {
+            // The broker places the keys of a compacted topic, by an attribute that cannot change later.
+            let partitioner = match current.get(&stored) {
+                Some(existing) => existing.clone().attributes().remove(KEY_PARTITIONER),
+                None => is_compacted(entry.attributes()).then(|| MURMUR2.to_owned()),
+            };
+            entry.attributes().extend(partitioner.map(|value| (KEY_PARTITIONER.to_owned(), value)));
             entry.attributes().entry(KAFKA_NAME.to_owned()).or_insert(name);
         }
         renamed.insert(stored, entry);

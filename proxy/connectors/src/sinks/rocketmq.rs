@@ -165,8 +165,7 @@ async fn send(
     group: Option<String>,
     entry: Entry,
 ) -> Result<(), Failed> {
-    let route = backend.route(topic).await?.ok_or_else(topics::no_broker)?;
-    let mut outcomes = topics::store(backend, topic, &route, vec![(group, entry)]).await;
+    let mut outcomes = topics::produce(backend, topic, vec![(group, entry)]).await?;
     outcomes.pop().unwrap_or_else(|| Err(topics::no_broker()))?.confirmed().map(|_| ())
 }
 

@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backend::partitions::{PartitionTable, TABLE_PERIOD};
 use backend::route::{Route, consistent_hash};
+use backend::{Entry, Failed};
+use protocol::kafka::placement::Partitions;
 use protocol::perm;
 use protocol::record::JavaHash;
 use remoting::clock;
 
+use crate::brokers::Brokers;
 use crate::checkpoint::{Lanes, Layout};
 use crate::draft::{self, Choice, Destination, Draft, Envelope};
 use crate::journal::Message;
@@ -32,6 +36,8 @@ pub(crate) struct Router {
     pub(crate) stored: BTreeMap<String, Layout>,
     /// The broker for each queue of the static topics in `cached`.
     statics: HashMap<String, Vec<String>>,
+    /// The topics in `cached` that have Kafka's placement.
+    partitioned: HashMap<String, (Partitions, Arc<PartitionTable>)>,
     /// The lanes of the last checkpoint, and after [`Self::route`] those for the next one.
     pub(crate) lanes: BTreeMap<String, Lanes>,
     /// A message that has passed an outbox enters no other one, where later messages could overtake it.
@@ -44,8 +50,8 @@ impl Router {
         home: String,
         stored: BTreeMap<String, Layout>,
     ) -> Self {
-        let (cached, statics, lanes) = Default::default();
-        Self { instance, home, cached, stored, statics, lanes, is_forwarder: false }
+        let (cached, statics, partitioned, lanes) = Default::default();
+        Self { instance, home, cached, stored, statics, partitioned, lanes, is_forwarder: false }
     }
 
     /// Makes the next message for each topic look up its queues again.
@@ -67,12 +73,8 @@ impl Router {
                     if self.cached.get(&name).is_none_or(|(_, until)| *until < now) {
                         Box::pin(self.refresh(&name, is_bus)).await?;
                     }
-                    let chosen = match self.statics.get(&name) {
-                        Some(brokers) => choose_static(brokers, &queue),
-                        None => choose(&self.cached[&name].0, &self.home, &queue),
-                    };
-                    match chosen {
-                        (broker, queue) if *broker == self.home => (name, queue, entry),
+                    match self.place(&name, &queue, &entry)? {
+                        (broker, queue) if broker == self.home => (name, queue, entry),
                         (broker, queue) => outbox(names::broker_tag(broker), name, queue, entry),
                     }
                 }
@@ -90,12 +92,73 @@ impl Router {
         Ok(messages)
     }
 
+    /// Returns the broker and the queue for a message to a topic in `cached`.
+    fn place(&self, topic: &str, choice: &Choice, entry: &Entry) -> worker::Result<(&str, u32)> {
+        let statics = self.statics.get(topic);
+        let partition = self.partitioned.get(topic).and_then(|(partitions, table)| match choice {
+            // The task that filled the outbox has chosen the partition. Only a retirement gives it another queue.
+            Choice::Spread(queue) if self.is_forwarder && statics.is_none() => {
+                let queue = queue.cast_signed();
+                let successor = table.record.successor(&self.home, queue);
+                let mut listed = table.record.partitions.iter();
+                let own = listed.find(|(broker, id)| *broker == self.home && *id == queue);
+                own.or(successor).map(|(broker, queue)| (broker.as_str(), *queue))
+            }
+            _ if self.is_forwarder => None,
+            _ => partitions.place(&entry.properties, &entry.body),
+        });
+
+        let (broker, queue) = match (partition, statics) {
+            (Some((_, queue)), Some(brokers)) => (&brokers[queue as usize], queue.unsigned_abs()),
+            (Some((broker, queue)), None) => {
+                // The forwarder of that broker ends, so the message waits until its partition has a new queue.
+                let retiring = &self.instance.flow.identity.retiring;
+                if broker != self.home && retiring.iter().any(|name| name == broker) {
+                    let reason = format!("a partition of `{topic}` is moving away from `{broker}`");
+                    return Err(reason.into());
+                }
+                return Ok((broker, queue.unsigned_abs()));
+            }
+            (None, Some(brokers)) => choose_static(brokers, choice),
+            (None, None) => choose(&self.cached[topic].0, &self.home, choice),
+        };
+        Ok((broker.as_str(), queue))
+    }
+
     async fn refresh(&mut self, topic: &str, is_bus: bool) -> worker::Result<()> {
-        let brokers = &self.instance.shared.brokers;
-        let route = brokers.target_route(topic, is_bus).await?;
-        if !route.leaders.is_empty() {
-            return self.refresh_static(topic, &route).await;
+        if self.cached.len() >= CACHED_MAX {
+            self.cached.clear();
+            self.statics.clear();
+            self.partitioned.clear();
         }
+
+        let brokers = self.instance.shared.brokers.clone();
+        let route = brokers.target_route(topic, is_bus).await?;
+        let table = if is_bus { Ok(None) } else { partition_table(&brokers, topic).await };
+        let table =
+            table.map_err(|failed| format!("cannot read the partitions of `{topic}`: {failed}"))?;
+
+        let route = table.as_ref().map_or(route, |table| table.route.clone());
+        let is_static = !route.leaders.is_empty();
+        let layout = if is_static {
+            self.refresh_static(topic, &route).await.map(|()| Layout::new())?
+        } else {
+            self.refresh_layout(topic, &route).await?
+        };
+
+        self.partitioned.remove(topic);
+        let period = if table.is_some() { TABLE_PERIOD } else { LAYOUT_PERIOD };
+        if let Some(table) = table {
+            let partitions =
+                if is_static { table.partitions() } else { with_known_groups(&table, &layout) };
+            self.partitioned.insert(topic.to_owned(), (partitions, table));
+        }
+        self.cached.insert(topic.to_owned(), (layout, clock::instant() + period));
+        Ok(())
+    }
+
+    async fn refresh_layout(&mut self, topic: &str, route: &Route) -> worker::Result<Layout> {
+        let brokers = &self.instance.shared.brokers;
         self.statics.remove(topic);
         let survey = brokers
             .survey()
@@ -134,8 +197,7 @@ impl Router {
         if layout.len() > 1 && self.stored.len() < STORED_MAX {
             self.stored.insert(topic.to_owned(), layout.clone());
         }
-        self.cache(topic, layout);
-        Ok(())
+        Ok(layout)
     }
 
     async fn refresh_static(&mut self, topic: &str, route: &Route) -> worker::Result<()> {
@@ -153,18 +215,27 @@ impl Router {
                 self.lanes.insert(topic.to_owned(), new);
             }
         }
-        self.cache(topic, Layout::new());
         self.statics.insert(topic.to_owned(), brokers);
         Ok(())
     }
+}
 
-    fn cache(&mut self, topic: &str, layout: Layout) {
-        if self.cached.len() >= CACHED_MAX {
-            self.cached.clear();
-            self.statics.clear();
-        }
-        self.cached.insert(topic.to_owned(), (layout, clock::instant() + LAYOUT_PERIOD));
-    }
+/// A task cannot reach the queues on a broker of RocketMQ, so a topic that has any is not placed by partition.
+async fn partition_table(
+    brokers: &Brokers,
+    topic: &str,
+) -> Result<Option<Arc<PartitionTable>>, Failed> {
+    let Some(table) = brokers.backend.partition_table(topic).await? else { return Ok(None) };
+    let stock = &brokers.survey().await?.stock;
+    Ok(stock.iter().all(|broker| table.route.holder(broker).is_none()).then_some(table))
+}
+
+/// The partitions of an ordinary topic. The layout also has the groups that have left the route while they are down.
+fn with_known_groups(table: &PartitionTable, layout: &Layout) -> Partitions {
+    let known = layout.iter().map(|(broker, queues)| (broker.as_str(), queues.cast_signed()));
+    let routed = table.route.brokers.iter().map(|holder| (&*holder.broker, holder.read_queues));
+    let groups: BTreeMap<&str, i32> = known.chain(routed).collect();
+    Partitions::of_groups(table.record.clone(), groups)
 }
 
 /// Returns a broker and a queue of a static topic. The queue does not depend on where the queues are.

@@ -73,8 +73,7 @@ async fn store(
     topic: &str,
     messages: Vec<(Option<String>, Entry)>,
 ) -> Result<Vec<Result<(), Failed>>, Failed> {
-    let route = backend.route(topic).await?.ok_or_else(topics::no_broker)?;
-    let outcomes = topics::store(backend, topic, &route, messages).await;
+    let outcomes = topics::produce(backend, topic, messages).await?;
     Ok(outcomes.into_iter().map(|outcome| outcome?.confirmed().map(drop)).collect())
 }
 

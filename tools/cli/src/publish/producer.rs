@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use admin::cluster::{BrokerQueue, Cluster, queues};
+use admin::placement::{Partition, Placement};
 use admin::send::{Draft, NEW_TOPIC_QUEUES, SEND_OK, Sent, ids, queue_like, queue_of};
 use admin::{Error, ErrorKind};
 use anyhow::{Context as _, Result, ensure};
@@ -37,10 +38,18 @@ pub(super) struct Outgoing {
     pub(super) id: String,
     body: Vec<u8>,
     properties: Vec<u8>,
-    /// The index of its queue, if the message must stay in order with others.
-    queue: Option<usize>,
+    queue: Queue,
     /// A broker reads the properties that delay or place a message only from a single send.
     is_single: bool,
+}
+
+/// The queue that a message must go to.
+#[derive(Debug, PartialEq, Eq)]
+enum Queue {
+    Any,
+    /// An index into [`Producer::ordered`].
+    Ordered(usize),
+    Partition(Partition),
 }
 
 impl Outgoing {
@@ -57,6 +66,8 @@ pub(super) struct Producer<'c> {
     ordered: Vec<BrokerQueue>,
     /// The queues that currently accept messages.
     available: Vec<BrokerQueue>,
+    /// Set if the topic places keys as Kafka does.
+    placement: Option<Placement>,
     route_read: Instant,
     /// The topic did not exist at the start.
     is_new: bool,
@@ -72,7 +83,8 @@ pub(super) struct Producer<'c> {
 
 impl<'c> Producer<'c> {
     pub(super) async fn new(cluster: &'c Cluster, topic: &'c str) -> Result<Self> {
-        let Writable { queues: available, is_new, .. } = writable_queues(cluster, topic).await?;
+        let Writable { queues: available, placement, is_new, .. } =
+            writable_queues(cluster, topic).await?;
         let now = clock::now_ms();
         let is_retry = topic.starts_with(protocol::name::RETRY_PREFIX);
         Ok(Self {
@@ -82,6 +94,7 @@ impl<'c> Producer<'c> {
             // Start at a varying queue, so that running this command once for each message also uses all queues.
             next: usize::try_from(now).unwrap_or_default() % available.len(),
             available,
+            placement,
             route_read: clock::instant(),
             is_new,
             ids: ids(now),
@@ -116,10 +129,16 @@ impl<'c> Producer<'c> {
         let own = [(name::WAIT_STORE_MSG_OK, "true"), (name::UNIQ_KEY, &id)];
         let properties = properties::encode(given.iter().map(|(k, v)| (&**k, &**v)).chain(own));
         let by_key = given.get(name::SHARDING_KEY).map(|key| queue_of(key, self.ordered.len()));
-        let queue = origin.map(|(broker, queue)| queue_like(&self.ordered, &broker, queue));
+        let by_origin =
+            origin.as_ref().map(|(broker, queue)| queue_like(&self.ordered, broker, *queue));
+        let choose = |placement: &Placement| placement.choose(origin.as_ref(), &properties, &body);
+        let queue = match self.placement.as_ref().and_then(choose) {
+            Some(partition) => Queue::Partition(partition),
+            None => by_origin.or(by_key).map_or(Queue::Any, Queue::Ordered),
+        };
         let placing = [name::TIMER_DELAY_MS, name::LITE_TOPIC, name::PRIORITY];
         let is_single = placing.iter().any(|name| given.contains_key(*name));
-        Outgoing { id, body, properties, queue: queue.or(by_key), is_single }
+        Outgoing { id, body, properties, queue, is_single }
     }
 
     /// Sends messages in their order, so that after an error exactly the first [`Self::sent`] of them are stored.
@@ -154,21 +173,20 @@ impl<'c> Producer<'c> {
                 (payload, own) = (body.clone(), str::from_utf8(properties)?);
             }
         }
-        if self.route_read.elapsed() > ROUTE_AGE_MAX {
-            self.read_route().await;
-        }
+        self.follow_route().await;
         let begun = clock::instant();
         let subject = format!("message {}", self.sent + 1);
         let mut outage = Outage::default();
         let mut may_be_stored = false;
         loop {
             self.next += 1;
-            let broker_queue = match messages[0].queue {
-                Some(index) => &self.ordered[index],
-                None => &self.available[self.next % self.available.len()],
+            let sending = async {
+                let queue = self.locate(&messages[0].queue)?;
+                let sent = self.cluster.send(&queue, own, payload.clone(), batch, now).await?;
+                Ok::<_, Error>((queue, sent))
             };
-            match self.cluster.send(broker_queue, own, payload.clone(), batch, now).await {
-                Ok(Sent { status, reply }) => {
+            match sending.await {
+                Ok((broker_queue, Sent { status, reply })) => {
                     if status != SEND_OK {
                         if self.unconfirmed == 0 {
                             notice(&format!("{} answered {status}", broker_queue.address));
@@ -207,11 +225,26 @@ impl<'c> Producer<'c> {
         }
     }
 
+    /// Reads the route again if it is old. A key's partition depends on the number of partitions.
+    pub(super) async fn follow_route(&mut self) {
+        if self.route_read.elapsed() > ROUTE_AGE_MAX {
+            self.read_route().await;
+        }
+    }
+
+    fn locate(&self, queue: &Queue) -> Result<BrokerQueue, Error> {
+        match (queue, &self.placement) {
+            (Queue::Partition(partition), Some(placement)) => placement.locate(partition),
+            (Queue::Ordered(index), _) => Ok(self.ordered[*index].clone()),
+            _ => Ok(self.available[self.next % self.available.len()].clone()),
+        }
+    }
+
     /// Keeps the known queues if the route cannot be read.
     async fn read_route(&mut self) {
         // A topic has no route while its brokers restart, and must not be created on others then.
         let exists = !self.is_new || self.sent > 0;
-        if let Ok(Writable { queues: found, is_static, is_new }) =
+        if let Ok(Writable { queues: found, placement, is_static, is_new }) =
             writable_queues(self.cluster, self.topic).await
             && !(is_new && exists)
         {
@@ -220,6 +253,7 @@ impl<'c> Producer<'c> {
                 None => follow_masters(&mut self.ordered, &found),
             }
             self.available = found;
+            self.placement = placement.or(self.placement.take());
         }
         self.route_read = clock::instant();
     }
@@ -264,6 +298,7 @@ fn patience(error: &Error, is_stream: bool) -> Duration {
 /// The queues that accept the messages of a topic.
 struct Writable {
     queues: Vec<BrokerQueue>,
+    placement: Option<Placement>,
     is_static: bool,
     /// The topic has no route, and the brokers of these queues create it.
     is_new: bool,
@@ -276,8 +311,12 @@ async fn writable_queues(cluster: &Cluster, topic: &str) -> Result<Writable> {
         broker_queues.retain(|broker_queue| broker_queue.queue.queue_id < NEW_TOPIC_QUEUES);
     }
     ensure!(!broker_queues.is_empty(), "no broker currently accepts messages for `{topic}`");
+    let placement = match is_new {
+        true => None,
+        false => Box::pin(Placement::read(cluster, topic, &route)).await?,
+    };
     let is_static = route.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty());
-    Ok(Writable { queues: broker_queues, is_static, is_new })
+    Ok(Writable { queues: broker_queues, placement, is_static, is_new })
 }
 
 #[cfg(test)]
