@@ -42,15 +42,10 @@ impl Mirror {
     /// The topics of this cluster that it names without a pattern. They may have no traffic yet.
     pub(crate) fn named_topics(&self) -> Vec<String> {
         let Some(side) = self.local_side() else { return Vec::new() };
-        let named = self.definition.topics.iter().filter(|it| pattern::is_literal(it));
+        let entries = pattern::Kind::Topic.all_stored(&self.definition.topics);
+        let named = entries.iter().filter(|it| pattern::is_literal(it));
         named
-            .filter(|it| {
-                !self
-                    .definition
-                    .exclude_topics
-                    .iter()
-                    .any(|out| protocol::wildcard::matches(out, it))
-            })
+            .filter(|it| !pattern::Kind::Topic.selects(&self.definition.exclude_topics, it))
             .map(|it| namespace::add(side.namespace.as_deref(), it))
             .collect()
     }

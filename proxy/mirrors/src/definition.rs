@@ -8,11 +8,12 @@ use std::fmt;
 
 use protocol::internal::is_of_proxies;
 use protocol::name;
+use protocol::naming::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use values::{Bandwidth, Period, Start};
 
-use crate::pattern;
+use crate::pattern::{self, Kind};
 
 pub const NAME_BYTES_MAX: usize = 64;
 pub const SITE_BYTES_MAX: usize = 32;
@@ -155,12 +156,13 @@ impl Definition {
         if self.topics.is_empty() {
             return invalid("topics", "must have at least one name or pattern, such as `order*`");
         }
-        check_patterns("topics", &self.topics)?;
-        check_patterns("groups", &self.groups)?;
-        check_patterns("excludeTopics", &self.exclude_topics)?;
-        check_patterns("excludeGroups", &self.exclude_groups)?;
+        check_patterns("topics", Kind::Topic, &self.topics)?;
+        check_patterns("groups", Kind::Group, &self.groups)?;
+        check_patterns("excludeTopics", Kind::Topic, &self.exclude_topics)?;
+        check_patterns("excludeGroups", Kind::Group, &self.exclude_groups)?;
         self.check_definitions()?;
-        if let Some(index) = self.topics.iter().position(|topic| is_internal_topic(topic)) {
+        let is_internal = |topic: &String| is_internal_topic(&Kind::Topic.stored(topic));
+        if let Some(index) = self.topics.iter().position(is_internal) {
             let reason = "system topics are not copied, and retry and dead-letter topics are copied with their group";
             return invalid(format!("topics[{index}]"), reason);
         }
@@ -176,8 +178,12 @@ impl Definition {
 
     fn check_definitions(&self) -> Result<(), Invalid> {
         for (field, patterns) in [("rules", &self.rules), ("flows", &self.flows)] {
-            // Unlike those of topics, these names may contain dots.
-            check_patterns(field, &Vec::from_iter(patterns.iter().map(|it| it.replace('.', "_"))))?;
+            // A dot in these names needs no translation.
+            check_patterns(
+                field,
+                Kind::Topic,
+                &Vec::from_iter(patterns.iter().map(|it| it.replace('.', "_"))),
+            )?;
             let has_namespace = self.from.namespace.is_some() || self.to.namespace.is_some();
             if !patterns.is_empty() && (has_namespace || !self.to.is_local()) {
                 return invalid(
@@ -252,25 +258,32 @@ impl Definition {
 
     /// Whether the mirror copies a topic. The name has no namespace. Retry and dead-letter topics never match.
     pub fn has_topic(&self, topic: &str) -> bool {
-        !is_internal_topic(topic) && selects(&self.topics, &self.exclude_topics, topic)
+        !is_internal_topic(topic)
+            && Kind::Topic.selects(&self.topics, topic)
+            && !Kind::Topic.selects(&self.exclude_topics, topic)
     }
 
     /// Whether the mirror may copy a topic that `old` has left out.
     pub fn adds_topics_to(&self, old: &Self) -> bool {
         // A pattern that matches the text of another pattern also matches all names of that one.
-        let is_added = |it: &String| !selects(&old.topics, &[], it);
+        let topics = Kind::Topic.all_stored(&self.topics);
+        let is_added = |it: &String| !Kind::Topic.selects(&old.topics, it);
         let is_readmitted = |it: &String| {
-            !selects(&self.exclude_topics, &[], it)
-                && self.topics.iter().any(|own| pattern::overlap(own, it))
+            !Kind::Topic.selects(&self.exclude_topics, it)
+                && topics.iter().any(|own| pattern::overlap(own, it))
         };
-        self.topics.iter().any(is_added) || old.exclude_topics.iter().any(is_readmitted)
+        topics.iter().any(is_added)
+            || Kind::Topic.all_stored(&old.exclude_topics).iter().any(is_readmitted)
     }
 
     /// Whether the mirror translates the offsets of a group. The name has no namespace.
     pub fn has_group(&self, group: &str) -> bool {
-        let is_reader = [&self.from, &self.to].iter().any(|it| it.group.as_deref() == Some(group));
+        let is_reader =
+            [&self.from, &self.to].iter().any(|it| it.stored_group().as_deref() == Some(group));
         let is_internal = name::is_system_group(group) || is_of_proxies(group) || is_reader;
-        !is_internal && selects(&self.groups, &self.exclude_groups, group)
+        !is_internal
+            && Kind::Group.selects(&self.groups, group)
+            && !Kind::Group.selects(&self.exclude_groups, group)
     }
 
     /// The sides that use TLS without verifying the servers, each with the name of its field.
@@ -281,7 +294,7 @@ impl Definition {
 
     /// Whether the mirror copies a user.
     pub fn has_user(&self, user: &str) -> bool {
-        selects(&self.users, &[], user)
+        self.users.iter().any(|pattern| protocol::wildcard::matches(pattern, user))
     }
 
     fn check_users(&self) -> Result<(), Invalid> {
@@ -341,14 +354,14 @@ impl Definition {
     }
 
     fn shares_topics(&self, other: &Self) -> bool {
-        let theirs: Vec<&String> =
-            other.topics.iter().filter(|it| !selects(&self.exclude_topics, &[], it)).collect();
-        self.topics.iter().any(|own| {
+        let mut theirs = Kind::Topic.all_stored(&other.topics);
+        theirs.retain(|topic| !Kind::Topic.selects(&self.exclude_topics, topic));
+        Kind::Topic.all_stored(&self.topics).iter().any(|own| {
             if pattern::is_literal(own) {
                 return other.has_topic(own) && self.has_topic(own);
             }
             theirs.iter().any(|it| pattern::overlap(own, it))
-                && !selects(&other.exclude_topics, &[], own)
+                && !Kind::Topic.selects(&other.exclude_topics, own)
         })
     }
 }
@@ -357,6 +370,11 @@ impl Side {
     /// Whether this side is the cluster that stores the mirror.
     pub fn is_local(&self) -> bool {
         self.nameserver.is_none() && self.proxy.is_none()
+    }
+
+    /// The stored name of [`Self::group`].
+    pub fn stored_group(&self) -> Option<std::borrow::Cow<'_, str>> {
+        self.group.as_deref().map(|group| Kind::Group.stored(group))
     }
 
     /// The addresses of the nameservers or proxies.
@@ -372,7 +390,9 @@ impl Side {
             check_word(&field("namespace"), namespace, NAME_BYTES_MAX)?;
         }
         if let Some(group) = &self.group {
-            name::check_group(group).or_else(|error| invalid(field("group"), error.to_string()))?;
+            Name::group(group)
+                .map(drop)
+                .or_else(|error| invalid(field("group"), error.to_string()))?;
         }
         for (key, name) in [("connection", &self.connection), ("certificate", &self.certificate)] {
             // Unlike the other names, that of a connection may contain dots.
@@ -442,11 +462,6 @@ fn is_internal_topic(topic: &str) -> bool {
         || prefixes.iter().any(|prefix| topic.starts_with(prefix))
 }
 
-fn selects(included: &[String], excluded: &[String], name: &str) -> bool {
-    let any = |patterns: &[String]| patterns.iter().any(|it| protocol::wildcard::matches(it, name));
-    any(included) && !any(excluded)
-}
-
 fn is_address(address: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte);
     address.rsplit_once(':').is_some_and(|(host, port)| {
@@ -468,14 +483,13 @@ fn check_word(field: &str, word: &str, bytes_max: usize) -> Result<(), Invalid> 
     invalid(field, format!("must consist of 1 to {bytes_max} letters, digits, `_` and `-`"))
 }
 
-fn check_patterns(field: &str, patterns: &[String]) -> Result<(), Invalid> {
+fn check_patterns(field: &str, kind: Kind, patterns: &[String]) -> Result<(), Invalid> {
     if patterns.len() > PATTERNS_MAX {
         return invalid(field, format!("must not have more than {PATTERNS_MAX} entries; use `*`"));
     }
-    let is_invalid = |pattern: &String| name::check_topic(&pattern.replace('*', "x")).is_err();
-    patterns.iter().position(is_invalid).map_or(Ok(()), |index| {
+    patterns.iter().position(|pattern| !kind.is_valid(pattern)).map_or(Ok(()), |index| {
         let reason = format!(
-            "must consist of 1 to {} letters, digits, `%`, `|`, `_`, `-` and `*`, which stands for any characters; \
+            "must consist of 1 to {} letters, digits, `.`, `%`, `|`, `_`, `-` and `*`, which stands for any characters; \
              regular expressions are not supported",
             name::TOPIC_BYTES_MAX
         );

@@ -1,7 +1,9 @@
 //! Finds the mirrors of this cluster whose copies a topic holds.
 
 use protocol::body::ClusterInfo;
+use protocol::kafka::kafka_name;
 use protocol::mirrors::state_topic;
+use protocol::naming::{Name, stored_part};
 use protocol::wildcard;
 use serde_json::Value;
 
@@ -45,7 +47,13 @@ async fn is_copied(cluster: &Cluster, info: &ClusterInfo, record: &Value, name: 
     };
     let matches = |field: &str| {
         let patterns = record["definition"][field].as_array().into_iter().flatten();
-        patterns.filter_map(Value::as_str).any(|it| wildcard::matches(it, name))
+        patterns.filter_map(Value::as_str).any(|entry| selects(entry, name))
     };
     !matches("excludeTopics") && has_map.unwrap_or_else(|| matches("topics"))
+}
+
+/// Whether an entry of a mirror's lists, in either spelling, selects a stored name.
+fn selects(entry: &str, name: &str) -> bool {
+    let stored = Name::topic(entry).map_or_else(|_| stored_part(entry), Name::into_stored);
+    wildcard::matches(&stored, name) || wildcard::matches(entry, &kafka_name(name))
 }

@@ -218,8 +218,12 @@ fn summary(definition: &Definition, names: &[&String]) -> String {
         count => format!("{count} topics match, and the mirror may read them"),
     };
     let names = names.iter().map(|name| name.as_str()).collect();
-    match pattern::unmatched("topic", definition.topics.iter(), &definition.exclude_topics, &names)
-    {
+    match pattern::unmatched(
+        pattern::Kind::Topic,
+        definition.topics.iter(),
+        &definition.exclude_topics,
+        &names,
+    ) {
         Some(warning) => format!("{summary}, but {warning}"),
         None => summary,
     }

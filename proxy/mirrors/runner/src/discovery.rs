@@ -213,7 +213,7 @@ fn unmatched_except(context: &Context, failures: &[Failure], is_listed: bool) ->
     let found = topics.keys().chain(failures.iter().filter_map(|it| it.topic.as_ref()));
     let found = found.filter(|name| !is_of_group(name)).map(String::as_str).collect();
     let entries = definition.topics.iter().filter(|it| is_listed || pattern::is_literal(it));
-    pattern::unmatched("topic", entries, &definition.exclude_topics, &found)
+    pattern::unmatched(pattern::Kind::Topic, entries, &definition.exclude_topics, &found)
 }
 
 impl Discovery {
@@ -376,11 +376,15 @@ fn literal_names(
     definition: &Definition,
     refusal: &str,
 ) -> (BTreeSet<String>, Vec<Failure>) {
-    let split = |all: &[String]| -> (Vec<String>, Vec<String>) {
-        all.iter().cloned().partition(|it| pattern::is_literal(it))
+    let split = |kind: pattern::Kind, all: &[String]| {
+        let (names, patterns): (Vec<_>, Vec<_>) =
+            all.iter().cloned().partition(|it| pattern::is_literal(it));
+        (kind.all_stored(&names), patterns)
     };
-    let ((topics, topic_patterns), (groups, group_patterns)) =
-        (split(&definition.topics), split(&definition.groups));
+    let ((topics, topic_patterns), (groups, group_patterns)) = (
+        split(pattern::Kind::Topic, &definition.topics),
+        split(pattern::Kind::Group, &definition.groups),
+    );
     let mut names: BTreeSet<String> = topics.iter().map(|it| site.full_name(it)).collect();
     for group in &groups {
         let of_group = [name::retry_topic(group), name::dead_letter_topic(group)];

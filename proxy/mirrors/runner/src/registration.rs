@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use backend::Failed;
 use futures_util::future::join_all;
+use mirror::pattern::Kind;
 use mirror::report::ProblemKind;
 use protocol::body::mirrors::{ByQueue, POSITION_TOPICS_MAX, Reader, Registered, Registration};
 use protocol::frame::Command;
@@ -37,14 +38,17 @@ pub(crate) async fn brokers(context: &Context) -> Result<BTreeSet<String>, Faile
 /// The change that describes the mirror as it is now.
 pub(crate) fn description(context: &Context) -> Registration {
     let (definition, source) = (context.definition(), &context.source);
-    let full = |patterns: &[String]| patterns.iter().map(|it| source.full_name(it)).collect();
+    let full = |kind: Kind, entries: &[String]| {
+        let forms = entries.iter().flat_map(|entry| kind.forms(entry));
+        forms.map(|form| source.full_name(&form)).collect()
+    };
     let reader = Reader {
         name: definition.name.clone(),
         site: definition.to.site.clone(),
-        topics: full(&definition.topics),
-        exclude_topics: full(&definition.exclude_topics),
-        groups: full(&definition.groups),
-        exclude_groups: full(&definition.exclude_groups),
+        topics: full(Kind::Topic, &definition.topics),
+        exclude_topics: full(Kind::Topic, &definition.exclude_topics),
+        groups: full(Kind::Group, &definition.groups),
+        exclude_groups: full(Kind::Group, &definition.exclude_groups),
         has_ended: context.mirror.phase.has_ended(),
     };
     Registration { reader: Some(reader), ..unchanged(context) }

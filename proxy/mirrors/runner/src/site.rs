@@ -97,7 +97,7 @@ impl Site {
 
     /// The full name of the group in whose name the mirror pulls. It commits no offsets.
     pub(crate) fn reader_group(&self) -> String {
-        self.full_name(self.side.group.as_deref().unwrap_or(names::GROUP))
+        self.full_name(self.side.stored_group().as_deref().unwrap_or(names::GROUP))
     }
 
     /// The brokers. Do not keep the result: it is replaced after an outage, and when the credentials change.

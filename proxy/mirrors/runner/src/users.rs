@@ -240,7 +240,7 @@ fn selected(
         }
     }
     let found = wanted.keys().map(String::as_str).collect();
-    let unmatched = pattern::unmatched("user", definition.users.iter(), &[], &found);
+    let unmatched = pattern::unmatched(pattern::Kind::User, definition.users.iter(), &[], &found);
     for own in own_users(source, target)? {
         wanted.remove(&own);
     }

@@ -48,7 +48,9 @@ fn an_invalid_definition_names_its_field() {
         ),
         (json!({"to": {"site": "b", "proxy": "b:1", "certificate": "a b"}}), "to.certificate:"),
         (json!({"topics": []}), "topics:"),
-        (json!({"topics": ["a", "order.*"]}), "topics[1]:"),
+        (json!({"topics": ["a", "order[0-9]*"]}), "topics[1]:"),
+        (json!({"topics": [".*"]}), "topics[0]:"),
+        (json!({"topics": [".DLQ.shop.billing"]}), "topics[0]:"),
         (json!({"topics": ["%DLQ%g"]}), "topics[0]:"),
         (json!({"excludeGroups": [""]}), "excludeGroups[0]:"),
         (json!({"hops": 0}), "hops:"),
@@ -150,4 +152,28 @@ fn excluded_topics_cause_no_warning_among_many_patterns() {
     assert_eq!(one.warnings([&define("apart", "b", "x")]).len(), 0);
     assert_eq!(one.warnings([&define("excluded", "a", "a")]).len(), 0);
     assert_eq!(one.warnings([&define("same", "a", "x")]).len(), 1);
+}
+
+#[test]
+fn kafka_names_select_the_stored_ones() {
+    let long = "a.".repeat(100);
+    let lists = json!({
+        "topics": ["shop.*", "hr.people", long], "excludeTopics": ["shop.secret"],
+        "groups": ["shop.*", "my app"], "excludeGroups": ["shop.local"],
+    });
+    let mirror = read(lists.clone()).unwrap();
+    assert_eq!(serde_json::to_value(&mirror).unwrap()["topics"], lists["topics"]);
+
+    for topic in ["shop%orders", "shop|orders", "hr%people", &protocol::kafka::stored_topic(&long)]
+    {
+        assert!(mirror.has_topic(topic), "{topic}");
+    }
+    for topic in ["shop%secret", "shop|secret", "shopping", "hr%pay"] {
+        assert!(!mirror.has_topic(topic), "{topic}");
+    }
+    assert!(mirror.has_group("shop%billing") && !mirror.has_group("shop%local"));
+    assert!(mirror.has_group(&protocol::kafka::stored_group("my app")));
+
+    let before = read(json!({"topics": ["shop%*"]})).unwrap();
+    assert!(!read(json!({"topics": ["shop.*"]})).unwrap().adds_topics_to(&before));
 }

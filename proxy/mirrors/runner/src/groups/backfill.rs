@@ -127,7 +127,9 @@ async fn complete(
 ) -> worker::Result<BTreeMap<String, u64>> {
     let (slot, definition) = (Slot::read(context, link).await?, context.definition());
     let checkpoint = slot.checkpoint.clone().unwrap_or_default();
-    let patterns = [definition.topics.join(" "), definition.exclude_topics.join(" ")].join("\n");
+    let stored_form = |list: &[String]| mirror::pattern::Kind::Topic.all_stored(list).join(" ");
+    let patterns =
+        [stored_form(&definition.topics), stored_form(&definition.exclude_topics)].join("\n");
     let selection = hash(&[patterns.as_bytes(), &checkpoint.generation.to_be_bytes()]);
     let key = format!("{KEY_PREFIX}{}/{}", link.source.topic, link.source.text());
     let row = slot.table.read(&key).await?;

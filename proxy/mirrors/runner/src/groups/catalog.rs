@@ -89,10 +89,8 @@ impl Catalog {
     /// The listed groups, and those that the definition names.
     pub(super) fn names(&self, context: &Context) -> Vec<String> {
         let definition = context.definition();
-        let named = definition
-            .groups
-            .iter()
-            .filter(|it| pattern::is_literal(it) && definition.has_group(it));
+        let entries = pattern::Kind::Group.all_stored(&definition.groups);
+        let named = entries.iter().filter(|it| pattern::is_literal(it) && definition.has_group(it));
         self.source
             .keys()
             .chain(named.filter(|it| !self.source.contains_key(*it)))
@@ -208,7 +206,7 @@ fn warn_of_unmatched(context: &Context, listed: Option<&Configs>) {
     let warning = listed.and_then(|listed| {
         let names = listed.keys().map(String::as_str).collect();
         let entries = definition.groups.iter().filter(|it| *it != "*");
-        pattern::unmatched("group", entries, &definition.exclude_groups, &names)
+        pattern::unmatched(pattern::Kind::Group, entries, &definition.exclude_groups, &names)
     });
     match warning {
         Some(warning) => {

@@ -1,6 +1,7 @@
 //! Decides which waiting messages belong to a mirror.
 
 use mirror::mark::Mark;
+use mirror::pattern::Kind;
 use mirror::rewrite::{Hop, original_topic};
 use protocol::flows::hash;
 use protocol::internal::EVENT_RETRY_TOPIC;
@@ -36,8 +37,13 @@ pub(super) fn has_message(context: &Context, record: &Record<'_>) -> bool {
 /// Returns a hash of the settings on which the selection depends.
 pub(super) fn fingerprint(context: &Context) -> u64 {
     let it = context.definition();
-    let lists =
-        [&it.topics, &it.exclude_topics, &it.groups, &it.exclude_groups].map(|list| list.join(" "));
+    let lists = [
+        (Kind::Topic, &it.topics),
+        (Kind::Topic, &it.exclude_topics),
+        (Kind::Group, &it.groups),
+        (Kind::Group, &it.exclude_groups),
+    ];
+    let lists = lists.map(|(kind, list)| kind.all_stored(list).join(" "));
     let flags = u8::from(it.delayed) | u8::from(has_rules(context)) << 1;
     hash(&[lists.join("\n").as_bytes(), &it.hops.to_be_bytes(), &[flags]])
 }
