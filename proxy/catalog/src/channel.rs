@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use protocol::naming::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,11 @@ pub enum Channel {
 }
 
 impl Channel {
+    /// The channel of a topic that a definition names in either spelling.
+    pub fn topic(written: String) -> Self {
+        Self::Topic(Name::topic(&written).map_or(written, Name::into_stored))
+    }
+
     pub fn name(&self) -> &str {
         let (Self::Bus(name) | Self::Topic(name)) = self;
         name
@@ -42,8 +48,8 @@ impl FromStr for Channel {
                 Ok(()) => Ok(Self::Bus(name.to_owned())),
                 Err(invalid) => Err(invalid.to_string()),
             },
-            Some(("topic", name)) => match protocol::name::check_topic(name) {
-                Ok(()) => Ok(Self::Topic(name.to_owned())),
+            Some(("topic", name)) => match Name::topic(name) {
+                Ok(name) => Ok(Self::Topic(name.into_stored())),
                 Err(error) => Err(error.to_string()),
             },
             _ => Err("a channel must have the form `topic:NAME` or `bus:NAME`".to_owned()),

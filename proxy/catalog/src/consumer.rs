@@ -6,6 +6,8 @@ pub use events::event::message::PLAIN as PLAIN_TYPE;
 use events::pattern::{Dialect, Pattern};
 use events::rule::{Rule, State};
 use protocol::body::catalog::Subscribed;
+use protocol::kafka::kafka_name;
+use protocol::naming::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -256,7 +258,7 @@ impl Flow {
         };
         let inputs = match connector {
             "bus" => named("bus", Channel::Bus),
-            "rocketmq" if config["nameserver"].is_null() => named("topic", Channel::Topic),
+            "rocketmq" if config["nameserver"].is_null() => named("topic", Channel::topic),
             _ => Vec::new(),
         };
         let pattern = steps.first().and_then(|it| it["filter"].get("pattern"));
@@ -288,8 +290,24 @@ impl Flow {
                 .collect(),
             selector,
         };
-        let group = config["group"].as_str().map(str::to_owned);
+        let group = config["group"]
+            .as_str()
+            .and_then(|group| Name::group(group).ok())
+            .map(Name::into_stored);
         Self { consumer, inputs, connector: connector.to_owned(), group }
+    }
+
+    /// Applies the topics of buses for which Kafka names in the definition stand.
+    pub fn with_bus_topics(mut self, bus_topics: &Value) -> Self {
+        let outputs = self.consumer.outputs.iter_mut().filter_map(|output| output.channel.as_mut());
+        for channel in self.inputs.iter_mut().chain(outputs) {
+            let Channel::Topic(topic) = channel else { continue };
+            let mut all = items(bus_topics).iter().filter_map(Value::as_str);
+            if let Some(found) = all.find(|known| kafka_name(known) == kafka_name(topic)) {
+                found.clone_into(topic);
+            }
+        }
+        self
     }
 }
 
@@ -326,7 +344,7 @@ impl Output {
         let channel = match connector {
             "bus" => constant(&config["bus"]).map(|it| Channel::Bus(it.to_owned())),
             "rocketmq" if config["nameserver"].is_null() => {
-                constant(&config["topic"]).map(|it| Channel::Topic(it.to_owned()))
+                constant(&config["topic"]).map(|it| Channel::topic(it.to_owned()))
             }
             _ => None,
         };

@@ -23,6 +23,8 @@ pub struct Definition {
     /// The aggregates that were added to windows with state, in the order of their addition. It is stored beside the
     /// definition, because it gives each aggregate its place in the state.
     pub added: Vec<AddedField>,
+    /// The topics of buses for which Kafka names in this definition stand. It is stored beside the definition too.
+    pub bus_topics: Vec<String>,
     root: Node,
 }
 
@@ -47,7 +49,7 @@ impl Definition {
                  names"
             )));
         }
-        Ok(Self { name, added: Vec::new(), root })
+        Ok(Self { name, added: Vec::new(), bus_topics: Vec::new(), root })
     }
 
     /// Like [`Self::from_node`], and refuses unknown fields in the start of an outside source and in the transforms of

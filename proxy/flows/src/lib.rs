@@ -20,6 +20,7 @@ mod plan;
 mod regexes;
 mod services;
 mod source;
+mod spelling;
 mod sql;
 mod stage;
 mod stateful;

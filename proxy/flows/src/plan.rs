@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use events::event::Event;
+use protocol::naming::Name;
 
 use crate::definition::{DEFINITION_BYTES_MAX, Definition};
 use crate::error::DefinitionError;
@@ -18,7 +19,7 @@ use crate::steps::{Action, Step};
 use crate::target::{self, Target};
 use crate::test_case::TestCase;
 use crate::time::EventTime;
-use crate::warnings;
+use crate::{spelling, warnings};
 
 pub const STEPS_MAX: usize = 64;
 /// Each stateful step needs a shuffle topic and tasks of its own.
@@ -155,12 +156,24 @@ impl Plan {
         })
     }
 
-    pub fn lookup_topics(&self) -> Vec<&str> {
+    pub fn lookup_topics(&self) -> Vec<&Name> {
         let topics = self.steps().iter().filter_map(|step| match &step.action {
-            Action::Lookup(lookup) => Some(lookup.topic.as_str()),
+            Action::Lookup(lookup) => Some(&lookup.topic),
             _ => None,
         });
         topics.collect()
+    }
+
+    /// The topics of this cluster that the source, the lookups and the targets name.
+    pub fn local_topics(&self) -> Vec<Name> {
+        let source = self.source();
+        let read = source.spellings.iter().filter(|_| spelling::is_local(source));
+        let read = read.filter_map(|written| Name::topic(written).ok());
+
+        let targets = self.targets().iter().map(|target| &target.target);
+        let local = targets.filter(|target| !target.config.contains_key("nameserver"));
+        let written = local.filter_map(events::rule::Target::topic);
+        read.chain(self.lookup_topics().into_iter().cloned()).chain(written).collect()
     }
 
     pub fn encodings(&self) -> impl Iterator<Item = &Encoding> {
@@ -213,20 +226,23 @@ impl Plan {
 
 fn compile(definition: &Definition) -> Checked<Compiled> {
     let flow = Field::root(definition.node());
-    let bytes = definition.to_json().len();
+    let json = definition.to_json();
+    let bytes = json.len();
     if bytes > DEFINITION_BYTES_MAX {
         let reason = format!("the flow has {bytes} bytes, and the limit is {DEFINITION_BYTES_MAX}");
         return Err(flow.error(reason));
     }
     flow.only(&FIELDS)?;
     flow.optional("description", Field::text)?;
-    let source = Source::compile(&flow.required("source")?)?;
+    let mut source = Source::compile(&flow.required("source")?)?;
+    spelling::apply_to_source(&mut source, &definition.bus_topics);
     let time = flow.optional("time", EventTime::compile)?.flatten();
     let (mut steps, mut stateful, mut outline) = (Vec::new(), Vec::new(), Outline::default());
     let fields = flow.optional("steps", |steps| steps.items_up_to(STEPS_MAX))?.unwrap_or_default();
     for field in &fields {
         let added = definition.added.iter().filter(|(step, _)| *step == stateful.len());
-        let step = Step::compile(field, &added.map(|(_, name)| &**name).collect::<Vec<_>>())?;
+        let mut step = Step::compile(field, &added.map(|(_, name)| &**name).collect::<Vec<_>>())?;
+        spelling::apply_to_step(&mut step, &definition.bus_topics);
         let is_total = |step: &Step| step.stateful().is_some_and(|it| it.facts().is_total);
         if step.kind == "window" && steps.iter().any(is_total) {
             return Err(field.error(
@@ -245,11 +261,12 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
         outline.push(step.kind, field.node);
         steps.push(step);
     }
-    let targets = target::compile_all(&flow.required("targets")?, &source)?;
+    let targets = target::compile_all(&flow.required("targets")?, &source, &definition.bus_topics)?;
     let tests = flow.optional("tests", |tests| TestCase::compile_all(tests, &targets))?;
     Ok(Compiled {
         name: definition.name.clone(),
-        warnings: warnings::of(&source, &steps, &fields),
+        warnings: [warnings::of(&source, &steps, &fields), spelling::warnings(&source, &json)]
+            .concat(),
         source,
         time,
         steps,

@@ -1,6 +1,7 @@
 //! The I/O that steps need. The runner implements it, and tests replace it.
 
 use bytes::Bytes;
+use protocol::naming::Name;
 
 /// The size of the body of a response to a `call` step.
 pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -11,8 +12,11 @@ pub trait Services {
     fn now_ms(&self) -> i64;
 
     /// Returns the newest value of a key in a compacted topic, or `None` if the key has no value.
-    fn lookup(&self, topic: &str, key: &str)
-    -> impl Future<Output = Result<Option<Bytes>, String>>;
+    fn lookup(
+        &self,
+        topic: &Name,
+        key: &str,
+    ) -> impl Future<Output = Result<Option<Bytes>, String>>;
 
     /// The content type that a connection sets for its requests.
     fn content_type(&self, _connection: &str) -> impl Future<Output = Option<String>> {

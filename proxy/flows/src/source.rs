@@ -6,6 +6,7 @@ use events::filter::{Filter, Language};
 use events::rule::{self, Start};
 use json::node::Value;
 use protocol::name;
+use protocol::naming::Name;
 
 use crate::definition::Definition;
 use crate::field::{Checked, Field};
@@ -16,8 +17,10 @@ const NAMES_MAX: usize = 16;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Source {
     pub kind: SourceKind,
-    /// The topics or the buses. An outside source has none.
+    /// The stored names of the topics, or the buses. An outside source has none.
     pub names: Vec<String>,
+    /// The same names as the definition spells them.
+    pub spellings: Vec<String>,
     /// The connection that has the credentials for another cluster or system.
     pub connection: Option<String>,
     /// The nameservers of another cluster: `HOST:PORT;…`.
@@ -25,7 +28,7 @@ pub struct Source {
     pub namespace: Option<String>,
     pub tags: Option<String>,
     pub sql: Option<String>,
-    /// The consumer group whose offsets give the start of a new flow, and show its progress.
+    /// The stored name of the consumer group whose offsets give the start of a new flow, and show its progress.
     pub group: Option<String>,
     pub start: Start,
     /// Set if the kind is [`SourceKind::Outside`].
@@ -54,6 +57,12 @@ impl Source {
         Self::compile(&Field::root(definition.node()).get("source")?).ok()
     }
 
+    /// One of [`Self::names`] as the definition spells it.
+    pub fn written<'a>(&'a self, name: &'a str) -> &'a str {
+        let index = self.names.iter().position(|known| known == name);
+        index.map_or(name, |index| &self.spellings[index])
+    }
+
     pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
         field.only(&["type", "connection", "config"])?;
         let kind = match field.required("type")?.text()? {
@@ -62,12 +71,12 @@ impl Source {
             other => return Self::outside(other, field),
         };
         let config = field.required("config")?;
-        let names = if kind == SourceKind::Bus {
+        let (names, spellings) = if kind == SourceKind::Bus {
             config.only(&["bus", "tags", "sql", "group", "start"])?;
             names(&config.required("bus")?, bus_name)?
         } else {
             config.only(&["topic", "tags", "sql", "group", "start", "nameserver", "namespace"])?;
-            names(&config.required("topic")?, topic)?
+            names(&config.required("topic")?, |item| topic(item).map(Name::into_stored))?
         };
         if let (Some(_), Some(sql)) = (config.get("tags"), config.get("sql")) {
             return Err(sql.error("a source can have `tags` or `sql`, but not both"));
@@ -83,9 +92,10 @@ impl Source {
         Ok(Self {
             kind,
             names,
+            spellings,
             connection: field.optional("connection", resource_name)?,
             nameserver,
-            namespace: config.optional("namespace", topic)?,
+            namespace: config.optional("namespace", namespace)?,
             tags: config.optional("tags", |it| filter(it, Language::Tag))?,
             sql: config.optional("sql", |it| filter(it, Language::Sql))?,
             group: config.optional("group", group)?,
@@ -107,6 +117,7 @@ impl Source {
         Ok(Self {
             kind: SourceKind::Outside,
             names: Vec::new(),
+            spellings: Vec::new(),
             connection: field.optional("connection", resource_name)?,
             nameserver: None,
             namespace: None,
@@ -120,7 +131,11 @@ impl Source {
 }
 
 /// Reads the name of a topic.
-pub(crate) fn topic(field: &Field<'_>) -> Checked<String> {
+pub(crate) fn topic(field: &Field<'_>) -> Checked<Name> {
+    Name::topic(field.text()?).map_err(|error| field.error(error))
+}
+
+fn namespace(field: &Field<'_>) -> Checked<String> {
     name::check_topic(field.text()?).map_err(|error| field.error(error))?;
     field.string()
 }
@@ -136,28 +151,38 @@ pub(crate) fn resource_name(field: &Field<'_>) -> Checked<String> {
     field.string()
 }
 
-/// Reads one name or a list of names.
-fn names(field: &Field<'_>, read: fn(&Field<'_>) -> Checked<String>) -> Checked<Vec<String>> {
+/// Reads one name or a list of names. Returns the results of `read`, and the names as they are written.
+fn names(
+    field: &Field<'_>,
+    read: fn(&Field<'_>) -> Checked<String>,
+) -> Checked<(Vec<String>, Vec<String>)> {
     if !matches!(field.node.value, Value::List(_)) {
-        return Ok(vec![read(field)?]);
+        return Ok((vec![read(field)?], vec![field.string()?]));
     }
+
     let mut names = Vec::new();
+    let mut spellings = Vec::new();
     for item in field.items_up_to(NAMES_MAX)? {
         let name = read(&item)?;
         if names.contains(&name) {
-            return Err(item.error(format!("`{name}` is listed twice")));
+            return Err(item.error(format!("`{}` is listed twice", item.text()?)));
         }
         names.push(name);
+        spellings.push(item.string()?);
     }
-    if names.is_empty() { Err(field.error("the list must not be empty")) } else { Ok(names) }
+    if names.is_empty() {
+        Err(field.error("the list must not be empty"))
+    } else {
+        Ok((names, spellings))
+    }
 }
 
 fn group(field: &Field<'_>) -> Checked<String> {
-    name::check_group(field.text()?).map_err(|error| field.error(error))?;
-    if name::is_system_group(field.text()?) {
+    let group = Name::group(field.text()?).map_err(|error| field.error(error))?;
+    if name::is_system_group(group.stored()) {
         return Err(field.error("this group is reserved for the system; choose another one"));
     }
-    field.string()
+    Ok(group.into_stored())
 }
 
 fn nameservers(field: &Field<'_>) -> Checked<String> {

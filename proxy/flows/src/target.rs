@@ -16,6 +16,7 @@ use crate::field::{Checked, Field};
 use crate::options::OnError;
 use crate::path::{Path, View};
 use crate::source::{Source, SourceKind};
+use crate::spelling;
 use crate::steps::Edits;
 
 pub const TARGETS_MAX: usize = 16;
@@ -88,13 +89,18 @@ impl crate::Plan {
     }
 }
 
-pub(crate) fn compile_all(field: &Field<'_>, source: &Source) -> Checked<Vec<Target>> {
+pub(crate) fn compile_all(
+    field: &Field<'_>,
+    source: &Source,
+    bus_topics: &[String],
+) -> Checked<Vec<Target>> {
     let (items, mut targets) = (field.items_up_to(TARGETS_MAX)?, Vec::<Target>::new());
     if items.is_empty() {
         return Err(field.error("a flow needs at least one target"));
     }
     for item in &items {
-        let target = Target::compile(item)?;
+        let mut target = Target::compile(item)?;
+        spelling::apply_to_target(&mut target.target, bus_topics);
         if targets.iter().any(|other| other.target.name == target.target.name) {
             return Err(item.required("name")?.error("the flow already has a target of this name"));
         }
@@ -189,10 +195,13 @@ fn loop_parameter(target: &rule::Target, source: &Source) -> Option<&'static str
         Some(parameter) => Some(parameter.constant()?),
         None => None,
     };
-    let name = target.config.get(key)?.constant()?;
+    let name = match target.topic() {
+        Some(topic) => topic.into_stored(),
+        None => target.config.get(key)?.constant()?.into_owned(),
+    };
     let is_same_cluster =
         nameserver.as_deref() == source.nameserver.as_deref() && source.namespace.is_none();
-    (is_same_cluster && source.names.iter().any(|known| *known == name)).then_some(key)
+    (is_same_cluster && source.names.contains(&name)).then_some(key)
 }
 
 /// Converts a value with paths and templates to a computed parameter.

@@ -7,6 +7,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use events::event::Event;
 use json::node::{Node, Value};
+use protocol::kafka::kafka_name;
+use protocol::naming::Name;
 
 use crate::field::{Checked, Field};
 use crate::target::Target;
@@ -21,7 +23,7 @@ pub(crate) struct TestCase {
     pub(crate) inputs: Vec<Event>,
     pub(crate) expected: Expected,
     pub(crate) dead: Vec<ExpectedDead>,
-    /// The values by topic and key.
+    /// The values by topic and key. All spellings of a topic have the same Kafka name.
     pub(crate) lookups: HashMap<(String, String), Bytes>,
     /// The response bodies by URL. `None` stands for status 404.
     pub(crate) calls: HashMap<String, Option<Bytes>>,
@@ -54,8 +56,9 @@ impl TestCase {
         let inputs = field.required("in")?.items_up_to(EVENTS_MAX)?;
         let mut lookups = HashMap::new();
         for (topic, values) in field.optional("lookup", Field::entries)?.unwrap_or_default() {
+            let topic = Name::topic(topic).map_or_else(|_| topic.to_owned(), Name::into_stored);
             for (key, value) in values.entries()? {
-                lookups.insert((topic.to_owned(), key.to_owned()), body(value.node));
+                lookups.insert((kafka_name(&topic), key.to_owned()), body(value.node));
             }
         }
         let calls = field.optional("call", Field::entries)?.unwrap_or_default();

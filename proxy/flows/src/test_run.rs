@@ -9,6 +9,8 @@ use bytes::Bytes;
 use events::event::{DataForm, Event};
 use json::node::{Node, Value};
 use json::number::LongDecimal;
+use protocol::kafka::kafka_name;
+use protocol::naming::Name;
 
 use crate::evaluator::{Evaluation, evaluate};
 use crate::output::Dead;
@@ -65,8 +67,8 @@ impl Services for TestCase {
         START_MS
     }
 
-    async fn lookup(&self, topic: &str, key: &str) -> Result<Option<Bytes>, String> {
-        Ok(self.lookups.get(&(topic.to_owned(), key.to_owned())).cloned())
+    async fn lookup(&self, topic: &Name, key: &str) -> Result<Option<Bytes>, String> {
+        Ok(self.lookups.get(&(kafka_name(topic.stored()), key.to_owned())).cloned())
     }
 
     async fn call(&self, request: &Request) -> Result<Response, String> {

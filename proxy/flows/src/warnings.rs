@@ -48,7 +48,7 @@ fn wrong_sources<'a>(source: &Source, step: &Field<'a>) -> Vec<&'a str> {
         let keys = ["join", side, "when", "pattern", "source"];
         keys.iter().try_fold(step.clone(), |field, key| field.get(key))?.items().ok()
     };
-    let is_read = |name: &str| source.names.iter().any(|it| it == name);
+    let is_read = |name: &str| source.spellings.iter().any(|it| it == name);
     let is_plain = source.kind == SourceKind::Rocketmq && source.namespace.is_none();
     let values = ["left", "right"].into_iter().filter_map(of_side).flatten();
     let names = values.filter_map(|value| value.node.as_str()).filter(|_| is_plain);

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use api::{Error, Result};
 use backend::Backend;
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay};
+use protocol::naming::Name;
 use remoting::clock;
 use serde_json::Value;
 use tracing::warn;
@@ -66,9 +67,17 @@ impl Control {
     }
 
     pub(crate) async fn save_bus(&self, bus: Bus, if_exists: IfExists) -> Result<Bus> {
-        let bus = trial::completed_bus(bus)?;
+        let name = bus.topic.as_deref().and_then(|topic| Name::topic(topic).ok());
+        let before: Option<Bus> = self.configuration.get(&key("bus", &[&bus.name]))?.0;
+        let mut bus = trial::completed_bus(bus, before.as_ref())?;
         // The default bus exists without a record.
         if_exists.check(bus.name == DEFAULT_BUS, "bus", &bus.name)?;
+        if let Some(name) = name.filter(|name| before.is_none() && name.is_translated()) {
+            bus.topic = Some(topics::resolve(&self.backend, &name).await?);
+            if bus.topic() == name.stored() {
+                Box::pin(topics::ensure_named(&self.backend, &name, QUEUES)).await?;
+            }
+        }
         topics::ensure(&self.backend, bus.topic(), QUEUES).await?;
         let now_ms = clock::now_ms();
         self.configuration

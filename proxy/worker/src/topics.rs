@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use backend::route::{Holder, Route};
 use backend::{Backend, Entry, Failed, PullResult, SendRequest, SendResult, refused};
+use protocol::attributes::KAFKA_NAME;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
 use protocol::header::route::DeleteTopicFromNamesrv;
 use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
 use protocol::json::{self, Dialect};
+use protocol::naming::{Name, is_kafka_topic};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::{Request as _, RequestCode};
@@ -51,21 +53,58 @@ pub fn unavailable(remark: &str) -> Failed {
     refused(ReplyCode::SystemError, remark)
 }
 
+/// The stored name of the topic that a Kafka client finds under this name. The topic need not exist.
+pub async fn resolve(backend: &Backend, name: &Name) -> Result<String, Failed> {
+    if let Some(bus_topic) = name.bus_topic()
+        && backend.route(name.stored()).await?.is_none()
+        && backend.route(&bus_topic).await?.is_some()
+    {
+        return Ok(bus_topic);
+    }
+    Ok(name.stored().to_owned())
+}
+
+/// Like [`ensure`]. A new topic remembers its Kafka name, if the brokers accept that attribute.
+pub async fn ensure_named(backend: &Backend, name: &Name, queues: i32) -> Result<(), Failed> {
+    let (topic, written) = (name.stored(), name.written());
+    let has_kafka_name = is_kafka_topic(written) && !written.starts_with('.');
+    let attribute = (name.is_translated() && has_kafka_name).then_some(written);
+    ensure_with(backend, topic, attribute, queues).await.map(drop)
+}
+
 /// Returns a topic's route. If the topic does not exist, creates it with `queues` queues on each broker of the own cluster.
 pub async fn ensure(backend: &Backend, topic: &str, queues: i32) -> Result<Arc<Route>, Failed> {
+    ensure_with(backend, topic, None, queues).await
+}
+
+async fn ensure_with(
+    backend: &Backend,
+    topic: &str,
+    kafka_name: Option<&str>,
+    queues: i32,
+) -> Result<Arc<Route>, Failed> {
     if let Some(route) = backend.route(topic).await? {
         return Ok(route);
     }
     let brokers = backend.own_brokers().await?;
     // The topic must accept ordered, delayed and transactional messages too.
-    let mixed = Some("+message.type=MIXED".to_owned());
-    for broker in &brokers {
+    let mixed = "+message.type=MIXED".to_owned();
+    // A broker can refuse either attribute.
+    let choices = match kafka_name.map(|name| format!("+{KAFKA_NAME}={name}")) {
+        Some(named) => vec![format!("{mixed},{named}"), mixed, named],
+        None => vec![mixed],
+    };
+
+    'brokers: for broker in &brokers {
         let plain = CreateTopic::plain(topic, queues);
-        let request = CreateTopic { attributes: mixed.clone(), ..plain.clone() };
-        if backend.ask(broker, &request, Vec::new()).await.is_err() {
-            // Old brokers reject topic attributes.
-            backend.ask(broker, &plain, Vec::new()).await?;
+        for attributes in &choices {
+            let request = CreateTopic { attributes: Some(attributes.clone()), ..plain.clone() };
+            if backend.ask(broker, &request, Vec::new()).await.is_ok() {
+                continue 'brokers;
+            }
         }
+        // Old brokers reject topic attributes.
+        backend.ask(broker, &plain, Vec::new()).await?;
     }
     wait_for_route(backend, topic).await
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::naming::Name;
 use serde_json::Value;
 
 use super::waiting::Waiting;
@@ -42,7 +43,9 @@ impl Admin {
         for flow in &stored.flows {
             let text = flow.record["definition"].as_str().unwrap_or_default();
             let source = serde_json::from_str::<Value>(text).unwrap_or_default()["source"].take();
-            if mentions(&source["config"], &|it| it == topic || buses.contains(&it)) {
+            let bus_topics = &flow.record["busTopics"];
+            let is_read = |name: &str| stands_for(name, bus_topics, topic) || buses.contains(&name);
+            if mentions(&source["config"], &is_read) {
                 readers.insert(format!("the flow `{}`", flow.name));
             }
         }
@@ -51,6 +54,13 @@ impl Admin {
             delayed: Waiting::count(cluster, &masters, &[topic]).await.delayed,
         })
     }
+}
+
+/// Whether a name in a flow means this topic. `bus_topics` is the field of the flow's record that decides between two.
+fn stands_for(written: &str, bus_topics: &Value, topic: &str) -> bool {
+    let Ok(name) = Name::topic(written) else { return false };
+    let of_bus = name.bus_topic().filter(|of_bus| mentions(bus_topics, &|known| known == of_bus));
+    of_bus.as_deref().unwrap_or_else(|| name.stored()) == topic
 }
 
 fn mentions(value: &Value, is_name: &dyn Fn(&str) -> bool) -> bool {

@@ -97,9 +97,9 @@ pub(crate) fn flows(store: &Store) -> Vec<Flow> {
     let records = store.bridge.records("flow").watch().borrow().clone();
     let flows = records.values().filter_map(|record| {
         let definition = serde_json::from_str(record["definition"].as_str()?).ok()?;
-        Some(Flow::of(&definition, record["paused"] == true, &|name| {
-            store.bridge.destination(name).map(|it| it.url)
-        }))
+        let url_of = |name: &str| store.bridge.destination(name).map(|it| it.url);
+        let flow = Flow::of(&definition, record["paused"] == true, &url_of);
+        Some(flow.with_bus_topics(&record["busTopics"]))
     });
     flows.collect()
 }

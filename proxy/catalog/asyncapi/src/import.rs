@@ -29,7 +29,7 @@ pub fn import(
     let budget = Budget::default();
     let values = files::parse(document, others, &budget)?;
     let files = Files::new(document.0, &values, &budget);
-    let mut reader = Reader::new(&files, options, stored);
+    let mut reader = Reader::new(&files, options, stored, exists);
     // YAML reads a version such as 3.0 as a number.
     let version = |key: &str| {
         let text = compact(files.main.value.get(key)?);

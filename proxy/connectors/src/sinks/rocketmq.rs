@@ -7,6 +7,7 @@ use backend::{Backend, Entry, Failed};
 use events::rule::{Auth, AuthKind, Invalid, Target};
 use futures_util::future::BoxFuture;
 use protocol::name;
+use protocol::naming::Name;
 use protocol::properties::{self, name as property};
 use registry::Formats;
 use registry::name::Owner;
@@ -25,7 +26,7 @@ pub(super) const CONNECTOR: Connector = Connector {
     parameters: &[
         Parameter::new("topic", "The topic. Deliveries are retried until it exists.")
             .required()
-            .checked(check_topic),
+            .checked(|topic| parse_topic(topic).map(drop)),
         Parameter::new(
             "nameserver",
             "The nameservers of another cluster, 4.x or 5.x: `HOST:PORT;…`.",
@@ -71,20 +72,26 @@ impl Sink for TopicSink {
             // All messages are built first, so that nothing is sent if one event is refused.
             let messages: Result<Vec<_>, _> =
                 batch.iter().map(|delivery| self.message(delivery)).collect();
-            for TopicMessage { nameservers, topic, group, entry } in messages? {
+            for TopicMessage { nameservers, name, group, entry, .. } in messages? {
                 let remote_cluster =
                     nameservers.map(|it| context.clusters.get(&it, signer.clone()));
                 let backend = remote_cluster.as_deref().unwrap_or(&context.backend);
-                send(backend, &topic, group, entry).await.map_err(|failed| {
-                    SinkError::retryable(format!("cannot send to the topic `{topic}`: {failed}"))
-                })?;
+                let unavailable = |failed: Failed| {
+                    SinkError::retryable(format!("cannot send to the topic `{name}`: {failed}"))
+                };
+
+                let topic = topics::resolve(backend, &name).await.map_err(unavailable)?;
+                if topic != name.stored() && remote_cluster.is_none() {
+                    check_schema(&context.services.formats(), &topic, &entry)?;
+                }
+                send(backend, &topic, group, entry).await.map_err(unavailable)?;
             }
             Ok(Receipt::default())
         })
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let TopicMessage { topic, entry, .. } = match delivery.event.data {
+        let TopicMessage { name: topic, entry, .. } = match delivery.event.data {
             Some(_) => self.message(delivery)?,
             // In a flow, this event can be a deletion, which needs to fit no schema.
             None => topic_message(&self.target, &self.context, delivery)?,
@@ -105,6 +112,9 @@ impl Sink for TopicSink {
 pub struct TopicMessage {
     /// The nameservers of another cluster.
     pub nameservers: Option<String>,
+    /// The topic as the target spells it.
+    pub name: Name,
+    /// The stored name. A sender replaces it with the result of [`topics::resolve`].
     pub topic: String,
     /// The message group, which selects the queue.
     pub group: Option<String>,
@@ -119,7 +129,8 @@ pub fn topic_message(
 ) -> Result<TopicMessage, SinkError> {
     let event = target.forwarded(delivery)?;
     let topic = target.required("topic", &event)?;
-    check_topic(&topic).map_err(SinkError::permanent)?;
+    let name = parse_topic(&topic).map_err(SinkError::permanent)?;
+    let topic = name.stored().to_owned();
     let (mut stored, body) = match target.body(&event)? {
         Some(text) => (event.properties_for_other_body(), text.into()),
         None => event.to_message(),
@@ -147,7 +158,7 @@ pub fn topic_message(
     set("EB_DELIVERY_ID", delivery.id);
     set(property::UNIQ_KEY, &context.services.message_id());
     let entry = Entry { body, properties: stored, reconsume_times: 0 };
-    Ok(TopicMessage { nameservers: target.text("nameserver", &event)?, topic, group, entry })
+    Ok(TopicMessage { nameservers: target.text("nameserver", &event)?, name, topic, group, entry })
 }
 
 /// Refuses a message that violates an enforced subject of a topic of this cluster. An empty body is a deletion.
@@ -182,10 +193,10 @@ fn check(target: &Target) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn check_topic(topic: &str) -> Result<(), String> {
-    name::check_topic(topic).map_err(|error| error.to_string())?;
-    if !name::may_send_to(topic) || name::is_system_topic(topic) {
+fn parse_topic(written: &str) -> Result<Name, String> {
+    let topic = Name::topic(written).map_err(|error| error.to_string())?;
+    if !name::may_send_to(topic.stored()) || name::is_system_topic(topic.stored()) {
         return Err(format!("`{topic}` is a system topic; choose another topic"));
     }
-    Ok(())
+    Ok(topic)
 }

@@ -222,6 +222,12 @@ fn amazon_transform(made: &transform::Parameter) -> Result<Transform, TransformE
 }
 
 impl Target {
+    /// The topic of a target of type `rocketmq`, unless it depends on the event.
+    pub fn topic(&self) -> Option<protocol::naming::Name> {
+        let topic = self.config.get("topic").filter(|_| self.kind == "rocketmq")?;
+        protocol::naming::Name::topic(&topic.constant()?).ok()
+    }
+
     /// Checks all fields except `type`, `config` and `edits`.
     pub fn check(&self) -> Result<(), Invalid> {
         check_name("name", &self.name)?;

@@ -133,6 +133,7 @@ impl Catalog {
         let same_definition = known.filter(|known| {
             known.record.definition == record.definition
                 && known.record.added_fields == record.added_fields
+                && known.record.bus_topics == record.bus_topics
         });
         let plan = match same_definition.and_then(|known| known.compiled.as_ref().ok()) {
             Some(flow) => Ok(flow.plan.clone()),

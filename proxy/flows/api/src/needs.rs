@@ -2,12 +2,14 @@
 //!
 //! Permissions are computed before the caller is authenticated, and compiling a definition runs its functions. They are
 //! therefore derived from the text of the definition, and [`verify`] compares them with the compiled plan afterwards.
+//! Topics keep their spelling, because only the API's gate can find the topic for which a Kafka name stands.
 
 use api::{Need, Result};
 use auth::Action::{Create, Pub, Sub, Update};
 use auth::{Action, Kind};
 use connector::{Connector, REGISTRY_CONNECTION};
 use flow::{Definition, Node, Plan, SourceKind};
+use protocol::naming::Name;
 use serde_json::{Value, json};
 
 use crate::problem::invalid_field;
@@ -31,7 +33,9 @@ pub(crate) fn of_definition(table: &[Connector], definition: &Definition) -> Opt
     if matches!(source["type"].as_str(), Some("rocketmq" | "bus")) {
         needs.extend(named(Kind::Topic, &source["config"]["topic"], READ));
         needs.extend(named(Kind::Bus, &source["config"]["bus"], READ));
-        needs.extend(named(Kind::Group, &source["config"]["group"], READ));
+        let group = text(&source["config"]["group"]);
+        let stored = |group: String| Name::group(&group).map_or(group, Name::into_stored);
+        needs.extend(group.map(|group| (Kind::Group, stored(group), READ)));
     }
     needs.extend(named(Kind::Connection, &source["connection"], USE));
     needs.extend(named(Kind::Connection, &source["config"][REGISTRY_CONNECTION], USE));
@@ -88,9 +92,9 @@ pub(crate) fn verify(table: &[Connector], definition: &Definition, plan: &Plan) 
 fn of_plan(table: &[Connector], plan: &Plan) -> Option<Vec<Need>> {
     let source = plan.source();
     let kind = if source.kind == SourceKind::Bus { Kind::Bus } else { Kind::Topic };
-    let mut needs: Vec<Need> = source.names.iter().map(|it| (kind, it.clone(), READ)).collect();
+    let mut needs: Vec<Need> = source.spellings.iter().map(|it| (kind, it.clone(), READ)).collect();
     needs.extend(source.group.clone().map(|group| (Kind::Group, group, READ)));
-    needs.extend(plan.lookup_topics().into_iter().map(|it| (Kind::Topic, it.to_owned(), READ)));
+    needs.extend(plan.lookup_topics().into_iter().map(|it| (Kind::Topic, it.to_string(), READ)));
     needs.extend(plan.encodings().filter_map(|it| connector::subject_permission(&it.subject)));
     if let Some(name) = source.outside.as_ref().and_then(|it| it.config.get(REGISTRY_CONNECTION)) {
         needs.push((Kind::Connection, name.constant()?.into(), USE));

@@ -29,6 +29,9 @@ pub(crate) struct Record {
     /// See [`Definition::added`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) added_fields: Vec<AddedField>,
+    /// See [`Definition::bus_topics`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) bus_topics: Vec<String>,
     pub(crate) paused: bool,
     /// The reason, if a proxy paused the flow and not a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,6 +80,7 @@ impl Record {
     pub(crate) fn parse(&self) -> Result<Definition> {
         let mut definition = Definition::from_json(&self.definition).map_err(invalid)?;
         definition.added.clone_from(&self.added_fields);
+        definition.bus_topics.clone_from(&self.bus_topics);
         Ok(definition)
     }
 

@@ -45,7 +45,7 @@ impl Flows {
             SourceKind::Bus => self.bridge.bus_topic(name),
             _ => Some(name.clone()),
         };
-        let lookups = plan.lookup_topics().into_iter().map(|it| Some(it.to_owned()));
+        let lookups = plan.lookup_topics().into_iter().map(|it| Some(it.stored().to_owned()));
         plan.source().names.iter().map(topic).chain(lookups).collect()
     }
 

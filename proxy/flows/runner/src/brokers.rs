@@ -27,7 +27,7 @@ const SUPPORT_PERIOD: Duration = Duration::from_secs(60);
 /// How long the creation of a flow waits for the status of a broker.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of queues on each broker in a target topic that a flow creates.
-const NEW_TOPIC_QUEUES: i32 = 4;
+pub(crate) const NEW_TOPIC_QUEUES: i32 = 4;
 
 /// A broker and a topic.
 type TopicKey = (String, String);

@@ -37,10 +37,10 @@ pub(crate) async fn check(
     add("brokers".to_owned(), check_brokers(shared, plan).await);
     let source = Source::new(plan, context, &shared.host);
     for name in &plan.source().names {
-        add(format!("source `{name}`"), check_source(&source, name).await);
+        add(format!("source `{}`", plan.source().written(name)), check_source(&source, name).await);
     }
     for topic in plan.lookup_topics() {
-        add(format!("lookup topic `{topic}`"), check_lookup(shared, topic).await);
+        add(format!("lookup topic `{topic}`"), check_lookup(shared, topic.stored()).await);
     }
     for name in plan.calls().iter().filter_map(|call| call.connection) {
         let connection = context.services.connection(name);
@@ -285,10 +285,11 @@ async fn check_address(
         }
         None => is_inside(target).then(|| context.backend.clone()),
     };
-    let (Some(backend), Some(topic)) = (backend, constant("topic")) else {
+    let (Some(backend), Some(topic)) = (backend, target.topic()) else {
         return Ok("the settings are valid; the receiver was not contacted".to_owned());
     };
-    match backend.route(&topic).await.map_err(|failed| failed.to_string())? {
+    let stored = topics::resolve(&backend, &topic).await.map_err(|failed| failed.to_string())?;
+    match backend.route(&stored).await.map_err(|failed| failed.to_string())? {
         Some(route) if route.writable.is_empty() => {
             Err(format!("the topic `{topic}` has no writable queue").into())
         }

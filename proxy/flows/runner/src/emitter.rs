@@ -9,6 +9,7 @@ use events::event::Event;
 use events::event::message::{PARTITION_KEY, PLAIN};
 use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
+use protocol::naming::Name;
 use protocol::properties::{self, name};
 use registry::Formats;
 use remoting::clock;
@@ -20,6 +21,7 @@ use crate::draft::{self, Choice, Destination, Draft, Origin};
 use crate::host::{Flow, is_inside};
 use crate::shared::{Instance, is_built_in};
 use crate::tally::Tally;
+use crate::target_names::TargetNames;
 use crate::{large, names, parcel, shuffle};
 
 #[derive(Debug)]
@@ -30,6 +32,7 @@ pub(crate) struct Emitter {
     /// Events without a key keep their order among those with the same number.
     spread: u32,
     compacted: CompactedTopics,
+    target_names: TargetNames,
     /// The schemas at the time when the input was read.
     pub(crate) formats: Arc<Formats>,
     drafts: Vec<Draft>,
@@ -75,6 +78,7 @@ impl Emitter {
         tally.fit(plan);
         let shuffle = shuffle::Writer::new(plan.options().partitions);
         Ok(Self {
+            target_names: TargetNames::new(instance.shared.brokers.clone(), runtime.clone()),
             compacted: CompactedTopics::new(instance.shared.brokers.clone(), runtime),
             formats: instance.shared.context.services.formats(),
             instance,
@@ -315,6 +319,7 @@ impl Emitter {
         };
         let delivery = Delivery::new(event, "");
         let is_bus = target.connector.name == "bus";
+        let mut kafka_name = None;
         let (name, key, entry) = if is_bus {
             let (bus, event) = connector::bus_event(target, &delivery)?;
             let message = shared.host.bus_message(&bus, event).await?;
@@ -322,6 +327,7 @@ impl Emitter {
         } else {
             let message = self.topic_message(index, target, &delivery).await?;
             self.check_schema(&message.topic, &message.entry)?;
+            kafka_name = Some(message.name).filter(Name::is_translated);
             (message.topic, message.group, message.entry)
         };
         if [
@@ -337,6 +343,9 @@ impl Emitter {
             return Err(SinkError::permanent(format!(
                 "`{name}` is an internal topic; choose another topic"
             )));
+        }
+        if let Some(name) = &kafka_name {
+            Box::pin(self.target_names.ensure(name)).await?;
         }
         Ok(Draft {
             to: Destination::Topic { name, queue: self.choice(key), is_bus },
@@ -365,6 +374,9 @@ impl Emitter {
         let without_data = without_data.transpose()?;
         let target = without_data.as_ref().unwrap_or(target);
         let mut message = connector::topic_message(target, &shared.context, delivery)?;
+        if message.name.is_translated() {
+            message.topic = Box::pin(self.target_names.resolve(&message.name)).await?;
+        }
         // A compacted topic should keep the newest result of each running total.
         let lost_key = event
             .attribute(if event.kind == flow_state::TOTAL_TYPE { PARTITION_KEY } else { "keys" })

@@ -59,6 +59,7 @@ mod store;
 mod stream;
 mod supervisor;
 mod tally;
+mod target_names;
 mod task;
 mod threads;
 mod topology;

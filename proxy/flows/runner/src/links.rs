@@ -32,7 +32,9 @@ impl Links {
         }
         let topic_of = |target: &Target| {
             let constant = |key: &str| Some(target.config.get(key)?.constant()?.into_owned());
-            let topic = constant("bus").map(|bus| of_bus(&bus)).or_else(|| constant("topic"));
+            let topic = constant("bus")
+                .map(|bus| of_bus(&bus))
+                .or_else(|| Some(target.topic()?.into_stored()));
             topic.filter(|_| is_inside(target))
         };
         let mut links = Self { flows: flows.to_vec(), ..Self::default() };

@@ -95,9 +95,7 @@ impl Tables {
 async fn follow(topic: String, cluster: Cluster, state: watch::Sender<State>) {
     loop {
         let Err(failed) = load_and_follow(&topic, &cluster, &state).await else { continue };
-        state.send_replace(State::Unavailable(format!(
-            "cannot load the lookup topic `{topic}`: {failed}"
-        )));
+        state.send_replace(State::Unavailable(failed.to_string()));
         tokio::time::sleep(RELOAD_PAUSE).await;
     }
 }

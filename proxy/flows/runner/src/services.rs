@@ -9,6 +9,7 @@ use bytes::Bytes;
 use connector::{Call, SinkError};
 use events::event::Event;
 use flow::{Encoding, Request, Response};
+use protocol::naming::Name;
 use remoting::clock;
 use tokio::runtime::Handle;
 
@@ -74,7 +75,8 @@ impl flow::Services for Services {
         clock::now_ms()
     }
 
-    async fn lookup(&self, topic: &str, key: &str) -> Result<Option<Bytes>, String> {
+    async fn lookup(&self, name: &Name, key: &str) -> Result<Option<Bytes>, String> {
+        let topic = name.stored();
         let (mut state, mut retry) = (self.table(topic).state.clone(), self.meter.retry(PAUSE_MAX));
         loop {
             let current = state.borrow_and_update().clone();
@@ -88,12 +90,12 @@ impl flow::Services for Services {
                     };
                     self.schemas.attach(topic, &mut event).await;
                     let value = event.readable_data().cloned().map(Some);
-                    return value.map_err(|it| format!("for the key {key:?} of `{topic}`, {it}"));
+                    return value.map_err(|it| format!("for the key {key:?} of `{name}`, {it}"));
                 }
                 State::Ready(values) => {
-                    let (name, cluster) = (topic.to_owned(), self.shared.local.clone());
+                    let (name, cluster) = (name.clone(), self.shared.local.clone());
                     let reading = async move {
-                        let outcome = lookup::catch_up(&name, &cluster, &values).await;
+                        let outcome = lookup::catch_up(name.stored(), &cluster, &values).await;
                         outcome.map_err(|failed| {
                             format!("cannot read the lookup topic `{name}`: {failed}")
                         })
@@ -105,7 +107,9 @@ impl flow::Services for Services {
                     }
                     continue;
                 }
-                State::Unavailable(reason) => drop(retry.failed(reason)),
+                State::Unavailable(reason) => {
+                    drop(retry.failed(format!("cannot load the lookup topic `{name}`: {reason}")));
+                }
                 State::Loading => {}
             }
             if state.changed().await.is_err() {

@@ -180,6 +180,26 @@ impl Source {
         }
     }
 
+    /// The Kafka name of a source topic, if the definition has it.
+    fn written_topic(&self, topic: &str) -> Option<String> {
+        let source = self.plan.source();
+        let mut translated = source.names.iter().zip(&source.spellings).filter(|(a, b)| a != b);
+        let (_, written) =
+            translated.find(|(name, _)| with_namespace(&self.plan, name) == topic)?;
+        Some(with_namespace(&self.plan, written))
+    }
+
+    /// Makes the source of a plain message spell its topic as the definition does.
+    fn respelled(&self, mut event: Event, topic: &str) -> Event {
+        if let Some(written) = self.written_topic(topic)
+            && event.kind == events::event::message::PLAIN
+            && event.source.strip_prefix("/topics/") == Some(topic)
+        {
+            event.source = format!("/topics/{written}");
+        }
+        event
+    }
+
     /// The topic whose schemas apply to an event with this position, or else the first one. The ids in the events of
     /// other clusters and systems belong to another registry, so they have none.
     pub(crate) fn schema_topic(&self, position: Option<&str>) -> Option<String> {
@@ -212,17 +232,18 @@ impl Source {
         /// The number of queues that the event bridge gives a bus on each broker.
         const BUS_QUEUES: i32 = 4;
         let topic = self.topic(name).ok_or_else(|| format!("the bus `{name}` does not exist"))?;
-        let unavailable = |failed| format!("cannot find the source topic `{topic}`: {failed}");
+        let shown = self.written_topic(&topic).unwrap_or_else(|| topic.clone());
+        let unavailable = |failed| format!("cannot find the source topic `{shown}`: {failed}");
         let backend = self.cluster.backend().map_err(unavailable)?;
         let route = match self.is_bus() {
             true => Box::pin(topics::ensure(&backend, &topic, BUS_QUEUES)).await.map(Some),
             false => backend.route(&topic).await,
         };
         let route = route.map_err(unavailable)?;
-        let route = route.ok_or_else(|| format!("the source topic `{topic}` does not exist"))?;
+        let route = route.ok_or_else(|| format!("the source topic `{shown}` does not exist"))?;
         let queues = topics::named_queues(&backend, &topic, &route).await.map_err(unavailable)?;
         if queues.is_empty() {
-            return Err(format!("the source topic `{topic}` has no readable queue").into());
+            return Err(format!("the source topic `{shown}` has no readable queue").into());
         }
         Ok((queues, route))
     }
@@ -297,7 +318,8 @@ impl Source {
                 tags.trim() == "*" || tags.split("||").any(|wanted| Some(wanted.trim()) == tag)
             }
         };
-        self.filters.iter().all(matches).then(|| decode(record, bytes)).transpose()
+        let event = self.filters.iter().all(matches).then(|| decode(record, bytes)).transpose()?;
+        Ok(event.map(|event| self.respelled(event, record.topic)))
     }
 }
 

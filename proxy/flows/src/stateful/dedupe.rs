@@ -1,6 +1,9 @@
 //! The definition of the step `dedupe`.
 
+use events::event::Event;
+use events::event::message::PLAIN;
 use flow_state::{ID_BYTES_MAX, Origin, Stamp, payload};
+use protocol::naming::Name;
 
 use super::settings::{self, Key};
 use super::task::Task;
@@ -18,6 +21,7 @@ const DEFAULT_KEY: [&str; 2] = ["$.source", "$.id"];
 #[derive(Debug)]
 pub(super) struct Dedupe {
     key: Key,
+    has_default_key: bool,
     rule: flow_state::Dedupe,
 }
 
@@ -29,7 +33,11 @@ impl Dedupe {
             Key { expression: Expression::List(paths.collect()), fingerprint: 0 }
         });
         let ttl_ms = field.optional("ttl", settings::period_ms)?.unwrap_or(DEFAULT_TTL_MS);
-        Ok(Self { key, rule: flow_state::Dedupe { ttl_ms, ordered: settings::is_ordered(field)? } })
+        Ok(Self {
+            key,
+            has_default_key: field.get("key").is_none(),
+            rule: flow_state::Dedupe { ttl_ms, ordered: settings::is_ordered(field)? },
+        })
     }
 }
 
@@ -55,7 +63,10 @@ impl StatefulStep for Dedupe {
         stamp: &Stamp,
         outputs: &mut Outputs,
     ) -> Result<(), Failure> {
-        let key = self.key.identity_of(view)?;
+        let key = match self.has_default_key.then(|| with_stored_source(view.event)).flatten() {
+            Some(event) => self.key.identity_of(&View::new(&event))?,
+            None => self.key.identity_of(view)?,
+        };
         outputs.push(Output::shuffle(key, stamp, payload::encode_event(view.event, stamp)));
         Ok(())
     }
@@ -64,4 +75,11 @@ impl StatefulStep for Dedupe {
         let origin = Origin { flow: flow.to_owned(), step };
         Ok(Box::new(Task::new(flow_state::Task::dedupe(origin, self.rule), None)))
     }
+}
+
+/// The source and the id of a message whose topic has a Kafka name. Both spellings of a topic must give the same key.
+fn with_stored_source(event: &Event) -> Option<Event> {
+    let written = event.source.strip_prefix("/topics/").filter(|_| event.kind == PLAIN)?;
+    let name = Name::topic(written).ok().filter(Name::is_translated)?;
+    Some(Event::new(&event.id, format!("/topics/{}", name.stored()), PLAIN))
 }

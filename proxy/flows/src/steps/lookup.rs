@@ -1,6 +1,7 @@
 //! The step `lookup`, which adds the value of a key in a compacted topic.
 
 use events::event::Event;
+use protocol::naming::Name;
 
 use super::enrichment::{Enrichment, Fetched};
 use crate::error::Failure;
@@ -14,7 +15,7 @@ const KEY_BYTES_MAX: usize = 8192;
 
 #[derive(Debug)]
 pub(crate) struct Lookup {
-    pub(crate) topic: String,
+    pub(crate) topic: Name,
     key: Expression,
     pub(super) enrichment: Enrichment,
 }

@@ -34,7 +34,7 @@ fn a_lookup_adds_the_value_or_does_what_on_missing_says() {
         ("onMissing: fail", r#"{"k":"other"}"#, None, 1),
     ] {
         let plan = plan(&format!("lookup: {{topic: t, key: $.data.k, into: $.data.v, {option}}}"));
-        assert_eq!(plan.lookup_topics(), ["t"]);
+        assert_eq!(plan.lookup_topics(), [&protocol::naming::Name::topic("t").unwrap()]);
         let expected = expected.into_iter().map(str::to_owned).collect();
         assert_eq!(outcome(&plan, data), (expected, dead), "{option} {data}");
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::{Change, Error, Result};
 use events::rule::{Bus, Connection, topic_name};
 use json::Exact;
+use protocol::naming::Name;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -50,8 +51,12 @@ fn settings(resource: &impl Serialize) -> Value {
     value
 }
 
-/// Validates a bus, and names its topic if the name of the bus cannot be that of a topic.
-pub(super) fn completed_bus(mut bus: Bus) -> Result<Bus> {
+/// Validates a bus, and gives it the stored name of its topic. `before` is the stored bus of this name.
+pub(super) fn completed_bus(mut bus: Bus, before: Option<&Bus>) -> Result<Bus> {
+    if let Some(name) = bus.topic.as_deref().and_then(|topic| Name::topic(topic).ok()) {
+        let kept = name.bus_topic().filter(|topic| before.is_some_and(|old| old.topic() == topic));
+        bus.topic = Some(kept.unwrap_or_else(|| name.into_stored()));
+    }
     bus.check()?;
     if bus.topic.is_none() {
         bus.topic = Some(topic_name(&bus.name)).filter(|topic| *topic != bus.name);
@@ -70,8 +75,8 @@ pub(super) fn check_same_topic(before: Option<&Bus>, after: &Bus) -> Result<()> 
 
 impl Control {
     pub(crate) fn try_bus(&self, bus: &Bus) -> Result<Trial<Bus>> {
-        let after = completed_bus(bus.clone())?;
         let stored = self.configuration.get(&crate::plan::keys::key("bus", &[&bus.name]))?.0;
+        let after = completed_bus(bus.clone(), stored.as_ref())?;
         check_same_topic(stored.as_ref(), &after)?;
         Ok(Trial { before: self.configuration.bus(&bus.name).ok(), after })
     }

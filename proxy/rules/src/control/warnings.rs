@@ -77,11 +77,12 @@ impl<'a> Warnings<'a> {
     /// Checks the message type of a topic in this cluster.
     async fn unfit_topic(&self, target: &Target) -> Option<String> {
         let is_local = target.kind == "rocketmq" && !target.config.contains_key("nameserver");
-        let topic = target.config.get("topic").filter(|_| is_local)?.constant()?;
+        let topic = target.topic().filter(|_| is_local)?;
         if self.deadline.into_std() <= remoting::clock::instant() {
             return None;
         }
-        let config = timeout_at(self.deadline, self.backend.topic(&topic)).await.ok()?.ok()??;
+        let config =
+            timeout_at(self.deadline, self.backend.topic(topic.stored())).await.ok()?.ok()??;
         let kind = config.attributes.get(MESSAGE_TYPE)?;
         let reason = match kind.as_str() {
             "DELAY" => "its messages are not delayed; use a normal topic",

@@ -85,16 +85,18 @@ impl<'a> Walk<'_, '_, 'a> {
         let title = self.reader.files.main.value["info"]["title"].as_str().unwrap_or_default();
         let mut names = [address, key, title].into_iter().map(topic_name);
         let name = names.find(|it| !it.is_empty()).unwrap_or_else(|| "unnamed".to_owned());
+        // The documents of other brokers have dots in their addresses too, so a Kafka name must be that of a topic.
+        let topic = format!("topic:{address}").parse::<Channel>().ok();
+        let topic = topic.filter(|topic| topic.name() == address || (self.reader.exists)(topic));
+        let is_renamed = topic.is_none();
         let channel = match bus {
             Some(bus) => {
                 format!("bus:{bus}").parse().map_err(|it: String| Error::new(place, it))?
             }
-            None => {
-                format!("topic:{address}").parse().unwrap_or_else(|_| Channel::Topic(name.clone()))
-            }
+            None => topic.unwrap_or_else(|| Channel::Topic(name.clone())),
         };
         let is_moved = self.reader.options.channel.is_some();
-        if bus.is_none() && channel.name() != address && !is_moved {
+        if bus.is_none() && is_renamed && !is_moved {
             self.reader.notes.add(Kind::Renamed, &channel.to_string(), place);
         }
         let new = NewChannel {

@@ -52,6 +52,8 @@ pub(super) struct Reader<'r, 'a> {
     pub(super) files: &'r Files<'a>,
     pub(super) options: &'r Options,
     pub(super) stored: &'r Catalog,
+    /// Whether the cluster has a topic or bus.
+    pub(super) exists: &'r dyn Fn(&Channel) -> bool,
     /// The document is an export of a catalogue. The parts that an export generates are not reported as left out.
     pub(super) is_export: bool,
     pub(super) notes: Notes,
@@ -63,10 +65,27 @@ pub(super) struct Reader<'r, 'a> {
 }
 
 impl<'r, 'a> Reader<'r, 'a> {
-    pub(super) fn new(files: &'r Files<'a>, options: &'r Options, stored: &'r Catalog) -> Self {
+    pub(super) fn new(
+        files: &'r Files<'a>,
+        options: &'r Options,
+        stored: &'r Catalog,
+        exists: &'r dyn Fn(&Channel) -> bool,
+    ) -> Self {
         let (notes, teams, services, edges, channels, types) = Default::default();
         let is_export = [OWN, ROCKETMQ].iter().any(|it| files.main.get(it).is_some());
-        Self { files, options, stored, is_export, notes, teams, services, edges, channels, types }
+        Self {
+            files,
+            options,
+            stored,
+            exists,
+            is_export,
+            notes,
+            teams,
+            services,
+            edges,
+            channels,
+            types,
+        }
     }
 
     /// Reports the members of an object that are not in `read`, which is separated by spaces.

@@ -49,7 +49,7 @@ pub(super) fn find(
                 for &reader in next.into_iter().flatten() {
                     if reader == flow {
                         let through = (writer != flow).then(|| plans[writer].name());
-                        let reason = describe(&topic.1, through);
+                        let reason = describe(plans[flow].source().written(&topic.1), through);
                         return Some(Loop { flow, field: format!("targets[{target}]"), reason });
                     }
                     pending.extend(outputs[reader].iter().map(|(_, topic)| (reader, topic)));
@@ -67,9 +67,9 @@ fn outputs(plan: &Plan, of_bus: impl Fn(&str) -> Topic) -> Vec<(usize, Topic)> {
         match target.kind.as_str() {
             "bus" => Some(of_bus(&constant("bus")?)),
             "rocketmq" if target.config.contains_key("nameserver") => {
-                Some((Some(constant("nameserver")?), constant("topic")?))
+                Some((Some(constant("nameserver")?), target.topic()?.into_stored()))
             }
-            "rocketmq" => Some((None, constant("topic")?)),
+            "rocketmq" => Some((None, target.topic()?.into_stored())),
             _ => None,
         }
     };
@@ -121,6 +121,8 @@ mod tests {
             (&["orders>bus:shop"][..], Some("this target writes to the source topic `orders`")),
             (&["a>b", "b>c", "c>a"], Some("the flow `f2`, which writes to the source topic `a`")),
             (&["a>far:b", "far:b>a"], Some("the flow `f1`")),
+            (&["s.a>s%b", "s.b>s%a"], Some("which writes to the source topic `s.a`")),
+            (&["s.a>bus:s.a"], None),
             (&["far:a>a"], None),
             (&["a>b", "b>c", "b>d", "c>d"], None),
             (&["a>b", "b>c", "c>b"], None),

@@ -6,10 +6,12 @@ use api::{Error, Result};
 use connector::SnapshotRequest;
 use flow::{AddedField, Definition, Plan, SourceKind};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use protocol::naming::Name;
 use remoting::clock;
 use rules::ATTEMPTS_MAX;
 use schemars::JsonSchema;
 use serde::Serialize;
+use worker::topics;
 
 use super::{Control, loops, sources, undelivered, unprocessed};
 use crate::needs;
@@ -64,6 +66,13 @@ struct Draft {
     plan: Plan,
     json: String,
     added_fields: Vec<AddedField>,
+    bus_topics: Vec<String>,
+}
+
+impl Draft {
+    fn is_stored_in(&self, record: &Record) -> bool {
+        record.definition == self.json && record.bus_topics == self.bus_topics
+    }
 }
 
 impl Control {
@@ -93,10 +102,28 @@ impl Control {
     }
 
     /// Compiles a definition that is not stored, and verifies that its permissions were checked completely.
-    pub(crate) async fn compile_draft(&self, definition: &Definition) -> Result<Plan> {
+    /// The returned definition has its [`Definition::bus_topics`].
+    pub(crate) async fn compile_draft(
+        &self,
+        definition: &Definition,
+    ) -> Result<(Definition, Plan)> {
         let plan = self.catalog.compiler.compile_draft(definition).await?;
         needs::verify(self.store.bridge.connectors(), definition, &plan)?;
-        Ok(plan)
+
+        let backend = self.store.bridge.sink_context().backend.clone();
+        let mut resolved = definition.clone();
+        for name in plan.local_topics().into_iter().filter(Name::is_translated) {
+            let topic = Box::pin(topics::resolve(&backend, &name)).await.map_err(|failed| {
+                Error::unavailable(format!("cannot find the topic `{name}`: {failed}"))
+            })?;
+            resolved.bus_topics.extend(Some(topic).filter(|topic| topic != name.stored()));
+        }
+
+        if resolved.bus_topics.is_empty() {
+            return Ok((resolved, plan));
+        }
+        let plan = self.catalog.compiler.compile(&resolved).await?;
+        Ok((resolved, plan))
     }
 
     async fn validate(&self, definitions: &[Definition]) -> Result<Vec<Draft>> {
@@ -105,10 +132,15 @@ impl Control {
             if !names.insert(definition.name.as_str()) {
                 return Err(invalid_field(definition, "name", "an earlier flow has the same name"));
             }
-            let plan = self.compile_draft(definition).await?;
+            let (resolved, plan) = self.compile_draft(definition).await?;
             let (plan, added_fields) =
-                self.extension(definition).await?.unwrap_or((plan, Vec::new()));
-            drafts.push(Draft { plan, json: definition.to_json(), added_fields });
+                self.extension(&resolved).await?.unwrap_or((plan, Vec::new()));
+            drafts.push(Draft {
+                plan,
+                json: definition.to_json(),
+                added_fields,
+                bus_topics: resolved.bus_topics,
+            });
         }
         let entries = self.catalog.entries();
         let others: Vec<_> = entries.iter().filter(|it| !names.contains(it.0.as_str())).collect();
@@ -164,7 +196,7 @@ impl Control {
             true => before.layout.has_state(),
             false => discards_state(&before, &draft.plan, options)?,
         };
-        let is_same = before.definition == draft.json && before.paused == outcome.paused;
+        let is_same = draft.is_stored_in(&before) && before.paused == outcome.paused;
         outcome.change = if is_same { Change::None } else { Change::Update };
         let Ok(old) = self.catalog.entry(name).and_then(|it| it.flow().cloned()) else {
             return Ok(outcome);
@@ -275,6 +307,7 @@ impl Control {
             definition: draft.json.clone(),
             layout: StateLayout::of(&draft.plan),
             added_fields: draft.added_fields.clone(),
+            bus_topics: draft.bus_topics.clone(),
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
             roles: crate::role::Roles::new(),
@@ -298,12 +331,13 @@ impl Control {
             discards_state(before, &draft.plan, options)?;
         }
         let paused = options.paused.unwrap_or(before.paused);
-        if before.definition == draft.json && before.paused == paused {
+        if draft.is_stored_in(before) && before.paused == paused {
             return Ok(None);
         }
         let (definition, layout) = (draft.json.clone(), StateLayout::of(&draft.plan));
         let added_fields = draft.added_fields.clone();
         let mut after = Record { definition, layout, added_fields, paused, ..before.next() };
+        after.bus_topics.clone_from(&draft.bus_topics);
         after.pause_reason.take_if(|_| !paused);
         if restarts {
             after.snapshots.clear();

@@ -49,7 +49,7 @@ struct Sample {
 /// The plan of the draft in the body, or of the saved flow if the body has none.
 async fn plan(flows: &Flows, request: &Request) -> Result<Plan> {
     match request::draft(request)? {
-        Some(draft) => flows.control.compile_draft(&draft).await,
+        Some(draft) => Ok(flows.control.compile_draft(&draft).await?.1),
         None => Ok(flows.catalog.entry(request.param("flow"))?.flow()?.plan.clone()),
     }
 }

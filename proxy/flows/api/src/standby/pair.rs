@@ -156,7 +156,7 @@ impl<'f> Sites<'f> {
     pub(super) fn outputs(&self, plan: &Plan) -> Option<Vec<String>> {
         let topic = |target: &events::rule::Target| match target.kind.as_str() {
             "bus" => Some(self.bus_topic(&target.config.get("bus")?.constant()?)),
-            _ => Some(target.config.get("topic")?.constant()?.into_owned()),
+            _ => Some(target.topic()?.into_stored()),
         };
         plan.targets().iter().map(|it| &it.target).filter(|it| is_inside(it)).map(topic).collect()
     }

@@ -1,6 +1,5 @@
 //! The configuration records of both sites, and the target's list of the source's rules and flows.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -283,7 +282,7 @@ fn output(records: &ConfigStore, target: &Target) -> Option<String> {
     let topic = match target.kind.as_str() {
         "bus" => constant("bus").map(|bus| bus_topic(records, &bus)),
         "rocketmq" if !target.config.contains_key("nameserver") => {
-            constant("topic").map(Cow::into_owned)
+            target.topic().map(protocol::naming::Name::into_stored)
         }
         _ => return None,
     };
