@@ -9,6 +9,9 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin::cluster::Cluster;
+use admin::names::topic_attribute;
+use protocol::attributes::KAFKA_NAME;
+use protocol::naming::Name;
 use protocol::record::Record;
 use protocol::{internal, name};
 use remoting::clock::rfc3339;
@@ -35,11 +38,50 @@ pub fn restore_topic(
     options: &TopicOptions,
     observer: &dyn Observer,
 ) -> Result<TopicReport, Error> {
-    check_names(options)?;
+    let source = parse_name("--topic", &options.topic)?;
+    let target = parse_name("--as", &options.target)?;
+    check_names(source.stored(), target.stored())?;
+
     let connection = Connection::new(cluster)?;
-    let masters = target::masters(&connection, &options.target)?;
+    let mut renamed = None;
+    if target != source {
+        renamed = Some(connection.runtime.block_on(cluster.resolve_topic(&target))?);
+    }
+    let restore = |topic: &str| {
+        let stored_target = renamed.as_deref().unwrap_or(topic).to_owned();
+        let stored =
+            TopicOptions { topic: topic.to_owned(), target: stored_target, ..options.clone() };
+        restore_stored(&connection, repository, point, &stored, &target, observer)
+    };
+
+    // As for a Kafka client, the name stands for the topic of a bus if only that exists.
+    match (restore(source.stored()), source.bus_topic()) {
+        (Err(Error::NotFound(first)), Some(bus_topic)) => match restore(&bus_topic) {
+            Err(Error::NotFound(_)) => Err(Error::NotFound(first)),
+            result => result,
+        },
+        (result, _) => result,
+    }
+}
+
+/// `options` has the stored names, and `written` is the target as the user has named it.
+fn restore_stored(
+    connection: &Connection,
+    repository: &Repository,
+    point: &Point,
+    options: &TopicOptions,
+    written: &Name,
+    observer: &dyn Observer,
+) -> Result<TopicReport, Error> {
+    let masters = target::masters(connection, &options.target)?;
     let (sources, registry) = sources(repository, point, options, observer)?;
-    let target = Target::plan(&connection, masters, &sources, options)?;
+    let mut target = Target::plan(connection, masters, &sources, options)?;
+    if let Some(name) = kafka_name(&sources, options, written) {
+        for (_, config) in &mut target.created {
+            config.attributes.insert(format!("+{KAFKA_NAME}"), name.clone());
+        }
+    }
+
     let newest = sources.iter().map(|source| &source.image).max_by_key(|it| &it.backup.id);
     let newest = &newest.expect("a topic that was found has a source").backup;
     let mut report = TopicReport {
@@ -54,7 +96,7 @@ pub fn restore_topic(
         _ if options.without_schemas => {}
         Some(records) => {
             let first = &target.importers[0].master;
-            schemas::restore(&connection, (&sources, &records), first, options, &mut report)?;
+            schemas::restore(connection, (&sources, &records), first, options, &mut report)?;
         }
         None if options.without.is_empty() => {}
         None => {
@@ -65,7 +107,7 @@ pub fn restore_topic(
     if options.dry_run {
         return copy(&sources, target.importers, options, &mut report, observer).map(|()| report);
     }
-    target.create(&connection)?;
+    target.create(connection)?;
     let copied = copy(&sources, target.importers, options, &mut report, observer);
     copied.map_err(|error| Error::Unfinished {
         topic: options.target.clone(),
@@ -78,10 +120,20 @@ pub fn restore_topic(
     Ok(report)
 }
 
-fn check_names(TopicOptions { topic, target, .. }: &TopicOptions) -> Result<(), Error> {
-    for (flag, name) in [("--topic", topic), ("--as", target)] {
-        name::check_topic(name).map_err(|error| Error::Invalid(format!("{flag}: {error}")))?;
-    }
+/// The Kafka name of a new topic: the name that the user has given, or else the one that it had in the backup.
+fn kafka_name(sources: &[Source<'_>], options: &TopicOptions, written: &Name) -> Option<String> {
+    let given = topic_attribute(written).filter(|_| written.stored() == options.target);
+    given.or_else(|| {
+        let source = sources.first().filter(|_| options.topic == options.target)?;
+        topic_attribute(&Name::of_topic(&options.topic, &source.config.attributes))
+    })
+}
+
+fn parse_name(flag: &str, written: &str) -> Result<Name, Error> {
+    Name::topic(written).map_err(|error| Error::Invalid(format!("{flag}: {error}")))
+}
+
+fn check_names(topic: &str, target: &str) -> Result<(), Error> {
     let refusal = if name::is_system_topic(topic) {
         format!("`{topic}` is a system topic; only the restore of a whole broker group includes it")
     } else if let Some(contents) = internal::contents(target) {

@@ -88,6 +88,11 @@ pub(super) fn run(
         let text = "--append needs the id of a backup or an absolute time in --to, so that a repeated command stores nothing twice; see `ferromq backup list`";
         return Err(Failure::Wrong(text.to_owned()).into());
     }
+    for written in [&options.topic, &options.target] {
+        // Messages then show the name as it was typed. The restore reports an invalid name.
+        let _ = cli::names::topic(written);
+    }
+
     let report =
         observed(|observer| backup::restore_topic(cluster, repository, point, options, observer))?;
     let sum = |field: fn(&TopicGroup) -> u64| report.groups.iter().map(field).sum::<u64>();

@@ -7,7 +7,7 @@ use crate::review::Counts;
 /// The options of [`crate::restore_topic`].
 #[derive(Clone, Debug, Default)]
 pub struct TopicOptions {
-    /// The name of the topic in the backup, and its name in the cluster.
+    /// The name of the topic in the backup, and its name in the cluster. Each is a stored name or a Kafka name.
     pub topic: String,
     pub target: String,
     /// The broker groups of the backup to leave out.
