@@ -61,8 +61,14 @@ enum Command {
     },
 }
 
-pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
+pub(crate) async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let cluster = args.target.cluster()?;
+    if let Command::List { topic: Some(topic), .. } | Command::Cancel { topic, .. } =
+        &mut args.command
+    {
+        cli::names::resolve(&cluster, topic).await?;
+    }
+
     let timers = Timers::new(&cluster.nameservers.join(";"))?.over(cluster.connections());
     let mut rounds = args.watch.rounds();
     match args.command {
@@ -84,6 +90,10 @@ pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             // The total of a broker may include cancelled messages; a whole list is exact.
             if of_all && (max == 0 || waiting.timers.len() < max) {
                 waiting.pending = waiting.timers.len() as u64;
+            }
+            if args.output.is_for_people() {
+                let topics = waiting.timers.iter_mut().map(|timer| &mut timer.topic);
+                cli::names::show(&cluster, topics.collect()).await;
             }
             let warnings = cli::missing_groups(&cluster, &[]).await;
             args.watch.clear(out)?;

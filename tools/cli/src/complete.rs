@@ -1,10 +1,11 @@
 //! Shell completion for the names of topics, groups and brokers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::time::Duration;
 
 use admin::cluster::Cluster;
+use admin::names::candidates;
 use admin::query::is_internal;
 use clap_complete::engine::CompletionCandidate;
 
@@ -19,7 +20,7 @@ pub(crate) fn topics(begun: &OsStr) -> Vec<CompletionCandidate> {
         let mut topics = cluster.topic_names().await?;
         let info = cluster.info().await?;
         topics.retain(|topic| !is_internal(&info, topic));
-        Ok(topics)
+        Ok(spelled(topics, begun, cluster.kafka_topic_names()).await)
     })
 }
 
@@ -31,12 +32,27 @@ pub(crate) fn groups(begun: &OsStr) -> Vec<CompletionCandidate> {
                 cluster.user_groups(&master.address).await?.subscription_group_table.into_keys(),
             );
         }
-        Ok(groups)
+        Ok(spelled(groups, begun, cluster.kafka_group_names()).await)
     })
 }
 
 pub(crate) fn brokers(begun: &OsStr) -> Vec<CompletionCandidate> {
     names(begun, async |cluster| Ok(cluster.info().await?.broker_addr_table.into_keys().collect()))
+}
+
+/// Replaces stored names by their Kafka names, unless the user has begun to type the stored form.
+async fn spelled(
+    stored: BTreeSet<String>,
+    begun: &OsStr,
+    lookup: impl Future<Output = BTreeMap<String, String>>,
+) -> BTreeSet<String> {
+    let needs_lookup = stored.iter().any(|name| candidates(name).next().is_some());
+    if !needs_lookup || begun.to_string_lossy().contains('%') {
+        return stored;
+    }
+
+    let mut kafka_names = tokio::time::timeout(PATIENCE / 2, lookup).await.unwrap_or_default();
+    stored.into_iter().map(|name| kafka_names.remove(&name).unwrap_or(name)).collect()
 }
 
 fn names(

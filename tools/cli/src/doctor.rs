@@ -56,8 +56,10 @@ pub async fn run(
                 finding.advice += &format!(" ({})", command_for(remedy));
             }
         }
+        let mut table = Table::of("result about said todo", &findings);
+        table.show_kafka_names(common.output, admin.cluster()).await;
         common.watch.clear(out)?;
-        Table::of("result about said todo", &findings).print(common.output, out)?;
+        table.print(common.output, out)?;
         let Some(pause) = rounds.pause() else {
             return Ok(findings
                 .iter()

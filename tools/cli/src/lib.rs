@@ -17,6 +17,7 @@ mod interrupt;
 mod kafka_text;
 pub mod login;
 pub mod manage;
+pub mod names;
 mod outage;
 pub mod output;
 pub mod printable;

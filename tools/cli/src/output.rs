@@ -2,14 +2,18 @@
 
 use std::io::{self, Write};
 
+use admin::cluster::Cluster;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::printable::{csv_cell, one_line};
-use crate::time;
+use crate::{names, time};
 
 /// The width up to which a column is padded. A longer value exceeds its column.
 const PADDING_CHARS_MAX: usize = 1000;
+/// The columns that name or mention topics and groups. No column with the contents of a message is among them.
+const NAME_COLUMNS: &str =
+    "name topic topics group consumerGroups subscriptions partitions about said todo reason";
 
 /// The output format of a table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -32,8 +36,9 @@ impl Format {
 
     /// Prints the description of a change. `changed` is false for a dry run.
     pub fn print_change(self, changed: bool, message: &str, out: &mut dyn Write) -> io::Result<()> {
+        let message = names::shown(message);
         if self.is_for_people() {
-            return writeln!(out, "{}", one_line(message));
+            return writeln!(out, "{}", one_line(&message));
         }
         let mut table = Table::new("changed message");
         table.row([changed.into(), message.into()]);
@@ -46,6 +51,8 @@ impl Format {
 pub struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<Value>>,
+    /// A table with details, which only the formats for people print.
+    below: Option<Box<Self>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +77,7 @@ impl Table {
                 numeric: false,
             })
         };
-        Self { columns: named(short, false).chain(named(wide, true)).collect(), rows: Vec::new() }
+        Self { columns: named(short, false).chain(named(wide, true)).collect(), ..Self::default() }
     }
 
     /// An empty table whose headings are printed as they are given. The column names are the headings in lower case.
@@ -81,7 +88,7 @@ impl Table {
             wide: false,
             numeric: false,
         };
-        Self { columns: headings.into_iter().map(column).collect(), rows: Vec::new() }
+        Self { columns: headings.into_iter().map(column).collect(), ..Self::default() }
     }
 
     /// A table of these records. Each column shows the field of the same name. A column such as `stored` can also show the
@@ -109,6 +116,61 @@ impl Table {
         let values = values.into();
         debug_assert_eq!(values.len(), self.columns.len(), "a value for each column");
         self.rows.push(values);
+    }
+
+    /// Adds a table with details for people, unless it is empty.
+    pub(crate) fn above(self, details: Self) -> Self {
+        Self { below: (!details.is_empty()).then(|| Box::new(details)), ..self }
+    }
+
+    /// Gives each row its Kafka name, if it has one. People see it in the first column, and programs as `kafkaName`.
+    pub(crate) fn set_kafka_names<'a>(
+        &mut self,
+        format: Format,
+        kafka_names: impl Iterator<Item = &'a Option<String>> + Clone,
+    ) {
+        if kafka_names.clone().all(Option::is_none) {
+            return;
+        }
+        if !format.is_for_people() {
+            self.columns.extend(Self::new("kafkaName").columns);
+        }
+
+        for (row, name) in self.rows.iter_mut().zip(kafka_names) {
+            match name {
+                _ if !format.is_for_people() => row.push(name.clone().into()),
+                Some(name) => row[0] = name.clone().into(),
+                None => {}
+            }
+        }
+    }
+
+    /// Replaces stored names by Kafka names, if the table is printed for people.
+    pub async fn show_kafka_names(&mut self, format: Format, cluster: &Cluster) {
+        if format.is_for_people() {
+            names::show(cluster, self.name_cells()).await;
+        }
+    }
+
+    fn name_cells(&mut self) -> Vec<&mut String> {
+        let mut cells = self.below.as_mut().map(|table| table.name_cells()).unwrap_or_default();
+        let has_names = |column: &Column| NAME_COLUMNS.split(' ').any(|name| name == column.name);
+        let selected = Vec::from_iter(self.columns.iter().map(has_names));
+
+        for row in &mut self.rows {
+            for (value, _) in row.iter_mut().zip(&selected).filter(|(_, is_name)| **is_name) {
+                let items = match value {
+                    Value::Array(items) => items.as_mut_slice(),
+                    single => std::slice::from_mut(single),
+                };
+                for item in items {
+                    if let Value::String(text) = item {
+                        cells.push(text);
+                    }
+                }
+            }
+        }
+        cells
     }
 
     /// Aligns a column to the right. This is for numbers that are given as text in order to keep them exact.
@@ -175,7 +237,10 @@ impl Table {
             }
             writeln!(out, "{}", padded.trim_end())?;
         }
-        Ok(())
+
+        let Some(below) = &self.below else { return Ok(()) };
+        writeln!(out)?;
+        below.print_columns(wide, out)
     }
 
     /// Writes each value as JSON, which is also valid YAML.

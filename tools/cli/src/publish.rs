@@ -18,12 +18,12 @@ use remoting::blocking::spawn_blocking;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::complete;
 use crate::failure::Failure;
 use crate::output::{Format, Table};
 use crate::progress::Progress;
 use crate::target::Target;
 use crate::terminal::notice;
+use crate::{complete, names};
 pub use input::Input;
 use input::{BODY_BYTES_MAX, Template};
 use producer::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Producer};
@@ -150,10 +150,11 @@ impl Args {
 }
 
 /// Publishes the messages, and prints the result to `out`.
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
-    protocol::name::check_topic(&args.topic)?;
+pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
+    protocol::naming::Name::topic(&args.topic)?;
     let (input, mut template) = (args.input()?, args.template()?);
     let cluster = args.target.cluster()?;
+    names::resolve(&cluster, &mut args.topic).await?;
     let mut producer = Producer::new(&cluster, &args.topic).await?;
     if input == Input::Raw {
         let body = whole_body(&args).await?;
@@ -248,7 +249,8 @@ fn print_sent(
 ) -> std::io::Result<()> {
     let SendMessageReply { msg_id, queue_id, queue_offset, .. } = sent;
     if args.output.is_for_people() {
-        return writeln!(out, "{}: queue {queue_id}, offset {queue_offset}, id {id}", args.topic);
+        let topic = names::typed_topic(&args.topic);
+        return writeln!(out, "{topic}: queue {queue_id}, offset {queue_offset}, id {id}");
     }
     let mut row = json!({ "topic": args.topic, "queue": queue_id, "offset": queue_offset });
     (row["id"], row["offsetId"]) = (json!(id), json!(msg_id));
@@ -264,7 +266,7 @@ fn print_sent(
 fn print_count(args: &Args, count: u64, out: &mut dyn Write) -> std::io::Result<()> {
     if args.output.is_for_people() {
         let plural = if count == 1 { "" } else { "s" };
-        return writeln!(out, "{}: {count} message{plural}", args.topic);
+        return writeln!(out, "{}: {count} message{plural}", names::typed_topic(&args.topic));
     }
     let mut table = Table::new("topic messages");
     table.row([json!(args.topic), json!(count)]);

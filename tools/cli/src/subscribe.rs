@@ -33,7 +33,7 @@ use crate::outage::Outage;
 use crate::target::Target;
 use crate::terminal::notice;
 use crate::time::{self, Moment};
-use crate::{complete, progress};
+use crate::{complete, names, progress};
 use format::CSV_HEADER;
 pub use format::Shape;
 
@@ -85,7 +85,7 @@ pub struct Args {
     #[arg(short, long, default_value = "*")]
     pub tags: String,
     /// Consume as a member of this group, and acknowledge each message; a new group starts at the first message
-    #[arg(short, long, help_heading = "Consumer group", add = ArgValueCompleter::new(complete::groups))]
+    #[arg(short, long, help_heading = "Consumer group", value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     #[arg(conflicts_with_all = ["last", "since", "queue", "broker", "offset"])]
     pub group: Option<String>,
     /// Run this shell command for each message, with the body on standard input and FERROMQ_MESSAGE_* variables;
@@ -137,13 +137,13 @@ struct Reading {
 }
 
 /// Prints the messages of a topic until a limit is reached or the user interrupts the command.
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
+pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let cluster = args.target.cluster()?;
     if args.no_follow {
         let warnings = crate::manage::common::missing_groups(&cluster, &[]).await;
         warnings.iter().for_each(|warning| notice(warning));
     }
-    let (broker_queues, waited) = broker_queues(&cluster, &args).await?;
+    let (broker_queues, waited) = broker_queues(&cluster, &mut args).await?;
     if args.output == Shape::Csv {
         writeln!(out, "{CSV_HEADER}")?;
     }
@@ -185,7 +185,11 @@ async fn consume(
         bail!(Failure::Wrong("--exec is empty, and would acknowledge every message".to_owned()));
     }
     let admin = Admin::from(cluster);
+    let new_name = names::of_missing_group(&admin, group).await;
     let consumer = admin.consumer(group, &args.topic, &args.tags, args.invisible).await?;
+    if let Some(name) = new_name {
+        names::name_new_group(admin.cluster(), &name).await;
+    }
     if !consumer.is_ordered()
         && let Some(queue) = first_queue
         && let Ok(Some(topic)) = admin.cluster().topic_config(&queue.address, &args.topic).await
@@ -250,12 +254,20 @@ fn selected(mut all: Vec<BrokerQueue>, args: &Args) -> Result<Vec<BrokerQueue>> 
     Ok(all)
 }
 
-/// Returns the queues of the topic, and whether the command had to wait for the topic to be created.
-async fn broker_queues(cluster: &Cluster, args: &Args) -> Result<(Vec<BrokerQueue>, bool)> {
+/// Returns the queues of the topic, and whether the command had to wait for the topic to be created. The topic in `args`
+/// gets its stored name.
+async fn broker_queues(cluster: &Cluster, args: &mut Args) -> Result<(Vec<BrokerQueue>, bool)> {
+    let written = args.topic.clone();
     let mut waited = false;
     let mut outage = Outage::default();
     loop {
-        match cluster.route_if_any(&args.topic).await {
+        // A Kafka name can stand for two topics, and either may be created while the command waits.
+        args.topic.clone_from(&written);
+        let route = match names::resolve(cluster, &mut args.topic).await {
+            Ok(()) => cluster.route_if_any(&args.topic).await,
+            Err(error) => Err(error),
+        };
+        match route {
             Ok(Some(route)) => return Ok((queues(&args.topic, &route, perm::READ), waited)),
             Ok(None) => outage.end("nameserver"),
             Err(error) if waited && error.is_temporary() => outage.report("nameserver", &error),

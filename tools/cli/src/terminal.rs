@@ -6,10 +6,11 @@ use admin::cluster::Outcome;
 
 use crate::failure::Failure;
 use crate::printable::{Printable, one_line};
-use crate::progress;
+use crate::{names, progress};
 
 /// Prints a message for the user on standard error.
 pub fn notice(text: &str) {
+    let text = names::shown(text);
     // Standard error may be closed.
     let _ = progress::suspended(|| {
         let mut err = std::io::stderr().lock();
@@ -62,7 +63,7 @@ pub fn require_confirmation(action: &str) -> Result<(), Failure> {
 pub(crate) fn confirm(action: &str) -> Result<(), Failure> {
     let mut answer = String::new();
     progress::prompting(|| {
-        write!(std::io::stderr(), "{}? [y/N] ", one_line(action))?;
+        write!(std::io::stderr(), "{}? [y/N] ", one_line(&names::shown(action)))?;
         std::io::stdin().read_line(&mut answer)
     })?;
     if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { Err(Failure::Declined) }

@@ -5,6 +5,7 @@ use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use admin::import::{Action, ImportOptions};
+use admin::names::candidates;
 use admin::setup::{Kind, Setup};
 use admin::{Admin, Partial};
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use crate::events::server::Server;
 use crate::failure::Failure;
 use crate::manage::common::Common;
 use crate::output::{Format, Table};
-use crate::progress;
 use crate::resources::entry::Lists;
 use crate::resources::kind::{Form, KINDS};
 use crate::resources::prune::{Pruning, keeps_own_user};
@@ -23,6 +23,7 @@ use crate::resources::snapshot::{Snapshot, exported};
 use crate::resources::stored::{self, Purpose};
 use crate::resources::subjects::Requests;
 use crate::terminal::notice;
+use crate::{names, progress};
 
 mod events;
 
@@ -89,6 +90,9 @@ pub async fn export(mut args: Export, out: &mut dyn Write) -> anyhow::Result<()>
     }
     // `-o yaml` selects the JSON form, which is also valid YAML.
     let as_json = matches!(args.common.output, Format::Json | Format::Yaml);
+    if args.manifest || !as_json {
+        snapshot.setup = with_kafka_names(&admin, snapshot.setup).await;
+    }
     let text = if args.manifest || !as_json && args.file.as_deref().is_some_and(is_yaml) {
         for (name, _) in snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched) {
             notice(&format!(
@@ -113,6 +117,13 @@ pub async fn export(mut args: Export, out: &mut dyn Write) -> anyhow::Result<()>
         None => out.write_all(text.as_bytes())?,
     }
     Ok(())
+}
+
+async fn with_kafka_names(admin: &Admin, setup: Setup) -> Setup {
+    let all = setup.topics.keys().chain(setup.groups.keys());
+    let stored = all.flat_map(|name| candidates(name)).map(str::to_owned).collect();
+    let kafka_names = Box::pin(admin.cluster().kafka_names_of(&stored)).await;
+    setup.with_kafka_names(&kafka_names)
 }
 
 /// Reads the event definitions. If no proxy is named and none of the cluster's can be used, it warns instead.
@@ -217,7 +228,8 @@ pub async fn import(mut args: Import, out: &mut dyn Write) -> anyhow::Result<()>
     };
     let own = common.target.user()?;
     let keeps = |kind: Kind, name: &str| keeps_own_user(own.as_deref(), kind, name);
-    let plan = admin.plan_import(setup, ImportOptions { prune, every_broker }, &keeps).await?;
+    let plan =
+        names::plan_import(&admin, setup, ImportOptions { prune, every_broker }, &keeps).await?;
     let (mut changes, mut losses, mut rows) = (Vec::new(), Vec::new(), Vec::new());
     let subjects = Requests::new(&desired, &stored)?;
     if let Some(proxy) = &proxy {
@@ -258,6 +270,7 @@ pub async fn import(mut args: Import, out: &mut dyn Write) -> anyhow::Result<()>
             advice.map_or_else(|| json!(action), |it| json!(format!("{it}, then import again")));
         table.row([json!(kind), json!(name), change]);
     }
+    table.show_kafka_names(common.output, admin.cluster()).await;
     Ok(table.print(common.output, out)?)
 }
 

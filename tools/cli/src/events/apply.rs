@@ -21,6 +21,7 @@ use super::{change, diff};
 use crate::discovery;
 use crate::failure::Failure;
 use crate::manage::common::{Common, effects};
+use crate::names;
 use crate::output::Format;
 use crate::progress::Progress;
 use crate::resources::change::Change;
@@ -313,6 +314,7 @@ fn dry_run(planned: [&Value; 2], of_flows: Vec<String>, deleted: &[(String, Stri
     let mut details = planned.map(|it| describe(it, "would be ")).concat();
     details.extend(of_flows);
     details.extend(deleted.iter().map(|(kind, name)| format!("{kind} `{name}` would be deleted")));
+    details = details.iter().map(|line| names::shown(line)).collect();
     let count =
         |verb: &str| details.iter().filter(|it| it.contains(&format!("` would be {verb}"))).count();
     let [created, updated, deleted] = ["created", "updated", "deleted"].map(count);

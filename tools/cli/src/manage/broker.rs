@@ -184,6 +184,7 @@ async fn set(admin: &Admin, args: &BrokerArgs, key: &str, value: &str) -> Result
 
 async fn set_writable(admin: &Admin, args: &BrokerArgs, writable: bool) -> Result<Output, Failure> {
     let plan = admin.plan_broker_writable(&args.broker, writable).await?;
+    args.common.look_up_names(admin).await;
     let broker = plan.broker.clone();
     let action = match writable {
         true => format!("let producers send to {broker} again"),

@@ -12,8 +12,8 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::{Format, Table};
 use crate::target::Target;
-use crate::terminal;
 use crate::watch::{Rounds, Watch};
+use crate::{names, terminal};
 
 /// The arguments of a management command that has subcommands.
 #[derive(Debug, clap::Args)]
@@ -98,10 +98,28 @@ impl Common {
         out: &mut dyn Write,
         command: impl AsyncFn(&Admin) -> Result<Output, Failure>,
     ) -> Result<(), Failure> {
+        self.run_on(&self.admin_for(None).await?, out, command).await
+    }
+
+    /// The handle for a command. The `topic` that the command names is replaced by its stored name.
+    pub(crate) async fn admin_for(&self, topic: Option<&mut String>) -> Result<Admin, Failure> {
         let admin = Admin::from(self.target.cluster()?);
+        if let Some(topic) = topic {
+            names::resolve(admin.cluster(), topic).await?;
+        }
+        Ok(admin)
+    }
+
+    /// Like [`Self::run`], with the handle from [`Self::admin_for`].
+    pub(crate) async fn run_on(
+        &self,
+        admin: &Admin,
+        out: &mut dyn Write,
+        command: impl AsyncFn(&Admin) -> Result<Output, Failure>,
+    ) -> Result<(), Failure> {
         let mut rounds = self.watch.rounds();
         loop {
-            let mut output = match command(&admin).await {
+            let mut output = match command(admin).await {
                 Ok(output) => output,
                 Err(failure) => {
                     let pause = pause_after(&mut rounds, admin.cluster(), failure).await?;
@@ -109,7 +127,8 @@ impl Common {
                     continue;
                 }
             };
-            if let Output::Table(_, warnings) = &mut output {
+            if let Output::Table(table, warnings) = &mut output {
+                Box::pin(table.show_kafka_names(self.output, admin.cluster())).await;
                 let more = missing_groups(admin.cluster(), warnings).await;
                 warnings.extend(more);
             }
@@ -127,7 +146,7 @@ impl Common {
         match output {
             Output::DryRun(text, hazards) if self.output == Format::Json && !hazards.is_empty() => {
                 let mut table = Table::new("changed message hazards");
-                table.row([false.into(), text.as_str().into(), serde_json::json!(hazards)]);
+                table.row([false.into(), names::shown(text).into(), serde_json::json!(hazards)]);
                 table.print(self.output, out)
             }
             Output::Change(text) | Output::DryRun(text, _) => {
@@ -139,6 +158,13 @@ impl Common {
                 warnings.iter().for_each(|warning| terminal::notice(warning));
                 Ok(())
             }
+        }
+    }
+
+    /// Looks up all Kafka names for a change of a broker group, whose messages can mention any topic or group.
+    pub(crate) async fn look_up_names(&self, admin: &Admin) {
+        if self.output.is_for_people() {
+            names::look_up_all(admin.cluster()).await;
         }
     }
 

@@ -1,43 +1,85 @@
-//! `ferromq topic list --size`, `describe` and `purge`.
+//! `ferromq topic list`, `describe` and `purge`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin::Admin;
 use admin::hazard::listed;
-use admin::topics::TopicSummary;
 use admin::topics::contents::TopicDescription;
+use admin::topics::{KafkaTopic, TopicSummary};
 use serde_json::json;
 
 use super::common::{Common, Output};
 use crate::failure::Failure;
+use crate::output::Table;
 use crate::terminal::{notice, report};
-use crate::time;
+use crate::{names, time};
 
-pub(super) async fn with_sizes(admin: &Admin, topics: &[TopicSummary]) -> Result<Output, Failure> {
-    let (figures, mut rows) = (admin.figures().await?, Vec::new());
+pub(super) async fn list(
+    admin: &Admin,
+    common: &Common,
+    topics: &[TopicSummary],
+    with_sizes: bool,
+) -> Result<Output, Failure> {
+    let figures = if with_sizes { admin.figures().await? } else { Arc::default() };
+    let mut rows = Vec::new();
     for topic in topics {
-        let (mut row, found) = (json!(topic), figures.topic(&topic.name));
+        let found = figures.topic(&topic.name);
+        let mut row = json!(topic);
         row["messages"] = json!(found.and_then(|it| it.messages));
         row["bytes"] = json!(found.and_then(|it| it.bytes));
         row["estimated"] = json!(found.is_some_and(|it| it.bytes_estimated));
         rows.push(row);
     }
-    let columns = "name kind queues access messages bytes estimated | brokers";
-    Ok(Output::partial(columns, &rows, &figures.missing))
+
+    let columns = match with_sizes {
+        true => "name kind queues access messages bytes estimated | brokers",
+        false => "name kind queues access | brokers",
+    };
+    let mut output = Output::partial(columns, &rows, &figures.missing);
+    if let Output::Table(table, _) = &mut output {
+        table.set_kafka_names(common.output, topics.iter().map(|topic| &topic.kafka_name));
+    }
+    Ok(output)
 }
 
-pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Output, Failure> {
+pub(super) async fn describe(
+    admin: &Admin,
+    common: &Common,
+    topic: &str,
+) -> Result<Output, Failure> {
     let answers = admin.describe_topic(topic).await?;
     let mut rows = Vec::new();
     for (master, found) in &answers.found {
         let mut row = json!(found);
         row["broker"] = json!(master.name);
         row["retention"] = json!(retention(found));
+        row["partitions"] = json!(found.read_queues);
         rows.push(row);
     }
-    let columns = "broker kind queues access messages bytes retention lastStored attributes estimated \
-                   | readQueues compacted retentionMs tieredRetentionMs";
-    Ok(Output::partial(columns, &rows, &answers.missing))
+
+    let mut kafka = None;
+    if common.output.is_for_people() && answers.missing.is_empty() {
+        kafka = Box::pin(KafkaTopic::read(admin.cluster(), topic)).await;
+    }
+    let Some(kafka) = kafka else {
+        let columns = "broker kind queues access messages bytes retention lastStored attributes estimated \
+                       | readQueues compacted retentionMs tieredRetentionMs";
+        return Ok(Output::partial(columns, &rows, &answers.missing));
+    };
+
+    let columns = "broker kind partitions access messages bytes retention lastStored estimated \
+                   | queues compacted retentionMs tieredRetentionMs attributes";
+    let table = Table::of(columns, &rows).above(settings_table(admin, &kafka).await);
+    Ok(Output::Table(table, Vec::new()))
+}
+
+pub(super) async fn settings_table(admin: &Admin, topic: &KafkaTopic) -> Table {
+    let mut table = Table::new("kafkaSetting value");
+    for (key, value) in Box::pin(topic.settings(admin.cluster())).await {
+        table.row([json!(key), json!(value)]);
+    }
+    table
 }
 
 fn retention(topic: &TopicDescription) -> Option<String> {
@@ -60,6 +102,7 @@ fn retention(topic: &TopicDescription) -> Option<String> {
 
 pub(super) async fn purge(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
     let plan = admin.plan_purge_topic(topic).await?;
+    names::look_up(admin.cluster(), plan.unread.keys()).await;
     let mut action = format!("remove {} from the topic {topic}", messages(plan.messages));
     let unread = plan.unread.iter().map(|(group, count)| format!("{count} by {group}"));
     let unread: Vec<_> = unread.collect();

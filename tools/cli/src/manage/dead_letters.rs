@@ -21,17 +21,17 @@ use remoting::clock;
 use serde_json::json;
 
 use super::common::{Common, Output};
-use crate::complete;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::progress::Progress;
 use crate::terminal::{notice, report};
 use crate::time::{self, Moment};
+use crate::{complete, names};
 
 #[derive(Debug, clap::Args)]
 pub struct List {
     /// Consumer group name
-    #[arg(add = ArgValueCompleter::new(complete::groups))]
+    #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     group: Option<String>,
     #[command(flatten)]
     selection: Criteria,
@@ -43,7 +43,7 @@ pub struct List {
 #[derive(Debug, clap::Args)]
 pub struct Change {
     /// Consumer group name
-    #[arg(add = ArgValueCompleter::new(complete::groups))]
+    #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     group: String,
     #[command(flatten)]
     selection: Criteria,
@@ -66,6 +66,18 @@ struct Criteria {
     /// Select the dead letters that have this text in the body, the tag, a key or a user property, in any case
     #[arg(long, requires = "group", value_parser = NonEmptyStringValueParser::new())]
     text: Option<String>,
+}
+
+impl List {
+    pub(super) fn topic(&mut self) -> Option<&mut String> {
+        self.selection.topic.as_mut()
+    }
+}
+
+impl Change {
+    pub(super) fn topic(&mut self) -> Option<&mut String> {
+        self.selection.topic.as_mut()
+    }
 }
 
 /// `text` must be in lower case.
@@ -97,7 +109,7 @@ impl Criteria {
 }
 
 /// The table of `group list`, with the number of pending dead letters of each group.
-pub(super) async fn with_counts(admin: &Admin, groups: &[GroupSummary]) -> Output {
+pub(super) async fn with_counts(admin: &Admin, common: &Common, groups: &[GroupSummary]) -> Output {
     let counts = admin.dead_letter_counts().await;
     let mut rows = Vec::new();
     for group in groups {
@@ -111,7 +123,9 @@ pub(super) async fn with_counts(admin: &Admin, groups: &[GroupSummary]) -> Outpu
         Ok(counts) => counts.warnings,
         Err(error) => vec![format!("the dead letters are not counted: {error}")],
     };
-    Output::Table(Table::of("name lag lastConsumed topics deadLetters", &rows), warnings)
+    let mut table = Table::of("name lag lastConsumed topics deadLetters", &rows);
+    table.set_kafka_names(common.output, groups.iter().map(|group| &group.kafka_name));
+    Output::Table(table, warnings)
 }
 
 pub(super) async fn list(admin: &Admin, args: &List) -> Result<Output, Failure> {

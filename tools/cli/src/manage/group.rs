@@ -4,13 +4,16 @@ use std::io::Write;
 
 use admin::Admin;
 use admin::groups::{GroupPlan, GroupSpec, RETRIES};
+use admin::offsets::QueueLag;
 use clap_complete::engine::ArgValueCompleter;
+use protocol::kafka::COORDINATOR_TOPIC;
 
 use super::common::{Args, Attributes, Common, Output};
 use super::{dead_letters, reset};
-use crate::complete;
 use crate::failure::Failure;
+use crate::output::Table;
 use crate::terminal::report;
+use crate::{complete, names};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -21,7 +24,7 @@ pub enum Command {
         #[arg(short, long)]
         all: bool,
     },
-    /// Show the settings of a group
+    /// Show the settings of a group; for Kafka consumers, also the member and the lag of each partition
     Show(GroupName),
     /// Show the lag of a group in each queue
     Lag {
@@ -59,10 +62,28 @@ pub enum Command {
     Delete(GroupName),
 }
 
+impl Command {
+    fn topic(&mut self) -> Option<&mut String> {
+        match self {
+            Self::Lag { topic, .. } => topic.as_mut(),
+            Self::Forget { topic, .. } => Some(topic),
+            Self::Reset(args) => Some(&mut args.topic),
+            Self::Dead(args) => args.topic(),
+            Self::Redrive(args) | Self::PurgeDead(args) => args.topic(),
+            Self::List { .. }
+            | Self::Show(_)
+            | Self::Members(_)
+            | Self::Create(_)
+            | Self::Update(_)
+            | Self::Delete(_) => None,
+        }
+    }
+}
+
 #[derive(Debug, clap::Args)]
 pub struct GroupName {
     /// Consumer group name
-    #[arg(add = ArgValueCompleter::new(complete::groups))]
+    #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     group: String,
 }
 
@@ -86,26 +107,27 @@ pub struct Settings {
 impl Settings {
     fn spec(&self) -> GroupSpec {
         let Self { retries, ordered, enabled, .. } = *self;
-        let (name, attributes) = (self.name.group.clone(), self.more.attributes.clone());
-        GroupSpec { name, retries, ordered, enabled, attributes }
+        let name = names::typed_group(&self.name.group);
+        GroupSpec { name, retries, ordered, enabled, attributes: self.more.attributes.clone() }
     }
 }
 
 pub async fn run(
-    Args { common, command }: Args<Command>,
+    Args { common, mut command }: Args<Command>,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
+    let admin = common.admin_for(command.topic()).await?;
     let execute = async |admin: &Admin| match &command {
         Command::List { all } => {
             let mut groups = if *all { admin.all_groups().await? } else { admin.groups().await? };
             groups.retain(|it| *all || common.lists(&it.name));
-            Ok(dead_letters::with_counts(admin, &groups).await)
+            Ok(dead_letters::with_counts(admin, &common, &groups).await)
         }
-        Command::Show(GroupName { group }) => show(admin, group).await,
-        Command::Lag { name, topic } => Ok(Output::table(
-            "topic broker queue consumed end lag behindSeconds | client lastConsumed deletedUnread",
-            &admin.group_lag(&name.group, topic.as_deref()).await?,
-        )),
+        Command::Show(GroupName { group }) => show(admin, &common, group).await,
+        Command::Lag { name, topic } => {
+            let lags = admin.group_lag(&name.group, topic.as_deref()).await?;
+            Ok(Output::Table(lag_table(&common, lags), Vec::new()))
+        }
         Command::Members(GroupName { group }) => members(admin, group).await,
         Command::Create(it) => {
             save(&common, admin.plan_create_group(&it.spec()).await?, "created").await
@@ -120,10 +142,10 @@ pub async fn run(
         Command::PurgeDead(args) => dead_letters::settle(admin, &common, args, false).await,
         Command::Delete(GroupName { group }) => delete(admin, &common, group).await,
     };
-    common.run(out, execute).await
+    common.run_on(&admin, out, execute).await
 }
 
-async fn show(admin: &Admin, group: &str) -> Result<Output, Failure> {
+async fn show(admin: &Admin, common: &Common, group: &str) -> Result<Output, Failure> {
     let mut row = serde_json::json!(admin.group(group).await?);
     let mut members = admin.group_members(group).await.unwrap_or_default();
     members.retain(|it| it.language == "KAFKA");
@@ -134,7 +156,39 @@ async fn show(admin: &Admin, group: &str) -> Result<Output, Failure> {
         }
     };
     row["kafkaMembers"] = members.into_iter().map(|it| it.client).collect();
-    Ok(Output::table(columns, &[row]))
+
+    let mut table = Table::of(columns, &[row]);
+    if common.output.is_for_people() && admin.cluster().route(COORDINATOR_TOPIC).await.is_ok() {
+        // The settings are shown even if the user may not read the offsets.
+        let mut lags = Box::pin(admin.group_lag(group, None)).await.unwrap_or_default();
+        lags.retain(|lag| lag.partition.is_some());
+        table = table.above(lag_table(common, lags));
+    }
+    Ok(Output::Table(table, Vec::new()))
+}
+
+fn lag_table(common: &Common, mut lags: Vec<QueueLag>) -> Table {
+    if lags.iter().all(|lag| lag.partition.is_none()) {
+        let columns =
+            "topic broker queue consumed end lag behindSeconds | client lastConsumed deletedUnread";
+        return Table::of(columns, &lags);
+    }
+    if !common.output.is_for_people() {
+        let columns = "topic broker queue consumed end lag behindSeconds client lastConsumed deletedUnread \
+                       partition member";
+        return Table::of(columns, &lags);
+    }
+
+    lags.sort_by_key(|lag| (lag.topic.clone(), lag.partition));
+    let columns = match lags.iter().all(|lag| lag.partition == Some(lag.queue)) {
+        true => {
+            "topic partition consumed end lag behindSeconds member | broker queue client lastConsumed deletedUnread"
+        }
+        false => {
+            "topic partition broker queue consumed end lag behindSeconds member | client lastConsumed deletedUnread"
+        }
+    };
+    Table::of(columns, &lags)
 }
 
 async fn members(admin: &Admin, group: &str) -> Result<Output, Failure> {

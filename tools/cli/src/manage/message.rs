@@ -12,7 +12,7 @@ use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::notice;
-use crate::{complete, kafka_text, publish, subscribe};
+use crate::{complete, kafka_text, names, publish, subscribe};
 
 /// Find, track, read and send messages.
 #[derive(Debug, clap::Args)]
@@ -65,7 +65,7 @@ enum Command {
         /// Message id, offset id or position (BROKER:QUEUE:OFFSET)
         id: String,
         /// Consumer group that receives the message
-        #[arg(long, add = ArgValueCompleter::new(complete::groups))]
+        #[arg(long, value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
         group: String,
         #[command(flatten)]
         common: Common,
@@ -111,17 +111,25 @@ pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
     match args.command {
         Command::Tail(args) => subscribe::run(args, out).await,
         Command::Send(args) => publish::run(args, out).await,
-        Command::Find(args) => {
-            Ok(args.common.run(out, async |admin| find(admin, &args).await).await?)
+        Command::Find(mut args) => {
+            let admin = args.common.admin_for(Some(&mut args.topic)).await?;
+            Ok(args.common.run_on(&admin, out, async |admin| find(admin, &args).await).await?)
         }
-        Command::Value { topic, key, common } => Ok(common
-            .run(out, async |admin| show(admin, &common, &topic, Selector::Value(&key), 1).await)
-            .await?),
-        Command::Resend { topic, id, group, common } => Ok(common
-            .run(out, async |admin| Box::pin(resend(admin, &common, &topic, &id, &group)).await)
-            .await?),
-        Command::Track { topic, id, common } => {
-            Ok(common.run(out, async |admin| track(admin, &topic, &id).await).await?)
+        Command::Value { mut topic, key, common } => {
+            let admin = common.admin_for(Some(&mut topic)).await?;
+            let value =
+                async |admin: &Admin| show(admin, &common, &topic, Selector::Value(&key), 1).await;
+            Ok(common.run_on(&admin, out, value).await?)
+        }
+        Command::Resend { mut topic, id, group, common } => {
+            let admin = common.admin_for(Some(&mut topic)).await?;
+            let send =
+                async |admin: &Admin| Box::pin(resend(admin, &common, &topic, &id, &group)).await;
+            Ok(common.run_on(&admin, out, send).await?)
+        }
+        Command::Track { mut topic, id, common } => {
+            let admin = common.admin_for(Some(&mut topic)).await?;
+            Ok(common.run_on(&admin, out, async |admin| track(admin, &topic, &id).await).await?)
         }
     }
 }

@@ -9,17 +9,17 @@ use serde_json::json;
 use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::subscribe::From;
-use crate::{complete, time};
+use crate::{complete, names, time};
 
 #[derive(Debug, clap::Args)]
 #[group(id = "reset")]
 pub struct Args {
     /// Consumer group name
-    #[arg(add = ArgValueCompleter::new(complete::groups))]
+    #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     group: String,
     /// Topic whose offsets are reset
     #[arg(short, long, add = ArgValueCompleter::new(complete::topics))]
-    topic: String,
+    pub(super) topic: String,
     /// New position: `start`, `end`, a time such as 2026-07-30T12:00:00, or a duration such as 10m (ten minutes ago)
     #[arg(long, value_name = "TIME", value_parser = From::parse, required_unless_present = "offset")]
     to: Option<From>,

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::common::{Common, Output, print_record};
 use crate::failure::Failure;
+use crate::names;
 use crate::output::{Format, Table, text};
 use crate::progress::Progress;
 use crate::terminal::notice;
@@ -65,6 +66,7 @@ pub(super) async fn add(args: &AddArgs, out: &mut dyn Write) -> Result<(), Failu
     let (common, admin) = (&args.common, Admin::from(args.common.target.cluster()?));
     let options = AddOptions { skip_ordered: args.skip_ordered };
     let plan = Box::pin(admin.plan_add_broker(&args.broker, options)).await?;
+    common.look_up_names(&admin).await;
     let AddPlan { broker, topics, groups, users, ordered_topics: ordered, .. } = &plan;
     plan.warnings.iter().for_each(|warning| notice(warning));
     let skipped: &[String] = if args.skip_ordered { ordered } else { &[] };
@@ -103,6 +105,7 @@ pub(super) async fn retire(args: &RetireArgs, out: &mut dyn Write) -> Result<(),
     let options =
         RetireOptions { target, grace, skip_unconsumed: args.skip_unconsumed, cancel: args.cancel };
     let plan = Box::pin(admin.plan_retire_broker(&args.broker, options)).await?;
+    common.look_up_names(&admin).await;
     let RetirePlan { broker, target, has_begun, .. } = &plan;
     if args.cancel {
         return cancel(&plan, common, out).await;
@@ -201,7 +204,11 @@ async fn cancel(plan: &RetirePlan, common: &Common, out: &mut dyn Write) -> Resu
 fn print(report: &RetireReport, format: Format, out: &mut dyn Write) -> std::io::Result<()> {
     const COLUMNS: &str = "kind name count action detail";
     report.warnings.iter().for_each(|warning| notice(warning));
-    let all = [&report.dependents[..], &report.left_behind].concat();
+    let mut all = [&report.dependents[..], &report.left_behind].concat();
+    for row in all.iter_mut().filter(|_| format.is_for_people()) {
+        row.name = names::shown(&row.name);
+        row.detail = names::shown(&row.detail);
+    }
     match format {
         Format::Json | Format::Yaml => print_record(report, format, out),
         Format::Table | Format::Wide if all.is_empty() => Ok(()),

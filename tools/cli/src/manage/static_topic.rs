@@ -14,7 +14,7 @@ use crate::terminal::notice;
 pub struct MoveArgs {
     /// Topic name
     #[arg(add = ArgValueCompleter::new(complete::topics))]
-    topic: String,
+    pub(super) topic: String,
     /// Move this queue; can be repeated
     #[arg(long = "queue", value_name = "N", value_delimiter = ',')]
     queues: Vec<i32>,

@@ -7,6 +7,7 @@ use admin::status::ClusterStatus;
 
 use super::common::print_record;
 use crate::failure::Failure;
+use crate::names;
 use crate::output::{Format, Table};
 use crate::printable::one_line;
 use crate::target::Target;
@@ -30,7 +31,7 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = Admin::from(args.target.cluster()?);
     let mut rounds = args.watch.rounds();
     loop {
-        let status = match Box::pin(admin.status()).await {
+        let mut status = match Box::pin(admin.status()).await {
             Ok(status) => status,
             Err(error) => {
                 let pause = rounds.pause_after(&error).ok_or(error)?;
@@ -38,6 +39,9 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
                 continue;
             }
         };
+        if args.output.is_for_people() {
+            show_kafka_names(&admin, &mut status).await;
+        }
         args.watch.clear(out)?;
         if args.output.is_for_people() {
             print(&status, args.output, out)?;
@@ -48,6 +52,12 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
         let Some(pause) = rounds.pause() else { return Ok(()) };
         tokio::time::sleep(pause).await;
     }
+}
+
+async fn show_kafka_names(admin: &Admin, status: &mut ClusterStatus) {
+    let groups = status.lagging.iter_mut().map(|lagging| &mut lagging.group);
+    let findings = status.findings.iter_mut().flat_map(|it| [&mut it.subject, &mut it.message]);
+    names::show(admin.cluster(), groups.chain(findings).collect()).await;
 }
 
 fn print(status: &ClusterStatus, format: Format, out: &mut dyn Write) -> std::io::Result<()> {

@@ -3,14 +3,15 @@
 use std::io::Write;
 
 use admin::Admin;
-use admin::topics::{self, Placement, TopicPlan, TopicSpec};
+use admin::topics::{self, KafkaTopic, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
 
 use super::common::{Args, Attributes, Common, Output};
 use super::contents;
-use crate::complete;
 use crate::failure::Failure;
+use crate::output::Table;
 use crate::terminal::report;
+use crate::{complete, names};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -54,6 +55,23 @@ pub enum Command {
     /// Delete a topic and all its messages
     #[command(visible_alias = "rm")]
     Delete(TopicName),
+}
+
+impl Command {
+    fn topic(&mut self) -> Option<&mut String> {
+        match self {
+            Self::List { .. } => None,
+            Self::Show(name)
+            | Self::Describe(name)
+            | Self::Groups(name)
+            | Self::Purge(name)
+            | Self::Delete(name) => Some(&mut name.topic),
+            Self::Create { settings, .. } | Self::Update { settings, .. } => {
+                Some(&mut settings.name.topic)
+            }
+            Self::Move(args) => Some(&mut args.topic),
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -103,7 +121,7 @@ enum Access {
 impl Settings {
     fn spec(&self) -> TopicSpec {
         TopicSpec {
-            name: self.name.topic.clone(),
+            name: names::typed_topic(&self.name.topic),
             queues: self.queues,
             kind: self.kind.map(|kind| format!("{kind:?}")),
             access: self.access.map(|access| match access {
@@ -119,19 +137,17 @@ impl Settings {
 }
 
 pub async fn run(
-    Args { common, command }: Args<Command>,
+    Args { common, mut command }: Args<Command>,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
+    let admin = common.admin_for(command.topic()).await?;
     let execute = async |admin: &Admin| match &command {
         Command::List { all, size } => {
             let mut topics = if *all { admin.all_topics().await? } else { admin.topics().await? };
             topics.retain(|it| *all || common.lists(&it.name));
-            if *size {
-                return contents::with_sizes(admin, &topics).await;
-            }
-            Ok(Output::table("name kind queues access | brokers", &topics))
+            contents::list(admin, &common, &topics, *size).await
         }
-        Command::Show(TopicName { topic }) => show(admin, topic).await,
+        Command::Show(TopicName { topic }) => show(admin, &common, topic).await,
         Command::Groups(TopicName { topic }) => Ok(Output::table(
             "group members lag lastConsumed",
             &admin.topic_consumers(topic).await?,
@@ -149,20 +165,34 @@ pub async fn run(
             let plan = admin.plan_update_topic(&spec).await?;
             save(&common, &settings.name.topic, plan, "changed").await
         }
-        Command::Describe(TopicName { topic }) => contents::describe(admin, topic).await,
+        Command::Describe(TopicName { topic }) => contents::describe(admin, &common, topic).await,
         Command::Purge(TopicName { topic }) => contents::purge(admin, &common, topic).await,
         Command::Delete(TopicName { topic }) => delete(admin, &common, topic).await,
     };
-    common.run(out, execute).await
+    common.run_on(&admin, out, execute).await
 }
 
-async fn show(admin: &Admin, topic: &str) -> Result<Output, Failure> {
-    let queues = admin.topic(topic).await?;
-    let columns = match queues.iter().any(|it| it.kafka_name.is_some()) {
-        true => "broker queue start end messages lastStored kafkaName partition",
-        false => "broker queue start end messages lastStored",
+async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
+    let mut queues = admin.topic(topic).await?;
+    if queues.iter().all(|queue| queue.kafka_name.is_none()) {
+        return Ok(Output::table("broker queue start end messages lastStored", &queues));
+    }
+    if !common.output.is_for_people() {
+        let columns = "broker queue start end messages lastStored kafkaName partition";
+        return Ok(Output::table(columns, &queues));
+    }
+
+    queues.sort_by_key(|queue| queue.partition);
+    // The flag `--queue` of other commands needs the queue, so it is shown unless it equals the partition.
+    let columns = match queues.iter().all(|queue| queue.partition == Some(queue.queue)) {
+        true => "partition broker start end messages lastStored | queue kafkaName",
+        false => "partition broker queue start end messages lastStored | kafkaName",
     };
-    Ok(Output::table(columns, &queues))
+    let mut table = Table::of(columns, &queues);
+    if let Some(kafka) = Box::pin(KafkaTopic::read(admin.cluster(), topic)).await {
+        table = table.above(contents::settings_table(admin, &kafka).await);
+    }
+    Ok(Output::Table(table, Vec::new()))
 }
 
 async fn save(

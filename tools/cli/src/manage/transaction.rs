@@ -8,8 +8,8 @@ use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
 use super::common::{Args, Output};
-use crate::complete;
 use crate::failure::Failure;
+use crate::{complete, names};
 
 /// The transactions that one request asks for, and that one command checks.
 const PAGE: usize = 1000;
@@ -39,12 +39,26 @@ pub enum Command {
 }
 
 pub async fn run(
-    Args { common, command }: Args<Command>,
+    Args { common, mut command }: Args<Command>,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
+    let topic = match &mut command {
+        Command::List { topic, .. } => topic.as_mut(),
+        Command::Check { topic, .. } => Some(topic),
+    };
+    let admin = common.admin_for(topic).await?;
     let execute = async |admin: &Admin| match &command {
         Command::List { topic, key, limit: max } => {
-            let page = find(admin, topic.as_deref(), key.as_deref(), *max as usize).await?;
+            let mut page = find(admin, topic.as_deref(), key.as_deref(), *max as usize).await?;
+            // The keys of a Kafka transaction are the stored names of its groups.
+            let group = key.as_deref().and_then(|key| names::group(key).ok());
+            if page.items.is_empty() && group.is_some() && group != *key {
+                page = find(admin, topic.as_deref(), group.as_deref(), *max as usize).await?;
+            }
+            if common.output.is_for_people() {
+                show_groups(admin, &mut page.items).await;
+            }
+
             let columns = if page.items.iter().any(|it| it.kafka_state.is_some()) {
                 "begin topic id keys producerGroup checks producers kafkaState problem | tag checksMax broker offset"
             } else {
@@ -60,18 +74,16 @@ pub async fn run(
             if let (Output::Table(_, warnings), Some(_)) = (&mut output, page.next) {
                 warnings.push(format!("the list stops after {max} transactions; raise --limit"));
             }
-            if let (Output::Table(_, warnings), Some(key)) = (&mut output, key)
-                && rows.is_empty()
-                && key.contains('.')
-            {
-                let stored = protocol::kafka::stored_group(key);
-                warnings.push(format!("if `{key}` is a Kafka group, search for `{stored}`"));
-            }
             Ok(output)
         }
         Command::Check { topic, key } => check(admin, topic, key, common.dry_run).await,
     };
-    common.run(out, execute).await
+    common.run_on(&admin, out, execute).await
+}
+
+async fn show_groups(admin: &Admin, transactions: &mut [PendingTransaction]) {
+    let of_kafka = transactions.iter_mut().filter(|open| open.kafka_state.is_some());
+    names::show(admin.cluster(), of_kafka.flat_map(|open| &mut open.keys).collect()).await;
 }
 
 /// Reads pages until it has `max` transactions.

@@ -1,5 +1,6 @@
 //! Sends the messages of `ferromq pub` in batches, and retries while a broker is busy or fails over.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use admin::cluster::{BrokerQueue, Cluster, queues};
@@ -16,6 +17,7 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::peer::CallError;
 
+use crate::names;
 use crate::outage::Outage;
 use crate::terminal::notice;
 
@@ -71,6 +73,8 @@ pub(super) struct Producer<'c> {
     route_read: Instant,
     /// The topic did not exist at the start.
     is_new: bool,
+    /// The addresses of the brokers on which this command has created the topic.
+    creators: BTreeSet<String>,
     next: usize,
     ids: UniqueIds,
     batch_messages_max: usize,
@@ -97,6 +101,7 @@ impl<'c> Producer<'c> {
             placement,
             route_read: clock::instant(),
             is_new,
+            creators: BTreeSet::new(),
             ids: ids(now),
             batch_messages_max: if is_retry { 1 } else { BATCH_MESSAGES_MAX },
             is_stream: false,
@@ -194,6 +199,10 @@ impl<'c> Producer<'c> {
                         self.unconfirmed += messages.len();
                     }
                     outage.end(&subject);
+                    if self.is_new && self.creators.insert(broker_queue.address.clone()) {
+                        names::name_new_topic(self.cluster, &broker_queue.address, self.topic)
+                            .await;
+                    }
                     if may_be_stored {
                         notice(&format!(
                             "{subject}: an attempt got no answer, so {} may be stored twice",

@@ -6,6 +6,7 @@ use admin::import::Action;
 use admin::setup;
 use anyhow::{Context as _, Result};
 use events::rule::DEFAULT_BUS;
+use protocol::naming::Name;
 use serde_json::Value;
 
 use super::change::Change;
@@ -118,7 +119,8 @@ impl<'a> Pruning<'a> {
                 .chain([named])
                 .chain(constant)
                 .filter(|it| it.is_string() || it.is_number());
-            self.used.extend(names.map(|name| (kind.name, text(name))));
+            let stored = names.flat_map(|name| stored_names(kind.name, text(name)));
+            self.used.extend(stored.map(|name| (kind.name, name)));
         }
         // A side of a mirror names the connection with its client certificate.
         let certificate = value["certificate"].as_str().filter(|_| value["site"].is_string());
@@ -126,6 +128,19 @@ impl<'a> Pruning<'a> {
         let fields = value.as_object().into_iter().flat_map(|it| it.values());
         fields.chain(list(value)).for_each(|inner| self.add_uses(inner));
     }
+}
+
+/// The names under which a resource may be stored. A definition can give a topic or group its Kafka name.
+fn stored_names(kind: &str, written: String) -> Vec<String> {
+    let parsed = match kind {
+        "topic" => Name::topic(&written).ok(),
+        "group" => Name::group(&written).ok(),
+        _ => None,
+    };
+    let Some(name) = parsed else { return vec![written] };
+
+    let bus_topic = name.bus_topic().filter(|_| kind == "topic");
+    bus_topic.into_iter().chain([name.into_stored()]).collect()
 }
 
 fn losses(server: &Server, deletion: &Change<'_>) -> Result<Vec<String>> {

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::files::Files;
 use crate::events::merge;
 use crate::events::print::counted;
+use crate::names;
 use crate::progress::Progress;
 use crate::resources::kind::{KINDS, Place};
 use crate::resources::prune::{Pruning, keeps_own_user};
@@ -91,7 +92,7 @@ impl BrokerChanges {
                 pruning.keeps_used(it.name, name) || keeps_own_user(own, kind, name)
             })
         };
-        let mut plan = admin.plan_import(desired, options, &keeps).await?;
+        let mut plan = names::plan_import(admin, desired, options, &keeps).await?;
         plan.warnings.iter().for_each(|warning| notice(warning));
         for name in plan.desired.users.keys().filter(|it| !plan.current.users.contains_key(*it)) {
             notice(&format!(
