@@ -116,14 +116,6 @@ fn the_metrics_count_connections_requests_rebalances_and_transactions() {
 }
 
 #[test]
-fn a_command_that_gets_a_kafka_name_suggests_the_stored_one() {
-    let (site, _) = with_orders();
-    for line in ["topic show a.t", "topic delete a.t --yes", "group show a.t"] {
-        site.shell.fails(line, "", &["use `a%t`"]);
-    }
-}
-
-#[test]
 fn a_flow_filters_records_into_another_topic_of_kafka_clients() {
     let (site, mut client) = with_orders();
     retry(|| client.create("large", 1, &[]));
@@ -145,7 +137,7 @@ fn the_doctor_reports_a_group_with_consumers_of_both_protocols() {
     let (site, mut client) = with_orders();
     let prints = |line: &str, part: &str| printed(&site.shell.run(line, "")).contains(part);
     retry(|| client.join(""));
-    wait_until("the member", || prints("group members g", "a%t:0"));
+    wait_until("the member", || prints("group members g", "a.t:0"));
     assert!(!prints("doctor", "both Kafka and RocketMQ"));
     let mut command = cluster::ferromq();
     command

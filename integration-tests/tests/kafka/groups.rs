@@ -339,7 +339,7 @@ fn operators_see_pause_and_reset_a_group_on_every_broker() {
             prints(&format!("admin consumerConnection -g g -b {address}"), &member.0)
         });
     }
-    wait_until("the assignment", || prints("group members g", "a%t:0"));
+    wait_until("the assignment", || prints("group members g", "a.t:0"));
     assert!(prints("group show g", &member.0));
     let reset = "group reset g --topic a%t --to start --yes";
     shell.fails(reset, "", &["Kafka consumers", "pause"]);

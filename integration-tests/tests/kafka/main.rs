@@ -5,6 +5,7 @@ mod access;
 mod changes;
 mod client;
 mod clients;
+mod commands;
 mod engines;
 mod faults;
 mod features;

@@ -159,3 +159,19 @@ fn losses(server: &Server, deletion: &Change<'_>) -> Result<Vec<String>> {
     }
     Ok(list(&planned["losses"]).map(text).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_or_group_is_in_use_under_its_kafka_name_too() {
+        let mut pruning = Pruning::default();
+        pruning.add_uses(&serde_json::json!({"from": {"topic": ["a.t"], "group": "a.g"}}));
+
+        for (kind, stored) in [("topic", "a%t"), ("topic", "a|t"), ("group", "a%g")] {
+            assert!(pruning.keeps_used(kind, stored), "{stored}");
+        }
+        assert!(!pruning.keeps_used("group", "a|g"));
+    }
+}

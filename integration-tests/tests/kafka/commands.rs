@@ -1,0 +1,206 @@
+//! The command line with the names that Kafka's clients use.
+
+use integration_tests::cluster::{self, wait_until};
+use integration_tests::shell::{Shell, printed};
+use kafka_protocol::messages::{OffsetCommitRequest, offset_commit_request};
+use serde_json::json;
+
+use crate::access::{secured, signed_in};
+use crate::client::{Client, answer, plain, record, retry, text};
+use crate::setup::Site;
+
+/// Commits an offset in the partition 0 of `a.t`, as a consumer that assigns its partitions does.
+fn commit(client: &mut Client, group: &str, offset: i64) {
+    let partition = offset_commit_request::OffsetCommitRequestPartition::default()
+        .with_committed_offset(offset);
+    let topic = offset_commit_request::OffsetCommitRequestTopic::default()
+        .with_name(text("a.t"))
+        .with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(text(group))
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(vec![topic]);
+    retry(|| answer(client.ask(9, &request).topics[0].partitions[0].error_code, ()));
+}
+
+/// Creates the topic `a.t` with three records, of which two groups have consumed one.
+fn fill(client: &mut Client) {
+    retry(|| client.create("a.t", 2, &[("retention.ms", "7200000")]));
+    retry(|| client.produce("a.t", 0, plain(&["one", "two", "three"].map(record))));
+    commit(client, "a.g", 1);
+    commit(client, "app:v1", 1);
+}
+
+/// Checks that a command prints these parts, whatever the widths of its columns, and no stored name.
+#[track_caller]
+fn assert_prints(shell: &Shell, line: &str, parts: &[&str]) {
+    let output = printed(&shell.run(line, ""));
+    let words = Vec::from_iter(output.split_whitespace()).join(" ");
+    let is_right = parts.iter().all(|part| words.contains(part)) && !words.contains('%');
+    assert!(is_right, "{line}: expected {parts:?} and no `%` in: {output}");
+}
+
+#[test]
+fn every_command_takes_and_shows_kafka_names() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    fill(&mut client);
+
+    let cases: &[(&str, &[&str])] = &[
+        ("topic list", &["a.t normal"]),
+        (
+            "topic show a.t",
+            &["PARTITION BROKER START", "cleanup.policy delete", "retention.ms 7200000"],
+        ),
+        ("topic describe a.t", &["PARTITIONS", "retention.ms 7200000"]),
+        ("topic groups a.t", &["a.g 0 2", "app:v1 0 2"]),
+        ("topic create a.t", &["the topic `a.t` already exists"]),
+        ("topic show no.such", &["the topic `no.such` does not exist"]),
+        ("topic purge a.t --dry-run", &["from the topic a.t", "2 by a.g", "2 by app:v1"]),
+        ("topic delete a.t", &["would delete the topic a.t"]),
+        ("sub a.t --since start --no-follow", &["one two three"]),
+        ("message find a.t --offset 2", &["three"]),
+        ("group list", &["a.g 2", "app:v1 2", "a.t"]),
+        ("group lag app:v1 --topic a.t", &["TOPIC PARTITION CONSUMED", "a.t 0 1 3 2"]),
+        ("group show a.g", &["a.g true", "a.t 0 1 3 2"]),
+        ("group show no.such", &["the group `no.such` does not exist"]),
+        ("group dead a.g --topic a.t", &["DIED"]),
+        ("group forget a.g --topic a.t --dry-run", &["a.g forget the topic a.t"]),
+        ("group reset app:v1 --topic a.t --to end --yes", &["OFFSET"]),
+        ("group lag app:v1", &["a.t 0 3 3 0"]),
+        ("transaction list --topic a.t a.g", &["BEGIN"]),
+        ("pub a.t later --delay 1h --key k", &["a.t: queue"]),
+        ("group delete a.g --yes", &["deleted a.g"]),
+    ];
+    for (line, parts) in cases {
+        assert_prints(&site.shell, line, parts);
+    }
+
+    site.shell.fails("sub a/t", "", &["the topic `a/t` has characters other than"]);
+    commit(&mut client, "a.late", 0);
+    wait_until("the finding", || printed(&site.shell.run("doctor", "")).contains("group a.late"));
+    wait_until("the timer", || site.shell.ok("timer list --topic a.t", "").contains(" a.t "));
+    assert_prints(&site.shell, "timer cancel --topic a.t k", &["1 cancelled"]);
+}
+
+#[test]
+fn formats_for_programs_keep_the_stored_names() {
+    let site = Site::standalone(&[]);
+    fill(&mut site.client());
+
+    let row = |line: &str, name: &str| {
+        let rows = site.shell.json(line);
+        rows.as_array().unwrap().iter().find(|row| row["name"] == name).unwrap().clone()
+    };
+    assert_eq!(row("topic list", "a%t")["kafkaName"], "a.t");
+    assert_eq!(row("group list", "a%g")["kafkaName"], "a.g");
+    assert_eq!(row("group list", "a%g")["topics"], json!(["a%t"]));
+    assert_eq!(row("group show a.g", "a%g")["attributes"], json!({}));
+    assert_eq!(site.shell.json("group lag a.g")[0]["topic"], "a%t");
+}
+
+#[test]
+fn a_user_who_is_no_super_user_finds_the_member_of_a_lagging_partition() {
+    let site = secured(&[]);
+    let mut client = signed_in(&site, "root");
+    fill(&mut client);
+    let member = retry(|| client.join(""));
+    retry(|| client.commit(&member, "a.t", 0, 2));
+
+    site.shell.ok("user create ann", "secret");
+    site.shell.ok("user allow ann Topic:* Group:* Cluster:* -a Get -a List", "");
+    let ann = Shell { user: Some(("ann", "secret")), ..site.shell };
+    wait_until("the member", || printed(&ann.run("group lag g", "")).contains(&member.0));
+
+    assert_prints(&ann, "group list", &["a.g 2", "app:v1 2"]);
+    assert_prints(&ann, "group show g", &["a.t 0 2 3 1", &member.0]);
+    let lag = &ann.json("group lag g")[0];
+    assert_eq!((&lag["partition"], &lag["member"]), (&json!(0), &json!(member.0)));
+}
+
+#[test]
+fn what_is_created_under_a_kafka_name_keeps_it() {
+    let site = Site::standalone(&[]);
+    let long = "l.".repeat(100);
+    for line in [
+        "topic create by.command --queues 1",
+        "topic create by.static --static --queues 1",
+        &format!("topic create {long} --queues 1"),
+        "pub by.pub first",
+        "group create by.command",
+        "topic create tenant%orders",
+        "topic create of|bus --queues 1",
+        "pub of.bus event",
+    ] {
+        site.shell.ok(line, "");
+    }
+    site.shell.apply("topics: [{name: by.file}]\ngroups: [{name: 'my app'}]");
+    site.shell.ok("sub of.bus --group by.sub --no-follow", "");
+
+    let topics = site.shell.ok("topic list", "");
+    let listed = Vec::from_iter(topics.lines().filter_map(|line| line.split(' ').next()));
+    for name in ["by.command", "by.static", "by.pub", "by.file", &long, "tenant%orders", "of|bus"] {
+        assert!(listed.contains(&name), "{name}: {topics}");
+    }
+    assert_prints(&site.shell, "group list", &["by.command 0", "by.sub 0", "my app 0"]);
+    assert_prints(&site.shell, "topic create of.bus", &["`of.bus` already exists"]);
+
+    let mut client = site.client();
+    assert_eq!(client.values("of.bus", 0), ["event"]);
+    for name in ["by.command", "by.static", &long] {
+        site.shell.ok(&format!("pub {name} hello"), "");
+        assert_eq!(client.values(name, 0), ["hello"]);
+    }
+}
+
+#[test]
+fn an_export_has_kafka_names_and_changes_nothing_when_it_is_applied() {
+    let site = Site::standalone(&[]);
+    fill(&mut site.client());
+    site.shell.ok("topic create by.command", "");
+    site.shell.ok("group create by.command", "");
+
+    let manifest = site.shell.ok("export --manifest", "");
+    assert!(manifest.contains("app:v1") && !manifest.contains('%'), "{manifest}");
+    let applied = site.shell.ok("apply -f - --prune -o json", &manifest);
+    let applied: serde_json::Value = serde_json::from_str(&applied).unwrap();
+    let changes = applied["changes"].as_array().unwrap();
+    assert!(changes.iter().all(|change| change["change"] == "none"), "{applied}");
+
+    for format in ["table", "json"] {
+        let file = site.shell.ok(&format!("export -o {format}"), "");
+        assert_eq!(site.shell.ok("import - --prune -o json", &file).trim(), "[]");
+    }
+}
+
+#[test]
+fn a_topic_is_restored_from_a_backup_under_a_kafka_name() {
+    let site = Site::cluster(1, 1);
+    let mut client = site.client();
+    fill(&mut client);
+    site.back_up();
+    site.shell.ok("topic delete a.t --yes", "");
+
+    let restore = format!("backup restore {}/backups --topic a.t", site.data.path().display());
+    site.shell.ok(&restore, "");
+    site.shell.ok(&format!("{restore} --as a.copy"), "");
+
+    assert_prints(&site.shell, "topic list", &["a.t normal", "a.copy normal"]);
+    assert_eq!(client.values("a.copy", 0), ["one", "two", "three"]);
+}
+
+#[test]
+fn completion_offers_kafka_names() {
+    let site = Site::standalone(&[]);
+    fill(&mut site.client());
+
+    let offered = |noun: &str| {
+        let mut command = cluster::ferromq();
+        command.env("COMPLETE", "fish").env("FERROMQ_CONTEXTS", "/nonexistent");
+        command.env("NAMESRV_ADDR", site.shell.nameserver.to_string());
+        printed(&command.args(["--", "ferromq", noun, "show", "a"]).output().unwrap())
+    };
+    // Completion gives up if the cluster is slow.
+    wait_until("the topic", || offered("topic") == "a.t\n");
+    wait_until("the groups", || offered("group") == "a.g\napp:v1\n");
+}
