@@ -1,10 +1,15 @@
-//! The functions for times, and the list of functions that editors offer.
+//! The functions for times and headers, and the list of functions that editors offer.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::types::Value;
 use rusqlite::{Connection, Result};
+
+use crate::message::Header;
 
 /// A function for completion. All other built-in functions of SQLite can be used too.
 #[derive(Debug)]
@@ -31,6 +36,7 @@ pub static FUNCTIONS: &[Function] = &[
     function("now_ms()", "The start of the query in milliseconds"),
     function("iso(stored_ms)", "Milliseconds as RFC 3339 text in UTC"),
     function("bucket(stored_ms, '5m')", "A time rounded down to a multiple of the duration"),
+    function("header(headers, 'traceparent')", "The value of the last Kafka header with this name, as text or bytes"),
     function("count(*)", "The number of rows"),
     function("sum(size)", "The sum, in decimal arithmetic"),
     function("avg(size)", "The mean, in decimal arithmetic"),
@@ -83,12 +89,30 @@ pub(crate) fn register(connection: &Connection, now_ms: i64) -> Result<()> {
         let time = milliseconds(context)?.and_then(|ms| Timestamp::from_millisecond(ms).ok());
         Ok(time.map(|time| format!("{time:.3}")))
     })?;
+    connection.create_scalar_function("header", 2, flags, |context| header(context))?;
     connection.create_scalar_function("bucket", 2, flags, |context| {
         let width = duration_ms(context, 1)?;
         if width == 0 {
             return Err(error("the duration of bucket() must be at least 1ms".to_owned()));
         }
         Ok(milliseconds(context)?.map(|ms| ms.saturating_sub(ms.rem_euclid(width))))
+    })
+}
+
+/// Like Kafka's `lastHeader`.
+fn header(context: &Context<'_>) -> Result<Value> {
+    let (Some(json), Some(name)) = (text(context, 0), text(context, 1)) else {
+        return Ok(Value::Null);
+    };
+    let wrong = |_| error("the first argument of header() must be the column headers".to_owned());
+    let headers: Vec<Header> = serde_json::from_str(&json).map_err(wrong)?;
+
+    Ok(match headers.into_iter().rfind(|header| header.name == name) {
+        Some(Header { value: Some(text), .. }) => Value::Text(text),
+        Some(Header { base64: Some(encoded), .. }) => {
+            BASE64.decode(encoded).map_or(Value::Null, Value::Blob)
+        }
+        _ => Value::Null,
     })
 }
 

@@ -6,7 +6,7 @@ use json::plain_end;
 use json::scan::{next_token, tokens, value_end};
 use serde::de::IgnoredAny;
 
-use crate::row::Value;
+use crate::value::Value;
 
 /// SQLite's JSON functions fail on deeper documents.
 const DEPTH_MAX: usize = 1000;

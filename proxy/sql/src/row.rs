@@ -1,17 +1,14 @@
 //! A row, and the values of its columns.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use events::event::Event;
-use json::write_text;
 use protocol::properties::{self, KEY_SEPARATOR, name};
-use rusqlite::types::{Assign, ToSql, ValueRef};
 
+use crate::message::Message;
 use crate::tables::Field;
+use crate::value::{Value, object};
 
 #[derive(Debug, Clone)]
 pub struct Row {
@@ -34,16 +31,6 @@ pub enum Content {
     Unreadable,
 }
 
-#[derive(Debug, Clone)]
-pub struct Message {
-    /// The properties in their stored form.
-    pub properties: Bytes,
-    /// The decompressed body.
-    pub body: Bytes,
-    /// The host and the log position, which identify a message without a unique id.
-    pub stored_at: (SocketAddr, i64),
-}
-
 #[derive(Debug, Clone, Default)]
 pub struct Delivery {
     pub event_id: String,
@@ -59,29 +46,6 @@ pub struct Delivery {
     pub at_ms: Option<i64>,
     pub took_ms: Option<i64>,
     pub replay: Option<String>,
-}
-
-/// An SQL value.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Value<'a> {
-    Null,
-    Integer(i64),
-    Real(f64),
-    Text(Cow<'a, str>),
-    Blob(&'a [u8]),
-}
-
-impl ToSql for Value<'_> {
-    fn to_sql(&self, target: Assign<'_>) -> rusqlite::Result<()> {
-        let value = match self {
-            Self::Null => ValueRef::Null,
-            Self::Integer(integer) => ValueRef::Integer(*integer),
-            Self::Real(float) => ValueRef::Real(*float),
-            Self::Text(text) => ValueRef::Text(text.as_bytes()),
-            Self::Blob(bytes) => ValueRef::Blob(bytes),
-        };
-        value.to_sql(target)
-    }
 }
 
 impl Row {
@@ -100,7 +64,11 @@ impl Row {
         }
     }
 
-    /// The distinct keys of a message.
+    pub(crate) fn message(&self) -> Option<&Message> {
+        if let Content::Message(message) = &self.content { Some(message) } else { None }
+    }
+
+    /// The distinct words in the property `KEYS` of a message.
     pub(crate) fn keys(&self) -> Vec<String> {
         let Content::Message(message) = &self.content else { return Vec::new() };
         let keys = properties::get(&message.properties, name::KEYS).unwrap_or_default();
@@ -111,7 +79,7 @@ impl Row {
         keys
     }
 
-    /// The value of a column other than [`Field::Body`] and [`Field::Key`], which depend on the cursor.
+    /// The value of a column other than those that need the cursor, such as [`Field::Body`] and [`Field::Key`].
     pub(crate) fn value(&self, field: Field) -> Value<'_> {
         let utf8 = || self.body().map(|body| std::str::from_utf8(body).map_err(|_| &body[..]));
         let value = match (field, &self.content) {
@@ -119,8 +87,15 @@ impl Row {
             (Field::Queue, _) => Some(Value::Integer(self.queue.into())),
             (Field::Offset, _) => Some(Value::Integer(self.offset)),
             (Field::StoredMs, _) => Some(Value::Integer(self.stored_ms)),
+            (Field::Text, Content::Message(message))
+                if message.is_tombstone() && message.is_record() =>
+            {
+                None
+            }
             (Field::Text, _) => utf8().and_then(Result::ok).map(text),
-            (Field::Bytes, _) => utf8().and_then(Result::err).map(Value::Blob),
+            (Field::Bytes, _) => {
+                utf8().and_then(Result::err).map(|bytes| Value::Blob(bytes.into()))
+            }
             (Field::Size, _) => self.body().map(|body| Value::Integer(body.len() as i64)),
             (Field::Attribute(name), _) => self.event().and_then(|it| it.attribute(name)).map(text),
             (Field::Attributes, _) => self.event().map(attributes),
@@ -130,27 +105,6 @@ impl Row {
             (_, Content::Event(_) | Content::Unreadable) => None,
         };
         value.unwrap_or(Value::Null)
-    }
-}
-
-impl Message {
-    fn value(&self, field: Field) -> Option<Value<'_>> {
-        let lossy = String::from_utf8_lossy;
-        let property = |name| properties::get(&self.properties, name).map(lossy).map(Value::Text);
-        let (host, position) = self.stored_at;
-        match field {
-            Field::Id => property(name::UNIQ_KEY).or_else(|| {
-                Some(Value::Text(protocol::id::encode_offset_id(host, position).into()))
-            }),
-            Field::Tag => property(name::TAGS),
-            Field::Keys => property(name::KEYS),
-            Field::Properties => {
-                let pairs = properties::pairs(&self.properties);
-                let pairs: BTreeMap<_, _> = pairs.map(|(a, b)| (lossy(a), lossy(b))).collect();
-                Some(object(pairs.iter().map(|(name, value)| (&**name, &**value))))
-            }
-            _ => None,
-        }
     }
 }
 
@@ -181,18 +135,4 @@ fn text(text: &str) -> Value<'_> {
 
 fn attributes(event: &Event) -> Value<'static> {
     object(event.attributes().chain(event.others.iter().map(|(name, value)| (&**name, &**value))))
-}
-
-fn object<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> Value<'static> {
-    let mut json = String::from("{");
-    for (name, value) in members {
-        if json.len() > 1 {
-            json.push(',');
-        }
-        write_text(name, &mut json);
-        json.push(':');
-        write_text(value, &mut json);
-    }
-    json.push('}');
-    Value::Text(json.into())
 }

@@ -20,6 +20,11 @@ pub trait Source: Send + Sync {
     fn decoder(&self, _table: TableKind, _name: &str) -> Option<Arc<dyn Decoder>> {
         None
     }
+
+    /// The number that Kafka's clients use for the queue of a row of this topic.
+    fn partition(&self, _topic: &str, _row: &Row) -> Result<Option<i32>, Error> {
+        Ok(None)
+    }
 }
 
 pub trait Rows {
@@ -31,6 +36,16 @@ pub trait Rows {
 pub trait Decoder: Send + Sync {
     /// Returns `None` if the body has no known format. The stored body is then used if it is JSON.
     fn to_json(&self, row: &Row) -> Option<Body>;
+
+    /// Converts the key of a row. Returns `None` if the key has no schema.
+    fn key_to_json(&self, _row: &Row, _key: &[u8]) -> Option<Body> {
+        None
+    }
+
+    /// Whether the keys of the topic have a subject. Only then is the column `key` decoded, which an index cannot find.
+    fn has_key_subject(&self) -> bool {
+        false
+    }
 }
 
 /// The result of a [`Decoder`].

@@ -53,6 +53,13 @@ pub(crate) enum Field {
     Tag,
     Keys,
     Key,
+    KeyBytes,
+    KeyInteger,
+    KeyJson,
+    Headers,
+    Partition,
+    TimestampMs,
+    Tombstone,
     Properties,
     Body,
     Text,
@@ -164,6 +171,13 @@ mod columns {
         Column::new("bytes", Bytes, Field::Bytes, "The body if it is not UTF-8 text"),
         Column::new("key", Text, Field::Key, "One key; with this column, a message has a row for each of its keys").pushed(Pushdown::Key).hidden(),
         SIZE,
+        Column::new("key_bytes", Bytes, Field::KeyBytes, "The bytes of the key that a Kafka consumer gets").hidden(),
+        Column::new("key_int", Integer, Field::KeyInteger, "A key of four or eight bytes as a big-endian integer").hidden(),
+        Column::new("key_json", Json, Field::KeyJson, "The key if it is JSON or has a schema").hidden(),
+        Column::new("headers", Json, Field::Headers, "All Kafka headers in their order, as a JSON array").hidden(),
+        Column::new("partition", Integer, Field::Partition, "The partition in which Kafka clients find the message").hidden(),
+        Column::new("timestamp_ms", Timestamp, Field::TimestampMs, "The time that the producer has set, in milliseconds since 1970").hidden(),
+        Column::new("tombstone", Integer, Field::Tombstone, "1 if the value is null, and 0 otherwise").hidden(),
     ];
     pub(super) const INDEXED_EVENT: &[Column] = &[STORED_MS, EVENT_ID.pushed(Pushdown::Id), TYPE.pushed(Pushdown::Tag), SOURCE, SUBJECT.pushed(Pushdown::Subject)];
     pub(super) const DEAD_EVENT: &[Column] = &[Column::new("reason", Text, Field::Reason, "The reason why the delivery was abandoned"), TYPE, SOURCE, SUBJECT];

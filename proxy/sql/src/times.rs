@@ -14,7 +14,8 @@ use sqlite::tokens::{Kind, Token, tokens};
 use crate::functions::{error, parse_time};
 
 pub(crate) const COLLATION: &str = "ferromq_time";
-const MILLISECONDS: [&str; 6] = ["ago", "ms", "now_ms", "bucket", "stored_ms", "at_ms"];
+const MILLISECONDS: [&str; 7] =
+    ["ago", "ms", "now_ms", "bucket", "stored_ms", "at_ms", "timestamp_ms"];
 const OTHER_TIMES: [&str; 7] =
     ["time", "iso", "date", "datetime", "strftime", "unixepoch", "julianday"];
 /// A number with this many digits may be a date or a time.

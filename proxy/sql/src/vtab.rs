@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::kafka::records::key_text;
 use rusqlite::fallible_streaming_iterator::FallibleStreamingIterator as _;
 use rusqlite::types::{Value as Owned, ValueRef};
 use rusqlite::vtab::{
@@ -18,14 +19,16 @@ use rusqlite::vtab::{
 use rusqlite::{Connection, Result, ffi};
 
 use crate::error::Error;
+use crate::message::as_text;
 use crate::meter::Meter;
 use crate::path::{self, Path};
 use crate::plan::{Operator, Plan, Term, check_comparison};
 use crate::rewrite::{self, JsonField};
-use crate::row::{Row, Value};
+use crate::row::Row;
 use crate::source::{Body, Decoder, Order, Rows, Scan, Source};
 use crate::tables::{Column, Field, Pushdown, TABLES, Table};
 use crate::times;
+use crate::value::Value;
 
 /// The parts of a query that its tables share.
 #[derive(Clone)]
@@ -264,6 +267,33 @@ struct OpenScan {
     decoder: Option<Arc<dyn Decoder>>,
 }
 
+impl OpenScan {
+    /// The values of the column `key`. A Kafka record has at most one.
+    fn keys(&self, row: &Row) -> Vec<String> {
+        let Some(message) = row.message().filter(|message| message.is_record()) else {
+            return row.keys();
+        };
+        let Some(key) = message.key() else { return Vec::new() };
+
+        let decoder = self.decoder.as_ref().filter(|decoder| decoder.has_key_subject());
+        let text = match decoder.and_then(|decoder| decoder.key_to_json(row, &key)) {
+            // A string loses its quotes, so that it equals the text key with the same content.
+            Some(Body::Json(json)) => serde_json::from_str(&json).unwrap_or(json),
+            _ => as_text(&key).map_or_else(|| key_text(&key).into_owned(), str::to_owned),
+        };
+        vec![text]
+    }
+
+    fn key_json(&self, row: &Row) -> Option<String> {
+        let key = row.message()?.key()?;
+        match self.decoder.as_ref().and_then(|decoder| decoder.key_to_json(row, &key)) {
+            Some(Body::Json(json)) => Some(json),
+            Some(Body::Damaged) => None,
+            None => as_text(&key).filter(|text| path::is_json(text)).map(str::to_owned),
+        }
+    }
+}
+
 struct CurrentRow {
     row: Row,
     /// The keys that have not been passed. The last one is current.
@@ -297,7 +327,7 @@ unsafe impl VTabCursor for Cursor<'_> {
         let (table, Some(scan)) = (self.table, &mut self.scan) else { return Ok(()) };
         let row = table.environment.meter.check().and_then(|()| scan.rows.next());
         self.row = row.map_err(|it| table.fail(it))?.map(|row| {
-            let keys = if scan.has_key { row.keys() } else { Vec::new() };
+            let keys = if scan.has_key { scan.keys(&row) } else { Vec::new() };
             CurrentRow { row, keys, json: OnceCell::new() }
         });
         Ok(())
@@ -319,11 +349,22 @@ unsafe impl VTabCursor for Cursor<'_> {
             }
             Slot::Column(column) => match column.field {
                 Field::Key => context.set_result(current.keys.last()),
+                Field::KeyJson => context.set_result(scan.key_json(row)),
+                Field::Partition => {
+                    let partition = self.table.environment.source.partition(&scan.name, row);
+                    context.set_result(partition.map_err(|error| self.table.fail(error))?)
+                }
                 Field::Body => context.set_result(json().map_or(ValueRef::Null, ValueRef::Text)),
                 field => context.set_result(row.value(field)),
             },
             Slot::Extracted(Field::Body, path) => {
                 context.set_result(json().map_or(Value::Null, |json| path.extract(json)))
+            }
+            Slot::Extracted(Field::KeyJson, path) => {
+                let json = scan.key_json(row);
+                context.set_result(
+                    json.as_ref().map_or(Value::Null, |json| path.extract(json.as_bytes())),
+                )
             }
             Slot::Extracted(field, path) => match row.value(*field) {
                 Value::Text(json) => context.set_result(path.extract(json.as_bytes())),

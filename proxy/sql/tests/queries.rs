@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use protocol::kafka::records;
 use protocol::properties;
+use protocol::record::Record;
 use rand::prelude::*;
 use sql::{
     Content, Decoder, Error, ErrorKind, Lookup, Message, Meter, Options, Order, Output,
@@ -103,6 +105,8 @@ fn messages<B: AsRef<[u8]>>(all: &[(&str, &str, B)], copies: usize) -> Arc<Memor
         content: Content::Message(Message {
             properties: properties::encode([("TAGS", *tag), ("KEYS", *keys)]).into(),
             body: body.as_ref().to_vec().into(),
+            with_trailer: None,
+            time_ms: NOW_MS - 20,
             stored_at: (([127, 0, 0, 1], 1).into(), offset),
         }),
     };
@@ -382,4 +386,74 @@ fn searches_in_text_give_the_results_of_sqlite() {
         let expected: String = theirs.next().unwrap().unwrap().get(0).unwrap();
         assert_eq!(serde_json::from_str::<[String; 1]>(&row).unwrap(), [expected], "seed {seed}");
     }
+}
+
+/// The row of a record that a Kafka client has written.
+fn kafka_row(offset: i64, record: records::Record) -> Row {
+    let mut stored = Vec::new();
+    let message = records::to_message(record, false, &mut stored);
+    let host = ([127, 0, 0, 1], 1).into();
+    let record = Record {
+        body_crc: 0,
+        queue_id: 0,
+        flag: 0,
+        queue_offset: offset,
+        physical_offset: offset,
+        sys_flag: message.sys_flag,
+        born_timestamp: message.born_ms,
+        born_host: host,
+        store_timestamp: NOW_MS,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body: if message.sys_flag == 0 { &message.body[..] } else { &[] },
+        topic: "t",
+        properties: &stored,
+    };
+
+    let message = Message::new(&record, &message.body, bytes::Bytes::copy_from_slice);
+    let content = Content::Message(message);
+    Row { broker: "b".into(), queue: 0, offset, part: 0, stored_ms: NOW_MS, content }
+}
+
+#[test]
+fn a_kafka_record_has_one_key_its_headers_and_its_timestamp() {
+    let field = |bytes: &[u8]| Some(bytes::Bytes::copy_from_slice(bytes));
+    let record =
+        |key, value, time_ms| records::Record { key, value, time_ms, ..Default::default() };
+    let headers = [("a", field(b"1")), ("bin", field(b"\xff")), ("a", field(b"2")), ("none", None)];
+    let headers = headers.map(|(name, value)| (name.into(), value)).to_vec();
+    let long = [b'k'; 9000];
+    let all = [
+        records::Record { headers, ..record(field(b"New York"), field(b"{}"), 5) },
+        record(field(b"New York"), None, 0),
+        record(field(b" padded "), field(b""), -1),
+        record(field(&(-7_i32).to_be_bytes()), field(b"x"), i64::MAX),
+        record(field(&7_i64.to_be_bytes()), field(b"x"), 5),
+        record(field(&long), field(br#"{"n":1}"#), 5),
+        record(field(&long), None, 5),
+        record(field(br#"{"id": 3}"#), field(b"x"), 5),
+        record(None, field(b"x"), 5),
+    ];
+    let rows = (0..).zip(all).map(|(offset, record)| kafka_row(offset, record)).collect();
+    let source =
+        Arc::new(Memory { rows, copies: 1, scans: Mutex::default(), meter: Mutex::default() });
+
+    #[rustfmt::skip]
+    let cases = [
+        ("SELECT key, count(*) FROM topic('t') WHERE offset < 4 GROUP BY key", r#"[" padded ",1]["New York",2]["base64:////+Q==",1]"#),
+        ("SELECT timestamp_ms, text, tombstone FROM topic('t') WHERE offset < 4", r#"[5,"{}",0][0,null,1][null,"",0][9223372036854775807,"x",0]"#),
+        ("SELECT offset FROM topic('t') WHERE key_int IN (-7, 7)", "[3][4]"),
+        ("SELECT length(key), body ->> 'n', size, tombstone FROM topic('t') WHERE offset IN (5, 6)", "[9000,1,7,0][9000,null,0,1]"),
+        ("SELECT offset, hex(key_bytes) FROM topic('t') WHERE key_json ->> '$.id' = 3 OR key IS NULL", r#"[7,"7B226964223A20337D"][8,""]"#),
+        ("SELECT header(headers, 'a'), hex(header(headers, 'bin')), header(headers, 'none') FROM topic('t') LIMIT 1", r#"["2","FF",null]"#),
+        ("SELECT h.value ->> 'name', h.value ->> 'value' FROM topic('t'), json_each(headers) AS h", r#"["a","1"]["bin",null]["a","2"]["none",null]"#),
+        ("SELECT partition FROM topic('t') LIMIT 1", "[null]"),
+    ];
+    for (sql, expected) in cases {
+        assert_eq!(run(&source, sql, false).unwrap().rows.concat(), expected, "{sql}");
+    }
+
+    let columns = run(&source, "SELECT * FROM topic('t')", false).unwrap().names.join(" ");
+    assert_eq!(columns, "broker queue offset stored_ms id tag keys properties body text bytes");
 }

@@ -16,11 +16,9 @@ const KEEP_MS = 60_000;
 export async function namesOf(kind: string, q: string): Promise<string[]> {
   try {
     if (kind === "archive") return (await get("/v1/archives", VISIBLE)).archives.map(({ name }) => name);
-    const { items } =
-      kind === "topic"
-        ? await get("/v1/topics", { query: { q, limit: NAMES_MAX } })
-        : { items: (await get("/v1/buses", VISIBLE)).buses };
-    return items.map(({ name }) => name);
+    if (kind !== "topic") return (await get("/v1/buses", VISIBLE)).buses.map(({ name }) => name);
+    const { items } = await get("/v1/topics", { query: { q, limit: NAMES_MAX } });
+    return items.map(({ name, kafkaName }) => kafkaName ?? name);
   } catch {
     return [];
   }

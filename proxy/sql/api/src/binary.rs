@@ -1,9 +1,9 @@
-//! Decodes Protobuf and Avro bodies for the columns `body` and `data`, and counts the damaged ones.
+//! Decodes Protobuf and Avro bodies and keys, and counts the damaged ones.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use registry::{Formats, TopicFormats};
+use registry::{Formats, Key, KeyFormat, TopicFormats};
 use sql::{Body, Content, Decoder, Row};
 
 /// The formats as they were at the start of a query, and the damaged bodies that the query has used.
@@ -15,7 +15,9 @@ pub(crate) struct Decoding {
 }
 
 struct TopicDecoder {
+    topic: String,
     formats: TopicFormats,
+    has_key_subject: bool,
     query: Arc<Decoding>,
 }
 
@@ -30,7 +32,24 @@ impl Decoding {
         may_read: &dyn Fn(&str) -> bool,
     ) -> Arc<dyn Decoder> {
         let formats = self.formats.of_topic(topic, may_read);
-        Arc::new(TopicDecoder { formats, query: self.clone() })
+        let has_key_subject = self.has_key_subject(topic);
+        Arc::new(TopicDecoder {
+            topic: topic.to_owned(),
+            formats,
+            has_key_subject,
+            query: self.clone(),
+        })
+    }
+
+    pub(crate) fn has_key_subject(&self, topic: &str) -> bool {
+        self.formats.registry().keys_of(topic).next().is_some()
+    }
+
+    fn count_damage(&self, row: &Row, reason: &str) -> Body {
+        let Row { broker, queue, offset, .. } = row;
+        self.damaged.fetch_add(1, Ordering::Relaxed);
+        self.first_damage.get_or_init(|| format!("{broker}:{queue}:{offset}: {reason}"));
+        Body::Damaged
     }
 
     pub(crate) fn damaged(&self) -> u64 {
@@ -50,14 +69,19 @@ impl Decoder for TopicDecoder {
         };
         Some(match decoded?.json {
             Ok(json) => Body::Json(json),
-            Err(reason) => {
-                let Row { broker, queue, offset, .. } = row;
-                self.query.damaged.fetch_add(1, Ordering::Relaxed);
-                self.query
-                    .first_damage
-                    .get_or_init(|| format!("{broker}:{queue}:{offset}: {reason}"));
-                Body::Damaged
-            }
+            Err(reason) => self.query.count_damage(row, &reason),
         })
+    }
+
+    fn key_to_json(&self, row: &Row, key: &[u8]) -> Option<Body> {
+        match self.query.formats.registry().decode_key(&self.topic, key, KeyFormat::Auto) {
+            Ok(Key::Json { json, .. }) => Some(Body::Json(json)),
+            Ok(Key::Text(_) | Key::Binary) => None,
+            Err(reason) => Some(self.query.count_damage(row, &reason)),
+        }
+    }
+
+    fn has_key_subject(&self) -> bool {
+        self.has_key_subject
     }
 }

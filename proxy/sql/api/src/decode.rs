@@ -104,7 +104,7 @@ impl<R> DecodedRows<R> {
                     .as_ref()
                     .is_none_or(|it| it.allows(record.topic, record.properties))
             {
-                contents(&self.scan, record, stored.record.bytes(), add);
+                contents(&self.scan, record, &stored.record, add);
             }
             ControlFlow::Continue(())
         });
@@ -127,15 +127,19 @@ impl<R> DecodedRows<R> {
 fn contents(
     scan: &Scan,
     record: &Record<'_>,
-    buffer: &Bytes,
+    stored: &StoredRecord,
     mut add: impl FnMut(Option<Content>),
 ) {
+    let buffer = stored.bytes();
     match scan.table {
-        TableKind::Topic => add(Some(Content::Message(Message {
-            properties: shared(buffer, record.properties),
-            body: shared(buffer, record.body),
-            stored_at: (record.store_host, record.physical_offset),
-        }))),
+        TableKind::Topic => {
+            // The trailer of a Kafka record follows the compressed part of its body.
+            let is_compressed = record.sys_flag & (sys_flag::COMPRESSED | sys_flag::INNER_BATCH)
+                == sys_flag::COMPRESSED;
+            let stored_body = if is_compressed { stored.record().body } else { record.body };
+            let message = Message::new(record, stored_body, |part| shared(buffer, part));
+            add(Some(Content::Message(message)));
+        }
         TableKind::Bus | TableKind::Archive => add(event(record, buffer).map(Content::Event)),
         TableKind::DeadLetters => {
             let event = event(record, buffer);

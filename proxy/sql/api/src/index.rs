@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use admin::cluster::{BrokerQueue, Cluster};
 use admin::scan::{QueueRange, StoredRecord};
 use protocol::header::query::ViewMessage;
+use protocol::kafka::records::key_text;
 use protocol::record::sys_flag;
 use sql::{Error, Lookup, Order, Reservation, Scan, TableKind};
 
@@ -36,13 +37,27 @@ pub(crate) fn keys(scan: &Scan) -> Option<Vec<String>> {
     let (_, values) = scan.lookup.as_ref().filter(|(_, values)| values.len() <= KEYS_MAX)?;
     let key = |value: &String| {
         let key = match scan.table {
+            TableKind::Topic if is_of_key_column(scan) => first_word(value),
             TableKind::Topic => value.as_str(),
             TableKind::Deliveries => rules::tables::history_key(value),
             TableKind::Bus | TableKind::Archive | TableKind::DeadLetters => first_word(value),
         };
         (!key.is_empty()).then(|| key.to_owned())
     };
-    values.iter().map(key).collect()
+    let mut keys: Vec<String> = values.iter().map(key).collect::<Option<_>>()?;
+
+    // The key of a Kafka record is stored in Base64 or as a hash if a property cannot hold it.
+    if is_of_key_column(scan) {
+        let stored = values.iter().map(|value| key_text(value.as_bytes()));
+        keys.extend(stored.map(|text| first_word(&text).to_owned()));
+    }
+    keys.sort_unstable();
+    keys.dedup();
+    Some(keys)
+}
+
+pub(crate) fn is_of_key_column(scan: &Scan) -> bool {
+    matches!(scan.lookup, Some((Lookup::Key, _)))
 }
 
 /// Brokers split keys at spaces.

@@ -4,12 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use admin::scan::QueueRange;
+use admin::topics::KafkaTopic;
 use api::{Caller, Kind, READ};
 use events::event::Event;
 use parking_lot::Mutex;
 use protocol::archives::Part;
+use protocol::naming::Name;
 use rules::{ArchiveContents, Bridge, tables};
-use sql::{Decoder, Error, ErrorKind, Order, Rows, Scan, Source, TableKind};
+use sql::{Decoder, Error, ErrorKind, Order, Row, Rows, Scan, Source, TableKind};
 
 use crate::binary::Decoding;
 use crate::decode::DecodedRows;
@@ -40,6 +42,8 @@ pub(crate) struct Seen {
     /// All scans of an archive use the same definition and the same end of its retention.
     archives: HashMap<String, ArchiveContents>,
     is_indexed: HashMap<(TableKind, String), bool>,
+    /// The partition numbers of topics, by their names in the query.
+    partitions: HashMap<String, Option<KafkaTopic>>,
     pub(crate) brokers: BTreeSet<Arc<str>>,
 }
 
@@ -50,12 +54,29 @@ impl Source for ClusterSource {
 
     fn decoder(&self, table: TableKind, name: &str) -> Option<Arc<dyn Decoder>> {
         let topic = match table {
-            TableKind::Topic => name.to_owned(),
+            TableKind::Topic => self.stored_topic(name).ok()?,
             TableKind::Bus | TableKind::DeadLetters => self.bridge.as_ref()?.bus_topic(name)?,
             TableKind::Archive => self.archive(name).ok()?.bus_topic,
             TableKind::Deliveries => return None,
         };
         Some(self.decoding.decoder(&topic, &|origin| self.caller.may(Kind::Topic, origin, READ)))
+    }
+
+    fn partition(&self, topic: &str, row: &Row) -> Result<Option<i32>, Error> {
+        let of_row = |known: &Option<KafkaTopic>| known.as_ref()?.partition(&row.broker, row.queue);
+        if let Some(known) = self.seen.lock().partitions.get(topic) {
+            return Ok(of_row(known));
+        }
+
+        let stored = self.stored_topic(topic)?;
+        let pending = self
+            .requests
+            .start(|cluster| async move { Ok(KafkaTopic::read(&cluster, &stored).await) });
+        let known = self.requests.wait(&pending)?;
+
+        let partition = of_row(&known);
+        self.seen.lock().partitions.insert(topic.to_owned(), known);
+        Ok(partition)
     }
 
     fn scan(&self, scan: &Scan) -> Result<Box<dyn Rows>, Error> {
@@ -77,6 +98,9 @@ impl ClusterSource {
             _ => archives::select_unmoved(requests, &snapshot, scan, parts)?,
         };
         let (keys, tags, meter) = (index::keys(scan), tag_expression(scan), &requests.meter);
+        let is_decoded =
+            index::is_of_key_column(scan) && self.decoding.has_key_subject(&snapshot.topic);
+        let keys = keys.filter(|_| !is_decoded);
         let readable =
             self.caller.readable(&snapshot.topic).filter(|_| scan.table == TableKind::Topic);
         // With an index, the progress would count the hidden messages that have a key or a tag.
@@ -85,8 +109,7 @@ impl ClusterSource {
             && self.is_indexed(&snapshot, scan)?;
         for part in parts.iter().filter(|it| !self.without_brokers.contains(&it.holder)) {
             if scan.brokers.as_ref().is_none_or(|labels| labels.contains(&part.label())) {
-                let cached = self.seen.lock().snapshots.get(&part.topic).cloned();
-                let moved = cached.map_or_else(|| self.take_snapshot(part.topic.clone()), Ok)?;
+                let moved = self.snapshot(part.topic.clone())?;
                 queues.extend(archives::select_part(requests, &moved, scan, part)?);
                 is_indexed = is_indexed && self.is_indexed(&moved, scan)?;
             }
@@ -124,14 +147,28 @@ impl ClusterSource {
         Ok(contents)
     }
 
+    /// The topic that a Kafka client finds under a name. The snapshots keep the answer the same during a query.
+    fn stored_topic(&self, written: &str) -> Result<String, Error> {
+        let name = Name::topic(written).map_err(|_| no_such("topic", written))?;
+        let may_read = |topic: &str| self.caller.may(Kind::Topic, topic, READ);
+        if let Some(bus_topic) = name.bus_topic()
+            && (may_read(name.stored()) || may_read(&bus_topic))
+            && self.snapshot(name.stored().to_owned())?.is_absent
+            && !self.snapshot(bus_topic.clone())?.is_absent
+        {
+            return Ok(bus_topic);
+        }
+        Ok(name.into_stored())
+    }
+
     /// Checks the permission for a table, and returns the topic that stores its rows.
     fn resolve(&self, table: TableKind, name: &str) -> Result<String, Error> {
-        let require = |kind| {
+        let require = |kind, name: &str| {
             let allowed = self.caller.require(kind, name, READ);
             allowed.map_err(|error| Error::new(ErrorKind::Forbidden, error.message))
         };
         let bus_topic = || {
-            require(Kind::Bus)?;
+            require(Kind::Bus, name)?;
             let off = || Error::new(ErrorKind::NotFound, "the event bridge of this proxy is off");
             self.bridge
                 .as_ref()
@@ -141,9 +178,11 @@ impl ClusterSource {
         };
         match table {
             TableKind::Topic => {
-                require(Kind::Topic)?;
-                protocol::name::check_topic(name).map_err(|_| no_such("topic", name))?;
-                Ok(name.to_owned())
+                let stored = self.stored_topic(name)?;
+                let as_written =
+                    |error: Error| Error { message: error.message.replace(&stored, name), ..error };
+                require(Kind::Topic, &stored).map_err(as_written)?;
+                Ok(stored)
             }
             TableKind::Bus => bus_topic(),
             TableKind::Archive => self.archive(name).map(|contents| contents.topic),
@@ -154,9 +193,7 @@ impl ClusterSource {
 
     /// All scans of a topic use the same snapshot, so they see the same messages.
     fn open(&self, table: TableKind, name: &str) -> Result<Arc<Snapshot>, Error> {
-        let topic = self.resolve(table, name)?;
-        let cached = self.seen.lock().snapshots.get(&topic).cloned();
-        let snapshot = cached.map_or_else(|| self.take_snapshot(topic), Ok)?;
+        let snapshot = self.snapshot(self.resolve(table, name)?)?;
         // The topics of a bus are created on first use.
         if snapshot.is_absent && table == TableKind::Topic {
             return Err(no_such("topic", name));
@@ -164,7 +201,10 @@ impl ClusterSource {
         Ok(snapshot)
     }
 
-    fn take_snapshot(&self, topic: String) -> Result<Arc<Snapshot>, Error> {
+    fn snapshot(&self, topic: String) -> Result<Arc<Snapshot>, Error> {
+        if let Some(known) = self.seen.lock().snapshots.get(&topic) {
+            return Ok(known.clone());
+        }
         if self.seen.lock().snapshots.len() == TOPICS_MAX {
             let message =
                 format!("the query reads more than the limit of {TOPICS_MAX} topics; split it");
