@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use admin::message::each_message;
 use admin::scan::{Direction, QueueRange, Reader};
 use bytes::Bytes;
+use protocol::attributes::KAFKA_ID;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 use sql::{Error, TableKind};
@@ -27,10 +28,14 @@ pub(crate) fn is_indexed(
     let queues: Vec<&QueueRange> =
         queues.iter().filter(|queue| !queue.offsets.is_empty()).collect();
     let Some(first) = queues.first().map(|queue| (*queue).clone()) else { return Ok(true) };
-    let is_compacted = requests.start(move |cluster| async move {
+    let needs_scan = requests.start(move |cluster| async move {
         let config = cluster.topic_config(&first.place.address, &first.place.queue.topic).await;
         let config = config.map_err(|error| unavailable(&first.broker, error))?;
-        Ok(config.is_some_and(|config| protocol::attributes::is_compacted(&config.attributes)))
+        // Kafka's producers set neither the tag nor the keys of an event, and may have written long ago.
+        let has_events = matches!(table, TableKind::Bus | TableKind::Archive);
+        Ok(config.is_some_and(|config| {
+            config.is_compacted() || has_events && config.attributes.contains_key(KAFKA_ID)
+        }))
     });
     let newest = |queue: &&QueueRange| {
         let queue = (*queue).clone();
@@ -53,7 +58,7 @@ pub(crate) fn is_indexed(
         }
     }
     // The index of a compacted topic has replaced messages, and lacks those whose log files are deleted.
-    Ok(is_indexed && !requests.wait(&is_compacted)?)
+    Ok(is_indexed && !requests.wait(&needs_scan)?)
 }
 
 fn are_events_indexed(bytes: &Bytes) -> bool {
