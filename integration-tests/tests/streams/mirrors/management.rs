@@ -63,7 +63,7 @@ fn a_mistake_names_its_field_and_changes_nothing() {
         (with("hops", json!("two")), "hops: invalid type"),
         (with("bandwidth", json!("fast")), "bandwidth: must be"),
         (with("topic", json!("orders")), "topic: unknown field"),
-        (with("topics", json!(["ok", "order.*"])), "topics[1]: must consist"),
+        (with("topics", json!(["ok", "order[0-9]*"])), "topics[1]: must consist"),
         (with("to", json!({"site": "b", "tls": 1})), "to.tls: invalid type"),
         (with("to", json!({})), "to: missing field `site`"),
         (with("from", b.remote_at("nameserver", b.nameserver)), "to.site: must differ"),
