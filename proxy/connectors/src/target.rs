@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use events::encoding::Place;
+use events::event::message::HOPS;
 use events::event::{Event, REPLAY};
 use events::pattern::Dialect;
 use events::rule::{Batch, DEFAULT_TIMEOUT_MS, Invalid, Order, Parameter, Rule, Target, rule_arn};
@@ -16,8 +17,6 @@ use crate::connector::Connector;
 use crate::settings::Settings;
 use crate::sink::{Delivery, SinkError};
 
-/// The event attribute that counts how often an event was forwarded to a bus or a topic.
-const HOPS: &str = "ebhops";
 /// An event is forwarded at most this many times, which ends loops between rules.
 const HOPS_MAX: u32 = 8;
 

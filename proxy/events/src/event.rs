@@ -4,9 +4,13 @@ mod data;
 pub mod http;
 mod legacy;
 pub mod message;
+mod record;
 mod structured;
 
+use std::sync::Arc;
+
 pub use data::Data;
+pub use record::SourceRecord;
 pub use structured::{DataForm, batch_to_json};
 
 /// The version of all stored and delivered events. Events of version 0.3 are converted when they are read.
@@ -24,7 +28,7 @@ const RESOURCES_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const REPLAY: &str = "ebreplay";
 
 /// An event. The attributes hold what the specification allows; [`Event::check`] says whether they do.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Eq, Default)]
 pub struct Event {
     pub id: String,
     pub source: String,
@@ -41,6 +45,17 @@ pub struct Event {
     pub others: Vec<(String, String)>,
     /// As it came, byte for byte: `event.data = Some(bytes.into())`.
     pub data: Option<Data>,
+    /// The rest of the record from which the event was read. An event that is derived from this one inherits it.
+    pub record: Option<Arc<SourceRecord>>,
+}
+
+/// Events are equal whichever records have carried them.
+impl PartialEq for Event {
+    fn eq(&self, other: &Self) -> bool {
+        self.attributes().eq(other.attributes())
+            && self.others == other.others
+            && self.data == other.data
+    }
 }
 
 /// What is wrong with an event. Each names the attribute or the place.

@@ -67,6 +67,7 @@ pub(crate) fn size_of_event(event: &Event) -> usize {
         + event.kind.len()
         + optional.into_iter().flatten().map(String::len).sum::<usize>()
         + pairs.map(|(name, value)| name.len() + value.len()).sum::<usize>()
+        + event.record.as_ref().map_or(0, |record| record.bytes())
         + event.data.as_ref().map_or(0, |data| data.len())
 }
 

@@ -39,6 +39,7 @@ pub(crate) fn replaced(event: &Event, value: Found<'_>) -> Event {
         extensions: event.extensions.clone(),
         others: event.others.clone(),
         data: None,
+        record: event.record.clone(),
     };
     set(&mut result, value);
     result
@@ -49,12 +50,9 @@ pub(crate) fn derived_id(id: &str, index: usize) -> String {
     format!("{id}-{}", index + 1)
 }
 
-/// Whether an event stands for the deletion of its key in a compacted topic, which is a message with a key and no body.
-/// A tombstone from Kafka is a deletion too.
-pub fn is_deletion(event: &Event) -> bool {
-    event.data.as_ref().is_none_or(|data| data.is_empty())
-        && (event.attribute("keys").is_some() || event.attribute("kafkatombstone") == Some("true"))
-        && message_key(event).is_some_and(|key| !key.is_empty())
+/// Whether an event stands for the deletion of its key in a compacted topic.
+pub(crate) fn is_deletion(event: &Event) -> bool {
+    event.is_deletion()
 }
 
 /// The key of the message or the Kafka record that has carried an event.

@@ -35,7 +35,6 @@ mod turn;
 mod warnings;
 
 pub use budget::{OUTPUT_BYTES_MAX, OUTPUT_EVENTS_MAX};
-pub use data::is_deletion;
 pub use definition::{AddedField, DEFINITION_BYTES_MAX, Definition, STATEFUL_KINDS, read_file};
 pub use error::{DefinitionError, Failure};
 pub use evaluator::{Evaluation, StepOutput, evaluate};

@@ -6,6 +6,7 @@ use std::cell::OnceCell;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use events::event::{DataForm, Event};
+use jiff::Timestamp;
 use json::path::{self as syntax, Selector, Step};
 use json::scan::{self, Member};
 
@@ -40,7 +41,6 @@ impl<'e> View<'e> {
     pub(crate) fn data(&self) -> DataForm<'e> {
         *self.form.get_or_init(|| match self.event.data_form() {
             DataForm::Json(json) => DataForm::Json(json.trim_ascii()),
-            _ if crate::data::is_deletion(self.event) => DataForm::None,
             other => other,
         })
     }
@@ -61,7 +61,21 @@ impl<'e> View<'e> {
             return Some(Found::Json(format!("\"{encoded}\"").into()));
         }
         let property = || self.event.others.iter().find(|(key, _)| key == name);
-        self.event.attribute(name).or_else(|| Some(&property()?.1)).map(Found::Text)
+        let text = self.event.attribute(name).or_else(|| Some(&property()?.1));
+        text.map(Found::Text).or_else(|| self.timestamp(name))
+    }
+
+    /// The timestamp of the event's record. Flows of earlier releases rely on messages of RocketMQ having no `time`.
+    fn timestamp(&self, name: &str) -> Option<Found<'e>> {
+        let born_ms = self.event.born_ms()?;
+        let json = match name {
+            "bornTime" => born_ms.to_string(),
+            "time" if self.event.is_of_kafka() && born_ms >= 0 => {
+                format!("\"{}\"", Timestamp::from_millisecond(born_ms).ok()?)
+            }
+            _ => return None,
+        };
+        Some(Found::Json(json.into()))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use events::event::Event;
 use jiff::Timestamp;
 use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone};
@@ -22,6 +23,8 @@ const SAMPLE_MS: i64 = 1_795_444_546_123;
 #[derive(Debug, Clone)]
 pub(crate) struct EventTime {
     pub(crate) path: Path,
+    /// The attribute in `path`, if the timestamp of a record takes its place in an event without it.
+    timestamp_name: Option<&'static str>,
     unit_shift: Option<i64>,
     format: Option<TimeFormat>,
     zone: Option<TimeZone>,
@@ -45,7 +48,9 @@ impl EventTime {
             Ok(TimeFormat::new(format.text()?, zone.clone()))
         })?;
         let unit_shift = field.optional("unit", |unit| unit.choice(&UNITS))?;
-        Ok(Some(Self { path, unit_shift, format, zone }))
+        let timestamp_name =
+            ["time", "bornTime"].into_iter().find(|name| path.keys() == Some(vec![*name]));
+        Ok(Some(Self { path, timestamp_name, unit_shift, format, zone }))
     }
 
     /// Refuses a format that can read no time.
@@ -59,6 +64,12 @@ impl EventTime {
 
     /// Returns `None` if the event has no value at the path.
     pub(crate) fn read(&self, view: &View<'_>) -> Result<Option<i64>, Failure> {
+        if self.reads_timestamp(view.event) {
+            // Kafka writes -1 for a record without a timestamp.
+            let born_ms = view.event.born_ms().filter(|born_ms| *born_ms >= 0);
+            return Ok(born_ms.map(|born_ms| born_ms.min(Timestamp::MAX.as_millisecond())));
+        }
+
         let Some(found) = self.path.find(view)?.filter(|found| !found.is_null()) else {
             return Ok(None);
         };
@@ -85,6 +96,14 @@ impl EventTime {
         };
         let shown: String = text.chars().take(64).collect();
         Err(Failure::new(format!("the value {shown:?} at `{}` {problem}", self.path.text())))
+    }
+
+    /// Whether the path stands for the timestamp of the event's record.
+    fn reads_timestamp(&self, event: &Event) -> bool {
+        let is_set = |name: &str| {
+            event.attribute(name).is_some() || event.others.iter().any(|(key, _)| key == name)
+        };
+        self.timestamp_name.is_some_and(|name| !is_set(name))
     }
 
     fn parse(&self, text: &str) -> Option<i64> {

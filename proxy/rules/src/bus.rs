@@ -17,6 +17,7 @@ use backend::{Backend, Entry, Failed};
 use events::event::Event;
 use parking_lot::Mutex;
 use protocol::id::UniqueIds;
+use protocol::kafka::records::send_flags;
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
 use remoting::clock;
@@ -157,8 +158,14 @@ impl Buses {
             let valid = validated.next().unwrap_or(Ok(())).map_err(PublishError::Schema);
             let mut entry = valid.and_then(|()| self.entry(event));
             if let (Some(check), Ok(it)) = (&mut check, &entry)
-                && let Err(rejection) =
-                    check.message(bus.topic(), 0, &it.properties, &it.body).await
+                && let Err(rejection) = check
+                    .message(
+                        bus.topic(),
+                        send_flags(&it.properties, &it.body),
+                        &it.properties,
+                        &it.body,
+                    )
+                    .await
             {
                 entry = Err(rejection.into());
             }

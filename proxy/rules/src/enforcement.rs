@@ -12,6 +12,8 @@ use protocol::compression::{PLAIN_BYTES_MAX, decompress};
 use protocol::header::route::DeleteTopicFromNamesrv;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::internal;
+use protocol::kafka::is_tombstone;
+use protocol::kafka::records::Body;
 use protocol::record::sys_flag::COMPRESSED;
 use registry::name::Owner;
 use registry::{Formats, Violation, check_message};
@@ -103,7 +105,13 @@ impl<'a> SendCheck<'a> {
         properties: &[u8],
         body: &[u8],
     ) -> Result<(), Rejection> {
-        let (configuration, mut body) = (self.configuration, Cow::Borrowed(body));
+        // A null value has no schema.
+        if sys_flag & COMPRESSED != 0 && !body.is_empty() && is_tombstone(body, properties) {
+            return Ok(());
+        }
+
+        let configuration = self.configuration;
+        let mut body = Cow::Borrowed(Body::of(properties, body).value);
         if body.is_empty()
             && configuration.backend.topic(topic).await?.is_some_and(|it| it.is_compacted())
         {

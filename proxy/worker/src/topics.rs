@@ -14,7 +14,9 @@ use protocol::header::pull::PullMessage;
 use protocol::header::route::DeleteTopicFromNamesrv;
 use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
 use protocol::json::{self, Dialect};
+use protocol::kafka::records::send_flags;
 use protocol::naming::{Name, is_kafka_topic};
+use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::{Request as _, RequestCode};
@@ -393,7 +395,11 @@ async fn store_placed(
     let mut batches: Vec<SendBatch> = Vec::new();
     for (at, (queue, entry)) in messages.into_iter().enumerate() {
         let Ok(queue) = queue.map_err(|failed| outcomes[at] = Err(failed)) else { continue };
-        let bytes = entry.body.len() + entry.properties.len();
+        // The flags of a request apply to all its messages, so a message with flags fills a batch.
+        let bytes = match send_flags(&entry.properties, &entry.body) {
+            0 => entry.body.len() + entry.properties.len(),
+            _ => BATCH_BYTES_MAX,
+        };
         // Only the queue's last batch may grow. Otherwise messages would be reordered.
         let last = batches.iter_mut().rev().find(|batch| batch.queue == queue);
         match last.filter(|batch| batch.bytes + bytes <= BATCH_BYTES_MAX) {
@@ -460,6 +466,14 @@ async fn send_batch(
     turn: usize,
     entries: &[Entry],
 ) -> Result<(String, i32, Vec<SendResult>), Failed> {
+    // A broker applies `BORN_TIMESTAMP` only to the messages of a batch.
+    let (sys_flag, own_born_ms) = match entries {
+        [Entry { properties: stored, body, .. }] => {
+            (send_flags(stored, body), properties::get_number(stored, property::BORN_TIMESTAMP))
+        }
+        _ => (0, None),
+    };
+
     let count = route.writable.len();
     let mut failure = no_broker();
     let mut tried: Vec<usize> = Vec::new();
@@ -470,9 +484,9 @@ async fn send_batch(
         }
         tried.push(holder);
         let broker = &route.brokers[holder].broker;
-        let born_ms = clock::now_ms();
+        let born_ms = own_born_ms.unwrap_or_else(clock::now_ms);
         let send = |broker: String| async move {
-            let outgoing = SendRequest { topic, queue_id, sys_flag: 0, born_ms, messages: entries };
+            let outgoing = SendRequest { topic, queue_id, sys_flag, born_ms, messages: entries };
             let stored = backend.send(&broker, outgoing).await?;
             Ok((broker, queue_id, stored))
         };

@@ -3,21 +3,19 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use events::event::message::PARTITION_KEY;
+pub(crate) use events::event::message::KAFKA_TOMBSTONE as TOMBSTONE;
+use events::event::message::{
+    KAFKA_BINARY_KEY as BINARY_KEY, KAFKA_OFFSET as OFFSET, KEYS, PARTITION_KEY, PLAIN,
+};
 use events::event::{ATTRIBUTE_BYTES_MAX, Event};
 use kafka_wire::batch::{Header, Record};
+use protocol::kafka::BINARY_KEY_PREFIX as BINARY_PREFIX;
 use serde_json::{Value, json};
 
 pub(crate) const RECORD_TYPE: &str = "kafka.record";
-/// Is `true` if the record's value is null.
-pub(crate) const TOMBSTONE: &str = "kafkatombstone";
-/// Is `true` if `partitionkey` holds the key as [`BINARY_PREFIX`] and Base64.
-const BINARY_KEY: &str = "kafkabinarykey";
-const BINARY_PREFIX: &str = "base64:";
 /// The headers that are no attributes, as a JSON array of `[index, name, value]`.
 const HEADERS: &str = "kafkaheaders";
 const PARTITION: &str = "kafkapartition";
-const OFFSET: &str = "kafkaoffset";
 
 /// The attributes that all events of a partition share.
 #[derive(Debug)]
@@ -59,9 +57,10 @@ impl Origin {
         if record.value.is_none() {
             event.extensions.push((TOMBSTONE.into(), "true".into()));
         }
-        event.data = record.value.filter(|value| !value.is_empty()).map(Into::into);
-        let key = record.key.map_or(Ok(()), |key| set_key(&mut event, &key));
+        event.data = record.value.clone().filter(|value| !value.is_empty()).map(Into::into);
+        let key = record.key.as_ref().map_or(Ok(()), |key| set_key(&mut event, key));
         let headers = set_headers(&mut event, &record.headers);
+        event.remember(record);
         (event, key.and(headers).err())
     }
 }
@@ -85,6 +84,7 @@ fn set_headers(event: &mut Event, headers: &[Header]) -> Result<(), String> {
     for (index, (name, value)) in headers.iter().enumerate() {
         if let (Some(name), Some(value)) = (text(name), value.as_deref().and_then(text)) {
             if !is_reserved(name)
+                && name != KEYS
                 && event.attribute(name).is_none()
                 && event.set(name, value).is_ok()
             {
@@ -105,11 +105,20 @@ fn set_headers(event: &mut Event, headers: &[Header]) -> Result<(), String> {
     })
 }
 
+/// The record that an event becomes if it was read from a Kafka record in a topic of FerroMQ. The events of this
+/// connector describe their records in attributes instead, which steps can change.
+pub(crate) fn original(event: &Event) -> Option<Record> {
+    let record =
+        (event.is_of_kafka() && event.attribute(OFFSET).is_none()).then(|| event.to_record())?;
+
+    // An event in RocketMQ's binding is written like all other events.
+    let is_event = event.kind != PLAIN && record.headers.iter().any(|(name, _)| name == "CE_id");
+    (!is_event).then_some(record)
+}
+
 /// The key of the record that an event becomes.
 pub(crate) fn key(event: &Event) -> Option<Bytes> {
-    let key = event.attribute(PARTITION_KEY)?;
-    let encoded = key.strip_prefix(BINARY_PREFIX).filter(|_| event.attribute(BINARY_KEY).is_some());
-    Some(encoded.and_then(|it| BASE64.decode(it).ok()).unwrap_or_else(|| key.into()).into())
+    event.group_as_key().or_else(|| event.key()).map(|key| key.into_owned().into())
 }
 
 /// The headers of the record that an event becomes: its extensions and its other properties.
@@ -122,6 +131,14 @@ pub(crate) fn headers(event: &Event) -> Result<Vec<Header>, String> {
         properties.map(|(name, value)| (name.clone().into(), Some(value.clone().into()))).collect();
     for (index, header) in listed {
         headers.insert(index.min(headers.len()), header);
+    }
+
+    // A property with a name such as `id` is no attribute of a plain message.
+    if event.kind == PLAIN {
+        let mut hidden = event.to_record().headers;
+        let is_written = |name: &Bytes| headers.iter().any(|(known, _)| known == name);
+        hidden.retain(|(name, _)| name.iter().all(u8::is_ascii_lowercase) && !is_written(name));
+        headers.extend(hidden);
     }
     Ok(headers)
 }

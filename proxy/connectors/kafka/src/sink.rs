@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use ::events::event::Event;
+use ::events::event::message::PLAIN;
 use ::events::rule::{Batch, Invalid, Target};
 use bytes::Bytes;
 use connector::{
@@ -222,9 +223,11 @@ impl KafkaSink {
         let topic = target.required("topic", &event)?;
         check_topic(&topic).map_err(SinkError::refused)?;
         let partition = target.text("partition", &event)?.map(|text| parse_partition(&text));
-        let key = match target.text("key", &event)? {
-            Some(key) => (!key.is_empty()).then(|| key.into()),
-            None => events::key(&event),
+        let original = events::original(&event);
+        let key = match (target.text("key", &event)?, &original) {
+            (Some(key), _) => (!key.is_empty()).then(|| key.into()),
+            (None, Some(original)) => original.key.clone(),
+            (None, None) => events::key(&event),
         };
         let is_tombstone = match target.text("tombstone", &event)? {
             Some(flag) => flag == "true",
@@ -232,24 +235,26 @@ impl KafkaSink {
             None => {
                 event.data.is_none()
                     && (event.attribute(events::TOMBSTONE) == Some("true")
-                        || event.kind.ends_with(".tombstone"))
+                        || event.kind.ends_with(".tombstone")
+                        || event.is_deletion()
+                        || original.as_ref().is_some_and(|original| original.value.is_none()))
             }
         };
         let value = match self.values {
             _ if is_tombstone => None,
-            // This is a deletion from a compacted topic.
-            Some(_) if event.data.is_none() && event.attribute("keys").is_some() => None,
             Some(_) => Some(target.document(&event)?),
+            // The value of a record can be a whole CloudEvent, and not only its data.
+            None if !self.writes_cloud_events && !target.target.config.contains_key("body") => {
+                let value = original.as_ref().and_then(|original| original.value.clone());
+                Some(value.map_or_else(|| target.payload(&event), Ok)?)
+            }
             None => Some(target.payload(&event)?),
         };
-        // Retention follows the time of a record, so only a copied record keeps its old time.
-        let time = event.time.as_deref().filter(|_| event.kind == events::RECORD_TYPE);
-        let time = time.and_then(|time| time.parse::<jiff::Timestamp>().ok());
-        let time_ms = time
-            .map(|time| time.as_millisecond())
-            .filter(|ms| *ms >= 0)
-            .unwrap_or_else(clock::now_ms);
-        let record = Record { offset: 0, time_ms, key, value, headers: self.headers(&event)? };
+
+        let time_ms =
+            original.as_ref().map_or_else(|| time_ms(&event), |original| original.time_ms);
+        let headers = self.headers(&event, original)?;
+        let record = Record { offset: 0, time_ms, key, value, headers };
         Ok(Addressed {
             topic,
             partition: partition.transpose().map_err(SinkError::refused)?,
@@ -257,7 +262,7 @@ impl KafkaSink {
         })
     }
 
-    fn headers(&self, event: &Event) -> Result<Vec<Header>, SinkError> {
+    fn headers(&self, event: &Event, original: Option<Record>) -> Result<Vec<Header>, SinkError> {
         let header =
             |name: String, value: &str| (Bytes::from(name), Some(Bytes::from(value.to_owned())));
         let mut headers: Vec<Header> = if self.writes_cloud_events {
@@ -268,6 +273,8 @@ impl KafkaSink {
             attributes
                 .chain(event.others.iter().map(|(name, value)| header(name.clone(), value)))
                 .collect()
+        } else if let Some(original) = original {
+            original.headers
         } else {
             events::headers(event).map_err(SinkError::refused)?
         };
@@ -277,6 +284,16 @@ impl KafkaSink {
         }
         Ok(headers)
     }
+}
+
+/// Retention follows the time of a record, so only a copied record or message keeps its old time.
+fn time_ms(event: &Event) -> i64 {
+    let time = event.time.as_deref().filter(|_| event.kind == events::RECORD_TYPE);
+    let time = time.and_then(|time| time.parse::<jiff::Timestamp>().ok());
+    let time_ms = time.map(jiff::Timestamp::as_millisecond).filter(|ms| *ms >= 0);
+
+    let is_copy = matches!(event.kind.as_str(), events::RECORD_TYPE | PLAIN);
+    time_ms.or_else(|| event.born_ms().filter(|_| is_copy)).unwrap_or_else(clock::now_ms)
 }
 
 fn parse_partition(text: &str) -> Result<i32, String> {

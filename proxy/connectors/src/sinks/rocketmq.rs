@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use auth::{Credentials, Kind};
 use backend::{Backend, Entry, Failed};
+use events::event::Event;
+use events::event::message::{Changes, PARTITION_KEY};
 use events::rule::{Auth, AuthKind, Invalid, Target};
 use futures_util::future::BoxFuture;
+use protocol::kafka::{is_tombstone, records};
 use protocol::name;
 use protocol::naming::Name;
 use protocol::properties::{self, name as property};
@@ -91,18 +94,14 @@ impl Sink for TopicSink {
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let TopicMessage { name: topic, entry, .. } = match delivery.event.data {
-            Some(_) => self.message(delivery)?,
-            // In a flow, this event can be a deletion, which needs to fit no schema.
-            None => topic_message(&self.target, &self.context, delivery)?,
-        };
+        let TopicMessage { name: topic, entry, .. } = self.message(delivery)?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let headers =
             properties::pairs(&entry.properties).map(|(name, value)| (text(name), text(value)));
         Ok(Outgoing {
             head: format!("topic {topic}"),
             headers: headers.collect(),
-            body: entry.body.clone(),
+            body: entry.body.slice_ref(value_of(&entry)),
         })
     }
 }
@@ -131,43 +130,74 @@ pub fn topic_message(
     let topic = target.required("topic", &event)?;
     let name = parse_topic(&topic).map_err(SinkError::permanent)?;
     let topic = name.stored().to_owned();
-    let (mut stored, body) = match target.body(&event)? {
-        Some(text) => (event.properties_for_other_body(), text.into()),
-        None => event.to_message(),
+    let nameservers = target.text("nameserver", &event)?;
+    let group = target.text("group", &event)?;
+    let group = group.or_else(|| event.attribute(PARTITION_KEY).map(str::to_owned));
+
+    let mut entry = entry(target, event, group.as_deref())?;
+    if !delivery.id.is_empty() {
+        properties::set(&mut entry.properties, "EB_DELIVERY_ID", delivery.id.as_bytes());
+    }
+    let id = context.services.message_id();
+    properties::append(&mut entry.properties, property::UNIQ_KEY, id.as_bytes());
+    Ok(TopicMessage { nameservers, name, topic, group, entry })
+}
+
+/// Each parameter of the target replaces one part of the event's message. All are computed from the unchanged event.
+fn entry(
+    target: &CompiledTarget,
+    mut event: Event,
+    group: Option<&str>,
+) -> Result<Entry, SinkError> {
+    let value = target.body(&event)?;
+    let key = target.text("keys", &event)?;
+    let mut given = target.prefixed("property.", &event)?;
+    given.retain(|(name, _)| !properties::is_reserved(name));
+    given.extend(target.text("tags", &event)?.map(|tag| (property::TAGS, tag)));
+
+    if let Some(key) = key {
+        event.set_key(&without_separators(&key));
+    }
+    if let Some(value) = value {
+        event.set_value(value.into());
+    }
+
+    let given =
+        given.iter().map(|(name, value)| (without_separators(name), without_separators(value)));
+    let (headers, others): (Vec<_>, Vec<_>) = given.partition(|(name, _)| records::is_shared(name));
+    let group = group.map(without_separators);
+    let changes = Changes {
+        group: group.as_deref(),
+        headers: headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
     };
-    let mut set = |name: &str, value: &str| {
+    let (mut stored, body) = event.to_changed_message(&changes);
+
+    // Brokers interpret these properties, so they must not be stored like headers with such names.
+    for (name, value) in &others {
         properties::remove(&mut stored, name);
         if !value.is_empty() {
             properties::append(&mut stored, name, value.as_bytes());
         }
-    };
-    for (parameter, name) in [("tags", property::TAGS), ("keys", property::KEYS)] {
-        if let Some(value) = target.text(parameter, &event)? {
-            set(name, &without_separators(&value));
-        }
     }
-    let given = target.prefixed("property.", &event)?;
-    for (name, value) in given.into_iter().filter(|(name, _)| !properties::is_reserved(name)) {
-        set(&without_separators(name), &without_separators(&value));
-    }
-    let group = target.text("group", &event)?;
-    let group = group.or_else(|| event.attribute("partitionkey").map(str::to_owned));
-    if let Some(group) = &group {
-        set(property::SHARDING_KEY, &without_separators(group));
-    }
-    set("EB_DELIVERY_ID", delivery.id);
-    set(property::UNIQ_KEY, &context.services.message_id());
-    let entry = Entry { body, properties: stored, reconsume_times: 0 };
-    Ok(TopicMessage { nameservers: target.text("nameserver", &event)?, name, topic, group, entry })
+    Ok(Entry { body, properties: stored, reconsume_times: 0 })
 }
 
-/// Refuses a message that violates an enforced subject of a topic of this cluster. An empty body is a deletion.
+/// Refuses a message that violates an enforced subject of a topic of this cluster. A null value has no schema.
 pub fn check_schema(formats: &Formats, topic: &str, entry: &Entry) -> Result<(), SinkError> {
-    if entry.body.is_empty() || !formats.registry().enforces(Owner::Topic(topic)) {
+    let is_null = || is_tombstone(&entry.body, &entry.properties);
+    if !formats.registry().enforces(Owner::Topic(topic)) || is_null() {
         return Ok(());
     }
-    registry::check_message(formats, topic, &entry.properties, &entry.body)
+    registry::check_message(formats, topic, &entry.properties, value_of(entry))
         .map_err(SinkError::refused)
+}
+
+/// The body of a message without a long key, long headers, or the stand-in for a missing value.
+fn value_of(entry: &Entry) -> &[u8] {
+    match records::send_flags(&entry.properties, &entry.body) {
+        0 => records::Body::of(&entry.properties, &entry.body).value,
+        _ => &[],
+    }
 }
 
 async fn send(

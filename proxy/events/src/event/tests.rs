@@ -255,11 +255,15 @@ fn a_long_list_of_resources_is_stored_whole() {
         let mut event = Event { data: Some(r#"{"sum": 1.50}"#.into()), ..order() };
         event.set(RESOURCES, &serde_json::json!(vec!["r".repeat(100); count]).to_string()).unwrap();
         let (properties, body) = event.to_message();
-        assert!(properties.len() < 20_000 && event.properties_for_other_body().len() < 20_000);
+        assert!(properties.len() < 20_000);
         assert_eq!(body.len() > 1000, is_in_body);
         assert_eq!(protocol::properties::get_str(&properties, "TAGS"), Some("order.paid"));
         assert_eq!(Event::from_message("t", &properties, body), Ok(event.clone()));
-        let other = Event::from_message("t", &event.properties_for_other_body(), "[]".into());
+
+        event.set_value("[]".into());
+        let (properties, body) = event.to_message();
+        assert!(properties.len() < 20_000);
+        let other = Event::from_message("t", &properties, body);
         assert_eq!(other.unwrap().data, Some("[]".into()));
     }
 }

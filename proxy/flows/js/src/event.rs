@@ -100,7 +100,8 @@ impl<'a, 'e> Input<'a, 'e> {
         let input = self.event;
         // The input object has every attribute, so a missing one was deleted.
         let mut event = if object.is_same(&self.object) {
-            Event::new(&*input.id, &*input.source, &*input.kind)
+            let record = input.record.clone();
+            Event { record, ..Event::new(&*input.id, &*input.source, &*input.kind) }
         } else {
             input.clone()
         };

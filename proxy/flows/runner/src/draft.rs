@@ -105,7 +105,11 @@ pub(crate) fn message_of(event: &Event) -> Entry {
         return entry(stored, body);
     }
     let mut usual = event.clone();
-    let (extensions, others) = (usual.extensions.clone(), std::mem::take(&mut usual.others));
+    let (extensions, others) = (usual.extensions.clone(), usual.others.clone());
+    // The headers of a record keep their places only if they are written.
+    if event.record.is_none() {
+        usual.others.clear();
+    }
     usual.extensions.retain(|(_, value)| !is_unusual(value));
     let (mut stored, body) = usual.to_message();
     let rest = serde_json::to_vec(&Rest { extensions, others, has_empty_data });

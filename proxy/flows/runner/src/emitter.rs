@@ -6,9 +6,9 @@ use std::sync::Arc;
 use backend::Entry;
 use connector::{CompiledTarget, Delivery, EVENT_BYTES_MAX, SinkError, TopicMessage};
 use events::event::Event;
-use events::event::message::{PARTITION_KEY, PLAIN};
 use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
+use protocol::kafka::EMPTY_BODY;
 use protocol::naming::Name;
 use protocol::properties::{self, name};
 use registry::Formats;
@@ -354,8 +354,7 @@ impl Emitter {
         })
     }
 
-    /// Builds a message for a topic. In a compacted topic, an event keeps its key, and a deletion has an empty body.
-    /// Other topics accept no empty body.
+    /// Builds a message for a topic. A deletion has a null value, whatever the target's `body` is.
     async fn topic_message(
         &self,
         index: usize,
@@ -364,11 +363,12 @@ impl Emitter {
     ) -> Result<TopicMessage, SinkError> {
         let (shared, plan, event) =
             (&self.instance.shared, &self.instance.flow.plan, delivery.event);
-        let (is_deletion, unknown) =
-            (flow::is_deletion(event), &plan.targets()[index].data_parameters);
+        let (is_deletion, unknown) = (event.is_deletion(), &plan.targets()[index].data_parameters);
         let without_data = is_deletion.then(|| {
             let mut target = target.target.clone();
-            target.config.retain(|key, _| key == "topic" || !unknown.contains(key));
+            target
+                .config
+                .retain(|key, _| key == "topic" || key != "body" && !unknown.contains(key));
             shared.host.compile_target(plan.name(), &target).map_err(SinkError::permanent)
         });
         let without_data = without_data.transpose()?;
@@ -377,21 +377,30 @@ impl Emitter {
         if message.name.is_translated() {
             message.topic = Box::pin(self.target_names.resolve(&message.name)).await?;
         }
-        // A compacted topic should keep the newest result of each running total.
-        let lost_key = event
-            .attribute(if event.kind == flow_state::TOTAL_TYPE { PARTITION_KEY } else { "keys" })
-            .filter(|_| event.kind != PLAIN && !target.target.config.contains_key("keys"));
-        if (is_deletion || lost_key.is_some())
-            && Box::pin(self.compacted.contains(&message.topic)).await?
-        {
-            if let Some(key) = lost_key {
-                properties::set(&mut message.entry.properties, name::KEYS, key.as_bytes());
-            }
-            if is_deletion {
-                message.entry.body.clear();
-            }
+        if !event.is_of_kafka() && (is_deletion || !target.target.config.contains_key("keys")) {
+            self.fit_compaction(event, &mut message).await?;
         }
         Ok(message)
+    }
+
+    /// Gives a message of RocketMQ the form that all brokers expect in a compacted topic: it has a key, which is the
+    /// event's id if there is no other, and a deletion has no body.
+    async fn fit_compaction(
+        &self,
+        event: &Event,
+        message: &mut TopicMessage,
+    ) -> Result<(), SinkError> {
+        let Entry { properties: stored, body, .. } = &mut message.entry;
+        if event.is_deletion() {
+            if **body == *EMPTY_BODY && Box::pin(self.compacted.contains(&message.topic)).await? {
+                body.clear();
+            }
+        } else if !properties::contains(stored, name::KEYS)
+            && Box::pin(self.compacted.contains(&message.topic)).await.unwrap_or(false)
+        {
+            properties::append(stored, name::KEYS, event.id.as_bytes());
+        }
+        Ok(())
     }
 
     /// A step may have read newer schemas, so a refusal is confirmed with those.
@@ -404,8 +413,13 @@ impl Emitter {
     async fn keeps_keys(&self, index: usize, event: &Event) -> worker::Result<bool> {
         let target = self.targets[index].as_ref().filter(|it| it.connector.name == "rocketmq");
         let Some(target) = target else { return Ok(false) };
-        match self.topic_message(index, target, &Delivery::new(event, "")).await {
-            Ok(message) => Ok(message.entry.body.is_empty()),
+        let is_compacted = match self.topic_message(index, target, &Delivery::new(event, "")).await
+        {
+            Ok(message) => self.compacted.contains(&message.topic).await,
+            Err(error) => Err(error),
+        };
+        match is_compacted {
+            Ok(is_compacted) => Ok(is_compacted && event.is_deletion()),
             Err(error) if error.is_retryable => Err(error.message.into()),
             // The topic can depend on the data, which a deletion lacks. The attempt to send it makes a dead letter.
             Err(_) => Ok(true),

@@ -126,7 +126,15 @@ impl Log for BrokerLog {
         messages: &[Message],
     ) -> Result<i64, NotAppended> {
         let output: Vec<_> = (messages.iter())
-            .map(|it| GroupEntry::plain(&it.topic, it.queue, &it.body, &it.properties))
+            .map(|message| GroupEntry {
+                sys_flag: protocol::kafka::records::send_flags(&message.properties, &message.body),
+                ..GroupEntry::plain(
+                    &message.topic,
+                    message.queue,
+                    &message.body,
+                    &message.properties,
+                )
+            })
             .collect();
         let others: Vec<_> = values[1..].iter().map(|it| (&it.0[..], &it.1[..])).collect();
         let (key, value) = &values[0];

@@ -14,6 +14,7 @@ use events::rule::Start;
 use flow::{Plan, SourceKind};
 use protocol::header::offset::QueryConsumerOffset;
 use protocol::header::pull::PullMessage;
+use protocol::kafka::records::Body;
 use protocol::language::version;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
@@ -323,12 +324,13 @@ impl Source {
     }
 }
 
-/// Returns the body of a message, decompressed if its producer has compressed it.
+/// Returns the value of a message: its body without a long key or long headers, and decompressed.
 pub(crate) fn body(record: &Record<'_>, bytes: &Bytes) -> Result<Bytes, String> {
+    let value = Body::of(record.properties, record.body).value;
     if record.sys_flag & sys_flag::COMPRESSED == 0 {
-        return Ok(bytes.slice_ref(record.body));
+        return Ok(bytes.slice_ref(value));
     }
-    let plain = protocol::compression::decompress(record.body);
+    let plain = protocol::compression::decompress(value);
     plain.map(Bytes::from).map_err(|error| format!("the body cannot be decompressed: {error}"))
 }
 
@@ -338,23 +340,13 @@ fn decode(record: &Record<'_>, bytes: &Bytes) -> Result<Event, String> {
         let id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
         properties::append(stored.to_mut(), name::UNIQ_KEY, id.as_bytes());
     }
-    let (body, key) = (body(record, bytes)?, properties::get_str(&stored, name::KEYS));
-    let is_deletion = protocol::kafka::is_plain_tombstone(&body, &stored) && key.is_some();
-    let mut event = match Event::from_message(record.topic, &stored, body) {
-        Ok(event) => event,
-        Err(_) if is_deletion => crate::draft::raw_event(record.topic, &stored, Bytes::new()),
-        Err(error) => return Err(error.to_string()),
-    };
-    // The attributes of a CloudEvent lack a key that its sender chose. By default, the key begins with the id.
-    let is_chosen = |key: &str| {
-        let rest = key.strip_prefix(&event.id);
-        event.data.is_some() && !rest.is_some_and(|it| it.is_empty() || it.starts_with(' '))
-    };
-    if let Some(key) =
-        key.filter(|key| event.attribute("keys") != Some(key) && (is_deletion || is_chosen(key)))
-    {
-        // A key that cannot be an attribute must not cost the event.
-        _ = event.set("keys", key);
+
+    let value = body(record, bytes)?;
+    let event = Event::from_record(record.topic, &Record { properties: &stored, ..*record }, value);
+    let mut event = event.map_err(|error| error.to_string())?;
+    // An event without data would become a deletion.
+    if event.data.is_some() {
+        event.show_key();
     }
     Ok(event)
 }

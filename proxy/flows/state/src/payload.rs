@@ -1,6 +1,8 @@
 //! The payload of a shuffle record: a format number, a stamp, and either a whole event or the values that a window uses.
 
-use events::event::Event;
+use std::sync::Arc;
+
+use events::event::{Event, SourceRecord};
 
 use crate::codec::{Reader, Writer};
 use crate::error::Error;
@@ -14,6 +16,9 @@ const SUBTRACTS: u8 = 4;
 const IS_QUIET: u8 = 8;
 /// The size up to which a payload includes the decoded JSON. It then fits a message of the default size.
 const DECODED_BYTES_MAX: usize = 4_000_000;
+/// The name of a last pair among the other properties of an event, which holds its source record. Earlier releases can
+/// read such a payload, and no event that is read from a message has a property with this prefix.
+const RECORD: &str = "__RECORD";
 
 /// The part of an event that a window uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -76,9 +81,10 @@ pub fn encode_event_within(event: &Event, stamp: &Stamp, bytes_max: usize) -> Ve
     for text in [&event.subject, &event.time, &event.datacontenttype, &event.dataschema] {
         payload.optional(text.as_deref().map(str::as_bytes));
     }
-    for pairs in [&event.extensions, &event.others] {
-        payload.unsigned(pairs.len() as u64);
-        for (name, value) in pairs {
+    let record = event.record.as_ref().map(|record| (RECORD.to_owned(), record.to_text()));
+    for (pairs, last) in [(&event.extensions, None), (&event.others, record.as_ref())] {
+        payload.unsigned((pairs.len() + last.iter().len()) as u64);
+        for (name, value) in pairs.iter().chain(last) {
             payload.bytes(name.as_bytes());
             payload.bytes(value.as_bytes());
         }
@@ -112,6 +118,9 @@ pub fn decode_event(payload: &[u8]) -> Result<Event, Error> {
         for _ in 0..reader.unsigned()? {
             pairs.push((reader.text()?.to_owned(), reader.text()?.to_owned()));
         }
+    }
+    if let Some((_, text)) = event.others.pop_if(|(name, _)| name == RECORD) {
+        event.record = SourceRecord::from_text(&text).map(Arc::new);
     }
     event.data = reader.optional()?.map(|data| data.to_vec().into());
     // A join appends one byte of its own.

@@ -5,14 +5,14 @@ use flow::{Input, Output};
 
 use crate::support::{Mock, compile, event, file, plan, ready, run};
 
-/// The deletion of the key 7 from a topic, from a test in a flow file, and from Kafka.
-fn deletions() -> [Event; 3] {
+/// The deletion of the key 7 from a topic, and from Kafka.
+fn deletions() -> [Event; 2] {
     let with = |pairs: &[(&str, &str)], data| {
         let extensions = pairs.iter().map(|(key, it)| ((*key).into(), (*it).into())).collect();
         Event { extensions, data, ..event("") }
     };
     let kafka = [("kafkaoffset", "0"), ("kafkatombstone", "true"), ("partitionkey", "7")];
-    [with(&[("keys", "7")], None), with(&[("keys", "7")], Some("".into())), with(&kafka, None)]
+    [with(&[("keys", "7")], None), with(&kafka, None)]
 }
 
 #[test]

@@ -8,6 +8,7 @@ use events::event::Event;
 use protocol::compression::{GZIP_MAGIC, decompress};
 use protocol::deliveries::PACKED;
 pub(crate) use protocol::deliveries::pack;
+use protocol::kafka::records::Body;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
@@ -26,18 +27,21 @@ pub(crate) fn read_event(
     records: &Bytes,
 ) -> Result<Event, String> {
     let mut stored = Cow::Borrowed(record.properties);
-    let (mut body, encoding) = match decompressed(record) {
+    let value = Body::of(record.properties, record.body).value;
+    let (mut body, encoding) = match decompressed(record, value) {
         Ok(Some(plain)) => (plain, None),
-        Ok(None) => (records.slice_ref(record.body), None),
-        Err(encoding) => (records.slice_ref(record.body), Some(encoding)),
+        Ok(None) => (records.slice_ref(value), None),
+        Err(encoding) => (records.slice_ref(value), Some(encoding)),
     };
     let mut has_id = false;
+    let mut is_packed = false;
     for (key, _) in properties::pairs(record.properties) {
         has_id |= key == name::UNIQ_KEY.as_bytes();
         if key == PACKED.as_bytes() {
             let unpacked = unpack(record.properties, &body)
                 .ok_or("the message that contains the events cannot be decompressed")?;
             (stored, body) = (unpacked.0.into(), unpacked.1);
+            is_packed = true;
         }
     }
     if !has_id {
@@ -46,7 +50,11 @@ pub(crate) fn read_event(
     }
     // The source of a plain message is its topic.
     let topic = protocol::archives::original_topic(record).unwrap_or(topic);
-    let mut event = Event::from_message(topic, &stored, body).map_err(|error| error.to_string())?;
+    let event = match is_packed {
+        true => Event::from_message(topic, &stored, body),
+        false => Event::from_record(topic, &Record { properties: &stored, ..*record }, body),
+    };
+    let mut event = event.map_err(|error| error.to_string())?;
     event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
     Ok(event)
 }
@@ -65,11 +73,11 @@ pub(crate) fn fingerprint(record: &Record<'_>, stored_ms: i64) -> Option<Fingerp
 
 /// Decompresses a body that the producer compressed; `None` if the body is not compressed. If decompression fails, the
 /// error is the name of the compression format.
-fn decompressed(record: &Record<'_>) -> Result<Option<Bytes>, &'static str> {
+fn decompressed(record: &Record<'_>, value: &[u8]) -> Result<Option<Bytes>, &'static str> {
     if record.sys_flag & sys_flag::COMPRESSED == 0 {
         return Ok(None);
     }
-    decompress(record.body).map(|plain| Some(plain.into())).map_err(|_| {
+    decompress(value).map(|plain| Some(plain.into())).map_err(|_| {
         match record.sys_flag & sys_flag::COMPRESSION_MASK {
             sys_flag::COMPRESSION_LZ4 => "lz4",
             sys_flag::COMPRESSION_ZSTD => "zstd",

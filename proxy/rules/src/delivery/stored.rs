@@ -3,6 +3,7 @@
 
 use connector::CompiledTarget;
 use events::event::Event;
+use events::event::message::SOURCE_BORN_MS;
 use protocol::properties::{self, name};
 
 use crate::bus::stored::pack;
@@ -82,6 +83,12 @@ impl StoredDelivery {
     /// Returns the properties and the body of the message that stores this delivery and its event.
     pub(crate) fn message(&self, event: &Event) -> (Vec<u8>, bytes::Bytes) {
         let (mut stored, mut body) = event.to_message();
+        // The search for waiting retries needs their own born times.
+        if properties::remove(&mut stored, name::BORN_TIMESTAMP)
+            && let Some(born_ms) = event.born_ms()
+        {
+            properties::append(&mut stored, SOURCE_BORN_MS, born_ms.to_string().as_bytes());
+        }
         if stored.len() > PROPERTIES_BYTES_MAX || body.len() > BODY_BYTES_MAX {
             (stored, body) = pack(&stored, &body);
         }

@@ -1,5 +1,8 @@
 //! Builds the result events of a window.
 
+use std::sync::Arc;
+
+use events::event::SourceRecord;
 use jiff::tz::TimeZone;
 
 use super::pane::{self, Content, Head, Panes, Select};
@@ -7,7 +10,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::layout::{self, KEY_STATE_BYTES_MAX};
 use crate::stamp::Stamp;
-use crate::time;
+use crate::{time, value};
 
 /// The members that every result has. A field or a result column cannot have one of these names.
 pub const RESERVED_FIELDS: [&str; 5] = ["key", "start", "end", "closedBy", "final"];
@@ -78,6 +81,7 @@ impl Extent<'_> {
                         let key = result.subject.clone().unwrap_or_else(|| context.key.to_owned());
                         result.extensions.push(("partitionkey".to_owned(), key));
                     }
+                    result.record = Some(Arc::new(self.record(context.key)));
                     context.emit(result, stamp);
                 }
             }
@@ -86,6 +90,14 @@ impl Extent<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The message of a result has the key of its window, which is `key` as JSON.
+    fn record(&self, key: &str) -> SourceRecord {
+        if self.kind == TOTAL_TYPE {
+            return SourceRecord::with_group_as_key();
+        }
+        SourceRecord::with_key((key != "null").then(|| value::unquoted(key).into_owned().into()))
     }
 
     fn members(&self, key: &str) -> String {
