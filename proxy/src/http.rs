@@ -103,6 +103,7 @@ impl Routes {
             },
             lineage: events.map(|it| it.clone() as Arc<dyn api::Lineage>),
             owners: events.map(|it| it.bridge.clone() as Arc<dyn api::owners::Owners>),
+            topics: Some(proxy.clone()),
             changes: proxy.changes.clone(),
             shutdown: context.shutdown.clone(),
         };

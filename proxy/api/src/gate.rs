@@ -89,6 +89,8 @@ pub struct Settings {
     pub lineage: Option<Arc<dyn Lineage>>,
     /// The clusters to which definitions belong.
     pub owners: Option<Arc<dyn crate::owners::Owners>>,
+    /// Without it, a Kafka name never stands for the topic of a bus.
+    pub topics: Option<Arc<dyn crate::names::Topics>>,
     /// Receives a copy of each audit entry, for the history of the cluster.
     pub changes: Arc<PendingChanges>,
     /// Streams end when it is cancelled.

@@ -11,6 +11,7 @@ mod error;
 mod gate;
 mod json;
 mod manifest;
+mod names;
 pub mod oidc;
 mod openapi;
 mod origin;
@@ -37,6 +38,7 @@ pub use events::unknown;
 pub use gate::{Features, Gate, NoUsers, Port, Settings, Users};
 pub use json::{Exact, Raw};
 pub use manifest::{List, Manifest, only_lists};
+pub use names::Topics;
 pub use origin::is_cross_origin;
 pub use page::{Key, ListQuery, Missing, Page, Sort};
 pub use permission::{

@@ -82,13 +82,16 @@ impl ListQuery {
         limit.ok_or_else(|| Error::invalid_parameter("limit", message()))
     }
 
-    /// Whether `text` contains `q`.
+    /// Whether `text` contains `q`. A dot in `q` also matches the `%` or `|` that stands for it in a stored name.
     pub fn matches(&self, text: &str) -> bool {
         let wanted = self.q.as_deref().unwrap_or_default().trim();
         if !wanted.is_ascii() {
             return text.to_lowercase().contains(&wanted.to_lowercase());
         }
-        let is_wanted = |part: &[u8]| part.eq_ignore_ascii_case(wanted.as_bytes());
+        let is_same = |(found, wanted): (&u8, u8)| {
+            found.eq_ignore_ascii_case(&wanted) || wanted == b'.' && b"%|".contains(found)
+        };
+        let is_wanted = |part: &[u8]| part.iter().zip(wanted.bytes()).all(is_same);
         wanted.is_empty() || text.as_bytes().windows(wanted.len()).any(is_wanted)
     }
 
@@ -288,6 +291,12 @@ mod tests {
             }
             assert_eq!(names.join(" "), expected, "{q} {sort}");
         }
+    }
+
+    #[test]
+    fn a_dot_finds_the_stored_forms_of_a_kafka_name() {
+        let names = ["shop%orders", "SHOP|orders", "shop.orders", "shop-orders"];
+        assert_eq!(names.map(|name| query("p.O", "").matches(name)), [true, true, true, false]);
     }
 
     #[test]

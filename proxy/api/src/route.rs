@@ -80,6 +80,9 @@ pub struct Route {
     pub(crate) status: Option<StatusCode>,
     has_dry_run: bool,
     pub(crate) reads_own_query: bool,
+    pub(crate) has_lists_of_names: bool,
+    /// The table parses the body. Other bodies are messages, or definitions whose owners parse the names in them.
+    pub(crate) has_typed_body: bool,
     pub(crate) is_for_senders: bool,
     pub(crate) is_always_signed: bool,
     pub(crate) is_documented: bool,
@@ -116,6 +119,8 @@ impl Route {
             status: None,
             has_dry_run: false,
             reads_own_query: false,
+            has_lists_of_names: false,
+            has_typed_body: false,
             is_for_senders: false,
             is_always_signed: false,
             is_documented: true,
@@ -184,6 +189,12 @@ impl Route {
     pub fn own_query<Q: JsonSchema>(&mut self) -> &mut Self {
         self.query = Some(Q::json_schema);
         self.reads_own_query = true;
+        self
+    }
+
+    /// Declares that the query parameters `topic` and `group` can have several names, separated by commas.
+    pub fn lists_of_names(&mut self) -> &mut Self {
+        self.has_lists_of_names = true;
         self
     }
 

@@ -1,5 +1,5 @@
-//! Serves the table. A request passes the origin check, authentication, the route's permission and the read-only mode,
-//! and a change is written to the audit log.
+//! Serves the table. A request passes the origin check, authentication, the translation of its names, the route's
+//! permission and the read-only mode, and a change is written to the audit log.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -19,6 +19,7 @@ use crate::caller::Caller;
 use crate::cookie::Cookie;
 use crate::error::{Error, Result};
 use crate::gate::{Gate, Port, Proof, amazon_operation};
+use crate::names::Translations;
 use crate::owners::{self, Neighbours};
 use crate::permission::Permission;
 use crate::route::{Effect, Input, JSON, Route};
@@ -153,9 +154,11 @@ impl Endpoint {
         let is_browser =
             origin::is_from_console(&request) || Cookie::read(&request.headers).is_some();
         let is_amazon = amazon_operation(&request).is_some();
-        let mut reply = match self.admit(request).await {
-            Ok(input) => self.answer(input).await,
-            Err(mut error) => {
+        let mut names = Translations::default();
+        let mut reply = match self.admit(request, &mut names).await {
+            Ok(input) => self.answer(input, &names).await,
+            Err(error) => {
+                let mut error = names.restore(error);
                 (self.route.amend_refusal)(&mut error);
                 refusal(error, is_amazon, is_browser)
             }
@@ -172,19 +175,27 @@ impl Endpoint {
         reply
     }
 
-    async fn answer(&self, input: Input) -> Reply {
-        let mut reply =
-            owners::as_request((self.route.handler)(input)).await.unwrap_or_else(Reply::from);
+    async fn answer(&self, input: Input, names: &Translations) -> Reply {
+        let answer = owners::as_request((self.route.handler)(input)).await;
+        let mut reply = answer.unwrap_or_else(|error| names.restore(error).into());
         if reply.status == StatusCode::OK {
             reply.status = self.route.status.unwrap_or(StatusCode::OK);
         }
         reply
     }
 
-    async fn admit(self: &Arc<Self>, request: Request) -> Result<Input> {
+    async fn admit(
+        self: &Arc<Self>,
+        mut request: Request,
+        names: &mut Translations,
+    ) -> Result<Input> {
         let route = &self.route;
         origin::check(&request, route.is_for_senders)?;
-        let mut caller = self.authorize(&request).await?;
+        let caller = self.authenticate(&request).await?;
+
+        // A signature covers the written names, and a permission must be checked for the stored ones.
+        names.apply(route, &mut request, self.gate.settings.topics.as_deref()).await?;
+        let mut caller = self.authorize(&request, caller).await?;
         caller.is_read_only =
             self.gate.settings.is_console_read_only && origin::is_from_console(&request);
         let effect = route.effect(&request);
@@ -205,7 +216,7 @@ impl Endpoint {
         Ok(Input { request, caller, query, dry_run, revoked })
     }
 
-    async fn authorize(&self, request: &Request) -> Result<Caller> {
+    async fn authenticate(&self, request: &Request) -> Result<Caller> {
         if matches!(self.route.permission, Permission::Public) {
             return Ok(Caller::unrestricted(request.peer.ip()));
         }
@@ -213,6 +224,13 @@ impl Endpoint {
         caller.lineage.clone_from(&self.gate.settings.lineage);
         if self.route.is_always_signed {
             caller.require_signed()?;
+        }
+        Ok(caller)
+    }
+
+    async fn authorize(&self, request: &Request, mut caller: Caller) -> Result<Caller> {
+        if matches!(self.route.permission, Permission::Public) {
+            return Ok(caller);
         }
         if !caller.is_super() {
             let needs = self.route.needs(request, &self.gate.settings.cluster);
@@ -240,7 +258,11 @@ impl Endpoint {
         let checking = async {
             loop {
                 tokio::time::sleep(RECHECK_INTERVAL).await;
-                if let Err(error) = self.authorize(&request).await {
+                let checked = match self.authenticate(&request).await {
+                    Ok(caller) => self.authorize(&request, caller).await,
+                    refused => refused,
+                };
+                if let Err(error) = checked {
                     return error;
                 }
             }

@@ -141,7 +141,7 @@ impl<S: Send + Sync + 'static> Routes<S> {
             route.query = Some(Q::json_schema);
         }
         if !is_unit::<B>() {
-            route.accepts::<B>();
+            route.accepts::<B>().has_typed_body = true;
         }
         A::describe(&mut route);
         self.table.routes.push(route);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use events::rule::Bus;
 use formats::Format;
 use protocol::body::catalog::{Observed, Sent, Subscribed};
+use protocol::naming::{Name, stored_part};
 
 use crate::channel::Channel;
 use crate::consumer::{Consumer, ConsumerKind, Flow};
@@ -57,6 +58,15 @@ impl Claims {
         }
         claims.1.sort_by_key(|it| Reverse(it.0.len()));
         claims
+    }
+
+    /// Makes the claims for Kafka names apply to the stored names of their groups.
+    fn with_stored_groups(self) -> Self {
+        let stored = |group: String| Name::group(&group).map_or(group, Name::into_stored);
+        Self(
+            self.0.into_iter().map(|(group, service)| (stored(group), service)).collect(),
+            self.1.into_iter().map(|(prefix, service)| (stored_part(&prefix), service)).collect(),
+        )
     }
 
     fn of(&self, name: &str) -> Option<String> {
@@ -179,6 +189,7 @@ impl Catalog {
             [|it| &it.users, |it| &it.groups, |it| &it.sources, |it| &it.addresses];
         let [users, groups, sources, addresses] =
             lists.map(|names| Claims::new(&self.services, names));
+        let groups = groups.with_stored_groups();
         let bus_of_topic = &self.bus_of_topic;
         let claim = |consumer: &mut Consumer| {
             if consumer.kind == ConsumerKind::Group {

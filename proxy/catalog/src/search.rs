@@ -1,5 +1,6 @@
 //! Finds types, channels, services and teams by substrings of their names, descriptions, owners and field names.
 
+use protocol::kafka::kafka_name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -73,8 +74,13 @@ fn paths(entry: &TypeEntry) -> impl Iterator<Item = &str> {
 }
 
 pub(crate) fn text_of(channel: &Channel, entry: &TypeEntry) -> String {
-    let mut texts =
-        vec![entry.name.as_str(), channel.name(), entry.owner.as_deref().unwrap_or_default()];
+    let dotted = kafka_name(channel.name());
+    let mut texts = vec![
+        entry.name.as_str(),
+        channel.name(),
+        &dotted,
+        entry.owner.as_deref().unwrap_or_default(),
+    ];
     if let Some(it) = &entry.declaration {
         texts.extend([it.summary.as_str(), it.description.as_str()]);
         texts.extend(it.labels.iter().flat_map(|(name, value)| [name.as_str(), value.as_str()]));
@@ -97,7 +103,8 @@ pub fn search(
             .declaration
             .as_ref()
             .map_or((None, ""), |it| (it.owner.as_deref(), &it.description));
-        if words.match_texts(&[channel.name(), owner.unwrap_or_default(), description]) {
+        let dotted = kafka_name(channel.name());
+        if words.match_texts(&[channel.name(), &dotted, owner.unwrap_or_default(), description]) {
             found.push((HitKind::Channel, channel.name(), Some(channel), owner, None));
         }
         for it in entry.types.values().filter(|it| words.match_type(it)) {

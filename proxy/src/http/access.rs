@@ -1,4 +1,4 @@
-//! The proxy's part in access control for HTTP: its users, and the host names that it serves.
+//! The proxy's part in access control for HTTP: its users, its topics, and the host names that it serves.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -54,5 +54,11 @@ impl api::Users for Users {
             let found = self.0.gateway.backend.user(name, visit).await;
             found.map_err(|failed| api::Error::unavailable(failed.to_string()))
         })
+    }
+}
+
+impl api::Topics for Proxy {
+    fn exists<'a>(&'a self, stored: &'a str) -> BoxFuture<'a, api::Result<bool>> {
+        Box::pin(async move { Ok(self.gateway.backend.route(stored).await?.is_some()) })
     }
 }

@@ -25,12 +25,9 @@ pub fn routes(context: &Context, events: Option<Arc<dyn Events>>) -> Table {
         Permission::AnyUser,
         findings::list,
     );
-    routes.get(
-        "/v1/history",
-        "Read traffic and lag over time",
-        Permission::AnyUser,
-        series::history,
-    );
+    routes
+        .get("/v1/history", "Read traffic and lag over time", Permission::AnyUser, series::history)
+        .lists_of_names();
     routes.get(
         "/v1/history/rates",
         "Show the current rates of rules and flows",

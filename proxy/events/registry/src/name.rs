@@ -4,6 +4,7 @@ use events::rule::{DEFAULT_BUS, Invalid, check_bus_name};
 use events::schema::TYPE_BYTES_MAX;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use protocol::kafka::{kafka_name, stored_topic};
+use protocol::naming::Name;
 
 /// The subject without versions that holds the default compatibility level and mode. Confluent uses this name too.
 pub const GLOBAL: &str = "__GLOBAL";
@@ -113,10 +114,13 @@ pub fn with_topic(name: &str, old: &str, new: &str) -> String {
     prefix.to_owned() + &rest.replacen(old, new, 1)
 }
 
-/// The name without a needless `bus:default:`.
+/// The name without a needless `bus:default:`, and with the stored name of the topic in `topic:TOPIC:TAG`.
 pub fn canonical(name: &str) -> String {
     match Place::of(name) {
         Place::Type { bus, kind } => of_type(bus, kind),
+        Place::Tag { topic, tag } => {
+            Name::topic(topic).map_or_else(|_| name.to_owned(), |topic| of_tag(topic.stored(), tag))
+        }
         _ => name.to_owned(),
     }
 }

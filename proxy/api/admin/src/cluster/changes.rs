@@ -14,7 +14,7 @@ use api::{
     Action, Call, Caller, Context, DELETE, Error, Json, Kind, LIST, Result, Routes, SAVE, UPDATE,
 };
 use protocol::attributes::{self, Attribute, CLEANUP_POLICY, MESSAGE_TYPE};
-use protocol::name;
+use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 
 use crate::cluster::guard::{ForceQuery, guard, unavailable, warnings};
@@ -64,7 +64,7 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
 
 async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<Json<Saved>> {
     let (admin, topic, body) = (context.admin()?, call.param("topic"), &call.body);
-    name::check_topic(topic).map_err(|error| Error::invalid(error.to_string()))?;
+    Name::topic(topic).map_err(admin::Error::from)?;
     let ask = |cluster: Cluster, master: Master| async move {
         Ok(cluster.topic_config(&master.address, topic).await?.map(|it| it.attributes))
     };
@@ -81,7 +81,8 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
     }
     let attributes = edits(&attributes::TOPIC, &current, wanted)?;
     let spec = TopicSpec {
-        name: topic.to_owned(),
+        // A new topic remembers its Kafka name.
+        name: if created { call.written("topic") } else { topic }.to_owned(),
         queues: body.queues,
         kind: None,
         access: body.access,
@@ -99,7 +100,14 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         true => plan.validate().await?,
         false => finish(admin, plan.apply().await)?,
     }
-    Ok(Json(Saved { name: spec.name, dry_run: call.dry_run, created, brokers, warnings, hazards }))
+    Ok(Json(Saved {
+        name: topic.to_owned(),
+        dry_run: call.dry_run,
+        created,
+        brokers,
+        warnings,
+        hazards,
+    }))
 }
 
 async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<TopicDeleted>> {
@@ -165,7 +173,7 @@ async fn enable(
 
 /// The attributes of a group on each broker that has it.
 async fn group_attributes(admin: &Admin, group: &str) -> Result<BTreeMap<String, Attributes>> {
-    name::check_group(group).map_err(|error| Error::invalid(error.to_string()))?;
+    Name::group(group).map_err(admin::Error::from)?;
     let ask = |cluster: Cluster, master: Master| async move {
         Ok(cluster.group_if_any(&master.address, group).await?.map(|it| it.attributes))
     };
@@ -181,10 +189,9 @@ async fn save_group<B: Sync>(
     let (group, dry_run) = (call.param("group"), call.dry_run);
     let GroupBody { retries, ordered, enabled, .. } = *body;
     let attributes = edits(&attributes::GROUP, current, body.attributes.clone())?;
-    let (spec, created) = (
-        GroupSpec { name: group.to_owned(), retries, ordered, enabled, attributes },
-        current.is_empty(),
-    );
+    let created = current.is_empty();
+    let name = call.written("group").to_owned();
+    let spec = GroupSpec { name, retries, ordered, enabled, attributes };
     let plan = match created {
         true => Box::pin(admin.plan_create_group(&spec)).await?,
         false => Box::pin(admin.plan_update_group(&spec)).await?,
@@ -195,7 +202,7 @@ async fn save_group<B: Sync>(
     if !dry_run {
         finish(admin, plan.apply().await)?;
     }
-    Ok(Json(Saved { name: spec.name, dry_run, created, brokers, warnings, hazards }))
+    Ok(Json(Saved { name: group.to_owned(), dry_run, created, brokers, warnings, hazards }))
 }
 
 async fn delete_group(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<GroupDeleted>> {

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use api::{Call, Caller, Error, GET, Json, Kind, Missing, Page};
+use api::{Call, Caller, Error, GET, Json, Kind, ListQuery, Missing, Page};
+use percent_encoding::percent_decode_str;
 use protocol::body::history::{ChangeRecord, ChangesRequest};
+use protocol::naming::Name;
 
 use crate::history::period::Axis;
 use crate::history::state::{self, State};
@@ -41,10 +43,11 @@ pub(crate) async fn list(
     let (from_ms, to_ms) = (query.from.unwrap_or(0), query.to.unwrap_or(i64::MAX));
     let request = ChangesRequest { from_ms, to_ms, limit: LISTED_MAX };
     let (mut changes, missing) = read(&state, &call.caller, &request, &[]).await?;
-    if let Some(text) = query.q.as_deref().map(str::to_lowercase) {
+    if query.q.is_some() {
+        let search = ListQuery { q: query.q.clone(), ..ListQuery::default() };
         changes.retain(|it| {
             let mut fields = [&it.user, &it.operation, &it.object].into_iter().chain(&it.servers);
-            fields.any(|field| field.to_lowercase().contains(&text))
+            fields.any(|field| search.matches(field) || search.matches(&decoded(field)))
         });
     }
     if is_ascending {
@@ -170,7 +173,6 @@ fn merge(mut records: Vec<ChangeRecord>) -> Vec<Change> {
 
 /// The resources that the path or the details of a change name.
 fn named(change: &Change) -> Vec<(Kind, String)> {
-    let decoded = |name: &str| name.replace("%7C", "|").replace("%7c", "|").replace("%25", "%");
     let path = change.operation.split_once(" /v1/").map_or("", |it| it.1);
     let mut resources = Vec::from_iter(match path.split('/').collect::<Vec<_>>()[..] {
         ["topics", name, ..] => Some((Kind::Topic, decoded(name))),
@@ -198,7 +200,21 @@ fn named(change: &Change) -> Vec<(Kind, String)> {
         };
         resources.push((kind, name.to_owned()));
     }
-    resources
+    resources.into_iter().map(with_stored_name).collect()
+}
+
+fn decoded(path: &str) -> String {
+    percent_decode_str(path).decode_utf8_lossy().into_owned()
+}
+
+/// A request is recorded with the name that its caller wrote.
+fn with_stored_name((kind, written): (Kind, String)) -> (Kind, String) {
+    let name = match kind {
+        Kind::Topic => Name::topic(&written).ok(),
+        Kind::Group => Name::group(&written).ok(),
+        _ => None,
+    };
+    (kind, name.map_or(written, Name::into_stored))
 }
 
 #[cfg(test)]
@@ -225,5 +241,8 @@ mod tests {
         let change =
             &merge(vec![record(1, "POST /v1/groups/a%25b%7Cc/reset", "topic=t key=k", "p")])[0];
         assert_eq!(named(change), [(Kind::Group, "a%b|c".into()), (Kind::Topic, "t".into())]);
+
+        let change = &merge(vec![record(1, "POST /v1/groups/a.g/reset", "topic=a.t", "p")])[0];
+        assert_eq!(named(change), [(Kind::Group, "a%g".into()), (Kind::Topic, "a%t".into())]);
     }
 }

@@ -1,0 +1,212 @@
+//! Replaces the Kafka names in a request with stored names, so that permissions and handlers see only one spelling.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use futures_util::future::BoxFuture;
+use protocol::naming::Name;
+use remoting::http::Request;
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::body;
+use crate::error::{Error, Result};
+use crate::route::Route;
+
+/// The suffix of the added path parameter that keeps a name as the caller wrote it.
+pub(crate) const WRITTEN_SUFFIX: &str = ".written";
+/// A longer list is left to its handler, which refuses it. Each name can cost a request to a nameserver.
+const LISTED_MAX: usize = 100;
+
+/// The topics of the cluster, as a proxy knows them.
+pub trait Topics: fmt::Debug + Send + Sync {
+    fn exists<'a>(&'a self, stored: &'a str) -> BoxFuture<'a, Result<bool>>;
+}
+
+/// The names of one request that were replaced.
+#[derive(Debug, Default)]
+pub(crate) struct Translations {
+    /// The written name for each stored name.
+    written: BTreeMap<String, String>,
+}
+
+impl Translations {
+    /// Translates `topic`, `group` and `channel` in the path, in the query, and at the top of a typed body. An invalid
+    /// name stays as it is, and its handler reports it.
+    pub(crate) async fn apply(
+        &mut self,
+        route: &Route,
+        request: &mut Request,
+        topics: Option<&dyn Topics>,
+    ) -> Result<()> {
+        let mut originals = Vec::new();
+        for (key, value) in &mut request.params {
+            if let Some(stored) = self.translate(key, value, topics).await? {
+                let written = std::mem::replace(value, stored);
+                originals.push((format!("{key}{WRITTEN_SUFFIX}"), written));
+            }
+        }
+        request.params.extend(originals);
+
+        // Other parameters, such as those of a webhook, belong to their sender.
+        for parameter in route.parameters() {
+            let Some((key, value)) = request.query.iter_mut().find(|it| it.0 == parameter.name)
+            else {
+                continue;
+            };
+            if route.has_lists_of_names {
+                *value = self.translate_list(key, value, topics).await?;
+            } else if let Some(stored) = self.translate(key, value, topics).await? {
+                *value = stored;
+            }
+        }
+
+        if route.has_typed_body {
+            self.translate_body(request, topics).await?;
+        }
+        Ok(())
+    }
+
+    async fn translate_list(
+        &mut self,
+        key: &str,
+        list: &str,
+        topics: Option<&dyn Topics>,
+    ) -> Result<String> {
+        let mut names = Vec::from_iter(list.split(',').map(str::to_owned));
+        for name in names.iter_mut().take(LISTED_MAX) {
+            if let Some(stored) = self.translate(key, name, topics).await? {
+                *name = stored;
+            }
+        }
+        Ok(names.join(","))
+    }
+
+    async fn translate_body(
+        &mut self,
+        request: &mut Request,
+        topics: Option<&dyn Topics>,
+    ) -> Result<()> {
+        // The other fields keep their text, because a `Value` would round their numbers.
+        type Fields = BTreeMap<String, Box<RawValue>>;
+        let Ok(mut fields) = serde_json::from_slice::<Fields>(body::text(&request.body)) else {
+            return Ok(());
+        };
+
+        let unwritable = |error: serde_json::Error| Error::internal(error.to_string());
+        let mut has_changed = false;
+        for key in ["topic", "group", "channel"] {
+            let Some(field) = fields.get_mut(key) else { continue };
+            let Ok(written) = serde_json::from_str::<String>(field.get()) else { continue };
+            if let Some(stored) = self.translate(key, &written, topics).await? {
+                *field = to_raw_value(&stored).map_err(unwritable)?;
+                has_changed = true;
+            }
+        }
+
+        if has_changed {
+            request.body = serde_json::to_vec(&fields).map_err(unwritable)?.into();
+        }
+        Ok(())
+    }
+
+    /// The stored form of the value of `key`, if it differs.
+    async fn translate(
+        &mut self,
+        key: &str,
+        value: &str,
+        topics: Option<&dyn Topics>,
+    ) -> Result<Option<String>> {
+        let (prefix, parsed) = match (key, value.strip_prefix("topic:")) {
+            ("topic", _) => ("", Name::topic(value)),
+            ("group", _) => ("", Name::group(value)),
+            ("channel", Some(topic)) => ("topic:", Name::topic(topic)),
+            _ => return Ok(None),
+        };
+        let Some(name) = parsed.ok().filter(Name::is_translated) else { return Ok(None) };
+
+        let mut stored = name.stored().to_owned();
+        if key != "group"
+            && let Some((topics, bus_topic)) = topics.zip(name.bus_topic())
+            && !topics.exists(&stored).await?
+            && topics.exists(&bus_topic).await?
+        {
+            stored = bus_topic;
+        }
+
+        let translated = format!("{prefix}{stored}");
+        self.written.insert(stored, name.written().to_owned());
+        Ok(Some(translated))
+    }
+
+    /// Makes an error show the names that the caller wrote.
+    pub(crate) fn restore(&self, mut error: Error) -> Error {
+        if self.written.is_empty() {
+            return error;
+        }
+
+        error.message = self.restore_text(&error.message);
+        for value in error.values.values_mut() {
+            if let Value::String(text) = value {
+                *text = self.restore_text(text);
+            }
+        }
+        error
+    }
+
+    fn restore_text(&self, text: &str) -> String {
+        let is_separator =
+            |letter: char| !letter.is_ascii_alphanumeric() && !"%|_-".contains(letter);
+
+        let mut restored = String::with_capacity(text.len());
+        for piece in text.split_inclusive(is_separator) {
+            let word = piece.trim_end_matches(is_separator);
+            restored += self.written.get(word).map_or(word, String::as_str);
+            restored += &piece[word.len()..];
+        }
+        restored
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug)]
+    struct Existing(&'static [&'static str]);
+
+    impl Topics for Existing {
+        fn exists<'a>(&'a self, stored: &'a str) -> BoxFuture<'a, Result<bool>> {
+            Box::pin(std::future::ready(Ok(self.0.contains(&stored))))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_name_means_the_topic_of_a_bus_only_if_no_other_topic_has_it() {
+        let topics = Existing(&["a%b", "a|b", "only|bus"]);
+        for (key, written, stored) in [
+            ("topic", "a.b", Some("a%b")),
+            ("topic", "only.bus", Some("only|bus")),
+            ("topic", "new.one", Some("new%one")),
+            ("topic", "a|b", None),
+            ("topic", "not valid", None),
+            ("group", "only.bus", Some("only%bus")),
+            ("group", "", None),
+            ("channel", "topic:only.bus", Some("topic:only|bus")),
+            ("channel", "bus:a.b", None),
+            ("key", "a.b", None),
+        ] {
+            let found = Translations::default().translate(key, written, Some(&topics)).await;
+            assert_eq!(found.unwrap().as_deref(), stored, "{key}={written}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_error_has_the_written_name_in_place_of_each_whole_stored_name() {
+        let mut names = Translations::default();
+        names.translate("topic", "a.b", None).await.unwrap();
+
+        assert_eq!(names.restore(Error::no_such("topic", "a%b")), Error::no_such("topic", "a.b"));
+        assert_eq!(names.restore_text("Topic:a%b, a%b2 é a%b"), "Topic:a.b, a%b2 é a.b");
+    }
+}
