@@ -202,7 +202,8 @@ fn serve(
     serving.spawn(catalog_api::register_formats(catalogs.clone()));
     serving.spawn(catalog_api::sample_periodically(catalogs));
     serving.spawn(
-        reports::run(proxy.clone(), events, addresses.clone(), urls, shutdown.clone()).boxed(),
+        reports::run(proxy.clone(), events, kafka, addresses.clone(), urls, shutdown.clone())
+            .boxed(),
     );
     serving.spawn(proxy_gateway::members::report(gateway.clone(), shutdown).boxed());
     proxy.health.started();

@@ -1,11 +1,13 @@
-//! Reports this proxy to the masters: its gRPC clients and failing targets, the counts of its rules and flows, and the
-//! changes that were made through it. Masters keep the first two in memory, and store the others in the history.
+//! Reports this proxy to the masters: its gRPC and Kafka clients and failing targets, the counts of its rules and flows,
+//! and the changes that were made through it. Masters keep the first two in memory, and store the others in the
+//! history.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin::clients::KAFKA_KIND;
 use backend::{Backend, Failed};
 use flow_api::Flows;
 use futures_util::future::{BoxFuture, join_all};
@@ -68,6 +70,7 @@ impl admin_api::history::Events for Events {
 struct Reporter {
     proxy: Arc<Proxy>,
     events: Option<Arc<Events>>,
+    kafka: Option<Arc<kafka::Server>>,
     report: ProxyReport,
     /// When the report was last sent.
     reported: Option<Instant>,
@@ -84,6 +87,7 @@ struct Reporter {
 pub(crate) async fn run(
     proxy: Arc<Proxy>,
     events: Option<Arc<Events>>,
+    kafka: Option<Arc<kafka::Server>>,
     addresses: Vec<SocketAddr>,
     urls: Vec<String>,
     shutdown: Shutdown,
@@ -101,6 +105,7 @@ pub(crate) async fn run(
     let mut reporter = Reporter {
         proxy,
         events,
+        kafka,
         report,
         reported: None,
         counted,
@@ -145,8 +150,8 @@ impl Reporter {
             has_changed = failing != self.report.failing_targets;
             self.report.failing_targets = failing;
         }
-        if is_due || self.report.client_count <= CLIENTS_PROMPT_MAX {
-            let (count, clients) = clients(&self.proxy);
+        if is_due || self.report.clients.len() <= CLIENTS_PROMPT_MAX {
+            let (count, clients) = clients(&self.proxy, self.kafka.as_deref());
             has_changed |= clients != self.report.clients;
             (self.report.client_count, self.report.clients) = (count, clients);
         }
@@ -268,8 +273,8 @@ async fn send(proxy: &Proxy, broker: &str, body: Vec<u8>) -> Outcome {
     }
 }
 
-/// The number of connected gRPC clients, and as many of them as fit into a report, sorted by id.
-fn clients(proxy: &Proxy) -> (usize, Vec<GrpcClient>) {
+/// The number of connected gRPC clients, and as many gRPC clients and Kafka connections as fit into a report.
+fn clients(proxy: &Proxy, kafka: Option<&kafka::Server>) -> (usize, Vec<GrpcClient>) {
     let (count, mut connected) = proxy.gateway.clients.connected(CLIENTS_MAX);
     connected.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     let mut bytes = 0;
@@ -277,7 +282,31 @@ fn clients(proxy: &Proxy) -> (usize, Vec<GrpcClient>) {
         bytes += serde_json::to_vec(client).map_or(0, |json| json.len());
         bytes <= CLIENT_BYTES_MAX
     };
-    (count, connected.iter().map(|(id, client)| describe(id, client)).take_while(fits).collect())
+
+    let room = CLIENTS_MAX.saturating_sub(connected.len());
+    let of_kafka = kafka.map(|server| server.clients.list(room)).unwrap_or_default();
+    let of_grpc = connected.iter().map(|(id, client)| describe(id, client));
+    (count, of_grpc.chain(of_kafka.into_iter().map(describe_kafka)).take_while(fits).collect())
+}
+
+/// A `client.id` need not be unique, so the host is part of the id.
+fn describe_kafka((remote, profile): (SocketAddr, kafka::Profile)) -> GrpcClient {
+    let language = match profile.software.as_str() {
+        "" => "unknown",
+        "apache-kafka-java" => "java",
+        software => software,
+    };
+    GrpcClient {
+        id: format!("{}@{}", profile.id.unwrap_or_default(), remote.ip().to_canonical()),
+        address: remote.to_string(),
+        user: profile.user,
+        language: language.to_owned(),
+        version: profile.version,
+        kind: KAFKA_KIND.to_owned(),
+        group: profile.group,
+        topics: profile.topics.into_iter().collect(),
+        subscriptions: BTreeMap::new(),
+    }
 }
 
 fn describe(id: &str, client: &Client) -> GrpcClient {

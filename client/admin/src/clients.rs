@@ -1,4 +1,4 @@
-//! Lists the remoting clients of all brokers and the gRPC clients of all proxies.
+//! Lists the remoting clients of all brokers and the gRPC and Kafka clients of all proxies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,8 @@ use crate::masters::{Answers, MissingBroker};
 const NAMES_MAX: usize = 100;
 /// The beginning of the ids under which a proxy joins groups for its own work.
 const PROXY_PREFIX: &str = "ferromq-proxy@";
+/// The `kind` under which a proxy reports a connection of a Kafka client.
+pub const KAFKA_KIND: &str = "KAFKA";
 
 /// The protocol of a client.
 #[derive(
@@ -29,25 +31,27 @@ const PROXY_PREFIX: &str = "ferromq-proxy@";
 pub enum ClientProtocol {
     Grpc,
     Remoting,
+    Kafka,
 }
 
 /// A connected producer or consumer. HTTP clients keep no connection, and are not listed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientRow {
+    /// For a Kafka client, its `client.id` and its host, as in `billing@192.0.2.7`.
     pub id: String,
     pub protocol: ClientProtocol,
     /// The address of one of its connections. A remoting client behind a proxy has the proxy's address.
     pub address: String,
     pub user: Option<String>,
-    /// The language in capital letters, such as `JAVA`.
+    /// The language in capital letters, such as `JAVA`. For other Kafka clients than Java's, the name of the library.
     pub language: String,
     /// The version that the client reports, such as `5.0.7`.
     pub version: String,
     /// The lists of groups and topics have at most 100 names each.
     pub consumer_groups: BTreeSet<String>,
     pub producer_groups: BTreeSet<String>,
-    /// The topics that a gRPC client sends to or subscribes to.
+    /// The topics that a gRPC or Kafka client sends to or consumes.
     pub topics: BTreeSet<String>,
     /// The broker groups or proxies to which it is connected.
     pub servers: BTreeSet<String>,
@@ -121,7 +125,11 @@ impl From<GrpcClient> for ClientRow {
     fn from(it: GrpcClient) -> Self {
         Self {
             id: it.id,
-            protocol: ClientProtocol::Grpc,
+            protocol: if it.kind == KAFKA_KIND {
+                ClientProtocol::Kafka
+            } else {
+                ClientProtocol::Grpc
+            },
             address: it.address,
             user: it.user,
             language: it.language.to_ascii_uppercase(),

@@ -147,7 +147,26 @@ pub(crate) fn downgrade(request: &Request) -> Option<Result<Frame>> {
     Some(response.frame(request.correlation, 0))
 }
 
-async fn versions(_: &Context, (): ()) -> ApiVersionsResponse {
+/// The body of ApiVersions, which names the client's library from version 3.
+#[derive(Default)]
+struct Software {
+    name: String,
+    version: String,
+}
+
+impl Decode for Software {
+    fn decode(reader: &mut Reader, version: i16) -> Result<Self> {
+        if version < 3 {
+            return Ok(Self::default());
+        }
+        // The names are only shown, so a client is also served without them.
+        let name = reader.string().unwrap_or_default();
+        Ok(Self { name, version: reader.string().unwrap_or_default() })
+    }
+}
+
+async fn versions(context: &Context, software: Software) -> ApiVersionsResponse {
+    context.session.profile.lock().set_software(&software.name, &software.version);
     supported()
 }
 

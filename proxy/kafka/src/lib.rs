@@ -31,6 +31,7 @@ use remoting::process::Shutdown;
 pub use connection::{Peer, serve};
 pub use kafka_core::METRICS;
 pub use kafka_core::connection::recognize;
+pub use kafka_core::profile::Profile;
 pub use kafka_core::server::{Config, Host};
 pub use server::Server;
 

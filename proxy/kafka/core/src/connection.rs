@@ -76,6 +76,7 @@ pub fn serve(
     let login = Mutex::new(Login { credentials, ..Login::default() });
     let session = Arc::new(Session { login, ..Session::default() });
     server.metrics.connections.add(1);
+    server.clients.insert(remote, &session);
     let input = BytesMut::new();
     let mut connection =
         Connection { server, session, handlers, remote, stream, input, reserve, shutdown };
@@ -111,6 +112,7 @@ struct Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.server.metrics.connections.add(-1);
+        self.server.clients.remove(&self.session);
     }
 }
 
@@ -216,6 +218,8 @@ impl Connection {
         let started = clock::instant();
         if !matches!(key, ApiVersions | SaslHandshake | SaslAuthenticate) {
             context.caller = identify(&context, name).await?;
+            let user = context.caller.as_ref().map(|(_, principal)| principal.name());
+            self.session.profile.lock().identify(&context.client_id, user);
         }
         let context = Arc::new(context);
 

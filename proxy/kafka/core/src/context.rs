@@ -146,6 +146,11 @@ pub async fn with_topics<'r, T: Sync>(
     any: &[Action],
 ) -> Vec<(Result<Arc<Topic>, Refusal>, &'r T)> {
     let topics = concurrently(request, |(name, _)| context.topic(name, any)).await;
+    if matches!(any, [Action::Pub] | [Action::Sub]) {
+        let mut profile = context.session.profile.lock();
+        topics.iter().flatten().for_each(|topic| profile.add_topic(&topic.name));
+    }
+
     let pairs = topics.iter().zip(request);
     pairs.flat_map(|(topic, (_, parts))| parts.iter().map(move |it| (topic.clone(), it))).collect()
 }

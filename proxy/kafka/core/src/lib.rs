@@ -3,6 +3,7 @@
 //! The default profile optimizes this crate. All other work is in the crate `kafka`, which compiles much faster.
 
 pub mod batches;
+pub mod clients;
 pub mod connection;
 pub mod context;
 pub mod error;
@@ -13,6 +14,7 @@ mod metrics;
 pub mod outages;
 pub mod produce;
 pub mod producers;
+pub mod profile;
 pub mod reads;
 pub mod server;
 pub mod session;

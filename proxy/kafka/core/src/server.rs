@@ -11,6 +11,7 @@ use remoting::audit::PendingChanges;
 use telemetry::Page;
 use tokio::sync::Semaphore;
 
+use crate::clients::Clients;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::producers::{Producers, StateSource};
@@ -48,6 +49,7 @@ pub struct Core {
     pub topic_cache: TopicCache,
     pub outages: Arc<Outages>,
     pub producers: Producers,
+    pub clients: Clients,
     pub(crate) large_batches: Semaphore,
     pub(crate) metrics: Metrics,
 }
@@ -64,6 +66,7 @@ impl Core {
         Arc::new(Self {
             topic_cache: TopicCache::new(topics),
             producers: Producers::new(backend.clone(), states),
+            clients: Clients::default(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
             metrics: Metrics::default(),
             config,

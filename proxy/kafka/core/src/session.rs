@@ -5,12 +5,14 @@ use kafka_wire::sasl::Mechanism;
 use parking_lot::Mutex;
 
 use crate::gaps::Gaps;
+use crate::profile::Profile;
 use crate::reads::OpenReads;
 use crate::skips::Skips;
 
 #[derive(Debug, Default)]
 pub struct Session {
     pub login: Mutex<Login>,
+    pub profile: Mutex<Profile>,
     pub(crate) reads: Mutex<OpenReads>,
     pub(crate) skips: Mutex<Skips>,
     pub(crate) gaps: Mutex<Gaps>,

@@ -45,6 +45,9 @@ pub(crate) async fn permit(
         return Err(Refusal::new(ResponseError::InvalidGroupId, message));
     }
     context.authorize(Kind::Group, &stored, actions).await?;
+    if actions == [Action::Sub] {
+        context.session.profile.lock().group = Some(stored.clone());
+    }
     Ok(stored)
 }
 
