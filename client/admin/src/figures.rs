@@ -6,6 +6,7 @@ mod details;
 mod fill;
 mod find;
 mod group;
+pub(crate) mod kafka;
 mod merge;
 mod refresh;
 mod rows;

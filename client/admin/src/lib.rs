@@ -19,7 +19,7 @@ pub mod hazard;
 mod hidden;
 pub mod history;
 pub mod import;
-mod kafka_transactions;
+pub mod kafka_transactions;
 pub mod known_groups;
 mod listing;
 pub mod locate;

@@ -72,7 +72,7 @@ pub struct TopicQueue {
 }
 
 /// Sets the Kafka name and the partitions. A partition stays absent if it needs a table that cannot be read.
-pub(crate) async fn add_partitions(cluster: &Cluster, topic: &str, queues: &mut [TopicQueue]) {
+async fn add_partitions(cluster: &Cluster, topic: &str, queues: &mut [TopicQueue]) {
     let Some(table) = Box::pin(KafkaTopic::read(cluster, topic)).await else { return };
     for it in queues {
         (it.kafka_name, it.partition) =

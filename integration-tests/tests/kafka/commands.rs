@@ -10,7 +10,7 @@ use crate::client::{Client, answer, plain, record, retry, text};
 use crate::setup::Site;
 
 /// Commits an offset in the partition 0 of `a.t`, as a consumer that assigns its partitions does.
-fn commit(client: &mut Client, group: &str, offset: i64) {
+pub(crate) fn commit(client: &mut Client, group: &str, offset: i64) {
     let partition = offset_commit_request::OffsetCommitRequestPartition::default()
         .with_committed_offset(offset);
     let topic = offset_commit_request::OffsetCommitRequestTopic::default()

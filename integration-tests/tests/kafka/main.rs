@@ -13,6 +13,7 @@ mod features;
 mod figures;
 mod gaps;
 mod groups;
+mod http;
 mod limits;
 mod records;
 mod retirement;

@@ -154,6 +154,8 @@ pub enum FindingCode {
     SubscriptionsDiffer,
     /// `group`
     GroupMixesProtocols,
+    /// `group`, `id`, `waitMs`
+    GroupAwaitsTransaction,
     /// `id`, `error`
     TransactionBlocked,
     /// `id`, `error`

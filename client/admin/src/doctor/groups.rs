@@ -132,7 +132,8 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
             if group.active { (it.lag, Some(&*it.topic)) } else { (group.lag, None) };
         findings.push(without_members(name, lag.lag.unwrap_or(0), topic));
     }
-    if let Some(it) = worst(&|it| it.lag.state == GroupState::Stuck) {
+    // A group that only waits for a Kafka transaction has no stuck queue, and the check of transactions reports it.
+    if let Some(it) = worst(&|it| it.lag.state == GroupState::Stuck && it.lag.stuck_queues > 0) {
         findings.push(stuck(subject(), it, cause).coded(Code::GroupStuck, values(it)));
     }
     if let Some(it) = worst(&|it| it.lag.state == GroupState::FallingBehind) {

@@ -37,7 +37,7 @@ pub(super) fn cause(
         code == CauseCode::FailingMessage
             || code == CauseCode::UnacknowledgedMessage && is_tried(it)
     });
-    let mut text = text(code, subscription, queue);
+    let mut text = text(code, group, subscription, queue);
     if blocks {
         text += " Skipping the message releases those behind it.";
     }
@@ -74,6 +74,9 @@ fn classify<'q>(
     Some(match lag.state {
         _ if subscription.unreadable => (CauseCode::Unreadable, None),
         GroupState::NoMembers => (CauseCode::NoMembers, None),
+        _ if overdue_transaction(group, subscription).is_some() => {
+            (CauseCode::OpenTransaction, None)
+        }
         GroupState::Stuck => {
             let stuck = queues.filter(|it| it.stuck_ms.is_some());
             let queue = stuck
@@ -109,7 +112,17 @@ fn classify<'q>(
     })
 }
 
-fn text(code: CauseCode, subscription: &SubscriptionRow, queue: Option<&GroupQueue>) -> String {
+fn overdue_transaction<'g>(group: &'g GroupRow, subscription: &SubscriptionRow) -> Option<&'g str> {
+    let mut overdue = group.transactions.iter().filter(|transaction| transaction.overdue);
+    Some(&overdue.find(|transaction| transaction.topics.contains(&subscription.topic))?.id)
+}
+
+fn text(
+    code: CauseCode,
+    group: &GroupRow,
+    subscription: &SubscriptionRow,
+    queue: Option<&GroupQueue>,
+) -> String {
     let (topic, head) = (&subscription.topic, queue.and_then(|it| it.head.as_ref()));
     let place = match queue {
         Some(GroupQueue { lite_topic: Some(name), .. }) => {
@@ -155,6 +168,10 @@ fn text(code: CauseCode, subscription: &SubscriptionRow, queue: Option<&GroupQue
         ),
         CauseCode::OffsetsReset => format!(
             "The offsets in {topic} were reset. Consumers of RocketMQ 4.x need about half a minute to continue from the new offsets. If the lag does not shrink then, check the consumers."
+        ),
+        CauseCode::OpenTransaction => format!(
+            "The open Kafka transaction {} holds offsets in {topic}. A consumer that starts reads nothing until it ends. If its producer has stopped, abort it, or wait for its timeout.",
+            overdue_transaction(group, subscription).unwrap_or_default()
         ),
         CauseCode::Backlog => format!(
             "The group is working through a backlog in {topic}. It consumes {delivered:.1} messages per second while {stored:.1} arrive."

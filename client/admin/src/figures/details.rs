@@ -23,6 +23,10 @@ pub struct TopicDetail {
     pub tiered: bool,
     /// The settings on each broker group that has the topic.
     pub brokers: Vec<TopicSettings>,
+    /// Kafka's settings that were given for the topic, with its cleanup policy and retention. Only a topic that a Kafka
+    /// client has used, or that was created under a Kafka name, has them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_settings: Option<BTreeMap<String, String>>,
     pub queue_list: Vec<TopicQueue>,
     /// The groups that consume the topic, longest wait first. Their figures cover only this topic.
     pub group_list: Vec<GroupRow>,
@@ -69,6 +73,9 @@ pub struct GroupQueue {
     pub lite_topic: Option<String>,
     pub broker: String,
     pub queue: i32,
+    /// The queue's partition for Kafka clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<i32>,
     /// The offset of the oldest stored message.
     pub start: i64,
     /// The committed offset.
@@ -198,6 +205,8 @@ pub enum CauseCode {
     InFlight,
     /// The offsets in `topic` were reset, and the consumers have not continued from the new ones yet.
     OffsetsReset,
+    /// One of the group's `transactions` has held offsets in `topic` for more than 20 seconds.
+    OpenTransaction,
 }
 
 /// A lite topic below a parent topic.

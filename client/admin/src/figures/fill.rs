@@ -46,7 +46,7 @@ async fn fill_topic(cluster: &Cluster, info: &ClusterInfo, row: &mut TopicRow) {
     if let Ok(detail) = topic::detail(cluster, info, &row.name, false).await
         && detail.missing.is_empty()
     {
-        *row = TopicRow { system: row.system, ..detail.row };
+        *row = TopicRow { system: row.system, kafka_name: row.kafka_name.take(), ..detail.row };
     }
 }
 
@@ -60,6 +60,6 @@ async fn fill_group(cluster: &Cluster, info: &ClusterInfo, row: &mut GroupRow) {
         && answers.missing.is_empty()
     {
         let parts: Vec<_> = answers.found.iter().map(|(_, (source, it))| (source, it)).collect();
-        *row = merge::group(&parts);
+        *row = GroupRow { kafka_name: row.kafka_name.take(), ..merge::group(&parts) };
     }
 }

@@ -11,6 +11,7 @@ use protocol::body::{
     SubscriptionGroupConfig,
 };
 use protocol::header::client::GetConsumerRunningInfo;
+use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::name;
 use protocol::properties::name::SHARDING_KEY;
 use protocol::request::RequestCode;
@@ -18,7 +19,8 @@ use protocol::request::RequestCode;
 use super::cause::cause;
 use super::details::{GroupDetail, GroupMember, GroupQueue, UnackedMessage};
 use super::merge::{self, Source};
-use super::{stock, table};
+use super::rows::GroupRow;
+use super::{kafka, stock, table};
 use crate::cluster::{BrokerQueue, Cluster, Master, body};
 use crate::error::Error;
 use crate::handle::Admin;
@@ -67,6 +69,15 @@ impl Admin {
         // A broker reports one filter for the group, and a limited broker cannot tell whether all members have it.
         let is_uniform = !row.subscriptions_differ
             && (all.connection_set.len() < 2 || found.iter().all(|(_, it)| !it.source.is_limited));
+        if missing.is_empty() && cluster.route(COORDINATOR_TOPIC).await.is_ok() {
+            Box::pin(kafka::add_partitions(&cluster, &all, &mut queue_list)).await;
+            Box::pin(self.add_transactions(&cluster, &mut row)).await;
+        }
+        let topics = row.subscriptions.iter().map(|subscription| subscription.topic.as_str());
+        let named = Vec::from_iter(topics.chain([group]));
+        let names = Box::pin(self.kafka_names_for(&named)).await;
+        kafka::add_names(&mut row, &names);
+
         let (member_list, tried) =
             members(&cluster, asked_at, group, all, is_uniform, &mut queue_list).await;
         row.members = Some(i32::try_from(member_list.len()).unwrap_or(i32::MAX));
@@ -83,6 +94,12 @@ impl Admin {
         let limited = limited.map(|(master, _)| master.name.clone()).collect();
         let settings = found[0].1.config.clone().into();
         Ok(GroupDetail { row, settings, cause, queue_list, member_list, missing, limited })
+    }
+
+    async fn add_transactions(&self, cluster: &Cluster, group: &mut GroupRow) {
+        let Some(transactions) = kafka::by_group(cluster).await.remove(&group.name) else { return };
+        let figures = self.figures().await.unwrap_or_default();
+        kafka::add_transactions(group, transactions, &|topic| figures.topic(topic)?.messages);
     }
 
     /// At most `limit` of the messages that a group has popped and not acknowledged.
@@ -166,6 +183,7 @@ fn queues(master: &Master, part: &Part) -> Vec<GroupQueue> {
             lite_topic: it.lite_topic.clone(),
             broker: master.name.clone(),
             queue: it.queue_id,
+            partition: None,
             start: it.start,
             consumed: it.committed,
             end: it.end,

@@ -53,6 +53,7 @@ pub(super) fn topic(info: &ClusterInfo, parts: &[(&Source, &TopicFigures)]) -> T
     let awaits_messages = last_delayed_ms.is_some_and(|it| it >= source.now_ms - UNUSED_MS);
     TopicRow {
         name: first.name.clone(),
+        kafka_name: None,
         kind: TopicKind::of(first.kind.as_deref()),
         compacted: first.compacted,
         system,

@@ -1,6 +1,6 @@
 //! Keeps the merged figures of a cluster while they are in use. One task updates them on demand for all callers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use remoting::blocking::spawn_blocking;
 use remoting::clock;
 
 use super::cache::{Cache, State, Update};
+use super::kafka::{self, NameCache};
 use super::merge;
 use super::rows::Figures;
 use super::table::{BrokerTable, Row};
@@ -17,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::masters::{self, MissingBroker, QUERY_TIMEOUT};
+use crate::names::KafkaNames;
 
 /// Figures stay fresh for this multiple of the work of their update, which bounds the load on a large cluster.
 const REST_FACTOR: u32 = 20;
@@ -58,6 +60,22 @@ impl Admin {
         }
     }
 
+    /// The Kafka names of at least these topics and groups. Unless one of them is new, they come from the figures.
+    pub async fn kafka_names_for(&self, stored: &[&str]) -> Arc<KafkaNames> {
+        let wanted = Vec::from_iter(stored.iter().filter(|name| kafka::is_candidate(name)));
+        if wanted.is_empty() {
+            return Arc::default();
+        }
+        let Ok(figures) = self.figures().await else { return Arc::default() };
+
+        let is_new = |name: &str| figures.topic(name).is_none() && figures.group(name).is_none();
+        if !figures.missing.is_empty() || !wanted.iter().any(|name| is_new(name)) {
+            return figures.kafka_names.clone();
+        }
+        let wanted = BTreeSet::from_iter(wanted.into_iter().map(|name| (*name).to_owned()));
+        Arc::new(Box::pin(self.cluster.kafka_names_of(&wanted)).await)
+    }
+
     /// Makes the next call of [`Self::figures`] show a change that was just made.
     pub fn invalidate_figures(&self) {
         self.figures.0.send_modify(|state| state.generation += 1);
@@ -77,6 +95,7 @@ impl Drop for Task {
 
 async fn run(task: Task, cluster: Cluster) {
     let (state, mut tables) = (&task.0.0, Tables::default());
+    let mut names = NameCache::default();
     let mut changes = state.subscribe();
     while tokio::time::timeout(IDLE_MAX, changes.wait_for(|it| it.is_requested)).await.is_ok() {
         let (generation, started) = (state.borrow().generation, clock::instant());
@@ -89,12 +108,14 @@ async fn run(task: Task, cluster: Cluster) {
                     drop(previous);
                     (tables.merge(missing), tables)
                 };
-                let figures;
+                let mut figures;
                 (figures, tables) = match spawn_blocking(merge).await {
                     Ok(merged) => merged,
                     Err(_) => return,
                 };
-                (Ok(Arc::new(figures)), work + merging.elapsed())
+                let work = work + merging.elapsed();
+                Box::pin(kafka::complete(&cluster, &mut names, &mut figures)).await;
+                (Ok(Arc::new(figures)), work)
             }
             Err(error) => (Err(error), Duration::ZERO),
         };
@@ -166,6 +187,7 @@ impl Tables {
             brokers: info.broker_addr_table.into_keys().collect(),
             missing,
             limited: limited.map(|(name, _)| name.clone()).collect(),
+            kafka_names: Arc::default(),
             updated_ms: clock::now_ms(),
         }
     }

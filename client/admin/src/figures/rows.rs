@@ -2,10 +2,13 @@
 //!
 //! An absent figure is unknown. Rates are averages over the last minute.
 
+use std::sync::Arc;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::MissingBroker;
+use crate::names::KafkaNames;
 use crate::topics::access::Access;
 
 /// The figures of all topics and groups of a cluster at one time.
@@ -21,6 +24,7 @@ pub struct Figures {
     pub missing: Vec<MissingBroker>,
     /// The broker groups that run RocketMQ or an older FerroMQ. Their topics and groups are listed without figures.
     pub limited: Vec<String>,
+    pub kafka_names: Arc<KafkaNames>,
     pub updated_ms: i64,
 }
 
@@ -84,6 +88,9 @@ impl TopicKind {
 #[serde(rename_all = "camelCase")]
 pub struct TopicRow {
     pub name: String,
+    /// The name for Kafka's clients, if it differs from the stored name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_name: Option<String>,
     pub kind: TopicKind,
     /// The topic keeps only the last message of each key.
     pub compacted: bool,
@@ -157,7 +164,8 @@ pub struct Lag {
     pub state: GroupState,
     /// The number of messages that match the group's tag filter and are not acknowledged.
     pub lag: Option<i64>,
-    /// `lag` is extrapolated from a sample, or is an upper bound because the filter was not applied.
+    /// `lag` is extrapolated from a sample, or is an upper bound because the filter was not applied or the first
+    /// commit is in an open transaction.
     pub lag_estimated: bool,
     /// The ends of the queues minus the committed offsets, as `mqadmin consumerProgress` prints it.
     pub offset_lag: Option<i64>,
@@ -191,6 +199,9 @@ pub struct Lag {
 #[serde(rename_all = "camelCase")]
 pub struct GroupRow {
     pub name: String,
+    /// The name for Kafka's clients, if it differs from the stored name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_name: Option<String>,
     /// The group belongs to the brokers, the event bridge or a flow.
     pub system: bool,
     pub paused: bool,
@@ -211,6 +222,26 @@ pub struct GroupRow {
     pub lag: Lag,
     /// Sorted by topic.
     pub subscriptions: Vec<SubscriptionRow>,
+    /// The oldest of the open Kafka transactions that hold offsets of the group, at most 20.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transactions: Vec<GroupTransaction>,
+}
+
+/// An open Kafka transaction that holds offsets of a group. A consumer that starts waits until it has ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupTransaction {
+    /// The transactional id.
+    pub id: String,
+    /// `Ongoing`, or `PrepareCommit` if the transaction can no longer be aborted.
+    pub state: String,
+    pub begin_ms: i64,
+    /// The transaction has been open for more than 20 seconds.
+    pub overdue: bool,
+    /// The topics with its records or offsets.
+    pub topics: Vec<String>,
+    /// The reason why its commit cannot complete.
+    pub problem: Option<String>,
 }
 
 /// The progress of a group in one topic.
@@ -219,6 +250,9 @@ pub struct GroupRow {
 pub struct SubscriptionRow {
     /// The topic. If a group has more than 1,000 topics on a broker, `*` stands for those with the least lag.
     pub topic: String,
+    /// The name of the topic for Kafka's clients, if it differs from the stored name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_name: Option<String>,
     /// The topic is the group's retry topic.
     pub retry: bool,
     /// The tag or SQL92 expression. It is absent if the group takes all messages or its filter is unknown.

@@ -17,15 +17,15 @@ use protocol::request::RequestCode;
 
 use super::details::{LiteTopic, TopicDetail, TopicProducer, TopicSettings};
 use super::merge::{self, Source};
-use super::stock;
 use super::table::{self, Row};
+use super::{kafka, stock};
 use crate::cluster::{BrokerQueue, Cluster, Master, body};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::masters::{Answers, MissingBroker, ask_each};
 use crate::query::{known_time, message_count};
 use crate::scan::{Direction, Reader};
-use crate::topics::{Access, TopicQueue};
+use crate::topics::{Access, KafkaTopic, TopicQueue};
 
 /// The number of groups that a RocketMQ broker is asked about at a time.
 const CONCURRENT_GROUPS: usize = 8;
@@ -61,7 +61,14 @@ impl Admin {
     /// The settings, queues and groups of a topic.
     pub async fn topic_detail(&self, topic: &str) -> Result<TopicDetail, Error> {
         let (cluster, info) = self.for_query().await?;
-        detail(&cluster, &info, topic, true).await
+        let mut detail = detail(&cluster, &info, topic, true).await?;
+
+        let groups = detail.group_list.iter().map(|group| group.name.as_str());
+        let named = Vec::from_iter(groups.chain([topic]));
+        let names = Box::pin(self.kafka_names_for(&named)).await;
+        detail.row.kafka_name = names.topic(topic);
+        detail.group_list.iter_mut().for_each(|group| kafka::add_names(group, &names));
+        Ok(detail)
     }
 
     /// The clients that sent the newest messages of a topic, most recent first. Brokers do not record a topic's producers.
@@ -176,12 +183,28 @@ pub(super) async fn detail(
         });
     }
     queue_list.sort_by(|one, other| (&one.broker, one.queue).cmp(&(&other.broker, other.queue)));
+    let mut kafka_settings = None;
     if missing.is_empty()
         && brokers.iter().flat_map(|it| it.attributes.keys()).any(|key| key.starts_with("kafka."))
+        && let Some(of_kafka) = Box::pin(KafkaTopic::read(cluster, topic)).await
     {
-        crate::topics::add_partitions(cluster, topic, &mut queue_list).await;
+        for queue in &mut queue_list {
+            queue.kafka_name = Some(of_kafka.name.clone());
+            queue.partition = of_kafka.partition(&queue.broker, queue.queue);
+        }
+        kafka_settings = Some(Box::pin(of_kafka.settings(cluster)).await);
     }
-    Ok(TopicDetail { row, retention_ms, tiered, brokers, queue_list, group_list, missing, limited })
+    Ok(TopicDetail {
+        row,
+        retention_ms,
+        tiered,
+        brokers,
+        kafka_settings,
+        queue_list,
+        group_list,
+        missing,
+        limited,
+    })
 }
 
 async fn part(

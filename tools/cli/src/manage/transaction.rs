@@ -1,4 +1,5 @@
-//! The `ferromq transaction` commands, which list open transactions and ask their producers for the outcome.
+//! The `ferromq transaction` commands, which list open transactions, ask their producers for the outcome, and abort
+//! those of Kafka producers.
 
 use std::io::Write;
 
@@ -7,7 +8,7 @@ use admin::pending::{PendingPage, PendingTransaction, Selection};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
-use super::common::{Args, Output};
+use super::common::{Args, Common, Output};
 use crate::failure::Failure;
 use crate::{complete, names};
 
@@ -36,6 +37,11 @@ pub enum Command {
         /// A message id, a key or a producer group
         key: String,
     },
+    /// Abort the open transaction of a Kafka producer; its records and offsets are dropped
+    Abort {
+        /// The transactional id
+        id: String,
+    },
 }
 
 pub async fn run(
@@ -45,6 +51,7 @@ pub async fn run(
     let topic = match &mut command {
         Command::List { topic, .. } => topic.as_mut(),
         Command::Check { topic, .. } => Some(topic),
+        Command::Abort { .. } => None,
     };
     let admin = common.admin_for(topic).await?;
     let execute = async |admin: &Admin| match &command {
@@ -77,8 +84,20 @@ pub async fn run(
             Ok(output)
         }
         Command::Check { topic, key } => check(admin, topic, key, common.dry_run).await,
+        Command::Abort { id } => abort(admin, &common, id).await,
     };
     common.run_on(&admin, out, execute).await
+}
+
+async fn abort(admin: &Admin, common: &Common, id: &str) -> Result<Output, Failure> {
+    let plan = admin.plan_abort_transaction(id, None).await?;
+    let action = format!("abort the Kafka transaction {id}, and drop its records and offsets");
+    if !common.guard(Some(&action), &[])? {
+        return Ok(Output::dry_run(&action, &[]));
+    }
+
+    plan.apply().await?;
+    Ok(Output::Change(format!("aborted the Kafka transaction {id}")))
 }
 
 async fn show_groups(admin: &Admin, transactions: &mut [PendingTransaction]) {

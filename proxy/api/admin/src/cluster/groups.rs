@@ -6,7 +6,7 @@ use admin::figures::{GroupDetail, GroupMember, GroupQueue, GroupRow, UnackedMess
 use api::Permission::{AnyUser, On};
 use api::{Call, Context, GET, Json, Kind, LIST, ListQuery, Page, Result, Routes, Sort};
 
-use crate::cluster::lists::{missing, on_blocking_thread, page_by, require_support};
+use crate::cluster::lists::{matching_name, missing, on_blocking_thread, page_by, require_support};
 use crate::cluster::types::{GroupFilter, InFlightQuery};
 use crate::cluster::visible;
 
@@ -39,7 +39,9 @@ fn sorts<'r>() -> [Sort<&'r GroupRow>; 7] {
     ]
 }
 
-pub(crate) fn page(query: &ListQuery, rows: Vec<&GroupRow>) -> Result<Page<GroupRow>> {
+pub(crate) fn page(query: &ListQuery, mut rows: Vec<&GroupRow>) -> Result<Page<GroupRow>> {
+    rows.retain(|row| matching_name(query, &row.name, row.kafka_name.as_deref()).is_some());
+    let query = ListQuery { q: None, ..query.clone() };
     Ok(query.page(rows, |it| &it.name, &sorts())?.map(GroupRow::clone))
 }
 

@@ -22,6 +22,15 @@ pub(crate) fn page_by<T>(
     Ok(query.page(rows, |row| &row.0, sorts)?.map(|(_, row)| row))
 }
 
+/// The one of the two names of a topic or a group that contains `q`.
+pub(crate) fn matching_name<'n>(
+    query: &ListQuery,
+    stored: &'n str,
+    kafka_name: Option<&'n str>,
+) -> Option<&'n str> {
+    kafka_name.into_iter().chain([stored]).find(|name| query.matches(name))
+}
+
 /// Runs work on all topics or groups off the threads that serve clients.
 pub(crate) async fn on_blocking_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,

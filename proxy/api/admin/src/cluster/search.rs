@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use admin::figures::{Figures, TopicRow};
 use api::{
-    Call, Caller, Context, Error, GET, Json, Kind, LIST, ListQuery, Permission, READ, Result,
-    Routes,
+    Action, Call, Caller, Context, Error, GET, Json, Kind, LIST, ListQuery, Permission, READ,
+    Result, Routes,
 };
 use protocol::name;
 
-use crate::cluster::lists::on_blocking_thread;
-use crate::cluster::types::{SearchQuery, SearchResults, SearchScope};
+use crate::cluster::lists::{matching_name, on_blocking_thread};
+use crate::cluster::types::{KafkaNames, KafkaNamesQuery, SearchQuery, SearchResults, SearchScope};
 use crate::cluster::visible;
 
 const LIMIT_DEFAULT: usize = 10;
@@ -20,6 +20,35 @@ const TEXT_BYTES_MAX: usize = 1024;
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     routes.get("/v1/search", "Find names, message ids and keys", Permission::AnyUser, search);
+    let summary = "Show the Kafka names of stored topics and groups";
+    routes.get("/v1/kafka-names", summary, Permission::AnyUser, kafka_names);
+}
+
+async fn kafka_names(
+    context: Arc<Context>,
+    call: Call<KafkaNamesQuery>,
+) -> Result<Json<KafkaNames>> {
+    let Call { query, caller, .. } = call;
+    if query.stored.len() > LIMIT_MAX {
+        let message = format!("give `stored` at most {LIMIT_MAX} times; split the request");
+        return Err(Error::invalid_parameter("stored", message));
+    }
+
+    let stored = Vec::from_iter(query.stored.iter().map(String::as_str));
+    let known = Box::pin(context.admin()?.kafka_names_for(&stored)).await;
+
+    let mut names = KafkaNames::default();
+    for name in query.stored {
+        let may_see =
+            |kind| caller.may(kind, &name, &[Action::List, Action::Get, Action::Pub, Action::Sub]);
+        if let Some(topic) = known.topic(&name).filter(|_| may_see(Kind::Topic)) {
+            names.topics.insert(name.clone(), topic);
+        }
+        if let Some(group) = known.group(&name).filter(|_| may_see(Kind::Group)) {
+            names.groups.insert(name, group);
+        }
+    }
+    Ok(Json(names))
 }
 
 async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<SearchResults>> {
@@ -70,11 +99,11 @@ fn names(
     limit: usize,
 ) -> SearchResults {
     let query = ListQuery { q: Some(text), ..ListQuery::default() };
-    let topics = figures.topics.iter().map(|it| (it.name.as_str(), it.system));
+    let topics = figures.topics.iter().map(|it| (&*it.name, it.kafka_name.as_deref(), it.system));
     let topics = best(&query, topics, limit, &|name| caller.may(Kind::Topic, name, LIST));
-    let groups = figures.groups.iter().map(|it| (it.name.as_str(), it.system));
+    let groups = figures.groups.iter().map(|it| (&*it.name, it.kafka_name.as_deref(), it.system));
     let groups = best(&query, groups, limit, &|name| caller.may(Kind::Group, name, LIST));
-    let brokers = figures.brokers.iter().map(|it| (it.as_str(), false));
+    let brokers = figures.brokers.iter().map(|it| (it.as_str(), None, false));
     let brokers = best(&query, brokers, limit, &|_| caller.may(Kind::Cluster, cluster, GET));
     SearchResults {
         topics: topics.iter().map(|at| figures.topics[*at].clone()).collect(),
@@ -88,14 +117,18 @@ fn names(
 }
 
 /// The indexes of the best names: the exact name, then user names before system names, then prefixes, then short names.
+/// Each of `names` has the stored name, the Kafka name, and whether it is a system name.
 fn best<'n>(
     query: &ListQuery,
-    names: impl Iterator<Item = (&'n str, bool)>,
+    names: impl Iterator<Item = (&'n str, Option<&'n str>, bool)>,
     limit: usize,
     is_visible: &dyn Fn(&str) -> bool,
 ) -> Vec<usize> {
     let text = query.q.as_deref().unwrap_or_default();
-    let found = names.enumerate().filter(|(_, (name, _))| query.matches(name) && is_visible(name));
+    let found = names.enumerate().filter_map(|(at, (stored, kafka_name, is_system))| {
+        let name = matching_name(query, stored, kafka_name).filter(|_| is_visible(stored))?;
+        Some((at, (name, is_system)))
+    });
     let rank = |(at, (name, is_system)): (usize, (&str, bool))| {
         let is_prefix = name.get(..text.len()).is_some_and(|it| it.eq_ignore_ascii_case(text));
         (name.len() != text.len(), is_system, !is_prefix, name.len(), at)
@@ -134,7 +167,7 @@ mod tests {
         let names = ["%DLQ%pay", "hidden-pay", "pay", "payments", "prepay", "Payout", "stock"];
         let query = ListQuery { q: Some("PAY".into()), ..ListQuery::default() };
         let found = |limit| {
-            let all = names.iter().map(|name| (*name, name.starts_with('%')));
+            let all = names.iter().map(|name| (*name, None, name.starts_with('%')));
             let found = best(&query, all, limit, &|name| !name.starts_with("hidden"));
             found.into_iter().map(|at| names[at]).collect::<Vec<_>>()
         };

@@ -7,10 +7,11 @@ use admin::topics::TopicQueue;
 use api::Permission::{AnyUser, On};
 use api::{Call, Context, Error, GET, Json, Kind, LIST, ListQuery, Page, Result, Routes, Sort};
 use protocol::body::LiteTopicSelection;
+use protocol::kafka::kafka_name;
 use protocol::wildcard;
 use remoting::clock;
 
-use crate::cluster::lists::{missing, on_blocking_thread, page_by, require_support};
+use crate::cluster::lists::{matching_name, missing, on_blocking_thread, page_by, require_support};
 use crate::cluster::types::{TopicFilter, VolumeQuery};
 use crate::cluster::{groups, visible};
 
@@ -74,16 +75,23 @@ async fn list(context: Arc<Context>, call: Call<TopicFilter>) -> Result<Json<Pag
             (query.system || !it.system)
                 && (it.unused || !query.unused)
                 && query.kind.is_none_or(|kind| kind == it.kind)
-                && pattern
-                    .as_ref()
-                    .is_none_or(|pattern| wildcard::matches(pattern, &it.name.to_lowercase()))
+                && pattern.as_ref().is_none_or(|pattern| has_pattern(it, pattern))
+                && matching_name(&query.list, &it.name, it.kafka_name.as_deref()).is_some()
                 && caller.may(Kind::Topic, &it.name, LIST)
         });
-        Ok(query.list.page(rows.collect(), |it| &it.name, &sorts())?.map(TopicRow::clone))
+        let unfiltered = ListQuery { q: None, ..query.list.clone() };
+        Ok(unfiltered.page(rows.collect(), |it| &it.name, &sorts())?.map(TopicRow::clone))
     })
     .await?;
     admin.fill_rows(&figures, &mut page.items, &mut []).await;
     Ok(Json(page.with_missing(missing(&figures.missing))))
+}
+
+fn has_pattern(topic: &TopicRow, pattern: &str) -> bool {
+    let stored = topic.name.to_lowercase();
+    let dotted =
+        topic.kafka_name.as_ref().map_or_else(|| kafka_name(&stored), |name| name.to_lowercase());
+    wildcard::matches(pattern, &stored) || wildcard::matches(pattern, &dotted)
 }
 
 async fn detail<Q: Sync>(context: &Context, call: &Call<Q>) -> Result<TopicDetail> {

@@ -13,6 +13,10 @@ pub(crate) fn may_get(caller: &Caller, topic: &str) -> bool {
 pub(crate) fn group_row(caller: &Caller, mut row: GroupRow) -> GroupRow {
     row.subscriptions
         .retain(|it| it.topic == OTHER_TOPICS || caller.may(Kind::Topic, &it.topic, LIST));
+    for transaction in &mut row.transactions {
+        transaction.topics.retain(|topic| may_get(caller, topic));
+    }
+    row.transactions.retain(|transaction| !transaction.topics.is_empty());
     row
 }
 

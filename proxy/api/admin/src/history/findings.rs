@@ -108,6 +108,7 @@ fn action(finding: &doctor::Finding) -> Action {
         Code::SubscriptionsDiffer | Code::GroupMixesProtocols => {
             (Place::Group, "group", "group members")
         }
+        Code::GroupAwaitsTransaction => (Place::Group, "group", "transaction list"),
         Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "event dead --bus"),
         Code::TargetFailing => {
             let [bus, rule] = ["bus", "rule"].map(|key| finding.name(key).unwrap_or_default());

@@ -1,5 +1,6 @@
 //! The routes below `/v1/timers` and `/v1/transactions`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use admin::pending::{PendingPage, PendingTimer, PendingTransaction, Selection};
@@ -8,6 +9,7 @@ use api::{
     Call, Caller, Context, Error, GET, Json, Kind, ListQuery, Missing, Result, Routes, Table,
     UPDATE,
 };
+use protocol::naming::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +27,8 @@ pub(crate) fn routes(context: &Context) -> Table {
     );
     let summary = "Ask a producer for the outcome of a transaction now";
     routes.post("/v1/transactions/check", summary, update(), check);
+    let summary = "Abort a Kafka transaction, which needs Update on all its topics and groups";
+    routes.post("/v1/transactions/abort", summary, update(), abort).dry_run();
     routes.into()
 }
 
@@ -32,7 +36,7 @@ pub(crate) fn routes(context: &Context) -> Table {
 struct PendingQuery {
     /// Only the messages of this topic. By default, the list has all topics on which the user has `Get`.
     topic: Option<String>,
-    /// Only the messages with exactly this id or key. For transactions, it can also be a producer group.
+    /// Only the messages with exactly this id or key. For transactions, it can also be a producer group or a Kafka group.
     q: Option<String>,
     /// The maximum number of items; the default is 50. A filtered page can have fewer items although `next` is set.
     #[schemars(range(min = 1, max = 1000))]
@@ -96,6 +100,30 @@ struct CheckTransactionQuery {
     offset: i64,
 }
 
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct AbortQuery {
+    /// The transactional id.
+    id: String,
+    /// One of the transaction's topics. Without it, the request needs `Update` on all topics.
+    topic: Option<String>,
+    /// The `beginMs` of the transaction in a list. With it, a later transaction of the producer is not aborted.
+    begin_ms: Option<i64>,
+}
+
+/// The result of `abort`.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct TransactionAborted {
+    id: String,
+    dry_run: bool,
+    begin_ms: i64,
+    /// The topics whose records or offsets are dropped.
+    topics: BTreeSet<String>,
+    /// The groups whose offsets are dropped.
+    groups: BTreeSet<String>,
+}
+
 async fn timers(
     context: Arc<Context>,
     call: Call<TimersQuery>,
@@ -118,7 +146,14 @@ async fn transactions(
 ) -> Result<Json<OrderedPage<PendingTransaction>>> {
     let is_visible = |topic: &str| call.caller.may(Kind::Topic, topic, GET);
     let selection = call.query.selection(&call.caller, &is_visible)?;
-    let page = context.admin()?.transactions(selection).await?;
+    let mut page = context.admin()?.transactions(selection).await?;
+
+    // The keys of a Kafka transaction are the stored names of its groups.
+    let group = selection.key.and_then(|key| Name::group(key).ok()).filter(Name::is_translated);
+    if let Some(group) = group.filter(|_| page.items.is_empty() && page.next.is_none()) {
+        let of_group = Selection { key: Some(group.stored()), ..selection };
+        page = Box::pin(context.admin()?.transactions(of_group)).await?;
+    }
     Ok(Json(OrderedPage::new(page, &selection, call.caller.may(Kind::Topic, "", GET))))
 }
 
@@ -152,6 +187,31 @@ async fn check(
         return Err(error.with("group", transaction.producer_group));
     }
     Ok(Json(transaction))
+}
+
+async fn abort(context: Arc<Context>, call: Call<AbortQuery>) -> Result<Json<TransactionAborted>> {
+    let AbortQuery { id, topic, begin_ms } = &call.query;
+    let plan = Box::pin(context.admin()?.plan_abort_transaction(id, *begin_ms)).await?;
+
+    if let Some(topic) = topic.as_ref().filter(|topic| !plan.topics.contains(*topic)) {
+        let message = format!("the transaction `{id}` has no records or offsets in `{topic}`");
+        return Err(Error::invalid_parameter("topic", message));
+    }
+
+    plan.topics.iter().try_for_each(|topic| call.caller.require(Kind::Topic, topic, UPDATE))?;
+    plan.groups.iter().try_for_each(|group| call.caller.require(Kind::Group, group, UPDATE))?;
+
+    let aborted = TransactionAborted {
+        id: plan.id.clone(),
+        dry_run: call.dry_run,
+        begin_ms: plan.begin_ms,
+        topics: plan.topics.clone(),
+        groups: plan.groups.clone(),
+    };
+    if !call.dry_run {
+        Box::pin(plan.apply()).await?;
+    }
+    Ok(Json(aborted))
 }
 
 impl PendingQuery {
