@@ -4,12 +4,34 @@ use api::{Caller, Error, Result};
 use bytes::Bytes;
 use events::rule::Invalid;
 use formats::FormatKind;
+use registry::Encoder;
 
 use crate::bridge::Bridge;
-use crate::control::subjects::{compiling, may_read_subject};
+use crate::control::subjects::{compiling, may_read_subject, require_subject};
 
 /// The zero and the id.
 const PREFIX_BYTES: usize = 5;
+
+/// The newest version of the subject in a query parameter.
+pub async fn subject_encoder(
+    bridge: &Bridge,
+    caller: &Caller,
+    parameter: &str,
+    subject: &str,
+) -> Result<Encoder> {
+    Box::pin(bridge.catch_up()).await;
+    let registry = bridge.registry();
+    let name = registry::name::canonical(subject);
+    require_subject(&registry, caller, &name)?;
+
+    if registry.subject(&name).and_then(registry::Subject::newest).is_none() {
+        let reason = format!(
+            "the parameter `{parameter}` names `{name:.200}`, but the registry has no such subject"
+        );
+        return Err(Error::invalid_parameter(parameter, reason));
+    }
+    Ok(compiling(move || registry.encoder(&name)).await?)
+}
 
 /// Encodes JSON with the schema that has this id. `message` selects a Protobuf message other than the first.
 pub async fn encode_body(

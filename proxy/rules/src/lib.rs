@@ -32,7 +32,7 @@ pub use bridge::{Bridge, Extension, Settings};
 pub use bus::shown::{CloudEvent, sample_event};
 pub use control::dead_letters::Settlement;
 pub use control::subjects::{may_read_subject, refused, require_subject};
-pub use conversion::encode_body;
+pub use conversion::{encode_body, subject_encoder};
 pub use enforcement::{Rejection, SendCheck};
 pub use metrics::METRICS;
 pub use plan::configuration::Snapshot;

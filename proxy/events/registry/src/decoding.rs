@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use events::event::{DataForm, Event};
 use formats::{Decoder, Format, FormatKind, Framing, one_reading, split_prefix};
+use protocol::kafka;
 use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use protocol::properties::{self, name as property};
 use serde::de::IgnoredAny;
@@ -12,6 +13,7 @@ use serde::de::IgnoredAny;
 use crate::error::unknown_id;
 use crate::key::{Key, KeyFormat};
 use crate::name::{self, Owner, Place};
+use crate::reading::Reading;
 use crate::registry::Registry;
 use crate::subject::Subject;
 
@@ -348,6 +350,28 @@ impl TopicFormats {
         }
         let topic = self.topic_of(stored_properties)?;
         self.all.decode(topic, type_of_message(stored_properties), body)
+    }
+
+    /// Like [`Self::decode_message`], for a viewer. An unknown id in the value of a Kafka record is an error.
+    pub fn read_value(&self, stored_properties: &[u8], value: &[u8]) -> Option<Reading> {
+        if value.is_empty() && properties::get(stored_properties, kafka::PROPERTY).is_some() {
+            return None;
+        }
+        if let Some(Decoded { format, json }) = self.decode_message(stored_properties, value) {
+            return Some(Reading::new(Some(format), json));
+        }
+
+        self.topic_of(stored_properties)?;
+        properties::get(stored_properties, kafka::PROPERTY)?;
+        // Most numbers of eight bytes begin like the prefix.
+        let (id, _) =
+            split_prefix(value).filter(|(id, _)| *id != 0 && value.len() != size_of::<i64>())?;
+        Some(Reading::new(None, Err(unknown_id(id))))
+    }
+
+    /// The result of [`Registry::key_forms`] for this topic.
+    pub fn key_forms(&self, text: &str) -> Vec<String> {
+        self.all.registry.key_forms(&self.topic, text)
     }
 
     /// Decodes the key of a message, as [`Registry::decode_key`] does.

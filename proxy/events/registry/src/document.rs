@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::registry::Registry;
-use crate::schema::{Definition, Reference};
+use crate::schema::{Definition, Reference, Schema};
 use crate::subject::{Mode, Subject, Version};
 
 /// A subject, or a change to one. Omitted fields keep their values.
@@ -81,6 +81,19 @@ impl Document {
             versions: subject.versions.iter().map(version).collect::<Result<_, Error>>()?,
             ..Self::named(&subject.name)
         })
+    }
+
+    /// Copies an exported subject into a client's registry, without any check.
+    pub fn copy_to(&self, registry: &mut Registry) {
+        let mut subject = Subject::named(self.name.clone());
+        subject.of_topic = self.of_topic == Some(true);
+        for VersionDocument { version, id, deleted, created_ms, definition } in
+            self.versions.clone()
+        {
+            registry.set_schema(id, Some(Schema::new(String::new(), definition).with_id(id)));
+            subject.versions.push(Version { version, id, deleted, created_ms, inline: None });
+        }
+        registry.set_subject(&self.name, Some(subject));
     }
 
     /// The definition in `schema`, `format` and `references`.
