@@ -50,7 +50,7 @@ enum Command {
     /// Run a stateless proxy for gRPC, remoting, Kafka and HTTP clients.
     Proxy(ProxyRole),
     #[command(flatten)]
-    Clusters(cli::Command),
+    Clusters(Box<cli::Command>),
     /// Check, show and convert configuration files.
     Config(config::command::Args),
     /// Explain a response code, a configuration key or a metric.
@@ -103,7 +103,7 @@ fn main() -> ExitCode {
         }
         Command::Broker(BrokerRole { manage: None, said }) => roles::run(roles::broker(said)),
         Command::Proxy(args) => roles::run(roles::proxy(args)),
-        Command::Clusters(command) => return cli::run(command),
+        Command::Clusters(command) => return cli::run(*command),
         Command::Config(args) => {
             return cli::run_simply(async |out| config::command::run(args, out));
         }

@@ -10,7 +10,7 @@ use protocol::compression::decompress;
 use protocol::message::BatchEntry;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
-use protocol::{id, message};
+use protocol::{id, kafka, message};
 
 /// One message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub struct Message {
     /// The properties in their stored order. Each name occurs once.
     pub properties: Vec<(String, String)>,
     pub body: Vec<u8>,
+    /// The stored body of a Kafka record without a value. It can end with a long key or long headers.
+    stand_in: Option<Vec<u8>>,
 }
 
 impl Message {
@@ -54,6 +56,27 @@ impl Message {
             prepared_transaction_offset: record.prepared_transaction_offset,
             properties: parse_properties(record.properties),
             body: record.body.to_vec(),
+            stand_in: None,
+        }
+    }
+
+    /// Keeps the part of a body that decompression drops. `stored` begins with the message as the broker has sent it.
+    pub(crate) fn with_stand_in(mut self, stored: &[u8]) -> Self {
+        if self.body.is_empty() && self.property(kafka::PROPERTY).is_some() {
+            let body = Record::decode(stored).ok().map(|(record, _)| record.body);
+            self.stand_in = body.filter(|body| body.starts_with(kafka::EMPTY_BODY)).map(Vec::from);
+        }
+        self
+    }
+
+    /// Like [`Self::record`], but a Kafka record without a value has its stored, compressed body.
+    pub fn whole_record<'a>(&'a self, properties: &'a [u8]) -> Record<'a> {
+        let record = self.record(properties);
+        match &self.stand_in {
+            Some(body) => {
+                Record { body, sys_flag: record.sys_flag | sys_flag::COMPRESSED, ..record }
+            }
+            None => record,
         }
     }
 
@@ -155,7 +178,7 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Result<(Vec<Message>, bool)> {
         let (_, length) = Record::decode(bytes).context("cannot read a message")?;
         each_message(&bytes[..length], &mut |record, stored_bytes| {
             body_bytes += record.body.len();
-            messages.push(Message::new(record, stored_bytes));
+            messages.push(Message::new(record, stored_bytes).with_stand_in(bytes));
             ControlFlow::Continue(())
         })?;
         bytes = &bytes[length..];

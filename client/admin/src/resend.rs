@@ -5,8 +5,9 @@ use protocol::header::dead_letter::SettleDeadLetters;
 use protocol::header::send::Send;
 use protocol::json::{self, Dialect};
 use protocol::properties::{self, name as property};
+use protocol::record::sys_flag;
 use protocol::reply::ReplyCode;
-use protocol::{internal, name};
+use protocol::{internal, kafka, name};
 use remoting::clock;
 
 use crate::cluster::BrokerQueue;
@@ -82,12 +83,19 @@ impl Resend {
         let to = BrokerQueue { queue, address: broker.address.clone() };
         // A group that consumes in order gets only redriven messages from its retry topic. The broker makes the copy a
         // dead letter if it exceeds this limit, or if a member holds the lock of a queue.
+        let original = message.whole_record(b"");
+        let is_record = message.property(kafka::PROPERTY).is_some();
+        let born_ms = if is_record { message.born_timestamp } else { clock::now_ms() };
         let header = Send {
             flag: message.flag,
+            sys_flag: match original.sys_flag & sys_flag::COMPRESSED {
+                0 => 0,
+                _ => sys_flag::COMPRESSED | sys_flag::COMPRESSION_ZLIB,
+            },
             max_reconsume_times: self.is_ordered.then_some(-1),
-            ..send::header(&to, &properties, false, clock::now_ms())
+            ..send::header(&to, &properties, false, born_ms)
         };
-        let sent = cluster.send_with(&to, header, message.body.clone()).await?;
+        let sent = cluster.send_with(&to, header, original.body.to_vec()).await?;
         let stored =
             by_offset_id(cluster, &to.address, &to.queue.topic, &sent.reply.msg_id).await?;
         if let Some(letter) = stored.filter(|it| it.topic != to.queue.topic) {
@@ -104,12 +112,16 @@ impl Resend {
     /// The user's properties and the ids of the message, without those that would delay or place the copy.
     fn properties(&self) -> String {
         let message = &self.located.message;
+        let is_record = message.property(kafka::PROPERTY).is_some();
         let is_kept = |name: &str| {
-            !is_managed(name) && ![property::LITE_TOPIC, property::PRIORITY].contains(&name)
+            is_record && crate::record::is_header(name)
+                || !is_managed(name) && ![property::LITE_TOPIC, property::PRIORITY].contains(&name)
         };
         let (id, offset_id) = (message.id(), message.offset_id());
-        let mut pairs = message.by_name();
-        pairs.retain(|name, _| is_kept(name));
+        // The order of the properties is that of a record's headers.
+        let mut pairs =
+            Vec::from_iter(message.properties.iter().map(|(name, value)| (&**name, &**value)));
+        pairs.retain(|(name, _)| is_kept(name));
         pairs.extend([
             (property::UNIQ_KEY, id.as_str()),
             (property::RETRY_TOPIC, self.topic.as_str()),

@@ -12,12 +12,15 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::message::Message;
 use crate::pull::Pull;
-use crate::query::{MessageQuery, broker_at};
+use crate::query::broker_at;
 
 /// Selects messages of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector<'a> {
     Key(&'a str),
+    /// Like `Key` and `Value`, for all forms in which one key can be stored.
+    AnyKey(&'a [String]),
+    AnyValue(&'a [String]),
     /// The newest message of a key in a compacted topic.
     Value(&'a str),
     /// A unique id, an offset id or a position.
@@ -62,28 +65,42 @@ impl Admin {
         selector: Selector<'_>,
         max: i32,
     ) -> Result<Vec<MessageView>, Error> {
+        Ok(self.select_messages(topic, selector, max).await?.iter().map(MessageView::of).collect())
+    }
+
+    /// Like [`Self::find_messages`], with whole messages.
+    pub async fn select_messages(
+        &self,
+        topic: &str,
+        selector: Selector<'_>,
+        max: i32,
+    ) -> Result<Vec<Message>, Error> {
         let cluster = &self.cluster;
-        let found = match selector {
-            Selector::Key(key) => {
-                cluster.find(&MessageQuery { max, ..MessageQuery::new(topic, key) }).await?
-            }
+        Ok(match selector {
+            Selector::Key(key) => Box::pin(self.find_by_key(topic, &[key.to_owned()], max)).await?,
+            Selector::AnyKey(forms) => Box::pin(self.find_by_key(topic, forms, max)).await?,
+            Selector::AnyValue(forms) => vec![self.locate_any_value(topic, forms).await?.message],
             Selector::Value(key) => vec![self.locate_value(topic, key).await?.message],
             Selector::Id(id) => vec![self.locate_message(topic, id).await?.message],
             Selector::Offset { queue, offset } => {
                 read_from(cluster, topic, queue, offset, max).await?
             }
-        };
-        let views = found.into_iter().map(|it| MessageView {
-            stored_ms: it.store_timestamp,
-            queue: it.queue_id,
-            offset: it.queue_offset,
-            id: it.id(),
-            tag: it.tags().map(str::to_owned),
-            keys: it.keys().map(str::to_owned),
-            body: String::from_utf8_lossy(&it.body).into_owned(),
-            properties: it.properties.into_iter().collect(),
-        });
-        Ok(views.collect())
+        })
+    }
+}
+
+impl MessageView {
+    pub fn of(message: &Message) -> Self {
+        Self {
+            stored_ms: message.store_timestamp,
+            queue: message.queue_id,
+            offset: message.queue_offset,
+            id: message.id(),
+            tag: message.tags().map(str::to_owned),
+            keys: message.keys().map(str::to_owned),
+            body: String::from_utf8_lossy(&message.body).into_owned(),
+            properties: message.properties.iter().cloned().collect(),
+        }
     }
 }
 

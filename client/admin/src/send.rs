@@ -8,6 +8,7 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::send::{Send, SendMessageReply};
 use protocol::id::UniqueIds;
+use protocol::kafka::records::send_flags;
 use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
 use protocol::properties::{self, name as property};
 use protocol::record::{JavaHash, PROPERTIES_BYTES_MAX};
@@ -50,7 +51,13 @@ impl Cluster {
         batch: bool,
         now_ms: i64,
     ) -> Result<Sent, Error> {
-        self.send_with(to, header(to, properties, batch, now_ms), body).await
+        // A record states its time and its missing value in its properties.
+        let born_ms = properties::get_number(properties.as_bytes(), property::BORN_TIMESTAMP);
+        let header = Send {
+            sys_flag: send_flags(properties.as_bytes(), &body),
+            ..header(to, properties, batch, born_ms.unwrap_or(now_ms))
+        };
+        self.send_with(to, header, body).await
     }
 
     pub(crate) async fn send_with(
@@ -143,6 +150,33 @@ pub struct Draft {
     pub delay_ms: Option<i64>,
     /// The broker and the queue that the message came from. Messages of one queue stay together and in order.
     pub origin: Option<(String, i32)>,
+    /// The names of the properties that [`crate::record::convert`] has made, in the order of the record's headers.
+    pub record_properties: Vec<String>,
+}
+
+impl Draft {
+    pub fn is_record(&self) -> bool {
+        self.properties.contains_key(protocol::kafka::PROPERTY)
+    }
+
+    /// The properties in the order in which they must be stored.
+    pub fn ordered_properties(&self) -> Vec<(&str, &str)> {
+        let first = BTreeSet::from_iter(&self.record_properties);
+        let others = self.properties.keys().filter(|name| !first.contains(name));
+        let names = self.record_properties.iter().chain(others);
+        names
+            .filter_map(|name| Some((name.as_str(), self.properties.get(name)?.as_str())))
+            .collect()
+    }
+
+    /// Removes the properties of an earlier send or delivery, and returns their names.
+    pub fn remove_managed(&mut self) -> Vec<String> {
+        let managed = self.properties.keys().filter(|name| is_managed(name));
+        let names =
+            Vec::from_iter(managed.filter(|name| !self.record_properties.contains(name)).cloned());
+        self.properties.retain(|name, _| !names.contains(name));
+        names
+    }
 }
 
 /// Messages that have been checked, and can be sent.
@@ -164,7 +198,7 @@ struct Checked {
     body: Vec<u8>,
     properties: Vec<u8>,
     queue: Option<BrokerQueue>,
-    /// A broker reads the properties that delay or place a message only from a single send.
+    /// A broker reads the properties that delay or place a message, and its flags, only from a single send.
     is_single: bool,
 }
 
@@ -235,7 +269,10 @@ fn check_body(draft: &Draft, compacted: bool, bytes_max: usize) -> Result<(), St
         _ if compacted && !draft.properties.contains_key(property::KEYS) => {
             Err("a message for a compacted topic needs a key".to_owned())
         }
-        0 if !compacted => Err("the body is empty, and brokers refuse such a message".to_owned()),
+        0 if !compacted => Err(
+            "the body is empty, and brokers refuse such a message; only a `record` can be empty"
+                .to_owned(),
+        ),
         bytes if bytes > bytes_max => Err(format!(
             "the body has {bytes} bytes, and the broker's maxMessageSize is {bytes_max}"
         )),
@@ -254,14 +291,9 @@ pub fn is_managed(name: &str) -> bool {
 }
 
 impl MessageImport {
-    fn check(&mut self, draft: Draft, id: String) -> Result<Checked, String> {
-        let Draft { body, properties: mut given, delay_ms, origin, .. } = draft;
-        given.retain(|name, _| {
-            if is_managed(name) && !self.ignored.contains(name) {
-                self.ignored.insert(name.clone());
-            }
-            !is_managed(name)
-        });
+    fn check(&mut self, mut draft: Draft, id: String) -> Result<Checked, String> {
+        self.ignored.extend(draft.remove_managed());
+        let delay_ms = draft.delay_ms;
         match (delay_ms.unwrap_or(0), self.delay_ms_max) {
             (..0, _) => return Err("the delay is negative".to_owned()),
             (ms, max) if ms > max => {
@@ -270,10 +302,10 @@ impl MessageImport {
             _ => {}
         }
         let delay = delay_ms.filter(|ms| *ms > 0).map(|ms| ms.to_string());
-        given.extend(delay.map(|ms| (property::TIMER_DELAY_MS.to_owned(), ms)));
-        given.insert(property::UNIQ_KEY.to_owned(), id.clone());
+        draft.properties.extend(delay.map(|ms| (property::TIMER_DELAY_MS.to_owned(), ms)));
+        draft.properties.insert(property::UNIQ_KEY.to_owned(), id.clone());
         let mut properties = Vec::new();
-        for (name, value) in &given {
+        for (name, value) in draft.ordered_properties() {
             let is_valid =
                 |text: &str| !text.is_empty() && text.bytes().all(|it| it > properties::VALUE_END);
             if !is_valid(name) || !is_valid(value) {
@@ -290,13 +322,15 @@ impl MessageImport {
                 properties.len()
             ));
         }
+        let Draft { body, properties: given, origin, .. } = draft;
         let by_key =
             || given.get(property::SHARDING_KEY).map(|key| queue_of(key, self.queues.len()));
         let queue =
             origin.map(|(broker, queue)| queue_like(&self.queues, &broker, queue)).or_else(by_key);
         let queue = queue.map(|index| self.queues[index].clone());
         let placing = [property::TIMER_DELAY_MS, property::LITE_TOPIC, property::PRIORITY];
-        let is_single = placing.iter().any(|name| given.contains_key(*name));
+        let is_single = placing.iter().any(|name| given.contains_key(*name))
+            || send_flags(&properties, &body) != 0;
         Ok(Checked { id, body, properties, queue, is_single })
     }
 

@@ -6,6 +6,7 @@ mod changes;
 mod client;
 mod clients;
 mod commands;
+mod decoding;
 mod definitions;
 mod engines;
 mod faults;

@@ -15,6 +15,10 @@ use protocol::record::{Record, sys_flag};
 
 use crate::grpc::{check, time};
 
+/// The user property with all stored properties of a Kafka record, whose order is that of its headers. No message can
+/// have this name.
+pub const STORED_PROPERTIES: &str = "\u{1}";
+
 /// Names that mean something to servers only and are not shown among a message's own properties.
 const INTERNAL: [&str; 9] = [
     name::SHARDING_KEY,

@@ -29,6 +29,7 @@ pub fn messages(
     broker: &str,
     topic: &Resource,
     in_order: bool,
+    wants_stored_properties: bool,
 ) -> Vec<Taken> {
     let starts = starts(popped.header.start_offset_info.as_deref().unwrap_or_default());
     let counts = match &popped.header.order_count_info {
@@ -38,7 +39,17 @@ pub fn messages(
     let mut taken = Vec::with_capacity(popped.records.len());
     for piece in &popped.records {
         read(popped, piece.clone(), &mut taken, |record, records| {
-            message(popped, record, records, broker, topic, &starts, &counts)
+            let mut taken = message(popped, record, records, broker, topic, &starts, &counts)?;
+            if wants_stored_properties
+                && properties::contains(record.properties, protocol::kafka::PROPERTY)
+            {
+                let stored = String::from_utf8_lossy(record.properties).into_owned();
+                taken
+                    .message
+                    .user_properties
+                    .insert(crate::message::STORED_PROPERTIES.to_owned(), stored);
+            }
+            Some(taken)
         });
     }
     taken

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod common;
 mod contents;
 mod dead_letters;
+mod found;
 pub mod group;
 pub mod message;
 mod reset;

@@ -3,6 +3,7 @@
 mod input;
 mod lines;
 mod producer;
+mod record;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _, Write};
@@ -37,6 +38,7 @@ const READ_AHEAD_BYTES: usize = 4 * BATCH_BYTES_MAX;
   ferromq pub orders 'hello'
   ferromq pub orders -t created -k order-17 '{\"id\": 17}'
   ferromq pub invoices --file invoice.pdf
+  ferromq pub shop.orders -k order-17 --subject shop.orders-value -H source=web '{\"id\": 17}'
   tail -F access.log | ferromq pub access
   ferromq pub orders --key-field id --order-by-key < orders.jsonl
   ferromq sub orders --since start --no-follow -o json | ferromq pub copy --input json")]
@@ -87,6 +89,8 @@ pub struct Args {
     pub output: Format,
     #[command(flatten)]
     pub target: Target,
+    #[command(flatten)]
+    pub record: record::Flags,
 }
 
 impl Args {
@@ -96,7 +100,8 @@ impl Args {
 
     fn input(&self) -> Result<Input, Failure> {
         let has_line_keys = self.key_separator.is_some() || self.key_field.is_some();
-        let is_whole = self.body().is_some() || self.file.is_some() && !has_line_keys;
+        let is_whole =
+            self.body().is_some() || self.record.tombstone || self.file.is_some() && !has_line_keys;
         let input = self.input.unwrap_or(if is_whole { Input::Raw } else { Input::Lines });
         let problem = if self.body().is_some() && input != Input::Raw {
             "--input applies to standard input or --file, not to a body on the command line"
@@ -145,6 +150,7 @@ impl Args {
             order_by_key: self.order_by_key,
             keep_ids: self.keep_ids,
             sends_empty_lines: false,
+            writer: record::Writer::new(&self.record, &self.target, &self.topic)?,
         })
     }
 }
@@ -158,7 +164,11 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let mut producer = Producer::new(&cluster, &args.topic).await?;
     if input == Input::Raw {
         let body = whole_body(&args).await?;
-        let message = [producer.prepare(template.complete(Draft { body, ..Draft::default() })?)];
+        let message = [producer.prepare(template.complete(
+            Draft { body, ..Draft::default() },
+            None,
+            false,
+        )?)];
         let sent = producer.send(&message).await?;
         if !args.quiet {
             print_sent(&args, &sent, &message[0].id, out)?;
@@ -166,7 +176,8 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         return producer.finish();
     }
     producer.is_stream = true;
-    template.sends_empty_lines = args.key.is_some() && producer.is_compacted().await;
+    template.sends_empty_lines =
+        args.key.is_some() && !template.writer.is_used() && producer.is_compacted().await;
     let is_json = input == Input::Json;
     let is_file = args.file.as_ref().is_some_and(|path| path.is_file());
     // Standard input may be silent for a long time, which is no reason to report progress.
@@ -186,6 +197,9 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
 }
 
 async fn whole_body(args: &Args) -> Result<Vec<u8>> {
+    if args.record.tombstone {
+        return Ok(Vec::new());
+    }
     if let Some(body) = args.body() {
         return Ok(body.as_bytes().to_vec());
     }

@@ -7,7 +7,7 @@ mod pipe;
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
-use std::io::Write;
+use std::io::{IsTerminal as _, Write};
 use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
@@ -33,6 +33,7 @@ use crate::outage::Outage;
 use crate::target::Target;
 use crate::terminal::notice;
 use crate::time::{self, Moment};
+use crate::viewer::{self, Viewer};
 use crate::{complete, names, progress};
 use format::CSV_HEADER;
 pub use format::Shape;
@@ -91,7 +92,7 @@ pub struct Args {
     /// Run this shell command for each message, with the body on standard input and FERROMQ_MESSAGE_* variables;
     /// exit status 0 acknowledges the message, and any other status retries it
     #[arg(long, value_name = "COMMAND", help_heading = "Consumer group")]
-    #[arg(requires = "group", conflicts_with = "output")]
+    #[arg(requires = "group", conflicts_with_all = ["output", "decode", "key_format"])]
     pub exec: Option<String>,
     /// Time after which a message returns to the group if this process is killed; it is extended while the process lives
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = invisible)]
@@ -102,6 +103,8 @@ pub struct Args {
     pub output: Shape,
     #[command(flatten)]
     pub target: Target,
+    #[command(flatten)]
+    pub decoding: viewer::Flags,
 }
 
 fn invisible(text: &str) -> Result<Duration, String> {
@@ -147,10 +150,13 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     if args.output == Shape::Csv {
         writeln!(out, "{CSV_HEADER}")?;
     }
+    let decodes = args.output.decodes(std::io::stdout().is_terminal());
+    let viewer = Viewer::new(&cluster, &args.target, &args.topic, &args.decoding, decodes).await;
     if let Some(group) = &args.group {
-        return consume(cluster, &args, group, broker_queues.first(), out).await;
+        return consume(cluster, &args, group, broker_queues.first(), &viewer, out).await;
     }
-    let mut printer = Printer { out, shape: args.output, left: args.limit.unwrap_or(u64::MAX) };
+    let mut printer =
+        Printer { out, shape: args.output, viewer: &viewer, left: args.limit.unwrap_or(u64::MAX) };
     let since = if waited || args.offset.is_some() { Some(From::Start) } else { args.since };
     let mut readings = Vec::new();
     for broker_queue in selected(broker_queues, &args)? {
@@ -178,6 +184,7 @@ async fn consume(
     args: &Args,
     group: &str,
     first_queue: Option<&BrokerQueue>,
+    viewer: &Viewer,
     out: &mut dyn Write,
 ) -> Result<()> {
     let exec = args.exec.as_deref();
@@ -205,6 +212,7 @@ async fn consume(
         group,
         exec,
         shape: args.output,
+        viewer,
         limit: args.limit.unwrap_or(u64::MAX),
         follows: !args.no_follow,
         invisible: args.invisible,
@@ -488,6 +496,7 @@ fn wanted(args: &Args) -> Pull<'_> {
 struct Printer<'o> {
     out: &'o mut dyn Write,
     shape: Shape,
+    viewer: &'o Viewer,
     left: u64,
 }
 
@@ -507,7 +516,7 @@ impl Printer<'_> {
         }
         self.left -= 1;
         let broker = &from.broker_queue.queue.broker_name;
-        self.out.write_all(&self.shape.line(message, broker, None)?)?;
+        self.out.write_all(&self.shape.line(self.viewer, message, broker, None)?)?;
         // Flush at once, so that a program that reads from a pipe gets each message as it arrives.
         self.out.flush().context("the output was closed")
     }

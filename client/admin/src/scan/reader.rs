@@ -192,7 +192,7 @@ impl Messages {
     fn decode(&mut self, stored: &StoredRecord) -> Result<(), Error> {
         let Reader { source, options, .. } = &self.reader;
         let decoded = each_message(stored.bytes(), &mut |record, stored_bytes| {
-            let message = Message::new(record, stored_bytes);
+            let message = Message::new(record, stored_bytes).with_stand_in(stored.bytes());
             if self.offsets.contains(&message.queue_offset) && has_tag(&message, &options.tags) {
                 self.decoded.push(message);
             }

@@ -36,6 +36,8 @@ pub struct Context {
     pub user: Option<String>,
     /// The check for the messages that the call returns.
     pub copies: auth::CopyCheck,
+    /// Whether a received Kafka record also has [`crate::message::STORED_PROPERTIES`].
+    pub wants_stored_properties: bool,
     /// How long the client waits, from when the request came.
     pub timeout: Option<Duration>,
     /// The receive call that this request is, or that this heartbeat ends.
@@ -56,6 +58,7 @@ impl Context {
             user: None,
             timeout: None,
             copies: auth::CopyCheck::default(),
+            wants_stored_properties: false,
             receive_id: None,
             connection,
         }

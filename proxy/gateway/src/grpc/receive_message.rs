@@ -51,6 +51,7 @@ struct ReceiveRequest {
     /// Present if the call has an attempt id and its receipts are renewed.
     attempt: Option<Attempt>,
     copies: auth::CopyCheck,
+    wants_stored_properties: bool,
 }
 
 pub(crate) async fn receive_message(
@@ -183,6 +184,7 @@ async fn wanted(
         attempt_id: request.attempt_id,
         attempt,
         copies: context.copies.clone(),
+        wants_stored_properties: context.wants_stored_properties,
     })
 }
 
@@ -315,7 +317,13 @@ async fn take(
     let mut taken = if wanted.lite {
         popped::lite_messages(&popped, &wanted.broker, &wanted.topic)
     } else {
-        popped::messages(&popped, &wanted.broker, &wanted.topic, wanted.in_order)
+        popped::messages(
+            &popped,
+            &wanted.broker,
+            &wanted.topic,
+            wanted.in_order,
+            wanted.wants_stored_properties,
+        )
     };
     if let Err(refusal) = wanted.copies.records(&popped.records) {
         give_back(&gateway, &wanted, taken.into_iter().map(|taken| taken.handle));

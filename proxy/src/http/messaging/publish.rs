@@ -47,6 +47,8 @@ pub(super) struct PublishQuery {
     lite_topic: Option<String>,
     /// The body is JSON, and is stored in the format of the registry's schema that has this id.
     schema_id: Option<u32>,
+    /// Like `schemaId`, with the newest schema of this subject.
+    subject: Option<String>,
     /// With `schemaId`, whether the stored body gets Confluent's prefix; the default is true.
     prefix: Option<bool>,
     /// With `schemaId`, a Protobuf message other than the first.
@@ -86,7 +88,12 @@ pub(super) async fn publish(
         ..SystemProperties::default()
     };
     let mut body = call.request.body.clone();
-    if let Some(schema) = query.schema_id.map(|id| (id, query.message.clone())) {
+    let mut schema_id = query.schema_id;
+    if let Some(subject) = &query.subject {
+        let encoder = rules::subject_encoder(bridge(&proxy)?, &call.caller, "subject", subject);
+        schema_id = Some(Box::pin(encoder).await?.id());
+    }
+    if let Some(schema) = schema_id.map(|id| (id, query.message.clone())) {
         body = Box::pin(rules::encode_body(
             bridge(&proxy)?,
             &call.caller,
@@ -117,10 +124,17 @@ pub(super) async fn publish(
 impl PublishQuery {
     /// Refuses parameters that would silently lose their effect.
     fn check(&self) -> Result<()> {
-        if self.schema_id.is_none() && (self.prefix.is_some() || self.message.is_some()) {
+        if self.schema_id.is_some() && self.subject.is_some() {
+            let message = "the parameters `schemaId` and `subject` cannot be combined";
+            return Err(Error::invalid_parameter("subject", message));
+        }
+        if self.schema_id.is_none()
+            && self.subject.is_none()
+            && (self.prefix.is_some() || self.message.is_some())
+        {
             return Err(Error::invalid_parameter(
                 "schemaId",
-                "the parameters `prefix` and `message` need `schemaId`",
+                "the parameters `prefix` and `message` need `schemaId` or `subject`",
             ));
         }
         let kinds = [

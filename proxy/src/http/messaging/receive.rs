@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use admin::record::{Contents, Parts};
 use api::{Call, Error, Json, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,10 +15,14 @@ use protocol::grpc::{
     Broker, ClientType, Code, Encoding, FilterExpression, FilterType, Message, MessageQueue,
     ReceiveMessageRequest,
 };
+use protocol::kafka::records::Body;
+use protocol::record::sys_flag;
 use proxy_gateway::grpc::direct::receive_message;
 use proxy_gateway::grpc::status::Failure;
 use proxy_gateway::grpc::{check, time};
 use proxy_gateway::lite;
+use proxy_gateway::message::STORED_PROPERTIES;
+use registry::{KeyFormat, Reading, TopicFormats};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use schemars::JsonSchema;
@@ -52,7 +57,7 @@ pub(super) struct ReceiveQuery {
     /// The time after which an unacknowledged message is delivered again. The default is 60,000, and the range is 10,000
     /// to 43,200,000, unless the proxy sets others.
     invisible_ms: Option<u32>,
-    /// A body that has a schema is replaced by its JSON.
+    /// A body that has a schema is replaced by its JSON, and the key of a record is decoded to `decodedKey`.
     decode: Option<bool>,
 }
 
@@ -99,10 +104,23 @@ struct ReceivedMessage {
     /// With `decode`, the reason why the body is still the stored one.
     #[serde(skip_serializing_if = "Option::is_none")]
     decode_error: Option<String>,
+    #[serde(flatten)]
+    kafka: RecordFields,
 }
 
-/// Turns a body into JSON, given its encoded properties. Returns `None` if it has no schema.
-type Decoder<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Result<String, String>>;
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct RecordFields {
+    /// True if the value is null. An empty value lacks this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tombstone: Option<bool>,
+    /// Set if the message was written as a Kafka record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    record: Option<Parts>,
+    /// With `decode`, the key of a record if it has a schema.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded_key: Option<Reading>,
+}
 
 pub(super) async fn receive(
     proxy: Arc<Proxy>,
@@ -132,11 +150,10 @@ pub(super) async fn receive(
     let is_slow = formats.is_some() || messages.iter().any(is_compressed);
     let convert = move || {
         let mut room = PLAIN_BYTES_MAX as usize;
-        let decode = |properties: &[u8], body: &[u8]| {
-            Some(formats.as_ref()?.decode_message(properties, body)?.json)
-        };
-        let decoder = formats.as_ref().map(|_| &decode as Decoder<'_>);
-        messages.into_iter().map(|it| ReceivedMessage::new(it, &mut room, decoder)).collect()
+        messages
+            .into_iter()
+            .map(|it| ReceivedMessage::new(it, &mut room, formats.as_ref()))
+            .collect()
     };
     let messages = if is_slow {
         let converted = spawn_blocking(convert).await;
@@ -250,6 +267,7 @@ async fn pop(
     request.long_polling_timeout = Some(time::duration(wait.as_millis() as i64));
     let mut context = context(&call.request, Some(wait + GRACE));
     context.copies = call.caller.copy_check(&call.query.topic);
+    context.wants_stored_properties = true;
     let mut messages = Vec::new();
     for answer in receive_message(&proxy.gateway, &context, request).await {
         match answer.content {
@@ -263,13 +281,28 @@ async fn pop(
 
 impl ReceivedMessage {
     /// `room` is the number of bytes that the answer still has for decompressed and decoded bodies.
-    fn new(message: Message, room: &mut usize, decoder: Option<Decoder<'_>>) -> Self {
+    fn new(mut message: Message, room: &mut usize, formats: Option<&TopicFormats>) -> Self {
+        let stored_properties = message.user_properties.remove(STORED_PROPERTIES);
         let system = message.system_properties.unwrap_or_default();
         let was_compressed = system.body_encoding() == Encoding::Gzip;
         let plain = (was_compressed && *room > 0).then(|| decompress(&message.body).ok()).flatten();
         *room = room.saturating_sub(plain.as_ref().map_or(0, Vec::len));
         let compressed = was_compressed && plain.is_none();
-        let decoded = decoder.and_then(|decode| {
+        let born_ms = system.born_timestamp.as_ref().map(time::timestamp_ms);
+        let kafka = match &stored_properties {
+            Some(stored) => RecordFields::new(
+                stored.as_bytes(),
+                &message.body,
+                was_compressed,
+                born_ms,
+                formats,
+            ),
+            None => RecordFields {
+                tombstone: message.body.is_empty().then_some(true),
+                ..RecordFields::default()
+            },
+        };
+        let decoded = formats.and_then(|formats| {
             if compressed || *room == 0 {
                 return Some(Err(
                     "the body cannot be decompressed, or the answer exceeds 64 MiB".to_owned()
@@ -279,7 +312,10 @@ impl ReceivedMessage {
             let all = own.chain(system.tag.iter().map(|it| (protocol::properties::name::TAGS, it)));
             let properties: String =
                 all.flat_map(|(name, value)| [name, "\u{1}", value.as_str(), "\u{2}"]).collect();
-            decode(properties.as_bytes(), plain.as_deref().unwrap_or(&message.body))
+            let body = plain.as_deref().unwrap_or(&message.body);
+            let value = Body::of(properties.as_bytes(), body).value;
+            let reading = formats.read_value(properties.as_bytes(), value)?;
+            Some(reading.json.ok_or_else(|| reading.error.unwrap_or_default()))
         });
         let (json, decode_error) =
             decoded.transpose().map_or_else(|it| (None, Some(it)), |it| (it, None));
@@ -302,12 +338,35 @@ impl ReceivedMessage {
             order_by: system.message_group,
             traceparent: system.trace_context,
             attempt: system.delivery_attempt.unwrap_or(1),
-            born_ms: system.born_timestamp.as_ref().map(time::timestamp_ms),
+            born_ms,
             stored_ms: system.store_timestamp.as_ref().map(time::timestamp_ms),
             body,
             body_base64,
             compressed,
             decode_error,
+            kafka,
+        }
+    }
+}
+
+impl RecordFields {
+    fn new(
+        properties: &[u8],
+        body: &[u8],
+        is_compressed: bool,
+        born_ms: Option<i64>,
+        formats: Option<&TopicFormats>,
+    ) -> Self {
+        let mut stored = admin::record::stored(properties, body, born_ms.unwrap_or_default());
+        stored.sys_flag = if is_compressed { sys_flag::COMPRESSED } else { 0 };
+        let contents = Contents::of(&stored);
+
+        let key = formats.zip(contents.key());
+        let key = key.map(|(formats, key)| formats.decode_key(properties, key, KeyFormat::Auto));
+        Self {
+            tombstone: contents.is_tombstone.then_some(true),
+            record: contents.parts(None, usize::MAX),
+            decoded_key: key.and_then(Reading::of_key),
         }
     }
 }

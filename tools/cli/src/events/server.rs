@@ -183,7 +183,7 @@ impl Server {
         Self { out, dry_run, yes, ..Self::with_target(Target { proxy, ..target }) }
     }
 
-    pub(super) fn with_target(target: Target) -> Self {
+    pub(crate) fn with_target(target: Target) -> Self {
         let Target { namesrv, context, cluster, encryption, proxy } = target;
         Self { namesrv, cluster, ..Self::at(proxy, context, encryption) }
     }

@@ -9,10 +9,11 @@ use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
 use super::common::{Common, Output};
+use super::found::show;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::notice;
-use crate::{complete, kafka_text, names, publish, subscribe};
+use crate::{complete, names, publish, subscribe, viewer};
 
 /// Find, track, read and send messages.
 #[derive(Debug, clap::Args)]
@@ -46,6 +47,8 @@ enum Command {
         key: String,
         #[command(flatten)]
         common: Common,
+        #[command(flatten)]
+        decoding: viewer::Flags,
     },
     /// Show which groups have consumed a message
     Track {
@@ -91,12 +94,14 @@ struct Find {
     limit: i32,
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    decoding: viewer::Flags,
 }
 
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Criterion {
-    /// Find the messages with this key
+    /// Find the messages with this key; give an integer key or a key with a schema as text or JSON
     #[arg(short, long)]
     key: Option<String>,
     /// Find the message with this id, offset id or position (BROKER:QUEUE:OFFSET)
@@ -115,10 +120,11 @@ pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
             let admin = args.common.admin_for(Some(&mut args.topic)).await?;
             Ok(args.common.run_on(&admin, out, async |admin| find(admin, &args).await).await?)
         }
-        Command::Value { mut topic, key, common } => {
+        Command::Value { mut topic, key, common, decoding } => {
             let admin = common.admin_for(Some(&mut topic)).await?;
-            let value =
-                async |admin: &Admin| show(admin, &common, &topic, Selector::Value(&key), 1).await;
+            let value = async |admin: &Admin| {
+                show(admin, &common, &decoding, &topic, Selector::Value(&key), 1).await
+            };
             Ok(common.run_on(&admin, out, value).await?)
         }
         Command::Resend { mut topic, id, group, common } => {
@@ -142,22 +148,7 @@ async fn find(admin: &Admin, args: &Find) -> Result<Output, Failure> {
             Selector::Offset { queue: args.queue, offset: offset.unwrap_or_default() }
         }
     };
-    show(admin, &args.common, &args.topic, selector, args.limit).await
-}
-
-async fn show(
-    admin: &Admin,
-    common: &Common,
-    topic: &str,
-    selector: Selector<'_>,
-    limit: i32,
-) -> Result<Output, Failure> {
-    let mut found = admin.find_messages(topic, selector, limit).await?;
-    for message in found.iter_mut().filter(|_| common.output.is_for_people()) {
-        message.keys = message.keys.as_deref().map(kafka_text::key);
-        kafka_text::decode_headers(&mut message.properties);
-    }
-    Ok(Output::table("stored queue offset id tag keys body | properties", &found))
+    show(admin, &args.common, &args.decoding, &args.topic, selector, args.limit).await
 }
 
 async fn resend(

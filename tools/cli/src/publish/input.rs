@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::io::BufRead;
 
+use admin::record::{Parts, is_header};
 use admin::send::{Draft, is_managed};
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use json::path::Path;
+use protocol::kafka;
 use protocol::properties::{self, name};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::lines::Lines;
+use super::record::Writer;
 use crate::failure::Failure;
 
 /// The maximum size of a body. No broker accepts a larger message.
@@ -19,8 +22,7 @@ pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
 /// An escape in JSON takes six bytes.
 const JSON_BYTES_MAX: usize = 6 * BODY_BYTES_MAX;
 /// The fields of `sub -o json` and of the HTTP API's export that describe the stored message.
-const IGNORED_FIELDS: &str =
-    "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size";
+const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size decoded decodedKey";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Input {
@@ -44,6 +46,7 @@ pub(super) struct Template {
     pub(super) keep_ids: bool,
     /// An empty line deletes the key of a compacted topic. Otherwise it is skipped.
     pub(super) sends_empty_lines: bool,
+    pub(super) writer: Writer,
 }
 
 #[derive(Debug, Deserialize)]
@@ -60,6 +63,8 @@ struct JsonMessage {
     broker: Option<String>,
     queue: Option<i32>,
     truncated: Option<bool>,
+    record: Option<Parts>,
+    tombstone: Option<bool>,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
 }
@@ -104,7 +109,7 @@ impl Template {
             draft.properties.insert(name::KEYS.to_owned(), key.to_owned());
             line = body;
         }
-        self.complete(Draft { body: line, ..draft })
+        self.complete(Draft { body: line, ..draft }, None, false)
     }
 
     fn of_json(&self, line: &[u8]) -> Result<Draft> {
@@ -122,11 +127,16 @@ impl Template {
         let body = match (message.body, message.body_base64) {
             (Some(text), None) => text.into_bytes(),
             (None, Some(text)) => BASE64_STANDARD.decode(text).context("invalid `bodyBase64`")?,
+            (None, None) if message.tombstone == Some(true) => Vec::new(),
             _ => bail!("it must have exactly one of `body` and `bodyBase64`"),
         };
+        // An exported message already has the form of a tombstone.
+        let is_tombstone = message.tombstone == Some(true) && message.id.is_none();
+        ensure!(!is_tombstone || body.is_empty(), "a tombstone cannot have a body");
         let queue = message.queue.filter(|_| message.order_by.is_none());
         let mut properties = message.properties.unwrap_or_default();
-        properties.retain(|name, _| !is_managed(name));
+        let is_record = properties.contains_key(kafka::PROPERTY);
+        properties.retain(|name, _| !is_managed(name) || is_record && is_header(name));
         let keys = message.keys.map(|keys| keys.join(" "));
         let fields =
             [(name::TAGS, message.tag), (name::KEYS, keys), (name::SHARDING_KEY, message.order_by)];
@@ -137,22 +147,30 @@ impl Template {
                 None => None,
             };
         }
-        self.complete(Draft {
+        let draft = Draft {
             body,
             properties,
             id: message.id.filter(|_| self.keep_ids),
             delay_ms: message.delay_ms,
             origin: queue.map(|queue| (message.broker.unwrap_or_default(), queue)),
-        })
+            record_properties: Vec::new(),
+        };
+        self.complete(draft, message.record, is_tombstone)
     }
 
     /// Applies the flags to a message, and checks its properties.
-    pub(super) fn complete(&self, mut draft: Draft) -> Result<Draft> {
+    pub(super) fn complete(
+        &self,
+        mut draft: Draft,
+        parts: Option<Parts>,
+        is_tombstone: bool,
+    ) -> Result<Draft> {
         draft.properties.extend(self.properties.clone());
         draft.delay_ms = self.delay_ms.or(draft.delay_ms);
         if let Some(path) = &self.key_field {
             draft.properties.insert(name::KEYS.to_owned(), field(&draft.body, path)?);
         }
+        let mut draft = self.writer.convert(draft, parts, is_tombstone)?;
         if self.order_by_key {
             let key = draft.properties.get(name::KEYS).context("--order-by-key needs a key")?;
             draft.properties.insert(name::SHARDING_KEY.to_owned(), key.clone());

@@ -10,6 +10,7 @@ use admin::{Error, ErrorKind};
 use anyhow::{Context as _, Result, ensure};
 use protocol::header::send::SendMessageReply;
 use protocol::id::UniqueIds;
+use protocol::kafka::records::send_flags;
 use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
 use protocol::perm;
 use protocol::properties::{self, name};
@@ -41,7 +42,7 @@ pub(super) struct Outgoing {
     body: Vec<u8>,
     properties: Vec<u8>,
     queue: Queue,
-    /// A broker reads the properties that delay or place a message only from a single send.
+    /// A broker reads the properties that delay or place a message, and its flags, only from a single send.
     is_single: bool,
 }
 
@@ -127,12 +128,13 @@ impl<'c> Producer<'c> {
     }
 
     /// Gives a message its id and its queue.
-    pub(super) fn prepare(&mut self, draft: Draft) -> Outgoing {
-        let Draft { body, properties: mut given, id, delay_ms, origin } = draft;
-        let id = id.unwrap_or_else(|| self.ids.next(clock::now_ms()).encode());
-        given.extend(delay_ms.map(|ms| (name::TIMER_DELAY_MS.to_owned(), ms.to_string())));
+    pub(super) fn prepare(&mut self, mut draft: Draft) -> Outgoing {
+        let id = draft.id.take().unwrap_or_else(|| self.ids.next(clock::now_ms()).encode());
+        let delay = draft.delay_ms.map(|ms| (name::TIMER_DELAY_MS.to_owned(), ms.to_string()));
+        draft.properties.extend(delay);
         let own = [(name::WAIT_STORE_MSG_OK, "true"), (name::UNIQ_KEY, &id)];
-        let properties = properties::encode(given.iter().map(|(k, v)| (&**k, &**v)).chain(own));
+        let properties = properties::encode(draft.ordered_properties().into_iter().chain(own));
+        let Draft { body, properties: given, origin, .. } = draft;
         let by_key = given.get(name::SHARDING_KEY).map(|key| queue_of(key, self.ordered.len()));
         let by_origin =
             origin.as_ref().map(|(broker, queue)| queue_like(&self.ordered, broker, *queue));
@@ -142,7 +144,8 @@ impl<'c> Producer<'c> {
             None => by_origin.or(by_key).map_or(Queue::Any, Queue::Ordered),
         };
         let placing = [name::TIMER_DELAY_MS, name::LITE_TOPIC, name::PRIORITY];
-        let is_single = placing.iter().any(|name| given.contains_key(*name));
+        let is_single = placing.iter().any(|name| given.contains_key(*name))
+            || send_flags(&properties, &body) != 0;
         Outgoing { id, body, properties, queue, is_single }
     }
 

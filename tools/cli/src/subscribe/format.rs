@@ -1,13 +1,15 @@
 //! The output formats of `ferromq sub`.
 
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use admin::message::Message;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use protocol::properties::KEY_SEPARATOR;
 
 use crate::printable::{csv_cell, one_line};
-use crate::{kafka_text, output, time};
+use crate::terminal::notice;
+use crate::viewer::{Shown, Viewer};
+use crate::{output, time};
 
 /// The columns of `-o csv`, which are fields of the JSON format.
 pub(super) const CSV_HEADER: &str =
@@ -25,36 +27,45 @@ pub enum Shape {
 }
 
 impl Shape {
+    /// Whether the format is decoded by default. A program that reads plain bodies gets their stored bytes.
+    pub(super) fn decodes(self, is_terminal: bool) -> bool {
+        match self {
+            Self::Body => is_terminal,
+            Self::Wide | Self::Json | Self::Yaml => true,
+            Self::Csv => false,
+        }
+    }
+
     /// A message with its line break. `attempt` is the number of the delivery to a group.
     pub(super) fn line(
         self,
+        viewer: &Viewer,
         message: &Message,
         broker: &str,
         attempt: Option<i32>,
     ) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
-        match self {
-            Self::Body => line.clone_from(&message.body),
-            Self::Wide => {
-                let time = time::text(message.store_timestamp);
-                let (queue, offset) = (message.queue_id, message.queue_offset);
-                write!(line, "{time} queue={queue} offset={offset}")?;
-                let attempt = attempt.map(|it| it.to_string());
-                let (tag, key) = (message.tags(), message.keys().map(kafka_text::key));
-                for (name, value) in
-                    [("attempt", attempt.as_deref()), ("tag", tag), ("key", key.as_deref())]
-                {
-                    if let Some(value) = value {
-                        write!(line, " {name}={}", one_line(value))?;
-                    }
-                }
-                write!(line, " {}", one_line(&String::from_utf8_lossy(&message.body)))?;
+        let shown = || viewer.show(message, broker);
+        let whole = || {
+            let mut fields = as_json(message, broker, attempt);
+            for (name, value) in shown().fields() {
+                fields[name] = value;
             }
-            Self::Json => write!(line, "{}", as_json(message, broker, attempt))?,
+            fields
+        };
+        match self {
+            Self::Body if viewer.decodes() => line = decoded_body(message, shown()),
+            Self::Body => line.clone_from(&message.body),
+            Self::Wide => write_wide(&mut line, message, &shown(), attempt)?,
+            Self::Json => write!(line, "{}", whole())?,
             // JSON is also valid YAML.
-            Self::Yaml => write!(line, "- {}", as_json(message, broker, attempt))?,
+            Self::Yaml => write!(line, "- {}", whole())?,
             Self::Csv => {
-                let fields = as_json(message, broker, attempt);
+                let mut fields = as_json(message, broker, attempt);
+                if let Some(json) = viewer.decodes().then(shown).as_ref().and_then(Shown::json) {
+                    fields["body"] = json.into();
+                    fields["bodyBase64"] = BASE64_STANDARD.encode(&message.body).into();
+                }
                 let cell = |name: &str| csv_cell(&output::text(&fields[name]));
                 line = CSV_HEADER.split(',').map(cell).collect::<Vec<_>>().join(",").into_bytes();
             }
@@ -62,6 +73,57 @@ impl Shape {
         line.push(b'\n');
         Ok(line)
     }
+}
+
+/// A body that cannot be decoded keeps its bytes, and the reason goes to standard error.
+fn decoded_body(message: &Message, shown: Shown) -> Vec<u8> {
+    if let Some(reason) = shown.decoded.as_ref().and_then(|decoded| decoded.error.as_ref()) {
+        let Message { queue_id, queue_offset, .. } = message;
+        notice(&format!(
+            "queue {queue_id}, offset {queue_offset}: cannot decode the body: {reason}"
+        ));
+    }
+
+    match shown.json() {
+        Some(json) => json.into(),
+        None if io::stdout().is_terminal() => shown.text().into_bytes(),
+        None if shown.is_tombstone => b"null".to_vec(),
+        None => shown.value,
+    }
+}
+
+fn write_wide(
+    line: &mut Vec<u8>,
+    message: &Message,
+    shown: &Shown,
+    attempt: Option<i32>,
+) -> io::Result<()> {
+    let record = shown.record.as_ref();
+    let time = time::text(message.store_timestamp);
+    write!(line, "{time} queue={} offset={}", message.queue_id, message.queue_offset)?;
+
+    // The quotes show where the one key of a record, or one of its headers, ends.
+    let quoted = |text: &String| match record.is_some()
+        && (text.is_empty() || text.contains(char::is_whitespace))
+    {
+        true => serde_json::Value::from(text.as_str()).to_string(),
+        false => text.clone(),
+    };
+    let timestamp = record.and_then(|record| record.timestamp_ms).filter(|ms| *ms >= 0);
+    let fields = [
+        ("partition", record.and_then(|record| record.partition).map(|number| number.to_string())),
+        ("attempt", attempt.map(|number| number.to_string())),
+        ("timestamp", timestamp.map(time::text)),
+        ("tag", message.tags().map(str::to_owned)),
+        ("key", shown.key.as_ref().map(quoted)),
+    ];
+    let headers = shown.headers.iter().map(|header| ("header", Some(quoted(header))));
+    for (name, value) in fields.into_iter().chain(headers) {
+        if let Some(value) = value {
+            write!(line, " {name}={}", one_line(&value))?;
+        }
+    }
+    write!(line, " {}", one_line(&shown.annotated()))
 }
 
 /// Converts a message to JSON. Scripts rely on the field names, so they must not change.

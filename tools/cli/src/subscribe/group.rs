@@ -23,6 +23,7 @@ use crate::interrupt::Interrupts;
 use crate::outage::Outage;
 use crate::terminal::notice;
 use crate::time;
+use crate::viewer::Viewer;
 
 /// The timeout of a long poll.
 const WAIT: Duration = Duration::from_secs(5);
@@ -39,6 +40,7 @@ pub(super) struct Options<'a> {
     pub(super) group: &'a str,
     pub(super) exec: Option<&'a str>,
     pub(super) shape: Shape,
+    pub(super) viewer: &'a Viewer,
     pub(super) limit: u64,
     pub(super) follows: bool,
     pub(super) invisible: Duration,
@@ -237,7 +239,7 @@ impl Member<'_> {
     ) -> Result<Processed> {
         let (Options { group, shape, exec, .. }, pipe) = (self.options, self.pipe);
         let Some(script) = exec else {
-            let line = shape.line(message, broker, Some(attempt))?;
+            let line = shape.line(self.options.viewer, message, broker, Some(attempt))?;
             let print = async {
                 match pipe {
                     Some(pipe) => pipe.write(out, &line).await,

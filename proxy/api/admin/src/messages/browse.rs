@@ -47,9 +47,13 @@ pub(crate) async fn search(
     let (view, limit) =
         (View::with_fields(call.query.fields.as_deref())?, view::limit(call.query.limit)?);
     let view = state.view(view, &scope.topic, &call.caller).await;
+    let view = view.with_key_format(call.query.key_format);
+    let filter = filter.with_key_forms(|key| view.key_forms(key));
     // With the index, `hasHidden` would tell whether a hidden message has the key.
-    let mut key =
-        filter.key().filter(|_| call.caller.readable(&scope.topic).is_none()).map(str::to_owned);
+    let mut key = match filter.key().filter(|_| call.caller.readable(&scope.topic).is_none()) {
+        Some(forms) => Box::pin(admin.scan_key(&scope.topic, forms)).await,
+        None => None,
+    };
     if let Some((id, is_explicit)) = filter.id() {
         match admin.locate_message(&scope.topic, id).await {
             // Several copies can have this id, and the index finds all of them.
@@ -143,14 +147,16 @@ pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>>
 }
 
 pub(crate) async fn value(state: Arc<State>, call: Call) -> Result<Json<Message>> {
-    let located =
-        state.context.admin()?.locate_value(call.param("topic"), call.param("key")).await?;
+    let view = View::WHOLE.decoding(state.formats(call.param("topic"), &call.caller).await);
+    let forms = view.key_forms(call.param("key"));
+    let located = state.context.admin()?.locate_any_value(call.param("topic"), &forms).await?;
     require_readable(&call.caller, call.param("topic"), &located)?;
     whole(&state, &call, located).await
 }
 
 async fn whole(state: &State, call: &Call, located: Located) -> Result<Json<Message>> {
     let view = View::WHOLE.decoding(state.formats(call.param("topic"), &call.caller).await);
+    let view = view.with_partitions(state.kafka_topic(call.param("topic")).await);
     let shown = spawn_blocking(move || view.of_located(&located)).await;
     shown.map(Json).map_err(|error| Error::unavailable(error.to_string()))
 }
@@ -167,6 +173,8 @@ pub(crate) async fn export(state: Arc<State>, call: Call<MessageQuery>) -> Resul
         return Err(Error::invalid_parameter("after", reason));
     }
     let view = state.view(View::WHOLE, &scope.topic, &call.caller).await;
+    let view = view.with_key_format(call.query.key_format);
+    let filter = filter.with_key_forms(|key| view.key_forms(key));
     let (file_name, selection) = (format!("{}.jsonl", scope.topic), Arc::new((view, filter)));
     let slot = state.transfers.take().await?;
     let export = state.context.admin()?.export_messages(scope, call.query.offset).await?;
@@ -202,7 +210,7 @@ fn select_some(
             return true;
         }
         if let Some(it) =
-            view.select(filter, broker, &message.record(&message.encoded_properties()))
+            view.select(filter, broker, &message.whole_record(&message.encoded_properties()))
         {
             bytes += it.decoded.as_ref().and_then(|it| it.json.as_ref()).map_or(0, String::len);
             selected.push(Ok(it));

@@ -2,11 +2,11 @@
 
 use std::cell::LazyCell;
 
+use admin::key_search::has_any_key;
 use events::pattern::{Dialect, Pattern};
 use json::Json;
 use json::path::Path;
 use protocol::id::encode_offset_id;
-use protocol::kafka;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 use regex::bytes::{Regex, RegexBuilder};
@@ -33,7 +33,8 @@ pub(crate) struct Filter {
 enum Term {
     /// One of these tags.
     Tags(Vec<String>),
-    Key(String),
+    /// A key as it was given, and then its other stored forms.
+    Key(Vec<String>),
     Id(String),
     /// Text in the body, the tag, a key or a user's property. `NAME=VALUE` also matches that property.
     Text(String, Regex),
@@ -85,11 +86,21 @@ impl Filter {
         all.any(|term| matches!(term, Term::Text(..) | Term::Field(..)))
     }
 
-    /// A key that all matching messages have.
-    pub(crate) fn key(&self) -> Option<&str> {
+    /// Makes each key also stand for the forms in which a serializer stores it.
+    pub(crate) fn with_key_forms(mut self, forms_of: impl Fn(&str) -> Vec<String>) -> Self {
+        for term in self.terms.iter_mut().chain(&mut self.excluded) {
+            if let Term::Key(forms) = term {
+                *forms = forms_of(&forms[0]);
+            }
+        }
+        self
+    }
+
+    /// The forms of a key that all matching messages have.
+    pub(crate) fn key(&self) -> Option<&[String]> {
         self.terms
             .iter()
-            .find_map(|term| if let Term::Key(key) = term { Some(&**key) } else { None })
+            .find_map(|term| if let Term::Key(forms) = term { Some(&**forms) } else { None })
     }
 
     /// The id that the search asks for, and whether it was written as `id:`. A single term counts if it looks like an id.
@@ -119,15 +130,7 @@ impl Filter {
         let body = LazyCell::new(|| document(shown()));
         let holds = |term: &Term| match term {
             Term::Tags(tags) => has_tag(tags),
-            Term::Key(key) => {
-                properties::get_str(record.properties, name::KEYS).is_some_and(|keys| {
-                    kafka::has_key(
-                        keys,
-                        properties::contains(record.properties, kafka::PROPERTY),
-                        key,
-                    )
-                })
-            }
+            Term::Key(forms) => has_any_key(record.properties, forms),
             Term::Id(id) => is_named(broker, record, id),
             Term::Text(text, regex) => {
                 regex.is_match(record.body)
@@ -162,12 +165,14 @@ fn read_term(text: &str, follows: bool) -> Result<(Term, &str), String> {
         if value.is_empty() {
             return Err(format!("`{prefix}:` needs a value"));
         }
-        if !is_quoted {
+        // The commas of a JSON key do not separate alternatives.
+        let is_json_key = prefix == "key" && value.starts_with('{') && value.ends_with('}');
+        if !is_quoted && !is_json_key {
             syntax::check_value(prefix, &value)?;
         }
         let term = match prefix {
             "tag" => Term::Tags(value.split("||").map(|tag| tag.trim().to_owned()).collect()),
-            "key" => Term::Key(value),
+            "key" => Term::Key(vec![value]),
             _ => Term::Id(value),
         };
         return Ok((term, rest));

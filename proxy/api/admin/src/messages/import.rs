@@ -5,8 +5,11 @@ use std::sync::Arc;
 use admin::send::Draft;
 use api::{Call, Error, Json, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use protocol::kafka::records::{Record, send_flags};
 use protocol::properties::{self, name};
+use registry::{KeyFormat, Serializers};
 use remoting::blocking::spawn_blocking;
+use remoting::clock;
 use remoting::http::StatusCode;
 
 use crate::messages::state::State;
@@ -16,20 +19,22 @@ use crate::messages::types::messages::{ImportQuery, Imported, NewMessage};
 pub(crate) const BYTES_MAX: usize = 32 << 20;
 const MESSAGES_MAX: usize = 100_000;
 /// The fields of an export and of `ferromq sub -o json` that describe the stored copy of a message.
-const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size fields held decoded";
+const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size fields held decoded decodedKey";
 
 pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result<Json<Imported>> {
     let _slot = state.transfers.take().await?;
     let (text, keeps_ids) = (call.request.body.clone(), call.query.keep_ids == Some(true));
-    let drafts = spawn_blocking(move || drafts(&text, keeps_ids)).await;
+    let serializers = Box::pin(serializers(&state, &call)).await?;
+    let drafts = spawn_blocking(move || drafts(&text, keeps_ids, &serializers)).await;
     let drafts = drafts.map_err(|error| Error::unavailable(error.to_string()))??;
     let (count, bytes) = (drafts.len(), drafts.iter().map(|draft| draft.body.len()).sum());
     if let Some(mut check) = state.bridge.as_ref().and_then(|it| it.0.send_check(call.dry_run)) {
         for (index, draft) in drafts.iter().enumerate() {
             let stored =
                 properties::encode(draft.properties.iter().map(|(name, it)| (&**name, &**it)));
+            let flags = send_flags(&stored, &draft.body);
             if let Err(rejection) =
-                check.message(call.param("topic"), 0, &stored, &draft.body).await
+                check.message(call.param("topic"), flags, &stored, &draft.body).await
             {
                 let message = format!("message {}: {rejection}", index + 1);
                 return Err(Error { message, ..rejection.into() }.with("number", index + 1));
@@ -57,6 +62,32 @@ pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result
     }
     (answer.ids, answer.unconfirmed) = (imported.ids, imported.unconfirmed);
     Ok(Json(answer))
+}
+
+async fn serializers(state: &State, call: &Call<ImportQuery>) -> Result<Serializers> {
+    let ImportQuery { subject, message, key_subject, key_format, .. } = &call.query;
+    let key_format = key_format.unwrap_or_default();
+    if message.is_some() && subject.is_none() {
+        return Err(Error::invalid_parameter("message", "the parameter `message` needs `subject`"));
+    }
+    if key_subject.is_some() && key_format != KeyFormat::Auto {
+        let reason = "the parameters `keySubject` and `keyFormat` cannot be combined";
+        return Err(Error::invalid_parameter("keyFormat", reason));
+    }
+
+    let mut encoders = [None, None];
+    for (index, parameter, name) in [(0, "subject", subject), (1, "keySubject", key_subject)] {
+        let Some(name) = name else { continue };
+        let (bridge, _) = state.bridge.as_ref().ok_or_else(|| {
+            Error::unsupported(
+                "this proxy has no schema registry, because its event bridge is switched off",
+            )
+        })?;
+        encoders[index] =
+            Some(rules::subject_encoder(bridge, &call.caller, parameter, name).await?);
+    }
+    let [value, key] = encoders;
+    Ok(Serializers { value, message: message.clone(), key, key_format })
 }
 
 /// Collects the messages of an array or of JSON lines, and stops at the limit.
@@ -94,7 +125,7 @@ impl Collector {
     }
 }
 
-fn drafts(text: &[u8], keeps_ids: bool) -> Result<Vec<Draft>> {
+fn drafts(text: &[u8], keeps_ids: bool, serializers: &Serializers) -> Result<Vec<Draft>> {
     let mut messages = Collector::default();
     let read = messages.read(text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text));
     let numbered = |index: usize, reason: String| {
@@ -112,19 +143,47 @@ fn drafts(text: &[u8], keeps_ids: bool) -> Result<Vec<Draft>> {
             "the request has no message; send a JSON array or one JSON object on each line",
         ));
     }
-    let convert = |(index, message)| draft(message, keeps_ids).map_err(|it| numbered(index, it));
+    let convert = |(index, message)| {
+        record(message, keeps_ids, serializers).map_err(|it| numbered(index, it))
+    };
     messages.0.into_iter().enumerate().map(convert).collect()
+}
+
+/// Like [`draft`], but makes a Kafka record if the message or the request asks for one.
+fn record(
+    mut message: NewMessage,
+    keeps_ids: bool,
+    serializers: &Serializers,
+) -> Result<Draft, String> {
+    let parts = message.record.take();
+    // An exported message already has the form of a tombstone.
+    let is_tombstone = message.tombstone == Some(true) && message.id.is_none();
+    let draft = draft(message, keeps_ids)?;
+    if is_tombstone && !draft.body.is_empty() {
+        return Err("a tombstone cannot have a body".to_owned());
+    }
+    if parts.is_none() && !is_tombstone && !draft.is_record() && serializers.is_empty() {
+        return Ok(draft);
+    }
+
+    let edit = |record: &mut Record| {
+        if is_tombstone {
+            record.value = None;
+        }
+        serializers.apply(record)
+    };
+    admin::record::convert(draft, parts.unwrap_or_default(), &edit, clock::now_ms())
 }
 
 fn draft(message: NewMessage, keeps_ids: bool) -> Result<Draft, String> {
     let is_ignored = |name: &&String| IGNORED_FIELDS.split(' ').any(|it| it == *name);
     if let Some(name) = message.others.keys().find(|name| !is_ignored(name)) {
         return Err(format!(
-            "unknown field `{name}`; a new message has body or bodyBase64, tag, keys, properties, orderBy and delayMs"
+            "unknown field `{name}`; a new message has body or bodyBase64, tag, keys, properties, record, tombstone, orderBy and delayMs"
         ));
     }
     if message.keys.iter().flatten().any(|key| key.contains(' ')) {
-        return Err("a key must not contain a space, because a space separates keys".to_owned());
+        return Err("a key must not contain a space, because a space separates keys; `record.key` can have spaces".to_owned());
     }
     let NewMessage { tag, keys, order_by, delay_ms, id, broker, queue, .. } = message;
     let body = match (message.body, message.body_base64) {
@@ -137,6 +196,7 @@ fn draft(message: NewMessage, keeps_ids: bool) -> Result<Draft, String> {
         (None, Some(text)) => {
             BASE64_STANDARD.decode(text).map_err(|_| "`bodyBase64` is not valid Base64")?
         }
+        (None, None) if message.tombstone == Some(true) => Vec::new(),
         _ => return Err("it must have exactly one of `body` and `bodyBase64`".to_owned()),
     };
     let order_by = order_by.filter(|it| !it.is_empty());
@@ -155,7 +215,14 @@ fn draft(message: NewMessage, keeps_ids: bool) -> Result<Draft, String> {
             None => None,
         };
     }
-    Ok(Draft { body, properties, id: id.filter(|_| keeps_ids), delay_ms, origin })
+    Ok(Draft {
+        body,
+        properties,
+        id: id.filter(|_| keeps_ids),
+        delay_ms,
+        origin,
+        record_properties: Vec::new(),
+    })
 }
 
 #[cfg(test)]
@@ -168,7 +235,10 @@ mod tests {
             "[{\"body\": \"a\"}, {\"bodyBase64\": \"/w==\"}]",
             "\u{feff}{\"body\": \"a\", \"tag\": null}\r\n\r\n{\"bodyBase64\": \"/w==\", \"storedAt\": \"x\"}\r\n",
         ] {
-            let bodies = drafts(text.as_bytes(), false).unwrap().into_iter().map(|it| it.body);
+            let bodies = drafts(text.as_bytes(), false, &Serializers::default())
+                .unwrap()
+                .into_iter()
+                .map(|it| it.body);
             assert_eq!(Vec::from_iter(bodies), [b"a", b"\xff"]);
         }
     }
@@ -185,9 +255,17 @@ mod tests {
             (r#"{"tag": "a"}"#, "message 1: it must have"),
             (r#"{"body": "a", "truncated": true}"#, "message 1: its body is truncated"),
             (r#"{"bodyBase64": "!"}"#, "Base64"),
+            (r#"{"body": "a", "tombstone": true}"#, "a tombstone cannot have a body"),
+            (r#"{"body": "a", "keys": ["a"], "record": {"key": "b"}}"#, "a record has one key"),
+            (r#"{"body": "a", "record": {"key": 7}}"#, "must be text or"),
+            (r#"{"body": "a", "record": {"partition": 1}}"#, "describe a stored record"),
+            (
+                r#"{"body": "", "record": {"headers": [{"name": {"base64": "!"}}]}}"#,
+                "`record.headers[0]`",
+            ),
             (&many, "more than 100000"),
         ] {
-            let error = drafts(text.as_bytes(), false).unwrap_err();
+            let error = drafts(text.as_bytes(), false, &Serializers::default()).unwrap_err();
             assert!(error.message.contains(expected), "{error}");
         }
     }

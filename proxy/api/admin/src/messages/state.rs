@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin::locate::Located;
+use admin::topics::KafkaTopic;
 use api::{Call, Caller, Context, Error, Kind, Permission, READ, Result};
 use flow_api::Flows;
 use protocol::name::DEAD_LETTER_PREFIX;
@@ -16,6 +17,8 @@ use crate::messages::view::View;
 
 /// How long a request waits for a free slot.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long a request waits for the partition numbers of its topic.
+const PARTITIONS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct State {
@@ -74,7 +77,15 @@ impl State {
 
     /// Completes a view for a caller's request about a topic.
     pub(crate) async fn view(&self, view: View, topic: &str, caller: &Caller) -> View {
+        let view = view.with_partitions(self.kafka_topic(topic).await);
         view.decoding(self.formats(topic, caller).await).only(caller.readable(topic))
+    }
+
+    /// Messages are shown without their partitions if a broker is slow.
+    pub(crate) async fn kafka_topic(&self, topic: &str) -> Option<KafkaTopic> {
+        let admin = self.context.admin().ok()?;
+        let reading = Box::pin(KafkaTopic::read(admin.cluster(), topic));
+        tokio::time::timeout(PARTITIONS_WAIT_MAX, reading).await.ok()?
     }
 
     /// Finds the message that a route with [`message_permission`] names.

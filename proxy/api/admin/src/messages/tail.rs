@@ -70,6 +70,8 @@ pub(crate) async fn tail(state: Arc<State>, call: Call<MessageQuery>) -> Result<
     let (admin, (scope, filter, after)) = (state.context.admin()?.clone(), browse::parse(&call)?);
     let view = View::with_fields(call.query.fields.as_deref())?;
     let view = state.view(view, &scope.topic, &call.caller).await;
+    let view = view.with_key_format(call.query.key_format);
+    let filter = filter.with_key_forms(|key| view.key_forms(key));
     let select: Arc<Select<Message>> =
         Arc::new(move |broker: &str, record: &Record<'_>| view.select(&filter, broker, record));
     let mut scan = Scan {

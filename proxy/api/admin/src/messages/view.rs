@@ -6,18 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use admin::locate::{Located, Position, is_held};
+use admin::record::Contents;
+use admin::topics::KafkaTopic;
 use api::{Error, Readable, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use json::path::Path;
 use protocol::name::TRANSACTION_HALF_TOPIC;
 use protocol::properties::{self, name};
 use protocol::record::Record;
-use registry::{Decoded, TopicFormats};
+use registry::{KeyFormat, Reading, Registry, TopicFormats};
 
 use crate::messages::filter::Filter;
 use crate::messages::path::{document, read_path};
 use crate::messages::text;
-use crate::messages::types::messages::{DecodedBody, Held, Message};
+use crate::messages::types::messages::{Held, Message};
 
 /// The part of a body or a field that a list includes.
 pub(crate) const PREVIEW_BYTES: usize = 512;
@@ -29,15 +31,29 @@ pub(crate) struct View {
     body_bytes_max: usize,
     fields: Vec<Path>,
     formats: Option<TopicFormats>,
+    key_format: KeyFormat,
+    kafka: Option<Arc<KafkaTopic>>,
     /// The check of each message, and whether it has refused one. Clones share the flag.
     readable: Option<Arc<(Readable, AtomicBool)>>,
 }
 
 impl View {
-    pub(crate) const WHOLE: Self =
-        Self { body_bytes_max: usize::MAX, fields: Vec::new(), formats: None, readable: None };
-    pub(crate) const PREVIEW: Self =
-        Self { body_bytes_max: PREVIEW_BYTES, fields: Vec::new(), formats: None, readable: None };
+    pub(crate) const WHOLE: Self = Self {
+        body_bytes_max: usize::MAX,
+        fields: Vec::new(),
+        formats: None,
+        key_format: KeyFormat::Auto,
+        kafka: None,
+        readable: None,
+    };
+    pub(crate) const PREVIEW: Self = Self {
+        body_bytes_max: PREVIEW_BYTES,
+        fields: Vec::new(),
+        formats: None,
+        key_format: KeyFormat::Auto,
+        kafka: None,
+        readable: None,
+    };
 
     /// A preview with the values at these paths, which are separated by commas.
     pub(crate) fn with_fields(paths: Option<&str>) -> Result<Self> {
@@ -59,6 +75,23 @@ impl View {
     /// Makes the view decode Protobuf and Avro bodies.
     pub(crate) fn decoding(self, formats: Option<TopicFormats>) -> Self {
         Self { formats, ..self }
+    }
+
+    pub(crate) fn with_key_format(self, format: Option<KeyFormat>) -> Self {
+        Self { key_format: format.unwrap_or_default(), ..self }
+    }
+
+    /// Makes the view give the partitions of records.
+    pub(crate) fn with_partitions(self, topic: Option<KafkaTopic>) -> Self {
+        Self { kafka: topic.map(Arc::new), ..self }
+    }
+
+    /// The values of `KEYS` that a key in a request can stand for.
+    pub(crate) fn key_forms(&self, key: &str) -> Vec<String> {
+        match &self.formats {
+            Some(formats) => formats.key_forms(key),
+            None => Registry::default().key_forms("", key),
+        }
     }
 
     /// Makes the view leave out the messages that the caller may not read.
@@ -106,13 +139,20 @@ impl View {
             && filter.matches(&broker.name, &Record { body, ..record.clone() }, true)
     }
 
-    fn decode(&self, record: &Record<'_>) -> Option<Decoded> {
-        self.formats.as_ref()?.decode_message(record.properties, record.body)
+    fn decode(&self, record: &Record<'_>) -> Option<Reading> {
+        self.formats.as_ref()?.read_value(record.properties, admin::record::value(record))
+    }
+
+    fn decode_key(&self, record: &Record<'_>, key: &[u8]) -> Option<Reading> {
+        Reading::of_key(match &self.formats {
+            Some(formats) => formats.decode_key(record.properties, key, self.key_format),
+            None => Registry::default().decode_key(record.topic, key, self.key_format),
+        })
     }
 
     pub(crate) fn of_located(&self, Located { broker, message }: &Located) -> Message {
         let properties = message.encoded_properties();
-        let record = message.record(&properties);
+        let record = message.whole_record(&properties);
         let mut view = self.of(&broker.name, &record, self.decode(&record).as_ref());
         if is_held(&message.topic)
             && let Some(topic) = message.property(name::REAL_TOPIC)
@@ -127,14 +167,18 @@ impl View {
     }
 
     /// The body of `record` must be decompressed.
-    fn of(&self, broker: &str, record: &Record<'_>, decoded: Option<&Decoded>) -> Message {
+    fn of(&self, broker: &str, record: &Record<'_>, decoded: Option<&Reading>) -> Message {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let pairs = properties::pairs(record.properties);
         let properties: BTreeMap<_, _> =
             pairs.map(|(name, value)| (text(name), text(value))).collect();
         let offset_id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
         let (queue, offset) = (record.queue_id, record.queue_offset);
-        let (body, body_base64) = body(record.body, self.body_bytes_max);
+        let contents = Contents::of(record);
+        let stored_body = if contents.value.is_empty() { contents.value } else { record.body };
+        let (body, body_base64) = body(stored_body, self.body_bytes_max);
+        let partition = self.kafka.as_ref().and_then(|topic| topic.partition(broker, queue));
+        let decoded_key = contents.key().and_then(|key| self.decode_key(record, key));
         Message {
             topic: record.topic.to_owned(),
             broker: broker.to_owned(),
@@ -150,16 +194,14 @@ impl View {
             tag: properties.get(name::TAGS).cloned(),
             keys: keys(properties.get(name::KEYS).map(String::as_str)),
             properties,
-            size: record.body.len(),
+            size: stored_body.len(),
             truncated: record.body.len() > self.body_bytes_max,
             body,
             body_base64,
-            decoded: decoded.map(|Decoded { format, json }| DecodedBody {
-                format: *format,
-                json: json.as_ref().ok().map(|it| start(it, self.body_bytes_max).to_owned()),
-                truncated: json.as_ref().is_ok_and(|it| it.len() > self.body_bytes_max),
-                error: json.as_ref().err().cloned(),
-            }),
+            tombstone: contents.is_tombstone.then_some(true),
+            record: contents.parts(partition, self.body_bytes_max),
+            decoded: decoded.map(|reading| reading.clone().shortened(self.body_bytes_max)),
+            decoded_key: decoded_key.map(|reading| reading.shortened(self.body_bytes_max)),
             fields: self.fields(readable(record, decoded)),
             held: None,
         }
@@ -186,9 +228,11 @@ impl View {
     }
 }
 
-/// The decoded body, or else the stored one.
-fn readable<'a>(record: &Record<'a>, decoded: Option<&'a Decoded>) -> &'a [u8] {
-    decoded.and_then(|it| it.json.as_ref().ok()).map_or(record.body, |json| json.as_bytes())
+/// The decoded body, or else the stored value.
+fn readable<'a>(record: &Record<'a>, decoded: Option<&'a Reading>) -> &'a [u8] {
+    decoded
+        .and_then(|it| it.json.as_ref())
+        .map_or_else(|| admin::record::value(record), |json| json.as_bytes())
 }
 
 pub(crate) fn keys(keys: Option<&str>) -> Vec<String> {

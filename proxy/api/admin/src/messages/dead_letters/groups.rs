@@ -5,6 +5,7 @@ use std::sync::Arc;
 use admin::cluster::Outcome;
 use admin::dead_letters::{LetterFilter, Selection};
 use admin::locate::{Located, Position};
+use admin::record::Contents;
 use admin::scan::Select;
 use api::{Call, Caller, Error, Json, Kind, Lines, Missing, Result, VIEW};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -133,6 +134,7 @@ async fn selection(
     let (filter, mut content) = (Filter::of_request(q.as_deref())?, None::<Arc<Select<()>>>);
     if !filter.is_empty() {
         let view = state.view(View::PREVIEW, &dead_letter_topic(group), caller).await;
+        let filter = filter.with_key_forms(|key| view.key_forms(key));
         content = Some(Arc::new(move |broker: &str, record: &Record<'_>| {
             view.select(&filter, broker, record).map(drop)
         }));
@@ -143,6 +145,9 @@ async fn selection(
 fn item(letter: &Located, caller: &Caller) -> DeadLetterItem {
     let Located { broker, message } = letter;
     let readable = require_readable(caller, &message.topic, letter).ok().map(|()| message);
+    let properties = message.encoded_properties();
+    let stored = message.whole_record(&properties);
+    let contents = readable.map(|_| Contents::of(&stored));
     let (body, body_base64) =
         readable.map(|it| view::body(&it.body, PREVIEW_BYTES)).unwrap_or_default();
     DeadLetterItem {
@@ -159,6 +164,8 @@ fn item(letter: &Located, caller: &Caller) -> DeadLetterItem {
         truncated: message.body.len() > PREVIEW_BYTES,
         body,
         body_base64,
+        tombstone: contents.as_ref().and_then(|contents| contents.is_tombstone.then_some(true)),
+        record: contents.and_then(|contents| contents.parts(None, PREVIEW_BYTES)),
     }
 }
 

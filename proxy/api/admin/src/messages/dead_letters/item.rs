@@ -36,6 +36,8 @@ pub(super) fn of_event(
         truncated: data.len() > bytes_max,
         body,
         body_base64,
+        tombstone: None,
+        record: None,
     }
 }
 

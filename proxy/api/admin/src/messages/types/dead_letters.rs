@@ -122,6 +122,12 @@ pub(crate) struct DeadLetterItem {
     pub(crate) body: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) body_base64: Option<String>,
+    /// True if the value of a group's dead letter is null.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tombstone: Option<bool>,
+    /// Set if a group's dead letter was written as a Kafka record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) record: Option<admin::record::Parts>,
 }
 
 /// The body of a redrive or a purge. `{}` selects all dead letters.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use admin::record::Parts;
+use registry::{KeyFormat, Reading};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -38,29 +40,24 @@ pub(crate) struct Message {
     /// The body, if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) body_base64: Option<String>,
-    /// Set if the catalogue has a Protobuf or Avro format for the body.
+    /// True if the value is null, which deletes the key in a compacted topic. An empty value lacks this field.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) decoded: Option<DecodedBody>,
+    pub(crate) tombstone: Option<bool>,
+    /// Set if the message was written as a Kafka record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) record: Option<Parts>,
+    /// Set if the body has a schema in the registry, or a format in the catalogue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded: Option<Reading>,
+    /// Set if the key of a record has a schema, or if the request has `keyFormat`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded_key: Option<Reading>,
     /// The JSON text of each requested field that the body has, by its path. Long values end after 512 bytes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, String>,
     /// Set if the message is not in its topic. Its offset is then -1, and its position is its offset id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Held>,
-}
-
-/// A Protobuf or Avro body as JSON. It has exactly one of `json` and `error`.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-pub(crate) struct DecodedBody {
-    pub(crate) format: formats::FormatKind,
-    /// The JSON text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) json: Option<String>,
-    /// Whether only the start of the text is included. Lists include at most 512 bytes.
-    pub(crate) truncated: bool,
-    /// The reason why the body is damaged.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
 }
 
 /// The reason why a message has not entered its topic.
@@ -94,6 +91,8 @@ pub(crate) struct MessageQuery {
     pub(crate) order: Option<MessageOrder>,
     /// Paths into JSON bodies, separated by commas, such as `$.order.id,$.total`. An export ignores them.
     pub(crate) fields: Option<String>,
+    /// Decodes the keys of records as integers, to `decodedKey`.
+    pub(crate) key_format: Option<KeyFormat>,
     /// The number of messages: for a search 50 by default and at most 1,000; for a tail or an export unlimited by default.
     pub(crate) limit: Option<usize>,
     /// The `next` of a search, to continue it. For a tail, the `newest` of a search, to start exactly after it.
@@ -173,6 +172,10 @@ pub(crate) struct NewMessage {
     /// Messages with the same value go to one queue and stay in order.
     pub(crate) order_by: Option<String>,
     pub(crate) delay_ms: Option<i64>,
+    /// Makes the message a Kafka record. Its headers follow those that `tag` and `properties` give.
+    pub(crate) record: Option<Parts>,
+    /// Writes a record with a null value. It has no body.
+    pub(crate) tombstone: Option<bool>,
     /// It is used only with `keepIds=true`.
     pub(crate) id: Option<String>,
     /// Messages with the same broker and queue go to one queue and stay in order.
@@ -191,6 +194,14 @@ pub(crate) struct NewMessage {
 pub(crate) struct ImportQuery {
     /// Keeps the `id` of each message instead of assigning a new one.
     pub(crate) keep_ids: Option<bool>,
+    /// Encodes each JSON body with the newest schema of this subject. The messages become Kafka records.
+    pub(crate) subject: Option<String>,
+    /// With `subject`, a Protobuf message other than the first.
+    pub(crate) message: Option<String>,
+    /// Encodes each key, which is JSON or text, with the newest schema of this subject.
+    pub(crate) key_subject: Option<String>,
+    /// Encodes each key as an integer, instead of `keySubject`.
+    pub(crate) key_format: Option<KeyFormat>,
 }
 
 /// The answer of `POST /v1/topics/{topic}/messages`.

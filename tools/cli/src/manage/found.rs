@@ -1,0 +1,118 @@
+//! Finds the messages of `ferromq message find` and `message value`, and puts them in a table.
+
+use admin::message::Message;
+use admin::query::broker_at;
+use admin::search::{MessageView, Selector};
+use admin::{Admin, ErrorKind};
+use protocol::kafka::records::is_shared;
+use protocol::kafka::{HEADERS_PROPERTY, PROPERTY};
+use protocol::properties::name::KEYS;
+use serde_json::{Value, json};
+
+use super::common::{Common, Output};
+use crate::failure::Failure;
+use crate::output::Format;
+use crate::terminal::notice;
+use crate::viewer::{self, Shown, Viewer};
+
+const COLUMNS: &str = "stored queue offset id tag keys body | properties";
+const RECORD_COLUMNS: &str =
+    "stored partition offset timestamp key headers body | queue id tag properties";
+/// The columns for programs if a message has any of the last four.
+const ALL_COLUMNS: &str =
+    "stored queue offset id tag keys body properties tombstone record decoded decodedKey";
+
+pub(super) async fn show(
+    admin: &Admin,
+    common: &Common,
+    flags: &viewer::Flags,
+    topic: &str,
+    selector: Selector<'_>,
+    limit: i32,
+) -> Result<Output, Failure> {
+    let format = common.output;
+    let viewer =
+        Viewer::new(admin.cluster(), &common.target, topic, flags, format != Format::Csv).await;
+    let messages = select(admin, &viewer, topic, selector, limit).await?;
+
+    let has_records = messages.iter().any(|message| message.property(PROPERTY).is_some());
+    let info = if has_records { admin.cluster().info().await.ok() } else { None };
+    let mut has_fields = false;
+    let mut rows = Vec::new();
+    for message in &messages {
+        let broker =
+            info.as_ref().and_then(|info| broker_at(info, &message.store_host.to_string()));
+        let shown = viewer.show(message, broker.map_or("", |broker| &broker.broker_name));
+        has_fields |= !shown.fields().is_empty();
+        rows.push(if format.is_for_people() {
+            for_people(message, &shown)
+        } else {
+            for_programs(message, &shown)
+        });
+    }
+
+    let columns = match format {
+        Format::Table | Format::Wide if has_records => RECORD_COLUMNS,
+        Format::Json | Format::Yaml if has_fields => ALL_COLUMNS,
+        _ => COLUMNS,
+    };
+    Ok(Output::table(columns, &rows))
+}
+
+/// Finds a key in all its stored forms. A topic that Kafka's clients do not use seldom has keys with a schema, so the
+/// registry is then asked only if the other forms are not found.
+async fn select(
+    admin: &Admin,
+    viewer: &Viewer,
+    topic: &str,
+    selector: Selector<'_>,
+    limit: i32,
+) -> Result<Vec<Message>, admin::Error> {
+    let (Selector::Key(key) | Selector::Value(key)) = selector else {
+        return admin.select_messages(topic, selector, limit).await;
+    };
+    let find = async |forms: &[String]| match selector {
+        Selector::Key(_) => admin.select_messages(topic, Selector::AnyKey(forms), limit).await,
+        _ => admin.select_messages(topic, Selector::AnyValue(forms), limit).await,
+    };
+
+    if !viewer.is_of_kafka() {
+        match find(&viewer::plain_key_forms(key)).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            outcome => return outcome,
+        }
+    }
+    let (forms, failure) = viewer.key_forms(key);
+    if let Some(reason) = failure.filter(|_| viewer.is_of_kafka()) {
+        notice(&format!("warning: keys with a schema are not searched: {reason}"));
+    }
+    find(&forms).await
+}
+
+fn for_people(message: &Message, shown: &Shown) -> Value {
+    let mut view = MessageView::of(message);
+    view.body = shown.annotated();
+    if shown.record.is_some() {
+        view.properties.retain(|name, _| {
+            !is_shared(name) && ![PROPERTY, HEADERS_PROPERTY, KEYS].contains(&name.as_str())
+        });
+    }
+
+    let record = shown.record.as_ref();
+    let timestamp_ms = record.map_or(Some(message.born_timestamp), |record| record.timestamp_ms);
+    let mut row = json!(view);
+    row["partition"] = json!(record.and_then(|record| record.partition));
+    row["timestampMs"] = json!(timestamp_ms.filter(|ms| *ms >= 0));
+    row["key"] = json!(shown.key);
+    row["headers"] = json!(shown.headers.join(", "));
+    row
+}
+
+fn for_programs(message: &Message, shown: &Shown) -> Value {
+    let mut row = json!(MessageView::of(message));
+    let fields = shown.fields();
+    for name in viewer::FIELDS {
+        row[name] = fields.get(name).cloned().unwrap_or_default();
+    }
+    row
+}
