@@ -140,7 +140,8 @@ impl Copier<'_> {
     async fn step(&mut self) -> Result<()> {
         let (Queue { topic, broker, id }, next) = (self.queue, self.position.next);
         let request =
-            PullMessage::everything(&self.reader.group(), topic, *id, next, PULL_MESSAGES);
+            PullMessage::everything(&self.reader.group(), topic, *id, next, PULL_MESSAGES)
+                .with_replaced();
         let polling = if self.is_committed() { POLLING } else { COMMIT_PERIOD };
         let pulled = topics::pull(&self.buses.backend, broker, request, polling).await?;
         let (answered, mut copies) = (clock::instant(), Vec::new());

@@ -81,7 +81,8 @@ impl<B: Deref<Target = Backend> + Send + Sync> Source for BackendQueue<B> {
     fn pull<'a>(&'a self, offset: i64, messages: i32, tags: &'a str) -> Response<'a, Batch> {
         Box::pin(async move {
             let Queue { topic, broker, id } = &self.queue;
-            let mut request = PullMessage::everything(GROUP, topic, *id, offset, messages);
+            let mut request =
+                PullMessage::everything(GROUP, topic, *id, offset, messages).with_replaced();
             request.subscription = Some(tags.to_owned());
             let pulled = topics::pull(&self.backend, broker, request, Duration::ZERO).await;
             let (records, next, is_deleted) =

@@ -94,7 +94,8 @@ fn identity(event: &Event) -> u64 {
 async fn read(buses: &Buses, in_flight: &InFlight, offset: i64) -> Option<(Event, usize, Origin)> {
     let (group, queue) = (in_flight.reader.group(), &in_flight.queue);
     let records = loop {
-        let request = PullMessage::everything(&group, &queue.topic, queue.id, offset, 1);
+        let request =
+            PullMessage::everything(&group, &queue.topic, queue.id, offset, 1).with_replaced();
         match topics::pull(&buses.backend, &queue.broker, request, Duration::ZERO).await {
             Ok(PullResult::Found { records, .. }) => break records,
             Ok(PullResult::Nothing { next_offset } | PullResult::Moved { next_offset }) => {

@@ -97,7 +97,8 @@ impl<'t> Source<'t> {
         wait: Duration,
     ) -> Result<Response, Failed> {
         let (Queue { topic, broker, id }, group) = (self.queue, self.site.reader_group());
-        let mut request = PullMessage::everything(&group, topic, *id, from, count as i32);
+        let mut request =
+            PullMessage::everything(&group, topic, *id, from, count as i32).with_replaced();
         request.max_msg_bytes = i32::try_from(bytes_max).ok();
         if !wait.is_zero() {
             make_long_poll(&mut request, wait);

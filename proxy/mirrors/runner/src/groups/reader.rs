@@ -130,7 +130,8 @@ pub(super) async fn pull(
 ) -> Result<Result<Bytes, i64>, Failed> {
     let (group, count) = (site.reader_group(), i32::try_from(count).unwrap_or(i32::MAX));
     loop {
-        let request = PullMessage::everything(&group, &queue.topic, queue.id, offset, count);
+        let request =
+            PullMessage::everything(&group, &queue.topic, queue.id, offset, count).with_replaced();
         let reply = site.pull(&queue.broker, &request, TIMEOUT).await?;
         let field = |key| reply.fields.get(key).and_then(|it| it.parse::<i64>().ok());
         let (next, end) = (field("nextBeginOffset"), field("maxOffset"));
