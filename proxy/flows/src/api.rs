@@ -231,6 +231,8 @@ pub struct Counts {
     pub late: u64,
     /// Messages that retention deleted before they were read, with `onGap: skip`.
     pub skipped: u64,
+    /// Replaced values that compaction removed from the source before they were read.
+    pub compacted: u64,
 }
 
 impl Counts {
@@ -241,6 +243,7 @@ impl Counts {
             dead: self.dead.saturating_sub(earlier.dead),
             late: self.late.saturating_sub(earlier.late),
             skipped: self.skipped.saturating_sub(earlier.skipped),
+            compacted: self.compacted.saturating_sub(earlier.compacted),
         }
     }
 }
@@ -252,6 +255,7 @@ impl std::ops::AddAssign for Counts {
         self.dead += other.dead;
         self.late += other.late;
         self.skipped += other.skipped;
+        self.compacted += other.compacted;
     }
 }
 

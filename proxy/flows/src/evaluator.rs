@@ -1,4 +1,4 @@
-//! Runs a flow in memory, as if its input were one queue and each stage were one task.
+//! Runs a flow in memory, as if each stage were one task. Its input is one queue, or one for each topic if a join selects by `topic`.
 
 use events::event::Event;
 
@@ -8,6 +8,7 @@ use crate::output::{Dead, Input, Output, Outputs};
 use crate::plan::Plan;
 use crate::services::Services;
 use crate::stage::Stage;
+use crate::topic_mark;
 use crate::trace::Trace;
 
 /// The watermark after the last input, which closes all windows and fires all timers.
@@ -42,20 +43,28 @@ pub async fn evaluate(
     services: &impl Services,
 ) -> Result<Evaluation, Failure> {
     let mut evaluator = Evaluator::new(plan)?;
-    let mut watermark_ms = i64::MIN;
-    for (offset, (event, stored_ms)) in (0..).zip(inputs) {
+    let names = if plan.has_side_topics() { &plan.source().names[..] } else { &[] };
+    let mut watermarks = vec![i64::MIN; names.len().max(1)];
+    for (offset, (mut event, stored_ms)) in (0..).zip(inputs) {
+        plan.mark_sample(&mut event);
+        let topic = topic_mark::get(&event);
+        let queue = names.iter().position(|name| Some(name.as_str()) == topic).unwrap_or(0);
+        let lateness_ms = plan.lateness_ms(topic);
+
         let input = Input::Event {
             event,
             stored_ms,
             first_step: 0,
-            late_before_ms: watermark_ms,
-            queue: 0,
+            late_before_ms: watermarks[queue],
+            queue: queue as u32,
             offset,
         };
         let mut outputs = Outputs::new();
         if let Some(time_ms) = evaluator.stages[0].process(input, services, &mut outputs).await {
-            watermark_ms = watermark_ms.max(time_ms.saturating_sub(plan.options().lateness_ms));
+            watermarks[queue] = watermarks[queue].max(time_ms.saturating_sub(lateness_ms));
         }
+
+        let watermark_ms = watermarks.iter().copied().min().unwrap_or(i64::MIN);
         evaluator.propagate(outputs, watermark_ms, services).await;
         if evaluator.bytes > RESULT_BYTES_MAX {
             return Ok(evaluator.finish());

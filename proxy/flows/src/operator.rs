@@ -8,6 +8,7 @@ use flow_state::Stamp;
 use crate::error::Failure;
 use crate::output::{Cause, Outputs};
 use crate::path::View;
+use crate::sides::{DecodedKeys, Membership, Sides};
 
 /// A compiled `dedupe`, `join`, `window` or `state` step.
 pub(crate) trait StatefulStep: Debug + Send + Sync {
@@ -21,8 +22,17 @@ pub(crate) trait StatefulStep: Debug + Send + Sync {
 
     fn facts(&self) -> Facts;
 
-    /// The parts that an event has in the step, or `None` if the step ignores it.
-    fn select(&self, _event: &View<'_>) -> Result<Option<Selection>, Failure> {
+    /// Only a join has sides.
+    fn sides(&self) -> Option<&Sides> {
+        None
+    }
+
+    /// The parts that an event of a source topic has in the step, or `None` if the step ignores it.
+    fn select(
+        &self,
+        _event: &View<'_>,
+        _topic: Option<&str>,
+    ) -> Result<Option<Selection>, Failure> {
         Ok(Some(Selection::default()))
     }
 
@@ -68,10 +78,10 @@ pub struct Retention {
 }
 
 /// The way in which a stateful step uses an event.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Selection {
-    pub(crate) is_left: bool,
-    pub(crate) is_right: bool,
+    pub(crate) sides: Membership,
+    pub(crate) keys: DecodedKeys,
     /// Whether the store time replaces a missing event time.
     pub(crate) is_time_optional: bool,
     /// Whether it has done so.

@@ -17,7 +17,7 @@ pub struct Options {
     pub copies: Copies,
     /// The limit on the state of this flow in one proxy.
     pub state_bytes_max: u64,
-    /// How far the watermark of a queue stays behind its newest event time.
+    /// How far the watermark of a queue stays behind its newest event time, unless a side of a join sets that.
     pub lateness_ms: i64,
     /// How long a queue must be silent before it stops holding back the watermark.
     pub idle_ms: i64,

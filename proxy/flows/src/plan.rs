@@ -14,11 +14,13 @@ use crate::options::Options;
 use crate::outline::Outline;
 use crate::path::View;
 use crate::services::Encoding;
+use crate::sides::{Clock, Sides, TOPIC_SOURCE};
 use crate::source::Source;
 use crate::steps::{Action, Step};
 use crate::target::{self, Target};
 use crate::test_case::TestCase;
 use crate::time::EventTime;
+use crate::topic_mark;
 use crate::{spelling, warnings};
 
 pub const STEPS_MAX: usize = 64;
@@ -52,6 +54,8 @@ struct Compiled {
     outline: Outline,
     /// The indexes of the stateful steps. Each begins a stage.
     stateful: Vec<usize>,
+    /// The index of the join whose sides can depend on the source topic of an event.
+    topic_join: Option<usize>,
     targets: Vec<Target>,
     options: Options,
     tests: Vec<TestCase>,
@@ -125,9 +129,77 @@ impl Plan {
         self.facts().map(|(_, facts)| facts.reach_ms).sum()
     }
 
-    /// The time that an event of the source has at `time.path`.
-    pub fn event_time(&self, event: &Event) -> Option<i64> {
-        self.time()?.read(&View::new(event)).ok()?
+    /// The time that an event has at `time.path`. `topic` is the name in the source from which it is read.
+    pub fn event_time(&self, event: &Event, topic: Option<&str>) -> Option<i64> {
+        let view = View::new(event);
+        self.time(self.clock(&view, topic))?.read(&view).ok()?
+    }
+
+    /// How far the watermark of a queue of this topic stays behind its newest event time.
+    pub fn lateness_ms(&self, topic: Option<&str>) -> i64 {
+        let sides = self.sides().into_iter().flat_map(Sides::both);
+        let own =
+            sides.filter(|side| side.topic.as_deref() == topic).filter_map(|side| side.lateness_ms);
+        own.max().unwrap_or_else(|| self.options().lateness_ms)
+    }
+
+    /// The highest [`Self::lateness_ms`] of any topic.
+    pub fn lateness_ms_max(&self) -> i64 {
+        let of_topics = self.source().names.iter().map(|name| self.lateness_ms(Some(name)));
+        of_topics.max().unwrap_or_else(|| self.options().lateness_ms)
+    }
+
+    /// Tells the steps from which of the source's names an input was read. Call it last before an event enters a stage
+    /// or an evaluation.
+    pub fn mark_topic(&self, event: &mut Event, name: &str) {
+        if self.0.topic_join.is_some() {
+            topic_mark::add(event, name);
+        }
+    }
+
+    /// Marks the input of a test or a sample with the topic that its attribute `topic` or its `source` names.
+    pub(crate) fn mark_sample(&self, event: &mut Event) {
+        if topic_mark::get(event).is_some() {
+            return;
+        }
+
+        let source = self.source();
+        let given = event.attribute("topic").filter(|_| self.has_side_topics()).map(str::to_owned);
+        let name = match (&given, &source.names[..]) {
+            (Some(written), _) => source.find(written),
+            (None, [only]) => Some(only.as_str()),
+            (None, _) => event.source.strip_prefix(TOPIC_SOURCE).and_then(|name| source.find(name)),
+        };
+        let Some(name) = name else { return };
+
+        if given.is_some() {
+            event.unset("topic");
+        }
+        self.mark_topic(event, name);
+    }
+
+    /// Whether a join compares message keys as they are stored, so that both sides must serialize them alike.
+    pub fn compares_stored_keys(&self) -> bool {
+        self.sides().is_some_and(Sides::compares_stored_keys)
+    }
+
+    /// The number of the first step whose results are wrong if the source lacks a replaced value.
+    pub fn step_that_needs_history(&self) -> Option<usize> {
+        let index = self.0.stateful.iter().find(|index| self.steps()[**index].kind != "dedupe");
+        index.map(|index| index + 1)
+    }
+
+    pub(crate) fn has_side_topics(&self) -> bool {
+        self.sides().is_some_and(Sides::has_topics)
+    }
+
+    /// Whether the stateful step at this index must pass the topic of each event on to a later join.
+    pub(crate) fn carries_topic(&self, index: usize) -> bool {
+        self.0.topic_join.is_some_and(|join| index < join) && self.has_side_topics()
+    }
+
+    fn sides(&self) -> Option<&Sides> {
+        self.steps()[self.0.topic_join?].stateful()?.sides()
     }
 
     pub(crate) fn has_table(&self) -> bool {
@@ -206,8 +278,17 @@ impl Plan {
         &self.0.steps
     }
 
-    pub(crate) fn time(&self) -> Option<&EventTime> {
-        self.0.time.as_ref()
+    pub(crate) fn clock(&self, view: &View<'_>, topic: Option<&str>) -> Clock {
+        self.sides().map_or(Clock::Flow, |sides| sides.clock(view, topic))
+    }
+
+    /// Returns `None` for the store time.
+    pub(crate) fn time(&self, clock: Clock) -> Option<&EventTime> {
+        match clock {
+            Clock::Flow => self.0.time.as_ref(),
+            Clock::Left => self.sides()?.left.time.as_ref(),
+            Clock::Right => self.sides()?.right.time.as_ref(),
+        }
     }
 
     pub(crate) fn tests(&self) -> &[TestCase] {
@@ -237,11 +318,13 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     let mut source = Source::compile(&flow.required("source")?)?;
     spelling::apply_to_source(&mut source, &definition.bus_topics);
     let time = flow.optional("time", EventTime::compile)?.flatten();
-    let (mut steps, mut stateful, mut outline) = (Vec::new(), Vec::new(), Outline::default());
+    let (mut steps, mut stateful, mut outline) =
+        (Vec::<Step>::new(), Vec::new(), Outline::default());
     let fields = flow.optional("steps", |steps| steps.items_up_to(STEPS_MAX))?.unwrap_or_default();
     for field in &fields {
         let added = definition.added.iter().filter(|(step, _)| *step == stateful.len());
-        let mut step = Step::compile(field, &added.map(|(_, name)| &**name).collect::<Vec<_>>())?;
+        let mut step =
+            Step::compile(field, &added.map(|(_, name)| &**name).collect::<Vec<_>>(), &source)?;
         spelling::apply_to_step(&mut step, &definition.bus_topics);
         let is_total = |step: &Step| step.stateful().is_some_and(|it| it.facts().is_total);
         if step.kind == "window" && steps.iter().any(is_total) {
@@ -249,6 +332,14 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
                 "a window cannot follow a running total, because each result of the total replaces the one before; \
                  aggregate the original events in a second flow",
             ));
+        }
+        if let Some(sides) = step.stateful().and_then(|step| step.sides()) {
+            let earlier: Vec<_> = steps
+                .iter()
+                .filter(|step| step.stateful().is_some())
+                .map(|step| step.kind)
+                .collect();
+            sides.check_after(&field.required("join")?, &earlier)?;
         }
         if step.stateful().is_some() {
             stateful.push(steps.len());
@@ -263,7 +354,14 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     }
     let targets = target::compile_all(&flow.required("targets")?, &source, &definition.bus_topics)?;
     let tests = flow.optional("tests", |tests| TestCase::compile_all(tests, &targets))?;
+
+    // Only `dedupe` passes the events of the source on as they are.
+    let first = steps.iter().position(|step| step.stateful().is_some() && step.kind != "dedupe");
+    let sides = first.and_then(|index| steps[index].stateful()?.sides());
+    let mut options = Options::compile(&flow)?;
+    options.has_time_path |= sides.is_some_and(Sides::has_times);
     Ok(Compiled {
+        topic_join: first.filter(|_| sides.is_some()),
         name: definition.name.clone(),
         warnings: [warnings::of(&source, &steps, &fields), spelling::warnings(&source, &json)]
             .concat(),
@@ -273,7 +371,7 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
         outline,
         stateful,
         targets,
-        options: Options::compile(&flow)?,
+        options,
         tests: tests.unwrap_or_default(),
     })
 }

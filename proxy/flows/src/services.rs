@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use protocol::naming::Name;
+use registry::{Key, KeyFormat, Registry};
 
 /// The size of the body of a response to a `call` step.
 pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -29,6 +30,16 @@ pub trait Services {
     /// Encodes JSON with a schema of the registry. Without a registry, as in `flow test`, it stays JSON.
     fn encode(&self, _: &Encoding, json: &str) -> impl Future<Output = Result<Vec<u8>, String>> {
         std::future::ready(Ok(json.into()))
+    }
+
+    /// Decodes the key of a message of a topic. Without a registry, no key has a schema.
+    fn decode_key(
+        &self,
+        topic: &str,
+        key: &[u8],
+        format: KeyFormat,
+    ) -> impl Future<Output = Result<Key, String>> {
+        std::future::ready(Registry::default().decode_key(topic, key, format))
     }
 }
 

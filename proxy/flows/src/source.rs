@@ -63,6 +63,19 @@ impl Source {
         index.map_or(name, |index| &self.spellings[index])
     }
 
+    /// The one of [`Self::names`] that a name means, in any spelling.
+    pub(crate) fn find(&self, written: &str) -> Option<&str> {
+        let topic = Name::topic(written).ok().filter(|_| self.kind == SourceKind::Rocketmq);
+        let stored = topic.as_ref().map(|topic| topic.stored().to_owned());
+        let meanings =
+            [Some(written.to_owned()), stored, topic.and_then(|topic| topic.bus_topic())];
+
+        let mut meanings = meanings.into_iter().flatten();
+        meanings
+            .find_map(|meant| self.names.iter().find(|name| **name == meant))
+            .map(String::as_str)
+    }
+
     pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
         field.only(&["type", "connection", "config"])?;
         let kind = match field.required("type")?.text()? {

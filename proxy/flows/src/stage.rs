@@ -9,17 +9,18 @@ use flow_state::{FUTURE_MS_MAX, Stamp};
 use crate::budget::{Budget, MESSAGE_OVERHEAD_BYTES, size_of_event};
 use crate::dropped::Dropped;
 use crate::error::Failure;
-use crate::operator::{Emitted, Operator, StatefulStep};
+use crate::operator::{Emitted, Operator, Selection, StatefulStep};
 use crate::output::{Cause, Dead, Input, Output, Outputs};
 use crate::path::View;
 use crate::pause::Pause;
 use crate::plan::Plan;
 use crate::services::Services;
+use crate::sides::Clock;
 use crate::steps::{Outcome, Scratch};
 use crate::target::When;
 use crate::trace::Trace;
 use crate::turn::Turn;
-use crate::{data, stateful, time};
+use crate::{data, stateful, time, topic_mark};
 
 /// The length of a dead letter's reason, which may quote data.
 const REASON_CHARS_MAX: usize = 1000;
@@ -42,10 +43,14 @@ pub struct Stage {
 /// The processing of one input.
 struct Run {
     stamp: Stamp,
+    /// The name in the source from which the input was read, if a join needs it.
+    topic: Option<String>,
     /// The store time of a source event whose event time must be read from its data.
     stored_ms: Option<i64>,
     /// The event time that the input had before the first step.
     input_time_ms: Option<i64>,
+    /// The setting by which that time was read.
+    input_clock: Clock,
     /// The newest valid event time that reached the end of the stage.
     newest_ms: Option<i64>,
     /// Whether the input is an early result of a window, on its way to another window.
@@ -88,11 +93,13 @@ impl Stage {
     ) -> Option<i64> {
         self.turn = Turn::default();
         match input {
-            Input::Event { event, stored_ms, first_step, late_before_ms, queue, offset } => {
+            Input::Event { mut event, stored_ms, first_step, late_before_ms, queue, offset } => {
                 // The store time never makes an event late.
                 let time_ms = stored_ms.max(late_before_ms);
-                let mut run =
-                    Run::new(Stamp { time_ms, watermark_ms: late_before_ms, queue, offset });
+                let mut run = Run::new(
+                    Stamp { time_ms, watermark_ms: late_before_ms, queue, offset },
+                    &mut event,
+                );
                 if self.plan.source().outside.is_some() {
                     run.budget = Budget::of_outside(&event, self.plan.targets().len());
                 }
@@ -154,15 +161,14 @@ impl Stage {
     }
 
     fn read_input_time(&self, event: &Event, stored_ms: i64, run: &mut Run) {
-        match self.plan.time() {
+        if self.operator.is_some() {
             // This is a redriven result of a stateful step, whose data need not have the source's time field.
-            _ if self.operator.is_some() => {
-                run.stamp.time_ms =
-                    event.time.as_deref().and_then(time::parse).unwrap_or(stored_ms);
-            }
+            run.stamp.time_ms = event.time.as_deref().and_then(time::parse).unwrap_or(stored_ms);
+        } else if self.plan.options().has_time_path {
             // The time is read together with the first step, so that the data is scanned once for both.
-            Some(_) => run.stored_ms = Some(stored_ms),
-            None => run.input_time_ms = Some(run.stamp.time_ms),
+            run.stored_ms = Some(stored_ms);
+        } else {
+            run.input_time_ms = Some(run.stamp.time_ms);
         }
     }
 
@@ -175,11 +181,12 @@ impl Stage {
     ) {
         for result in emitted {
             match result {
-                Emitted::Event { event, stamp } => {
-                    self.run(event, self.steps.start, &mut Run::new(stamp), services, outputs)
-                        .await;
+                Emitted::Event { mut event, stamp } => {
+                    let mut run = Run::new(stamp, &mut event);
+                    self.run(event, self.steps.start, &mut run, services, outputs).await;
                 }
-                Emitted::Failed { event, failure, stamp, cause } => {
+                Emitted::Failed { mut event, failure, stamp, cause } => {
+                    topic_mark::take(&mut event);
                     let index = self.steps.start - 1;
                     outputs.push(self.dead(event, index, index, (failure, cause), &stamp));
                 }
@@ -212,7 +219,7 @@ impl Stage {
                 trace.record(index, &event);
             }
             let outcome = if index == self.steps.end {
-                match self.finish(&event, run, outputs) {
+                match self.finish(&event, run, services, outputs).await {
                     Ok(Some(target)) => {
                         outputs.push(Output::Target { index: target, event });
                         continue;
@@ -224,9 +231,8 @@ impl Stage {
             } else {
                 let scratch = &mut self.scratch[index - self.steps.start];
                 let view = View::new(&event);
-                let is_input = index == first_step && run.stored_ms.is_some();
-                if is_input && let Some(time) = self.plan.time() {
-                    run.input_time_ms = time.read(&view).ok().flatten();
+                if index == first_step && run.stored_ms.is_some() {
+                    run.read_input_time(&self.plan, &view);
                 }
                 let applied =
                     self.plan.steps()[index].apply(&view, scratch, &mut run.budget, services);
@@ -269,10 +275,11 @@ impl Stage {
 
     /// Appends the outputs for an event that has passed all steps of the stage, or none after a failure. The caller
     /// moves the event itself to the returned target, which saves a copy.
-    fn finish(
+    async fn finish(
         &self,
         event: &Event,
         run: &mut Run,
+        services: &impl Services,
         outputs: &mut Outputs,
     ) -> Result<Option<usize>, Rejection> {
         let first_output = outputs.len();
@@ -280,7 +287,7 @@ impl Stage {
             // The final result of the same window follows, and includes the early one.
             Some(_) if run.is_early_result => Ok(None),
             Some(step) if run.is_unmatched_deletion(event) && !step.facts().has_table => Ok(None),
-            Some(step) => self.shuffle(step, event, run, outputs).map(|()| None),
+            Some(step) => self.shuffle(step, event, run, services, outputs).await.map(|()| None),
             None => self.route(event, run, outputs).map_err(error),
         };
         outcome.inspect_err(|_| outputs.truncate(first_output))
@@ -339,37 +346,19 @@ impl Stage {
         Ok(last_unedited)
     }
 
-    fn shuffle(
+    async fn shuffle(
         &self,
         step: &dyn StatefulStep,
         event: &Event,
         run: &mut Run,
+        services: &impl Services,
         outputs: &mut Outputs,
     ) -> Result<(), Rejection> {
-        let (view, mut stamp) = (View::new(event), run.stamp);
-        let Some(mut selection) = step.select(&view).map_err(error)? else { return Ok(()) };
-        if let (Some(time), Some(stored_ms)) = (self.plan.time(), run.stored_ms) {
-            // Steps such as `parse` and `split` may have revealed the time, and `map` may have removed it.
-            stamp.time_ms = match (time.read(&view), run.input_time_ms) {
-                (Ok(Some(time_ms)), _) | (_, Some(time_ms)) => time_ms,
-                (Err(failure), None) => return Err(error(failure)),
-                (Ok(None), None) if selection.is_time_optional => {
-                    selection.has_store_time = true;
-                    stamp.time_ms
-                }
-                (Ok(None), None) => {
-                    let path = time.path.text();
-                    return Err(error(Failure::new(format!("the event has no time at `{path}`"))));
-                }
-            };
-            if is_future(stamp.time_ms, run.stored_ms) {
-                let (time, stored) = (time::format(stamp.time_ms), time::format(stored_ms));
-                let reason = format!(
-                    "the event time {time} is more than an hour after the store time {stored}"
-                );
-                return Err((Failure::new(reason), Cause::Future));
-            }
-        }
+        let view = View::new(event);
+        let topic = run.topic.as_deref();
+        let Some(mut selection) = step.select(&view, topic).map_err(error)? else { return Ok(()) };
+        let stamp =
+            Stamp { time_ms: run.event_time(&self.plan, &view, &mut selection)?, ..run.stamp };
         if step.is_late(&stamp) {
             let (time, watermark) = (time::format(stamp.time_ms), time::format(stamp.watermark_ms));
             let reason = format!(
@@ -381,7 +370,20 @@ impl Stage {
         run.newest_ms = run.newest_ms.max((!selection.has_store_time).then_some(stamp.time_ms));
         selection.keeps_event = self.pause.keeps(|| size_of_event(event));
         let first_output = outputs.len();
-        step.shuffle(&view, selection, &stamp, outputs).map_err(error)?;
+        if let Some(sides) = step.sides() {
+            let decoding = sides.decode_keys(event, topic, selection.sides, services);
+            selection.keys = decoding.await.map_err(error)?;
+        }
+
+        let shuffled = match topic.filter(|_| self.plan.carries_topic(self.steps.end)) {
+            Some(topic) => {
+                let mut marked = event.clone();
+                topic_mark::add(&mut marked, topic);
+                step.shuffle(&View::new(&marked), selection, &stamp, outputs)
+            }
+            None => step.shuffle(&view, selection, &stamp, outputs),
+        };
+        shuffled.map_err(error)?;
         for output in &outputs[first_output..] {
             if let Output::Shuffle { key, payload, .. } = output {
                 let bytes = MESSAGE_OVERHEAD_BYTES + key.len() + payload.len();
@@ -425,9 +427,56 @@ impl Run {
         self.is_unmatched && data::is_deletion(event)
     }
 
-    fn new(stamp: Stamp) -> Self {
+    fn read_input_time(&mut self, plan: &Plan, input: &View<'_>) {
+        self.input_clock = plan.clock(input, self.topic.as_deref());
+        self.input_time_ms = plan.time(self.input_clock).and_then(|time| time.read(input).ok()?);
+    }
+
+    /// The time of an event that has reached a stateful step.
+    fn event_time(
+        &self,
+        plan: &Plan,
+        view: &View<'_>,
+        selection: &mut Selection,
+    ) -> Result<i64, Rejection> {
+        let Some(stored_ms) = self.stored_ms else { return Ok(self.stamp.time_ms) };
+        let clock = plan.clock(view, self.topic.as_deref());
+        let Some(time) = plan.time(clock) else {
+            // Only the other side of the join has an event time.
+            selection.has_store_time = selection.is_time_optional;
+            return Ok(self.stamp.time_ms);
+        };
+
+        // Steps such as `parse` and `split` may have revealed the time, and `map` may have removed it.
+        let time_ms =
+            match (time.read(view), self.input_time_ms.filter(|_| clock == self.input_clock)) {
+                (Ok(Some(time_ms)), _) | (_, Some(time_ms)) => time_ms,
+                (Err(failure), None) => return Err(error(failure)),
+                (Ok(None), None) if selection.is_time_optional => {
+                    selection.has_store_time = true;
+                    self.stamp.time_ms
+                }
+                (Ok(None), None) => {
+                    let path = time.path.text();
+                    return Err(error(Failure::new(format!("the event has no time at `{path}`"))));
+                }
+            };
+
+        if time_ms > stored_ms.saturating_add(FUTURE_MS_MAX) {
+            let (time, stored) = (time::format(time_ms), time::format(stored_ms));
+            let reason =
+                format!("the event time {time} is more than an hour after the store time {stored}");
+            return Err((Failure::new(reason), Cause::Future));
+        }
+        Ok(time_ms)
+    }
+
+    /// Takes the mark of its topic from the input.
+    fn new(stamp: Stamp, input: &mut Event) -> Self {
         Self {
             stamp,
+            topic: topic_mark::take(input),
+            input_clock: Clock::Flow,
             stored_ms: None,
             input_time_ms: None,
             newest_ms: None,
@@ -440,8 +489,4 @@ impl Run {
 
 fn error(failure: Failure) -> Rejection {
     (failure, Cause::Error)
-}
-
-fn is_future(time_ms: i64, stored_ms: Option<i64>) -> bool {
-    stored_ms.is_some_and(|stored_ms| time_ms > stored_ms.saturating_add(FUTURE_MS_MAX))
 }

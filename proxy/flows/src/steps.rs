@@ -25,6 +25,7 @@ use crate::field::{Checked, Field, listed};
 use crate::operator::StatefulStep;
 use crate::path::View;
 use crate::services::{Encoding, Services};
+use crate::source::Source;
 use crate::{data, stateful};
 use attributes::Attributes;
 use cache::Cache;
@@ -80,7 +81,7 @@ pub(crate) enum Outcome {
 
 impl Step {
     /// `added` names the aggregates that were added to the step while it had state, in that order.
-    pub(crate) fn compile(field: &Field<'_>, added: &[&str]) -> Checked<Self> {
+    pub(crate) fn compile(field: &Field<'_>, added: &[&str], source: &Source) -> Checked<Self> {
         let entries = field.entries()?;
         let [(key, value)] = &entries[..] else {
             let keys = Vec::from_iter(entries.iter().map(|(key, _)| *key));
@@ -113,7 +114,7 @@ impl Step {
                 Script::compile(value.text()?, Kind::Map, Limits::default())
                     .map_err(|error| value.error_in_text(error.line, error.message))?,
             ),
-            _ => Action::Stateful(stateful::compile(kind, value, added)?),
+            _ => Action::Stateful(stateful::compile(kind, value, added, source)?),
         };
         Ok(Self { kind, action })
     }

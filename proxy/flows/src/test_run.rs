@@ -14,10 +14,11 @@ use protocol::naming::Name;
 
 use crate::evaluator::{Evaluation, evaluate};
 use crate::output::Dead;
+use crate::path::View;
 use crate::plan::Plan;
 use crate::services::{Request, Response, Services};
 use crate::test_case::{Expected, ExpectedDead, TestCase, body};
-use crate::time;
+use crate::{time, topic_mark};
 
 /// The store time of the first input, unless it has the attribute `time`: 2026-01-01T00:00:00Z.
 const START_MS: i64 = 1_767_225_600_000;
@@ -42,13 +43,18 @@ pub fn run_tests(plan: &Plan) -> Vec<TestResult> {
 }
 
 fn run(plan: &Plan, case: &TestCase) -> Vec<String> {
-    let first_ms = case.inputs.iter().find_map(|event| plan.event_time(event));
+    let mut events = case.inputs.clone();
+    events.iter_mut().for_each(|event| plan.mark_sample(event));
+
+    let first_ms = events.iter().find_map(|event| plan.event_time(event, topic_mark::get(event)));
     let (mut stored_ms, has_table) = (first_ms.unwrap_or(START_MS), plan.has_table());
-    let inputs = case.inputs.iter().map(|event| {
-        let time_ms = plan.event_time(event);
+    let inputs = events.iter().map(|event| {
+        let topic = topic_mark::get(event);
+        let time_ms = plan.event_time(event, topic);
         stored_ms = event.time.as_deref().and_then(time::parse).or(time_ms).unwrap_or(stored_ms);
         // The store time is unknown, so no event time counts as too far ahead of it. Only a row of a table needs one.
-        let is_needed = plan.time().is_none() || has_table && time_ms.is_none();
+        let has_path = plan.time(plan.clock(&View::new(event), topic)).is_some();
+        let is_needed = !has_path || has_table && time_ms.is_none();
         (event.clone(), if is_needed { stored_ms } else { i64::MAX / 2 })
     });
     let mut evaluation = pin!(evaluate(plan, inputs.collect(), case));

@@ -3,12 +3,14 @@
 use events::rule::Start;
 
 use crate::field::Field;
+use crate::sides::{TOPIC_SOURCE, pattern_sources};
 use crate::source::{Source, SourceKind};
 use crate::steps::Step;
 
 /// `fields` are the definitions of the steps.
 pub(crate) fn of(source: &Source, steps: &[Step], fields: &[Field<'_>]) -> Vec<String> {
     let (mut warnings, mut filters_rows) = (Vec::new(), false);
+    let mut is_first = true;
     for ((number, step), field) in (1..).zip(steps).zip(fields) {
         let reads = |word: &str| field.node.to_json().contains(word);
         filters_rows |= step.kind == "filter" && (reads("before") || reads("after"));
@@ -33,26 +35,33 @@ pub(crate) fn of(source: &Source, steps: &[Step], fields: &[Field<'_>]) -> Vec<S
         }
         for name in wrong_sources(source, field) {
             warnings.push(format!(
-                "step {number} selects the source `{}`, which no plain message of this flow has; write \
-                 `/topics/` and the name of a source topic",
+                "step {number} selects the source `{}`, which stands for no topic of this flow; to select the \
+                 messages of a source topic, give the side `topic: NAME` instead of `when`",
                 name.escape_debug()
             ));
         }
+        let sides = step.stateful().and_then(|step| step.sides());
+        if !is_first && sides.is_some_and(|sides| sides.has_topic_sources() && !sides.has_topics())
+        {
+            warnings.push(format!(
+                "step {number} selects a topic by `source`, which misses the messages that a flow has written \
+                 there; give the side `topic: NAME` instead of `when`"
+            ));
+        }
+        is_first = false;
     }
     warnings
 }
 
-/// The values for `source` in the patterns of a join that look like a topic, but are not that of a source's message.
+/// The values for `source` in the patterns of a join that look like a topic, but stand for none of the flow.
 fn wrong_sources<'a>(source: &Source, step: &Field<'a>) -> Vec<&'a str> {
-    let of_side = |side| {
-        let keys = ["join", side, "when", "pattern", "source"];
-        keys.iter().try_fold(step.clone(), |field, key| field.get(key))?.items().ok()
-    };
-    let is_read = |name: &str| source.spellings.iter().any(|it| it == name);
     let is_plain = source.kind == SourceKind::Rocketmq && source.namespace.is_none();
-    let values = ["left", "right"].into_iter().filter_map(of_side).flatten();
-    let names = values.filter_map(|value| value.node.as_str()).filter(|_| is_plain);
-    names
-        .filter(|it| it.strip_prefix("/topics/").map_or_else(|| is_read(it), |it| !is_read(it)))
-        .collect()
+    let join = step.get("join").filter(|_| is_plain);
+
+    let mut values = join.as_ref().map(pattern_sources).unwrap_or_default();
+    values.retain(|value| match value.strip_prefix(TOPIC_SOURCE) {
+        Some(name) => source.find(name).is_none(),
+        None => source.find(value).is_some(),
+    });
+    values
 }

@@ -4,8 +4,8 @@ flows:
     time: {path: $.data.at, lateness: 5s}
     steps:
       - join:
-          left: {when: {pattern: {source: [/topics/orders]}}, key: $.data.id}
-          right: {when: {pattern: {source: [/topics/payments]}}, key: $.data.orderId}
+          left: {topic: orders, key: $.data.id}
+          right: {topic: payments, key: $.data.orderId}
           # Without `within`, the right side is a table.
           within: 15m
           into: $.data.payment
@@ -14,9 +14,9 @@ flows:
       - {name: unpaid, when: otherwise, type: rocketmq, config: {topic: unpaid-orders}}
     tests:
       - in:
-          - {source: /topics/orders, data: {id: 1, at: "2026-01-31T08:00:00Z"}}
-          - {source: /topics/orders, data: {id: 2, at: "2026-01-31T08:01:00Z"}}
-          - {source: /topics/payments, data: {orderId: 1, at: "2026-01-31T08:05:00Z"}}
+          - {topic: orders, data: {id: 1, at: "2026-01-31T08:00:00Z"}}
+          - {topic: orders, data: {id: 2, at: "2026-01-31T08:01:00Z"}}
+          - {topic: payments, data: {orderId: 1, at: "2026-01-31T08:05:00Z"}}
         out:
           paid: [{data: {id: 1, at: "2026-01-31T08:00:00Z", payment: {orderId: 1, at: "2026-01-31T08:05:00Z"}}}]
           unpaid: [{data: {id: 2, at: "2026-01-31T08:01:00Z"}}]

@@ -33,6 +33,10 @@ const SKIPPED: Metric = Metric::counter(
     "ferromq_flow_skipped_total",
     "Messages that retention deleted before the flow read them",
 );
+const COMPACTED: Metric = Metric::counter(
+    "ferromq_flow_compacted_total",
+    "Replaced values that compaction removed before the flow read them",
+);
 const LOG: Metric = Metric::gauge(
     "ferromq_flow_source_log_bytes",
     "Size of the part of a database's log that the flow still needs",
@@ -60,6 +64,7 @@ pub const METRICS: &[Metric] = &[
     DEAD,
     LATE,
     SKIPPED,
+    COMPACTED,
     LOG,
     LOG_LEFT,
     LOG_AT_RISK,
@@ -74,7 +79,7 @@ impl Flows {
             running.iter().map(|metrics| (metrics.flow.as_str(), metrics)).collect();
         for (name, entry) in self.catalog.entries().iter() {
             let (labels, metrics) = ([("flow", name.as_str())], running.get(name.as_str()));
-            let Counts { read, written, dead, late, skipped } =
+            let Counts { read, written, dead, late, skipped, compacted } =
                 metrics.map(|it| it.counts).unwrap_or_default();
             // A flow that cannot be compiled, or that a proxy has paused, needs attention as a waiting task does.
             let is_blocked =
@@ -90,6 +95,7 @@ impl Flows {
                 (&DEAD, dead),
                 (&LATE, late),
                 (&SKIPPED, skipped),
+                (&COMPACTED, compacted),
             ] {
                 page.metric(metric).add(&labels, value.cast_signed());
             }

@@ -18,7 +18,8 @@ use tokio::runtime::Handle;
 use crate::checkpoint::Newest;
 use crate::compacted::CompactedTopics;
 use crate::draft::{self, Choice, Destination, Draft, Origin};
-use crate::host::{Flow, is_inside};
+use crate::host::is_inside;
+use crate::links::Reader;
 use crate::shared::{Instance, is_built_in};
 use crate::tally::Tally;
 use crate::target_names::TargetNames;
@@ -47,7 +48,7 @@ pub(crate) struct Emitter {
     /// The place of the current source message at the site where it was born, if it is a mirror's copy.
     pub(crate) birthplace: Option<Origin>,
     /// The flows that need the event times of the output, each with the index of the target that it reads.
-    pub(crate) readers: Vec<(usize, Arc<Flow>)>,
+    pub(crate) readers: Vec<Reader>,
     /// By the id of such a flow, the highest time since the last [`Self::record_written`].
     newest: BTreeMap<String, i64>,
 }
@@ -168,8 +169,10 @@ impl Emitter {
         let name = &self.instance.flow.plan.targets()[index].target.name;
         match built {
             Ok(draft) => {
-                for (_, reader) in self.readers.iter().filter(|(target, _)| *target == index) {
-                    let Some(time_ms) = reader.plan.event_time(event) else { continue };
+                for Reader { flow: reader, name, .. } in
+                    self.readers.iter().filter(|reader| reader.target == index)
+                {
+                    let Some(time_ms) = reader.plan.event_time(event, Some(name)) else { continue };
                     let newest_ms =
                         self.newest.entry(reader.identity.id.clone()).or_insert(time_ms);
                     *newest_ms = time_ms.max(*newest_ms);
@@ -246,7 +249,7 @@ impl Emitter {
             return;
         }
         let at_ms = clock::now_ms();
-        written.retain(|id, _| self.readers.iter().any(|(_, reader)| reader.identity.id == *id));
+        written.retain(|id, _| self.readers.iter().any(|reader| reader.flow.identity.id == *id));
         for (id, time_ms) in std::mem::take(&mut self.newest) {
             let before_ms = written.get(&id).map_or(i64::MIN, |it| it.time_ms);
             written.insert(id, Newest { time_ms: time_ms.min(at_ms).max(before_ms), at_ms });

@@ -85,6 +85,9 @@ pub(crate) async fn sample(
         if !source.cluster.is_remote() {
             formats.attach(topic, &mut event);
         }
+        if let Some(name) = source.name_of(topic) {
+            plan.mark_topic(&mut event, name);
+        }
         (event, stored_ms)
     });
     Ok(decoded.collect())

@@ -13,21 +13,31 @@ pub(crate) struct Links {
     pub(crate) flows: Vec<Arc<Flow>>,
     /// By the id of a flow, the flows that write its source.
     writers: HashMap<String, Vec<Arc<Flow>>>,
-    /// By the id of a flow, the flows with a `time.path` that read its events, each with the index of the target.
-    readers: HashMap<String, Vec<(usize, Arc<Flow>)>>,
+    /// By the id of a flow, the flows with a `time.path` that read its events.
+    readers: HashMap<String, Vec<Reader>>,
+}
+
+/// A flow that reads a target of another flow.
+#[derive(Debug, Clone)]
+pub(crate) struct Reader {
+    pub(crate) flow: Arc<Flow>,
+    /// The index of the writer's target.
+    pub(crate) target: usize,
+    /// The name of that target's topic or bus in the reader's source.
+    pub(crate) name: String,
 }
 
 impl Links {
     pub(crate) fn new(flows: &[Arc<Flow>], host: &dyn Host) -> Self {
         // A bus that is created later gets a topic with its own name by default.
         let of_bus = |bus: &str| host.bus_topic(bus).unwrap_or_else(|| bus.to_owned());
-        let mut by_topic = HashMap::<String, Vec<&Arc<Flow>>>::new();
+        let mut by_topic = HashMap::<String, Vec<(&Arc<Flow>, &String)>>::new();
         for flow in flows.iter().filter(|flow| flow.reads_own_cluster()) {
             let source = flow.plan.source();
             for name in &source.names {
                 let topic =
                     if source.kind == SourceKind::Bus { of_bus(name) } else { name.clone() };
-                by_topic.entry(topic).or_default().push(flow);
+                by_topic.entry(topic).or_default().push((flow, name));
             }
         }
         let topic_of = |target: &Target| {
@@ -41,14 +51,18 @@ impl Links {
         for writer in flows.iter().filter(|flow| flow.follows.is_none()) {
             for (index, flow::Target { target, .. }) in writer.plan.targets().iter().enumerate() {
                 let readers = topic_of(target).and_then(|topic| by_topic.get(&topic));
-                for &reader in readers.into_iter().flatten() {
+                for &(reader, name) in readers.into_iter().flatten() {
                     let writers = links.writers.entry(reader.identity.id.clone()).or_default();
                     if !writers.iter().any(|known| Arc::ptr_eq(known, writer)) {
                         writers.push(writer.clone());
                     }
                     if reader.has_event_time() && !target.config.contains_key("body") {
                         let readers = links.readers.entry(writer.identity.id.clone()).or_default();
-                        readers.push((index, reader.clone()));
+                        readers.push(Reader {
+                            flow: reader.clone(),
+                            target: index,
+                            name: name.clone(),
+                        });
                     }
                 }
             }
@@ -60,7 +74,7 @@ impl Links {
         self.writers.get(&flow.identity.id).map_or(&[], |writers| writers)
     }
 
-    pub(crate) fn readers(&self, flow: &Flow) -> &[(usize, Arc<Flow>)] {
+    pub(crate) fn readers(&self, flow: &Flow) -> &[Reader] {
         self.readers.get(&flow.identity.id).map_or(&[], |readers| readers)
     }
 }

@@ -7,7 +7,7 @@ use connector::Context;
 use events::event::Event;
 use flow::Encoding;
 use formats::{Codec, FormatKind};
-use registry::{Error, Formats, Registry};
+use registry::{Error, Formats, Key, KeyFormat, Registry};
 use tokio::runtime::Handle;
 
 use crate::meter::{PAUSE_MAX, TaskMeter};
@@ -47,6 +47,22 @@ impl Schemas {
         if event.decode_error().is_some() && !self.is_current.get() {
             Box::pin(self.catch_up()).await;
             self.formats.borrow().attach(topic, event);
+        }
+    }
+
+    pub(crate) async fn decode_key(
+        &self,
+        topic: &str,
+        key: &[u8],
+        format: KeyFormat,
+    ) -> Result<Key, String> {
+        let decode = || self.formats.borrow().registry().decode_key(topic, key, format);
+        match decode() {
+            Ok(Key::Binary) | Err(_) if !self.is_current.get() => {
+                self.catch_up().await;
+                decode()
+            }
+            decoded => decoded,
         }
     }
 

@@ -10,6 +10,7 @@ use connector::{Call, SinkError};
 use events::event::Event;
 use flow::{Encoding, Request, Response};
 use protocol::naming::Name;
+use registry::{Key, KeyFormat};
 use remoting::clock;
 use tokio::runtime::Handle;
 
@@ -73,6 +74,10 @@ impl Services {
 impl flow::Services for Services {
     fn now_ms(&self) -> i64 {
         clock::now_ms()
+    }
+
+    async fn decode_key(&self, topic: &str, key: &[u8], format: KeyFormat) -> Result<Key, String> {
+        self.schemas.decode_key(topic, key, format).await
     }
 
     async fn lookup(&self, name: &Name, key: &str) -> Result<Option<Bytes>, String> {

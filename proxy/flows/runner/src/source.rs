@@ -12,6 +12,7 @@ use events::event::Event;
 use events::filter::{Filter, Language};
 use events::rule::Start;
 use flow::{Plan, SourceKind};
+use protocol::attributes::compaction_lag_ms;
 use protocol::header::offset::QueryConsumerOffset;
 use protocol::header::pull::PullMessage;
 use protocol::kafka::records::Body;
@@ -33,6 +34,8 @@ pub(crate) struct Cluster {
     remote: Option<(String, Option<String>)>,
     /// The consumer group for pulls.
     pub(crate) pull_group: String,
+    /// Whether pulls also return the replaced values of a compacted topic, as they do for Kafka's consumers.
+    wants_replaced: bool,
 }
 
 #[derive(Debug)]
@@ -47,7 +50,7 @@ pub(crate) struct Source {
 
 impl Cluster {
     pub(crate) fn local(context: Arc<Context>) -> Self {
-        Self { context, remote: None, pull_group: names::GROUP.to_owned() }
+        Self { context, remote: None, pull_group: names::GROUP.to_owned(), wants_replaced: false }
     }
 
     pub(crate) fn is_remote(&self) -> bool {
@@ -80,6 +83,9 @@ impl Cluster {
     ) -> Result<PullResult, Failed> {
         let mut request =
             PullMessage::everything(&self.pull_group, &queue.topic, queue.id, offset, count);
+        if self.wants_replaced {
+            request = request.with_replaced();
+        }
         if let Some(tags) = tags {
             request.subscription = Some(tags.to_owned());
         }
@@ -117,6 +123,28 @@ impl Cluster {
             }
         }
         Ok(None)
+    }
+
+    /// The age up to which a topic keeps replaced values, if it is compacted. Another cluster may not permit the question.
+    pub(crate) async fn compaction_lag_ms(&self, topic: &str) -> Result<Option<i64>, Failed> {
+        match self.backend()?.topic(topic).await {
+            Ok(config) => Ok(config
+                .filter(|config| config.is_compacted())
+                .map(|config| compaction_lag_ms(&config.attributes))),
+            Err(Failed::Refused { .. }) if self.is_remote() => Ok(None),
+            Err(failed) => Err(failed),
+        }
+    }
+
+    /// The offset from which a whole queue is read, given that of its first message. A compacted queue is read from 0,
+    /// so that the values which were removed before that message are counted too.
+    async fn earliest(&self, queue: &Queue, min: i64) -> Result<i64, Failed> {
+        if min <= 0 || Box::pin(self.compaction_lag_ms(&queue.topic)).await?.is_none() {
+            return Ok(min);
+        }
+
+        let pulled = self.pull(queue, 0, 1, None, Duration::ZERO).await?;
+        Ok(if matches!(pulled, PullResult::Moved { .. }) { min } else { 0 })
     }
 
     /// Returns the offset that a group has committed.
@@ -159,7 +187,7 @@ impl Source {
     pub(crate) fn new(plan: &Plan, context: &Arc<Context>, host: &Arc<dyn Host>) -> Self {
         let source = plan.source();
         let group = with_namespace(plan, &names::consumer_group(plan));
-        let mut cluster = Cluster::local(context.clone());
+        let mut cluster = Cluster { wants_replaced: true, ..Cluster::local(context.clone()) };
         if let Some(nameservers) = &source.nameserver {
             cluster.remote = Some((nameservers.clone(), source.connection.clone()));
             // The credentials may be valid only for this group.
@@ -199,6 +227,20 @@ impl Source {
             event.source = format!("/topics/{written}");
         }
         event
+    }
+
+    /// The reverse of [`Self::topic`].
+    pub(crate) fn name_of(&self, topic: &str) -> Option<&str> {
+        let mut names = self.plan.source().names.iter().map(String::as_str);
+        names.find(|name| self.topic(name).as_deref() == Some(topic))
+    }
+
+    /// Tells the steps the topic of a dead letter with this position.
+    pub(crate) fn mark_topic(&self, event: &mut Event, position: Option<&str>) {
+        if let Some(name) = position.and_then(|position| self.name_of(position.split_once('/')?.0))
+        {
+            self.plan.mark_topic(event, name);
+        }
     }
 
     /// The topic whose schemas apply to an event with this position, or else the first one. The ids in the events of
@@ -287,7 +329,9 @@ impl Source {
             return cluster.position(queue, offset.min(max)).await;
         }
         let at_ms = match identity.reset_to.unwrap_or_else(|| self.plan.source().start) {
-            Start::Earliest => return cluster.position(queue, min).await,
+            Start::Earliest => {
+                return cluster.position(queue, cluster.earliest(queue, min).await?).await;
+            }
             Start::Latest => identity.started_ms,
             Start::Timestamp(at_ms) => at_ms,
         };

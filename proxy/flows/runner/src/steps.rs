@@ -73,6 +73,8 @@ pub(crate) struct Steps {
     meter: Arc<TaskMeter>,
     services: Services,
     role: Role,
+    /// The name in the flow's source that a source task reads.
+    source_name: Option<String>,
     /// The number of the stage.
     number: usize,
     stage: Stage,
@@ -160,6 +162,7 @@ impl Steps {
         let stuck = instance.stuck.lock().clone();
         let stuck = stuck.into_iter().filter(|it| it.0 == spec.name).map(|it| it.1).collect();
         Ok(Self {
+            source_name: instance.source.name_of(&queue.topic).map(str::to_owned),
             current,
             stuck,
             chunks: VecDeque::new(),
@@ -341,7 +344,7 @@ impl Steps {
     /// Runs the first stage on a source event.
     async fn enter(
         &mut self,
-        event: Event,
+        mut event: Event,
         stored_ms: i64,
         (queue, offset): draft::Origin,
         place: Place,
@@ -350,11 +353,17 @@ impl Steps {
         if self.stuck.contains(&place) {
             self.emitter.dead_letter(&event, stuck_failure(), Some((queue, offset)))?;
         } else {
+            let plan = &self.instance.flow.plan;
+            let lateness_ms = plan.lateness_ms(self.source_name.as_deref());
+            if let Some(name) = &self.source_name {
+                plan.mark_topic(&mut event, name);
+            }
+
             let late_before_ms = if self.is_mixed { i64::MIN } else { progress.watermark_ms };
             let input =
                 Input::Event { event, stored_ms, first_step: 0, late_before_ms, queue, offset };
             if let Some(time_ms) = self.process(input, place).await {
-                progress.observe(time_ms, stored_ms, self.instance.flow.plan.options().lateness_ms);
+                progress.observe(time_ms, stored_ms, lateness_ms);
             }
             self.emitter.emit(0, &mut self.outputs, Some((queue, offset))).await?;
         }
@@ -476,6 +485,7 @@ impl Steps {
             (origin.unwrap_or((u32::MAX, record.queue_offset)), clock::now_ms());
         let watermark_ms = instance.watermarks.get().and_then(|of_steps| of_steps.get(number));
         let late_before_ms = watermark_ms.copied().unwrap_or(i64::MIN);
+        instance.source.mark_topic(&mut event, failure.position.as_deref());
         let input = Input::Event { event, stored_ms, first_step, late_before_ms, queue, offset };
         self.stage.process(input, &self.services, &mut self.outputs).await;
         self.emitter.emit(number, &mut self.outputs, origin).await

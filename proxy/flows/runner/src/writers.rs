@@ -137,7 +137,7 @@ pub(crate) fn limit_of(reader: &Flow, writer: &Flow, observed: &Observed, now_ms
         Kind::Source { .. } if observed.1.is_some() => otherwise(is_done),
         Kind::Source { .. } => match work.written.get(&reader.identity.id) {
             Some(newest) if !is_task_done || now_ms - newest.at_ms < options.idle_ms => {
-                newest.time_ms.saturating_sub(options.lateness_ms)
+                newest.time_ms.saturating_sub(reader.plan.lateness_ms_max())
             }
             _ => otherwise(*is_task_done),
         },

@@ -22,26 +22,33 @@ pub(super) struct Task {
     inputs: Option<Inputs>,
     /// The place of the partner in the results of a join.
     enrichment: Option<Enrichment>,
+    /// Whether the step joins two streams, so that a result can have the position of its right event.
+    has_pairs: bool,
 }
 
 impl Task {
     pub(super) fn new(task: flow_state::Task, inputs: Option<Inputs>) -> Self {
-        Self { task, inputs, enrichment: None }
+        Self { task, inputs, enrichment: None, has_pairs: false }
     }
 
-    pub(super) fn of_join(task: flow_state::Task, enrichment: Enrichment) -> Self {
-        Self { task, inputs: None, enrichment: Some(enrichment) }
+    pub(super) fn of_join(task: flow_state::Task, enrichment: Enrichment, has_pairs: bool) -> Self {
+        Self { task, inputs: None, enrichment: Some(enrichment), has_pairs }
     }
 
     fn convert(&self, output: Output) -> Option<Emitted> {
         let (event, stamp, error) = match output {
             Output::Event { event, stamp } => return Some(Emitted::Event { event, stamp }),
             Output::Joined { event, partner, stamp } => {
+                let is_pair = self.has_pairs && partner.is_some();
                 let missing = || Fetched::Missing("the event has no partner".to_owned());
                 let partner = partner.map_or_else(missing, |data| Fetched::Value(data.into()));
                 match self.enrichment.as_ref()?.apply(&event, partner) {
                     Ok(result) => return result.map(|event| Emitted::Event { event, stamp }),
-                    Err(failure) => (event, stamp, Error::Invalid(failure.reason)),
+                    Err(failure) => {
+                        // A redrive takes the topic from the position, and must not turn the left event into a right one.
+                        let queue = if is_pair { Stamp::NO_QUEUE } else { stamp.queue };
+                        (event, Stamp { queue, ..stamp }, Error::Invalid(failure.reason))
+                    }
                 }
             }
             Output::Failed { event, stamp, error } => (event, stamp, error),

@@ -184,7 +184,7 @@ impl StatefulStep for Window {
         }
     }
 
-    fn select(&self, view: &View<'_>) -> Result<Option<Selection>, Failure> {
+    fn select(&self, view: &View<'_>, _: Option<&str>) -> Result<Option<Selection>, Failure> {
         // Debezium sends a message without a body after each deletion.
         let is_ignored = self.has_changes && crate::data::is_deletion(view.event);
         Ok((!is_ignored).then(Selection::default))

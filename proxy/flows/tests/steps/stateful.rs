@@ -29,7 +29,7 @@ fn a_wrong_step_is_refused_with_its_field() {
             "window.fields.n.p",
             "0 to 100",
         ),
-        ("join: {left: {key: $.id}, right: {key: $.id}}".into(), "join.left.when", "missing"),
+        ("join: {left: {key: $.id}, right: {key: $.id}}".into(), "join.left", "`topic` or `when`"),
         ("window: {size: 1s}".into(), "window", "needs `fields`"),
         (format!("window: {{size: 0s, {n}}}"), "window.size", "longer than zero"),
         (format!("window: {{size: 1s, slide: 1s, {n}}}"), "window.slide", "unknown field"),
@@ -70,7 +70,8 @@ fn the_examples_of_the_manual_are_valid() {
             let results = run_tests(&Plan::compile(&read_file(block).unwrap()[0]).unwrap());
             assert_eq!(results[0].failures, [""; 0]);
         } else {
-            compile(&file(&Vec::from_iter(block.lines())))
+            let topics = "topic: [orders, payments, customers, ratings, films]";
+            compile(&file(&Vec::from_iter(block.lines())).replacen("topic: in", topics, 1))
                 .unwrap_or_else(|error| panic!("{error}"));
         }
     }

@@ -74,11 +74,17 @@ pub(super) fn flow(server: &Server, name: &str) -> Result<()> {
 }
 
 fn print_figures(it: &Figures) -> Result<()> {
-    let Counts { read, written, dead, late, skipped } = it.counts;
+    let Counts { read, written, dead, late, skipped, compacted } = it.counts;
     say(&format!("lag:        {:.1}s, {} messages", it.lag_seconds, it.lag_messages))?;
     say(&format!(
         "events:     {read} read, {written} written, {dead} dead ({late} late), {skipped} skipped"
     ))?;
+    if compacted > 0 {
+        say(&format!(
+            "compacted:  {compacted} replaced values were removed from the source before the flow read them; to \
+             keep them longer, raise the topic's `compaction.lag.ms`"
+        ))?;
+    }
     say(&format!("state size: {} bytes", it.state_bytes))?;
     for FlowSnapshot { table, rows } in &it.snapshots {
         say(&format!("snapshot:   {table}, {rows} rows read"))?;
