@@ -199,6 +199,7 @@ function Summary({ flow: { name, status }, rate }: { flow: Flow; rate: ReturnTyp
       />
       {status?.exactlyOnce === false && <Notice tone="warn">{t.atLeastOnce}</Notice>}
       {status?.skipped ? <Notice tone="warn">{t.skipped(format.count(status.skipped))}</Notice> : null}
+      {status?.compacted ? <Notice tone="warn">{t.compacted(format.count(status.compacted))}</Notice> : null}
     </>
   );
 }

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { ConnectionChoice } from "../editor/ConnectorForm";
-import { Scope, useTyped, useValue } from "../editor/draft";
+import { Scope, useForm, useTyped, useValue } from "../editor/draft";
 import { Edits } from "../editor/Edits";
 import { Filter } from "../editor/Filter";
 import { Choice, Code, Flag, literally, More, Pairs, Rows, Text, usePaths } from "../editor/inputs";
@@ -12,6 +12,7 @@ import { columns, condition, escaped, expression, longExpression, number, plain 
 import { timeZones, useTopics } from "../editor/suggestions";
 import { t as shared } from "../editor/texts";
 import { Field, Segments, Select, TextInput } from "../kit";
+import { hasOutsideSource, sourceNames } from "./Source";
 import type { StepKind } from "./templates";
 import { t } from "./texts";
 
@@ -234,18 +235,42 @@ function JoinForm() {
 }
 
 function JoinSide({ side, children }: { side: "left" | "right"; children?: ComponentChildren }) {
-  const when = useValue([side, "when"]);
-  const hasFilter = side === "left" || when.value !== undefined;
+  const { root } = useForm().draft;
+  const { value, set } = useValue([side]);
+  const topics = hasOutsideSource(root) ? [] : sourceNames(root);
+  const topic = get(value, ["topic"]);
+  const when = get(value, ["when"]);
+
+  const needsFilter = side === "left" && topic === undefined;
+  const hasFilter = needsFilter || when !== undefined;
+  const kinds = { unfiltered: t.sideKinds[topic === undefined ? "others" : "all"], matching: t.sideKinds.matching };
+
+  // A topic takes the place of an empty filter, and the left side needs one of the two.
+  const chooseTopic = (next: string) => {
+    const kept = textOf(when) === "{}" ? undefined : when;
+    set(put(put(value, ["topic"], next || undefined), ["when"], next || side === "right" ? kept : (kept ?? {})));
+  };
+  const shown = [...new Set([...topics, ...(topic === undefined ? [] : [textOf(topic)])])];
+
   return (
     <fieldset class="stack join-side">
       <legend>{t.sides[side]}</legend>
       <Scope at={[side]}>
-        {side === "right" && (
-          <Field label={t.rightMessages}>
+        {(topics.length > 1 || topic !== undefined) && (
+          <Field label={t.sideTopic}>
             <Select
-              value={hasFilter ? "matching" : "others"}
-              options={choices(t.rightKinds)}
-              onChange={(next) => when.set(next === "matching" ? {} : undefined)}
+              value={topic === undefined ? "" : textOf(topic)}
+              options={[["", t.anyTopic], ...literally(...shown)]}
+              onChange={chooseTopic}
+            />
+          </Field>
+        )}
+        {!needsFilter && (
+          <Field label={t.sideMessages}>
+            <Select
+              value={hasFilter ? "matching" : "unfiltered"}
+              options={choices(kinds)}
+              onChange={(next) => set(put(value, ["when"], next === "matching" ? {} : undefined))}
             />
           </Field>
         )}
@@ -256,6 +281,17 @@ function JoinSide({ side, children }: { side: "left" | "right"; children?: Compo
         )}
         <Text name="key" label={t.key} paths notation={expression} />
         {children}
+        <More names={["time", "keyFormat"]}>
+          <div class="fields">
+            <Text name={["time", "path"]} label={t.sideTime} paths hint={t.sideTimeHint} />
+            <Choice
+              name="keyFormat"
+              label={t.keyFormat}
+              hint={t.keyFormatHint}
+              options={[["", t.keyFormatDefault], ...literally("auto", "int32", "int64", "bytes")]}
+            />
+          </div>
+        </More>
       </Scope>
     </fieldset>
   );

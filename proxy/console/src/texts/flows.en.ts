@@ -26,6 +26,8 @@ export default {
   atLeastOnce:
     "A broker runs RocketMQ or an older FerroMQ. The flow can repeat messages after a failure, and has no figures for its steps.",
   skipped: (count: string) => `Retention deleted ${count} messages before the flow had read them.`,
+  compacted: (count: string) =>
+    `Compaction removed ${count} replaced values before the flow had read them. To keep them longer, raise compaction.lag.ms of the source topic.`,
   stepsTitle: "Steps",
   stepsNote: "from the source to the targets",
   part: "Part",
@@ -267,11 +269,19 @@ export default {
     left: "Left side",
     right: "Right side",
   },
-  rightMessages: "Messages of this side",
-  rightKinds: {
+  sideTopic: "Topic",
+  anyTopic: "Any topic of the source",
+  sideMessages: "Messages of this side",
+  sideKinds: {
+    all: "All messages of the topic",
     others: "All other messages",
     matching: "Messages that match a filter",
   },
+  sideTime: "Event time of this side",
+  sideTimeHint: "If this is empty, the time of the flow applies.",
+  keyFormat: "Format of the message key",
+  keyFormatHint: "For the key $.keys. Java's IntegerSerializer writes int32, and its LongSerializer int64.",
+  keyFormatDefault: "Default",
   areChanges: "The messages are changes of a database table",
   tableChangesHint: "Each change inserts, replaces or deletes a row.",
   totalChangesHint: "The old row of a change is subtracted, and the new row is added.",

@@ -36,6 +36,14 @@ const zh: Patterns = [
     /^step (\d+) has timers but no `order`, .*$/,
     "步骤 $1 有定时器但未设置 order，处理堆积时事件会乱序，定时器可能误触发；请设置 order: time，或设置 order: arrival 以保持现状",
   ],
+  [
+    /^step (\d+) depends on every value of the topic `(.*)`, but compaction has removed .*$/,
+    "步骤 $1 依赖主题 $2 的每个值，但压缩已从其堆积中删除了被替换的值，该时段的结果可能有误；如需保留更久，请调大该主题的 compaction.lag.ms",
+  ],
+  [
+    /^step (\d+) depends on every value of the topic `(.*)`, but compaction may have removed .*$/,
+    "步骤 $1 依赖主题 $2 的每个值，但压缩可能已从其堆积中删除了被替换的值，该时段的结果可能有误；如需保留更久，请调大该主题的 compaction.lag.ms",
+  ],
   [/^the state of the flow `(.*)` \((\d+) bytes\)$/, "数据流 $1 的状态（$2 字节）"],
   [/^(\d+) dead letters of the flow `(.*)`$/, "数据流 $2 的 $1 条死信"],
   [/^any dead letters of the flow `(.*)`$/, "数据流 $1 可能存在的死信"],

@@ -14,10 +14,10 @@ use worker::{Queue, offsets, topics};
 
 use crate::host::{Identity, is_inside};
 use crate::outside::{INSPECTION_TIMEOUT, Outside, limited};
-use crate::schemas;
 use crate::shared::Shared;
 use crate::source::Source;
 use crate::topology::refusal_of_stock;
+use crate::{schemas, source_warnings};
 
 /// The period whose messages give the rate of a source, and the shortest one if the topic is younger.
 const RATE_PERIOD_MS: i64 = 3_600_000;
@@ -59,6 +59,9 @@ pub(crate) async fn check(
         ..of_outcome(subject.to_owned(), Ok(detail))
     };
     checks.extend(plan.warnings().iter().map(|detail| warning("steps", detail.clone())));
+    let of_source =
+        Box::pin(source_warnings::find(&source, plan, &formats, identity.is_none())).await;
+    checks.extend(of_source.into_iter().map(|detail| warning("source", detail)));
     let first =
         plan.step_kinds().into_iter().find(|it| !matches!(*it, "filter" | "set" | "dedupe"));
     if matches!(first, Some("js" | "state"))

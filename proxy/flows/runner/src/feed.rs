@@ -86,6 +86,7 @@ impl<'t> Feed<'t> {
                 position: position.clone(),
                 end,
                 skips_gaps: end.is_some() || matches!(plan.options().on_gap, OnGap::Skip),
+                is_compacted: (!matches!(kind, Kind::Source { .. })).then_some(false),
                 creates: queues.map(|queues| (task.instance.shared.brokers.clone(), queues)),
             };
             let pulls = input.read(index, &task.meter);

@@ -34,6 +34,8 @@ pub(crate) struct Input {
     /// If set, the reader ends at this offset.
     pub(crate) end: Option<i64>,
     pub(crate) skips_gaps: bool,
+    /// Whether the topic is compacted. For a source topic, it is unknown until a filter or a gap makes it matter.
+    pub(crate) is_compacted: Option<bool>,
     /// For an internal topic, the means to create it and its number of queues.
     pub(crate) creates: Option<(Arc<Brokers>, u32)>,
 }
@@ -46,8 +48,16 @@ pub(crate) struct Pulled {
     records: Bytes,
     /// The position after the records.
     next: Position,
-    /// The number of messages before the records that retention has deleted.
+    missed: Missed,
+}
+
+/// The numbers of messages that a reader has passed because they no longer exist.
+#[derive(Debug, Default)]
+struct Missed {
+    /// Retention has deleted them.
     skipped: u64,
+    /// Compaction has removed them.
+    compacted: u64,
 }
 
 /// The messages that a task has pulled and not processed.
@@ -62,19 +72,21 @@ impl Input {
             if input.end.is_some_and(|end| input.position.offset >= end) {
                 return None;
             }
-            let (records, skipped) = input.next(&mut retry, is_first).await;
-            let pulled = Pulled { input: index, records, next: input.position.clone(), skipped };
+            let (records, missed) = input.next(&mut retry, is_first).await;
+            let pulled = Pulled { input: index, records, next: input.position.clone(), missed };
             Some((pulled, (input, retry, false)))
         };
         stream::unfold(start, next).boxed()
     }
 
-    /// Waits until the position moves. Returns the records and the number of deleted messages that it has passed.
-    async fn next(&mut self, retry: &mut Retry, mut is_in_doubt: bool) -> (Bytes, u64) {
+    /// Waits until the position moves. Returns the records and the missing messages that it has passed.
+    async fn next(&mut self, retry: &mut Retry, mut is_in_doubt: bool) -> (Bytes, Missed) {
         loop {
             let before = self.position.offset;
             let outcome = match is_in_doubt {
-                true => Box::pin(self.verify()).await.map(|skipped| Some((Bytes::new(), skipped))),
+                true => Box::pin(self.verify())
+                    .await
+                    .map(|skipped| Some((Bytes::new(), Missed { skipped, compacted: 0 }))),
                 false => self.pull().await.map_err(|failed| self.describe(&failed).into()),
             };
             is_in_doubt = !matches!(outcome, Ok(Some(_)));
@@ -92,7 +104,12 @@ impl Input {
         }
     }
 
-    async fn pull(&mut self) -> Result<Option<(Bytes, u64)>, Failed> {
+    async fn pull(&mut self) -> Result<Option<(Bytes, Missed)>, Failed> {
+        // The broker's filter would leave gaps that look like those of compaction. The task applies the filter itself.
+        if self.tags.is_some() && self.is_compacted().await? {
+            self.tags = None;
+        }
+
         let offset = self.position.offset;
         let count = self.end.map_or(PULL_MESSAGES, |end| PULL_MESSAGES.min(end - offset)) as i32;
         let polling = if self.cluster.is_remote() { POLLING_REMOTE } else { POLLING };
@@ -106,16 +123,28 @@ impl Input {
         };
         give_way_in_bulk(records.len());
         let mut position = self.position.clone();
+        let mut absent = (next_offset - offset).max(0).unsigned_abs();
         let mut rest = &records[..];
         while !rest.is_empty() {
             let (record, bytes) =
                 Record::decode(rest).map_err(|it| Failed::Unreadable(it.to_string()))?;
             position.pass(record.queue_offset, record.store_timestamp);
+            absent = absent.saturating_sub(1);
             rest = &rest[bytes..];
         }
+
+        let compacted = if absent > 0 && self.is_compacted().await? { absent } else { 0 };
         self.position = Position { offset: next_offset, ..position };
         give_way_in_bulk(records.len());
-        Ok(Some((records, 0)))
+        Ok(Some((records, Missed { skipped: 0, compacted })))
+    }
+
+    async fn is_compacted(&mut self) -> Result<bool, Failed> {
+        if self.is_compacted.is_none() {
+            let lag_ms = Box::pin(self.cluster.compaction_lag_ms(&self.queue.topic)).await?;
+            self.is_compacted = Some(lag_ms.is_some());
+        }
+        Ok(self.is_compacted == Some(true))
     }
 
     /// Checks that the queue still continues at the position. Returns the number of messages that are skipped.
@@ -220,7 +249,8 @@ impl Backlog {
             }
             let pulled = self.0.pop_front()?;
             *position = pulled.next;
-            work.counts.skipped += pulled.skipped;
+            work.counts.skipped += pulled.missed.skipped;
+            work.counts.compacted += pulled.missed.compacted;
         }
     }
 }

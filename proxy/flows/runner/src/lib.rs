@@ -52,6 +52,7 @@ mod shuffle;
 mod snapshots;
 mod source;
 mod source_log;
+mod source_warnings;
 mod standby;
 mod status;
 mod steps;

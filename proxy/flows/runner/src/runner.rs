@@ -38,7 +38,7 @@ use crate::threads::Threads;
 use crate::topology::{Kind, Spec, Topology, refusal_of_stock};
 use crate::{
     check, dead_letters, inspect, journal, leftovers, names, outside, snapshots, source_log,
-    status, supervisor, verify,
+    source_warnings, status, supervisor, verify,
 };
 
 /// Runs flows. Without flows it starts no thread and sends no request.
@@ -314,6 +314,13 @@ impl Runner {
     ) -> Vec<Check> {
         let context = self.shared.context.with_drafts(drafts.to_vec());
         Box::pin(check::check(&self.shared, &context, plan, identity)).await
+    }
+
+    /// The problems that the stored messages of its source cause for a plan. A new flow begins at its `start`.
+    pub async fn source_warnings(&self, plan: &Plan, is_new: bool) -> Vec<String> {
+        let context = &self.shared.context;
+        let source = Source::new(plan, context, &self.shared.host);
+        Box::pin(source_warnings::find(&source, plan, &context.services.formats(), is_new)).await
     }
 
     /// Returns up to `count` of the newest events of a plan's source with their store times, oldest first.

@@ -189,6 +189,7 @@ impl Control {
         outcome.warnings.extend(self.store.bridge.target_warnings(&targets).await);
         outcome.warnings.extend(self.source_warning(&draft.plan));
         outcome.warnings.extend_from_slice(draft.plan.warnings());
+        outcome.warnings.extend(self.runner.source_warnings(&draft.plan, before.is_none()).await);
         let Some(before) = before else { return Ok(outcome) };
         let restarts = self.restarts(&before, &draft.plan, options)?;
         outcome.discards_positions = restarts;

@@ -1,0 +1,111 @@
+//! Joins of Kafka's topics: sides that another flow writes, and keys that are not text.
+
+use bytes::Bytes;
+use integration_tests::ask;
+use integration_tests::cluster::wait_until;
+use integration_tests::shell::printed;
+use kafka_wire::batch::Record;
+use serde_json::{Value, json};
+
+use crate::client::{Client, plain, record, retry};
+use crate::setup::Site;
+
+const JOINED: &str = r#"{"film":7,"row":{"title":"Seven"}}"#;
+
+fn create(client: &mut Client, topic: &str, key: &[u8], value: &str) {
+    let keyed = Record { key: Some(Bytes::copy_from_slice(key)), ..record(value) };
+    retry(|| client.create(topic, 1, &[]));
+    retry(|| client.produce(topic, 0, plain(std::slice::from_ref(&keyed))));
+}
+
+/// Saves a flow that writes to the topic with its own name, and returns the output of the command.
+fn apply(site: &Site, name: &str, topics: &[&str], steps: &Value) -> String {
+    let flow = json!({
+        "name": name,
+        "partitions": 1,
+        "source": {"type": "rocketmq", "config": {"topic": topics, "start": "earliest"}},
+        "time": {"idle": "500ms"},
+        "steps": steps,
+        "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": name}}],
+    });
+    let output = site.shell.run("apply -f -", &json!({"flows": [flow]}).to_string());
+    assert!(output.status.success(), "{}", printed(&output));
+    printed(&output)
+}
+
+fn join(left: &Value, right: &Value) -> Value {
+    json!({"join": {"left": left, "right": right, "into": "$.data.row"}})
+}
+
+#[test]
+fn a_side_reads_the_topic_that_another_flow_writes() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    create(&mut client, "shop.films", b"7", r#"{"title":"Seven"}"#);
+    create(&mut client, "raw", b"a", r#"{"film":7,"noise":1}"#);
+    apply(&site, "clean", &["raw"], &json!([{"map": {"film": "$.data.film"}}]));
+    site.shell.wait_for("clean", 1);
+
+    let right = json!({"topic": "shop.films", "key": "$.keys"});
+    let by_topic = join(&json!({"topic": "clean", "key": "$.data.film"}), &right);
+    let pattern = json!({"when": {"pattern": {"source": ["/topics/clean"]}}, "key": "$.data.film"});
+    for (name, steps) in [
+        ("by-topic", json!([by_topic])),
+        ("after-dedupe", json!([{"dedupe": {}}, by_topic])),
+        ("by-source", json!([join(&pattern, &json!({"key": "$.keys"}))])),
+    ] {
+        assert!(!apply(&site, name, &["clean", "shop.films"], &steps).contains("warning"));
+        assert_eq!(site.shell.wait_for(name, 1), [JOINED], "{name}");
+
+        let preview = site.shell.json(&format!("flow preview {name}"));
+        assert_eq!(
+            preview[0]["targets"][0]["events"][0]["data"]["row"]["title"], "Seven",
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_join_decodes_avro_and_integer_keys_or_says_what_it_needs() {
+    let site = Site::standalone(&[]);
+    let shell = site.shell;
+    let mut client = site.client();
+    let schema =
+        json!({"type": "record", "name": "Key", "fields": [{"name": "id", "type": "int"}]});
+    let path = "/v1/schema-registry/subjects/avro.films-key/versions";
+    let registered = ask(shell.proxy, "POST", path, &json!({"schema": schema.to_string()}));
+    let id = u32::try_from(registered["id"].as_u64().unwrap()).unwrap();
+
+    let row = r#"{"title":"Seven"}"#;
+    create(&mut client, "avro.films", &[&[0][..], &id.to_be_bytes(), &[14]].concat(), row);
+    create(&mut client, "int.films", &7_i32.to_be_bytes(), row);
+    create(&mut client, "ratings", b"7", r#"{"film":7}"#);
+
+    let save = |name: &str, topic: &str, left_key: Value, format: Value| {
+        let left = json!({"topic": "ratings", "key": left_key});
+        let right = json!({"key": "$.keys", "keyFormat": format});
+        apply(&site, name, &["ratings", topic], &json!([join(&left, &right)]))
+    };
+    save("avro", "avro.films", json!({"id": "$.data.film"}), Value::Null);
+    save("int", "int.films", "$.data.film".into(), "int32".into());
+    for name in ["avro", "int"] {
+        assert_eq!(shell.wait_for(name, 1), [JOINED], "{name}");
+    }
+
+    for (name, topic, reason) in [
+        ("no-fields", "avro.films", "as a mapping"),
+        ("no-format", "int.films", "`right.keyFormat`"),
+    ] {
+        save(name, topic, "$.data.film".into(), Value::Null);
+        let dead = wait_until("a dead letter", || {
+            shell.json(&format!("flow dead {name}")).get(0).cloned()
+        });
+        assert!(dead["reason"].as_str().unwrap().contains(reason), "{dead}");
+    }
+
+    let output = save("stored", "int.films", "$.keys".into(), Value::Null);
+    assert!(
+        output.contains("`ratings` is text, and a key of `int.films` is 4 bytes long"),
+        "{output}"
+    );
+}

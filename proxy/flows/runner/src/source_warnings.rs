@@ -1,0 +1,144 @@
+//! Finds the stored messages of a source that would give a flow wrong results, before it reads them.
+
+use std::time::Duration;
+
+use backend::{Failed, PullResult};
+use bytes::Bytes;
+use events::rule::Start;
+use flow::Plan;
+use protocol::kafka::records::to_record;
+use registry::{Formats, Key, KeyFormat};
+use remoting::clock;
+use worker::{Queue, offsets, topics};
+
+use crate::outside::limited;
+use crate::source::Source;
+
+/// The search only causes warnings, so it ends after this time, and examines this many messages of each queue.
+const TIMEOUT: Duration = Duration::from_secs(4);
+const MESSAGES_MAX: i32 = 1024;
+
+/// `is_new` says whether the flow begins at its `start`. A source that cannot be read has no warnings.
+pub(crate) async fn find(
+    source: &Source,
+    plan: &Plan,
+    formats: &Formats,
+    is_new: bool,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let searching = async {
+        if let Some(step) = plan.step_that_needs_history().filter(|_| is_new) {
+            for name in &plan.source().names {
+                warnings.extend(compaction(source, plan, name, step).await.ok().flatten());
+            }
+        }
+        if plan.compares_stored_keys() {
+            warnings.extend(different_keys(source, plan, formats).await);
+        }
+    };
+    drop(limited(TIMEOUT, searching).await);
+    warnings
+}
+
+async fn compaction(
+    source: &Source,
+    plan: &Plan,
+    name: &str,
+    step: usize,
+) -> worker::Result<Option<String>> {
+    let since_ms = match plan.source().start {
+        Start::Latest => return Ok(None),
+        Start::Earliest => None,
+        Start::Timestamp(since_ms) => Some(since_ms),
+    };
+    let Some(topic) = source.topic(name) else { return Ok(None) };
+    let Some(lag_ms) = source.cluster.compaction_lag_ms(&topic).await? else { return Ok(None) };
+
+    for queue in source.queues(name).await? {
+        if let Some(verb) = thinning(source, &queue, since_ms, lag_ms).await? {
+            let name = plan.source().written(name);
+            return Ok(Some(format!(
+                "step {step} depends on every value of the topic `{name}`, but compaction {verb} replaced values \
+                 from its backlog, so results for that time can be wrong; to keep future values longer, raise the \
+                 topic's `compaction.lag.ms`"
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether compaction "has removed" or "may have removed" messages of a queue since a time.
+async fn thinning(
+    source: &Source,
+    queue: &Queue,
+    since_ms: Option<i64>,
+    lag_ms: i64,
+) -> Result<Option<&'static str>, Failed> {
+    let backend = source.cluster.backend()?;
+    let from = match since_ms {
+        Some(since_ms) => offsets::at_time(&backend, queue, since_ms).await?,
+        None => 0,
+    };
+    let (records, next_offset) = pull(source, queue, from, MESSAGES_MAX).await?;
+    if (topics::decode(&records).count() as i64) < next_offset - from {
+        return Ok(Some("has removed"));
+    }
+
+    let last = topics::decode(&records).last();
+    let is_old = last.is_some_and(|record| record.store_timestamp < clock::now_ms() - lag_ms);
+    let has_more = is_old && next_offset < offsets::max(&backend, queue).await?;
+    Ok(has_more.then_some("may have removed"))
+}
+
+/// Compares a key of each source topic with those of the others.
+async fn different_keys(source: &Source, plan: &Plan, formats: &Formats) -> Option<String> {
+    let mut kinds = Vec::new();
+    for name in &plan.source().names {
+        let kind = kind_of_keys(source, name, formats).await;
+        kinds.extend(kind.map(|kind| (plan.source().written(name), kind)));
+    }
+
+    let (first, first_kind) = kinds.first()?;
+    let (other, other_kind) = kinds.iter().find(|(_, kind)| kind != first_kind)?;
+    Some(format!(
+        "the join compares message keys as they are stored, but a key of `{first}` is {first_kind}, and a key of \
+         `{other}` is {other_kind}; set the `keyFormat` of each side to `int32`, `int64`, or `auto` for text and \
+         keys with a schema"
+    ))
+}
+
+/// Describes how the newest key of a queue of a topic is serialized.
+async fn kind_of_keys(source: &Source, name: &str, formats: &Formats) -> Option<String> {
+    let backend = source.cluster.backend().ok()?;
+    for queue in source.queues(name).await.ok()? {
+        let last = (offsets::max(&backend, &queue).await.ok()? - 1).max(0);
+        let (records, _) = pull(source, &queue, last, 1).await.ok()?;
+        let key = topics::decode(&records).find_map(|stored| to_record(&stored, true).ok()?.key);
+        let Some(key) = key else { continue };
+
+        return Some(match formats.registry().decode_key(&queue.topic, &key, KeyFormat::Auto) {
+            Ok(Key::Text(_)) => "text".to_owned(),
+            Ok(Key::Binary) if matches!(key.len(), 4 | 8) => format!("{} bytes long", key.len()),
+            _ => match formats::split_prefix(&key) {
+                Some((id, _)) => format!("written with the schema {id}"),
+                None => "binary".to_owned(),
+            },
+        });
+    }
+    None
+}
+
+/// Returns the records from an offset on, and the offset after them.
+async fn pull(
+    source: &Source,
+    queue: &Queue,
+    from: i64,
+    count: i32,
+) -> Result<(Bytes, i64), Failed> {
+    Ok(match source.cluster.pull(queue, from, count, None, Duration::ZERO).await? {
+        PullResult::Found { records, next_offset } => (records, next_offset),
+        PullResult::Nothing { next_offset } | PullResult::Moved { next_offset } => {
+            (Bytes::new(), next_offset)
+        }
+    })
+}
