@@ -338,11 +338,25 @@ test("the browser reads from the oldest message or an offset, excludes terms, an
   await tab.click("EN");
 });
 
-test("the binary key and headers of a Kafka record are decoded", async (t) => {
-  const KAFKA_HEADERS = JSON.stringify([[0, "trace", { base64: "AQI=" }]]);
-  await send("records", [{ body: "x", keys: ["base64:AGlk/w=="], properties: { KAFKA_HEADERS } }]);
+test("a Kafka record is shown with its parts, and its copy keeps them", async (t) => {
+  const headers = [
+    { name: "trace", value: { base64: "AQI=" } },
+    { name: "a", value: "1" },
+    { name: "trace", value: null },
+  ];
+  const record = { key: { base64: "AGlk/w==" }, headers, timestampMs: 1_700_000_000_000 };
+  await send("records", [{ tombstone: true, record }]);
   const tab = await openTopic(t, "records");
   await tab.page.getByRole("cell", { name: "\\x00id\\xff", exact: true }).waitFor();
+  await tab.see("(tombstone)");
   await rows(tab).first().click();
   await tab.see("trace=\\x01\\x02");
+  await tab.see("trace=null");
+
+  await tab.click("Edit and send");
+  const request = tab.page.waitForRequest((sent) => sent.method() === "POST" && sent.url().includes("/messages"));
+  await tab.page.getByRole("dialog").getByRole("button", { name: "Send", exact: true }).click();
+  const [copy] = (await request).postDataJSON();
+  assert.deepEqual([copy.record, copy.tombstone], [record, true]);
+  assert.equal((await (await request).response()).status(), 200);
 });

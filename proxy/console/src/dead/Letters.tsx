@@ -29,6 +29,7 @@ import {
 } from "../kit";
 import { MessagePanel } from "../messages/MessagePanel";
 import { bodyBytes, bodyLine } from "../messages/message";
+import { keyText } from "../messages/record";
 import { translated } from "../texts/reports";
 import { ChangeDialog } from "./ChangeDialog";
 import { type Consumer, consumerHref, hasOwnName, listCommand, loadLetters, paramsOf } from "./consumer";
@@ -90,7 +91,7 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
       title: t.key,
       class: "mono",
       optional: true,
-      cell: (letter) => letter.keys.join(" ") || format.UNKNOWN,
+      cell: (letter) => visible(keyText(letter) || format.UNKNOWN),
     },
     !isGroup && !open && { title: t.event, class: "mono", optional: true, cell: (letter) => letter.id },
     !isGroup &&

@@ -15,13 +15,16 @@ export function MessageBody({ message, ...props }: Props) {
   const [form, setForm] = useState<"decoded" | "stored">("decoded");
   const bytes = useMemo(() => bodyBytes(message), [message]);
   const stored = <BodyViewer key="stored" bytes={bytes} fileName={id} {...props} />;
+  if (message.tombstone) return <Notice>{t.tombstoneNote}</Notice>;
+  if (message.record && bytes.length === 0) return <Notice>{t.emptyValueNote}</Notice>;
   if (!decoded) return <section>{stored}</section>;
   return (
     <section class="stack">
       {decoded.json == null ? (
         <Notice tone="warn">
           <p>
-            {t.damaged(FORMATS[decoded.format])} <span translate={false}>{decoded.error}</span>
+            {decoded.format ? t.damaged(FORMATS[decoded.format]) : t.undecodable}{" "}
+            <span translate={false}>{decoded.error}</span>
           </p>
         </Notice>
       ) : (
@@ -30,7 +33,7 @@ export function MessageBody({ message, ...props }: Props) {
             label={t.bodyForm}
             value={form}
             options={[
-              ["decoded", t.decodedFrom(FORMATS[decoded.format])],
+              ["decoded", t.decodedFrom(FORMATS[decoded.format ?? "json"])],
               ["stored", t.storedBytes],
             ]}
             onChange={setForm}

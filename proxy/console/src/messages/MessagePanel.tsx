@@ -18,10 +18,10 @@ import {
   Panel,
   useQuery,
 } from "../kit";
-import { headers, keyText } from "./kafka";
 import { MessageBody } from "./MessageBody";
 import { LITE_TOPIC, type Message, ORDER_KEY, PRIORITY, properties } from "./message";
 import { ResendDialog } from "./ResendDialog";
+import { asInteger, fieldText, keyText } from "./record";
 import { SendDialog } from "./SendDialog";
 import { Trace } from "./Trace";
 import { termValue } from "./terms";
@@ -91,7 +91,7 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
   return (
     <>
       <Panel
-        title={keyText(message?.keys[0] ?? "") || t.message}
+        title={(message?.record ? keyText(message).slice(0, 200) : message?.keys[0]) || t.message}
         onClose={props.onClose}
         actions={actions}
         footer={footer}
@@ -130,12 +130,15 @@ function originalTopic({ topic, properties }: Message): string {
   return /^%(DLQ|RETRY)%/.test(topic) ? (properties.RETRY_TOPIC ?? properties.DLQ_ORIGIN_TOPIC ?? topic) : topic;
 }
 
+/** The end of the year 9999. A record can have any timestamp. */
+const TIME_MS_MAX = 253_402_300_799_999;
+
 const exactTime = (ms: number) => (
   <span class="mono">{`${format.date(ms)} ${format.clock(ms)}${format.millis(ms)} ${format.zone(ms)}`}</span>
 );
 
 function Identity({ message, archive }: { message: Message; archive?: string }) {
-  const { topic, broker, queue, offset, keys, tag } = message;
+  const { topic, broker, queue, offset, keys, tag, record, decodedKey } = message;
   const browse = (params: Record<string, string | number>) =>
     archive ? href(["rules", "archive"], { name: archive, ...params }) : href(["topics", topic], params);
   const search = (q: string, text: string) => (
@@ -148,13 +151,16 @@ function Identity({ message, archive }: { message: Message; archive?: string }) 
     return value !== undefined && [label, <span class="mono">{visible(value)}</span>];
   };
   const pairs = (list: [string, string][]) =>
-    list.flatMap(headers).map(([name, value], at) => (
+    list.map(([name, value], at) => (
       <li key={at} class="mono">
         <span class="muted">{visible(name)}=</span>
         {visible(value)}
       </li>
     ));
-  const [own, system] = [properties(message, false), properties(message, true)];
+  const own = record ? [] : properties(message, false);
+  const system = properties(message, true).filter(([name]) => !record || !["KAFKA", "KEYS"].includes(name));
+  const headers = record?.headers ?? [];
+  const integer = record?.key != null && !decodedKey && asInteger(record.key);
   return (
     <div>
       <Facts
@@ -169,14 +175,46 @@ function Identity({ message, archive }: { message: Message; archive?: string }) 
           !message.held && [
             t.place,
             <a class="term" href={browse({ broker, queue, offset, message: message.position })} title={t.showInQueue}>
-              {t.placeOf(broker, queue, format.count(offset))}
+              {record?.partition == null
+                ? t.placeOf(broker, queue, format.count(offset))
+                : t.partitionOf(record.partition, format.count(offset))}
             </a>,
           ],
           !!tag && [t.tag, search(`tag:${termValue(tag)}`, tag)],
-          keys.length > 0 && [
+          record?.key != null && [
             t.key,
-            <span class="row wrap">{keys.map((key) => search(`key:${termValue(key)}`, keyText(key)))}</span>,
+            <span class="row wrap">
+              {search(`key:${termValue(message.properties.KEYS ?? "")}`, keyText(message))}
+              {integer && <span class="muted">{t.asInteger(...integer)}</span>}
+              {decodedKey?.error && (
+                <span class="muted">
+                  {t.undecodable} <span translate={false}>{decodedKey.error}</span>
+                </span>
+              )}
+            </span>,
           ],
+          record?.timestampMs != null && [
+            t.timestamp,
+            record.timestampMs >= 0 && record.timestampMs <= TIME_MS_MAX
+              ? exactTime(record.timestampMs)
+              : String(record.timestampMs),
+          ],
+          headers.length > 0 && [
+            t.headers,
+            <ul class="pairs" tabIndex={headers.length > 6 ? 0 : undefined}>
+              {headers.map(({ name, value }, at) => (
+                <li key={at} class="mono">
+                  <span class="muted">{visible(fieldText(name))}=</span>
+                  {value == null ? <i class="muted">null</i> : visible(fieldText(value))}
+                </li>
+              ))}
+            </ul>,
+          ],
+          !record &&
+            keys.length > 0 && [
+              t.key,
+              <span class="row wrap">{keys.map((key) => search(`key:${termValue(key)}`, key))}</span>,
+            ],
           special(t.orderKey, ORDER_KEY),
           special(t.liteTopic, LITE_TOPIC),
           special(t.priority, PRIORITY),

@@ -3,14 +3,15 @@ import { useMemo } from "preact/hooks";
 import { visible } from "../body/BodyViewer";
 import { unquote } from "../body/json";
 import { Badge, type Column, format, hrefWith, language, route, Table, Time } from "../kit";
-import { keyText } from "./kafka";
 import { bodyLine, type Message } from "./message";
+import { keyText } from "./record";
 import { t } from "./texts";
 
 export function MessageTable(props: { rows: Message[]; fields: string[]; current: string | undefined; wide: boolean }) {
   const { rows, fields, current, wide } = props;
   // A tail renders the browser four times a second, also when no row has changed.
   return useMemo(() => {
+    const hasPartitions = rows.length > 0 && rows.every((row) => row.record?.partition != null);
     const columns: (Column<Message> | false)[] = [
       { title: t.storedIn(format.zone()), cell: (it) => <Time ms={it.storedMs} millis /> },
       rows.some((it) => it.tag) && {
@@ -27,7 +28,7 @@ export function MessageTable(props: { rows: Message[]; fields: string[]; current
       rows.some((it) => it.keys.length > 0) && {
         title: t.key,
         class: "mono short",
-        cell: (it) => visible(it.keys.map(keyText).join(" ")),
+        cell: (it) => visible(keyText(it)),
       },
       ...fields.map((path) => fieldColumn(path, rows)),
       {
@@ -40,7 +41,13 @@ export function MessageTable(props: { rows: Message[]; fields: string[]; current
         ),
       },
       wide && { title: t.size, number: true, optional: true, class: "muted", cell: (it) => format.bytes(it.size) },
-      wide && { title: t.queueTitle, number: true, optional: true, class: "muted", cell: (it) => it.queue },
+      wide && {
+        title: hasPartitions ? t.partition : t.queueTitle,
+        number: true,
+        optional: true,
+        class: "muted",
+        cell: (row) => (hasPartitions ? row.record?.partition : row.queue),
+      },
       wide && { title: t.offset, number: true, optional: true, class: "muted", cell: (it) => format.count(it.offset) },
     ];
     return (

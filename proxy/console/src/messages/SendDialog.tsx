@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { type Bytes, decode, encodeUtf8, looksBinary, toBase64 } from "../body/bytes";
 import {
   ActionDialog,
+  Checkbox,
   Combo,
   curl,
   Field,
@@ -22,6 +23,7 @@ import {
 import { BodyInput, type Draft, draftBytes, draftOf } from "./BodyInput";
 import { bodyBytes, LITE_TOPIC, type Message, messageHref, ORDER_KEY, PRIORITY, properties } from "./message";
 import { type Pair, PairList, repeatedName } from "./PairList";
+import { encodingOf, type RecordForm, RecordInput, recordForm, recordOf } from "./RecordInput";
 import { t } from "./texts";
 
 const UNITS = { s: 1000, m: 60_000, h: 3_600_000 };
@@ -44,15 +46,27 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
   );
   const [form, setForm] = useState({
     topic: props.topic,
-    tag: from?.tag ?? initial?.tag ?? "",
-    keys: from?.keys.join(" ") ?? "",
+    tag: from?.record ? "" : (from?.tag ?? initial?.tag ?? ""),
+    keys: from?.record ? "" : (from?.keys.join(" ") ?? ""),
     orderBy: from?.properties[ORDER_KEY] ?? "",
     liteTopic: from?.properties[LITE_TOPIC] ?? "",
     priority: from?.properties[PRIORITY] ?? "",
     delay: undefined as number | undefined,
     unit: "s" as keyof typeof UNITS,
-    pairs: (from ? properties(from, false) : (initial?.pairs ?? [])) as Pair[],
+    pairs: (from?.record ? [] : from ? properties(from, false) : (initial?.pairs ?? [])) as Pair[],
+    isRecord: from?.record != null,
+    isTombstone: from?.tombstone === true,
   });
+  const [record, setRecord] = useState(() => recordForm(from?.record));
+  const [isDecoded, setDecoded] = useState(false);
+  const changeRecord = (changed: RecordForm) => {
+    // A copy starts with the stored bytes, and a subject needs their JSON.
+    if (changed.subject && !isDecoded && from?.decoded?.json != null) {
+      setDraft({ kind: "text", text: from.decoded.json });
+      setDecoded(true);
+    }
+    setRecord(changed);
+  };
   const bind = <Name extends keyof typeof form>(name: Name) => ({
     value: form[name],
     onChange: (value: (typeof form)[Name]) => setForm((old) => ({ ...old, [name]: value })),
@@ -65,28 +79,33 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
   // A field is shown if the topic's type needs it or allows it.
   const takes = (wanted: Schema<"TopicKind">) => kind === wanted || [undefined, "mixed", "unspecified"].includes(kind);
   const known = kind !== undefined || !target.loading;
-  const bytes = draftBytes(draft);
+  const { isRecord } = form;
+  const isTombstone = isRecord && form.isTombstone;
+  const encoding = isRecord ? encodingOf(record) : {};
+  const pairs = isRecord ? [] : form.pairs;
+  const bytes = isTombstone ? encodeUtf8("") : draftBytes(draft);
   const special = [
     kind === "lite" && [LITE_TOPIC, form.liteTopic],
     kind === "priority" && [PRIORITY, form.priority],
   ].filter(Boolean) as string[][];
   const head: Schema<"NewMessage"> = {
-    tag: form.tag || undefined,
-    keys: form.keys.split(" ").filter(Boolean),
+    ...(isRecord
+      ? { record: recordOf(record), tombstone: isTombstone || undefined }
+      : { tag: form.tag || undefined, keys: form.keys.split(" ").filter(Boolean) }),
     orderBy: (takes("fifo") && form.orderBy) || undefined,
     delayMs: takes("delay") && form.delay ? Math.round(form.delay * UNITS[form.unit]) : undefined,
-    properties: Object.fromEntries([...form.pairs.filter(([name]) => name), ...special]),
+    properties: Object.fromEntries([...pairs.filter(([name]) => name), ...special]),
   };
   const submit = (dryRun?: true) =>
     post("/v1/topics/{topic}/messages", {
       path: { topic },
-      query: { dryRun },
+      query: { dryRun, ...encoding },
       raw: JSON.stringify([{ ...head, bodyBase64: toBase64(bytes as Bytes) }]),
       headers: { "content-type": "application/json" },
     });
   const run = async () => {
     // The server would leave out a property with a reserved name, and store the message without it.
-    const reserved = form.pairs.length > 0 ? (await submit(true)).ignoredProperties : [];
+    const reserved = pairs.length > 0 ? (await submit(true)).ignoredProperties : [];
     if (reserved.length > 0) throw new Error(t.reservedProperties(format.list(reserved)));
     return submit();
   };
@@ -102,8 +121,10 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
       title={from ? t.sendCopy : t.sendTo(topic)}
       action={t.send}
       needs={["Pub", `Topic:${topic}`]}
-      disabled={bytes ? repeatedName(form.pairs) : t.invalidBase64}
-      command={bytes && command(topic, head, bytes.length > 0 || compacted ? bytes : encodeUtf8("BODY"))}
+      disabled={bytes ? repeatedName(pairs) : t.invalidBase64}
+      command={
+        bytes && command(topic, head, bytes.length > 0 || compacted || isRecord ? bytes : encodeUtf8("BODY"), encoding)
+      }
       run={run}
       onDone={sent}
       onClose={onClose}
@@ -114,14 +135,23 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
         </Field>
       )}
       {kind === "transaction" && <Notice tone="warn">{t.transactionTopic}</Notice>}
-      <BodyInput required={!compacted} draft={draft} onChange={setDraft} />
+      {!isTombstone && <BodyInput required={!compacted && !isRecord} draft={draft} onChange={setDraft} />}
+      <div class="row wrap">
+        <Checkbox label={t.asRecord} {...bind("isRecord")} />
+        {isRecord && <Checkbox label={t.asTombstone} {...bind("isTombstone")} />}
+      </div>
+      {isRecord && <RecordInput value={record} keyJson={from?.decodedKey?.json ?? undefined} onChange={changeRecord} />}
       <div class="fields">
-        <Field label={t.tag} hint={t.tagHint}>
-          <TextInput mono {...bind("tag")} />
-        </Field>
-        <Field label={t.keys} hint={t.keysHint}>
-          <TextInput mono required={compacted} {...bind("keys")} />
-        </Field>
+        {!isRecord && (
+          <>
+            <Field label={t.tag} hint={t.tagHint}>
+              <TextInput mono {...bind("tag")} />
+            </Field>
+            <Field label={t.keys} hint={t.keysHint}>
+              <TextInput mono required={compacted} {...bind("keys")} />
+            </Field>
+          </>
+        )}
         {takes("fifo") && known && (
           <Field label={t.orderKey} hint={t.orderKeyHint}>
             <TextInput mono required={kind === "fifo"} {...bind("orderBy")} />
@@ -154,16 +184,24 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
           </Field>
         )}
       </div>
-      <PairList label={t.properties} add={t.addProperty} pairs={form.pairs} onChange={bind("pairs").onChange} />
+      {!isRecord && (
+        <PairList label={t.properties} add={t.addProperty} pairs={form.pairs} onChange={bind("pairs").onChange} />
+      )}
     </ActionDialog>
   );
 }
 
-function command(topic: string, head: Schema<"NewMessage">, bytes: Bytes): string {
+function command(
+  topic: string,
+  head: Schema<"NewMessage">,
+  bytes: Bytes,
+  query: Record<string, string | undefined>,
+): string {
   const { tag, orderBy, delayMs } = head;
   const properties = Object.entries(head.properties ?? {});
   const text = bytes.length <= COMMAND_BYTES_MAX ? decode(bytes, "utf-8") : undefined;
   if (
+    head.record ||
     text === undefined ||
     looksBinary(text) ||
     ["", "-"].includes(text) ||
@@ -172,6 +210,7 @@ function command(topic: string, head: Schema<"NewMessage">, bytes: Bytes): strin
     const small = bytes.length <= COMMAND_BYTES_MAX;
     return curl("POST", "/v1/topics/{topic}/messages", {
       path: { topic },
+      query,
       body: [{ ...head, bodyBase64: small ? toBase64(bytes) : "BASE64" }],
     });
   }

@@ -31,7 +31,7 @@ export async function guessFormat(file: Blob): Promise<FileFormat> {
   const start = await startOf(file);
   const path = isArray(start) ? "$[0]" : "$";
   const has = (name: string) => fieldText(start, `${path}.${name}`)?.startsWith('"');
-  return has("body") || has("bodyBase64") ? "messages" : "lines";
+  return has("body") || has("bodyBase64") || has("tombstone") ? "messages" : "lines";
 }
 
 const isArray = (start: string) => /^\s*\[\s*[{\]]/.test(start);
@@ -77,7 +77,7 @@ async function* arrayElements(file: Blob): AsyncGenerator<Iterable<string>> {
 function parse(text: string): NewMessage | undefined {
   try {
     const message = JSON.parse(text);
-    return typeof (message.body ?? message.bodyBase64) === "string" ? message : undefined;
+    return typeof (message.body ?? message.bodyBase64) === "string" || message.tombstone === true ? message : undefined;
   } catch {
     return undefined;
   }

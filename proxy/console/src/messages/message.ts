@@ -1,6 +1,8 @@
 // The parts of a stored message: its body as bytes or as one line, and its properties.
 import { type Bytes, decode, encodeUtf8, fromBase64, guessGbk, hex, looksBinary } from "../body/bytes";
 import { href, type Schema } from "../kit";
+import { bytesOf } from "./record";
+import { t } from "./texts";
 
 export type Message = Schema<"Message">;
 
@@ -16,14 +18,18 @@ export function properties(message: Message, system: boolean): [string, string][
   return Object.entries(message.properties).filter(([name]) => SYSTEM.test(name) === system);
 }
 
-export function bodyBytes(message: Pick<Message, "body" | "bodyBase64">): Bytes {
+/** The body, without the long key or headers of a Kafka record. */
+export function bodyBytes(message: Pick<Message, "body" | "bodyBase64" | "record">): Bytes {
+  if (message.record?.value != null) return bytesOf(message.record.value);
   return message.bodyBase64 == null ? encodeUtf8(message.body ?? "") : fromBase64(message.bodyBase64);
 }
 
 /** The start of the body on one line: as text if it is UTF-8 or GBK, otherwise in hexadecimal. */
-export function bodyLine(message: Pick<Message, "body" | "bodyBase64" | "decoded">): string {
+export function bodyLine(message: Pick<Message, "body" | "bodyBase64" | "decoded" | "record" | "tombstone">): string {
+  if (message.tombstone) return `(${t.tombstone})`;
+  if (message.record && bodyBytes(message).length === 0) return `(${t.emptyValue})`;
   if (message.decoded?.json != null) return message.decoded.json.slice(0, 200);
-  const bytes = message.body == null ? bodyBytes(message).subarray(0, 512) : undefined;
+  const bytes = message.body == null || message.record?.value != null ? bodyBytes(message).subarray(0, 512) : undefined;
   const text = bytes ? (decode(bytes, "utf-8", true) ?? guessGbk(bytes, true)) : message.body?.slice(0, 512);
   if (text !== undefined && !looksBinary(text)) return text.replace(/[ \t\r\n]+/g, " ").slice(0, 200);
   return Array.from((bytes ?? encodeUtf8(text ?? "")).subarray(0, 48), hex).join(" ");
