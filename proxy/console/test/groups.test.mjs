@@ -170,3 +170,36 @@ test("a message that is only unacknowledged is shown without the offer to skip i
   await tab.gone("Skip this message");
   await tab.audit("group-unacknowledged");
 });
+
+test("a group behind a Kafka transaction names it under Kafka's names, and can abort it", async (t) => {
+  await cluster.api("PUT", "/v1/topics/shop.orders", {});
+  await cluster.api("PUT", "/v1/groups/shop.billing", {});
+  const [id, topic, beginMs] = ["billing-tx-0", "shop%orders", Date.now() - 90_000];
+  // The tests of the Kafka protocol cover these answers with a real transaction.
+  const waiting = {
+    ...(await cluster.api("GET", "/v1/groups/shop.billing")),
+    state: "stuck",
+    lag: 20,
+    cause: { code: "openTransaction", text: "", topic, blocks: false },
+    transactions: [{ id, state: "Ongoing", beginMs, overdue: true, topics: [topic] }],
+  };
+  const aborts = [];
+  const tab = await open(t, cluster);
+  await tab.page.route("**/v1/groups/shop.billing", (route) => route.fulfill({ json: waiting }));
+  await tab.page.route("**/v1/transactions/abort*", (route) => {
+    const query = Object.fromEntries(new URL(route.request().url()).searchParams);
+    if (!query.dryRun) aborts.push(query);
+    return route.fulfill({ json: { id, beginMs, topics: [topic], groups: ["shop%billing"] } });
+  });
+
+  await tab.go("#/groups/shop.billing");
+  await tab.see("The open transaction billing-tx-0 holds the offsets in shop.orders");
+  await tab.audit("group-transaction");
+  await tab.click("Abort transaction");
+  await tab.see("The consumers of shop.billing continue at their last committed offsets.");
+  await tab.see("ferromq transaction abort billing-tx-0");
+  assert.deepEqual(aborts, []);
+  await tab.click("Abort transaction");
+  await tab.see("Aborted the transaction billing-tx-0.");
+  assert.deepEqual(aborts, [{ id, beginMs: String(beginMs), topic }]);
+});

@@ -242,3 +242,32 @@ test("a rule and a flow appear among the groups of a topic under their own names
   await tab.click("Rule audit.v2");
   await tab.page.getByRole("heading", { name: "Rules / audit.v2" }).waitFor();
 });
+
+test("a topic with dots is created, found and deleted without its stored name", async (t) => {
+  const tab = await open(t, cluster, "#/topics");
+  const hidesStoredName = async () => assert.doesNotMatch(await tab.page.locator("body").innerText(), /shop%/);
+  await tab.click("Create topic");
+  await tab.fill("Name", "shop.orders");
+  await tab.enter();
+  await tab.page.getByRole("heading", { name: "Topics / shop.orders" }).waitFor();
+  await tab.click(/^Partitions/);
+  await tab.page.getByRole("columnheader", { name: "Partition" }).waitFor();
+  await tab.audit("topic-partitions");
+  await tab.click("Settings");
+  await tab.see("retention.ms");
+  assert.match(tab.page.url(), /#\/topics\/shop\.orders\/settings$/);
+  await hidesStoredName();
+
+  await tab.go("#/topics?q=shop.o");
+  await tab.control("shop.orders").waitFor();
+  await hidesStoredName();
+
+  await tab.go("#/topics/shop%25orders/settings");
+  await tab.page.getByRole("heading", { name: "Topics / shop.orders" }).waitFor();
+  await tab.click("Delete topic");
+  assert.equal(await tab.command(), "ferromq topic delete shop.orders");
+  await tab.page.getByRole("dialog").getByRole("textbox").fill("shop.orders");
+  await tab.enter();
+  await tab.page.getByRole("heading", { name: "Topics", exact: true }).waitFor();
+  assert.equal((await cluster.api("GET", "/v1/topics?q=shop.orders")).total, 0);
+});

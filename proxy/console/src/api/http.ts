@@ -1,5 +1,6 @@
 // Sends requests to the HTTP API and turns every failure into an ApiError.
 import { signal } from "@preact/signals";
+import { learnNames } from "./kafkaNames";
 
 const TIMEOUT_MS = 30_000;
 
@@ -73,7 +74,9 @@ export async function send(method: Method, route: string, options: RequestOption
 export async function request<T>(method: Method, route: string, options: RequestOptions = {}): Promise<T> {
   const response = await send(method, route, options);
   const text = await response.text().catch((error) => Promise.reject(asApiError(error)));
-  return text === "" ? (undefined as T) : JSON.parse(text, options.exact ? keepNumber : undefined);
+  const answer = text === "" ? undefined : JSON.parse(text, options.exact ? keepNumber : undefined);
+  learnNames(route, answer);
+  return answer;
 }
 
 function keepNumber(_key: string, value: unknown, context?: { source?: string }): unknown {

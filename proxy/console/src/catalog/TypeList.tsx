@@ -23,6 +23,7 @@ import {
   type Schema,
   Select,
   setParams,
+  shownName,
   Table,
   TextInput,
   Time,
@@ -108,7 +109,9 @@ function Hits({ q }: { q: string }) {
   const columns: Column<Schema<"CatalogHit">>[] = [
     {
       title: t.name,
-      cell: (hit) => <Name>{hit.kind === "channel" ? nameOf(hit.channel ?? hit.name) : typeLabel(hit.name)}</Name>,
+      cell: (hit) => (
+        <Name>{hit.kind === "channel" ? shownName(nameOf(hit.channel ?? hit.name)) : typeLabel(hit.name)}</Name>
+      ),
     },
     { title: t.kind, optional: true, class: "muted", cell: (hit) => t.hitKinds[hit.kind] },
     { title: t.channel, class: "muted", cell: (hit) => <ChannelName name={hit.channel} /> },

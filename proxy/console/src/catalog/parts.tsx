@@ -14,6 +14,7 @@ import {
   request,
   type Schema,
   Select,
+  shownName,
   toast,
   useGet,
 } from "../kit";
@@ -52,7 +53,7 @@ export function ChannelName({ name, to }: Optional & { to?: string }) {
   if (!name) return <Unknown />;
   return (
     <>
-      <Name to={to}>{nameOf(name)}</Name> {isBus(name) && <Badge>{t.nodeKinds.bus}</Badge>}
+      <Name to={to}>{shownName(nameOf(name))}</Name> {isBus(name) && <Badge>{t.nodeKinds.bus}</Badge>}
     </>
   );
 }

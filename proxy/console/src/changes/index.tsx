@@ -13,6 +13,7 @@ import {
   Time,
   texts,
   usePagedList,
+  withShownNames,
 } from "../kit";
 import en from "../texts/changes.en";
 import zh from "../texts/changes.zh";
@@ -71,7 +72,7 @@ function Description({ change: { kind, operation, object, parts } }: { change: C
   return (
     <>
       {kind === "request" ? changeLabel(operation) : t.kinds[kind]}{" "}
-      <code class="muted">{kind === "request" ? `${operation} ${object}` : object}</code>
+      <code class="muted">{kind === "request" ? `${operation} ${withShownNames(object)}` : object}</code>
       {parts.length > 0 && (
         <details class="more">
           <summary class="small">
@@ -80,7 +81,7 @@ function Description({ change: { kind, operation, object, parts } }: { change: C
           </summary>
           {parts.map((part, at) => (
             <p key={at} class="mono muted">
-              {[part.servers.join(", "), `${part.operation} ${part.object}`, part.user, part.source]
+              {[part.servers.join(", "), `${part.operation} ${withShownNames(part.object)}`, part.user, part.source]
                 .filter(Boolean)
                 .join(" · ")}
             </p>

@@ -18,6 +18,7 @@ import {
   Split,
   session,
   setParams,
+  shownName,
   usePagedList,
 } from "../kit";
 import { t } from "./texts";
@@ -25,12 +26,13 @@ import { t } from "./texts";
 type Clients = Answer<"/v1/clients">;
 type Client = Clients["items"][number];
 
-const PROTOCOLS = { remoting: "Remoting", grpc: "gRPC" };
+const PROTOCOLS = { remoting: "Remoting", grpc: "gRPC", kafka: "Kafka" };
 const LANGUAGES: Record<string, string> = {
   CPP: "C++",
   DOTNET: ".NET",
   DOT_NET: ".NET",
   GOLANG: "Go",
+  LIBRDKAFKA: "librdkafka",
   NODE_JS: "Node.js",
   PHP: "PHP",
 };
@@ -133,7 +135,7 @@ function Names({ page, names }: { page: string; names: string[] }) {
       {names.map((name, index) => [
         index > 0 && ", ",
         <a key={name} class="link" href={href([page, name])}>
-          {name}
+          {shownName(name)}
         </a>,
       ])}
     </span>

@@ -1,6 +1,16 @@
 // Redrives or purges dead letters, after showing how many.
 
-import { ActionDialog, curl, ferromq, type Permission, type RequestOptions, type Schema, send, toast } from "../kit";
+import {
+  ActionDialog,
+  curl,
+  ferromq,
+  type Permission,
+  type RequestOptions,
+  type Schema,
+  send,
+  shownName,
+  toast,
+} from "../kit";
 import { reportText } from "../texts/reports";
 import { type Consumer, listRequest } from "./consumer";
 import { isAll, type Selection } from "./selection";
@@ -68,10 +78,10 @@ export function ChangeDialog(props: Props) {
   };
   return (
     <ActionDialog
-      title={(purges ? t.purgeTitle : t.redriveTitle)(consumer.name)}
+      title={(purges ? t.purgeTitle : t.redriveTitle)(shownName(consumer.name))}
       action={t[verb]}
       danger={purges}
-      confirmName={purges && !selection.ids ? consumer.name : undefined}
+      confirmName={purges && !selection.ids ? shownName(consumer.name) : undefined}
       needs={props.needs}
       dryRun={{ key: [verb, selection], load: () => run(props, true), show }}
       run={() => run(props)}

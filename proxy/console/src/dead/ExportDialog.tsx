@@ -1,7 +1,7 @@
 // Saves the selected dead letters as a file.
 
 import { downloadUrl } from "../body/download";
-import { ActionDialog, apiUrl, curl, shell } from "../kit";
+import { ActionDialog, apiUrl, curl, shell, shownName } from "../kit";
 import { type Consumer, listRequest, loadLetters } from "./consumer";
 import type { Selection } from "./selection";
 import { t } from "./texts";
@@ -9,10 +9,10 @@ import { t } from "./texts";
 export function ExportDialog(props: { consumer: Consumer; selection: Selection; onClose: () => void }) {
   const { consumer, selection } = props;
   const [list, request] = listRequest(consumer, selection);
-  const [route, name] = [`${list}/export`, `${consumer.name}-dead-letters.jsonl`];
+  const [route, name] = [`${list}/export`, `${shownName(consumer.name)}-dead-letters.jsonl`];
   return (
     <ActionDialog
-      title={t.exportTitle(consumer.name)}
+      title={t.exportTitle(shownName(consumer.name))}
       action={t.download}
       dryRun={{
         key: selection,

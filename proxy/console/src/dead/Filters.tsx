@@ -1,7 +1,7 @@
 // Filters dead letters by topic, time and text.
 
 import { Check, ChevronDown } from "lucide-preact";
-import { get, Menu, useQuery } from "../kit";
+import { get, Menu, shownName, useQuery } from "../kit";
 import { FilterBox } from "../messages/FilterBox";
 import { PeriodMenu } from "../messages/PeriodMenu";
 import type { Consumer } from "./consumer";
@@ -20,7 +20,7 @@ export function Filters({ consumer, seen, onRepeat }: { consumer: Consumer; seen
   const subscribed = (group.data?.subscriptions ?? []).map((it) => it.topic).filter((it) => !it.startsWith("%RETRY%"));
   const topics = [...new Set(["", topic, ...seen, ...subscribed])].sort();
   const items = topics.map((it) => ({
-    label: it || t.allTopics,
+    label: shownName(it) || t.allTopics,
     icon: it === topic ? Check : undefined,
     onClick: () => setFilter({ from: it }),
   }));
@@ -29,7 +29,7 @@ export function Filters({ consumer, seen, onRepeat }: { consumer: Consumer; seen
       {(topic || topics.length > 2) && (
         <div class="choices">
           <Menu items={items}>
-            <span translate={topic ? false : undefined}>{topic || t.allTopics}</span>
+            <span translate={topic ? false : undefined}>{shownName(topic) || t.allTopics}</span>
             <ChevronDown class="icon muted" aria-hidden="true" />
           </Menu>
         </div>

@@ -23,6 +23,7 @@ import {
   type Schema,
   Split,
   setParams,
+  shownName,
   Table,
   Time,
   usePagedList,
@@ -86,7 +87,12 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
   );
   const columns: (Column<Letter> | false)[] = [
     { title: t.died(format.zone()), cell: (letter) => <Time ms={letter.diedMs} millis /> },
-    isGroup && { title: t.topic, class: "mono", optional: true, cell: (letter) => letter.topic ?? format.UNKNOWN },
+    isGroup && {
+      title: t.topic,
+      class: "mono",
+      optional: true,
+      cell: (letter) => shownName(letter.topic ?? format.UNKNOWN),
+    },
     isGroup && {
       title: t.key,
       class: "mono",
@@ -122,7 +128,7 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
   ];
   const title = named ? (
     <a href={consumerHref(consumer)} translate={false}>
-      {t.of[kind](hasOwnName(consumer.target) ? `${name} › ${consumer.target}` : name)}
+      {t.of[kind](hasOwnName(consumer.target) ? `${name} › ${consumer.target}` : shownName(name))}
     </a>
   ) : (
     common.pages["dead-letters"]
@@ -211,7 +217,7 @@ function LetterPanel({
     return (
       <MessagePanel topic={`%DLQ%${consumer.name}`} id={letter.position} onClose={close}>
         <Notice tone="warn" action={redrive}>
-          {t.gaveUp(consumer.name, format.count(letter.attempts))}
+          {t.gaveUp(shownName(consumer.name), format.count(letter.attempts))}
         </Notice>
       </MessagePanel>
     );

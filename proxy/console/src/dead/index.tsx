@@ -19,6 +19,8 @@ import {
   param,
   type Schema,
   Segments,
+  shownName,
+  storedName,
   Table,
   Time,
   useGet,
@@ -42,7 +44,9 @@ function consumerInAddress(): Consumer | undefined {
   const [kind, name] = [KINDS.find((kind) => kind === param("kind")), param("name")];
   if (!kind || !name) return undefined;
   const [bus, rule] = name.includes("/") ? name.split("/") : ["default", name];
-  return kind === "rule" ? { kind, bus, name: rule ?? "", target: param("target") || undefined } : { kind, name };
+  return kind === "rule"
+    ? { kind, bus, name: rule ?? "", target: param("target") || undefined }
+    : { kind, name: kind === "group" ? storedName(name) : name };
 }
 
 export default function DeadLetters() {
@@ -82,7 +86,7 @@ export default function DeadLetters() {
       sort: "name",
       cell: ({ name, target }) => (
         <span translate={false}>
-          {name}
+          {shownName(name)}
           {hasOwnName(target) && <span class="muted">{` › ${target}`}</span>}
         </span>
       ),

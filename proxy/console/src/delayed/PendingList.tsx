@@ -20,13 +20,14 @@ import {
   param,
   Split,
   setParams,
+  shownName,
   Table,
   TextInput,
   useGet,
 } from "../kit";
 import { t } from "./texts";
 
-type Pending = { topic: string; id: string; keys: string[]; tag?: string | null };
+type Pending = { topic: string; id: string; keys: string[]; tag?: string | null; kafkaState?: string | null };
 
 interface Props<Row> {
   label: string;
@@ -51,11 +52,16 @@ export function PendingList<Row extends Pending>({ list, rowKey, columns: [first
       title: t.topic,
       cell: (row) => (
         <a href={href(["topics", row.topic])} translate={false}>
-          {row.topic}
+          {shownName(row.topic)}
         </a>
       ),
     },
-    { title: t.key, class: "mono", optional: true, cell: (row) => row.keys.join(" ") || format.UNKNOWN },
+    {
+      title: t.key,
+      class: "mono",
+      optional: true,
+      cell: (row) => row.keys.map((key) => (row.kafkaState ? shownName(key) : key)).join(" ") || format.UNKNOWN,
+    },
     !open && { title: t.tag, class: "mono", optional: true, cell: (row) => row.tag ?? format.UNKNOWN },
     { title: t.id, class: "mono muted fill", optional: true, cell: (row) => row.id },
     ...last.filter((column) => !open || !column.optional),
@@ -82,7 +88,7 @@ export function PendingList<Row extends Pending>({ list, rowKey, columns: [first
         <TextInput
           label={t.topic}
           placeholder={t.allTopics}
-          suggestions={topics?.map(({ name }) => name) ?? []}
+          suggestions={topics?.map(({ name }) => shownName(name)) ?? []}
           value={topic}
           onChange={(topic) => setParams({ topic, after: null })}
         />

@@ -18,6 +18,7 @@ import {
   Segments,
   Select,
   setParams,
+  shownName,
   Time,
   toast,
   useNow,
@@ -100,7 +101,7 @@ function CancelDialog({ timer: { topic, id, keys }, onClose }: { timer: Timer; o
     post("/v1/timers/cancel", { query: { topic, key, dryRun }, signal });
   const show = ({ cancelled, more, missing }: Schema<"TimerCancellation">) => (
     <>
-      <p>{t.willCancel(cancelled, topic)}</p>
+      <p>{t.willCancel(cancelled, shownName(topic))}</p>
       {more && <p>{t.moreToCancel}</p>}
       <MissingBrokers missing={missing} />
     </>

@@ -22,6 +22,7 @@ import {
   usePagedList,
 } from "../kit";
 import { MessagePanel } from "../messages/MessagePanel";
+import { AbortButton } from "./AbortButton";
 import { PendingList } from "./PendingList";
 import { t } from "./texts";
 
@@ -80,7 +81,16 @@ function TransactionPanel({ transaction, onClose }: { transaction: Transaction; 
     return (
       <Panel title={transaction.id} onClose={onClose}>
         <section class="stack">
-          <Notice tone={transaction.problem ? "warn" : undefined}>{transaction.problem ?? t.kafkaOpen}</Notice>
+          <Notice
+            tone={transaction.problem ? "warn" : undefined}
+            action={
+              transaction.kafkaState === "Ongoing" && (
+                <AbortButton id={transaction.id} beginMs={transaction.beginMs} topic={topic} />
+              )
+            }
+          >
+            {transaction.problem ?? t.kafkaOpen}
+          </Notice>
           <Command text={ferromq("transaction list", [transaction.id])} />
         </section>
       </Panel>

@@ -1,6 +1,6 @@
 // Names that inputs offer. A list that the user may not read is simply empty.
 
-import { useGet } from "../kit";
+import { shownName, useGet } from "../kit";
 import { connectorOf, type Role, useCatalog } from "./catalog";
 import { useValue } from "./draft";
 import { textOf } from "./json";
@@ -14,7 +14,7 @@ export function useTopics(name: string): string[] {
   const { value } = useValue(name);
   const q = typeof value === "string" ? value : textOf(Array.isArray(value) ? value.at(-1) : undefined);
   const { data } = useGet("/v1/topics", { query: { q, limit: 30 } }, { ...ONCE, keep: true, delayMs: 100 });
-  return data?.items?.map((topic) => topic.name) ?? [];
+  return data?.items?.map((topic) => shownName(topic.name)) ?? [];
 }
 
 export function useBuses(): string[] {

@@ -6,7 +6,7 @@ import { filterSummary } from "../editor/Filter";
 import { entries, get, items, type Json, textOf } from "../editor/json";
 import { targetAddress, targetIcon } from "../editor/Target";
 import { t as shared } from "../editor/texts";
-import { Badge, Card, type Column, format, href, Table, type useRates } from "../kit";
+import { Badge, Card, type Column, format, href, shownName, Table, type useRates } from "../kit";
 import { backlog as backlogOf } from "./Inside";
 import type { Flow, FlowStatus } from "./model";
 import { hasOutsideSource, sourceNames } from "./Source";
@@ -32,7 +32,7 @@ function stepDetail(step: Json): string {
 function topicLink(name: string) {
   return (
     <a key={name} href={href(["topics", name])}>
-      {name}{" "}
+      {shownName(name)}{" "}
     </a>
   );
 }

@@ -1,5 +1,6 @@
 // The address after `#`: the page, its object, and the filters and selection of the view.
 import { computed, signal } from "@preact/signals";
+import { shownName } from "../api/names";
 import { moved } from "./moved";
 
 export type Params = Record<string, string | number | boolean | null | undefined>;
@@ -34,8 +35,19 @@ function decode(segment: string): string {
   }
 }
 
-/** Builds an address: `href(["topics", name], { q })`. Parameters that are empty or false are omitted. */
+/**
+ * Builds an address: `href(["topics", name], { q })`. Parameters that are empty or false are omitted. A topic or a
+ * group gets its Kafka name.
+ */
 export function href(path: readonly string[], params: Params = {}): string {
+  const isNamed = path[0] === "topics" || path[0] === "groups";
+  return join(
+    path.map((segment, at) => (isNamed && at === 1 ? shownName(segment) : segment)),
+    params,
+  );
+}
+
+function join(path: readonly string[], params: Params): string {
   const given = Object.entries(params).filter(([, value]) => value != null && value !== "" && value !== false);
   const query = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();
   return `#/${path.map(encodeURIComponent).join("/")}${query && `?${query}`}`;
@@ -43,7 +55,7 @@ export function href(path: readonly string[], params: Params = {}): string {
 
 /** Builds the current address with some parameters changed. */
 export function hrefWith(changes: Params): string {
-  return href(route.value.path, { ...Object.fromEntries(route.value.params), ...changes });
+  return join(route.value.path, { ...Object.fromEntries(route.value.params), ...changes });
 }
 
 /** Opens an address. With `replace`, the browser's history gets no new entry. */

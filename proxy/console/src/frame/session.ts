@@ -1,5 +1,7 @@
 // The signed-in user, and the actions that the user may take.
 import { signal } from "@preact/signals";
+import { storedName } from "../api/kafkaNames";
+import { shownName } from "../api/names";
 import type { Schema } from "../api/routes";
 import { t } from "../texts";
 
@@ -33,7 +35,7 @@ export function refusal(permission: Permission): string | undefined {
   const allowed = resource.includes(":")
     ? entries.find((entry) => covers(entry.resource, resource))?.allow
     : entries.some((entry) => entry.allow && covers(entry.resource.replace(/:.*/, ":*"), `${resource}:`));
-  return allowed ? undefined : t.needs(action, resource);
+  return allowed ? undefined : t.needs(action, resource.replace(/(?<=^(?:Topic|Group):).+/, shownName));
 }
 
 export const can = (permission: Permission) => refusal(permission) === undefined;
@@ -49,8 +51,12 @@ export function onlyViews(resource: string): boolean {
   return Boolean(authorization) && !superUser && has("View") && !has("All", "Get", "Sub");
 }
 
-/** The policy of a group covers its retry topic. */
-const policyResource = (resource: string) => resource.replace(/^Topic:%RETRY%/, "Group:").replace(/:\*?$/, "");
+/** Policies apply to stored names, and the policy of a group covers its retry topic. */
+const policyResource = (resource: string) =>
+  resource
+    .replace(/(?<=^(?:Topic|Group):).+/, (name) => storedName(name).replaceAll(".", "%"))
+    .replace(/^Topic:%RETRY%/, "Group:")
+    .replace(/:\*?$/, "");
 
 function covers(pattern: string, resource: string): boolean {
   const normal = (text: string) => text.replace(/^\w+:/, (kind) => kind.toLowerCase());

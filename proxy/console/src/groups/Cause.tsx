@@ -2,7 +2,21 @@
 import { CircleAlert, CirclePause, SkipForward, TriangleAlert } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { visible } from "../body/BodyViewer";
-import { Badge, Button, Command, can, classes, format, href, hrefWith, type Schema, useGet, useNow } from "../kit";
+import { AbortButton } from "../delayed/AbortButton";
+import {
+  Badge,
+  Button,
+  Command,
+  can,
+  classes,
+  format,
+  href,
+  hrefWith,
+  type Schema,
+  shownName,
+  useGet,
+  useNow,
+} from "../kit";
 import { bodyLine, position } from "../messages/message";
 import { TONES } from "./columns";
 import { SkipDialog } from "./ResetDialog";
@@ -33,9 +47,13 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
   const head = ABOUT_MESSAGE.includes(code) ? queue?.head : undefined;
   const tone = code === "paused" || code === "offsetsReset" ? "muted" : (TONES[group.state] ?? "warn");
   const Icon = code === "paused" ? CirclePause : tone === "bad" ? CircleAlert : TriangleAlert;
+  const holding = code === "openTransaction" ? (group.transactions ?? []) : [];
+  const transaction = holding.find(({ overdue, topics }) => overdue && topics.includes(topic));
   const [title, text] = t.causes[code]({
-    topic,
-    queue: queue ? t.queueName(queue.queue, queue.topic, queue.broker) : t.someQueue,
+    topic: shownName(topic),
+    transaction: transaction?.id ?? "",
+    open: format.duration(transaction && Date.now() - transaction.beginMs),
+    queue: queue ? t.queueName(queue.queue, shownName(queue.topic), queue.broker) : t.someQueue,
     queueLag: queue?.lag ?? 0,
     lag: figures.lag ?? 0,
     blocks: cause.blocks,
@@ -62,6 +80,9 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
         {tab && <Button href={href(["groups", group.name, tab])}>{t.openTab[tab]}</Button>}
         {code === "unreadable" && topic && (
           <Button href={href(["topics", topic, "settings"])}>{t.openTopicSettings}</Button>
+        )}
+        {transaction?.state === "Ongoing" && (
+          <AbortButton id={transaction.id} beginMs={transaction.beginMs} topic={topic} />
         )}
         {skippable && (
           <Button

@@ -1,5 +1,5 @@
 // Deletes a consumer group after showing what would be lost.
-import { ActionDialog, del, ferromq, go, href, type Schema, toast } from "../kit";
+import { ActionDialog, del, ferromq, go, href, type Schema, shownName, toast } from "../kit";
 import { forgetReset } from "./resets";
 import { t } from "./texts";
 
@@ -7,9 +7,9 @@ export function DeleteGroup({ name, onClose }: { name: string; onClose: () => vo
   const path = { group: name };
   return (
     <ActionDialog
-      title={t.deleteTitle(name)}
+      title={t.deleteTitle(shownName(name))}
       action={t.deleteAction}
-      confirmName={name}
+      confirmName={shownName(name)}
       command={ferromq("group delete", [name])}
       dryRun={{
         key: name,
@@ -19,7 +19,7 @@ export function DeleteGroup({ name, onClose }: { name: string; onClose: () => vo
       run={() => del("/v1/groups/{group}", { path })}
       onDone={() => {
         forgetReset(name);
-        toast(t.deleted(name));
+        toast(t.deleted(shownName(name)));
         go(href(["groups"]), { replace: true });
       }}
       onClose={onClose}

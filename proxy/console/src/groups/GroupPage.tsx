@@ -21,6 +21,8 @@ import {
   type Schema,
   Split,
   setParams,
+  shownName,
+  storedName,
   Tabs,
   toast,
   useAction,
@@ -40,13 +42,15 @@ import { t } from "./texts";
 
 const TABS = ["overview", "queues", "members", "in-flight", "settings"] as const;
 
-export function GroupPage({ name, ...props }: { name: string; tab: string }) {
-  const path = { group: name };
+export function GroupPage(props: { name: string; tab: string }) {
+  const path = { group: props.name };
   const query = useGet("/v1/groups/{group}", { path });
+  const name = query.data?.name ?? storedName(props.name);
+  const shown = shownName(name);
   const [dialog, setDialog] = useState<"reset" | "edit" | "create" | "delete">();
   const pause = useAction(async (paused: boolean) => {
     await post(paused ? "/v1/groups/{group}/pause" : "/v1/groups/{group}/resume", { path });
-    toast(paused ? t.pausedNow(name) : t.resumed(name));
+    toast(paused ? t.pausedNow(shown) : t.resumed(shown));
   });
   const tab = TABS.find((it) => it === props.tab) ?? "overview";
   const group = query.data;
@@ -60,13 +64,13 @@ export function GroupPage({ name, ...props }: { name: string; tab: string }) {
       </Button>
     );
     return (
-      <Page title={name} parent={parent}>
+      <Page title={shown} parent={parent}>
         <Card>
           <Empty icon={Users} action={create} command={ferromq("group create", [name])}>
-            {t.noSuchGroup(name)}
+            {t.noSuchGroup(shown)}
           </Empty>
         </Card>
-        {dialog === "create" && <GroupDialog name={name} onClose={close} />}
+        {dialog === "create" && <GroupDialog name={shown} onClose={close} />}
       </Page>
     );
   }
@@ -116,7 +120,7 @@ export function GroupPage({ name, ...props }: { name: string; tab: string }) {
     <MessagePanel topic={topic} id={message} onClose={() => setParams({ topic: null, message: null })} />
   );
   return (
-    <Page title={name} parent={parent} badges={badges} note={group ? summary(group) : "\u00a0"} actions={actions}>
+    <Page title={shown} parent={parent} badges={badges} note={group ? summary(group) : "\u00a0"} actions={actions}>
       <GroupTabs name={name} group={group} current={tab} />
       <ErrorNote error={pause.error} />
       {owner && (
@@ -147,14 +151,14 @@ export function GroupPage({ name, ...props }: { name: string; tab: string }) {
         </LoadedTab>
       </Split>
       {dialog === "reset" && group && <ResetDialog group={group} onClose={close} />}
-      {dialog === "edit" && group && <GroupDialog name={name} settings={group.settings} onClose={close} />}
+      {dialog === "edit" && group && <GroupDialog name={shown} settings={group.settings} onClose={close} />}
       {dialog === "delete" && <DeleteGroup name={name} onClose={close} />}
     </Page>
   );
 }
 
 function summary({ subscriptions, members, lastConsumedMs }: Schema<"GroupDetail">): string {
-  const topics = subscriptions.filter((it) => !it.retry).map((it) => it.topic);
+  const topics = subscriptions.filter((it) => !it.retry).map((it) => shownName(it.topic));
   const parts = [
     topics.length > 3
       ? t.consumesMany(topics.length)

@@ -12,6 +12,7 @@ import {
   Notice,
   PeriodPicker,
   type Schema,
+  shownName,
   Table,
 } from "../kit";
 import { Cause } from "./Cause";
@@ -143,7 +144,7 @@ function Subscriptions({ group }: Props) {
           rowKey={(it) => it.topic}
           rowHref={(it) => (it.topic === "*" ? undefined : href(["topics", it.topic]))}
           columns={[
-            { title: t.topic, cell: (it) => (it.topic === "*" ? t.otherTopics : <Name>{it.topic}</Name>) },
+            { title: t.topic, cell: (it) => (it.topic === "*" ? t.otherTopics : <Name>{shownName(it.topic)}</Name>) },
             { title: t.filter, class: "muted topics", optional: true, cell: (it) => filter(it.filter) },
             {
               title: t.mode,

@@ -14,6 +14,7 @@ import {
   type Schema,
   Segments,
   Select,
+  shownName,
   Table,
   TextInput,
   toast,
@@ -44,7 +45,7 @@ function resetting(group: string, body: Body | null) {
     run: () => post(ROUTE, request),
     onDone: (move: Move) => {
       rememberReset(move);
-      toast(t.moved(group, move.skipped, move.repeated));
+      toast(t.moved(shownName(group), move.skipped, move.repeated));
     },
   };
 }
@@ -75,15 +76,17 @@ export function UndoNotice({ group }: { group: string }) {
   );
   const done = () => {
     forgetReset(group);
-    toast(t.undone(group));
+    toast(t.undone(shownName(group)));
   };
   return (
     <>
-      <Notice action={actions}>{t.wasReset(topic, format.time(reset.atMs), reset.skipped, reset.repeated)}</Notice>
+      <Notice action={actions}>
+        {t.wasReset(shownName(topic), format.time(reset.atMs), reset.skipped, reset.repeated)}
+      </Notice>
       {undoing && (
         <ActionDialog
           {...resetting(group, { topic, offsets })}
-          title={t.undoTitle(group)}
+          title={t.undoTitle(shownName(group))}
           action={t.undo}
           command={offsetsCommand(group, topic, offsets)}
           onDone={done}
@@ -131,14 +134,14 @@ export function ResetDialog({ group, onClose }: { group: Schema<"GroupDetail">; 
   return (
     <ActionDialog
       {...resetting(group.name, body)}
-      title={t.resetTitle(group.name)}
+      title={t.resetTitle(shownName(group.name))}
       action={t.resetAction}
       command={body ? command() : undefined}
       onClose={onClose}
     >
       <Field label={t.topic}>
         {topics.length > 0 && !group.subscriptions.some((it) => it.topic === "*") ? (
-          <Select options={topics.map((it) => [it, it])} value={typed} onChange={setTyped} />
+          <Select options={topics.map((name) => [name, shownName(name)])} value={typed} onChange={setTyped} />
         ) : (
           <Combo required suggestions={topics} value={typed} onChange={setTyped} />
         )}
@@ -187,7 +190,7 @@ export function SkipDialog(props: { group: string; message: Schema<"UnackedMessa
       command={offsetsCommand(props.group, topic, body.offsets)}
       onClose={props.onClose}
     >
-      <p>{t.skipText(props.group)}</p>
+      <p>{t.skipText(shownName(props.group))}</p>
     </ActionDialog>
   );
 }

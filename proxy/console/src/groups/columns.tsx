@@ -1,5 +1,5 @@
 // The state of a group, and the columns of a table of groups.
-import { Badge, type Column, format, type Schema, Sparkline, type Tone } from "../kit";
+import { Badge, type Column, format, type Schema, Sparkline, shownName, type Tone } from "../kit";
 import { count, Name, wait } from "./cells";
 import { groupLabel, ownerOf, useOwnerPaused } from "./owner";
 import { t } from "./texts";
@@ -41,7 +41,7 @@ export function groupColumns(options: { topic?: string; trend?: (group: string) 
       title: t.group,
       sort: "name",
       cell: (it) => (
-        <span translate={false} title={it.name}>
+        <span translate={false} title={shownName(it.name)}>
           {groupLabel(it.name)}
         </span>
       ),
@@ -88,6 +88,6 @@ export function groupColumns(options: { topic?: string; trend?: (group: string) 
 export const filter = (expression: string | null | undefined) => <code>{expression ?? format.UNKNOWN}</code>;
 
 function Topics({ group }: { group: Group }) {
-  const topics = group.subscriptions.filter((it) => !it.retry).map((it) => it.topic);
+  const topics = group.subscriptions.filter((it) => !it.retry).map((it) => shownName(it.topic));
   return <Name>{topics.slice(0, 20).join(", ") || format.UNKNOWN}</Name>;
 }

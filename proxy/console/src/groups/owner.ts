@@ -1,5 +1,5 @@
 // Rules and flows store their positions in consumer groups. The pages show such a group under its owner's name.
-import { get, href, useQuery } from "../kit";
+import { get, href, shownName, useQuery } from "../kit";
 import { resourceHref } from "../resources/links";
 import { t } from "./texts";
 
@@ -28,7 +28,7 @@ export function ownerOf(group: string): Owner | undefined {
 /** The name of a group, or that of its owner: "Rule large-orders". */
 export function groupLabel(group: string): string {
   const owner = ownerOf(group);
-  return owner ? t.owners[owner.kind](owner.name) + (owner.target ? ` › ${owner.target}` : "") : group;
+  return owner ? t.owners[owner.kind](owner.name) + (owner.target ? ` › ${owner.target}` : "") : shownName(group);
 }
 
 export const groupHref = (group: string) => ownerOf(group)?.href ?? href(["groups", group]);

@@ -5,7 +5,7 @@ import { t } from "./texts";
 
 /** A sentence that says why a topic or group cannot have this name. */
 export function nameProblem(name: string, lengthMax: number): string | false {
-  if (!/^[\w%|-]*$/.test(name)) return t.nameCharacters;
+  if (!/^[\w.%|-]*$/.test(name)) return t.nameCharacters;
   return name.length > lengthMax && t.nameLength(lengthMax);
 }
 

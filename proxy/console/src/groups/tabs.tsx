@@ -15,6 +15,7 @@ import {
   Notice,
   param,
   type Schema,
+  shownName,
   Time,
   usePagedList,
 } from "../kit";
@@ -47,7 +48,11 @@ export function Queues({ group }: Props) {
         {
           title: t.topic,
           sort: "name",
-          cell: (it) => <Name>{it.liteTopic ? `${it.topic} / ${it.liteTopic}` : it.topic}</Name>,
+          cell: (it) => <Name>{it.liteTopic ? `${it.topic} / ${it.liteTopic}` : shownName(it.topic)}</Name>,
+        },
+        rows.some((queue) => queue.partition != null) && {
+          title: t.partition,
+          cell: (queue) => format.count(queue.partition),
         },
         { title: t.queue, cell: (it) => <Name>{`${it.broker} / ${it.queue}`}</Name> },
         rows.some((it) => it.client) && {
@@ -86,7 +91,7 @@ export function Members({ group }: Props) {
   const text = (it: Schema<"GroupMember">) =>
     Object.entries(it.subscriptions)
       .filter(([topic]) => !topic.startsWith("%RETRY%"))
-      .map(([topic, filter]) => (filter === "*" || !filter ? topic : `${topic} (${filter})`))
+      .map(([topic, filter]) => (filter === "*" || !filter ? shownName(topic) : `${shownName(topic)} (${filter})`))
       .join(", ");
   const counts = new Map<string, number>();
   for (const row of rows.filter(text)) counts.set(text(row), (counts.get(text(row)) ?? 0) + 1);
@@ -142,7 +147,7 @@ export function InFlight({ group }: { group: string }) {
       current={current && key(current)}
       columns={[
         { title: t.message, class: "mono", cell: (it) => visible(it.keys || it.id || position(it)) },
-        { title: t.topic, class: "muted", cell: (it) => <Name>{it.topic}</Name> },
+        { title: t.topic, class: "muted", cell: (it) => <Name>{shownName(it.topic)}</Name> },
         { title: t.queue, class: "muted", optional: true, cell: (it) => <Name>{`${it.broker} / ${it.queue}`}</Name> },
         { title: t.offset, number: true, optional: true, cell: (it) => format.count(it.offset) },
         {

@@ -3,6 +3,7 @@ import { Check, Copy } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { apiUrl, type Method, type RequestOptions } from "../api/http";
+import { shownName } from "../api/names";
 import { session } from "../frame/session";
 import { t } from "../texts";
 import { Button, type ButtonProps } from "./Button";
@@ -21,15 +22,23 @@ export function shell(...words: Word[]): string {
 
 type Flag = string | number | boolean | null | undefined;
 
+const shownValue = <Value,>(key: string, value: Value) =>
+  typeof value === "string" && (key === "topic" || key === "group") ? shownName(value) : value;
+
+const shownValues = <Value,>(values: Record<string, Value> = {}) =>
+  Object.fromEntries(Object.entries(values).map(([key, value]) => [key, shownValue(key, value)]));
+
 /**
  * Builds a `ferromq` command whose words may begin with a hyphen: `ferromq("topic update", [name], { queues: 4 })`.
  * A flag without a value is omitted, and a list repeats its flag.
  */
-export function ferromq(command: string, operands: string[], flags: Record<string, Flag | Flag[]> = {}): string {
+export function ferromq(command: string, given: string[], flags: Record<string, Flag | Flag[]> = {}): string {
+  const namesFirst = /^(topic|group|message|pub|sub)\b/.test(command);
+  const operands = given.map((word, at) => (namesFirst && at === 0 ? shownName(word) : word));
   const options = Object.entries(flags).flatMap(([name, values]) =>
     [values]
       .flat()
-      .map((value) => String(value ?? ""))
+      .map((value) => String(shownValue(name, value) ?? ""))
       .map((text) => (text.startsWith("-") ? `--${name}=${text}` : text !== "" && [`--${name}`, text])),
   );
   const hyphen = operands.some((word) => word.startsWith("-"));
@@ -46,7 +55,7 @@ export function curl(method: Method, route: string, options: RequestOptions = {}
     "curl",
     user?.startsWith("sso:") ? ["--oauth2-bearer", "TOKEN"] : user ? ["-u", user] : null,
     method !== "GET" && ["-X", method],
-    apiUrl(route, options),
+    apiUrl(route, { path: shownValues(options.path), query: shownValues(options.query) }),
     headers.map(([name, value]) => ["-H", `${name}: ${value}`]),
     body !== false && ["--data-raw", body],
   );

@@ -1,6 +1,8 @@
 // Everything that pages share.
 export * from "../api/http";
+export { storedName } from "../api/kafkaNames";
 export * from "../api/list";
+export * from "../api/names";
 export * from "../api/query";
 export * from "../api/rates";
 export * from "../api/routes";

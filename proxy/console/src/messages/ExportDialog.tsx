@@ -16,6 +16,7 @@ import {
   Segments,
   send,
   shell,
+  shownName,
   toast,
 } from "../kit";
 import { csvHeader, csvRow } from "./files";
@@ -39,7 +40,7 @@ export function ExportDialog({ topic, scope, onClose }: { topic: string; scope: 
   const offset = scope.oldestFirst ? scope.offset : undefined;
   const query = { q, broker, queue, offset, ...period };
   const request = { path: { topic }, query: { ...query, limit } };
-  const name = `${topic}.${kind}`;
+  const name = `${shownName(topic)}.${kind}`;
   const run = async () => {
     // The browser does not report the failure of a download to the page, so a search checks the request first.
     await get("/v1/topics/{topic}/messages", { path: { topic }, query: { ...query, q: "", limit: 1 }, signal });
@@ -50,7 +51,7 @@ export function ExportDialog({ topic, scope, onClose }: { topic: string; scope: 
   };
   return (
     <ActionDialog
-      title={t.exportFrom(topic)}
+      title={t.exportFrom(shownName(topic))}
       action={t.download}
       command={kind === "jsonl" ? `${curl("GET", ROUTE, request)} ${shell("-o", name)}` : undefined}
       run={run}

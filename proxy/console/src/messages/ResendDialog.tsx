@@ -1,6 +1,6 @@
 // Delivers a stored message again to one group.
 import { useState } from "preact/hooks";
-import { ActionDialog, Field, ferromq, Loaded, post, Select, toast, useGet } from "../kit";
+import { ActionDialog, Field, ferromq, Loaded, post, Select, shownName, toast, useGet } from "../kit";
 import type { Message } from "./message";
 import { t } from "./texts";
 
@@ -18,10 +18,12 @@ export function ResendDialog(props: { message: Message; original: string; onClos
       title={t.resendTitle}
       action={t.send}
       needs={group ? ["Update", `Group:${group}`] : undefined}
-      dryRun={{ key: group || null, load: () => run(true), show: () => <p>{t.willResend(group)}</p> }}
+      dryRun={{ key: group || null, load: () => run(true), show: () => <p>{t.willResend(shownName(group))}</p> }}
       run={() => run()}
       command={group ? ferromq("message resend", [topic, position], { group }) : undefined}
-      onDone={({ unconfirmed }) => (unconfirmed ? toast(t.unconfirmed(1), { tone: "warn" }) : toast(t.resent(group)))}
+      onDone={({ unconfirmed }) =>
+        unconfirmed ? toast(t.unconfirmed(1), { tone: "warn" }) : toast(t.resent(shownName(group)))
+      }
       onClose={props.onClose}
     >
       <p>{t.resendHint}</p>
@@ -34,7 +36,7 @@ export function ResendDialog(props: { message: Message; original: string; onClos
               <Select
                 value={group}
                 onChange={setChosen}
-                options={[["", t.chooseGroup], ...names.map((name) => [name, name] as const)]}
+                options={[["", t.chooseGroup], ...names.map((name) => [name, shownName(name)] as const)]}
               />
             </Field>
           )

@@ -15,7 +15,7 @@ import {
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { hasOwnName } from "../dead/consumer";
-import { Button, format, href, Loaded, Notice, type Schema, type Tone, useGet, useNow } from "../kit";
+import { Button, format, href, Loaded, Notice, type Schema, shownName, type Tone, useGet, useNow } from "../kit";
 import { translated } from "../texts/reports";
 import { t } from "./texts";
 
@@ -203,7 +203,7 @@ function Name({ consumer }: { consumer: Schema<"ConsumerName"> }) {
   const path = { group: ["groups", name], rule: ["rules", bus ?? "", name], flow: ["flows", name] }[kind];
   return (
     <a class="term" href={href(path)}>
-      {kind === "group" ? name : t.consumerNames[kind](name)}
+      {kind === "group" ? shownName(name) : t.consumerNames[kind](name)}
       {hasOwnName(target) && ` → ${target}`}
     </a>
   );

@@ -1,6 +1,6 @@
 // Small parts that several pages of mirrors show.
 
-import { Badge, common, format, Notice, Status, type Tone } from "../kit";
+import { Badge, common, format, Notice, Status, shownName, type Tone } from "../kit";
 import { reportText } from "../texts/reports";
 import type { Mirror } from "./model";
 import { t } from "./texts";
@@ -91,6 +91,6 @@ const NAMES_MAX = 20;
 
 /** A list of names or patterns, which can have thousands of entries. */
 export function namesText(names: readonly string[]): string {
-  const shown = names.slice(0, NAMES_MAX).join(", ");
+  const shown = names.slice(0, NAMES_MAX).map(shownName).join(", ");
   return names.length > NAMES_MAX ? `${shown}, … (${format.count(names.length)})` : shown;
 }

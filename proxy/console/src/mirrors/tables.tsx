@@ -4,7 +4,7 @@ import { CircleCheck, Layers, Users, X } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { t as shared } from "../editor/texts";
 import { LocalList } from "../groups/LocalList";
-import { Badge, Button, type Column, Empty, format, Status, Time, useParam } from "../kit";
+import { Badge, Button, type Column, Empty, format, Status, shownName, Time, useParam } from "../kit";
 import {
   canSkip,
   type Group,
@@ -58,7 +58,7 @@ export const topicColumns = (mirror: Mirror): (Column<Topic> | false)[] => [
     class: "fill",
     cell: ({ topic, isStopped }) => (
       <>
-        <Name>{topic}</Name> {isStopped && <Badge tone="bad">{t.states.stopped}</Badge>}
+        <Name>{shownName(topic)}</Name> {isStopped && <Badge tone="bad">{t.states.stopped}</Badge>}
       </>
     ),
   },
@@ -91,7 +91,7 @@ export function Queues({ mirror }: Props) {
     <>
       {topic && (
         <div class="row wrap">
-          <h2 class="clip">{t.queuesOf(topic)}</h2>
+          <h2 class="clip">{t.queuesOf(shownName(topic))}</h2>
           <Button compact icon={X} onClick={() => setTopic(null)}>
             {t.allTopics}
           </Button>
@@ -114,7 +114,7 @@ export function Queues({ mirror }: Props) {
 export function QueueList({ mirror, queues, empty }: Props & { queues: Queue[]; empty: ComponentChildren }) {
   const keyOf = ({ topic, broker, queueId }: Queue) => `${topic} ${broker}/${queueId}`;
   const columns: (Column<Queue> | false)[] = [
-    { title: t.topic, sort: "name", cell: ({ topic }) => <Name>{topic}</Name> },
+    { title: t.topic, sort: "name", cell: ({ topic }) => <Name>{shownName(topic)}</Name> },
     { title: t.sourceQueue, class: "mono", cell: ({ broker, queueId }) => `${broker}/${queueId}` },
     {
       title: t.targetQueue,
@@ -155,7 +155,7 @@ const GROUP_TONES = {
 
 export function Groups({ mirror }: Props) {
   const columns: Column<Group>[] = [
-    { title: t.group, sort: "name", cell: ({ group }) => <Name>{group}</Name> },
+    { title: t.group, sort: "name", cell: ({ group }) => <Name>{shownName(group)}</Name> },
     {
       title: shared.state,
       sort: "state",
@@ -199,7 +199,12 @@ export function Problems({ mirror, onSkip }: Props & Skip) {
       sort: "kind",
       cell: ({ kind }) => <Badge tone={kind === "warning" ? "warn" : "bad"}>{t.problemKinds[kind]}</Badge>,
     },
-    { title: t.topic, sort: "name", optional: true, cell: ({ topic }) => <Name>{topic ?? format.UNKNOWN}</Name> },
+    {
+      title: t.topic,
+      sort: "name",
+      optional: true,
+      cell: ({ topic }) => <Name>{shownName(topic ?? format.UNKNOWN)}</Name>,
+    },
     { title: shared.description, class: "fill lines", cell: ({ message }) => <Sentence text={message} /> },
     { title: t.since, sort: "since", optional: true, cell: ({ sinceMs }) => <Time relative ms={sinceMs || null} /> },
     { title: "", cell: (problem) => <SkipButton mirror={mirror} problem={problem} onSkip={onSkip} /> },

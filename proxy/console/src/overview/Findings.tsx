@@ -13,7 +13,10 @@ import {
   MissingBrokers,
   Page,
   type Schema,
+  shell,
+  shownName,
   useGet,
+  withShownNames,
 } from "../kit";
 import { reportText, translated } from "../texts/reports";
 import { findingTexts, t } from "./texts";
@@ -89,20 +92,20 @@ function FindingList({ findings, detailed }: { findings: Finding[]; detailed?: b
       {findings.map((finding) => {
         const problem = finding.severity === "problem";
         const Icon = problem ? CircleAlert : TriangleAlert;
-        const [title, evidence] = sentences(finding);
+        const [title = "", evidence] = sentences(finding).map(withShownNames);
         const [label, to] = actionOf(finding);
         return (
           <li key={`${finding.code} ${finding.subject}`} data-code={finding.code}>
             <Icon class={problem ? "icon bad" : "icon warn"} role="img" aria-label={t.severities[finding.severity]} />
             <div>
-              <p>{emphasize(title, finding.action.name)}</p>
+              <p>{emphasize(title, shownName(finding.action.name))}</p>
               <p class="muted small">{evidence}</p>
               {detailed && (
                 <p class="small" translate={false}>
                   {sentence(reportText(finding.advice)).replace(/[\w”]$/, "$&.")}
                 </p>
               )}
-              {detailed && finding.action.command && <Command bare text={finding.action.command} />}
+              {detailed && finding.action.command && <Command bare text={commandOf(finding)} />}
             </div>
             <Button compact href={to}>
               {label}
@@ -120,6 +123,11 @@ function sentences({ code, values, subject, evidence }: Finding): readonly [stri
   const text = (name: string) => (name === "error" || code === "notChecked" ? translated(plain(name)) : plain(name));
   const known = code === "other" ? undefined : findingTexts[code];
   return known?.(text, (name) => Number(values[name] ?? Number.NaN)) ?? [sentence(subject), sentence(evidence)];
+}
+
+/** The name of a group can contain characters that a shell needs in quotes. */
+function commandOf({ action: { command, name } }: Finding): string {
+  return shownName(name) === name ? command : command.replace(shell(name), () => shell(shownName(name)));
 }
 
 function emphasize(title: string, name: string) {

@@ -18,6 +18,7 @@ import {
   PeriodPicker,
   type Schema,
   Sparkline,
+  shownName,
   useGet,
   usePeriod,
   valuesOf,
@@ -122,7 +123,9 @@ function KeyFigures({ overview }: { overview: Schema<"Overview"> }) {
         {
           label: t.longestWait,
           value: format.duration(slowest?.waitMs),
-          note: slowest ? t.inGroup(slowest.group) : isComplete && !groups.some((it) => it.lag > 0) && t.noWait,
+          note: slowest
+            ? t.inGroup(shownName(slowest.group))
+            : isComplete && !groups.some((it) => it.lag > 0) && t.noWait,
           href: href(slowest ? ["groups", slowest.group] : ["groups"]),
           plot: spark("waitMs", troubled ? "bad" : "muted"),
         },

@@ -13,6 +13,7 @@ import {
   type Schema,
   Sparkline,
   Status,
+  shownName,
   Table,
   type Tone,
   useGet,
@@ -59,13 +60,13 @@ export function GroupsCard({ overview: { groups, counts } }: { overview: Schema<
           rowKey={(row) => `${row.group} ${row.topic}`}
           rowHref={(row) => href(["groups", row.group])}
           columns={[
-            { title: t.group, class: "name", cell: (row) => <span translate={false}>{row.group}</span> },
+            { title: t.group, class: "name", cell: (row) => <span translate={false}>{shownName(row.group)}</span> },
             {
               title: t.topic,
               class: "name muted",
               // Only this column tells the rows of one group apart.
               optional: new Set(groups.map((row) => row.group)).size === groups.length,
-              cell: (row) => <span translate={false}>{row.topic}</span>,
+              cell: (row) => <span translate={false}>{shownName(row.topic)}</span>,
             },
             { title: t.members, number: true, optional: true, cell: (row) => format.count(row.members) },
             { title: t.lag, number: true, cell: (row) => format.count(row.lag) },
@@ -89,7 +90,7 @@ const toneOf = (group: Group) =>
 function GroupState({ group }: { group: Group }) {
   const { state, stuckQueues, catchUpMs } = group;
   const catching = state === "catchingUp" && catchUpMs != null && t.catchesUp(format.duration(catchUpMs));
-  const text = state === "stuck" ? t.stuck(stuckQueues) : catching || t.paces[state];
+  const text = state === "stuck" && stuckQueues > 0 ? t.stuck(stuckQueues) : catching || t.paces[state];
   return toneOf(group) || state === "paused" ? (
     <Badge tone={toneOf(group)}>{text}</Badge>
   ) : (
@@ -155,7 +156,7 @@ export function TopicsCard({ rows }: { rows: number }) {
             rowKey={({ name }) => name}
             rowHref={({ name }) => href(["topics", name])}
             columns={[
-              { title: t.topic, class: "name", cell: ({ name }) => <span translate={false}>{name}</span> },
+              { title: t.topic, class: "name", cell: ({ name }) => <span translate={false}>{shownName(name)}</span> },
               { title: t.in, number: true, cell: ({ rate }) => format.rate(rate) },
               { title: t.messages, number: true, cell: ({ messages }) => format.count(messages) },
             ]}

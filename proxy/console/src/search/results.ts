@@ -1,7 +1,7 @@
 // Finds pages, names and messages for the search box.
 import { Layers, type LucideIcon, Mail, Server, Users } from "lucide-preact";
 import { pages } from "../frame/pages";
-import { common, format, href, texts, useGet, useQuery } from "../kit";
+import { common, format, href, shownName, texts, useGet, useQuery } from "../kit";
 import frameEn from "../texts/frame.en";
 import en from "../texts/search.en";
 import zh from "../texts/search.zh";
@@ -45,18 +45,19 @@ export function useResults(q: string) {
   });
   const others = useQuery(wanted ? q : null, async (signal) => (await objects()).search(q, LIMIT, signal), ONCE);
   // The servers' own topics and groups repeat the names of users' objects, so they appear only when their name is typed.
-  const isWanted = ({ name, system }: { name: string; system: boolean }) => !system || name.startsWith(q);
+  const isWanted = ({ name, system }: { name: string; system: boolean }) =>
+    !system || name.startsWith(q) || shownName(name).startsWith(q);
   const { topics = [], groups = [], brokers = [] } = names.data ?? {};
 
   const named: Result[] = [
     ...findPages(q),
     ...topics.filter(isWanted).map(({ name, messages, system }): Result => {
       const note = messages == null ? undefined : t.messages(messages);
-      return { kind: "topic", icon: Layers, name, note, system, href: href(["topics", name]) };
+      return { kind: "topic", icon: Layers, name: shownName(name), note, system, href: href(["topics", name]) };
     }),
     ...groups.filter(isWanted).map(({ name, lag, system }): Result => {
       const note = lag == null ? undefined : t.lag(format.count(lag));
-      return { kind: "group", icon: Users, name, note, system, href: href(["groups", name]) };
+      return { kind: "group", icon: Users, name: shownName(name), note, system, href: href(["groups", name]) };
     }),
     ...(others.data?.results ?? []),
     ...matching(whole.data?.results ?? [], q),
@@ -68,7 +69,7 @@ export function useResults(q: string) {
     .map((message): Result => {
       const { topic, keys, id, storedMs } = message;
       const [, kind, group = ""] = topic.match(COPY) ?? [];
-      const place = kind ? (kind === "DLQ" ? t.deadLetterOf : t.retryOf)(group) : topic;
+      const place = kind ? (kind === "DLQ" ? t.deadLetterOf : t.retryOf)(shownName(group)) : shownName(topic);
       const note = `${place} · ${format.dateTime(storedMs)}`;
       return { kind: "message", icon: Mail, name: keys || id, note, href: href(["topics", topic], { message: id }) };
     });

@@ -1,7 +1,7 @@
 // Example queries for a topic of this cluster.
 import { useState } from "preact/hooks";
 import { useBuses } from "../editor/suggestions";
-import { Card, Empty, ferromq, Loaded, Select, session, useGet } from "../kit";
+import { Card, Empty, ferromq, Loaded, Select, session, shownName, useGet } from "../kit";
 import { literal, newestQuery } from "./link";
 import { fieldsQuery } from "./names";
 import { type NamedQuery, type OnOpen, QueryList } from "./QueryList";
@@ -15,7 +15,7 @@ export function Examples({ text, onOpen }: { text: string; onOpen: OnOpen }) {
   const topics = useGet("/v1/topics", { query: { sort: "-messages", limit: TOPICS_MAX } }, { refreshMs: 0 });
   const [chosen, setChosen] = useState<string>();
   const used = (wanted: string) => sourcesOf(text).find(({ table }) => table === wanted)?.name;
-  const largest = topics.data?.items.map(({ name }) => name) ?? [];
+  const largest = topics.data?.items.map(({ name }) => shownName(name)) ?? [];
   const topic = chosen ?? used("topic") ?? largest[0];
   const choice = topic && <NameChoice label={t.exampleTopic} value={topic} names={largest} onChange={setChosen} />;
   return (

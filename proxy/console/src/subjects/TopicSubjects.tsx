@@ -3,7 +3,7 @@ import { Braces, Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { aboutHref } from "../catalog/links";
 import { nameOf, onChannel } from "../catalog/model";
-import { Button, common, Empty, ferromq, get, ListCard, pageOf, usePagedList } from "../kit";
+import { Button, common, Empty, ferromq, get, ListCard, pageOf, shownName, usePagedList } from "../kit";
 import { subjectColumns } from "./columns";
 import { VersionDialog } from "./dialogs";
 import { type Row, subjectHref, t } from "./model";
@@ -11,9 +11,11 @@ import { type Row, subjectHref, t } from "./model";
 /** The API finds subjects only by a part of their names, so this reads all that can belong to the channel. */
 async function subjectsOf(channel: string, signal: AbortSignal): Promise<Row[]> {
   const rows: Row[] = [];
+  // A dot matches both spellings of a topic in the name of a subject.
+  const q = nameOf(channel).replaceAll("%", ".");
   let after: string | undefined;
   do {
-    const page = await get("/v1/subjects", { query: { q: nameOf(channel), limit: 1000, after }, signal });
+    const page = await get("/v1/subjects", { query: { q, limit: 1000, after }, signal });
     rows.push(...page.items);
     after = page.next ?? undefined;
   } while (after);
@@ -28,7 +30,7 @@ export function TopicSubjects({ topic, channel }: { topic: string; channel: stri
     return pageOf([...own.values()], parameters, { name: (row) => row.name });
   });
   const [creates, setCreates] = useState(false);
-  const name = `${topic}-value`;
+  const name = `${shownName(topic)}-value`;
   const create = (
     <Button icon={Plus} needs={onChannel("Update", `topic:${topic}`)} onClick={() => setCreates(true)}>
       {t.create}

@@ -1,6 +1,10 @@
 // The advice of findings, by the server's English sentence. One code can have different advice for different causes.
 export default new Map([
   [
+    "if its producer has stopped, abort the transaction, or wait for its timeout",
+    "如果其生产者已停止，请中止该事务或等待其超时。",
+  ],
+  [
     "start the replica, or check its disk and network; a replica that was removed on purpose is reported until the master restarts",
     "请启动该副本，或检查其磁盘和网络。有意移除的副本在主节点重启前仍会被报告。",
   ],

@@ -11,6 +11,6 @@ export default {
   producerGroups: "Producer groups",
   topics: "Topics",
   servers: "Connected to",
-  none: "Producers and consumers appear here while they are connected over gRPC or remoting.",
+  none: "Producers and consumers appear here while they are connected over gRPC, remoting or Kafka's protocol.",
   noneOfVersion: "No connected client uses this SDK.",
 };

@@ -13,6 +13,6 @@ export default {
   producerGroups: "生产者组",
   topics: "主题",
   servers: "连接到",
-  none: "通过 gRPC 或 Remoting 连接的生产者和消费者会显示在这里。",
+  none: "通过 gRPC、Remoting 或 Kafka 协议连接的生产者和消费者会显示在这里。",
   noneOfVersion: "没有在线客户端使用此 SDK。",
 } satisfies typeof en;

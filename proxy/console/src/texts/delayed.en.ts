@@ -53,6 +53,12 @@ export default {
   kafkaState: (state: string) => `Kafka: ${state}`,
   kafkaOpen:
     "The records of this Kafka transaction appear at its commit. Without a commit, it is aborted at its timeout.",
+  abort: "Abort transaction",
+  abortTitle: (id: string) => `Abort the transaction ${id}`,
+  abortHint: "If its producer is still running, it gets the same error as after a timeout.",
+  willAbort: (topics: string) => `Drops its records and offsets in ${topics}.`,
+  willRelease: (groups: string) => `The consumers of ${groups} continue at their last committed offsets.`,
+  aborted: (id: string) => `Aborted the transaction ${id}.`,
   checkAgain: "Check again",
   asked: (group: string) => `The broker has asked a producer of ${group} for the outcome.`,
 };

@@ -50,6 +50,12 @@ export default {
   noProducerNote: (group) => `生产者组 ${group} 没有已连接的生产者，Broker 无法回查事务结果。`,
   kafkaState: (state) => `Kafka：${state}`,
   kafkaOpen: "此 Kafka 事务的记录在提交时才可见。若未提交，事务将在超时后中止。",
+  abort: "中止事务",
+  abortTitle: (id) => `中止事务 ${id}`,
+  abortHint: "如果其生产者仍在运行，它会收到与超时后相同的错误。",
+  willAbort: (topics) => `将丢弃该事务在 ${topics} 中的记录和消费位点。`,
+  willRelease: (groups) => `${groups} 的消费者将从上次提交的位点继续消费。`,
+  aborted: (id) => `已中止事务 ${id}。`,
   checkAgain: "立即回查",
   asked: (group) => `Broker 已向 ${group} 的生产者回查事务结果。`,
 } satisfies typeof en;

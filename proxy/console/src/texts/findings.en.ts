@@ -111,6 +111,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `${v("group")} has both Kafka and RocketMQ consumers`,
     "They overwrite each other's offsets. Give the consumers of each protocol their own group.",
   ],
+  groupAwaitsTransaction: (v, n) => [
+    `The Kafka transaction ${v("id")} holds the offsets of ${v("group")}`,
+    `It has been open for ${duration(n("waitMs"))}. A consumer that starts reads nothing until it ends.`,
+  ],
   transactionBlocked: (v) => [`The Kafka transaction ${v("id")} cannot complete`, v("error")],
   transactionLost: (v) => [`The Kafka transaction ${v("id")} has lost confirmed writes`, v("error")],
   groupDeadLetters: (v, n) => [

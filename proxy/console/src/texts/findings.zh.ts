@@ -93,6 +93,10 @@ const sentences: typeof en = {
     `${v("group")} 同时有 Kafka 和 RocketMQ 消费者`,
     "它们会互相覆盖消费位点。请为每种协议的消费者使用单独的消费组。",
   ],
+  groupAwaitsTransaction: (v, n) => [
+    `Kafka 事务 ${v("id")} 占用了 ${v("group")} 的消费位点`,
+    `该事务已持续 ${duration(n("waitMs"))}。新启动的消费者在它结束前读不到消息。`,
+  ],
   transactionBlocked: (v) => [`Kafka 事务 ${v("id")} 无法完成`, v("error")],
   transactionLost: (v) => [`Kafka 事务 ${v("id")} 丢失了已确认的写入`, v("error")],
   groupDeadLetters: (v, n) => [

@@ -16,6 +16,9 @@ interface Evidence {
   stuck: string;
   held: string;
   sinceReset: string;
+  /** The id and the age of the oldest Kafka transaction that holds offsets in the topic. */
+  transaction: string;
+  open: string;
   client: string;
   rateIn: string;
   rateOut: string;
@@ -82,6 +85,10 @@ const causes = {
     `The offsets in ${topic} were reset ${sinceReset} ago`,
     "Consumers of RocketMQ 4.x need about half a minute to continue from the new offsets. If the lag does not shrink then, check the consumers.",
   ],
+  openTransaction: ({ topic, transaction, open }) => [
+    `The open transaction ${transaction} holds the offsets in ${topic}`,
+    `It began ${open} ago, and a consumer that starts reads nothing until it ends. If its producer has stopped, abort it or wait for its timeout.`,
+  ],
 } satisfies Record<string, Explanation>;
 
 export default {
@@ -99,6 +106,7 @@ export default {
   lastHour: "Last hour",
   state: "State",
   queue: "Queue",
+  partition: "Partition",
   offset: "Offset",
   states: {
     stuck: "Stuck",
@@ -230,7 +238,7 @@ export default {
   addAttribute: "Add an attribute",
   orderedChoice: "Deliver messages in order",
   orderedHint: "Choose this for FIFO topics. A failing message then blocks those behind it.",
-  nameCharacters: "A name can contain only the letters a to z and A to Z, digits, and the characters - _ % |.",
+  nameCharacters: "A name can contain only the letters a to z and A to Z, digits, and the characters . - _ % |.",
   nameLength: (max: number) => `A name can have at most ${max} characters.`,
   create: "Create group",
   createAction: "Create",

@@ -16,6 +16,7 @@ export default {
   lastHour: "最近 1 小时",
   state: "状态",
   queue: "队列",
+  partition: "分区",
   offset: "位点",
   states: {
     stuck: "阻塞",
@@ -105,6 +106,10 @@ export default {
     offsetsReset: ({ topic, sinceReset }) => [
       `主题 ${topic} 的消费位点已在 ${sinceReset}前重置`,
       "RocketMQ 4.x 的消费者大约需要半分钟才会从新位点继续消费。如果之后堆积仍未减少，请检查消费者。",
+    ],
+    openTransaction: ({ topic, transaction, open }) => [
+      `未结束的事务 ${transaction} 占用了主题 ${topic} 的消费位点`,
+      `该事务开始于 ${open}前，新启动的消费者在它结束前读不到消息。如果其生产者已停止，请中止事务或等待其超时。`,
     ],
     retries: () => [
       "有消息被反复投递但未被确认",
@@ -196,7 +201,7 @@ export default {
   addAttribute: "添加属性",
   orderedChoice: "按顺序投递消息",
   orderedHint: "顺序主题请选择此项。失败的消息会阻塞后续消息。",
-  nameCharacters: "名称只能包含英文字母、数字和字符 - _ % |。",
+  nameCharacters: "名称只能包含英文字母、数字和字符 . - _ % |。",
   nameLength: (max) => `名称最多 ${max} 个字符。`,
   create: "创建消费者组",
   createAction: "创建",

@@ -121,7 +121,10 @@ export const descriptions = new Map([
   ["The start of the query in milliseconds", "查询的开始时间，以毫秒表示"],
   ["Milliseconds as RFC 3339 text in UTC", "将毫秒转为 UTC 的 RFC 3339 文本"],
   ["A time rounded down to a multiple of the duration", "将时间向下取整到该时长的倍数"],
-  ["The value of the last Kafka header with this name, as text or bytes", "最后一个同名 Kafka 消息头的值（文本或字节）"],
+  [
+    "The value of the last Kafka header with this name, as text or bytes",
+    "最后一个同名 Kafka 消息头的值（文本或字节）",
+  ],
   ["The number of rows", "行数"],
   ["The sum, in decimal arithmetic", "总和，按十进制计算"],
   ["The mean, in decimal arithmetic", "平均值，按十进制计算"],

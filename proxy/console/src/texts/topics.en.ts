@@ -120,6 +120,9 @@ export default {
   tieredRetention:
     "With tiered storage, the attribute reserve.time sets it, or else the broker setting tieredStoreFileReservedTime.",
   compactedHint: "The last message of each key is kept.",
+  partition: "Partition",
+  partitions: "Partitions",
+  kafkaSettings: "Kafka settings",
   onBrokers: "On each broker",
   writeQueues: "Write queues",
   readQueues: "Read queues",

@@ -121,6 +121,9 @@ export default {
   tieredRetention:
     "启用分级存储时，由属性 reserve.time 决定；未设置时由 Broker 配置 tieredStoreFileReservedTime 决定。",
   compactedHint: "保留每个消息键的最后一条消息。",
+  partition: "分区",
+  partitions: "分区",
+  kafkaSettings: "Kafka 设置",
   onBrokers: "各 Broker 上的设置",
   writeQueues: "写队列数",
   readQueues: "读队列数",

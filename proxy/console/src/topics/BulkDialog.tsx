@@ -16,6 +16,7 @@ import {
   put,
   type Schema,
   Select,
+  shownName,
   toast,
 } from "../kit";
 import { reportText } from "../texts/reports";
@@ -182,7 +183,7 @@ function BulkDialog(
     await forEach(names, (name) => props.change(name).catch((error) => failures.set(name, error)));
     onDeselect(names.filter((name) => !failures.has(name)));
     const [first] = failures;
-    if (first) throw new Error(t.someFailed(failures.size, names.length, first[0], errorText(first[1])));
+    if (first) throw new Error(t.someFailed(failures.size, names.length, shownName(first[0]), errorText(first[1])));
     toast(props.done(names.length));
   };
   const show = (plans: Plan[]) => {
@@ -227,7 +228,7 @@ function PlanLine({ name, obstacle, warnings = [], messages, groups, receives }:
   return (
     <li>
       <div class="row wrap">
-        <Name>{name}</Name>
+        <Name>{shownName(name)}</Name>
         {receives && <Badge tone="warn">{t.receiving}</Badge>}
         {messages !== undefined && (
           <span class="muted end">{groups === undefined ? t.stores(messages) : t.contents(messages, groups)}</span>

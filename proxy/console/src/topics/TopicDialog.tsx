@@ -25,8 +25,8 @@ export const KINDS = ["normal", "fifo", "delay", "transaction", "priority", "lit
 const ACCESSES = ["read-write", "read", "write", "none"] as const;
 /** The hours for which tiered storage keeps the messages. Other brokers ignore it. */
 const RETENTION = "reserve.time";
-/** The attributes that have a field of their own. */
-const OWN_FIELDS = ["message.type", "cleanup.policy"];
+/** The attributes that have a field of their own, or that identify the topic. */
+const OWN_FIELDS = ["message.type", "cleanup.policy", "kafka.id", "kafka.name"];
 const NAME_BYTES_MAX = 127;
 
 function valuesOf(topic: Schema<"TopicDetail"> | undefined) {

@@ -21,6 +21,7 @@ import {
   Select,
   Sparkline,
   setParams,
+  shownName,
   Time,
   toast,
   useAction,
@@ -122,7 +123,7 @@ export function TopicList() {
         rowKey={(it) => it.name}
         rowHref={(it) => href(["topics", it.name])}
         columns={[
-          { title: t.topic, sort: "name", cell: (it) => <Name>{it.name}</Name> },
+          { title: t.topic, sort: "name", cell: (it) => <Name>{shownName(it.name)}</Name> },
           { title: t.kind, sort: "kind", class: "muted", optional: true, cell: (it) => t.kinds[it.kind] },
           { title: t.queues, sort: "queues", number: true, optional: true, cell: (it) => format.count(it.queues) },
           { title: t.messages, sort: "messages", number: true, cell: (it) => count(it.messages) },

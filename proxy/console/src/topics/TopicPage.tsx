@@ -22,6 +22,8 @@ import {
   type Query,
   type Schema,
   session,
+  shownName,
+  storedName,
   Tabs,
   useGet,
   useQuery,
@@ -63,8 +65,10 @@ const PUB_FLAGS: Record<string, Record<string, string>> = {
   priority: { property: `${PRIORITY}=1` },
 };
 
-export function TopicPage({ name, ...props }: { name: string; tab: string }) {
-  const query = useGet("/v1/topics/{topic}", { path: { topic: name } });
+export function TopicPage(props: { name: string; tab: string }) {
+  const query = useGet("/v1/topics/{topic}", { path: { topic: props.name } });
+  const name = query.data?.name ?? storedName(props.name);
+  const shown = shownName(name);
   const [dialog, setDialog] = useState<"send" | "edit" | "create" | "purge" | "delete" | File>();
   const [revision, setRevision] = useState(0);
   const tab = TABS.find((it) => it === props.tab) ?? "messages";
@@ -82,14 +86,14 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
       </Button>
     );
     return (
-      <Page title={name} parent={parent}>
+      <Page title={shown} parent={parent}>
         <Card>
           <Empty icon={Layers} action={create} command={ferromq("topic create", [name])}>
-            {t.noSuchTopic(name)}
+            {t.noSuchTopic(shown)}
           </Empty>
         </Card>
         {entry.data?.row && <LazyCatalogTab topic={name} tab="about" entry={entry} />}
-        {dialog === "create" && <TopicDialog name={name} onClose={close} />}
+        {dialog === "create" && <TopicDialog name={shown} onClose={close} />}
       </Page>
     );
   }
@@ -112,7 +116,7 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
       {send("primary")}
       <Menu
         items={[
-          features?.flows && { label: t.createFlow, icon: Workflow, href: href(["flows", "new"], { topic: name }) },
+          features?.flows && { label: t.createFlow, icon: Workflow, href: href(["flows", "new"], { topic: shown }) },
           {
             label: t.edit,
             icon: Pencil,
@@ -156,7 +160,7 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
   );
   return (
     <Page
-      title={name}
+      title={shown}
       parent={parent}
       badges={badges}
       note={<Summary topic={topic} entry={entry.data} />}
@@ -186,10 +190,10 @@ export function TopicPage({ name, ...props }: { name: string; tab: string }) {
         </LoadedTab>
       )}
       {dialog === "send" && <SendDialog topic={name} onClose={close} onSent={sent} />}
-      {dialog === "edit" && topic && <TopicDialog name={name} topic={topic} onClose={close} />}
-      {dialog === "purge" && <PurgeTopic name={name} onDone={sent} onClose={close} />}
-      {dialog === "delete" && <DeleteTopic name={name} onClose={close} />}
-      {dialog instanceof File && <ImportDialog topic={name} file={dialog} onClose={close} onSent={sent} />}
+      {dialog === "edit" && topic && <TopicDialog name={shown} topic={topic} onClose={close} />}
+      {dialog === "purge" && <PurgeTopic name={shown} onDone={sent} onClose={close} />}
+      {dialog === "delete" && <DeleteTopic name={shown} onClose={close} />}
+      {dialog instanceof File && <ImportDialog topic={shown} file={dialog} onClose={close} onSent={sent} />}
     </Page>
   );
 }
@@ -237,7 +241,7 @@ function TopicTabs(props: { name: string; topic: Schema<"TopicDetail"> | undefin
   };
   const tabs = TABS.filter((id) => !hidden[id]).map((id) => ({
     id,
-    label: t.tabs[id],
+    label: id === "queues" && topic?.kafkaSettings ? t.partitions : t.tabs[id],
     href: href(id === "messages" && !onlyViews(`Topic:${name}`) ? ["topics", name] : ["topics", name, id]),
     badge: badges[id],
     tone: id === "groups" && stuck > 0 ? ("bad" as const) : undefined,

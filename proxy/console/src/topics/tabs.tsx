@@ -21,6 +21,7 @@ import {
   Notice,
   PeriodPicker,
   type Schema,
+  shownName,
   Table,
   Time,
   useGet,
@@ -72,19 +73,23 @@ export function Queues({ topic }: Props) {
   const share = (messages: number) => (total > 0 ? messages / total : null);
   // A queue with more than twice its even share is marked.
   const hot = (messages: number) => total >= 1000 && messages * topic.queueList.length > total * 2;
-  const kafkaName = topic.queueList[0]?.kafkaName;
-  const partition = (it: { partition?: number | null }) => <Name>{`${kafkaName} / ${it.partition ?? "–"}`}</Name>;
+  const hasPartitions = topic.kafkaSettings != null;
   return (
     <LocalList
       label={t.queues}
       rows={topic.queueList}
       rowKey={(it) => `${it.broker} ${it.queue}`}
       rowHref={({ broker, queue }) => href(["topics", topic.name], { broker, queue })}
-      sort="name"
-      keys={{ name: (it) => `${it.broker} ${it.queue}`, messages: (it) => it.messages, last: (it) => it.lastStoredMs }}
+      sort={hasPartitions ? "partition" : "name"}
+      keys={{
+        name: (it) => `${it.broker} ${it.queue}`,
+        partition: (queue) => queue.partition,
+        messages: (it) => it.messages,
+        last: (it) => it.lastStoredMs,
+      }}
       columns={[
+        hasPartitions && { title: t.partition, sort: "partition", cell: (queue) => format.count(queue.partition) },
         { title: t.queue, sort: "name", cell: (it) => <Name>{`${it.broker} / ${it.queue}`}</Name> },
-        ...(kafkaName ? [{ title: "Kafka", cell: partition }] : []),
         { title: t.firstOffset, number: true, optional: true, cell: (it) => count(it.start) },
         { title: t.nextOffset, number: true, cell: (it) => count(it.end) },
         { title: t.messages, sort: "messages", number: true, cell: (it) => count(it.messages) },
@@ -149,7 +154,7 @@ export function Traffic({ topic }: Props) {
           {
             label: t.longestWait,
             value: format.duration(waitMs),
-            note: slowest ? (ownerOf(slowest) ? groupLabel(slowest) : t.inGroup(slowest)) : t.noWait,
+            note: slowest ? (ownerOf(slowest) ? groupLabel(slowest) : t.inGroup(shownName(slowest))) : t.noWait,
             href: slowest && groupHref(slowest),
           },
         ]}
@@ -263,7 +268,7 @@ export function Settings(
                 {t.kinds[topic.kind]} <span class="muted">· {t.kindHints[topic.kind]}</span>
               </>,
             ],
-            [t.queues, format.count(topic.queues)],
+            [topic.kafkaSettings ? t.partitions : t.queues, format.count(topic.queues)],
             [
               t.size,
               <>
@@ -275,6 +280,16 @@ export function Settings(
           ]}
         />
       </Card>
+      {topic.kafkaSettings && (
+        <Card title={t.kafkaSettings} padded>
+          <Facts
+            facts={Object.entries(topic.kafkaSettings).map(([key, value]) => [
+              <code key="key">{key}</code>,
+              <code key="value">{value}</code>,
+            ])}
+          />
+        </Card>
+      )}
       <Card title={t.onBrokers}>
         <Table<Schema<"TopicSettings">>
           label={t.onBrokers}

@@ -24,6 +24,7 @@ import {
   Segments,
   Select,
   setParams,
+  shownName,
   Table,
   Time,
   useGet,
@@ -77,10 +78,10 @@ export function FocusView({ focus, isFixed }: { focus: string; isFixed?: boolean
   const types = new Set([...(graph.data?.edges.flatMap((edge) => edge.types) ?? []), type].filter(Boolean).sort());
   const title = centre ? (
     <>
-      <span class="muted">{t.nodeKinds[centre.kind]}</span> <Name>{centre.name}</Name>
+      <span class="muted">{t.nodeKinds[centre.kind]}</span> <Name>{shownName(centre.name)}</Name>
     </>
   ) : (
-    <Name>{nameOf(focus)}</Name>
+    <Name>{shownName(nameOf(focus))}</Name>
   );
   return (
     <>
@@ -168,8 +169,8 @@ function GraphCard(props: {
 /** Accepts the name of a channel or service, or the id of any node. */
 function FocusInput({ focus }: { focus: string }) {
   const known = [...useNames("channels"), ...useNames("services").map((name) => `service:${name}`)];
-  const find = (name: string) => known.find((id) => nameOf(id) === name);
-  const plain = (id: string) => (find(nameOf(id)) === id ? nameOf(id) : id);
+  const find = (name: string) => known.find((id) => nameOf(id) === name || shownName(nameOf(id)) === name);
+  const plain = (id: string) => (find(nameOf(id)) === id ? shownName(nameOf(id)) : id);
   const [typed, setTyped] = useState<{ at: string; text: string }>();
   const text = typed?.at === focus ? typed.text : plain(focus);
   const submit = (event: Event) => {
@@ -235,7 +236,7 @@ function Loops({ query }: { query: Query<Schema<"CatalogLoops">> }) {
           <Badge tone={loopTone(loop)}>{t.certainties[loop.certainty]}</Badge>{" "}
           {loop.steps.map(({ channel, type, kind, consumer, service }, step) => (
             <Fragment key={step}>
-              <Name to={graphHref(channel)}>{nameOf(channel)}</Name> <code>{typeLabel(type)}</code>
+              <Name to={graphHref(channel)}>{shownName(nameOf(channel))}</Name> <code>{typeLabel(type)}</code>
               {` → ${t.nodeKinds[kind]} `}
               <Name>{consumer}</Name>
               {service && ` → ${t.nodeKinds.service} `}
@@ -243,7 +244,7 @@ function Loops({ query }: { query: Query<Schema<"CatalogLoops">> }) {
               {" → "}
             </Fragment>
           ))}
-          <Name>{nameOf(loop.steps[0]?.channel ?? "")}</Name>
+          <Name>{shownName(nameOf(loop.steps[0]?.channel ?? ""))}</Name>
         </p>
       ))}
       {items.length > LOOPS_MAX && <Name to={listHref("findings")}>{t.more(items.length - LOOPS_MAX)}</Name>}

@@ -1,5 +1,5 @@
 // The names and addresses of the graph's nodes, and the edges that belong to loops.
-import { format, href, param, type Schema } from "../../kit";
+import { format, href, param, type Schema, shownName } from "../../kit";
 import { resourceHref } from "../../resources/links";
 import { channelHref, serviceHref } from "../links";
 import { nameOf, typeLabel } from "../model";
@@ -12,7 +12,7 @@ export type Graph = { nodes: Node[]; edges: Edge[] };
 
 export const edgeKey = ({ from, to }: Pick<Edge, "from" | "to">) => JSON.stringify([from, to]);
 
-export const nodeName = ({ name, folded }: Node) => (folded ? t.more(folded) : name);
+export const nodeName = ({ name, folded }: Node) => (folded ? t.more(folded) : shownName(name));
 
 /** The graph around a node, if the node can be a focus. */
 export function focusHref({ id, kind, folded }: Node): string | undefined {

@@ -13,6 +13,7 @@ import {
   href,
   type Schema,
   Select,
+  shownName,
   Table,
   TextArea,
   TextInput,
@@ -57,7 +58,7 @@ export function About({ detail }: Props) {
               [t.owner, <Owner name={detail.owner} />],
               [t.labels, <Labels labels={declaration?.labels} />],
               [t.kind, detail.isEvent ? t.eventType : t.tag],
-              [t.storedIn, <Name to={href(["topics", detail.topic])}>{detail.topic}</Name>],
+              [t.storedIn, <Name to={href(["topics", detail.topic])}>{shownName(detail.topic)}</Name>],
               [t.firstSent, traffic ? format.dateTime(traffic.firstMs) : <Unknown />],
             ]}
           />
@@ -166,7 +167,7 @@ function Producers({ detail }: Props) {
       class: "fill",
       cell: ({ kind, name, isForwarded }) => (
         <>
-          <span class="muted">{t.producerKinds[kind]}</span> <Name>{name}</Name>{" "}
+          <span class="muted">{t.producerKinds[kind]}</span> <Name>{shownName(name)}</Name>{" "}
           {isForwarded && <Badge>{t.forwarded}</Badge>}
         </>
       ),
@@ -191,7 +192,7 @@ export type Consumer = TypeDetail["consumers"][number];
 
 const consumerName = ({ kind, name }: Consumer) => (
   <>
-    <span class="muted">{t.nodeKinds[kind]}</span> <Name>{name}</Name>
+    <span class="muted">{t.nodeKinds[kind]}</span> <Name>{shownName(name)}</Name>
   </>
 );
 
