@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use auth::Kind;
 use futures_util::future::BoxFuture;
 use protocol::naming::Name;
 use remoting::http::Request;
@@ -11,6 +12,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::body;
 use crate::error::{Error, Result};
+use crate::permission::Need;
 use crate::route::Route;
 
 /// The suffix of the added path parameter that keeps a name as the caller wrote it.
@@ -63,6 +65,24 @@ impl Translations {
 
         if route.has_typed_body {
             self.translate_body(request, topics).await?;
+        }
+        Ok(())
+    }
+
+    /// Translates the topics that a definition names, so that the permission is checked for the topic that it will use.
+    pub(crate) async fn apply_to_needs(
+        &mut self,
+        needs: &mut [Need],
+        topics: Option<&dyn Topics>,
+    ) -> Result<()> {
+        let mut known = BTreeMap::<String, Option<String>>::new();
+        for (_, name, _) in needs.iter_mut().filter(|(kind, ..)| *kind == Kind::Topic) {
+            if !known.contains_key(name) {
+                known.insert(name.clone(), self.translate("topic", name, topics).await?);
+            }
+            if let Some(stored) = &known[name] {
+                name.clone_from(stored);
+            }
         }
         Ok(())
     }

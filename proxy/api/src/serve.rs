@@ -233,8 +233,11 @@ impl Endpoint {
             return Ok(caller);
         }
         if !caller.is_super() {
-            let needs = self.route.needs(request, &self.gate.settings.cluster);
-            caller.require_all(needs.as_deref())?;
+            let mut needs = self.route.needs(request, &self.gate.settings.cluster);
+            let mut names = Translations::default();
+            let topics = self.gate.settings.topics.as_deref();
+            names.apply_to_needs(needs.as_deref_mut().unwrap_or_default(), topics).await?;
+            caller.require_all(needs.as_deref()).map_err(|error| names.restore(error))?;
         }
         if let Some(owners) = self.gate.settings.owners.as_ref().filter(|it| it.has_neighbours()) {
             if self.route.effect(request) == Effect::Change {
