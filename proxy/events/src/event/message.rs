@@ -3,6 +3,7 @@
 //!
 //! An event that is read from a message gets a [`SourceRecord`] with all that its attributes do not show.
 
+mod kafka_binding;
 mod read;
 mod write;
 

@@ -19,6 +19,8 @@ const ENVELOPE: &str = "FLOW";
 const PART_ENVELOPE: &str = "FLOW_PART";
 /// The property that holds the parts of an event that its message cannot carry, as JSON.
 const REST: &str = "EB_FLOW_REST";
+/// Marks a Kafka record that was a CloudEvent in the flow, because the flow has read it from a bus.
+const BOUND: &str = "EB_FLOW_BOUND";
 /// The prefix that hides the original properties of an outbox message from the broker.
 const INNER: u8 = b'.';
 const REASON_BYTES_MAX: usize = 2000;
@@ -97,6 +99,14 @@ pub(crate) fn entry(properties: Vec<u8>, body: Bytes) -> Entry {
 /// Encodes an event so that [`event_or_raw`] returns the same event. An ordinary message loses empty values, and the
 /// `others` of an event that was not a plain message.
 pub(crate) fn message_of(event: &Event) -> Entry {
+    let mut entry = message_with_rest(event);
+    if event.is_of_kafka() && event.kind != PLAIN {
+        properties::append(&mut entry.properties, BOUND, b"1");
+    }
+    entry
+}
+
+fn message_with_rest(event: &Event) -> Entry {
     let has_empty_data = event.data.as_ref().is_some_and(|data| data.is_empty());
     let is_unusual = |value: &str| value.is_empty() || value.contains(char::is_control);
     let loses_others = !event.others.is_empty() && event.kind != PLAIN;
@@ -205,6 +215,9 @@ pub(crate) fn event_or_raw(topic: &str, entry: &Entry) -> Event {
     let Ok(mut event) = decoded else {
         return raw_event(topic, &entry.properties, entry.body.clone());
     };
+    if properties::contains(&entry.properties, BOUND) {
+        event = event.in_kafka_binding();
+    }
     let rest = properties::get(&entry.properties, REST);
     if let Some(rest) = rest.and_then(|json| serde_json::from_slice::<Rest>(json).ok()) {
         (event.extensions, event.others) = (rest.extensions, rest.others);

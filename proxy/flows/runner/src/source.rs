@@ -352,7 +352,7 @@ impl Source {
         bytes: &Bytes,
     ) -> Result<Option<Event>, String> {
         if self.is_bus() {
-            let event = decode(record, bytes)?;
+            let event = decode(record, bytes)?.in_kafka_binding();
             return Ok(self.filters.iter().all(|filter| filter.matches(&event)).then_some(event));
         }
         let matches = |filter: &Filter| match filter {

@@ -54,7 +54,7 @@ pub(crate) fn read_event(
         true => Event::from_message(topic, &stored, body),
         false => Event::from_record(topic, &Record { properties: &stored, ..*record }, body),
     };
-    let mut event = event.map_err(|error| error.to_string())?;
+    let mut event = event.map_err(|error| error.to_string())?.in_kafka_binding();
     event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
     Ok(event)
 }

@@ -216,8 +216,12 @@ impl Event {
     fn document(&self, original: &Bytes) -> Bytes {
         let before = Self::from_json(original).unwrap_or_default();
         let mut event = self.clone();
-        let is_added = |name: &str| matches!(name, HOPS | KEYS) && before.attribute(name).is_none();
-        event.extensions.retain(|(name, _)| !is_added(name));
+        let is_added = |name: &str, value: &str| {
+            (matches!(name, HOPS | KEYS) || self.is_taken_from_record(name, value))
+                && before.attribute(name).is_none()
+        };
+        event.extensions.retain(|(name, value)| !is_added(name, value));
+        event.others.clear();
 
         if event == before { original.clone() } else { event.to_json().into() }
     }
@@ -273,6 +277,7 @@ impl Event {
                 // Whoever gets the message finds what its producer set.
                 _ if self.is_plain() && is_users(name) => headers.put(name.into(), value.into()),
                 (Binding::Hidden, _) => hide(hidden, name, value),
+                (Binding::Headers(KAFKA_PREFIX), _) if self.is_taken_from_record(name, value) => {}
                 (Binding::Headers(prefix), _) => {
                     headers.put(header_name(prefix, name), value.into())
                 }
