@@ -5,6 +5,8 @@
 
 mod kafka_binding;
 mod read;
+#[cfg(test)]
+mod tests;
 mod write;
 
 use std::borrow::Cow;
@@ -198,9 +200,10 @@ impl Event {
             property::TAGS => return Some(self.tag()).filter(|tag| !tag.is_empty()),
             CONTENT_TYPE | KAFKA_CONTENT_TYPE => "datacontenttype",
             "specversion" | "id" | "source" | "type" | KEYS | TAGS => return None,
-            _ => {
-                header.strip_prefix(PREFIX).or(header.strip_prefix(KAFKA_PREFIX)).unwrap_or(header)
-            }
+            _ => header
+                .strip_prefix(PREFIX)
+                .or_else(|| header.strip_prefix(KAFKA_PREFIX))
+                .unwrap_or(header),
         };
         self.attribute(attribute).map(Cow::Borrowed)
     }

@@ -166,6 +166,16 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_delivery_keeps_the_born_time_of_its_event_without_taking_it() {
+        let original = properties::encode([("UNIQ_KEY", "1"), (name::BORN_TIMESTAMP, "1500")]);
+        let event = Event::from_message("x", &original, "{}".into()).unwrap();
+
+        let (stored, body) = StoredDelivery::default().message(&event);
+        assert!(!properties::contains(&stored, name::BORN_TIMESTAMP));
+        assert_eq!(Event::from_message("x", &stored, body).unwrap().born_ms(), Some(1500));
+    }
+
+    #[test]
     fn a_delay_is_rounded_up_to_a_level() {
         for (delay_ms, level) in
             [(0, None), (1, Some(1)), (1001, Some(2)), (60_000, Some(5)), (i64::MAX / 2, Some(18))]

@@ -59,5 +59,6 @@ targets:
             wait_until(&format!("`{topic}` ends with {expected}"), is_last).await;
         }
     }
-    assert_eq!(messages(&cluster, "log").await[1], "7=\0");
+    let null = String::from_utf8_lossy(protocol::kafka::EMPTY_BODY);
+    assert_eq!(messages(&cluster, "log").await[1], format!("7={null}"));
 }

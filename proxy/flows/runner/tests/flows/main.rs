@@ -8,6 +8,7 @@ mod fakes;
 mod outside_sources;
 mod outside_targets;
 mod proxy;
+mod records;
 mod sources;
 mod stateful;
 mod takeover;
