@@ -44,20 +44,26 @@ impl Placement {
             return Ok(None);
         }
 
-        let partitions = if let Some(leaders) = leaders {
-            Partitions::of_static(leaders.len())
-        } else {
-            let record = match attributes.get(KAFKA_ID) {
-                Some(id) => record(cluster, topic).await?.filter(|record| record.id == *id),
-                None => None,
-            };
-            let groups = route.queue_datas.iter();
-            let mut groups =
-                Vec::from_iter(groups.map(|it| (&*it.broker_name, it.read_queue_nums)));
-            groups.sort_unstable();
-            Partitions::of_groups(record.unwrap_or_default(), groups)
+        if let Some(leaders) = leaders {
+            let partitions = Partitions::of_static(leaders.len());
+            return Ok(Some(Self { topic: topic.to_owned(), partitions, route: route.clone() }));
+        }
+        let record = match attributes.get(KAFKA_ID) {
+            Some(id) => record(cluster, topic).await?.filter(|record| record.id == *id),
+            None => None,
         };
-        Ok(Some(Self { topic: topic.to_owned(), partitions, route: route.clone() }))
+        Ok(Some(Self::of_groups(topic, route, record.unwrap_or_default())))
+    }
+
+    /// The placement of a topic that will have the queues of `route`, because a broker creates it for its first message.
+    pub fn of_new(topic: &str, route: &TopicRouteData) -> Self {
+        Self::of_groups(topic, route, TopicRecord::default())
+    }
+
+    fn of_groups(topic: &str, route: &TopicRouteData, record: TopicRecord) -> Self {
+        let groups = route.queue_datas.iter().map(|it| (&*it.broker_name, it.read_queue_nums));
+        let partitions = Partitions::of_groups(record, BTreeMap::from_iter(groups));
+        Self { topic: topic.to_owned(), partitions, route: route.clone() }
     }
 
     /// The queue that the sender has `named` if the topic has it, or else the partition of the finished message's key.

@@ -317,14 +317,26 @@ struct Writable {
 }
 
 async fn writable_queues(cluster: &Cluster, topic: &str) -> Result<Writable> {
-    let (route, is_new) = cluster.route_for_sending(topic).await?;
+    let (mut route, is_new) = cluster.route_for_sending(topic).await?;
+    let gets_kafka_name = is_new && names::typed_topic(topic) != topic;
+    if gets_kafka_name {
+        // Each further broker that created the topic would add partitions, and so move the keys.
+        let first = queues(topic, &route, perm::WRITE).into_iter().min();
+        let first = first.map(|first| first.queue.broker_name);
+        route.queue_datas.retain(|group| Some(&group.broker_name) == first.as_ref());
+        for group in &mut route.queue_datas {
+            group.read_queue_nums = group.write_queue_nums.min(NEW_TOPIC_QUEUES);
+            group.write_queue_nums = group.read_queue_nums;
+        }
+    }
+
     let mut broker_queues = queues(topic, &route, perm::WRITE);
     if is_new {
         broker_queues.retain(|broker_queue| broker_queue.queue.queue_id < NEW_TOPIC_QUEUES);
     }
     ensure!(!broker_queues.is_empty(), "no broker currently accepts messages for `{topic}`");
     let placement = match is_new {
-        true => None,
+        true => gets_kafka_name.then(|| Placement::of_new(topic, &route)),
         false => Box::pin(Placement::read(cluster, topic, &route)).await?,
     };
     let is_static = route.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty());
