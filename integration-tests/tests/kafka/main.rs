@@ -16,6 +16,7 @@ mod gaps;
 mod groups;
 mod http;
 mod joins;
+mod keys;
 mod limits;
 mod records;
 mod replaced;

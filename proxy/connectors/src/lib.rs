@@ -27,6 +27,7 @@ mod syntax;
 mod tables;
 mod target;
 mod tls;
+pub mod tombstone;
 
 pub use address::Address;
 pub use client::percent_encode;

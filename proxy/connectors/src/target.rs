@@ -200,6 +200,29 @@ impl CompiledTarget {
         Ok(self.parameters.iter().any(|(known, _)| known == key).then(|| texts.collect()))
     }
 
+    /// The parameter `topic`. An event that lacks a value in it is refused, because the rest of the name, such as
+    /// `orders-`, could be created as a topic.
+    pub fn topic(&self, event: &Event) -> Result<String, SinkError> {
+        if self.target.config.get("topic").is_some_and(|it| matches!(it, Parameter::Made(_))) {
+            let topic = self.identifier("topic", event)?;
+            if topic.as_deref() == Some("null") {
+                return Err(SinkError::refused("topic: the field is null in this event"));
+            }
+        }
+        self.required("topic", event)
+    }
+
+    /// A copy in which the parameters with these `keys`, and those that read the data, have the values for `event`.
+    pub(crate) fn with_values_of(&self, event: &Event, keys: &[&str]) -> Result<Self, SinkError> {
+        let mut copy = self.clone();
+        for (key, transform) in &mut copy.parameters {
+            if !transform.fields().is_empty() || keys.contains(&key.as_str()) {
+                *transform = Transform::constant(&self.apply(key, transform, event)?.text);
+            }
+        }
+        Ok(copy)
+    }
+
     /// Like [`Self::text`], but keeps the values of a template apart from its literal text.
     pub fn segments(&self, key: &str, event: &Event) -> Result<Vec<Segment>, SinkError> {
         let found = self.parameters.iter().find(|(known, _)| known == key);

@@ -120,6 +120,11 @@ pub(crate) fn compile_all(
 }
 
 impl Target {
+    /// Whether the target has `when: otherwise`.
+    pub fn is_fallback(&self) -> bool {
+        matches!(self.when, When::Otherwise)
+    }
+
     /// Whether the connector can read the fields of the data. Otherwise it needs only the bytes.
     pub fn reads_data(&self) -> bool {
         let forwards = matches!(

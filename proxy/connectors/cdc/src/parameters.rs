@@ -52,7 +52,7 @@ pub const TRUNCATE: Parameter = Parameter::setting(
 pub const KEYS: Parameter = Parameter::setting(
     "keys",
     ValueKind::Choice(&["table", "debezium"]),
-    "The form of `partitionkey`: the table and the key's values, or Debezium's object of the key's columns.",
+    "The form of `partitionkey`: the table and the key's values, or Debezium's object of the key's columns, which is also the key of the message.",
 )
 .with_default("table");
 

@@ -30,6 +30,29 @@ fn writer(envelope: Envelope) -> Writer {
 }
 
 #[test]
+fn only_debeziums_key_becomes_the_key_of_the_message() {
+    for (has_object_keys, key, tombstone_key) in
+        [(true, Some(r#"{"id":7}"#), r#"{"id":7}"#), (false, None, "public.t:7")]
+    {
+        let format = Format { envelope: Envelope::Debezium, has_object_keys, has_tombstones: true };
+        let mut writer = Writer::new(writer(Envelope::Debezium).table().clone(), format);
+        let header = |op| Header { id: "1".into(), op, changed_ms: 5, now_ms: 6, log: "" };
+        let mut row = Row::new(Envelope::Debezium);
+        row.integer(7);
+        row.absent();
+        row.absent();
+
+        let delete = writer.event(header(Op::Delete), Some(&row), None);
+        assert_eq!(delete.key().as_deref(), key.map(str::as_bytes));
+        assert_eq!(writer.event(header(Op::Truncate), None, None).key(), None);
+
+        let tombstone = writer.tombstone(&delete).unwrap();
+        assert!(tombstone.is_deletion());
+        assert_eq!(tombstone.key().as_deref(), Some(tombstone_key.as_bytes()));
+    }
+}
+
+#[test]
 fn an_update_has_the_documented_form_and_is_read_back() {
     for (envelope, key, expected) in [
         (

@@ -1,8 +1,9 @@
 //! Writes the change events of one table.
 
+use connector::tombstone;
 use connector::{INCREMENTAL, Settings, Shape};
-use events::event::Event;
 use events::event::message::PARTITION_KEY;
+use events::event::{Event, SourceRecord};
 use json::write_text;
 use remoting::clock;
 
@@ -175,7 +176,12 @@ impl Writer {
             Op::Delete => ".delete",
             Op::Truncate => ".truncate",
         };
+
+        // Compaction would merge all rows of a table without a key, and all truncations.
+        let has_key = after.or(before).is_some() && self.key_columns().next().is_some();
+        let is_record_key = self.format.has_object_keys && has_key;
         Event {
+            record: is_record_key.then(|| SourceRecord::with_group_as_key().into()),
             subject: Some(self.subject.clone()),
             time: Some(self.time.1.clone()),
             datacontenttype: Some("application/json".to_owned()),
@@ -197,16 +203,8 @@ impl Writer {
 
     /// The event that must follow this one, if it is a delete and the source writes tombstones.
     pub fn tombstone(&self, event: &Event) -> Option<Event> {
-        (self.format.has_tombstones && event.kind.ends_with(".delete")).then(|| Event {
-            subject: event.subject.clone(),
-            time: event.time.clone(),
-            extensions: event.extensions.clone(),
-            ..Event::new(
-                format!("{}-tombstone", event.id),
-                &event.source,
-                [self.table.kind, ".tombstone"].concat(),
-            )
-        })
+        let is_wanted = self.format.has_tombstones && event.kind.ends_with(".delete");
+        is_wanted.then(|| tombstone::after(event, &[self.table.kind, ".tombstone"].concat(), None))
     }
 
     /// Writes the event that describes the table. The header's operation is ignored.

@@ -125,7 +125,10 @@ pub(crate) fn key(event: &Event) -> Option<Bytes> {
 pub(crate) fn headers(event: &Event) -> Result<Vec<Header>, String> {
     let listed = event.attribute(HEADERS).map(parse_headers).transpose()?.unwrap_or_default();
     let is_listed = |name: &str| listed.iter().any(|(_, (known, _))| known == name.as_bytes());
-    let extensions = event.extensions.iter().filter(|(name, _)| !is_reserved(name));
+    // The tombstone of a change event has its key in `keys` too.
+    let is_key = |name: &str| name == "keys" && event.kind.ends_with(".tombstone");
+    let extensions =
+        event.extensions.iter().filter(|(name, _)| !is_reserved(name) && !is_key(name));
     let properties = extensions.chain(event.others.iter().filter(|(name, _)| !is_listed(name)));
     let mut headers: Vec<Header> =
         properties.map(|(name, value)| (name.clone().into(), Some(value.clone().into()))).collect();

@@ -1,5 +1,6 @@
 //! The target `kafka`: its parameters, and the record and the partition of each event.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,6 +10,7 @@ use ::events::event::Event;
 use ::events::event::message::PLAIN;
 use ::events::rule::{Batch, Invalid, Target};
 use bytes::Bytes;
+use connector::tombstone::Tombstone;
 use connector::{
     CompiledTarget, Connector, Context, Delivery, Finding, Outgoing, Parameter, Receipt, Settings,
     Sink, SinkError, ValueKind,
@@ -219,8 +221,12 @@ impl KafkaSink {
     }
 
     fn address(&self, delivery: &Delivery<'_>) -> Result<Addressed, SinkError> {
-        let (target, event) = (&self.target, self.target.outgoing(delivery)?);
-        let topic = target.required("topic", &event)?;
+        let tombstone = Tombstone::of(&self.target, delivery)?;
+        let (target, event) = match &tombstone {
+            Some(Tombstone { target, event }) => (target, Cow::Borrowed(event)),
+            None => (&*self.target, self.target.outgoing(delivery)?),
+        };
+        let topic = target.topic(&event)?;
         check_topic(&topic).map_err(SinkError::refused)?;
         let partition = target.text("partition", &event)?.map(|text| parse_partition(&text));
         let original = events::original(&event);

@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::parameter::Parameter;
 use crate::sink::{Delivery, Outgoing, Receipt, Sink, SinkError};
 use crate::target::CompiledTarget;
+use crate::tombstone::Tombstone;
 
 pub(super) const CONNECTOR: Connector = Connector {
     name: "rocketmq",
@@ -126,8 +127,12 @@ pub fn topic_message(
     context: &Context,
     delivery: &Delivery<'_>,
 ) -> Result<TopicMessage, SinkError> {
+    if let Some(Tombstone { target, event }) = Tombstone::of(target, delivery)? {
+        return topic_message(&target, context, &Delivery { event: &event, ..*delivery });
+    }
+
     let event = target.forwarded(delivery)?;
-    let topic = target.required("topic", &event)?;
+    let topic = target.topic(&event)?;
     let name = parse_topic(&topic).map_err(SinkError::permanent)?;
     let topic = name.stored().to_owned();
     let nameservers = target.text("nameserver", &event)?;
@@ -149,7 +154,7 @@ fn entry(
     mut event: Event,
     group: Option<&str>,
 ) -> Result<Entry, SinkError> {
-    let value = target.body(&event)?;
+    let value = if event.is_deletion() { None } else { target.body(&event)? };
     let key = target.text("keys", &event)?;
     let mut given = target.prefixed("property.", &event)?;
     given.retain(|(name, _)| !properties::is_reserved(name));

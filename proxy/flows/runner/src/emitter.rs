@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backend::Entry;
+use connector::tombstone::Tombstone;
 use connector::{CompiledTarget, Delivery, EVENT_BYTES_MAX, SinkError, TopicMessage};
 use events::event::Event;
 use flow::api::{Counts, Failure};
@@ -23,6 +24,7 @@ use crate::links::Reader;
 use crate::shared::{Instance, is_built_in};
 use crate::tally::Tally;
 use crate::target_names::TargetNames;
+use crate::tombstones::Previous;
 use crate::{large, names, parcel, shuffle};
 
 #[derive(Debug)]
@@ -37,6 +39,7 @@ pub(crate) struct Emitter {
     /// The schemas at the time when the input was read.
     pub(crate) formats: Arc<Formats>,
     drafts: Vec<Draft>,
+    previous: Previous,
     pub(crate) shuffle: shuffle::Writer,
     pub(crate) counts: Counts,
     /// The task's totals. The messages in `drafts` are added by [`Self::finish`].
@@ -86,6 +89,7 @@ impl Emitter {
             targets,
             spread,
             drafts: Vec::new(),
+            previous: Previous::default(),
             shuffle,
             counts: Counts::default(),
             tally,
@@ -130,13 +134,15 @@ impl Emitter {
         let record_max =
             self.instance.shared.settings.body_bytes_max.saturating_sub(shuffle::OVERHEAD);
         let fits = |output: &Output| matches!(output, Output::Shuffle { key, payload, .. } if key.len() + payload.len() <= record_max);
+        let mut delivered = Vec::new();
         for output in outputs.extract_if(.., |output| !fits(output)) {
             match output {
-                Output::Target { index, event } => self.target(index, &event, origin).await?,
+                Output::Target { index, event } => {
+                    self.output(index, &event, true, origin).await?;
+                    delivered.push((index, event));
+                }
                 Output::Deletion { index, event } => {
-                    if Box::pin(self.keeps_keys(index, &event)).await? {
-                        self.target(index, &event, origin).await?;
-                    }
+                    Box::pin(self.output(index, &event, false, origin)).await?;
                 }
                 Output::Dead(dead) => self.dead(*dead, origin)?,
                 Output::Shuffle { payload, .. } => {
@@ -151,6 +157,28 @@ impl Emitter {
                     )?;
                 }
             }
+        }
+        if !delivered.is_empty() {
+            self.previous = Previous(delivered);
+        }
+        Ok(())
+    }
+
+    /// Passes an output to its target. A deletion that has not matched a condition is only for compacted topics.
+    async fn output(
+        &mut self,
+        index: usize,
+        event: &Event,
+        has_matched: bool,
+        origin: Option<Origin>,
+    ) -> worker::Result<()> {
+        let plan = &self.instance.flow.plan;
+        if let Some(tombstones) = self.previous.follow(plan, index, event, has_matched) {
+            for tombstone in &tombstones {
+                Box::pin(self.target(index, tombstone, origin)).await?;
+            }
+        } else if has_matched || Box::pin(self.keeps_keys(index, event)).await? {
+            self.target(index, event, origin).await?;
         }
         Ok(())
     }
@@ -364,10 +392,16 @@ impl Emitter {
         target: &CompiledTarget,
         delivery: &Delivery<'_>,
     ) -> Result<TopicMessage, SinkError> {
-        let (shared, plan, event) =
-            (&self.instance.shared, &self.instance.flow.plan, delivery.event);
+        let tombstone = Tombstone::of(target, delivery)?;
+        let (target, event) = match &tombstone {
+            Some(Tombstone { target, event }) => (target, event),
+            None => (target, delivery.event),
+        };
+        let delivery = &Delivery { event, ..*delivery };
+
+        let (shared, plan) = (&self.instance.shared, &self.instance.flow.plan);
         let (is_deletion, unknown) = (event.is_deletion(), &plan.targets()[index].data_parameters);
-        let without_data = is_deletion.then(|| {
+        let without_data = (is_deletion && tombstone.is_none()).then(|| {
             let mut target = target.target.clone();
             target
                 .config

@@ -63,6 +63,7 @@ mod tally;
 mod target_names;
 mod task;
 mod threads;
+mod tombstones;
 mod topology;
 mod verify;
 mod wire;
