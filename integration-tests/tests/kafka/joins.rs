@@ -109,3 +109,20 @@ fn a_join_decodes_avro_and_integer_keys_or_says_what_it_needs() {
         "{output}"
     );
 }
+
+#[test]
+fn the_result_of_a_window_has_the_binary_key_of_its_records() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    let key = 7_i32.to_be_bytes();
+    create(&mut client, "ratings", &key, "{}");
+
+    for (name, count) in [("batch", json!(1)), ("total", Value::Null)] {
+        retry(|| client.create(name, 1, &[]));
+        let window = json!({"key": "$.keys", "count": count, "fields": {"ratings": "count"}});
+        apply(&site, name, &["ratings"], &json!([{"window": window}]));
+
+        let result = wait_until("a result", || retry(|| client.read(name, 0, 0)).pop());
+        assert_eq!(result.key.as_deref(), Some(&key[..]), "{name}");
+    }
+}

@@ -1,8 +1,12 @@
 //! Presents a task of the crate `flow-state` as the operator of a stage.
 
-use events::event::Event;
+use std::sync::Arc;
+
+use events::event::{Event, SourceRecord};
 use flow_state::payload::{self, Sample};
 use flow_state::{Error, Output, Stamp};
+use protocol::kafka::BINARY_KEY_PREFIX;
+use protocol::kafka::records::key_bytes;
 
 use super::inputs::Inputs;
 use crate::error::Failure;
@@ -37,7 +41,12 @@ impl Task {
 
     fn convert(&self, output: Output) -> Option<Emitted> {
         let (event, stamp, error) = match output {
-            Output::Event { event, stamp } => return Some(Emitted::Event { event, stamp }),
+            Output::Event { mut event, stamp } => {
+                if self.inputs.is_some() {
+                    restore_binary_key(&mut event);
+                }
+                return Some(Emitted::Event { event, stamp });
+            }
             Output::Joined { event, partner, stamp } => {
                 let is_pair = self.has_pairs && partner.is_some();
                 let missing = || Fetched::Missing("the event has no partner".to_owned());
@@ -81,6 +90,14 @@ impl Task {
         event.time = Some(time::format(stamp.time_ms));
         inputs.restore(key, &sample, &mut event);
         Ok((event, stamp))
+    }
+}
+
+/// A window sees a binary message key as the text in `$.keys`. The message of its result gets the bytes again.
+fn restore_binary_key(result: &mut Event) {
+    let text = result.key().filter(|key| key.starts_with(BINARY_KEY_PREFIX.as_bytes()));
+    if let Some(bytes) = text.map(|text| key_bytes(&text).into_owned()) {
+        result.record = Some(Arc::new(SourceRecord::with_key(Some(bytes.into()))));
     }
 }
 
