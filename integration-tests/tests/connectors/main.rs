@@ -43,6 +43,7 @@ mod mysql;
 mod nats;
 mod object_stores;
 mod postgres;
+mod record_table;
 mod redis;
 mod s3;
 mod services;
