@@ -75,7 +75,7 @@ fn ask(site: &Site, path: &str, body: Option<String>) -> (u16, String) {
 }
 
 #[track_caller]
-fn call(site: &Site, path: &str, body: Option<String>) -> Value {
+pub(crate) fn call(site: &Site, path: &str, body: Option<String>) -> Value {
     let (status, answer) = ask(site, path, body);
     assert_eq!(status, 200, "{path}: {answer}");
     serde_json::from_str(&answer).unwrap()

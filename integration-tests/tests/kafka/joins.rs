@@ -1,13 +1,13 @@
 //! Joins of Kafka's topics: sides that another flow writes, and keys that are not text.
 
 use bytes::Bytes;
-use integration_tests::ask;
 use integration_tests::cluster::wait_until;
 use integration_tests::shell::printed;
 use kafka_wire::batch::Record;
 use serde_json::{Value, json};
 
 use crate::client::{Client, plain, record, retry};
+use crate::decoding::call;
 use crate::setup::Site;
 
 const JOINED: &str = r#"{"film":7,"row":{"title":"Seven"}}"#;
@@ -72,8 +72,8 @@ fn a_join_decodes_avro_and_integer_keys_or_says_what_it_needs() {
     let mut client = site.client();
     let schema =
         json!({"type": "record", "name": "Key", "fields": [{"name": "id", "type": "int"}]});
-    let path = "/v1/schema-registry/subjects/avro.films-key/versions";
-    let registered = ask(shell.proxy, "POST", path, &json!({"schema": schema.to_string()}));
+    let path = "schema-registry/subjects/avro.films-key/versions";
+    let registered = call(&site, path, Some(json!({"schema": schema.to_string()}).to_string()));
     let id = u32::try_from(registered["id"].as_u64().unwrap()).unwrap();
 
     let row = r#"{"title":"Seven"}"#;
