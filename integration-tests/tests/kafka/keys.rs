@@ -119,6 +119,34 @@ fn pub_places_keys_by_partition_only_in_topics_made_for_kafka() {
 }
 
 #[test]
+fn both_http_routes_and_a_rule_place_keys_by_partition() {
+    let site = Site::standalone(&[]);
+    let shell = site.shell;
+    let mut client = site.client();
+    retry(|| client.create("accounts", 6, &[]));
+    let post = |path: &str, body: &str| {
+        let url = format!("http://{}/v1/{path}", shell.proxy);
+        let form = if path.starts_with("buses") { "cloudevents+json" } else { "json" };
+        let header = format!("Content-Type: application/{form}");
+        let arguments = ["-sf", "-H", &header, "-d", body, &url];
+        let answer = std::process::Command::new("curl").args(arguments).output().unwrap();
+        assert!(answer.status.success(), "{path}");
+    };
+    let targets = json!([target("t", &json!({"topic": "accounts", "keys": "by rule"}))]);
+    let rule = json!({"bus": "shop", "name": "r", "targets": targets});
+    shell.apply(&json!({"buses": [{"name": "shop"}], "rules": [rule]}).to_string());
+
+    for number in 0..6 {
+        post(&format!("topics/accounts/publish?key=a{number}"), "1");
+        let message = json!([{"keys": [format!("b{number}")], "body": "1"}]);
+        post("topics/accounts/messages", &message.to_string());
+        let event = json!({"specversion": "1.0", "id": format!("{number}"), "source": "/s", "type": "t", "data": 1});
+        post("buses/shop/events", &event.to_string());
+    }
+    assert_placed(&read(&mut client, "accounts", 6, 18), 6);
+}
+
+#[test]
 fn a_key_waits_while_its_partition_is_down() {
     let mut site = Site::cluster(2, 1);
     let mut client = site.client();

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use crate::append::AppendError;
 use crate::cluster::Cluster;
 use crate::route::Route;
-use crate::{Backend, refused};
+use crate::{Backend, Entry, refused};
 
 /// How long a partition table is used. No broker refuses a message for the old partition of a key, so only a new
 /// lookup finds added partitions.
@@ -25,6 +25,7 @@ pub struct PartitionTable {
     pub route: Arc<Route>,
     /// It is empty for a static topic, and before a Kafka client has used the topic.
     pub record: TopicRecord,
+    pub partitions: Partitions,
 }
 
 /// A value in [`CONFIG_TOPIC`].
@@ -34,12 +35,31 @@ struct Change {
 }
 
 impl PartitionTable {
-    pub fn partitions(&self) -> Partitions {
-        if !self.route.leaders.is_empty() {
-            return Partitions::of_static(self.route.leaders.len());
-        }
-        let groups = self.route.brokers.iter().map(|holder| (&*holder.broker, holder.read_queues));
-        Partitions::of_groups(self.record.clone(), groups)
+    fn new(route: Arc<Route>, record: TopicRecord) -> Arc<Self> {
+        let groups = route.brokers.iter().map(|holder| (&*holder.broker, holder.read_queues));
+        let partitions = match route.leaders.len() {
+            0 => Partitions::of_groups(record.clone(), groups),
+            queues => Partitions::of_static(queues),
+        };
+        Arc::new(Self { route, record, partitions })
+    }
+
+    /// The index into [`Route::brokers`] and the queue id for the key of a message, if it has one. Fails while that
+    /// partition is down, because a key must not go to another.
+    pub fn queue_of(&self, entry: &Entry) -> Result<Option<(usize, i32)>, Failed> {
+        let Some((broker, queue_id)) = self.partitions.place(&entry.properties, &entry.body) else {
+            return Ok(None);
+        };
+        let broker = self.route.leader(queue_id).unwrap_or(broker);
+
+        let Some(holder) = self.route.brokers.iter().position(|holder| holder.broker == broker)
+        else {
+            let remark = format!(
+                "messages with this key must go to queue {queue_id} of a broker group that has no master; try again"
+            );
+            return Err(refused(ReplyCode::ServiceNotAvailable, remark));
+        };
+        Ok(Some((holder, queue_id)))
     }
 }
 
@@ -54,8 +74,7 @@ impl Backend {
             let config = self.topic(topic).await?;
             let applies = config.is_some_and(|it| has_kafka_placement(topic, &it.attributes, true));
             let route = self.route(topic).await?.filter(|_| applies);
-            let record = TopicRecord::default();
-            return Ok(route.map(|route| Arc::new(PartitionTable { route, record })));
+            return Ok(route.map(|route| PartitionTable::new(route, TopicRecord::default())));
         };
 
         let fetch = || fetch_table(cluster.clone(), topic.to_owned());
@@ -86,7 +105,7 @@ async fn fetch_table(
         Some(id) => read_record(&backend, &topic).await?.filter(|record| record.id == *id),
         None => None,
     };
-    Ok(Some(Some(Arc::new(PartitionTable { route, record: record.unwrap_or_default() }))))
+    Ok(Some(Some(PartitionTable::new(route, record.unwrap_or_default()))))
 }
 
 async fn read_record(backend: &Backend, topic: &str) -> Result<Option<TopicRecord>, Failed> {

@@ -347,25 +347,12 @@ pub async fn produce(
     };
 
     let route = &*table.route;
-    let partitions = table.partitions();
     let place = |(group, entry): (Option<String>, Entry)| {
-        let queue = match partitions.place(&entry.properties, &entry.body) {
-            Some((broker, queue_id)) => index_of(route, broker, queue_id).map(Some),
-            None => Ok(group.and_then(|group| route.queue_of(&group))),
-        };
+        let by_group = || group.and_then(|group| route.queue_of(&group));
+        let queue = table.queue_of(&entry).map(|queue| queue.or_else(by_group));
         (queue, entry)
     };
     Ok(store_placed(backend, topic, route, messages.into_iter().map(place).collect()).await)
-}
-
-fn index_of(route: &Route, broker: &str, queue_id: i32) -> Result<QueueIndex, Failed> {
-    let broker = route.leader(queue_id).unwrap_or(broker);
-    let holder = route.brokers.iter().position(|holder| holder.broker == broker);
-    holder.map(|holder| (holder, queue_id)).ok_or_else(|| {
-        unavailable(&format!(
-            "messages with this key must go to queue {queue_id} of a broker group that has no master; try again"
-        ))
-    })
 }
 
 /// Stores messages in a topic, and returns one result per message. Messages with the same key go to the same queue, in

@@ -149,8 +149,11 @@ impl Router {
         self.partitioned.remove(topic);
         let period = if table.is_some() { TABLE_PERIOD } else { LAYOUT_PERIOD };
         if let Some(table) = table {
-            let partitions =
-                if is_static { table.partitions() } else { with_known_groups(&table, &layout) };
+            let partitions = if is_static {
+                table.partitions.clone()
+            } else {
+                with_known_groups(&table, &layout)
+            };
             self.partitioned.insert(topic.to_owned(), (partitions, table));
         }
         self.cached.insert(topic.to_owned(), (layout, clock::instant() + period));

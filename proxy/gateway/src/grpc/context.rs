@@ -38,6 +38,8 @@ pub struct Context {
     pub copies: auth::CopyCheck,
     /// Whether a received Kafka record also has [`crate::message::STORED_PROPERTIES`].
     pub wants_stored_properties: bool,
+    /// Whether a single message goes to the partition of its key in a topic with Kafka's placement.
+    pub places_key: bool,
     /// How long the client waits, from when the request came.
     pub timeout: Option<Duration>,
     /// The receive call that this request is, or that this heartbeat ends.
@@ -58,6 +60,7 @@ impl Context {
             user: None,
             timeout: None,
             copies: auth::CopyCheck::default(),
+            places_key: false,
             wants_stored_properties: false,
             receive_id: None,
             connection,

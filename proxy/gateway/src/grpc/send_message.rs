@@ -1,6 +1,7 @@
 //! Stores one or many messages of one topic; as many entries in the answer as messages were sent.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,8 @@ struct Part<'m> {
     entries: Vec<Entry>,
     /// What decides on the queue, if anything does: their message group or lite topic.
     key: Option<&'m str>,
+    /// The partition of the record's key, which takes precedence.
+    partition: Option<(usize, i32)>,
     priority: Option<i32>,
     flags: i32,
     /// The born time of the first message.
@@ -68,7 +71,7 @@ pub(crate) async fn send_message(
     for message in &request.messages {
         check::message(&gateway.config, message, now_ms)?;
     }
-    let route = gateway.route(topic).await?;
+    let mut route = gateway.route(topic).await?;
     if gateway.config.check_message_type {
         check_kinds(gateway, topic, &request.messages).await?;
     }
@@ -86,7 +89,10 @@ pub(crate) async fn send_message(
     let turn = gateway.turn.fetch_add(1, Ordering::Relaxed);
     // Later messages of a key must not overtake those that the client sends again.
     let mut stopped: BTreeMap<&str, Code> = BTreeMap::new();
-    let parts = parts(&request.messages, topic, remote, &delays);
+    let mut parts = parts(&request.messages, topic, remote, &delays);
+    if context.places_key && count == 1 {
+        Box::pin(place_key(gateway, topic, &mut route, &mut parts[0])).await?;
+    }
     if let Some(check) = gateway.send_check() {
         Box::pin(check_schemas(check, topic, &parts)).await?;
     }
@@ -113,6 +119,20 @@ pub(crate) async fn send_message(
     }
     let status = Some(overall(entries.iter().map(|entry| &entry.status)));
     Ok(SendMessageResponse { status, entries })
+}
+
+/// Gives a part with one message the partition of its key. That refers to a newer route, which replaces `route`.
+async fn place_key(
+    gateway: &Gateway,
+    topic: &str,
+    route: &mut Arc<Route>,
+    part: &mut Part<'_>,
+) -> Result<(), Failed> {
+    if let Some(table) = gateway.backend.partition_table(topic).await? {
+        part.partition = table.queue_of(&part.entries[0])?;
+        *route = table.route.clone();
+    }
+    Ok(())
 }
 
 async fn check_schemas(
@@ -191,7 +211,17 @@ fn parts<'m>(
             }
             None => {
                 let (indexes, entries) = (vec![index], vec![entry]);
-                parts.push(Part { indexes, entries, key, priority, flags, born_ms, bytes, alone });
+                parts.push(Part {
+                    indexes,
+                    entries,
+                    key,
+                    partition: None,
+                    priority,
+                    flags,
+                    born_ms,
+                    bytes,
+                    alone,
+                });
             }
         }
     }
@@ -333,6 +363,9 @@ fn queue(
     turn: usize,
     unwilling: &[usize],
 ) -> Option<(usize, i32)> {
+    if part.partition.is_some() {
+        return part.partition;
+    }
     let count = route.writable.len();
     if count == 0 {
         return None;

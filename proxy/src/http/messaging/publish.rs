@@ -115,6 +115,7 @@ pub(super) async fn publish(
     let request = SendMessageRequest { messages: vec![message] };
     let mut context = context(&call.request, Some(TIMEOUT));
     context.user = call.caller.name().map(str::to_owned);
+    context.places_key = !query.key.is_empty() || query.order_by.is_some();
     let sent = send_message(&proxy.gateway, &context, request).await;
     let stored = sent.and_then(|mut sent| checked(sent.entries.pop().and_then(|it| it.status)));
     stored.map_err(|failure| error(failure, topic, ""))?;
