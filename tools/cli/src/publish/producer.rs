@@ -265,7 +265,7 @@ impl<'c> Producer<'c> {
                 None => follow_masters(&mut self.ordered, &found),
             }
             self.available = found;
-            self.placement = placement.or(self.placement.take());
+            self.placement = placement.or_else(|| self.placement.take());
         }
         self.route_read = clock::instant();
     }
