@@ -43,8 +43,7 @@ fn assert_prints(shell: &Shell, line: &str, parts: &[&str]) {
 #[test]
 fn every_command_takes_and_shows_kafka_names() {
     let site = Site::standalone(&[]);
-    let mut client = site.client();
-    fill(&mut client);
+    fill(&mut site.client());
 
     let cases: &[(&str, &[&str])] = &[
         ("topic list", &["a.t normal"]),
@@ -77,7 +76,9 @@ fn every_command_takes_and_shows_kafka_names() {
     }
 
     site.shell.fails("sub a/t", "", &["the topic `a/t` has characters other than"]);
-    commit(&mut client, "a.late", 0);
+    wait_until("the channel", || site.shell.ok("catalog list", "").contains("topic:a.t"));
+    site.shell.ok("group create a.late", "");
+    site.shell.ok("group reset a.late --topic a.t --to start --yes", "");
     wait_until("the finding", || printed(&site.shell.run("doctor", "")).contains("group a.late"));
     wait_until("the timer", || site.shell.ok("timer list --topic a.t", "").contains(" a.t "));
     assert_prints(&site.shell, "timer cancel --topic a.t k", &["1 cancelled"]);

@@ -15,6 +15,7 @@ pub(crate) mod http;
 mod manifest;
 mod merge;
 pub(crate) mod mirrors;
+mod named;
 pub(crate) mod numbers;
 pub(crate) mod print;
 mod rule;
@@ -145,7 +146,7 @@ fn bus(args: BusArgs) -> Result<()> {
                 let topic = bus["topic"].as_str().map_or_else(|| name.clone(), str::to_owned);
                 [name, topic, text(&bus["description"])]
             };
-            server.out.table(["BUS", "TOPIC", "DESCRIPTION"], &answer["buses"], row)
+            named::table(server, ["BUS", "TOPIC", "DESCRIPTION"], &answer["buses"], row)
         }
         BusCommand::Show { name } => server.out.show(&server.get(&format!("/v1/buses/{name}"))?),
         BusCommand::Create(settings) | BusCommand::Update(settings) => {

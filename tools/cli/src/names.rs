@@ -107,7 +107,7 @@ pub(crate) async fn name_new_group(cluster: &Cluster, name: &Name) {
 }
 
 /// The words of these texts that may stand for a Kafka name that is not known yet.
-fn unknown(texts: impl IntoIterator<Item = impl AsRef<str>>) -> BTreeSet<String> {
+pub(crate) fn unknown(texts: impl IntoIterator<Item = impl AsRef<str>>) -> BTreeSet<String> {
     let mut words = BTreeSet::new();
     for text in texts {
         words.extend(candidates(text.as_ref()).map(str::to_owned));
@@ -121,7 +121,7 @@ fn unknown(texts: impl IntoIterator<Item = impl AsRef<str>>) -> BTreeSet<String>
 /// Looks up the Kafka names of the topics and groups that these texts mention. Ordinary names need no request.
 pub async fn look_up(cluster: &Cluster, texts: impl IntoIterator<Item = impl AsRef<str>>) {
     let found = Box::pin(cluster.kafka_names_of(&unknown(texts))).await;
-    known().extend(found);
+    record(found);
 }
 
 /// Replaces the stored names in texts for people by Kafka names.
@@ -135,6 +135,10 @@ pub async fn show(cluster: &Cluster, texts: Vec<&mut String>) {
 /// Looks up all Kafka names, for a command whose messages can mention any topic or group.
 pub(crate) async fn look_up_all(cluster: &Cluster) {
     let found = Box::pin(cluster.kafka_names()).await;
+    record(found);
+}
+
+pub(crate) fn record(found: KafkaNames) {
     known().extend(found);
 }
 

@@ -187,10 +187,18 @@ pub(super) fn run(CatalogArgs { server, command }: &CatalogArgs) -> Result<()> {
                 "RATE",
                 "LAST",
             ];
-            server.out.table(head, &all(server, "/v1/catalog/types", &query)?.0, type_row)
+            super::named::table(
+                server,
+                head,
+                &all(server, "/v1/catalog/types", &query)?.0,
+                type_row,
+            )
         }
         CatalogCommand::Show(name) => {
-            let answer = get(server, &format!("/v1/catalog/type?{}", name.query()))?;
+            let mut answer = get(server, &format!("/v1/catalog/type?{}", name.query()))?;
+            if let Some(Value::String(channel)) = answer.get_mut("channel") {
+                super::named::show(server, vec![channel]);
+            }
             server.out.tell(&answer, || show::print(&answer))
         }
         CatalogCommand::Search { words, limit } => search(server, words, *limit),
@@ -237,7 +245,12 @@ fn check(server: &Server, CheckArgs { channel, owner, ignore }: &CheckArgs) -> R
         let row = |it: &Value| {
             ["kind", "channel", "type", "owner", "message"].map(|field| text(&it[field]))
         };
-        server.out.table(["FINDING", "CHANNEL", "TYPE", "OWNER", "DETAILS"], &found, row)?;
+        super::named::table(
+            server,
+            ["FINDING", "CHANNEL", "TYPE", "OWNER", "DETAILS"],
+            &found,
+            row,
+        )?;
     }
     if let Some(team) = owner {
         // A misspelled name must not pass unnoticed.
@@ -262,9 +275,12 @@ fn print_graph(
     match (diagram, server.out.format()) {
         (Some(diagram), _) => say_lines(&diagram.draw(&answer)),
         (_, Format::Json | Format::Yaml) => server.out.show(&answer),
-        _ => server.out.table(["FROM", "TO", "TYPES", "RATE", "LAST"], &answer["edges"], |edge| {
-            graph::row(&answer, edge)
-        }),
+        _ => super::named::table(
+            server,
+            ["FROM", "TO", "TYPES", "RATE", "LAST"],
+            &answer["edges"],
+            |edge| graph::row(&answer, edge),
+        ),
     }
 }
 
@@ -283,7 +299,12 @@ fn search(server: &Server, words: &[String], limit: usize) -> Result<()> {
             joined(&it["fields"]),
         ]
     };
-    server.out.table(["KIND", "CHANNEL", "NAME", "OWNER", "FIELDS"], &answer["items"], row)
+    super::named::table(
+        server,
+        ["KIND", "CHANNEL", "NAME", "OWNER", "FIELDS"],
+        &answer["items"],
+        row,
+    )
 }
 
 fn print_impact(server: &Server, name: &TypeName, file: &Path) -> Result<()> {

@@ -111,11 +111,9 @@ pub(super) fn run(SubjectArgs { server, command }: &SubjectArgs) -> Result<()> {
                 ["name", "format", "version", "id", "enforce", "compatibility", "channel"]
                     .map(|field| text(&it[field]))
             };
-            server.out.table(
-                ["SUBJECT", "FORMAT", "VERSION", "ID", "ENFORCE", "COMPATIBILITY", "CHANNEL"],
-                &shown.cloned().collect(),
-                row,
-            )
+            let head =
+                ["SUBJECT", "FORMAT", "VERSION", "ID", "ENFORCE", "COMPATIBILITY", "CHANNEL"];
+            super::named::table(server, head, &shown.cloned().collect(), row)
         }
         SubjectCommand::List { subject: Some(subject), .. } => {
             let row = |it: &Value| {

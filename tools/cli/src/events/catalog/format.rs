@@ -94,7 +94,7 @@ pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
     match command {
         FormatCommand::List => {
             let head = ["CHANNEL", "TYPE", "FORMAT", "MESSAGE", "FRAMING"];
-            server.out.table(head, &server.get(PATH)?["items"], row)
+            crate::events::named::table(server, head, &server.get(PATH)?["items"], row)
         }
         FormatCommand::Show(subject) => {
             let none = || Failure::NotFound(format!("{} has no format of its own", subject.name()));

@@ -1,0 +1,50 @@
+//! Prints the tables of a proxy's responses with the Kafka names of their topics and groups.
+
+use admin::names::KafkaNames;
+use anyhow::Result;
+use serde_json::Value;
+
+use super::print::list;
+use super::server::{Server, encoded};
+use crate::names;
+
+/// The columns that name or mention topics and groups.
+const NAME_COLUMNS: [&str; 5] = ["TOPIC", "CHANNEL", "FROM", "TO", "DETAILS"];
+/// The names in one request. Its URL must stay short.
+const REQUEST_NAMES_MAX: usize = 20;
+
+/// Like `Output::table`, with Kafka names in the formats for people.
+pub(super) fn table<const N: usize>(
+    server: &Server,
+    head: [&str; N],
+    items: &Value,
+    row: impl Fn(&Value) -> [String; N],
+) -> Result<()> {
+    let mut rows = Vec::from_iter(list(items).map(row));
+    let cells = rows.iter_mut().flat_map(|row| row.iter_mut().zip(head));
+    let named = cells.filter(|(_, heading)| NAME_COLUMNS.contains(heading));
+    show(server, named.map(|(cell, _)| cell).collect());
+
+    server.out.listing(head, items, rows)
+}
+
+/// Replaces the stored names in these texts, if the output is for people.
+pub(super) fn show(server: &Server, texts: Vec<&mut String>) {
+    if !server.out.format().is_for_people() {
+        return;
+    }
+
+    for stored in Vec::from_iter(names::unknown(&texts)).chunks(REQUEST_NAMES_MAX) {
+        let query = Vec::from_iter(stored.iter().map(|name| format!("stored={}", encoded(name))));
+        // The proxy of an earlier release lacks the route, and the stored names are valid too.
+        let Ok(mut found) = server.get(&format!("/v1/kafka-names?{}", query.join("&"))) else {
+            break;
+        };
+        let [topics, groups] = ["topics", "groups"]
+            .map(|field| serde_json::from_value(found[field].take()).unwrap_or_default());
+        names::record(KafkaNames { topics, groups });
+    }
+    for text in texts {
+        *text = names::shown(text);
+    }
+}
