@@ -360,3 +360,23 @@ test("a Kafka record is shown with its parts, and its copy keeps them", async (t
   assert.deepEqual([copy.record, copy.tombstone], [record, true]);
   assert.equal((await (await request).response()).status(), 200);
 });
+
+test("the form encodes the JSON of a record with a subject", async (t) => {
+  const schema = { type: "record", name: "Order", fields: [{ name: "item", type: "string" }] };
+  await cluster.api("PUT", "/v1/topics/encoded", { queues: 1 });
+  await cluster.api("PUT", "/v1/subjects/encoded-value", { format: "avro", schema });
+  await cluster.api("POST", "/v1/topics/encoded/messages?subject=encoded-value", [{ body: '{"item":"hat"}' }]);
+  const tab = await openTopic(t, "encoded");
+  await rows(tab).first().click();
+  await tab.click("Edit and send");
+
+  const dialog = tab.page.getByRole("dialog");
+  const submit = () => dialog.getByRole("button", { name: "Send", exact: true }).click();
+  await dialog.getByLabel("Subject of the value").fill("encoded-value");
+  await dialog.getByRole("textbox", { name: "Key", exact: true }).fill("New York");
+  await dialog.locator("textarea").fill('{"item":"coat"}');
+  await submit();
+  await until("the copy", async () => (await stored("encoded")).length === 2);
+  const [, copy] = await stored("encoded");
+  assert.deepEqual([copy.record.key, copy.decoded.json], ["New York", '{"item":"coat"}']);
+});
