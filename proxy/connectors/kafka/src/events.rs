@@ -127,8 +127,16 @@ pub(crate) fn headers(event: &Event) -> Result<Vec<Header>, String> {
     let is_listed = |name: &str| listed.iter().any(|(_, (known, _))| known == name.as_bytes());
     // The tombstone of a change event has its key in `keys` too.
     let is_key = |name: &str| name == "keys" && event.kind.ends_with(".tombstone");
-    let extensions =
-        event.extensions.iter().filter(|(name, _)| !is_reserved(name) && !is_key(name));
+    // In a topic of FerroMQ, a header `CE_NAME` becomes the attribute `NAME` too.
+    let is_echo = |name: &str, value: &str| {
+        listed.iter().any(|(_, (known, known_value))| {
+            known.strip_prefix(b"CE_") == Some(name.as_bytes())
+                && known_value.as_deref() == Some(value.as_bytes())
+        })
+    };
+    let is_header =
+        |name: &str, value: &str| !is_reserved(name) && !is_key(name) && !is_echo(name, value);
+    let extensions = event.extensions.iter().filter(|(name, value)| is_header(name, value));
     let properties = extensions.chain(event.others.iter().filter(|(name, _)| !is_listed(name)));
     let mut headers: Vec<Header> =
         properties.map(|(name, value)| (name.clone().into(), Some(value.clone().into()))).collect();
@@ -237,6 +245,7 @@ mod tests {
             header("type", Some(b"mine")),
             header("DELAY", Some(b"3")),
             header("CE_id", Some(b"forged")),
+            header("CE_x", Some(b"1")),
             header("kafkatombstone", Some(b"true")),
             header("", Some("中文".as_bytes())),
             header("z", Some(b"last")),
