@@ -63,7 +63,7 @@ fn a_flow_reads_looks_up_and_creates_topics_by_their_kafka_names() {
     let result: Value = serde_json::from_str(&shell.wait_for("db%eu%orders", 1)[0]).unwrap();
     assert_eq!(result["price"], 3);
     wait_until("the Kafka name", || shell.ok("topic list", "").contains("db.eu.orders"));
-    for line in ["flow check f", "export"] {
+    for line in ["flow check f", "flow show f", "export"] {
         let text = shell.ok(line, "");
         assert!(text.contains("shop.prices") && !text.contains("shop%"), "{text}");
     }

@@ -68,7 +68,7 @@ pub(super) fn flow(server: &Server, name: &str) -> Result<()> {
             say(&format!("position:   partition {}: {position}{end}", source.partition))?;
         }
         say("")?;
-        print_tasks(server, tasks)?;
+        print_tasks(server, with_written_topics(tasks, definition.get()))?;
         say_lines(&format!("\n{}", indented(definition.get())))
     })
 }
@@ -101,6 +101,20 @@ fn print_figures(it: &Figures) -> Result<()> {
     let exact =
         |target| say(&format!("guarantee:  no repeated deliveries to the target `{target}`"));
     it.exact_targets.iter().try_for_each(exact)
+}
+
+/// Makes the names of tasks spell the source topics as the definition does.
+fn with_written_topics(mut tasks: Vec<TaskStatus>, definition: &str) -> Vec<TaskStatus> {
+    let parsed = flow::Definition::from_json(definition).ok();
+    let Some(source) = parsed.as_ref().and_then(flow::Source::of) else { return tasks };
+
+    for task in &mut tasks {
+        let queue = task.name.strip_prefix("source/").and_then(|queue| queue.split_once('/'));
+        if let Some((topic, rest)) = queue {
+            task.name = format!("source/{}/{rest}", source.written(topic));
+        }
+    }
+    tasks
 }
 
 fn print_tasks(server: &Server, tasks: Vec<TaskStatus>) -> Result<()> {
