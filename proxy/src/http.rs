@@ -64,7 +64,7 @@ fn table(
     let (bridge, flows) = events.map(|it| (it.bridge.clone(), it.flows.clone())).unzip();
     cluster::routes(context)
         .merge(history::routes(context, events.map(|it| it.clone() as Arc<dyn history::Events>)))
-        .merge(messaging::routes(proxy))
+        .merge(messaging::routes(proxy, context))
         .merge(bridge.as_ref().map(rules::routes).unwrap_or_default())
         .merge(events.map(|it| apply_route(it, catalogs)).unwrap_or_default())
         .merge(flows.as_ref().map(flow_api::routes).unwrap_or_default())

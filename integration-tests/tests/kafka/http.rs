@@ -141,6 +141,33 @@ fn paths_queries_and_bodies_take_kafka_names_and_errors_repeat_them() {
 }
 
 #[test]
+fn only_a_group_that_receive_creates_gets_the_written_name() {
+    let site = Site::standalone(&[]);
+    let api = Api::new(&site, None);
+    api.ok("PUT topics/a.t", &json!({"queues": 1}));
+    api.ok("PUT groups/old%25g", &json!({}));
+
+    for group in ["old.g", "new.g"] {
+        api.ok(&format!("POST groups/{group}/receive?topic=a.t"), &Value::Null);
+    }
+    let names = api.wait_for("kafka-names?stored=old%25g&stored=new%25g", "/groups/new%g", "new.g");
+    assert_eq!(names["groups"], json!({"new%g": "new.g"}));
+}
+
+#[test]
+fn a_spent_quota_is_reported_under_the_written_name() {
+    let site = Site::standalone(&[("quotas", "Topic:a.t bytes=1")]);
+    let api = Api::new(&site, None);
+    api.ok("PUT topics/a.t", &json!({"queues": 1}));
+
+    let error = wait_until("the refusal", || {
+        let (status, error) = api.send("POST topics/a.t/publish", &json!("x".repeat(1000)));
+        (status == 429).then_some(error)
+    });
+    assert!(error.to_string().contains("the quota of Topic:a.t is used up"), "{error}");
+}
+
+#[test]
 fn a_denial_applies_to_each_spelling_in_a_request() {
     let site = secured(&[]);
     fill(&mut signed_in(&site, "root"));

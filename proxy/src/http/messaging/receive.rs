@@ -28,6 +28,7 @@ use remoting::clock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::new_groups::NewGroups;
 use super::receipt::Receipt;
 use super::request::{bridge, checked, context, error, resource};
 use crate::proxy::Proxy;
@@ -124,6 +125,7 @@ struct RecordFields {
 
 pub(super) async fn receive(
     proxy: Arc<Proxy>,
+    new_groups: Arc<NewGroups>,
     call: Call<ReceiveQuery>,
 ) -> Result<Json<ReceivedMessages>> {
     let (group, topic) = (call.param("group"), call.query.topic.as_str());
@@ -133,8 +135,9 @@ pub(super) async fn receive(
     }
     let (request, wait) = call.query.to_grpc(&proxy, group)?;
     let bridge = (call.query.decode == Some(true)).then(|| bridge(&proxy)).transpose()?;
-    let messages =
-        poll(&proxy, &call, request, wait).await.map_err(|it| error(it, topic, group))?;
+    let messages = poll(&proxy, &new_groups, &call, request, wait)
+        .await
+        .map_err(|it| error(it, topic, group))?;
     let is_compressed = |it: &Message| {
         it.system_properties.as_ref().is_some_and(|it| it.body_encoding() == Encoding::Gzip)
     };
@@ -211,6 +214,7 @@ fn check_range(name: &str, value: i64, min: i64, max: i64) -> Result<()> {
 /// Asks the brokers of the topic in turn, until one has messages or the time is over. Each broker is asked at least once.
 async fn poll(
     proxy: &Arc<Proxy>,
+    new_groups: &NewGroups,
     call: &Call<ReceiveQuery>,
     request: ReceiveMessageRequest,
     wait: Duration,
@@ -219,6 +223,7 @@ async fn poll(
     let (topic, group) = (resource(&call.query.topic), check::group(request.group.as_ref())?);
     let topic = check::topic(topic.as_ref())?;
     let route = proxy.gateway.route(topic).await?;
+    new_groups.prepare(&proxy.gateway.backend, call.written("group")).await;
     // Lite topics need a subscription, which only a gRPC client can hold.
     lite::reads(ClientType::SimpleConsumer, group, &*proxy.gateway.backend.group(group).await?)?;
     let mut brokers: Vec<_> = route.brokers.iter().filter(|it| it.readable).collect();
