@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use admin::names::KafkaNames;
 use auth::Kind;
 use futures_util::future::BoxFuture;
-use protocol::naming::Name;
+use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
+use protocol::naming::{KAFKA_DEAD_LETTER_PREFIX, Name};
 use remoting::http::Request;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
@@ -29,7 +31,7 @@ pub trait Topics: fmt::Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct Translations {
     /// The written name for each stored name.
-    written: BTreeMap<String, String>,
+    written: KafkaNames,
 }
 
 impl Translations {
@@ -155,37 +157,36 @@ impl Translations {
         }
 
         let translated = format!("{prefix}{stored}");
-        self.written.insert(stored, name.written().to_owned());
+        if key == "group" {
+            self.written.groups.insert(stored, name.to_string());
+        } else {
+            self.written.topics.insert(stored, name.to_string());
+            self.written.groups.extend(group_in(&name));
+        }
         Ok(Some(translated))
     }
 
     /// Makes an error show the names that the caller wrote.
     pub(crate) fn restore(&self, mut error: Error) -> Error {
-        if self.written.is_empty() {
+        if self.written == KafkaNames::default() {
             return error;
         }
 
-        error.message = self.restore_text(&error.message);
+        error.message = self.written.in_text(&error.message);
         for value in error.values.values_mut() {
             if let Value::String(text) = value {
-                *text = self.restore_text(text);
+                *text = self.written.in_text(text);
             }
         }
         error
     }
+}
 
-    fn restore_text(&self, text: &str) -> String {
-        let is_separator =
-            |letter: char| !letter.is_ascii_alphanumeric() && !"%|_-".contains(letter);
-
-        let mut restored = String::with_capacity(text.len());
-        for piece in text.split_inclusive(is_separator) {
-            let word = piece.trim_end_matches(is_separator);
-            restored += self.written.get(word).map_or(word, String::as_str);
-            restored += &piece[word.len()..];
-        }
-        restored
-    }
+/// The stored and the written name of the group that owns a retry or dead-letter topic. A refusal can name that group.
+fn group_in(topic: &Name) -> Option<(String, String)> {
+    let prefixes = [KAFKA_DEAD_LETTER_PREFIX, DEAD_LETTER_PREFIX, RETRY_PREFIX];
+    let written = prefixes.iter().find_map(|prefix| topic.written().strip_prefix(prefix))?;
+    Some((Name::group(written).ok()?.into_stored(), written.to_owned()))
 }
 
 #[cfg(test)]
@@ -227,6 +228,15 @@ mod tests {
         names.translate("topic", "a.b", None).await.unwrap();
 
         assert_eq!(names.restore(Error::no_such("topic", "a%b")), Error::no_such("topic", "a.b"));
-        assert_eq!(names.restore_text("Topic:a%b, a%b2 é a%b"), "Topic:a.b, a%b2 é a.b");
+
+        names.translate("topic", "%RETRY%c.d", None).await.unwrap();
+        names.translate("group", "e.f", None).await.unwrap();
+        for (stored, written) in [
+            ("Topic:a%b, a%b2 é a%b", "Topic:a.b, a%b2 é a.b"),
+            ("%RETRY%c%d of Group:c%d", "%RETRY%c.d of Group:c.d"),
+            ("%DLQ%e%f of Group:e%f", ".DLQ.e.f of Group:e.f"),
+        ] {
+            assert_eq!(names.restore(Error::invalid(stored)).message, written);
+        }
     }
 }
