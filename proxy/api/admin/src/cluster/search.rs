@@ -34,18 +34,23 @@ async fn kafka_names(
         return Err(Error::invalid_parameter("stored", message));
     }
 
-    let stored = Vec::from_iter(query.stored.iter().map(String::as_str));
+    let may_see = |kind: Kind, name: &str| {
+        caller.may(kind, name, &[Action::List, Action::Get, Action::Pub, Action::Sub])
+    };
+
+    // An unknown name costs requests to all masters, so only the names that the caller may see are looked up.
+    let mut stored = Vec::from_iter(query.stored.iter().map(String::as_str));
+    stored.retain(|name| name::check_topic(name).is_ok() || name::check_group(name).is_ok());
+    stored.retain(|name| may_see(Kind::Topic, name) || may_see(Kind::Group, name));
     let known = Box::pin(context.admin()?.kafka_names_for(&stored)).await;
 
     let mut names = KafkaNames::default();
-    for name in query.stored {
-        let may_see =
-            |kind| caller.may(kind, &name, &[Action::List, Action::Get, Action::Pub, Action::Sub]);
-        if let Some(topic) = known.topic(&name).filter(|_| may_see(Kind::Topic)) {
-            names.topics.insert(name.clone(), topic);
+    for name in stored {
+        if let Some(topic) = known.topic(name).filter(|_| may_see(Kind::Topic, name)) {
+            names.topics.insert(name.to_owned(), topic);
         }
-        if let Some(group) = known.group(&name).filter(|_| may_see(Kind::Group)) {
-            names.groups.insert(name, group);
+        if let Some(group) = known.group(name).filter(|_| may_see(Kind::Group, name)) {
+            names.groups.insert(name.to_owned(), group);
         }
     }
     Ok(Json(names))
