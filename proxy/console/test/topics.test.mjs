@@ -262,6 +262,11 @@ test("a topic with dots is created, found and deleted without its stored name", 
   await tab.control("shop.orders").waitFor();
   await hidesStoredName();
 
+  await cluster.api("POST", "/v1/topics/shop%25orders/purge");
+  await tab.go("#/changes?q=shop.orders");
+  await tab.see("POST /v1/topics/shop.orders/purge");
+  await hidesStoredName();
+
   await tab.go("#/topics/shop%25orders/settings");
   await tab.page.getByRole("heading", { name: "Topics / shop.orders" }).waitFor();
   await tab.click("Delete topic");

@@ -1,4 +1,7 @@
 // A change through the HTTP API is also recorded as the requests that the proxy sent to brokers. This joins the two.
+import { storedName } from "../api/kafkaNames";
+import { withShownNames } from "../api/names";
+import { decode } from "../frame/router";
 import type { Schema } from "../kit";
 
 type Change = Schema<"ClusterChange">;
@@ -26,10 +29,18 @@ function causes(http: Change, part: Change): boolean {
   if (Math.abs(http.time - part.time) > SAME_CHANGE_MS || http.outcome !== part.outcome) return false;
   return CAUSES.some(([route, request]) => {
     const name = request.test(part.operation) && http.operation.match(route)?.[1];
-    const names = [...part.object.split(/[\s=,:]/), ...part.servers];
-    return Boolean(name) && names.some((one) => one === name || encodeURIComponent(one) === name);
+    if (!name) return false;
+
+    // The path has the name as its caller wrote it, and brokers get the stored one.
+    const written = decode(name);
+    const spellings = [written, storedName(written), written.replaceAll(".", "%"), written.replaceAll(".", "|")];
+    return [...part.object.split(/[\s=,:]/), ...part.servers].some((one) => spellings.includes(one));
   });
 }
+
+/** An operation without the escapes of its path, and with the Kafka names of its topic and its group. */
+export const shownOperation = (operation: string) =>
+  operation.replace(/(?<=\/)[^/]+/g, (segment) => withShownNames(decode(segment)));
 
 /** Moves each request to a broker into the row of the nearest HTTP request that causes it. */
 export function fold(changes: readonly Change[]): Row[] {

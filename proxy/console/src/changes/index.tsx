@@ -17,7 +17,7 @@ import {
 } from "../kit";
 import en from "../texts/changes.en";
 import zh from "../texts/changes.zh";
-import { type Row as Change, fold } from "./fold";
+import { type Row as Change, fold, shownOperation } from "./fold";
 
 const t = texts(en, zh);
 
@@ -72,7 +72,9 @@ function Description({ change: { kind, operation, object, parts } }: { change: C
   return (
     <>
       {kind === "request" ? changeLabel(operation) : t.kinds[kind]}{" "}
-      <code class="muted">{kind === "request" ? `${operation} ${withShownNames(object)}` : object}</code>
+      <code class="muted">
+        {kind === "request" ? `${shownOperation(operation)} ${withShownNames(object)}` : object}
+      </code>
       {parts.length > 0 && (
         <details class="more">
           <summary class="small">

@@ -26,7 +26,7 @@ function presentAddress(): string {
   return location.hash;
 }
 
-function decode(segment: string): string {
+export function decode(segment: string): string {
   try {
     return decodeURIComponent(segment);
   } catch {
