@@ -63,8 +63,7 @@ impl Message {
     /// Keeps the part of a body that decompression drops. `stored` begins with the message as the broker has sent it.
     pub(crate) fn with_stand_in(mut self, stored: &[u8]) -> Self {
         if self.body.is_empty() && self.property(kafka::PROPERTY).is_some() {
-            let body = Record::decode(stored).ok().map(|(record, _)| record.body);
-            self.stand_in = body.filter(|body| body.starts_with(kafka::EMPTY_BODY)).map(Vec::from);
+            self.stand_in = stand_in(stored).map(Vec::from);
         }
         self
     }
@@ -232,6 +231,14 @@ fn parse_properties(stored: &[u8]) -> Vec<(String, String)> {
         set(&mut properties, text(name), text(value));
     }
     properties
+}
+
+/// The stored body of a Kafka record without a value. Decompression drops the long key and headers at its end.
+pub(crate) fn stand_in(stored: &[u8]) -> Option<&[u8]> {
+    let (record, _) = Record::decode(stored).ok()?;
+    let is_stand_in = record.body.starts_with(kafka::EMPTY_BODY)
+        && properties::contains(record.properties, kafka::PROPERTY);
+    is_stand_in.then_some(record.body)
 }
 
 fn decompressed_body<'a>(record: &Record<'a>) -> Cow<'a, [u8]> {

@@ -119,6 +119,12 @@ fn every_reader_shows_the_four_parts_and_every_import_keeps_them() {
     assert_eq!(lines(&of_sub)[0]["record"]["partition"], 0);
     assert_eq!(lines(&exported)[0]["record"]["partition"], 0);
 
+    // A list has the start of a long key, with or without a value.
+    let listed = call(&site, "topics/source/messages?order=oldest", None)["items"].take();
+    assert!(listed[4]["record"]["key"].as_str().unwrap().starts_with("kkk"));
+    assert_eq!(listed[5]["record"]["key"], listed[4]["record"]["key"]);
+    assert_eq!((&listed[5]["tombstone"], &listed[5]["body"]), (&json!(true), &json!("")));
+
     site.shell.ok("pub by-pub --input json", &exported);
     call(&site, "topics/by-http/messages", Some(of_sub));
     for topic in ["by-pub", "by-http"] {

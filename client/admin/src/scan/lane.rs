@@ -14,7 +14,7 @@ use super::reader::{Direction, Reader};
 use super::source::StoredRecord;
 use crate::cluster::{BrokerQueue, Cluster};
 use crate::error::Error;
-use crate::message::each_message;
+use crate::message::{each_message, stand_in};
 
 /// One step examines this size of decompressed messages. The rest of its chunk is read again.
 const STEP_BYTES_MAX: usize = 16 << 20;
@@ -163,7 +163,11 @@ fn sift<T>(
                 if scope.is_archive { stored.stored_ms } else { record.store_timestamp };
             let queue_offset =
                 if scope.is_archive { archives::position(record) } else { record.queue_offset };
-            let record = &Record { store_timestamp, queue_offset, ..record.clone() };
+            let body = match record.body {
+                [] => stand_in(stored.bytes()).unwrap_or_default(),
+                body => body,
+            };
+            let record = &Record { store_timestamp, queue_offset, body, ..record.clone() };
             let rank = (
                 signed(shared.direction, store_timestamp),
                 signed(shared.direction, record.physical_offset),
