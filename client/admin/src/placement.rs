@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 
 use protocol::attributes::KAFKA_ID;
+use protocol::body::known_groups::KnownGroups;
 use protocol::body::{MessageQueue, TopicRouteData};
-use protocol::kafka::TopicRecord;
 use protocol::kafka::placement::{Partitions, has_kafka_placement};
+use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 
-use crate::cluster::{BrokerQueue, Cluster, Master, static_leaders};
+use crate::cluster::{BrokerQueue, Cluster, Master, body, static_leaders};
 use crate::error::{Error, ErrorKind};
 use crate::scaling::kafka_tables::Entry;
+use crate::scope::Scope;
 
 /// The value of the attribute `key.partitioner`.
 pub(crate) const MURMUR2: &str = "murmur2";
@@ -21,6 +24,18 @@ pub struct Placement {
     topic: String,
     partitions: Partitions,
     route: TopicRouteData,
+    /// The queues in the topic's record, including those that are down.
+    recorded: Vec<(String, i32)>,
+    doubt: Option<Doubt>,
+}
+
+/// Why the numbers of a route may not be those of Kafka's clients.
+#[derive(Debug, Clone)]
+enum Doubt {
+    /// The topic has no record, and this broker group outside its route may have queues of it.
+    Absent(String),
+    /// The user may not read the topic's record, or the list of brokers.
+    Hidden,
 }
 
 /// A queue of a topic. The name remains valid if the queue of a static topic moves.
@@ -46,13 +61,27 @@ impl Placement {
 
         if let Some(leaders) = leaders {
             let partitions = Partitions::of_static(leaders.len());
-            return Ok(Some(Self { topic: topic.to_owned(), partitions, route: route.clone() }));
+            return Ok(Some(Self { partitions, ..Self::of_new(topic, route) }));
         }
-        let record = match attributes.get(KAFKA_ID) {
-            Some(id) => record(cluster, topic).await?.filter(|record| record.id == *id),
-            None => None,
+
+        let id = attributes.get(KAFKA_ID);
+        let stored = if id.is_some() { record(cluster, topic).await } else { Ok(None) };
+        let absent = match stored {
+            Ok(Some(record)) if Some(&record.id) == id => {
+                return Ok(Some(Self::of_groups(topic, route, record)));
+            }
+            Ok(_) => Box::pin(absent_group(cluster, topic, route)).await,
+            Err(error) => Err(error),
         };
-        Ok(Some(Self::of_groups(topic, route, record.unwrap_or_default())))
+        let doubt = match absent {
+            Ok(group) => group.map(Doubt::Absent),
+            // On a single broker group, the partitions are the queues.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                (known_groups(cluster, route).await?.groups.len() > 1).then_some(Doubt::Hidden)
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(Some(Self { doubt, ..Self::of_new(topic, route) }))
     }
 
     /// The placement of a topic that will have the queues of `route`, because a broker creates it for its first message.
@@ -62,22 +91,41 @@ impl Placement {
 
     fn of_groups(topic: &str, route: &TopicRouteData, record: TopicRecord) -> Self {
         let groups = route.queue_datas.iter().map(|it| (&*it.broker_name, it.read_queue_nums));
+        let recorded = record.partitions.clone();
         let partitions = Partitions::of_groups(record, BTreeMap::from_iter(groups));
-        Self { topic: topic.to_owned(), partitions, route: route.clone() }
+        Self { topic: topic.to_owned(), partitions, route: route.clone(), recorded, doubt: None }
     }
 
     /// The queue that the sender has `named` if the topic has it, or else the partition of the finished message's key.
+    /// It is an error if that depends on numbers that are unknown.
     pub fn choose(
         &self,
         named: Option<&(String, i32)>,
         properties: &[u8],
         body: &[u8],
-    ) -> Option<Partition> {
-        let by_key = || {
-            let (group, queue) = self.partitions.place(properties, body)?;
-            Some(Partition { group: group.to_owned(), queue })
-        };
-        named.and_then(|(group, queue)| self.find(group, *queue)).or_else(by_key)
+    ) -> Result<Option<Partition>, Error> {
+        if let Some((group, queue)) = named
+            && let Some(partition) = self.find(group, *queue)
+        {
+            return Ok(Some(partition));
+        }
+        let Some((group, queue)) = self.partitions.place(properties, body) else { return Ok(None) };
+
+        match &self.doubt {
+            None => Ok(Some(Partition { group: group.to_owned(), queue })),
+            Some(Doubt::Absent(absent)) => {
+                let remark = format!(
+                    "the partition of a key is unknown while the broker group `{absent}` has no master; try again"
+                );
+                Err(Error::refusal(ReplyCode::ServiceNotAvailable, remark))
+            }
+            Some(Doubt::Hidden) => {
+                let remark = format!(
+                    "the partition of a key is unknown; the user needs Get on Topic:{CONFIG_TOPIC} and on the cluster"
+                );
+                Err(Error::refusal(ReplyCode::NoPermission, remark))
+            }
+        }
     }
 
     /// The master that has a partition. The error is temporary, because a key must not go to another partition.
@@ -104,6 +152,13 @@ impl Placement {
             let exists = usize::try_from(queue).is_ok_and(|index| index < leaders.len());
             return exists.then(|| Partition { group: String::new(), queue });
         }
+
+        // The messages of a group that is down must not go to the queue with the same id on another one.
+        let is_recorded = self.recorded.iter().any(|(name, id)| name == group && *id == queue);
+        if is_recorded || matches!(&self.doubt, Some(Doubt::Absent(absent)) if absent == group) {
+            return Some(Partition { group: group.to_owned(), queue });
+        }
+
         let holders = self.route.queue_datas.iter();
         let holders = holders.filter(|holder| (0..holder.write_queue_nums).contains(&queue));
         let holder =
@@ -129,11 +184,53 @@ async fn attributes(
     failure.map_or(Ok(None), Err)
 }
 
-/// A user who may only send cannot read the record. The queues then count in the order of the route.
 async fn record(cluster: &Cluster, topic: &str) -> Result<Option<TopicRecord>, Error> {
-    match Entry::read(cluster, format!("topic/{topic}")).await {
-        Ok(entry) => Ok(entry.and_then(|entry| serde_json::from_value(entry.value).ok())),
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
-        Err(error) => Err(error),
+    let entry = Entry::read(cluster, format!("topic/{topic}")).await?;
+    Ok(entry.and_then(|entry| serde_json::from_value(entry.value).ok()))
+}
+
+/// A broker group outside a route that does not confirm that it lacks the topic.
+async fn absent_group(
+    cluster: &Cluster,
+    topic: &str,
+    route: &TopicRouteData,
+) -> Result<Option<String>, Error> {
+    let is_routed = |name: &str| route.queue_datas.iter().any(|holder| holder.broker_name == name);
+    let mut others = known_groups(cluster, route).await?.groups;
+    others.retain(|name, group| !group.has_left() && !is_routed(name));
+    if others.is_empty() {
+        return Ok(None);
     }
+
+    let registered = cluster.with_scope(Scope::All).info().await?.broker_addr_table;
+    for name in others.into_keys() {
+        let Some(master) = registered.get(&name).and_then(Master::of) else {
+            return Ok(Some(name));
+        };
+        match cluster.topic_config(&master.address, topic).await {
+            Ok(None) => {}
+            Err(error) if !error.is_temporary() => return Err(error),
+            Ok(Some(_)) | Err(_) => return Ok(Some(name)),
+        }
+    }
+    Ok(None)
+}
+
+/// The broker groups that have ever belonged to the clusters of a route. RocketMQ's brokers list none.
+async fn known_groups(cluster: &Cluster, route: &TopicRouteData) -> Result<KnownGroups, Error> {
+    let mut failure = None;
+    for master in route.broker_datas.iter().filter_map(Master::of) {
+        match cluster.plain(&master.address, RequestCode::GetKnownGroups, Vec::new()).await {
+            Ok(reply) => {
+                let mut known: KnownGroups = body(&reply)?;
+                known.groups.retain(|_, group| {
+                    route.broker_datas.iter().any(|holder| holder.cluster == group.cluster)
+                });
+                return Ok(known);
+            }
+            Err(error) if error.is_temporary() => failure = Some(error),
+            Err(_) => {}
+        }
+    }
+    failure.map_or_else(|| Ok(KnownGroups::default()), Err)
 }

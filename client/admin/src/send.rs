@@ -254,7 +254,7 @@ impl Admin {
             checked.is_single |= !takes_batches;
             if let Some(placement) = &import.placement
                 && let Some(partition) =
-                    placement.choose(origin.as_ref(), &checked.properties, &checked.body)
+                    placement.choose(origin.as_ref(), &checked.properties, &checked.body)?
             {
                 checked.queue = Some(placement.locate(&partition)?);
             }

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use integration_tests::cluster::wait_until;
+use integration_tests::demo::master_address_of;
+use integration_tests::wire::Wire;
 use kafka_wire::batch::Record;
 use protocol::kafka::partition_of;
+use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
 use crate::client::{Client, plain, record, retry};
@@ -169,6 +172,40 @@ fn a_key_waits_while_its_partition_is_down() {
     site.brokers[1] = site.start_broker(1);
     let written = read(&mut client, "shop.out", 4, 2 * records.len());
     assert_eq!(written.len(), 2 * records.len());
+    assert_placed(&written, 4);
+}
+
+#[test]
+fn a_key_is_refused_while_a_group_is_down_before_a_kafka_client_has_used_its_topic() {
+    let mut site = Site::cluster(2, 1);
+    site.shell.ok("topic create shop.out --queues 2", "");
+    let key =
+        (0..).map(|number| format!("k{number}")).find(|key| partition_of(key.as_bytes(), 4) > 1);
+    let key = key.unwrap();
+    let url = format!("http://{}/v1/topics/shop.out/publish", site.shell.proxy);
+    let post = |query: &str| {
+        let arguments = ["-sf", "--noproxy", "*", "-d", "1", &format!("{url}{query}")];
+        std::process::Command::new("curl").args(arguments).output().unwrap().status.success()
+    };
+    // Only a master that has heard of the other group can miss it.
+    let first = master_address_of(site.shell.nameserver, "broker-0").unwrap();
+    let mut first = Wire::connect(first).unwrap();
+    wait_until("the list", || {
+        let known = first.ask_plain(RequestCode::GetKnownGroups, Vec::new()).unwrap();
+        String::from_utf8(known).unwrap().contains("broker-1")
+    });
+
+    site.brokers[1].kill();
+    wait_until("the outage", || master_address_of(site.shell.nameserver, "broker-1").is_err());
+    site.shell.fails(&format!("pub shop.out -k {key} 1"), "", &["broker-1", "no master"]);
+    assert!(!post(&format!("?key={key}")));
+    site.shell.ok("pub shop.out without-key", "");
+
+    site.brokers[1] = site.start_broker(1);
+    site.shell.ok(&format!("pub shop.out -k {key} 1"), "");
+    wait_until("the route", || post(&format!("?key={key}")));
+    let mut written = read(&mut site.client(), "shop.out", 4, 3);
+    written.retain(|(_, record)| record.key.is_some());
     assert_placed(&written, 4);
 }
 

@@ -3,12 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use protocol::attributes::KAFKA_ID;
+use protocol::body::known_groups::KnownGroups;
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::topic::GetTopicConfig;
 use protocol::kafka::placement::{Partitions, has_kafka_placement};
 use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use remoting::pool::Failed;
 use serde::Deserialize;
+use tokio::time::timeout;
 
 use crate::append::AppendError;
 use crate::cluster::Cluster;
@@ -18,6 +25,8 @@ use crate::{Backend, Entry, refused};
 /// How long a partition table is used. No broker refuses a message for the old partition of a key, so only a new
 /// lookup finds added partitions.
 pub const TABLE_PERIOD: Duration = Duration::from_secs(1);
+/// A master that takes longer to answer counts as down.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The route of a topic, with the numbers that Kafka's clients have for its queues.
 #[derive(Debug)]
@@ -26,6 +35,16 @@ pub struct PartitionTable {
     /// It is empty for a static topic, and before a Kafka client has used the topic.
     pub record: TopicRecord,
     pub partitions: Partitions,
+    doubt: Option<Doubt>,
+}
+
+/// Why the numbers of a route may not be those of Kafka's clients.
+#[derive(Debug)]
+enum Doubt {
+    /// The topic has no record, and these broker groups outside its route may have queues of it.
+    Absent(Vec<String>),
+    /// The topic has a record, which the user may not read.
+    Hidden,
 }
 
 /// A value in [`CONFIG_TOPIC`].
@@ -35,13 +54,36 @@ struct Change {
 }
 
 impl PartitionTable {
-    fn new(route: Arc<Route>, record: TopicRecord) -> Arc<Self> {
+    fn new(route: Arc<Route>, record: TopicRecord, doubt: Option<Doubt>) -> Arc<Self> {
         let groups = route.brokers.iter().map(|holder| (&*holder.broker, holder.read_queues));
         let partitions = match route.leaders.len() {
             0 => Partitions::of_groups(record.clone(), groups),
             queues => Partitions::of_static(queues),
         };
-        Arc::new(Self { route, record, partitions })
+        Arc::new(Self { route, record, partitions, doubt })
+    }
+
+    /// Fails unless the numbers of all partitions are certain. `is_known` tells whether the caller remembers the queues
+    /// of a broker group that the route lacks.
+    pub fn require_numbers(&self, is_known: impl Fn(&str) -> bool) -> Result<(), Failed> {
+        match &self.doubt {
+            None => Ok(()),
+            Some(Doubt::Absent(groups)) => {
+                let Some(group) = groups.iter().find(|group| !is_known(group)) else {
+                    return Ok(());
+                };
+                let remark = format!(
+                    "the partition of a key is unknown while the broker group `{group}` has no master; try again"
+                );
+                Err(refused(ReplyCode::ServiceNotAvailable, remark))
+            }
+            Some(Doubt::Hidden) => {
+                let remark = format!(
+                    "the partition of a key is unknown; the user needs Get on Topic:{CONFIG_TOPIC}"
+                );
+                Err(refused(ReplyCode::NoPermission, remark))
+            }
+        }
     }
 
     /// The index into [`Route::brokers`] and the queue id for the key of a message, if it has one. Fails while that
@@ -50,6 +92,7 @@ impl PartitionTable {
         let Some((broker, queue_id)) = self.partitions.place(&entry.properties, &entry.body) else {
             return Ok(None);
         };
+        self.require_numbers(|_| false)?;
         let broker = self.route.leader(queue_id).unwrap_or(broker);
 
         let Some(holder) = self.route.brokers.iter().position(|holder| holder.broker == broker)
@@ -74,7 +117,7 @@ impl Backend {
             let config = self.topic(topic).await?;
             let applies = config.is_some_and(|it| has_kafka_placement(topic, &it.attributes, true));
             let route = self.route(topic).await?.filter(|_| applies);
-            return Ok(route.map(|route| PartitionTable::new(route, TopicRecord::default())));
+            return Ok(route.map(|route| PartitionTable::new(route, TopicRecord::default(), None)));
         };
 
         let fetch = || fetch_table(cluster.clone(), topic.to_owned());
@@ -101,11 +144,83 @@ async fn fetch_table(
     }
 
     let route = backend.refresh_route(&topic).await.unwrap_or(route);
-    let record = match config.attributes.get(KAFKA_ID).filter(|_| route.leaders.is_empty()) {
-        Some(id) => read_record(&backend, &topic).await?.filter(|record| record.id == *id),
-        None => None,
+    let table = Box::pin(number(&backend, &topic, route, config.attributes.get(KAFKA_ID))).await?;
+    Ok(Some(Some(table)))
+}
+
+/// Numbers the queues of a topic by its record, or else by its route. `id` is its attribute `kafka.id`.
+async fn number(
+    backend: &Backend,
+    topic: &str,
+    route: Arc<Route>,
+    id: Option<&String>,
+) -> Result<Arc<PartitionTable>, Failed> {
+    if !route.leaders.is_empty() {
+        return Ok(PartitionTable::new(route, TopicRecord::default(), None));
+    }
+
+    let stored = if id.is_some() { read_record(backend, topic).await } else { Ok(None) };
+    let doubt = match stored {
+        Ok(Some(record)) if Some(&record.id) == id => {
+            return Ok(PartitionTable::new(route, record, None));
+        }
+        Ok(_) => Some(Doubt::Absent(absent_groups(backend, topic, &route).await?)),
+        Err(failed) if is_hidden(&failed) => {
+            (known_groups(backend, &route).await?.groups.len() > 1).then_some(Doubt::Hidden)
+        }
+        Err(failed) => return Err(failed),
     };
-    Ok(Some(Some(PartitionTable::new(route, record.unwrap_or_default()))))
+    Ok(PartitionTable::new(route, TopicRecord::default(), doubt))
+}
+
+/// The broker groups outside a route that do not confirm that they lack the topic.
+async fn absent_groups(
+    backend: &Backend,
+    topic: &str,
+    route: &Route,
+) -> Result<Vec<String>, Failed> {
+    let mut others = known_groups(backend, route).await?.groups;
+    others.retain(|name, group| !group.has_left() && route.holder(name).is_none());
+
+    let request = GetTopicConfig { topic: topic.to_owned() };
+    let mut calls = Vec::new();
+    for name in others.keys() {
+        calls.push(timeout(ASK_TIMEOUT, backend.ask(name, &request, Vec::new())));
+    }
+    let answers = join_all(calls).await;
+
+    let mut absent = Vec::new();
+    for (name, answer) in others.keys().zip(answers) {
+        if !matches!(&answer, Ok(Err(failed)) if is_hidden(failed)) {
+            absent.push(name.clone());
+        }
+    }
+    Ok(absent)
+}
+
+/// The broker groups that have ever belonged to the clusters of a route. RocketMQ's brokers list none.
+async fn known_groups(backend: &Backend, route: &Route) -> Result<KnownGroups, Failed> {
+    let mut failure = None;
+    for holder in &route.brokers {
+        let request = Command::request(RequestCode::GetKnownGroups.to_wire(), &Empty {});
+        match timeout(ASK_TIMEOUT, backend.command(&holder.broker, request)).await {
+            Ok(Ok(reply)) => {
+                let mut known = protocol::json::read::<KnownGroups>(&reply.body)
+                    .map_err(|error| Failed::Unreadable(error.to_string()))?;
+                known.groups.retain(|_, group| {
+                    route.brokers.iter().any(|holder| holder.cluster == group.cluster)
+                });
+                return Ok(known);
+            }
+            Ok(Err(failed)) if is_hidden(&failed) => {}
+            Ok(Err(failed)) => failure = Some(failed),
+            Err(_) => {
+                let remark = format!("the broker group `{}` does not answer", holder.broker);
+                failure = Some(refused(ReplyCode::ServiceNotAvailable, remark));
+            }
+        }
+    }
+    failure.map_or_else(|| Ok(KnownGroups::default()), Err)
 }
 
 async fn read_record(backend: &Backend, topic: &str) -> Result<Option<TopicRecord>, Failed> {
@@ -123,7 +238,7 @@ async fn read_record(backend: &Backend, topic: &str) -> Result<Option<TopicRecor
             change.map(|change| change.value).map_err(|error| unavailable(&error))
         }
         Ok(None) | Err(AppendError::Unsupported) => Ok(None),
-        Err(AppendError::Failed(failed)) if is_hidden(&failed) => Ok(None),
+        Err(AppendError::Failed(failed)) if is_hidden(&failed) => Err(failed),
         Err(error) => Err(unavailable(&error)),
     }
 }

@@ -108,6 +108,13 @@ impl Router {
             _ => partitions.place(&entry.properties, &entry.body),
         });
 
+        if partition.is_some() && !self.is_forwarder {
+            let layout = &self.cached[topic].0;
+            let numbered =
+                self.partitioned[topic].1.require_numbers(|group| layout.contains_key(group));
+            numbered.map_err(|failed| format!("cannot send to `{topic}`: {failed}"))?;
+        }
+
         let (broker, queue) = match (partition, statics) {
             (Some((_, queue)), Some(brokers)) => (&brokers[queue as usize], queue.unsigned_abs()),
             (Some((broker, queue)), None) => {

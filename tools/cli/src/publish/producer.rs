@@ -53,6 +53,8 @@ enum Queue {
     /// An index into [`Producer::ordered`].
     Ordered(usize),
     Partition(Partition),
+    /// The partition of its key, which was unknown when the message was prepared.
+    OfKey,
 }
 
 impl Outgoing {
@@ -139,13 +141,15 @@ impl<'c> Producer<'c> {
         let by_origin =
             origin.as_ref().map(|(broker, queue)| queue_like(&self.ordered, broker, *queue));
         let choose = |placement: &Placement| placement.choose(origin.as_ref(), &properties, &body);
-        let queue = match self.placement.as_ref().and_then(choose) {
-            Some(partition) => Queue::Partition(partition),
-            None => by_origin.or(by_key).map_or(Queue::Any, Queue::Ordered),
+        let queue = match self.placement.as_ref().map(choose) {
+            Some(Ok(Some(partition))) => Queue::Partition(partition),
+            Some(Err(_)) => Queue::OfKey,
+            Some(Ok(None)) | None => by_origin.or(by_key).map_or(Queue::Any, Queue::Ordered),
         };
         let placing = [name::TIMER_DELAY_MS, name::LITE_TOPIC, name::PRIORITY];
         let is_single = placing.iter().any(|name| given.contains_key(*name))
-            || send_flags(&properties, &body) != 0;
+            || send_flags(&properties, &body) != 0
+            || queue == Queue::OfKey;
         Outgoing { id, body, properties, queue, is_single }
     }
 
@@ -189,7 +193,7 @@ impl<'c> Producer<'c> {
         loop {
             self.next += 1;
             let sending = async {
-                let queue = self.locate(&messages[0].queue)?;
+                let queue = self.locate(&messages[0])?;
                 let sent = self.cluster.send(&queue, own, payload.clone(), batch, now).await?;
                 Ok::<_, Error>((queue, sent))
             };
@@ -244,8 +248,14 @@ impl<'c> Producer<'c> {
         }
     }
 
-    fn locate(&self, queue: &Queue) -> Result<BrokerQueue, Error> {
-        match (queue, &self.placement) {
+    fn locate(&self, message: &Outgoing) -> Result<BrokerQueue, Error> {
+        if let (Queue::OfKey, Some(placement)) = (&message.queue, &self.placement)
+            && let Some(partition) = placement.choose(None, &message.properties, &message.body)?
+        {
+            return placement.locate(&partition);
+        }
+
+        match (&message.queue, &self.placement) {
             (Queue::Partition(partition), Some(placement)) => placement.locate(partition),
             (Queue::Ordered(index), _) => Ok(self.ordered[*index].clone()),
             _ => Ok(self.available[self.next % self.available.len()].clone()),
