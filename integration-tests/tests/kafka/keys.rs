@@ -312,6 +312,24 @@ fn a_tombstone_goes_only_where_its_delete_event_has_gone() {
 }
 
 #[test]
+fn a_tombstone_that_a_function_replaces_is_not_written_too() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("changes", 1, &[]));
+    retry(|| client.create("types", 1, &[]));
+    for table in ["users", "orders"] {
+        retry(|| client.produce("changes", 0, plain(&deleted_row(table))));
+    }
+
+    let js = "export default e => ({...e, datacontenttype: 'application/json', data: [e.type]})";
+    let targets = json!([target("out", &json!({"topic": "types"}))]);
+    site.shell.apply(&flow("f", "changes", &json!([{"js": js}]), &targets));
+
+    let expected = [r#"["postgres.delete"]"#, r#"["postgres.tombstone"]"#].repeat(2);
+    assert_eq!(site.shell.wait_for("types", 4), expected);
+}
+
+#[test]
 fn a_missing_value_in_a_computed_topic_makes_a_dead_letter_and_no_topic() {
     let site = Site::standalone(&[]);
     let mut client = site.client();

@@ -134,12 +134,20 @@ impl Emitter {
         let record_max =
             self.instance.shared.settings.body_bytes_max.saturating_sub(shuffle::OVERHEAD);
         let fits = |output: &Output| matches!(output, Output::Shuffle { key, payload, .. } if key.len() + payload.len() <= record_max);
-        let mut delivered = Vec::new();
+        let mut delivered: Vec<(usize, Event)> = Vec::new();
         for output in outputs.extract_if(.., |output| !fits(output)) {
             match output {
                 Output::Target { index, event } => {
                     self.output(index, &event, true, origin).await?;
                     delivered.push((index, event));
+                }
+                // A function has replaced the deletion, so only a compacted topic still needs it.
+                Output::Deletion { index, event }
+                    if delivered.iter().any(|(target, _)| *target == index) =>
+                {
+                    if Box::pin(self.keeps_keys(index, &event)).await? {
+                        Box::pin(self.target(index, &event, origin)).await?;
+                    }
                 }
                 Output::Deletion { index, event } => {
                     Box::pin(self.output(index, &event, false, origin)).await?;
