@@ -1,8 +1,10 @@
 //! Lets a tombstone follow its delete event. A tombstone has no data from which a target could compute its topic or its
 //! key, so a flow passes a marked copy of the delete event to the target, which makes the tombstone from it.
 
-use events::event::Event;
+use std::sync::Arc;
+
 use events::event::message::PARTITION_KEY;
+use events::event::{Event, SourceRecord};
 use protocol::kafka::records::key_text;
 
 use crate::sink::{Delivery, SinkError};
@@ -34,7 +36,7 @@ pub fn marked(delete: &Event, kind: &str) -> Event {
     copy
 }
 
-/// The tombstone with the attributes and the key of a delete event. `group` is the target's message group.
+/// The tombstone with the attributes, the key and the timestamp of a delete event. `group` is the target's message group.
 pub fn after(delete: &Event, kind: &str, group: Option<&str>) -> Event {
     let key = delete.key().map(|key| key_text(&key).into_owned());
     let key = key.or_else(|| group.or_else(|| delete.attribute(PARTITION_KEY)).map(str::to_owned));
@@ -42,11 +44,18 @@ pub fn after(delete: &Event, kind: &str, group: Option<&str>) -> Event {
     let mut extensions = delete.extensions.clone();
     extensions.retain(|(name, _)| name != MARK && name != "keys");
     extensions.extend(key.map(|key| ("keys".to_owned(), key)));
+
+    let record = delete.born_ms().map(|born_ms| {
+        let mut record = SourceRecord::default();
+        record.time_ms = Some(born_ms);
+        Arc::new(record)
+    });
     Event {
         subject: delete.subject.clone(),
         time: delete.time.clone(),
         extensions,
         others: delete.others.clone(),
+        record,
         ..Event::new(format!("{}{ID_SUFFIX}", delete.id), &delete.source, kind)
     }
 }

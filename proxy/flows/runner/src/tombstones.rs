@@ -35,6 +35,8 @@ impl Previous {
         let is_computed = target.target.config.values().any(|value| value.constant().is_none());
         let follower = |(_, delete): &&(usize, Event)| match is_computed {
             true => tombstone::marked(delete, &event.kind),
+            // A tombstone from a topic is a record of its own.
+            false if event.born_ms().is_some() => event.clone(),
             false => tombstone::after(delete, &event.kind, None),
         };
         let followers = Vec::from_iter(deletes.iter().filter(|it| it.0 == index).map(follower));
