@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 pub(crate) use events::event::message::KAFKA_TOMBSTONE as TOMBSTONE;
 use events::event::message::{
-    KAFKA_BINARY_KEY as BINARY_KEY, KAFKA_OFFSET as OFFSET, KEYS, PARTITION_KEY, PLAIN,
+    KAFKA_BINARY_KEY as BINARY_KEY, KAFKA_HEADERS as HEADERS, KAFKA_OFFSET as OFFSET, KEYS,
+    PARTITION_KEY, PLAIN,
 };
 use events::event::{ATTRIBUTE_BYTES_MAX, Event};
 use kafka_wire::batch::{Header, Record};
@@ -13,8 +14,6 @@ use protocol::kafka::BINARY_KEY_PREFIX as BINARY_PREFIX;
 use serde_json::{Value, json};
 
 pub(crate) const RECORD_TYPE: &str = "kafka.record";
-/// The headers that are no attributes, as a JSON array of `[index, name, value]`.
-const HEADERS: &str = "kafkaheaders";
 const PARTITION: &str = "kafkapartition";
 
 /// The attributes that all events of a partition share.

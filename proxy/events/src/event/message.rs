@@ -67,6 +67,8 @@ const TAGS: &str = "tags";
 pub const HOPS: &str = "ebhops";
 /// The offset of an event of the Kafka connector. The key of such an event is its `partitionkey`.
 pub const KAFKA_OFFSET: &str = "kafkaoffset";
+/// The headers of such an event's record that are no attributes, as a JSON array of `[index, name, value]`.
+pub const KAFKA_HEADERS: &str = "kafkaheaders";
 /// Is `true` if the value of such an event's record is null.
 pub const KAFKA_TOMBSTONE: &str = "kafkatombstone";
 /// Is `true` if `partitionkey` holds the key as `base64:` and its encoding.
@@ -92,7 +94,7 @@ impl Event {
     pub fn key(&self) -> Option<Cow<'_, [u8]>> {
         let shown = self.attribute(KEYS).filter(|text| !text.is_empty());
         match (shown, self.record.as_ref().map(|record| &record.key)) {
-            (Some(text), Some(Key::Long(key) | Key::Hidden(Some(key))))
+            (Some(text), Some(Key::Shown(key) | Key::Hidden(Some(key))))
                 if text == key_attribute(key) =>
             {
                 Some(Cow::Borrowed(&key[..]))
@@ -140,8 +142,23 @@ impl Event {
         if let Some(Key::Hidden(Some(key))) = self.record.as_ref().map(|record| &record.key)
             && self.attribute(KEYS).is_none()
         {
-            let text = key_attribute(key).into_owned();
-            self.extensions.push((KEYS.to_owned(), text));
+            let key = key.clone();
+            self.extensions.push((KEYS.to_owned(), key_attribute(&key).into_owned()));
+            self.record_mut().key = Key::Shown(key);
+        }
+    }
+
+    /// Drops the headers of the source record that have this name and that the event does not show. A step that
+    /// changes or removes a name calls this, so that no earlier value reaches a target.
+    pub fn forget_header(&mut self, name: &str) {
+        let Some(record) = self.record.as_deref() else { return };
+        let rest = match name {
+            "specversion" | "id" | "source" | "type" | KEYS | TAGS => None,
+            KAFKA_HEADERS => Some(SourceRecord { other_headers: None, ..record.clone() }),
+            _ => record.without_header(name),
+        };
+        if let Some(rest) = rest {
+            self.record = Some(Arc::new(rest));
         }
     }
 

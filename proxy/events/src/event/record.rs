@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use protocol::properties::{self, NAME_END, VALUE_END};
+use serde_json::Value;
 
 /// The first character of a value in [`SourceRecord::headers`].
 const SHOWN: char = '=';
@@ -39,8 +40,8 @@ pub(super) enum Key {
     Attribute,
     /// The attribute `partitionkey`.
     Group,
-    /// A key for which `keys` has only a substitute.
-    Long(Bytes),
+    /// The attribute `keys`, which can be a substitute for these bytes. Without it, the event has no key.
+    Shown(Bytes),
     /// A key, or the lack of one, for which the event needs no attribute.
     Hidden(Option<Bytes>),
 }
@@ -87,6 +88,26 @@ impl SourceRecord {
         pairs.map(|(name, value)| (name, value.strip_prefix(&[HIDDEN as u8])))
     }
 
+    /// A copy without the hidden values of a header, or `None` if there are none.
+    pub(super) fn without_header(&self, name: &str) -> Option<Self> {
+        let is_hidden =
+            |(known, hidden): (&[u8], Option<&[u8]>)| known == name.as_bytes() && hidden.is_some();
+        let other_headers =
+            self.other_headers.as_ref().and_then(|json| without_entries(json, name));
+        if other_headers.is_none() && !self.headers().any(is_hidden) {
+            return None;
+        }
+
+        let other_headers = other_headers.or_else(|| self.other_headers.clone());
+        let mut rest = Self { headers: String::new(), other_headers, ..self.clone() };
+        for (known, hidden) in self.headers() {
+            // The header keeps its place for the value that a step gives it.
+            let hidden = hidden.filter(|_| known != name.as_bytes()).map(String::from_utf8_lossy);
+            rest.push_header(&String::from_utf8_lossy(known), hidden.as_deref());
+        }
+        Some(rest)
+    }
+
     /// The form in the state and the outbox of a flow: `FLAGS TIME KEY OTHER_HEADERS DOCUMENT HEADERS`.
     pub fn to_text(&self) -> String {
         let mut text = String::with_capacity(32 + self.bytes());
@@ -101,7 +122,7 @@ impl SourceRecord {
             Key::Generated => '-',
             Key::Attribute => 'a',
             Key::Group => 'g',
-            Key::Long(_) => 'l',
+            Key::Shown(_) => 'l',
             Key::Hidden(_) => 'h',
         });
 
@@ -132,7 +153,7 @@ impl SourceRecord {
         let key = match (key_kind, part()?) {
             (b'a', _) => Key::Attribute,
             (b'g', _) => Key::Group,
-            (b'l', key) => Key::Long(key?),
+            (b'l', key) => Key::Shown(key?),
             (b'h', key) => Key::Hidden(key),
             _ => Key::Generated,
         };
@@ -160,8 +181,23 @@ impl SourceRecord {
 impl Key {
     fn bytes(&self) -> Option<&Bytes> {
         match self {
-            Self::Long(key) | Self::Hidden(Some(key)) => Some(key),
+            Self::Shown(key) | Self::Hidden(Some(key)) => Some(key),
             _ => None,
         }
     }
+}
+
+/// Removes the headers with a name from a JSON array of `[index, name, value]`. Returns `None` if it has none.
+fn without_entries(json: &[u8], name: &str) -> Option<Bytes> {
+    let mut entries: Vec<(usize, Value, Value)> = serde_json::from_slice(json).ok()?;
+    let mut removed = 0;
+    entries.retain_mut(|(index, known, _)| {
+        let is_named = known.as_str() == Some(name);
+        removed += usize::from(is_named);
+        *index = index.saturating_sub(removed);
+        !is_named
+    });
+
+    let rest = (removed > 0).then_some(entries)?;
+    serde_json::to_vec(&rest).ok().map(Bytes::from)
 }

@@ -230,6 +230,10 @@ fn keys_of(path: &Path) -> Option<(Vec<&str>, bool)> {
 
 fn attribute(event: &mut Event, name: &str, edit: &Edit) -> Result<(), TransformError> {
     let old = event.attribute(name).map(str::to_owned);
+    if old.is_some() || !matches!(edit, Edit::Rename { .. }) {
+        event.forget_header(name);
+    }
+
     match edit {
         Edit::Insert { value, .. } => event.set(name, &plain(value))?,
         Edit::Update { value, .. } if old.is_some() => event.set(name, &plain(value))?,

@@ -180,6 +180,7 @@ fn set_attribute(event: &mut Event, name: &str, value: &Value<'_>) -> Result<(),
             return Err(refuse(&format!("the attribute `{name}` cannot be removed")));
         }
         event.unset(name);
+        event.forget_header(name);
         return Ok(());
     }
     let Some(text) = scalar_text(value)? else {
@@ -188,6 +189,7 @@ fn set_attribute(event: &mut Event, name: &str, value: &Value<'_>) -> Result<(),
     if event.attribute(name) == Some(&text) {
         return Ok(());
     }
+    event.forget_header(name);
     event.set(name, &text).map_err(|error| refuse(&error.to_string()))
 }
 

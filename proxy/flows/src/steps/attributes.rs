@@ -73,6 +73,7 @@ pub(super) fn assign(event: &mut Event, name: &str, value: &Found<'_>) -> Result
         }
         _ => value.text(),
     };
+    event.forget_header(name);
     match event.others.iter_mut().find(|(key, _)| key == name) {
         Some(_) if text.contains(['\u{1}', '\u{2}']) => {
             Err(Failure::new(format!("the property `{name}` contains a control character")))
@@ -92,6 +93,7 @@ pub(super) fn remove(event: &mut Event, name: &str) -> Result<(), Failure> {
         )));
     }
     event.unset(name);
+    event.forget_header(name);
     event.others.retain(|(key, _)| key != name);
     Ok(())
 }

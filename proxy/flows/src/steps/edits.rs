@@ -191,7 +191,11 @@ impl Location {
             (Change::Insert(json), _) | (Change::Update(json), Some(_)) => {
                 attributes::assign(event, name, &Found::Json(json.into()))
             }
-            (_, None) => Ok(()),
+            (Change::Rename(_), None) => Ok(()),
+            (_, None) => {
+                event.forget_header(name);
+                Ok(())
+            }
             (Change::Delete, Some(_)) => attributes::remove(event, name),
             (Change::Rename(to), Some(old)) => {
                 attributes::remove(event, name)?;

@@ -237,6 +237,7 @@ impl<'a> Message<'a> {
         // An earlier release has left the old key in the attribute when a target replaced it.
         if let Some((_, shown)) = event.extensions.iter_mut().find(|(name, _)| name == KEYS) {
             *shown = key_attribute(&key).into_owned();
+            return Key::Shown(key);
         }
         Key::Hidden(Some(key))
     }
@@ -270,7 +271,7 @@ impl<'a> Message<'a> {
             event.keep(name, value);
         }
         event.data = (!self.is_null).then(|| self.value.clone().into());
-        Ok((event, long_key.map_or(Key::Attribute, Key::Long)))
+        Ok((event, long_key.map_or(Key::Attribute, Key::Shown)))
     }
 
     /// The event of a Kafka record shows no property that is not one of its headers.

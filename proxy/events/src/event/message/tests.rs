@@ -296,3 +296,36 @@ fn a_record_whose_value_is_a_whole_event_keeps_that_text() {
     event.data = Some("8".into());
     assert_eq!(copy(&event).event(), event);
 }
+
+const CLOUD_EVENT: [(&str, &str); 3] = [("CE_id", "1"), ("CE_source", "/s"), ("CE_type", "t")];
+
+#[test]
+fn the_removed_key_of_a_cloud_event_does_not_return() {
+    for keys in [&[("KEYS", "ada")][..], &[("KEYS", "ada"), ("CE_keys", "old")]] {
+        let mut event = Message::of_rocketmq(&[&CLOUD_EVENT[..], keys].concat(), "{}").event();
+        event.show_key();
+        assert_eq!(copy(&event).record().key, Some("ada".into()));
+
+        event.unset("keys");
+        assert_eq!(copy(&event).record().key, None);
+    }
+}
+
+#[test]
+fn a_forgotten_header_does_not_return() {
+    let pairs = [&CLOUD_EVENT[..], &[("card", "1234"), ("pin", "7"), ("tenant", "a")]].concat();
+    let mut event = Message::of_rocketmq(&pairs, "{}").event();
+    event.forget_header("pin");
+    event.forget_header("card");
+    event.set("card", "***4").unwrap();
+
+    let stored = copy(&event).properties;
+    let values = ["card", "pin", "tenant"].map(|name| properties::get_str(&stored, name));
+    assert_eq!(values, [Some("***4"), None, Some("a")]);
+
+    let mut event = Message::of_kafka(&usual()).event();
+    event.forget_header("twice");
+    let mut rest = usual().headers;
+    rest.retain(|(name, _)| name != "twice");
+    assert_eq!(copy(&event).record().headers, rest);
+}
