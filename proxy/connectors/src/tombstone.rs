@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use events::event::message::PARTITION_KEY;
+use events::event::message::{KAFKA_OFFSET, PARTITION_KEY, PLAIN};
 use events::event::{Event, SourceRecord};
 use protocol::kafka::records::key_text;
 
@@ -64,7 +64,9 @@ impl Tombstone {
     /// Returns `None` unless the event is a result of [`marked`].
     pub fn of(target: &CompiledTarget, delivery: &Delivery<'_>) -> Result<Option<Self>, SinkError> {
         let delete = delivery.event;
-        let Some(kind) = delete.attribute(MARK) else { return Ok(None) };
+        // A plain message or a Kafka record has the attribute only if its producer has set such a header.
+        let is_change = |_: &&str| delete.kind != PLAIN && delete.attribute(KAFKA_OFFSET).is_none();
+        let Some(kind) = delete.attribute(MARK).filter(is_change) else { return Ok(None) };
 
         target.topic(delete)?;
         let event = after(delete, kind, target.text("group", delete)?.as_deref());

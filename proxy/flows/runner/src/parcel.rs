@@ -71,6 +71,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_header_cannot_pose_as_the_source_record() {
+        let mut event = Event::new("1", "/amqp/orders", "amqp.message");
+        event.others = vec![("__RECORD".into(), "----  - - - DELAY\u{1}:3\u{2}".into())];
+
+        let decoded = payload::decode_event(&encode(&event, true, 999).body).unwrap();
+        assert_eq!((decoded.others, decoded.record), (event.others, None));
+    }
+
+    #[test]
     fn an_event_passes_an_outbox_unchanged_in_both_encodings() {
         let mut event = Event::new("1", "/kafka/orders", "kafka.record");
         event.extensions.push(("partitionkey".into(), "7".into()));

@@ -17,7 +17,7 @@ const IS_QUIET: u8 = 8;
 /// The size up to which a payload includes the decoded JSON. It then fits a message of the default size.
 const DECODED_BYTES_MAX: usize = 4_000_000;
 /// The name of a last pair among the other properties of an event, which holds its source record. Earlier releases can
-/// read such a payload, and no event that is read from a message has a property with this prefix.
+/// read such a payload.
 const RECORD: &str = "__RECORD";
 
 /// The part of an event that a window uses.
@@ -81,7 +81,12 @@ pub fn encode_event_within(event: &Event, stamp: &Stamp, bytes_max: usize) -> Ve
     for text in [&event.subject, &event.time, &event.datacontenttype, &event.dataschema] {
         payload.optional(text.as_deref().map(str::as_bytes));
     }
-    let record = event.record.as_ref().map(|record| (RECORD.to_owned(), record.to_text()));
+
+    // An empty text keeps a header of another system from being read as the record.
+    let has_namesake = event.others.last().is_some_and(|(name, _)| name == RECORD);
+    let text = event.record.as_ref().map(|record| record.to_text());
+    let record =
+        text.or_else(|| has_namesake.then(String::new)).map(|text| (RECORD.to_owned(), text));
     for (pairs, last) in [(&event.extensions, None), (&event.others, record.as_ref())] {
         payload.unsigned((pairs.len() + last.iter().len()) as u64);
         for (name, value) in pairs.iter().chain(last) {

@@ -57,6 +57,7 @@ fn record(key: &[u8], value: Option<&'static str>, time_ms: i64) -> Record {
         ("id".into(), Some("e-1".into())),
         ("Trace".into(), Some(Bytes::from_static(b"\xff\x01"))),
         ("tenant".into(), Some("a".into())),
+        ("ebtombstone".into(), Some("mysql.tombstone".into())),
     ];
     Record {
         offset: 0,
