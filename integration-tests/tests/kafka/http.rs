@@ -194,6 +194,21 @@ fn a_denial_applies_to_each_spelling_in_a_request() {
         }
     }
     assert_eq!(ann.get("kafka-names?stored=a%25t")["topics"], json!({}));
+
+    site.shell.ok("user allow ann Flow:* -a All", "");
+    site.shell.ok("user deny ann Group:a%g -a All", "");
+    let flow = json!({
+        "source": {"type": "rocketmq", "config": {"topic": "in", "group": "a.g"}},
+        "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "out"}}],
+    });
+    let schema = json!({"schema": "\"string\""});
+    for (line, body, resource) in [
+        ("PUT flows/f", flow, "Group:a.g"),
+        ("POST schema-registry/subjects/a.t-value/versions", schema, "Topic:a.t"),
+    ] {
+        let (status, error) = ann.send(line, &body);
+        assert!(status == 403 && error.to_string().contains(resource), "{line}: {error}");
+    }
 }
 
 #[test]

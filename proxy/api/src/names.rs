@@ -71,19 +71,20 @@ impl Translations {
         Ok(())
     }
 
-    /// Translates the topics that a definition names, so that the permission is checked for the topic that it will use.
+    /// Translates the topics and groups of a definition, so that permissions are checked for those that it will use.
     pub(crate) async fn apply_to_needs(
         &mut self,
         needs: &mut [Need],
         topics: Option<&dyn Topics>,
     ) -> Result<()> {
-        let mut known = BTreeMap::<String, Option<String>>::new();
-        for (_, name, _) in needs.iter_mut().filter(|(kind, ..)| *kind == Kind::Topic) {
-            if !known.contains_key(name) {
-                known.insert(name.clone(), self.translate("topic", name, topics).await?);
-            }
-            if let Some(stored) = &known[name] {
-                name.clone_from(stored);
+        for (kind, name, _) in needs {
+            let key = match kind {
+                Kind::Topic => "topic",
+                Kind::Group => "group",
+                _ => continue,
+            };
+            if let Some(stored) = self.translate(key, name, topics).await? {
+                *name = stored;
             }
         }
         Ok(())

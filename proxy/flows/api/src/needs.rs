@@ -2,7 +2,7 @@
 //!
 //! Permissions are computed before the caller is authenticated, and compiling a definition runs its functions. They are
 //! therefore derived from the text of the definition, and [`verify`] compares them with the compiled plan afterwards.
-//! Topics keep their spelling, because only the API's gate can find the topic for which a Kafka name stands.
+//! Names keep their spelling, because only the API's gate can find the topic for which a Kafka name stands.
 
 use api::{Need, Result};
 use auth::Action::{Create, Pub, Sub, Update};
@@ -34,8 +34,7 @@ pub(crate) fn of_definition(table: &[Connector], definition: &Definition) -> Opt
         needs.extend(named(Kind::Topic, &source["config"]["topic"], READ));
         needs.extend(named(Kind::Bus, &source["config"]["bus"], READ));
         let group = text(&source["config"]["group"]);
-        let stored = |group: String| Name::group(&group).map_or(group, Name::into_stored);
-        needs.extend(group.map(|group| (Kind::Group, stored(group), READ)));
+        needs.extend(group.map(|group| (Kind::Group, group, READ)));
     }
     needs.extend(named(Kind::Connection, &source["connection"], USE));
     needs.extend(named(Kind::Connection, &source["config"][REGISTRY_CONNECTION], USE));
@@ -80,7 +79,15 @@ pub(crate) fn function_field(definition: &Definition) -> Option<String> {
 
 /// Refuses a plan that uses a resource which [`of_definition`] did not see, and which was therefore not checked.
 pub(crate) fn verify(table: &[Connector], definition: &Definition, plan: &Plan) -> Result<()> {
-    let Some(checked) = of_definition(table, definition) else { return Ok(()) };
+    let Some(mut checked) = of_definition(table, definition) else { return Ok(()) };
+
+    // A plan has only the stored name of its group.
+    for (_, group, _) in checked.iter_mut().filter(|(kind, ..)| *kind == Kind::Group) {
+        if let Ok(name) = Name::group(group) {
+            *group = name.into_stored();
+        }
+    }
+
     if of_plan(table, plan).is_some_and(|needs| needs.iter().all(|it| checked.contains(it))) {
         return Ok(());
     }
@@ -142,6 +149,10 @@ mod tests {
         let to = |config: Value| json!({"targets": [{"name": "t", "type": "rocketmq", "config": config}]});
         for (fields, expected) in [
             (json!({}), "Topic:in=Sub Topic:out=Pub"),
+            (
+                json!({"source": {"type": "rocketmq", "config": {"topic": "a.t", "group": "a.g"}}}),
+                "Topic:a.t=Sub Group:a.g=Sub Topic:out=Pub",
+            ),
             (json!({"source": {"type": "bus", "config": {"bus": "b"}}}), "Bus:b=Sub Topic:out=Pub"),
             (
                 json!({"source": {"type": "kafka", "connection": "k", "config": {"topic": "t"}}}),

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use api::{Caller, DELETE, Error, Kind, UPDATE};
+use api::{Action, Caller, DELETE, Error, Kind, UPDATE};
 use connector::{look_up_permission, subject_permission};
 use registry::name::{self, Owner};
 use registry::{Deletion, Operation, Registry, Schema, Subject, Update};
@@ -81,7 +81,28 @@ pub fn may_read_subject(registry: &Registry, caller: &Caller, name: &str) -> boo
 /// Fails with an error that names the missing permission, unless [`may_read_subject`] returns true.
 pub fn require_subject(registry: &Registry, caller: &Caller, name: &str) -> api::Result<()> {
     let missing = subject_permission(name).filter(|_| !may_read_subject(registry, caller, name));
-    missing.map_or(Ok(()), |(kind, name, any)| caller.require(kind, &name, any))
+    missing.map_or(Ok(()), |(kind, owner, any)| require_owner(caller, name, (kind, &owner), any))
+}
+
+/// Requires a permission on the owner of a subject. The refusal spells a topic as `TOPIC-value` or `TOPIC-key` does.
+fn require_owner(
+    caller: &Caller,
+    subject: &str,
+    (kind, owner): (Kind, &str),
+    any: &[Action],
+) -> api::Result<()> {
+    let Err(mut error) = caller.require(kind, owner, any) else { return Ok(()) };
+
+    let stored = format!("Topic:{owner}");
+    if let Some((topic, _)) = subject.rsplit_once('-')
+        && name::topic_in(subject).as_deref() == Some(owner)
+        && error.values.get("resource").is_some_and(|resource| *resource == stored)
+    {
+        let written = format!("Topic:{topic}");
+        error.message = error.message.replace(&stored, &written);
+        error = error.with("resource", written);
+    }
+    Err(error)
 }
 
 pub(crate) fn authorize(
@@ -94,10 +115,10 @@ pub(crate) fn authorize(
             caller.require_super()?;
             continue;
         };
-        caller.require(kind, name, UPDATE)?;
+        require_owner(caller, &subject.name, (kind, name), UPDATE)?;
         // Stored messages cannot be decoded without their schema.
         if matches!(operation.deletion, Some(Deletion::Permanent(_))) {
-            caller.require(kind, name, DELETE)?;
+            require_owner(caller, &subject.name, (kind, name), DELETE)?;
         }
     }
     // A given id decides how the bodies of every topic are read.
