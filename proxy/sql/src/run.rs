@@ -72,10 +72,11 @@ pub fn run(
     let checked = times::rewrite(sql);
     let rewrite = if options.has_pushdown { Rewrite::find(&checked) } else { Rewrite::default() };
     let (fields, has_pushdown) = (rewrite.fields.clone().into(), options.has_pushdown);
-    let environment = Environment { source, meter: meter.clone(), fields, has_pushdown };
+    let omitted = optional_columns_in(sql);
+    let environment = Environment { source, meter: meter.clone(), fields, has_pushdown, omitted };
     let watched = meter.clone();
     let result = MEMORY.run(Box::new(move || watched.check().is_err()), || {
-        let database = Database::open(&environment, options.now_ms).map_err(failure)?;
+        let database = Database::open_for(sql, environment, options.now_ms).map_err(failure)?;
         let (columns, mut statement) = database.prepare(sql, &checked, &rewrite)?;
         meter.check()?;
         output.columns(columns.clone())?;
@@ -95,6 +96,25 @@ struct Database {
 }
 
 impl Database {
+    /// Declares only those optional columns without which the query is invalid. In `WHERE` and `GROUP BY`, SQLite
+    /// prefers a column to an alias, so a new column would otherwise change the results of existing queries.
+    fn open_for(sql: &str, mut environment: Environment, now_ms: i64) -> rusqlite::Result<Self> {
+        while !environment.omitted.is_empty() {
+            let trial = Self::open(&environment, now_ms)?;
+            let message = match trial.connection.prepare(sql) {
+                Ok(_) => break,
+                Err(rusqlite::Error::SqlInputError { msg, .. }) => msg,
+                Err(other) => other.to_string(),
+            };
+
+            let missing = optional_columns_in(&message);
+            let found = environment.omitted.iter().position(|name| missing.contains(name));
+            let Some(index) = found else { break };
+            environment.omitted.remove(index);
+        }
+        Self::open(&environment, now_ms)
+    }
+
     fn open(environment: &Environment, now_ms: i64) -> rusqlite::Result<Self> {
         let numbers = SharedNumbers::default();
         let mut connection = engine::open(VALUE_BYTES_MAX, &numbers)?;
@@ -221,6 +241,20 @@ impl Database {
         }
         Ok(())
     }
+}
+
+/// The optional columns whose names are words of this text.
+fn optional_columns_in(text: &str) -> Vec<&'static str> {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    let is_mentioned =
+        |name: &&str| text.split(is_separator).any(|word| word.eq_ignore_ascii_case(name));
+
+    let columns = TABLES.iter().flat_map(|table| table.columns());
+    columns
+        .filter(|column| column.is_optional)
+        .map(|column| column.name)
+        .filter(is_mentioned)
+        .collect()
 }
 
 fn out_of_memory() -> Error {

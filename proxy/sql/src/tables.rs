@@ -27,6 +27,8 @@ pub struct Column {
     /// `SELECT *` omits the column.
     pub is_hidden: bool,
     pub description: &'static str,
+    /// The table has the column only in a query that needs it, so it does not hide an alias of the same name.
+    pub(crate) is_optional: bool,
     pub(crate) field: Field,
     pub(crate) pushdown: Option<Pushdown>,
 }
@@ -102,11 +104,23 @@ impl Table {
 
 impl Column {
     const fn new(name: &'static str, kind: Type, field: Field, description: &'static str) -> Self {
-        Self { name, kind, is_hidden: false, description, field, pushdown: None }
+        Self {
+            name,
+            kind,
+            is_hidden: false,
+            is_optional: false,
+            description,
+            field,
+            pushdown: None,
+        }
     }
 
     const fn hidden(self) -> Self {
         Self { is_hidden: true, ..self }
+    }
+
+    const fn optional(self) -> Self {
+        Self { is_optional: true, ..self.hidden() }
     }
 
     const fn pushed(self, pushdown: Pushdown) -> Self {
@@ -171,13 +185,13 @@ mod columns {
         Column::new("bytes", Bytes, Field::Bytes, "The body if it is not UTF-8 text"),
         Column::new("key", Text, Field::Key, "One key; with this column, a message has a row for each of its keys").pushed(Pushdown::Key).hidden(),
         SIZE,
-        Column::new("key_bytes", Bytes, Field::KeyBytes, "The bytes of the key that a Kafka consumer gets").hidden(),
-        Column::new("key_int", Integer, Field::KeyInteger, "A key of four or eight bytes as a big-endian integer").hidden(),
-        Column::new("key_json", Json, Field::KeyJson, "The key if it is JSON or has a schema").hidden(),
-        Column::new("headers", Json, Field::Headers, "All Kafka headers in their order, as a JSON array").hidden(),
-        Column::new("partition", Integer, Field::Partition, "The partition in which Kafka clients find the message").hidden(),
-        Column::new("timestamp_ms", Timestamp, Field::TimestampMs, "The time that the producer has set, in milliseconds since 1970").hidden(),
-        Column::new("tombstone", Integer, Field::Tombstone, "1 if the value is null, and 0 otherwise").hidden(),
+        Column::new("key_bytes", Bytes, Field::KeyBytes, "The bytes of the key that a Kafka consumer gets").optional(),
+        Column::new("key_int", Integer, Field::KeyInteger, "A key of four or eight bytes as a big-endian integer").optional(),
+        Column::new("key_json", Json, Field::KeyJson, "The key if it is JSON or has a schema").optional(),
+        Column::new("headers", Json, Field::Headers, "All Kafka headers in their order, as a JSON array").optional(),
+        Column::new("partition", Integer, Field::Partition, "The partition in which Kafka clients find the message").optional(),
+        Column::new("timestamp_ms", Timestamp, Field::TimestampMs, "The time that the producer has set, in milliseconds since 1970").optional(),
+        Column::new("tombstone", Integer, Field::Tombstone, "1 if the value is null, and 0 otherwise").optional(),
     ];
     pub(super) const INDEXED_EVENT: &[Column] = &[STORED_MS, EVENT_ID.pushed(Pushdown::Id), TYPE.pushed(Pushdown::Tag), SOURCE, SUBJECT.pushed(Pushdown::Subject)];
     pub(super) const DEAD_EVENT: &[Column] = &[Column::new("reason", Text, Field::Reason, "The reason why the delivery was abandoned"), TYPE, SOURCE, SUBJECT];

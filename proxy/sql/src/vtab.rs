@@ -37,6 +37,8 @@ pub(crate) struct Environment {
     pub(crate) meter: Arc<Meter>,
     pub(crate) fields: Arc<[JsonField]>,
     pub(crate) has_pushdown: bool,
+    /// The optional columns that the tables do not declare.
+    pub(crate) omitted: Vec<&'static str>,
 }
 
 pub(crate) fn register(connection: &Connection, environment: &Environment) -> Result<()> {
@@ -87,7 +89,9 @@ unsafe impl VTab for VirtualTable {
         let (table, environment) = aux.expect("the module was registered with its table").0.clone();
         let mut slots = vec![Slot::Name, Slot::Identity];
         let mut schema = String::from("CREATE TABLE x(_name HIDDEN, _row TEXT HIDDEN");
-        for column in table.columns() {
+        let is_omitted =
+            |column: &Column| column.is_optional && environment.omitted.contains(&column.name);
+        for column in table.columns().filter(|column| !is_omitted(column)) {
             let hidden = if column.is_hidden { " HIDDEN" } else { "" };
             schema += &format!(", \"{}\" {}{hidden}", column.name, column.kind.declared());
             if column.field == Field::Attribute("time") {

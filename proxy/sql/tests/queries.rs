@@ -388,6 +388,25 @@ fn searches_in_text_give_the_results_of_sqlite() {
     }
 }
 
+#[test]
+fn the_columns_of_kafka_records_do_not_hide_other_names() {
+    #[rustfmt::skip]
+    let cases = [
+        ("SELECT tag AS partition, count(*) FROM topic('t') WHERE offset < 3 GROUP BY partition", r#"["7",1]["paid",2]"#),
+        ("SELECT offset, text = 'plain' AS tombstone FROM topic('t') WHERE Tombstone", "[3,1]"),
+        ("SELECT body ->> 'total' AS timestamp_ms FROM topic('t') WHERE timestamp_ms = 5", "[5]"),
+        ("SELECT json_array(offset) AS headers FROM topic('t') WHERE headers ->> '$[0]' = 2", r#"["[2]"]"#),
+        ("SELECT offset FROM (SELECT 2 AS headers), topic('t') WHERE offset = headers", "[2]"),
+        ("SELECT t.tombstone, tag AS partition FROM topic('t') AS t WHERE partition = 'sent'", r#"[0,"sent"]"#),
+        ("SELECT max(tombstone) AS tombstone, max([partition]) FROM topic('t')", "[0,null]"),
+        ("SELECT count(*) FROM topic('t') JOIN (SELECT 0 AS tombstone) USING (tombstone)", "[5]"),
+    ];
+    let source = orders();
+    for (sql, expected) in cases {
+        assert_eq!(rows(&source, sql), expected, "{sql}");
+    }
+}
+
 /// The row of a record that a Kafka client has written.
 fn kafka_row(offset: i64, record: records::Record) -> Row {
     let mut stored = Vec::new();
