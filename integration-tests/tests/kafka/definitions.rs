@@ -106,7 +106,10 @@ fn a_kafka_name_means_the_topic_of_a_bus_and_needs_the_permission_for_it() {
     root.ok("bus create shop.events", "");
     root.publish("shop|events", ["first"]);
     root.ok("user create ann", "secret");
-    root.ok("user allow ann Flow:* Topic:shop%* Topic:hr%* -a All", "");
+    root.ok(
+        "user allow ann Flow:* Rule:* Bus:default Topic:shop.out Topic:shop%* Topic:hr%* -a All",
+        "",
+    );
     root.ok("user deny ann Topic:hr%pay", "");
 
     let ann = Shell { user: Some(("ann", "secret")), ..root };
@@ -115,6 +118,14 @@ fn a_kafka_name_means_the_topic_of_a_bus_and_needs_the_permission_for_it() {
     ann.fails("apply -f -", &reading("hr.pay"), &["no permission"]);
     ann.fails("apply -f -", &flow("f", "hr.news", &json!([]), "hr.pay"), &["no permission"]);
     ann.fails("apply -f -", &reading("shop.events"), &["no permission"]);
+
+    // The topic of a bus `shop.later` could be created after the definition is saved.
+    ann.fails("rule create r --topic shop.later", "", &["no permission"]);
+    ann.fails("apply -f -", &flow("f", "hr.news", &json!([]), "shop.later"), &["no permission"]);
+    for topic in ["shop%later", "shop.out"] {
+        ann.ok(&format!("rule create r --topic {topic}"), "");
+    }
+
     let query = "SELECT text FROM topic('shop.events')";
     ann.fails(&format!("sql - --proxy {}", ann.proxy), query, &["no permission"]);
 

@@ -196,7 +196,7 @@ pub fn permissions(table: &[Connector], target: &Value) -> Option<Vec<Need>> {
 /// The parameter of a source or target that names a second connection, for a schema registry.
 pub const REGISTRY_CONNECTION: &str = "registryConnection";
 
-const PUBLISH: &[Action] = &[Action::Pub];
+pub(crate) const PUBLISH: &[Action] = &[Action::Pub];
 
 /// The permission that is enough to read a subject, whatever the registry contains.
 pub fn subject_permission(subject: &str) -> Option<Need> {

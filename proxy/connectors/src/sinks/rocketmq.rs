@@ -16,7 +16,7 @@ use registry::Formats;
 use registry::name::Owner;
 use worker::topics;
 
-use crate::connector::{Connector, publish_permission};
+use crate::connector::{Connector, Need, PUBLISH, publish_permission};
 use crate::context::Context;
 use crate::parameter::Parameter;
 use crate::sink::{Delivery, Outgoing, Receipt, Sink, SinkError};
@@ -43,10 +43,21 @@ pub(super) const CONNECTOR: Connector = Connector {
     ],
     credentials: &[AuthKind::Rocketmq],
     check,
-    permissions: |target| publish_permission(target, "topic", Kind::Topic),
+    permissions,
     open: |target, context| Ok(Box::new(TopicSink { target, context })),
     ..Connector::DEFAULT
 };
+
+/// A Kafka name is resolved for each delivery, so it needs the permission for both topics that it can stand for.
+fn permissions(target: &Target) -> Option<Vec<Need>> {
+    let mut needs = publish_permission(target, "topic", Kind::Topic)?;
+    if let Some(name) = target.topic()
+        && let Some(bus_topic) = name.bus_topic()
+    {
+        needs.extend([name.into_stored(), bus_topic].map(|topic| (Kind::Topic, topic, PUBLISH)));
+    }
+    Some(needs)
+}
 
 struct TopicSink {
     target: Arc<CompiledTarget>,
