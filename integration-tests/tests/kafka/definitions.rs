@@ -75,6 +75,20 @@ fn a_flow_reads_looks_up_and_creates_topics_by_their_kafka_names() {
 }
 
 #[test]
+fn the_group_of_a_flow_is_shown_under_its_kafka_name() {
+    let site = Site::standalone(&[]);
+    let shell = site.shell;
+    shell.ok("topic create in", "");
+
+    let mut file: Value = serde_json::from_str(&flow("f", "in", &json!([]), "out")).unwrap();
+    file["flows"][0]["source"]["config"]["group"] = "shop.copier".into();
+    shell.apply(&file.to_string());
+
+    let groups = shell.ok("group list", "");
+    assert!(groups.contains("shop.copier") && !groups.contains("shop%"), "{groups}");
+}
+
+#[test]
 fn a_new_spelling_of_a_source_keeps_the_positions_and_the_state() {
     let site = Site::standalone(&[]);
     let shell = site.shell;

@@ -28,8 +28,8 @@ pub struct Source {
     pub namespace: Option<String>,
     pub tags: Option<String>,
     pub sql: Option<String>,
-    /// The stored name of the consumer group whose offsets give the start of a new flow, and show its progress.
-    pub group: Option<String>,
+    /// The consumer group whose offsets give the start of a new flow, and show its progress.
+    pub group: Option<Name>,
     pub start: Start,
     /// Set if the kind is [`SourceKind::Outside`].
     pub outside: Option<OutsideSource>,
@@ -190,12 +190,12 @@ fn names(
     }
 }
 
-fn group(field: &Field<'_>) -> Checked<String> {
+fn group(field: &Field<'_>) -> Checked<Name> {
     let group = Name::group(field.text()?).map_err(|error| field.error(error))?;
     if name::is_system_group(group.stored()) {
         return Err(field.error("this group is reserved for the system; choose another one"));
     }
-    Ok(group.into_stored())
+    Ok(group)
 }
 
 fn nameservers(field: &Field<'_>) -> Checked<String> {

@@ -1,6 +1,7 @@
 //! Changes stored flows. This file pauses, resets and deletes them.
 
 mod copies;
+mod groups;
 mod loops;
 pub(crate) mod save;
 mod sources;

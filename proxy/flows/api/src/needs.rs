@@ -9,7 +9,6 @@ use auth::Action::{Create, Pub, Sub, Update};
 use auth::{Action, Kind};
 use connector::{Connector, REGISTRY_CONNECTION};
 use flow::{Definition, Node, Plan, SourceKind};
-use protocol::naming::Name;
 use serde_json::{Value, json};
 
 use crate::problem::invalid_field;
@@ -79,15 +78,7 @@ pub(crate) fn function_field(definition: &Definition) -> Option<String> {
 
 /// Refuses a plan that uses a resource which [`of_definition`] did not see, and which was therefore not checked.
 pub(crate) fn verify(table: &[Connector], definition: &Definition, plan: &Plan) -> Result<()> {
-    let Some(mut checked) = of_definition(table, definition) else { return Ok(()) };
-
-    // A plan has only the stored name of its group.
-    for (_, group, _) in checked.iter_mut().filter(|(kind, ..)| *kind == Kind::Group) {
-        if let Ok(name) = Name::group(group) {
-            *group = name.into_stored();
-        }
-    }
-
+    let Some(checked) = of_definition(table, definition) else { return Ok(()) };
     if of_plan(table, plan).is_some_and(|needs| needs.iter().all(|it| checked.contains(it))) {
         return Ok(());
     }
@@ -100,7 +91,7 @@ fn of_plan(table: &[Connector], plan: &Plan) -> Option<Vec<Need>> {
     let source = plan.source();
     let kind = if source.kind == SourceKind::Bus { Kind::Bus } else { Kind::Topic };
     let mut needs: Vec<Need> = source.spellings.iter().map(|it| (kind, it.clone(), READ)).collect();
-    needs.extend(source.group.clone().map(|group| (Kind::Group, group, READ)));
+    needs.extend(source.group.as_ref().map(|group| (Kind::Group, group.to_string(), READ)));
     needs.extend(plan.lookup_topics().into_iter().map(|it| (Kind::Topic, it.to_string(), READ)));
     needs.extend(plan.encodings().filter_map(|it| connector::subject_permission(&it.subject)));
     if let Some(name) = source.outside.as_ref().and_then(|it| it.config.get(REGISTRY_CONNECTION)) {

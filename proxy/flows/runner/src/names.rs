@@ -8,6 +8,7 @@ pub(crate) use protocol::flows::{
     target_tag,
 };
 use protocol::name::GROUP_BYTES_MAX;
+use protocol::naming::Name;
 use worker::{Queue, WorkerGroup};
 
 use crate::host::Identity;
@@ -20,7 +21,7 @@ pub(crate) const WORKERS: WorkerGroup = WorkerGroup { name: GROUP, heartbeat_top
 
 /// Returns the consumer group that shows the positions of a flow.
 pub fn consumer_group(plan: &Plan) -> String {
-    plan.source().group.clone().unwrap_or_else(|| default_group(plan.name()))
+    plan.source().group.clone().map_or_else(|| default_group(plan.name()), Name::into_stored)
 }
 
 fn default_group(flow: &str) -> String {

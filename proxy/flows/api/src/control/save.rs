@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use worker::topics;
 
-use super::{Control, loops, sources, undelivered, unprocessed};
+use super::{Control, groups, loops, sources, undelivered, unprocessed};
 use crate::needs;
 use crate::problem::{invalid_field, refusal};
 use crate::record::{Record, StateLayout};
@@ -98,6 +98,10 @@ impl Control {
         }
         stream::iter(writes).buffer_unordered(WRITES_IN_FLIGHT).try_collect::<()>().await?;
         self.catalog.refresh().await;
+
+        let backend = self.store.bridge.sink_context().backend.clone();
+        let plans = Vec::from_iter(drafts.iter().map(|draft| &draft.plan));
+        Box::pin(groups::store_names(&backend, &plans)).await;
         Ok(outcomes)
     }
 
