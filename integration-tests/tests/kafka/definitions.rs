@@ -204,6 +204,10 @@ fn cloud_events_of_kafka_producers_match_rules_and_reach_kafka_consumers() {
         retry(|| client.create(topic, 1, &[]));
     }
     shell.ok("bus create shop --topic shop.events", "");
+    for (flags, topic) in [(" -o table", "shop.events"), ("", "shop%events")] {
+        let shown = shell.ok(&format!("bus show shop{flags}"), "");
+        assert!(shown.contains(topic), "{shown}");
+    }
 
     let target =
         |config: Value| json!({"name": "t", "type": "rocketmq", "order": "key", "config": config});

@@ -148,7 +148,15 @@ fn bus(args: BusArgs) -> Result<()> {
             };
             named::table(server, ["BUS", "TOPIC", "DESCRIPTION"], &answer["buses"], row)
         }
-        BusCommand::Show { name } => server.out.show(&server.get(&format!("/v1/buses/{name}"))?),
+        BusCommand::Show { name } => {
+            let mut bus = server.get(&format!("/v1/buses/{name}"))?;
+            if let Some(Value::String(topic)) = bus.get_mut("topic")
+                && !server.out.is_for_script()
+            {
+                named::show(server, vec![topic]);
+            }
+            server.out.show(&bus)
+        }
         BusCommand::Create(settings) | BusCommand::Update(settings) => {
             let BusSettings { name, topic, description } = settings;
             let before = resource(&name).stored(is_update)?;

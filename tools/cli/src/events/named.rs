@@ -9,7 +9,7 @@ use super::server::{Server, encoded};
 use crate::names;
 
 /// The columns that name or mention topics and groups.
-const NAME_COLUMNS: [&str; 5] = ["TOPIC", "CHANNEL", "FROM", "TO", "DETAILS"];
+const NAME_COLUMNS: [&str; 6] = ["TOPIC", "NAME", "CHANNEL", "FROM", "TO", "DETAILS"];
 /// The names in one request. Its URL must stay short.
 const REQUEST_NAMES_MAX: usize = 20;
 

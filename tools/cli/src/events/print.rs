@@ -24,9 +24,14 @@ impl Output {
         self.output.unwrap_or_default()
     }
 
+    /// Whether the output goes to a pipe without `-o`, as in released scripts.
+    pub(super) fn is_for_script(&self) -> bool {
+        self.output.is_none() && !std::io::stdout().is_terminal()
+    }
+
     /// Reports a deletion. Without `-o`, a pipe gets nothing, because released scripts expect no output.
     pub(super) fn deleted(&self, sentence: &str) -> Result<()> {
-        if self.output.is_none() && !std::io::stdout().is_terminal() {
+        if self.is_for_script() {
             crate::terminal::notice(sentence);
             return Ok(());
         }
@@ -35,7 +40,7 @@ impl Output {
 
     /// Reports a saved object in one line. Without `-o`, a pipe gets the object as JSON, which released scripts parse.
     pub(super) fn saved(&self, object: &Value, sentence: &str) -> Result<()> {
-        if self.output.is_none() && !std::io::stdout().is_terminal() {
+        if self.is_for_script() {
             let indented = json::indented(&numbers::to_json(object));
             return say_lines(&indented.lines().map(str::trim).collect::<Vec<_>>().join(" "));
         }
