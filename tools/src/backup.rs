@@ -92,15 +92,15 @@ struct Delete {
     yes: bool,
 }
 
-/// This function blocks without yielding, so Ctrl-C ends the process with a failure status.
-pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
+/// This function does not yield until its work is done, so Ctrl-C ends the process with a failure status.
+pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
     let Args { output, command } = args;
     match command {
         Command::Create(args) => create(&args, output, out),
         Command::List(location) => list(&location.open()?, output, out),
         Command::Show(args) => show(&args, output, out),
         Command::Verify(args) => verify(&args, output, out),
-        Command::Restore(args) => restore::run(&args, output, out),
+        Command::Restore(args) => Box::pin(restore::run(&args, output, out)).await,
         Command::Delete(args) => delete(args, output, out),
     }
 }

@@ -118,7 +118,7 @@ fn main() -> ExitCode {
             return cli::run_simply(async |_| cli::events::run(*command));
         }
         Command::Demo(args) => roles::run(demo::run(args)),
-        Command::Backup(args) => return cli::run_simply(async |out| backup::run(args, out)),
+        Command::Backup(args) => return cli::run_simply(async |out| backup::run(args, out).await),
         Command::Bench(args) => bench::run(args),
         Command::Store(args) => store::run(args),
         Command::Timer(args) => {

@@ -183,7 +183,7 @@ fn a_topic_is_restored_from_a_backup_under_a_kafka_name() {
     site.shell.ok("topic delete a.t --yes", "");
 
     let restore = format!("backup restore {}/backups --topic a.t", site.data.path().display());
-    site.shell.ok(&restore, "");
+    assert_prints(&site.shell, &restore, &["restored 3 messages", "a.g (2)"]);
     site.shell.ok(&format!("{restore} --as a.copy"), "");
 
     assert_prints(&site.shell, "topic list", &["a.t normal", "a.copy normal"]);

@@ -38,14 +38,22 @@ pub(super) struct Args {
     dry_run: bool,
 }
 
-pub(super) fn run(args: &Args, output: Format, out: &mut dyn Write) -> Result<()> {
+pub(super) async fn run(args: &Args, output: Format, out: &mut dyn Write) -> Result<()> {
     let repository = args.location.open()?;
     let point =
         Point { backup: args.id.clone(), time_ms: args.to.map(|to| to.at(clock::now_ms())) };
     if let Some(options) = args.topic.options(args.dry_run) {
         let is_fixed = args.to.map_or_else(|| args.id.is_some(), |to| matches!(to, Moment::At(_)));
         let request = topic::Request { repository, point, is_fixed, options };
-        return topic::run(&args.topic.cluster(args.broker.namesrv())?, &request, output, out);
+        let cluster = || args.topic.cluster(args.broker.namesrv());
+        let remarks = topic::run(&cluster()?, &request, output, out)?;
+
+        // The connections of the restore have ended with its own runtime.
+        Box::pin(cli::names::look_up(&cluster()?, &remarks)).await;
+        for text in &remarks {
+            notice(text);
+        }
+        return Ok(());
     }
     let name = default_name(args, &repository)?;
     let config = args.broker.config(name.as_deref())?;

@@ -7,7 +7,7 @@ use anyhow::Result;
 use backup::{Point, Repository, TopicGroup, TopicOptions, TopicReport};
 use cli::failure::Failure;
 use cli::output::Format;
-use cli::{notice, time};
+use cli::time;
 
 use super::effects::{counted, damage};
 use super::terminal::{count, observed, size};
@@ -77,12 +77,13 @@ pub(super) struct Request {
     pub(super) options: TopicOptions,
 }
 
+/// Restores the topic, and returns the notes and warnings for the user.
 pub(super) fn run(
     cluster: &Cluster,
     request: &Request,
     output: Format,
     out: &mut dyn Write,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let Request { repository, point, is_fixed, options } = request;
     if options.append && !is_fixed {
         let text = "--append needs the id of a backup or an absolute time in --to, so that a repeated command stores nothing twice; see `ferromq backup list`";
@@ -126,8 +127,7 @@ pub(super) fn run(
         output.print_change(changed, &format!("restored {action}"), out)?;
     }
     out.flush()?;
-    remarks(&report, options).iter().for_each(|text| notice(text));
-    Ok(())
+    Ok(remarks(&report, options))
 }
 
 fn remarks(report: &TopicReport, options: &TopicOptions) -> Vec<String> {
