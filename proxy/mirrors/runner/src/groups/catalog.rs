@@ -6,10 +6,13 @@ use backend::Failed;
 use futures_util::future::join_all;
 use mirror::pattern;
 use mirror::report::ProblemKind;
+use protocol::attributes::KAFKA_NAME;
 use protocol::body::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
+use protocol::fields::Sink as _;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::json::{self, Dialect};
+use protocol::naming::Name;
 use protocol::request::RequestCode;
 use remoting::clock;
 use remoting::pool::successful;
@@ -35,6 +38,8 @@ pub(super) struct Catalog {
     source: Configs,
     /// The settings that the source had when the target was last updated.
     written: Configs,
+    /// The Kafka names by group. They are no settings, because a source may know them only while a group is in use.
+    kafka_names: BTreeMap<String, String>,
     read_ms: i64,
     must_write: bool,
 }
@@ -59,7 +64,10 @@ impl Catalog {
         let mut failure = None;
         for configs in join_all(lists).await.into_iter().rev() {
             match configs {
-                Ok(Some(configs)) => all.extend(configs),
+                Ok(Some(mut configs)) => {
+                    self.kafka_names.extend(take_kafka_names(&mut configs));
+                    all.extend(configs);
+                }
                 Ok(None) => is_denied = true,
                 Err(failed) => failure = Some(failed),
             }
@@ -77,6 +85,7 @@ impl Catalog {
             // Brokers can have different settings for a group, and an outage must not look like a change.
             all.append(&mut self.source);
         }
+        self.kafka_names.retain(|group, _| all.contains_key(group));
         self.source = all;
         failure.map_or(Ok(()), |failed| Err(context.source.describe(&failed)))
     }
@@ -129,15 +138,23 @@ impl Catalog {
 
     /// Returns a description of the last refusal.
     async fn write_to(&self, context: &Context, broker: &str) -> Result<Option<String>, Failed> {
-        let Some(present) = list(context, &context.target, broker).await? else {
+        let Some(mut present) = list(context, &context.target, broker).await? else {
             // Without the list, a write could replace settings that were chosen at the target.
             return Ok(Some(TARGET_UNLISTED.to_owned()));
         };
+        let named = take_kafka_names(&mut present);
+
         let mut refusal = None;
         for (group, config) in &self.source {
-            let Some(wanted) = update(config, self.written.get(group), present.get(group)) else {
+            let wanted = update(config, self.written.get(group), present.get(group));
+            if let Some(name) = self.kafka_names.get(group).filter(|_| !named.contains_key(group))
+                && let Some(settings) = wanted.clone().or_else(|| present.get(group).map(unchanged))
+                && store_named(&context.target, broker, group, settings, name).await?
+            {
                 continue;
-            };
+            }
+
+            let Some(wanted) = wanted else { continue };
             match store(&context.target, broker, group, wanted).await {
                 Err(failed @ Failed::Refused { .. }) => {
                     refusal =
@@ -157,7 +174,7 @@ impl Catalog {
         group: &str,
     ) -> Result<(), Failed> {
         let config = self.source.get(group).cloned().unwrap_or_default();
-        let plain = SubscriptionGroupConfig { attributes: BTreeMap::new(), ..config.clone() };
+        let plain = unchanged(&config);
         match store(site, broker, group, signed(config, None)).await {
             // An older broker refuses attributes that it does not know.
             Err(Failed::Refused { .. }) => store(site, broker, group, plain).await,
@@ -249,9 +266,45 @@ fn signed(
     SubscriptionGroupConfig { attributes: added.chain(removed).collect(), ..config }
 }
 
+/// The request that leaves the settings of a group as they are.
+fn unchanged(config: &SubscriptionGroupConfig) -> SubscriptionGroupConfig {
+    SubscriptionGroupConfig { attributes: BTreeMap::new(), ..config.clone() }
+}
+
+fn take_kafka_names(configs: &mut Configs) -> BTreeMap<String, String> {
+    let names = configs.iter_mut().filter_map(|(group, config)| {
+        config.attributes.remove(KAFKA_NAME).map(|name| (group.clone(), name))
+    });
+    names.collect()
+}
+
+/// Stores settings together with a Kafka name. Returns `false` if the group cannot have that name at this site.
+async fn store_named(
+    site: &Site,
+    broker: &str,
+    group: &str,
+    mut config: SubscriptionGroupConfig,
+    name: &str,
+) -> Result<bool, Failed> {
+    let stored = site.full_name(group);
+    if !Name::group(name).is_ok_and(|name| name.is_translated() && name.stored() == stored) {
+        return Ok(false);
+    }
+
+    config.attributes.insert(format!("+{KAFKA_NAME}"), name.to_owned());
+    match store(site, broker, group, config).await {
+        // RocketMQ and earlier releases do not know the attribute.
+        Err(Failed::Refused { .. }) => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
 /// Returns the mirrored groups of a broker, or `None` if it does not list them.
 async fn list(context: &Context, site: &Site, broker: &str) -> Result<Option<Configs>, Failed> {
-    let command = Command::request(RequestCode::GetAllSubscriptionGroupConfig.to_wire(), &Empty {});
+    let mut command =
+        Command::request(RequestCode::GetAllSubscriptionGroupConfig.to_wire(), &Empty {});
+    // With this field, the coordinator adds the names of its groups as attributes.
+    command.fields.put(KAFKA_NAME, b"true");
     let reply = site.call(broker, command, TIMEOUT).await.and_then(successful);
     let Some(reply) = unless_denied(reply)? else { return Ok(None) };
     let mut configs = Configs::new();
