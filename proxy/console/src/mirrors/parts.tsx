@@ -1,5 +1,6 @@
 // Small parts that several pages of mirrors show.
 
+import { withShownNames } from "../api/names";
 import { Badge, common, format, Notice, Status, shownName, type Tone } from "../kit";
 import { reportText } from "../texts/reports";
 import type { Mirror } from "./model";
@@ -39,7 +40,8 @@ export const Name = ({ children }: { children: string }) => <span translate={fal
 
 /** A sentence of the server, which has a translation only if the console knows it. */
 export function Sentence({ text }: { text: string }) {
-  return <span translate={false}>{format.sentence(reportText(text)).replace(/[\w”)]$/, "$&.")}</span>;
+  const shown = withShownNames(reportText(text));
+  return <span translate={false}>{format.sentence(shown).replace(/[\w”)]$/, "$&.")}</span>;
 }
 
 const SENTENCES_MAX = 20;

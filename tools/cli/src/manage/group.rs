@@ -7,6 +7,7 @@ use admin::groups::{GroupPlan, GroupSpec, RETRIES};
 use admin::offsets::QueueLag;
 use clap_complete::engine::ArgValueCompleter;
 use protocol::kafka::COORDINATOR_TOPIC;
+use protocol::name::RETRY_PREFIX;
 
 use super::common::{Args, Attributes, Common, Output};
 use super::{dead_letters, reset};
@@ -179,6 +180,8 @@ fn lag_table(common: &Common, mut lags: Vec<QueueLag>) -> Table {
         return Table::of(columns, &lags);
     }
 
+    // A mirror gives each group a retry topic, which Kafka's consumers never use.
+    lags.retain(|lag| lag.end > 0 || !lag.topic.starts_with(RETRY_PREFIX));
     lags.sort_by_key(|lag| (lag.topic.clone(), lag.partition));
     let columns = match lags.iter().all(|lag| lag.partition == Some(lag.queue)) {
         true => {

@@ -8,6 +8,7 @@ use flow::api::{
 use json::{Json, indented};
 
 use super::exact::{self, Raw, Response, cell, flow_path, member};
+use crate::events::named;
 use crate::events::print::{self, or_empty, say, say_lines, time, words};
 use crate::events::server::{Server, encoded};
 use crate::output::Format;
@@ -167,7 +168,9 @@ pub(super) fn dead_letters(server: &Server, name: &str, limit: usize) -> Result<
         [time(&stored_ms.into()), place, or_empty(position), reason, data]
     };
     let (head, shown) = (["TIME", "FAILED AT", "SOURCE", "REASON", "DATA"], dead_letters.len());
-    table(server, (&response, "deadLetters"), head, dead_letters.into_iter().map(row))?;
+    let mut rows = Vec::from_iter(dead_letters.into_iter().map(row));
+    named::show(server, rows.iter_mut().map(|[_, _, source, ..]| source).collect());
+    table(server, (&response, "deadLetters"), head, rows)?;
     if total > shown as u64 {
         notice(&format!(
             "these are the oldest {shown} of {total} dead letters; `--limit` lists more"

@@ -11,6 +11,7 @@ use mirror::report::{
 use remoting::clock::rfc3339;
 use serde_json::Value;
 
+use crate::events::named;
 use crate::events::print::{self, or_empty, say, words};
 use crate::events::server::{Server, read};
 use crate::output::Format;
@@ -39,8 +40,9 @@ pub(super) fn mirrors(server: &Server) -> Result<()> {
         });
         let (lag, backlog) = lag.unwrap_or_default();
         let copied = or_empty(status.map(|it| it.copied_messages));
-        let problem =
+        let mut problem =
             or_empty(mirror.error.or_else(|| Some(status?.problems.first()?.message.clone())));
+        named::show(server, vec![&mut problem]);
         [mirror.name, from.site, to.site, state, topics, lag, backlog, copied, problem]
     });
     server.out.listing(head, &response["mirrors"], rows)
@@ -92,7 +94,9 @@ pub(super) fn mirror(server: &Server, response: &Value, all: bool, limit: usize)
         if let Some(error) = &mirror.error {
             return line("problem", error);
         }
-        let status = mirror.status.unwrap_or_default();
+        let mut status = mirror.status.unwrap_or_default();
+        let problems = status.problems.iter_mut().take(limit);
+        named::show(server, problems.map(|problem| &mut problem.message).collect());
         if status.state != State::Ended {
             line("lag", &lag(&status))?;
         }
@@ -135,7 +139,10 @@ fn table<T, const N: usize>(
         }
         say("")?;
     }
-    print::table(format, head, items.into_iter().take(limit).map(row))?;
+
+    let mut rows = Vec::from_iter(items.into_iter().take(limit).map(row));
+    named::show(server, rows.iter_mut().flatten().collect());
+    print::table(format, head, rows)?;
     note_omitted(count, limit, "rows");
     Ok(())
 }
@@ -201,8 +208,13 @@ fn queues(server: &Server, mut queues: Vec<QueueStatus>, all: bool, limit: usize
 pub(super) fn report(server: &Server, report: &SwitchReport, limit: usize) -> Result<()> {
     let kind = if report.is_failover { "failover" } else { "promotion" };
     say(&format!("{kind} requested at {}: {}", rfc3339(report.requested_ms), words(report.step)))?;
-    report.blockers.iter().try_for_each(|it| say(&format!("blocked by: {it}")))?;
-    report.warnings.iter().try_for_each(|it| say(&format!("warning:    {it}")))?;
+
+    let blockers = report.blockers.iter().map(|text| format!("blocked by: {text}"));
+    let warnings = report.warnings.iter().map(|text| format!("warning:    {text}"));
+    let mut lines = Vec::from_iter(blockers.chain(warnings));
+    named::show(server, lines.iter_mut().collect());
+    lines.iter().try_for_each(|line| say(line))?;
+
     if report.step != SwitchStep::Done {
         return Ok(());
     }

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::mirror_path;
 use super::show::{self, ROWS_DEFAULT};
+use crate::events::named;
 use crate::events::print::{counted, say, words};
 use crate::events::server::{DryRun, JSON, Server, has_status, read};
 use crate::progress::Progress;
@@ -90,8 +91,10 @@ fn switch(
     drop(progress);
     let before: Mirror = read(&response)?;
     if before.phase != Some(goal) {
-        let plan =
-            DryRun { action: format!("{verb} the mirror `{name}`"), details: plan(before, goal) };
+        let plan = DryRun {
+            action: format!("{verb} the mirror `{name}`"),
+            details: plan(server, before, goal),
+        };
         let begun = send(server, request, plan, &format!("end the mirror `{name}` {effect}"))?;
         response = follow(server, &read(&begun)?)?;
     }
@@ -121,7 +124,7 @@ fn switch(
 }
 
 /// Describes the state from which a switch would begin, and the reasons why a promotion would wait.
-fn plan(mirror: Mirror, goal: Phase) -> Vec<String> {
+fn plan(server: &Server, mirror: Mirror, goal: Phase) -> Vec<String> {
     let (Outline { from, to, .. }, status) = (mirror.outline(), mirror.status.unwrap_or_default());
     let topics = counted(&mirror.topic_count.into(), "topic");
     let groups = counted(&mirror.group_count.into(), "group");
@@ -139,6 +142,8 @@ fn plan(mirror: Mirror, goal: Phase) -> Vec<String> {
         lines.extend(report.blockers.iter().map(|it| format!("blocked by: {it}")));
         lines.extend(report.warnings.iter().map(|it| format!("warning: {it}")));
     }
+
+    named::show(server, lines.iter_mut().collect());
     lines
 }
 
