@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use api::{Error, Result};
 use backend::Backend;
-use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay};
+use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay, topic_name};
 use protocol::naming::Name;
 use remoting::clock;
 use serde_json::Value;
@@ -66,7 +66,26 @@ impl Control {
         warnings::Warnings::new(&self.backend, references, buses)
     }
 
+    /// Refuses a new bus whose default topic would be hidden from Kafka's clients by the topic with the bus's name.
+    pub(crate) async fn check_default_topic(&self, bus: &Bus) -> Result<()> {
+        let name = Name::topic(&bus.name).ok().filter(Name::is_translated);
+        let Some(name) = name.filter(|_| bus.topic.is_none()) else { return Ok(()) };
+
+        let before: Option<Bus> = self.configuration.get(&key("bus", &[&bus.name]))?.0;
+        if before.is_some()
+            || self.backend.route(name.stored()).await?.is_none()
+            || self.backend.route(&topic_name(&bus.name)).await?.is_some()
+        {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the topic `{name}` exists, so Kafka's clients could not reach a new topic of this bus; use the existing \
+             topic with `--topic {name}` or the field `topic`, or choose another name"
+        )))
+    }
+
     pub(crate) async fn save_bus(&self, bus: Bus, if_exists: IfExists) -> Result<Bus> {
+        Box::pin(self.check_default_topic(&bus)).await?;
         let name = bus.topic.as_deref().and_then(|topic| Name::topic(topic).ok());
         let before: Option<Bus> = self.configuration.get(&key("bus", &[&bus.name]))?.0;
         let mut bus = trial::completed_bus(bus, before.as_ref())?;

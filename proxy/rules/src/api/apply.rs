@@ -62,6 +62,11 @@ fn entries<T: DeserializeOwned>(manifest: &Manifest, list: &str) -> Result<Vec<T
 async fn plan_buses(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
     let mut plan = Plan::default();
     for bus in entries::<Bus>(&manifest, BUSES)? {
+        bridge
+            .control
+            .check_default_topic(&bus)
+            .await
+            .map_err(|error| error.of("bus", &bus.name))?;
         let trial = bridge.control.try_bus(&bus).map_err(|it| it.of("bus", &bus.name))?;
         plan.changes.push(trial.change("bus", bus.name, Bus::clone));
     }

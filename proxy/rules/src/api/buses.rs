@@ -112,6 +112,7 @@ async fn show(bridge: Arc<Bridge>, request: Request) -> Answer<Bus> {
 async fn save(bridge: Arc<Bridge>, request: Request) -> Answer<Bus> {
     let bus: Bus = named(&request, &[("name", request.param("bus"))])?;
     if is_dry_run(&request) {
+        bridge.control.check_default_topic(&bus).await?;
         return Ok(Json(bridge.control.try_bus(&bus)?.after));
     }
     bridge.control.save_bus(bus, IfExists::Replace).await.map(Json)
