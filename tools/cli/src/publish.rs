@@ -141,7 +141,9 @@ impl Args {
             (name::SHARDING_KEY, &self.order_by),
         ];
         given.extend(flags.into_iter().filter_map(|(key, value)| Some((key, value.as_deref()?))));
-        given.iter().try_for_each(|(key, value)| input::check_property(key, value))?;
+        // Only a record can have an empty key, which the template checks for each message.
+        let mut checked = given.iter().filter(|pair| **pair != (name::KEYS, ""));
+        checked.try_for_each(|(key, value)| input::check_property(key, value))?;
         Ok(Template {
             properties: given.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
             delay_ms: self.delay,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::BufRead;
 
-use admin::record::{Parts, is_header};
+use admin::record::{Field, Parts, is_header};
 use admin::send::{Draft, is_managed};
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -105,7 +105,10 @@ impl Template {
             let at = at.with_context(|| format!("it lacks the key separator {separator:?}"))?;
             let body = line.split_off(at + separator.len());
             let key = str::from_utf8(&line[..at]).ok().context("the key is not UTF-8")?.trim();
-            ensure!(!key.is_empty(), "the key before {separator:?} is empty");
+            ensure!(
+                !key.is_empty() || self.writer.is_used(),
+                "the key before {separator:?} is empty"
+            );
             draft.properties.insert(name::KEYS.to_owned(), key.to_owned());
             line = body;
         }
@@ -162,13 +165,18 @@ impl Template {
     pub(super) fn complete(
         &self,
         mut draft: Draft,
-        parts: Option<Parts>,
+        mut parts: Option<Parts>,
         is_tombstone: bool,
     ) -> Result<Draft> {
         draft.properties.extend(self.properties.clone());
         draft.delay_ms = self.delay_ms.or(draft.delay_ms);
         if let Some(path) = &self.key_field {
             draft.properties.insert(name::KEYS.to_owned(), field(&draft.body, path)?);
+        }
+        if draft.properties.get(name::KEYS).is_some_and(String::is_empty) {
+            ensure!(self.writer.is_used(), "the key is empty, which needs --record");
+            draft.properties.remove(name::KEYS);
+            parts.get_or_insert_default().key = Some(Field::Text(String::new()));
         }
         let mut draft = self.writer.convert(draft, parts, is_tombstone)?;
         if self.order_by_key {
