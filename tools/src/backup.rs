@@ -123,7 +123,8 @@ fn create(args: &Create, output: Format, out: &mut dyn Write) -> Result<()> {
             backup.brokers().join(", "),
             repository.location(),
             size(backup.bytes()),
-            size(backup.new_bytes)
+            // The new bytes also count the objects that describe the data.
+            size(backup.new_bytes.min(backup.bytes()))
         );
         output.print_change(true, &message, out)?;
     } else {

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin::cluster::Cluster;
 use admin::names::topic_attribute;
 use protocol::attributes::KAFKA_NAME;
-use protocol::naming::Name;
+use protocol::kafka::placement::has_kafka_placement;
+use protocol::naming::{Name, is_kafka_topic};
 use protocol::record::Record;
 use protocol::{internal, name};
 use remoting::clock::rfc3339;
@@ -122,7 +123,18 @@ fn restore_stored(
 
 /// The Kafka name of a new topic: the name that the user has given, or else the one that it had in the backup.
 fn kafka_name(sources: &[Source<'_>], options: &TopicOptions, written: &Name) -> Option<String> {
-    let given = topic_attribute(written).filter(|_| written.stored() == options.target);
+    // The attribute also keeps the placement of keys, so a copy of a Kafka topic needs it under any name.
+    let places_keys = sources.iter().any(|source| {
+        has_kafka_placement(
+            &options.topic,
+            &source.config.attributes,
+            source.state.mapping.is_some(),
+        )
+    });
+    let plain = (places_keys && !written.is_translated() && is_kafka_topic(written.written()))
+        .then(|| written.to_string());
+
+    let given = topic_attribute(written).or(plain).filter(|_| written.stored() == options.target);
     given.or_else(|| {
         let source = sources.first().filter(|_| options.topic == options.target)?;
         topic_attribute(&Name::of_topic(&options.topic, &source.config.attributes))

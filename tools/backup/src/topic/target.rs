@@ -55,11 +55,6 @@ pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candid
             "nothing was changed, because the restore would {effect}. Remove a group that will not return with `ferromq broker forget`"
         )));
     }
-    if route.is_some_and(|it| it.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty())) {
-        return Err(Error::Invalid(format!(
-            "`{topic}` is a static topic; choose another name with --as"
-        )));
-    }
     let mut candidates = Vec::new();
     for master in runtime.block_on(cluster.masters())? {
         let status = cluster.plain(&master.address, RequestCode::GetGroupStatus, Vec::new());
@@ -75,6 +70,17 @@ pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candid
             )));
         }
         candidates.push(Candidate { master, phase, config });
+    }
+
+    if route.is_some_and(|it| it.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty())) {
+        let mut configs = candidates.iter().filter_map(|candidate| candidate.config.as_ref());
+        let reason = match configs.any(|config| config.attributes.contains_key(KAFKA_ID)) {
+            true => "exists, and a restore cannot add records to its partitions",
+            false => "is a static topic",
+        };
+        return Err(Error::Invalid(format!(
+            "`{topic}` {reason}; choose another name with --as, or delete the topic first"
+        )));
     }
     Ok(candidates)
 }
@@ -147,9 +153,11 @@ impl<'a> Target<'a> {
         if let Some(mapping) = &source.state.mapping {
             (config.read_queue_nums, config.write_queue_nums) =
                 (mapping.total_queues, mapping.total_queues);
-            self.differences.insert(
-                "the static topic becomes an ordinary topic on one broker group".to_owned(),
-            );
+            let difference = match source.config.attributes.contains_key(KAFKA_ID) {
+                true => "all partitions are restored on one broker group",
+                false => "the static topic becomes an ordinary topic on one broker group",
+            };
+            self.differences.insert(difference.to_owned());
         }
         if !protocol::perm::may_write(existing.unwrap_or(&config).perm) {
             self.differences.insert(format!("`{name}` is read-only on {}", master.name));
