@@ -191,6 +191,97 @@ fn a_topic_is_restored_from_a_backup_under_a_kafka_name() {
 }
 
 #[test]
+fn a_restored_topic_keeps_its_partitions_and_the_placement_of_keys() {
+    let site = Site::cluster(1, 1);
+    let mut client = site.client();
+    retry(|| client.create("a.t", 3, &[]));
+    let publish = |topic: &str| {
+        site.shell.ok(&format!("pub {topic} --key-separator ="), "a=a\nb=b\nc=c\nd=d\ne=e\nf=f\n");
+    };
+    publish("a.t");
+    let before = [0, 1, 2].map(|partition| client.values("a.t", partition));
+    site.back_up();
+
+    let restore = format!("backup restore {}/backups --topic a.t", site.data.path().display());
+    let refusal = ["`a.t` exists", "its partitions", "--as"];
+    assert_prints(&site.shell, &format!("{restore} --dry-run"), &refusal);
+    site.shell.ok("topic delete a.t --yes", "");
+
+    for (flags, topic) in [("", "a.t"), (" --as copy", "copy")] {
+        assert_prints(&site.shell, &format!("{restore}{flags}"), &["all partitions are restored"]);
+        publish(topic);
+
+        let mut client = site.client();
+        assert_eq!(retry(|| client.leaders(topic)).len(), 3);
+        for (partition, values) in (0..).zip(&before) {
+            assert_eq!(client.values(topic, partition), [&values[..], values].concat(), "{topic}");
+        }
+    }
+}
+
+#[test]
+fn a_mirror_and_its_target_show_kafka_names() {
+    let [source, target] = [(); 2].map(|()| Site::standalone(&[]));
+    fill(&mut source.client());
+
+    let shell = &target.shell;
+    let sites = format!("--from-site a --from-nameserver {} --to-site b", source.shell.nameserver);
+    shell.ok(&format!("mirror create m {sites} --topics a.t --proxy {}", shell.proxy), "");
+
+    let show = format!("mirror show m --proxy {}", shell.proxy);
+    wait_until("the groups", || {
+        let shown = shell.ok(&show, "");
+        shown.contains("a.g ") && shown.contains("app:v1 ") && shown.contains("\na.t ")
+    });
+    wait_until("the offset", || shell.ok("group lag a.g", "").contains("a.t"));
+    assert_prints(shell, &show, &[]);
+    assert_prints(shell, "group list", &["a.g", "app:v1"]);
+    assert_prints(shell, "group lag a.g", &["a.t 0"]);
+}
+
+#[test]
+fn the_dead_letters_of_a_flow_name_their_source_as_kafka_does() {
+    let site = Site::standalone(&[]);
+    fill(&mut site.client());
+
+    let flow = json!({
+        "name": "f",
+        "source": {"type": "rocketmq", "config": {"topic": "a.t", "start": "earliest"}},
+        "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "${$.data.missing}"}}],
+    });
+    site.shell.apply(&json!({"flows": [flow]}).to_string());
+
+    wait_until("a dead letter", || site.shell.ok("flow dead f", "").contains("three"));
+    assert_prints(&site.shell, "flow dead f", &[" a.t/"]);
+}
+
+#[test]
+fn a_new_bus_with_the_name_of_a_kafka_topic_must_name_its_topic() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("a.t", 1, &[]));
+
+    site.shell.fails("bus create a.t", "", &["`--topic a.t`"]);
+    site.shell.ok("bus create a.t --topic a.t", "");
+    site.shell.ok("bus create a.other", "");
+    assert!(!site.shell.ok("topic list", "").contains("a|t"));
+}
+
+#[test]
+fn a_published_record_can_have_an_empty_key() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[]));
+
+    site.shell.fails("pub t --key= e", "", &["needs --record"]);
+    site.shell.ok("pub t --record --key= e", "");
+    site.shell.ok("pub t --record --key-separator :", ":f\n");
+
+    let keys = retry(|| client.read("t", 0, 0)).into_iter().map(|record| record.key);
+    assert_eq!(Vec::from_iter(keys), [Some("".into()), Some("".into())]);
+}
+
+#[test]
 fn completion_offers_kafka_names() {
     let site = Site::standalone(&[]);
     fill(&mut site.client());
