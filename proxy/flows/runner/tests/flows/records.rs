@@ -126,3 +126,30 @@ targets: [{name: out, type: rocketmq, config: {topic: out}}]";
     assert!(data["start"].as_str().unwrap().starts_with("2026-01-01T00:00:00"), "{data}");
     assert_eq!(data["born"], START_MS);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_born_time_is_the_timestamp_even_if_a_header_is_named_time() {
+    let cluster = Cluster::start(1).await;
+    for topic in ["in", "out"] {
+        cluster.create(topic, 1).await;
+    }
+    for hour in 0..2 {
+        let mut timed = record(b"k", Some("{}"), START_MS + hour * 3_600_000);
+        timed.headers = vec![("time".into(), Some("2020-05-05T00:00:00Z".into()))];
+        produce(&cluster, "in", timed).await;
+    }
+
+    let proxy = Proxy::start(&cluster, "proxy");
+    let definition = "
+name: windows
+source: {type: rocketmq, config: {topic: in, start: earliest}}
+partitions: 1
+time: {path: $.bornTime}
+steps: [window: {key: $.keys, size: 1m, fields: {n: count}}]
+targets: [{name: out, type: rocketmq, config: {topic: out}}]";
+    proxy.create(definition).await;
+
+    let result = expect(&cluster, "out", 1).await.remove(0);
+    let data: serde_json::Value = serde_json::from_slice(&result.value.unwrap()).unwrap();
+    assert!(data["start"].as_str().unwrap().starts_with("2026-01-01T00:00:00"), "{data}");
+}
