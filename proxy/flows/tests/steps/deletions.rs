@@ -38,6 +38,13 @@ fn a_deletion_passes_the_steps_that_work_on_data() {
 }
 
 #[test]
+fn a_null_value_without_a_key_is_no_deletion_and_gets_the_data_of_a_map() {
+    let keyless = Event { data: None, ..event("") };
+    let result = run(&plan("map: {kind: $.type, name: $.data.name}"), [keyless]);
+    assert_eq!(crate::support::texts(&result.targets[0]), [r#"{"kind":"test"}"#]);
+}
+
+#[test]
 fn the_attributes_of_a_deletion_are_filtered_and_changed() {
     for steps in [
         "filter: {pattern: {source: [/other], data: {tier: [gold]}}}",
