@@ -59,8 +59,9 @@ pub(crate) async fn check(
         ..of_outcome(subject.to_owned(), Ok(detail))
     };
     checks.extend(plan.warnings().iter().map(|detail| warning("steps", detail.clone())));
-    let of_source =
-        Box::pin(source_warnings::find(&source, plan, &formats, identity.is_none())).await;
+    let finding =
+        source_warnings::find(&source, &context.backend, plan, &formats, identity.is_none());
+    let of_source = Box::pin(finding).await;
     checks.extend(of_source.into_iter().map(|detail| warning("source", detail)));
     let first =
         plan.step_kinds().into_iter().find(|it| !matches!(*it, "filter" | "set" | "dedupe"));

@@ -320,7 +320,8 @@ impl Runner {
     pub async fn source_warnings(&self, plan: &Plan, is_new: bool) -> Vec<String> {
         let context = &self.shared.context;
         let source = Source::new(plan, context, &self.shared.host);
-        Box::pin(source_warnings::find(&source, plan, &context.services.formats(), is_new)).await
+        let formats = context.services.formats();
+        Box::pin(source_warnings::find(&source, &context.backend, plan, &formats, is_new)).await
     }
 
     /// Returns up to `count` of the newest events of a plan's source with their store times, oldest first.

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use backend::{Failed, PullResult};
+use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
 use events::rule::Start;
 use flow::Plan;
+use protocol::attributes::KEY_PARTITIONER;
 use protocol::kafka::records::to_record;
 use registry::{Formats, Key, KeyFormat};
 use remoting::clock;
 use worker::{Queue, offsets, topics};
 
+use crate::host::is_inside;
 use crate::outside::limited;
 use crate::source::Source;
 
@@ -21,12 +23,14 @@ const MESSAGES_MAX: i32 = 1024;
 /// `is_new` says whether the flow begins at its `start`. A source that cannot be read has no warnings.
 pub(crate) async fn find(
     source: &Source,
+    local: &Backend,
     plan: &Plan,
     formats: &Formats,
     is_new: bool,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     let searching = async {
+        warnings.extend(expiring_copies(source, local, plan).await.unwrap_or_default());
         if let Some(step) = plan.step_that_needs_history().filter(|_| is_new) {
             for name in &plan.source().names {
                 warnings.extend(compaction(source, plan, name, step).await.ok().flatten());
@@ -38,6 +42,42 @@ pub(crate) async fn find(
     };
     drop(limited(TIMEOUT, searching).await);
     warnings
+}
+
+/// Warns of each target topic that would get a copy of a table, and that does not exist as a compacted topic yet.
+async fn expiring_copies(source: &Source, local: &Backend, plan: &Plan) -> Option<Vec<String>> {
+    let makes_other_events = |kind: &&str| matches!(*kind, "window" | "state" | "split");
+    if plan.step_kinds().iter().any(makes_other_events) {
+        return None;
+    }
+
+    let backend = source.cluster.backend().ok()?;
+    let mut placement = "";
+    for name in &plan.source().names {
+        let config = backend.topic(&source.topic(name)?).await.ok()?;
+        let config = config.filter(|config| config.is_compacted())?;
+        if config.attributes.contains_key(KEY_PARTITIONER) {
+            placement = " --attribute key.partitioner=murmur2";
+        }
+    }
+    let first = plan.source().names.first()?;
+    let queues = source.queues(first).await.ok()?.len();
+    let first = plan.source().written(first);
+
+    let mut warnings = Vec::new();
+    let targets = plan.targets().iter().map(|target| &target.target);
+    for topic in targets.filter(|target| is_inside(target)).filter_map(|target| target.topic()) {
+        let stored = topics::resolve(local, &topic).await.ok()?;
+        if local.route(&stored).await.ok()?.is_none() {
+            warnings.push(format!(
+                "the source `{first}` is compacted, but the target topic `{topic}` does not exist, and a topic that \
+                 the flow creates lets its messages expire; to keep the copy, run `ferromq topic create {topic} \
+                 --queues {queues} --attribute cleanup.policy=COMPACTION{placement}` first, or, if the flow has \
+                 started, pause it, delete its topic, run that command and reset the flow"
+            ));
+        }
+    }
+    Some(warnings)
 }
 
 async fn compaction(
