@@ -126,3 +126,72 @@ fn the_result_of_a_window_has_the_binary_key_of_its_records() {
         assert_eq!(result.key.as_deref(), Some(&key[..]), "{name}");
     }
 }
+
+fn create_table(client: &mut Client, topic: &str, key: &[u8]) {
+    let row = Record { key: Some(Bytes::copy_from_slice(key)), ..record(r#"{"title":"Seven"}"#) };
+    retry(|| client.create(topic, 1, &[("cleanup.policy", "compact")]));
+    retry(|| client.produce(topic, 0, plain(std::slice::from_ref(&row))));
+}
+
+#[test]
+fn a_lookup_finds_avro_and_integer_keys_or_says_what_it_needs() {
+    let site = Site::standalone(&[]);
+    let shell = site.shell;
+    let mut client = site.client();
+    let schema =
+        json!({"type": "record", "name": "Key", "fields": [{"name": "id", "type": "int"}]});
+    let path = "schema-registry/subjects/avro.films-key/versions";
+    let registered = call(&site, path, Some(json!({"schema": schema.to_string()}).to_string()));
+    let id = u32::try_from(registered["id"].as_u64().unwrap()).unwrap();
+
+    create_table(&mut client, "avro.films", &[&[0][..], &id.to_be_bytes(), &[14]].concat());
+    create_table(&mut client, "int.films", &7_i32.to_be_bytes());
+    create_table(&mut client, "long.films", &7_i64.to_be_bytes());
+    create(&mut client, "ratings", b"7", r#"{"film":7}"#);
+
+    let save = |name: &str, topic: &str, key: Value, format: &str| {
+        let lookup = json!({"topic": topic, "key": key, "keyFormat": format, "into": "$.data.row"});
+        apply(&site, name, &["ratings"], &json!([{"lookup": lookup}]));
+    };
+    save("avro", "avro.films", json!({"id": "$.data.film"}), "auto");
+    save("from-text", "avro.films", json!({"id": "$.keys"}), "auto");
+    save("int", "int.films", "$.data.film".into(), "int32");
+    save("long", "long.films", "$.data.film".into(), "int64");
+    for name in ["avro", "from-text", "int", "long"] {
+        assert_eq!(shell.wait_for(name, 1), [JOINED], "{name}");
+    }
+    save("absent", "avro.films", json!({"id": 8}), "auto");
+    assert_eq!(shell.wait_for("absent", 1), [r#"{"film":7}"#]);
+
+    for (name, topic, format, reason) in [
+        ("no-fields", "avro.films", "auto", "as a mapping"),
+        ("no-format", "long.films", "auto", "set `keyFormat`"),
+        ("wrong-format", "int.films", "int64", "check `keyFormat`"),
+    ] {
+        save(name, topic, "$.data.film".into(), format);
+        let dead = wait_until("a dead letter", || {
+            shell.json(&format!("flow dead {name}")).get(0).cloned()
+        });
+        assert!(dead["reason"].as_str().unwrap().contains(reason), "{dead}");
+    }
+}
+
+#[test]
+fn the_copy_of_a_table_warns_of_a_missing_target_topic() {
+    let site = Site::standalone(&[]);
+    create_table(&mut site.client(), "shop.films", b"7");
+    let command = |topic: &str| {
+        format!(
+            "topic create {topic} --queues 1 --attribute cleanup.policy=COMPACTION \
+             --attribute key.partitioner=murmur2"
+        )
+    };
+
+    let output = apply(&site, "expiring", &["shop.films"], &json!([]));
+    assert!(output.contains(&format!("`ferromq {}`", command("expiring"))), "{output}");
+
+    let created = site.shell.run(&command("kept"), "");
+    assert!(created.status.success(), "{}", printed(&created));
+    let output = apply(&site, "kept", &["shop.films"], &json!([]));
+    assert!(!output.contains("warning"), "{output}");
+}

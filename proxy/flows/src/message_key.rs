@@ -14,7 +14,7 @@ use crate::services::Services;
 
 /// The attributes that have the key of a message.
 const ATTRIBUTES: [&str; 2] = ["keys", PARTITION_KEY];
-const FORMATS: [(&str, Option<KeyFormat>); 4] = [
+pub(crate) const FORMATS: [(&str, Option<KeyFormat>); 4] = [
     ("auto", Some(KeyFormat::Auto)),
     ("int32", Some(KeyFormat::Int32)),
     ("int64", Some(KeyFormat::Int64)),

@@ -12,11 +12,13 @@ pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
 pub trait Services {
     fn now_ms(&self) -> i64;
 
-    /// Returns the newest value of a key in a compacted topic, or `None` if the key has no value.
+    /// Returns the newest value of a key in a compacted topic, or `None` if the key has no value. `format` says how
+    /// the topic's keys are serialized; without it, they are compared as they are stored.
     fn lookup(
         &self,
         topic: &Name,
         key: &str,
+        format: Option<KeyFormat>,
     ) -> impl Future<Output = Result<Option<Bytes>, String>>;
 
     /// The content type that a connection sets for its requests.

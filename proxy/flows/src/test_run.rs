@@ -11,6 +11,7 @@ use json::node::{Node, Value};
 use json::number::LongDecimal;
 use protocol::kafka::kafka_name;
 use protocol::naming::Name;
+use registry::KeyFormat;
 
 use crate::evaluator::{Evaluation, evaluate};
 use crate::output::Dead;
@@ -73,7 +74,12 @@ impl Services for TestCase {
         START_MS
     }
 
-    async fn lookup(&self, topic: &Name, key: &str) -> Result<Option<Bytes>, String> {
+    async fn lookup(
+        &self,
+        topic: &Name,
+        key: &str,
+        _: Option<KeyFormat>,
+    ) -> Result<Option<Bytes>, String> {
         Ok(self.lookups.get(&(kafka_name(topic.stored()), key.to_owned())).cloned())
     }
 

@@ -151,6 +151,15 @@ function LookupForm() {
         <Text name="key" label={t.key} paths notation={expression} />
       </div>
       <Enrichment />
+      <More names={["keyFormat"]}>
+        <div class="fields">
+          <Choice
+            name="keyFormat"
+            label={t.keyFormat}
+            options={[["", t.keyFormatDefault], ...literally("auto", "int32", "int64", "bytes")]}
+          />
+        </div>
+      </More>
     </>
   );
 }

@@ -32,6 +32,7 @@ mod links;
 mod listing;
 mod log;
 mod lookup;
+mod lookup_keys;
 mod meter;
 mod names;
 mod outbox;

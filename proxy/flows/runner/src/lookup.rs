@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 use worker::{Queue, offsets, topics};
 
+use crate::lookup_keys::Kinds;
 use crate::source::{self, Cluster};
 
 /// The limit of one topic's keys and values in memory.
@@ -47,6 +48,8 @@ pub(crate) enum State {
 #[derive(Debug, Default)]
 pub(crate) struct Values {
     by_key: HashMap<String, Newest>,
+    /// The kinds of the keys that have a value.
+    pub(crate) kinds: Kinds,
     /// Kafka's producers choose the partition, so a key can be in several. A deletion must then be remembered.
     has_scattered_keys: bool,
     bytes: usize,
@@ -172,9 +175,17 @@ async fn read(
 impl Values {
     /// The value of a key, with the event type or tag of its message.
     pub(crate) fn get(&self, key: &str) -> Option<&(Bytes, Box<str>)> {
+        self.newest(key)?.value.as_ref()
+    }
+
+    /// Of several forms of one key, the one that was written last.
+    pub(crate) fn newest_form(&self, forms: Vec<String>) -> Option<String> {
+        forms.into_iter().max_by_key(|form| self.newest(form).map(|newest| newest.stored))
+    }
+
+    fn newest(&self, key: &str) -> Option<&Newest> {
         // The key of a Kafka record is stored in another form if it is long or not plain text.
-        let newest = self.by_key.get(key).or_else(|| self.by_key.get(&*key_text(key.as_bytes())));
-        newest?.value.as_ref()
+        self.by_key.get(key).or_else(|| self.by_key.get(&*key_text(key.as_bytes())))
     }
 
     fn apply(&mut self, queue: &Queue, records: &Bytes, next_offset: i64) -> worker::Result<()> {
@@ -206,6 +217,12 @@ impl Values {
                 return;
             }
             self.bytes -= old.bytes(key);
+            if old.value.is_some() {
+                self.kinds.remove(key);
+            }
+        }
+        if new.value.is_some() {
+            self.kinds.add(key);
         }
 
         if new.value.is_none() && !self.has_scattered_keys {

@@ -66,6 +66,11 @@ impl Schemas {
         }
     }
 
+    /// The values of `KEYS` that a key of a topic can have.
+    pub(crate) fn key_forms(&self, topic: &str, key: &str) -> Vec<String> {
+        self.formats.borrow().registry().key_forms(topic, key)
+    }
+
     /// Waits while the schema is missing. An error means that the JSON does not fit it.
     pub(crate) async fn encode(&self, encoding: &Encoding, json: &str) -> Result<Vec<u8>, String> {
         let mut retry = self.meter.retry(PAUSE_MAX);

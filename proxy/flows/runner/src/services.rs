@@ -9,12 +9,14 @@ use bytes::Bytes;
 use connector::{Call, SinkError};
 use events::event::Event;
 use flow::{Encoding, Request, Response};
+use parking_lot::RwLock;
 use protocol::naming::Name;
 use registry::{Key, KeyFormat};
 use remoting::clock;
 use tokio::runtime::Handle;
 
-use crate::lookup::{self, State, Table};
+use crate::lookup::{self, State, Table, Values};
+use crate::lookup_keys;
 use crate::meter::{PAUSE_MAX, TaskMeter};
 use crate::schemas::Schemas;
 use crate::shared::Shared;
@@ -52,6 +54,24 @@ impl Services {
         table
     }
 
+    /// The form in which a table has a key, if it has it.
+    async fn stored_key(
+        &self,
+        topic: &str,
+        values: &RwLock<Values>,
+        key: &str,
+        format: Option<KeyFormat>,
+    ) -> Result<String, String> {
+        let is_text = format == Some(KeyFormat::Auto) && values.read().get(key).is_some();
+        if is_text {
+            return Ok(key.to_owned());
+        }
+
+        let kinds = values.read().kinds.examples();
+        let forms = lookup_keys::stored_forms(&self.schemas, topic, &kinds, key, format).await?;
+        Ok(values.read().newest_form(forms).unwrap_or_default())
+    }
+
     async fn attempt(&self, request: &Request) -> Result<Response, SinkError> {
         let call = Call {
             method: request.method.clone(),
@@ -80,14 +100,24 @@ impl flow::Services for Services {
         self.schemas.decode_key(topic, key, format).await
     }
 
-    async fn lookup(&self, name: &Name, key: &str) -> Result<Option<Bytes>, String> {
+    async fn lookup(
+        &self,
+        name: &Name,
+        key: &str,
+        format: Option<KeyFormat>,
+    ) -> Result<Option<Bytes>, String> {
         let topic = name.stored();
         let (mut state, mut retry) = (self.table(topic).state.clone(), self.meter.retry(PAUSE_MAX));
         loop {
             let current = state.borrow_and_update().clone();
             match current {
                 State::Ready(values) if values.read().current_at >= Some(self.required_at) => {
-                    let mut event = match values.read().get(key) {
+                    let stored = self.stored_key(topic, &values, key, format).await;
+                    let stored = stored.map_err(|reason| {
+                        format!("cannot look up {key:?} in `{name}`: {reason}")
+                    })?;
+
+                    let mut event = match values.read().get(&stored) {
                         Some((body, kind)) if self.schemas.applies(topic, body) => {
                             Event { data: Some(body.clone().into()), ..Event::new("", "", &**kind) }
                         }

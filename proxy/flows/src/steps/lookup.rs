@@ -2,11 +2,13 @@
 
 use events::event::Event;
 use protocol::naming::Name;
+use registry::KeyFormat;
 
 use super::enrichment::{Enrichment, Fetched};
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
+use crate::message_key::FORMATS;
 use crate::path::View;
 use crate::services::Services;
 use crate::source;
@@ -17,15 +19,19 @@ const KEY_BYTES_MAX: usize = 8192;
 pub(crate) struct Lookup {
     pub(crate) topic: Name,
     key: Expression,
+    key_format: Option<KeyFormat>,
     pub(super) enrichment: Enrichment,
 }
 
 impl Lookup {
     pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
-        field.only(&[&["topic", "key"][..], &Enrichment::FIELDS].concat())?;
+        field.only(&[&["topic", "key", "keyFormat"][..], &Enrichment::FIELDS].concat())?;
+        let declared = field.optional("keyFormat", |format| format.choice(&FORMATS))?;
+
         Ok(Self {
             topic: source::topic(&field.required("topic")?)?,
             key: Expression::compile(&field.required("key")?)?,
+            key_format: declared.unwrap_or(Some(KeyFormat::Auto)),
             enrichment: Enrichment::compile(field)?,
         })
     }
@@ -42,7 +48,9 @@ impl Lookup {
         if key.len() > KEY_BYTES_MAX {
             return Err(Failure::new(format!("the key is longer than {KEY_BYTES_MAX} bytes")));
         }
-        Ok(match services.lookup(&self.topic, &key).await.map_err(Failure::new)? {
+
+        let value = services.lookup(&self.topic, &key, self.key_format).await;
+        Ok(match value.map_err(Failure::new)? {
             Some(value) => Fetched::Value(value),
             None => Fetched::Missing(format!("the topic `{}` has no key {key:?}", self.topic)),
         })

@@ -78,7 +78,12 @@ impl Services for Mock {
         self.now_ms.get()
     }
 
-    async fn lookup(&self, _: &protocol::naming::Name, key: &str) -> Result<Option<Bytes>, String> {
+    async fn lookup(
+        &self,
+        _: &protocol::naming::Name,
+        key: &str,
+        _: Option<registry::KeyFormat>,
+    ) -> Result<Option<Bytes>, String> {
         Ok(match key {
             "known" | "1790000000000000001" => Some(FETCHED.into()),
             "text" => Some("a \"word\"".into()),

@@ -67,7 +67,12 @@ impl Services for NoServices {
         START_MS
     }
 
-    async fn lookup(&self, _: &protocol::naming::Name, _: &str) -> Result<Option<Bytes>, String> {
+    async fn lookup(
+        &self,
+        _: &protocol::naming::Name,
+        _: &str,
+        _: Option<registry::KeyFormat>,
+    ) -> Result<Option<Bytes>, String> {
         Ok(None)
     }
 
