@@ -68,7 +68,8 @@ pub async fn resolve(backend: &Backend, name: &Name) -> Result<String, Failed> {
 
 /// Like [`ensure`]. A new topic remembers its Kafka name, if the brokers accept that attribute.
 pub async fn ensure_named(backend: &Backend, name: &Name, queues: i32) -> Result<(), Failed> {
-    let (topic, written) = (name.stored(), name.written());
+    let topic = name.stored();
+    let written = name.written();
     let has_kafka_name = is_kafka_topic(written) && !written.starts_with('.');
     let attribute = (name.is_translated() && has_kafka_name).then_some(written);
     ensure_with(backend, topic, attribute, queues).await.map(drop)

@@ -68,7 +68,8 @@ fn near_the_last_epoch(left: i16) -> Broker {
 
 #[test]
 fn an_operator_aborts_only_an_undecided_transaction_and_fences_its_producer() {
-    let (mut broker, producer) = (Broker::default(), (7, 0));
+    let mut broker = Broker::default();
+    let producer = (7, 0);
     broker.send(None, init(None, 7)).unwrap();
     assert_eq!(broker.send(None, Request::Abort), Err(Error::InvalidState));
 

@@ -115,7 +115,8 @@ fn message_with_rest(event: &Event) -> Entry {
         return entry(stored, body);
     }
     let mut usual = event.clone();
-    let (extensions, others) = (usual.extensions.clone(), usual.others.clone());
+    let extensions = usual.extensions.clone();
+    let others = usual.others.clone();
     // The headers of a record keep their places only if they are written.
     if event.record.is_none() {
         usual.others.clear();

@@ -407,8 +407,10 @@ impl Emitter {
         };
         let delivery = &Delivery { event, ..*delivery };
 
-        let (shared, plan) = (&self.instance.shared, &self.instance.flow.plan);
-        let (is_deletion, unknown) = (event.is_deletion(), &plan.targets()[index].data_parameters);
+        let shared = &self.instance.shared;
+        let plan = &self.instance.flow.plan;
+        let is_deletion = event.is_deletion();
+        let unknown = &plan.targets()[index].data_parameters;
         let without_data = (is_deletion && tombstone.is_none()).then(|| {
             let mut target = target.target.clone();
             target

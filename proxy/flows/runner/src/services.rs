@@ -128,7 +128,8 @@ impl flow::Services for Services {
                     return value.map_err(|it| format!("for the key {key:?} of `{name}`, {it}"));
                 }
                 State::Ready(values) => {
-                    let (name, cluster) = (name.clone(), self.shared.local.clone());
+                    let name = name.clone();
+                    let cluster = self.shared.local.clone();
                     let reading = async move {
                         let outcome = lookup::catch_up(name.stored(), &cluster, &values).await;
                         outcome.map_err(|failed| {

@@ -112,7 +112,8 @@ impl Join {
 
 impl StatefulStep for Join {
     fn fingerprint(&self) -> u64 {
-        let (left, right) = (self.left_key.fingerprint(), self.right_key.fingerprint());
+        let left = self.left_key.fingerprint();
+        let right = self.right_key.fingerprint();
         let within = self.rule.within.map_or((-1, -1), |it| (it.before_ms, it.after_ms));
         let mut description = format!("join {left} {right} {} {}", within.0, within.1);
 
@@ -169,7 +170,8 @@ impl StatefulStep for Join {
                 side.encode(event, stamp, selection.has_store_time),
             ));
         };
-        let (event, keys) = (view.event, &selection.keys);
+        let event = view.event;
+        let keys = &selection.keys;
         if selection.sides.is_right {
             event.readable_data().map_err(Failure::new)?;
             match keyed(event, &self.right_key, self.sides.right.key, keys.right.as_ref())? {

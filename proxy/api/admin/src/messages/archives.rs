@@ -45,7 +45,8 @@ pub(crate) async fn search(
     let from_ms = scope.from_ms.max(Some(contents.oldest_ms));
     let (topic, moved) = (contents.topic.clone(), contents.moved().to_vec());
     let scope = Scope { topic, from_ms, is_archive: true, moved, ..scope };
-    let (key, limit) = (filter.key().map(|forms| forms[0].clone()), view::limit(call.query.limit)?);
+    let key = filter.key().map(|forms| forms[0].clone());
+    let limit = view::limit(call.query.limit)?;
     let view = View::with_fields(call.query.fields.as_deref())?;
     let view = view.decoding(state.formats(&contents.bus_topic, &call.caller).await);
     let select = move |broker: &str, record: &Record<'_>| {

@@ -244,7 +244,8 @@ fn a_message_of_rocketmq_keeps_its_key_properties_and_born_time() {
         let original = Message::of_rocketmq(&[&users[..], system].concat(), "\0");
         let copied = copy(&copy(&original.event()).event());
 
-        let (before, after) = (original.record(), copied.record());
+        let before = original.record();
+        let after = copied.record();
         assert_eq!((after.key, after.value, after.time_ms), (before.key, before.value, BORN_MS));
         assert_eq!(after.headers[..users.len()], headers(&users));
         let keys =
