@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-VUOAPM3X.js";import{Kb as r,Kc as f,La as t,Qc as o,Sc as i}from"./chunk-R2QFNM4J.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};
