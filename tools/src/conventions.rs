@@ -10,7 +10,7 @@ const SHORT_FLAGS: [(char, &str); 3] = [('n', "namesrv"), ('o', "output"), ('y',
 const REPLACED_FLAGS: [&str; 8] =
     ["count", "max", "hours", "minutes", "seconds", "json", "force", "format"];
 const REPLACED_VERBS: [&str; 8] = ["set", "get", "save", "edit", "remove", "del", "rm", "ls"];
-const TIME_FLAGS: [&str; 4] = ["since", "until", "at", "to"];
+const TIME_FLAGS: [&str; 5] = ["since", "until", "at", "to", "timestamp"];
 
 /// Every command with its path. `admin` has the flags of RocketMQ's `mqadmin`.
 fn commands() -> Vec<(String, Command)> {
@@ -52,7 +52,10 @@ fn faults(arg: &Arg) -> Vec<&'static str> {
             value == "DURATION" && (!accepts(arg, "1h30m") || accepts(arg, "x")),
             "it must use the parser of durations",
         ),
-        (is_time && !TIME_FLAGS.contains(&long), "a time is --since, --until, --at or --to"),
+        (
+            is_time && !TIME_FLAGS.contains(&long),
+            "a time is --since, --until, --at or --to, or the --timestamp of a record",
+        ),
         (
             is_time && !["1h30m", "2026-07-30T12:00:00Z"].iter().all(|it| accepts(arg, it)),
             "it must use the parser of times",
