@@ -1,15 +1,16 @@
 //! Finds the topic that a name stands for, and the Kafka names of stored topics and groups.
 
+pub(crate) mod table;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join, join_all};
 use protocol::attributes::KAFKA_NAME;
 use protocol::body::{SubscriptionGroupWrapper, TopicConfig};
-use protocol::internal::is_of_proxies;
-use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
-use protocol::naming::{InvalidName, KAFKA_DEAD_LETTER_PREFIX, Name, is_kafka_topic};
+use protocol::naming::{InvalidName, Name, is_kafka_topic};
 use protocol::paging::{Pager, Table as _};
 
+pub use self::table::{KafkaNames, candidates};
 use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::masters::{QUERY_TIMEOUT, ask_each};
@@ -19,65 +20,6 @@ use crate::update::{put_group, put_topic};
 const LOOKUPS_MAX: usize = 32;
 /// The limit of an attribute's value. Only the coordinator can know a longer name of a group.
 const ATTRIBUTE_BYTES_MAX: usize = 255;
-/// The number of hexadecimal digits at the end of a shortened name.
-const HASH_DIGITS: usize = 16;
-
-/// The Kafka names of the topics and groups that are stored under other names. The keys are the stored names.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KafkaNames {
-    pub topics: BTreeMap<String, String>,
-    pub groups: BTreeMap<String, String>,
-}
-
-impl KafkaNames {
-    /// The Kafka name of a topic, if it differs. The retry and dead-letter topics of a group follow the group's name.
-    pub fn topic(&self, stored: &str) -> Option<String> {
-        let of_group = |prefix: &str, shown: &str| {
-            let group = self.groups.get(stored.strip_prefix(prefix)?)?;
-            Some(format!("{shown}{group}"))
-        };
-        let own = self.topics.get(stored).cloned();
-        own.or_else(|| of_group(DEAD_LETTER_PREFIX, KAFKA_DEAD_LETTER_PREFIX))
-            .or_else(|| of_group(RETRY_PREFIX, RETRY_PREFIX))
-    }
-
-    /// The Kafka name of a group, if it differs.
-    pub fn group(&self, stored: &str) -> Option<String> {
-        self.groups.get(stored).cloned()
-    }
-
-    /// Replaces the stored names in a sentence for people, such as a finding or the remark of a broker.
-    pub fn in_text(&self, text: &str) -> String {
-        let mut shown = String::with_capacity(text.len());
-        for piece in text.split_inclusive(is_separator) {
-            let word = piece.trim_end_matches(is_separator);
-            let name = self.topic(word).or_else(|| self.group(word));
-            shown += name.as_deref().unwrap_or(word);
-            shown += &piece[word.len()..];
-        }
-        shown
-    }
-
-    pub fn extend(&mut self, other: Self) {
-        self.topics.extend(other.topics);
-        self.groups.extend(other.groups);
-    }
-}
-
-fn is_separator(letter: char) -> bool {
-    !letter.is_ascii_alphanumeric() && !"%|_-".contains(letter)
-}
-
-/// The words of a text that may be the stored form of a Kafka name.
-pub fn candidates(text: &str) -> impl Iterator<Item = &str> {
-    let is_hash = |end: &str| end.len() == HASH_DIGITS && u64::from_str_radix(end, 16).is_ok();
-    text.split(is_separator).filter(move |word| {
-        let prefixes = [DEAD_LETTER_PREFIX, RETRY_PREFIX];
-        let own = prefixes.iter().find_map(|prefix| word.strip_prefix(prefix)).unwrap_or(word);
-        let is_shortened = own.rsplit_once('_').is_some_and(|(_, end)| is_hash(end));
-        (own.trim_end_matches('%').contains('%') || is_shortened) && !is_of_proxies(own)
-    })
-}
 
 impl From<InvalidName> for Error {
     fn from(error: InvalidName) -> Self {
@@ -198,32 +140,4 @@ impl Cluster {
 pub(crate) fn topic_entry(config: &TopicConfig) -> Option<(String, String)> {
     let name = Name::of_topic(&config.topic_name, &config.attributes);
     name.is_translated().then(|| (config.topic_name.clone(), name.to_string()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_whole_known_names_are_replaced_in_a_sentence() {
-        let hashed = Name::group("my app:v1").unwrap().into_stored();
-        let names = KafkaNames {
-            topics: [("a%t".to_owned(), "a.t".to_owned())].into(),
-            groups: [(hashed.clone(), "my app:v1".to_owned())].into(),
-        };
-
-        for (text, shown) in [
-            ("the topic `a%t` is 90% full", "the topic `a.t` is 90% full"),
-            ("a%t:0 a%t2 ns%a%t é a%t", "a.t:0 a%t2 ns%a%t é a.t"),
-            (&format!("{hashed}, %DLQ%{hashed}"), "my app:v1, .DLQ.my app:v1"),
-        ] {
-            assert_eq!(names.in_text(text), shown);
-        }
-    }
-
-    #[test]
-    fn ordinary_names_need_no_lookup() {
-        let text = "orders 90% %DLQ%billing EVENTBRIDGE%shop a%t %RETRY%a%g app_0123456789abcdef";
-        assert_eq!(Vec::from_iter(candidates(text)), ["a%t", "%RETRY%a%g", "app_0123456789abcdef"]);
-    }
 }

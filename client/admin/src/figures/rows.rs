@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::MissingBroker;
-use crate::names::KafkaNames;
+use crate::names::table::KafkaNames;
 use crate::topics::access::Access;
 
 /// The figures of all topics and groups of a cluster at one time.
