@@ -236,6 +236,10 @@ fn a_mirror_and_its_target_show_kafka_names() {
     wait_until("the offset", || shell.ok("group lag a.g", "").contains("a.t"));
     assert_prints(shell, &show, &[]);
     assert_prints(shell, "group list", &["a.g", "app:v1"]);
+    assert_prints(shell, "group lag a.g", &["a.t"]);
+
+    // The copy's queues are numbered when a Kafka client first uses it.
+    retry(|| target.client().leaders("a.t"));
     assert_prints(shell, "group lag a.g", &["a.t 0"]);
 }
 

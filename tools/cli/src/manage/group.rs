@@ -7,7 +7,7 @@ use admin::groups::{GroupPlan, GroupSpec, RETRIES};
 use admin::offsets::QueueLag;
 use clap_complete::engine::ArgValueCompleter;
 use protocol::kafka::COORDINATOR_TOPIC;
-use protocol::name::RETRY_PREFIX;
+use protocol::name::retry_group;
 
 use super::common::{Args, Attributes, Common, Output};
 use super::{dead_letters, reset};
@@ -169,7 +169,14 @@ async fn show(admin: &Admin, common: &Common, group: &str) -> Result<Output, Fai
 }
 
 fn lag_table(common: &Common, mut lags: Vec<QueueLag>) -> Table {
-    if lags.iter().all(|lag| lag.partition.is_none()) {
+    let has_partitions = lags.iter().any(|lag| lag.partition.is_some());
+    if common.output.is_for_people() {
+        // A mirror gives each group a retry topic, which Kafka's consumers never use.
+        let is_of_kafka = |group: &str| has_partitions || names::typed_group(group) != group;
+        lags.retain(|lag| lag.end > 0 || !retry_group(&lag.topic).is_some_and(is_of_kafka));
+    }
+
+    if !has_partitions {
         let columns =
             "topic broker queue consumed end lag behindSeconds | client lastConsumed deletedUnread";
         return Table::of(columns, &lags);
@@ -180,8 +187,6 @@ fn lag_table(common: &Common, mut lags: Vec<QueueLag>) -> Table {
         return Table::of(columns, &lags);
     }
 
-    // A mirror gives each group a retry topic, which Kafka's consumers never use.
-    lags.retain(|lag| lag.end > 0 || !lag.topic.starts_with(RETRY_PREFIX));
     lags.sort_by_key(|lag| (lag.topic.clone(), lag.partition));
     let columns = match lags.iter().all(|lag| lag.partition == Some(lag.queue)) {
         true => {
