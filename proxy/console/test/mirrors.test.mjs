@@ -52,7 +52,7 @@ test("one form creates a mirror and its connection, and the page shows what is c
   await tab.fill("Source site", "beijing");
   await tab.fill("Source nameservers", source.nameserver);
   await tab.fill("Target site", "singapore");
-  await tab.fill("Topics", "order.*");
+  await tab.fill("Topics", "order[0-9]*");
   await tab.click("Check connections");
   await tab.page.getByLabel("Topics", { exact: true }).and(tab.page.locator("[aria-invalid=true]:focus")).waitFor();
   await tab.fill("Topics", "order*");
