@@ -1,7 +1,6 @@
 // A change through the HTTP API is also recorded as the requests that the proxy sent to brokers. This joins the two.
 import { storedName } from "../api/kafkaNames";
-import { withShownNames } from "../api/names";
-import { decode } from "../frame/router";
+import { decode } from "../frame/segment";
 import type { Schema } from "../kit";
 
 type Change = Schema<"ClusterChange">;
@@ -37,10 +36,6 @@ function causes(http: Change, part: Change): boolean {
     return [...part.object.split(/[\s=,:]/), ...part.servers].some((one) => spellings.includes(one));
   });
 }
-
-/** An operation without the escapes of its path, and with the Kafka names of its topic and its group. */
-export const shownOperation = (operation: string) =>
-  operation.replace(/(?<=\/)[^/]+/g, (segment) => withShownNames(decode(segment)));
 
 /** Moves each request to a broker into the row of the nearest HTTP request that causes it. */
 export function fold(changes: readonly Change[]): Row[] {

@@ -1,5 +1,7 @@
 // Recent administrative changes, elections and restarts.
+
 import { ChevronRight, History } from "lucide-preact";
+import { decode } from "../frame/segment";
 import {
   Badge,
   changeLabel,
@@ -17,7 +19,11 @@ import {
 } from "../kit";
 import en from "../texts/changes.en";
 import zh from "../texts/changes.zh";
-import { type Row as Change, fold, shownOperation } from "./fold";
+import { type Row as Change, fold } from "./fold";
+
+/** An operation without the escapes of its path, and with the Kafka names of its topic and its group. */
+const shownOperation = (operation: string) =>
+  operation.replace(/(?<=\/)[^/]+/g, (segment) => withShownNames(decode(segment)));
 
 const t = texts(en, zh);
 

@@ -2,6 +2,7 @@
 import { computed, signal } from "@preact/signals";
 import { shownName } from "../api/names";
 import { moved } from "./moved";
+import { decode } from "./segment";
 
 export type Params = Record<string, string | number | boolean | null | undefined>;
 
@@ -24,15 +25,6 @@ function presentAddress(): string {
   const to = moved(path, params);
   if (to) history.replaceState(null, "", href(to.path, { ...Object.fromEntries(params), ...to.changes }));
   return location.hash;
-}
-
-export function decode(segment: string): string {
-  try {
-    return decodeURIComponent(segment);
-  } catch {
-    // An address that was typed by hand can contain a name such as %DLQ%billing without encoding.
-    return segment;
-  }
 }
 
 /**
