@@ -42,7 +42,7 @@ use super::changes::MasterChanges;
 use super::commands::{ack, batch_ack, popped, popped_lite, pulled, send_command, stored};
 use super::directory::{BrokerDirectory, Brokers};
 use super::membership::Membership;
-use super::partitions::{PartitionTable, TABLE_PERIOD};
+use super::partition_table::{PartitionTable, TABLE_PERIOD};
 use super::route::Route;
 use super::waiting::LongPollPools;
 use crate::handle::Handle;

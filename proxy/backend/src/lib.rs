@@ -14,6 +14,7 @@ pub mod local;
 mod membership;
 pub mod message_types;
 pub mod overdue;
+mod partition_table;
 pub mod partitions;
 pub mod route;
 pub mod waiting;

@@ -9,7 +9,7 @@ use protocol::body::known_groups::KnownGroups;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::topic::GetTopicConfig;
-use protocol::kafka::placement::{Partitions, has_kafka_placement};
+use protocol::kafka::placement::has_kafka_placement;
 use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -19,91 +19,18 @@ use tokio::time::timeout;
 
 use crate::append::AppendError;
 use crate::cluster::Cluster;
+use crate::partition_table::Doubt;
+pub use crate::partition_table::{PartitionTable, TABLE_PERIOD};
 use crate::route::Route;
-use crate::{Backend, Entry, refused};
+use crate::{Backend, refused};
 
-/// How long a partition table is used. No broker refuses a message for the old partition of a key, so only a new
-/// lookup finds added partitions.
-pub const TABLE_PERIOD: Duration = Duration::from_secs(1);
 /// A master that takes longer to answer counts as down.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The route of a topic, with the numbers that Kafka's clients have for its queues.
-#[derive(Debug)]
-pub struct PartitionTable {
-    pub route: Arc<Route>,
-    /// It is empty for a static topic, and before a Kafka client has used the topic.
-    pub record: TopicRecord,
-    pub partitions: Partitions,
-    doubt: Option<Doubt>,
-}
-
-/// Why the numbers of a route may not be those of Kafka's clients.
-#[derive(Debug)]
-enum Doubt {
-    /// The topic has no record, and these broker groups outside its route may have queues of it.
-    Absent(Vec<String>),
-    /// The topic has a record, which the user may not read.
-    Hidden,
-}
 
 /// A value in [`CONFIG_TOPIC`].
 #[derive(Deserialize)]
 struct Change {
     value: Option<TopicRecord>,
-}
-
-impl PartitionTable {
-    fn new(route: Arc<Route>, record: TopicRecord, doubt: Option<Doubt>) -> Arc<Self> {
-        let groups = route.brokers.iter().map(|holder| (&*holder.broker, holder.read_queues));
-        let partitions = match route.leaders.len() {
-            0 => Partitions::of_groups(record.clone(), groups),
-            queues => Partitions::of_static(queues),
-        };
-        Arc::new(Self { route, record, partitions, doubt })
-    }
-
-    /// Fails unless the numbers of all partitions are certain. `is_known` tells whether the caller remembers the queues
-    /// of a broker group that the route lacks.
-    pub fn require_numbers(&self, is_known: impl Fn(&str) -> bool) -> Result<(), Failed> {
-        match &self.doubt {
-            None => Ok(()),
-            Some(Doubt::Absent(groups)) => {
-                let Some(group) = groups.iter().find(|group| !is_known(group)) else {
-                    return Ok(());
-                };
-                let remark = format!(
-                    "the partition of a key is unknown while the broker group `{group}` has no master; try again"
-                );
-                Err(refused(ReplyCode::ServiceNotAvailable, remark))
-            }
-            Some(Doubt::Hidden) => {
-                let remark = format!(
-                    "the partition of a key is unknown; the user needs Get on Topic:{CONFIG_TOPIC}"
-                );
-                Err(refused(ReplyCode::NoPermission, remark))
-            }
-        }
-    }
-
-    /// The index into [`Route::brokers`] and the queue id for the key of a message, if it has one. Fails while that
-    /// partition is down, because a key must not go to another.
-    pub fn queue_of(&self, entry: &Entry) -> Result<Option<(usize, i32)>, Failed> {
-        let Some((broker, queue_id)) = self.partitions.place(&entry.properties, &entry.body) else {
-            return Ok(None);
-        };
-        self.require_numbers(|_| false)?;
-        let broker = self.route.leader(queue_id).unwrap_or(broker);
-
-        let Some(holder) = self.route.brokers.iter().position(|holder| holder.broker == broker)
-        else {
-            let remark = format!(
-                "messages with this key must go to queue {queue_id} of a broker group that has no master; try again"
-            );
-            return Err(refused(ReplyCode::ServiceNotAvailable, remark));
-        };
-        Ok(Some((holder, queue_id)))
-    }
 }
 
 impl Backend {
