@@ -43,7 +43,7 @@ pub(crate) enum Breadth {
     All,
 }
 
-/// Why somebody may not do something.
+/// The reason why a request is denied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("User:{user} has no permission to access {resource} from {source_ip}, {why} {}", needed(.actions))]
 pub struct Denied {

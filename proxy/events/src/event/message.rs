@@ -27,7 +27,7 @@ const KAFKA_PREFIX: &str = "ce_";
 const KAFKA_CONTENT_TYPE: &str = "content-type";
 /// Begins the attributes in the copy of a Kafka record. Such properties are not headers, so the copy gains none.
 const HIDDEN_PREFIX: &str = "KAFKA_CE_";
-/// The type of a message that nobody sent as an event.
+/// The type of a plain message, which was not sent as an event.
 pub const PLAIN: &str = "rocketmq.message";
 /// Begins the properties that describe one delivery or one stored form of an event.
 const OWN_PREFIX: &str = "EB_";
@@ -190,7 +190,7 @@ impl Event {
         self.record.as_ref()?.time_ms
     }
 
-    /// Whether nobody sent this as an event.
+    /// Whether the event stands for a plain message.
     fn is_plain(&self) -> bool {
         self.kind == PLAIN
     }

@@ -1,4 +1,4 @@
-//! What a connection has shown about its client.
+//! The description of a client, collected from the requests of its connection.
 
 use std::collections::BTreeSet;
 

@@ -49,8 +49,8 @@ struct Message<'a> {
 impl Event {
     /// Reads the event in a stored message. `value` is its body without the trailer, and decompressed.
     ///
-    /// `topic` is for messages that nobody meant as events: they are events of the type `rocketmq.message` with their
-    /// body as the data.
+    /// A plain message becomes an event of the type `rocketmq.message`, with its body as the data and `topic` in its
+    /// source.
     pub fn from_record(topic: &str, record: &Record<'_>, value: Bytes) -> Result<Self, EventError> {
         let mut message = Message::new(record.properties, record.body).0;
         message.value = value;
@@ -177,7 +177,7 @@ impl<'a> Message<'a> {
         Ok(event)
     }
 
-    /// Returns `None` if nobody meant the message as an event.
+    /// Returns `None` for a plain message.
     fn cloud_event(&self) -> Option<Result<Event, EventError>> {
         if self.hidden_id.is_some() {
             return None;

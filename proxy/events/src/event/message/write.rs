@@ -274,7 +274,7 @@ impl Event {
                 (_, KEYS) if is_kafka => {}
                 (_, HOPS) if is_kafka => hide(hidden, name, value),
                 (Binding::Document, _) | (Binding::Hidden, TAGS | PARTITION_KEY) => {}
-                // Whoever gets the message finds what its producer set.
+                // The user properties of a plain message keep their names.
                 _ if self.is_plain() && is_users(name) => headers.put(name.into(), value.into()),
                 (Binding::Hidden, _) => hide(hidden, name, value),
                 (Binding::Headers(KAFKA_PREFIX), _) if self.is_taken_from_record(name, value) => {}
