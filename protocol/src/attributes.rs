@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::retention::{Retention, Time};
+
 /// One attribute.
 #[derive(Debug)]
 pub struct Attribute {
@@ -41,8 +43,17 @@ pub const CLEANUP_POLICY: &str = "cleanup.policy";
 /// Whether a batch is one record.
 pub const QUEUE_TYPE: &str = "queue.type";
 
-/// The hours for which the object store keeps the messages of a topic.
+/// The age at which a message expires, or -1 for no limit; see [`crate::retention`].
+pub const RETENTION_MS: &str = "retention.ms";
+/// The size of the newest messages that each queue keeps, or -1 for no limit.
+pub const RETENTION_BYTES: &str = "retention.bytes";
+/// RocketMQ's spelling of [`RETENTION_MS`], in hours.
 pub const RESERVE_TIME: &str = "reserve.time";
+
+/// The number of replicas that must have a message before a send is confirmed.
+pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+/// The maximum size of a message.
+pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
 /// The name of the mirror that keeps a topic read-only. Brokers then accept only copies for the topic.
 pub const MIRROR_READ_ONLY: &str = "mirror.read.only";
@@ -59,7 +70,7 @@ pub const KEY_PARTITIONER: &str = "key.partitioner";
 pub const COMPACTION_LAG_MS: &str = "compaction.lag.ms";
 /// The age after which a value of a compacted topic is deleted with its log file.
 pub const COMPACTION_RETENTION_MS: &str = "compaction.retention.ms";
-/// With `true`, all messages that are not purged are written again before their log file is deleted.
+/// With `true`, another spelling of -1 for [`RETENTION_MS`].
 pub const RETENTION_UNLIMITED: &str = "retention.unlimited";
 
 /// The value of a numeric attribute.
@@ -77,8 +88,7 @@ pub fn compaction_lag_ms(attributes: &BTreeMap<String, String>) -> i64 {
 
 /// Whether a topic keeps all its messages until they are purged.
 pub fn is_unlimited(attributes: &BTreeMap<String, String>) -> bool {
-    attributes.get(RETENTION_UNLIMITED).is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        && !is_compacted(attributes)
+    Retention::of(attributes).time == Time::Unlimited
 }
 
 /// The retention that a topic sets for itself with [`RESERVE_TIME`]. A negative value selects that of the broker.
@@ -94,7 +104,7 @@ pub fn is_compacted(attributes: &BTreeMap<String, String>) -> bool {
 }
 
 /// Attributes of topics.
-pub static TOPIC: [Attribute; 12] = [
+pub static TOPIC: [Attribute; 16] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
     fixed(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
     attribute(
@@ -119,6 +129,10 @@ pub static TOPIC: [Attribute; 12] = [
     attribute(COMPACTION_LAG_MS, Values::Range(0, i64::MAX)),
     attribute(COMPACTION_RETENTION_MS, Values::Range(0, i64::MAX)),
     attribute(RETENTION_UNLIMITED, Values::Flag),
+    attribute(RETENTION_MS, Values::Range(-1, i64::MAX)),
+    attribute(RETENTION_BYTES, Values::Range(-1, i64::MAX)),
+    attribute(MIN_INSYNC_REPLICAS, Values::Range(1, i32::MAX as i64)),
+    attribute(MAX_MESSAGE_BYTES, Values::Range(0, i32::MAX as i64)),
 ];
 
 /// Attributes of groups.

@@ -30,6 +30,7 @@ pub mod recall;
 pub mod record;
 pub mod reply;
 pub mod request;
+pub mod retention;
 pub mod spelling;
 pub mod sql;
 pub mod whole_batch;

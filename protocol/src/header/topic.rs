@@ -6,6 +6,10 @@ use crate::{header, name};
 /// and the broker must lead each queue. In `ImportRecords`, it stores each record at its own queue offset.
 pub const KEEP_OFFSETS: &str = "keepOffsets";
 
+/// A field of FerroMQ beside the requests that create or change topics. With `true`, the attributes are those of the same
+/// topic on another broker, and are stored as they are: a `reserve.time` that stands alone does not become a limit.
+pub const IS_COPY: &str = "isCopy";
+
 header! {
     pub struct CreateTopic {
         pub topic: String,
