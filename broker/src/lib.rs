@@ -3,6 +3,7 @@
 pub mod admin;
 mod backup;
 pub mod dead_letters;
+mod expiry;
 pub mod figures;
 pub mod history;
 mod kafka_groups;

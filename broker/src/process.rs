@@ -163,6 +163,7 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
 pub(crate) async fn open_store(config: &Config, ports: &Ports) -> anyhow::Result<Arc<Store>> {
     let mut settings = config.store_settings();
     settings.tier = tiering::settings(config, ports.current.clone(), ports.current.counts.clone())?;
+    settings.owner = Some(ports.current.clone());
     let store = spawn_blocking(move || Store::open(settings)).await??;
     ports.hold_log(&store);
     if let Err(error) = in_place(|| Epochs::fit_to_log(store.root(), store.appended_position())) {
@@ -300,28 +301,34 @@ pub(crate) async fn serve(
         }
         tokio::spawn(read_on(broker.clone()))
     } else {
-        serving.spawn(delay::deliver::run(broker.clone()).boxed());
-        serving.spawn(delay::save_index::run(broker.clone()).boxed());
-        serving.spawn(compaction::run(broker.clone()).boxed());
-        serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
-        serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
-        serving.spawn(broker_core::placement::run(broker.clone()).boxed());
-        serving.spawn(crate::known_groups::run(broker.clone()).boxed());
-        serving.spawn(replica::second_master::run(broker.clone()).boxed());
-        serving.spawn(broker_core::moved::run(broker.clone()).boxed());
-        serving.spawn(broker_core::consume::subscribed::run(broker.clone()).boxed());
-        serving.spawn(broker_core::deleted_unread::run(broker.clone()).boxed());
-        serving.spawn(crate::history::run(broker.clone()).boxed());
-        serving.spawn(transaction::check::run(broker.clone()).boxed());
-        serving.spawn(write_pops(broker.clone()).boxed());
-        serving.spawn(lite::expiry::run(broker.clone()).boxed());
-        let for_pops = broker.clone();
-        serving.spawn_blocking(move || load_in_background(&for_pops));
+        spawn_master_tasks(&broker, &mut serving);
         ports.hold.lock().take();
         tokio::spawn(write_files(broker.clone(), root))
     };
     let (calls, current) = (calls.drop_guard(), ports.current.clone());
     Ok(Running { broker, current, address, workers, serving, calls, files, leading })
+}
+
+/// Starts the background work that only a master does.
+fn spawn_master_tasks(broker: &Arc<Broker>, serving: &mut JoinSet<()>) {
+    serving.spawn(delay::deliver::run(broker.clone()).boxed());
+    serving.spawn(delay::save_index::run(broker.clone()).boxed());
+    serving.spawn(compaction::run(broker.clone()).boxed());
+    serving.spawn(crate::expiry::run(broker.clone()).boxed());
+    serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
+    serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
+    serving.spawn(broker_core::placement::run(broker.clone()).boxed());
+    serving.spawn(crate::known_groups::run(broker.clone()).boxed());
+    serving.spawn(replica::second_master::run(broker.clone()).boxed());
+    serving.spawn(broker_core::moved::run(broker.clone()).boxed());
+    serving.spawn(broker_core::consume::subscribed::run(broker.clone()).boxed());
+    serving.spawn(broker_core::deleted_unread::run(broker.clone()).boxed());
+    serving.spawn(crate::history::run(broker.clone()).boxed());
+    serving.spawn(transaction::check::run(broker.clone()).boxed());
+    serving.spawn(write_pops(broker.clone()).boxed());
+    serving.spawn(lite::expiry::run(broker.clone()).boxed());
+    let for_pops = broker.clone();
+    serving.spawn_blocking(move || load_in_background(&for_pops));
 }
 
 /// Reads the state that a master does not need for its first request.

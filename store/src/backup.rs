@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
+use crate::kept::copy::KeptFiles;
 use crate::log::replication::{LogFile, QueueEnd};
 use crate::retention::hold::Hold;
 use crate::shared::{Core, Store};
@@ -29,6 +30,8 @@ pub struct BackupView {
     pub offsets: Vec<u8>,
     /// The objects of tiered storage that precede `files`.
     pub archive: Archive,
+    /// The kept files that precede `files`.
+    pub kept: KeptFiles,
 }
 
 impl Store {
@@ -55,6 +58,7 @@ impl Store {
         });
         // The time is read afterwards, so that it covers every object that the list lacks.
         let archive = core.archive_before(start)?;
+        let kept = self.kept_files();
         Ok(BackupView {
             hold,
             files: files.map(|it| LogFile { base: it.base, bytes: it.bytes }).collect(),
@@ -63,6 +67,7 @@ impl Store {
             trimmed_ms: core.holds.trimmed_ms.load(Ordering::Acquire),
             offsets: ends::encode(offsets),
             archive,
+            kept,
         })
     }
 }

@@ -39,6 +39,7 @@ impl Store {
         self.core.durable.stop();
         self.core.allocator.stop();
         self.core.sleep.stop();
+        self.core.kept.tier.sleep.stop();
         if let Some(tier) = &self.core.tier {
             tier.sleep.stop();
         }

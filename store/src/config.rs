@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::tier::settings::Settings;
+use crate::tier::settings::{Owner, Settings};
 
 const MIB: u64 = 1 << 20;
 
@@ -59,6 +59,8 @@ pub struct Config {
     pub clock: Clock,
     /// The object store to which closed log files are uploaded, if any.
     pub tier: Option<Settings>,
+    /// The source of the topics' retention. Without one, no message outlives its log file, and no kept file expires.
+    pub owner: Option<Arc<dyn Owner>>,
 }
 
 impl Config {
@@ -89,6 +91,7 @@ impl Config {
             disk: Disk::real(),
             clock,
             tier: None,
+            owner: None,
         }
     }
 }

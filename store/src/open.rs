@@ -10,6 +10,8 @@ use crate::close::TIER_THREAD;
 use crate::config::Config;
 use crate::error::OpenError;
 use crate::index::keys::Keys;
+use crate::kept::load::drop_truncated;
+use crate::kept::state::Kept;
 use crate::log::append::Origin;
 use crate::log::confirmed::Confirmed;
 use crate::log::durable::Durable;
@@ -52,6 +54,7 @@ impl Store {
         spawn("store-allocator", |core| core.allocator.run())?;
         if core.config.maintenance {
             spawn("store-keeper", Core::run_maintenance)?;
+            spawn("store-cleaner", Core::run_cleaner)?;
         }
         if core.tier.is_some() {
             spawn(TIER_THREAD, Core::run_tier)?;
@@ -120,7 +123,10 @@ impl Core {
             disk_monitor: DiskMonitor::new(&config),
             abort,
             opened_at: 0,
+            has_objects: AtomicBool::new(tier.is_some()),
             tier,
+            kept: Kept::new(&config),
+            expiries: AtomicU64::new(0),
             _lock: lock,
             config,
         };
@@ -136,6 +142,7 @@ impl Core {
         }
         self.take_over_stock_queues()?;
         self.open_tier().map_err(OpenError::io("read", &self.config.root))?;
+        self.open_kept().map_err(OpenError::io("read", &self.kept.folder))?;
         self.observe();
         self.check_reserve();
         Ok(())
@@ -154,6 +161,9 @@ impl Core {
     fn recover(&mut self) -> Result<(), OpenError> {
         let min = self.segments.min_position();
         let cut = truncation::wanted(&self.config.root)?;
+        if let Some(cut) = cut {
+            drop_truncated(&self.kept, cut).map_err(OpenError::io("write", &self.kept.folder))?;
+        }
         let covered = {
             let mut state = self.state.lock();
             let covered = self.load(&mut state).map_err(OpenError::io("read", state.path()))?;

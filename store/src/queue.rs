@@ -9,6 +9,7 @@ pub(crate) mod light;
 mod offsets;
 mod purge;
 mod seal;
+pub(crate) mod sizes;
 mod tail;
 mod times;
 
@@ -124,6 +125,8 @@ pub(crate) struct State {
     pub(crate) min: i64,
     /// The queue's oldest offset in the object store, or `i64::MAX` if there is none.
     pub(crate) remote_min: i64,
+    /// The same for the kept files.
+    pub(crate) kept_min: i64,
     /// The messages before this offset are still stored, but cannot be read.
     pub(crate) purged: i64,
     /// The queue's minimum offset as last saved in the state file.
@@ -147,6 +150,7 @@ impl Default for State {
         State {
             min: 0,
             remote_min: i64::MAX,
+            kept_min: i64::MAX,
             purged: 0,
             saved_min: 0,
             tail_base: 0,
@@ -163,7 +167,7 @@ impl Default for State {
 impl State {
     /// The oldest readable offset, on the local disk or in the object store.
     pub(crate) fn oldest(&self) -> i64 {
-        self.min.min(self.remote_min).max(self.purged_end())
+        self.min.min(self.remote_min).min(self.kept_min).max(self.purged_end())
     }
 
     /// The offset after the last purged message.

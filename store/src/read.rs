@@ -35,9 +35,9 @@ impl Store {
     ) -> io::Result<Read> {
         let mut attempts = 1;
         loop {
-            if let Some(tier) = &self.core.tier
+            if self.core.has_objects()
                 && let Some(read) =
-                    self.core.read_remote(tier, queue, offset, limits, access, &mut filter)?
+                    self.core.read_remote(queue, offset, limits, access, &mut filter)?
             {
                 return Ok(read);
             }
@@ -75,13 +75,17 @@ impl Store {
     }
 
     /// The record at an offset below [`Store::next_offset`], even if the replicas have not confirmed it. Returns `None`
-    /// if the local log has no message at that offset.
+    /// if neither the log nor a kept file has a message at that offset.
     pub fn appended_message(
         &self,
         queue: QueueRef,
         offset: i64,
         access: Access,
     ) -> Result<Option<Bytes>, ReadError> {
+        if self.core.has_objects() && offset < self.local_min_offset(queue) {
+            return self.core.kept_message(queue, offset, access);
+        }
+
         let (queue, mut bytes) = (self.core.queues.queue(queue), Vec::new());
         let first = self.core.units_before(queue, &queue.next, offset, 1, access, &mut bytes)?;
         let unit = units(&bytes).next().filter(|unit| first == Some(offset) && !unit.is_hole());
@@ -170,9 +174,31 @@ impl Store {
             && units(&bytes).any(|unit| !unit.is_hole() && unit.position < new_from)
     }
 
-    /// The oldest offset of a queue that lies on the local disk.
+    /// The oldest offset of a queue that is read from the log.
     pub fn local_min_offset(&self, queue: QueueRef) -> i64 {
         self.core.queues.queue(queue).state.lock().min
+    }
+
+    /// The offset from which the local disk has every message of a queue, in the log or in kept files.
+    pub fn disk_min_offset(&self, queue: QueueRef) -> i64 {
+        let queue = self.core.queues.queue(queue);
+        let mut first = {
+            let state = queue.state.lock();
+            if state.kept_min >= state.min {
+                return state.min;
+            }
+            state.min
+        };
+
+        let catalog = self.core.kept.tier.catalog.read();
+        for span in catalog.spans(&self.core.queues.topic(queue).name, queue.queue_id).iter().rev()
+        {
+            if span.end < first {
+                break;
+            }
+            first = first.min(span.first);
+        }
+        first
     }
 }
 
@@ -201,7 +227,7 @@ impl Core {
             return Ok(Read { status, next_offset, ..read });
         }
         // If retention deletes the local file during the read, the caller retries from the object store.
-        let has_moved = || self.tier.is_some() && queue.state.lock().min > offset;
+        let has_moved = || self.has_objects() && queue.state.lock().min > offset;
         let mut runs: SmallVec<[Run; 4]> = SmallVec::new();
         match self.choose(queue, limits, access, filter, &mut read, &mut runs) {
             Ok(()) => {}
@@ -386,13 +412,8 @@ impl Core {
         access: Access,
     ) -> Result<Option<Bytes>, ReadError> {
         let Some(segment) = self.segments.find(position).filter(|_| position < appended) else {
-            if self.tier.is_none() || position >= self.segments.min_position() {
-                return Ok(None);
-            }
-            if access == Access::Cached {
-                return Err(ReadError::Cold);
-            }
-            return Ok(self.remote_message_at(position)?);
+            let is_old = position < self.segments.min_position();
+            return if is_old { self.object_message_at(position, access) } else { Ok(None) };
         };
         let end = appended.min(segment.end());
         let found = if position >= self.hot_from() {
@@ -402,10 +423,12 @@ impl Core {
         } else {
             self.read_record(&segment, position, end, access)?
         };
-        Ok(found.filter(|bytes| {
+        let found = found.filter(|bytes| {
             let whole = Record::decode(bytes);
             whole.is_ok_and(|(record, _)| u64::try_from(record.physical_offset) == Ok(position))
-        }))
+        });
+        // An adopted message has a position in the log, but only its kept file has it with that position.
+        found.map_or_else(|| self.kept_message_at(position, access), |bytes| Ok(Some(bytes)))
     }
 
     pub(crate) fn read_record(

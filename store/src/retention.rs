@@ -13,6 +13,8 @@ use tracing::{info, warn};
 
 use crate::config::{DiskSpace, Retention};
 use crate::index::keys::KeyItem;
+use crate::kept::select::Scope;
+use crate::kept::sweep::Sweep;
 use crate::log::end::STORE_TIME_LEAD_MAX_MS;
 use crate::log::segment::Segment;
 use crate::queue::files::Extent;
@@ -38,6 +40,15 @@ pub enum Cleaning {
 pub struct CleanupResult {
     pub files: usize,
     pub bytes: u64,
+}
+
+/// The oldest log files that one step of a cleanup deletes.
+#[derive(Debug, Default)]
+struct Selection {
+    /// The files, each with the messages that outlive it.
+    files: Vec<(Arc<Segment>, Scope)>,
+    /// Whether messages that have not expired must go, because the disk is nearly full.
+    is_forced: bool,
 }
 
 /// A closed log file that retention may delete.
@@ -152,7 +163,11 @@ impl Store {
 
     /// Runs retention once, which deletes log files and their queue and key entries. Reads and writes the disk.
     pub fn delete_expired(&self, cleaning: Cleaning, now_ms: i64) -> io::Result<CleanupResult> {
-        self.core.delete_expired(cleaning, u64::MAX, now_ms)
+        self.core.tidy_kept(now_ms);
+        self.core.unwrap_messages()?;
+        let cleaned = self.core.delete_expired(cleaning, u64::MAX, now_ms);
+        self.core.note_largest(self.core.is_short_of_space())?;
+        cleaned
     }
 
     /// Changes how long messages are kept.
@@ -180,7 +195,42 @@ impl Core {
     ) -> io::Result<CleanupResult> {
         let hour = self.config.clock.hour(now_ms);
         let due = cleaning == Cleaning::Manual || self.retention.lock().hours.contains(&hour);
+
+        let is_short = self.is_short_of_space();
+        let default_ms = if due || is_short { self.retention.lock().reserved_ms } else { i64::MAX };
+        if let Err(error) = self.sweep(Sweep { now_ms, default_ms, is_short }) {
+            warn!(%error, "cannot free the space of expired messages in the kept files");
+        }
         self.delete_before(u64::MAX, held, due, now_ms)
+    }
+
+    /// Whether the disk is so full that expired messages are deleted at any hour.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        let clean_ratio = self.retention.lock().clean_ratio;
+        let is_above = |room: DiskSpace| room.used_ratio() > clean_ratio;
+        self.disk_monitor.room().is_some_and(is_above) || self.disk_monitor.full().is_some()
+    }
+
+    /// Whether the disk is so full that messages may be deleted before they expire.
+    fn is_crowded(&self) -> bool {
+        let force_ratio = self.retention.lock().force_ratio;
+        self.disk_monitor
+            .room()
+            .zip(force_ratio)
+            .is_some_and(|(room, ratio)| room.used_ratio() > ratio)
+    }
+
+    /// Deletes the oldest log files if most of their messages have expired.
+    fn delete_sparse(&self, held: u64, now_ms: i64) -> io::Result<CleanupResult> {
+        let all = self.segments.all();
+        let closed = &all[..all.len().saturating_sub(1)];
+        let count = self.sparse_files(closed, self.is_short_of_space())?;
+        let Some(end) = closed[..count].last().map(|last| last.end()) else {
+            return Ok(CleanupResult::default());
+        };
+
+        drop(all);
+        self.delete_before(end, held, false, now_ms)
     }
 
     /// Continues a cleanup that a hold has stopped, if the hold has moved and disk space is low. It deletes only files that
@@ -193,7 +243,7 @@ impl Core {
         self.delete_before(end, held, false, now_ms)
     }
 
-    /// Deletes the files that [`plan`] selects, up to the log position `end`.
+    /// Deletes the files that [`Core::select_files`] selects, up to the log position `end`.
     fn delete_before(
         &self,
         end: u64,
@@ -201,60 +251,107 @@ impl Core {
         due: bool,
         now_ms: i64,
     ) -> io::Result<CleanupResult> {
-        let _cleaning = self.cleaning.lock();
-        self.holds.postponed.store(0, Ordering::Release);
-        let retention = self.retention.lock().clone();
+        let end = end.min(self.durable.appended());
+        let mut cleaned = CleanupResult::default();
+        loop {
+            let _cleaning = self.cleaning.lock();
+            self.holds.postponed.store(0, Ordering::Release);
+            let Selection { mut files, is_forced } =
+                self.select_files(cleaned.files, due, now_ms)?;
+            files.retain(|(segment, _)| segment.end() <= end);
+
+            // The kept messages are older than those in the log.
+            if is_forced && self.evict(now_ms)? {
+                self.observe();
+                continue;
+            }
+
+            let before = cleaned.files;
+            let unlinked = self.unlink(&files, held.min(self.holds.first()), &mut cleaned);
+            let deleted = cleaned.files - before;
+            if let Some(position) = files[..deleted].last().map(|(segment, _)| segment.end()) {
+                // The disk space is freed only when the files are closed.
+                drop(files);
+                self.forget_files(deleted, position)?;
+            }
+
+            // A kept file takes a part of the freed space, so the next files are selected anew.
+            let has_kept = unlinked?;
+            if !has_kept {
+                return Ok(cleaned);
+            }
+        }
+    }
+
+    /// Selects the files whose time is over, or else those that have mostly expired, or else those that a full disk
+    /// needs. `done` is the number of files that this cleanup has already deleted.
+    fn select_files(&self, done: usize, due: bool, now_ms: i64) -> io::Result<Selection> {
+        let mut retention = self.retention.lock().clone();
+        retention.files_per_round = retention.files_per_round.saturating_sub(done);
         let all = self.segments.all();
+        // The last log file is still being written. A new replica has none while it replaces its first file.
+        let Some((last, closed)) = all.split_last() else { return Ok(Selection::default()) };
+
         let first_time = |file: usize| all[file].first_time();
         let newest = newest(all.len(), retention.files_per_round, first_time, now_ms);
-        // The last log file is still being written. A new replica has none while it replaces its first file.
-        let Some((last, closed)) = all.split_last() else { return Ok(CleanupResult::default()) };
         let candidates: Vec<_> = closed
             .iter()
             .zip(newest)
             .map(|(segment, newest_ms)| Candidate { bytes: segment.bytes, newest_ms })
             .collect();
+
         let has_space = self.allocator.has_space(last.end());
         let next_bytes = if has_space { 0 } else { self.config.segment_bytes };
         let room = self.disk_monitor.room();
-        let count = plan(&candidates, &retention, room, next_bytes, due, now_ms);
-        let count = all[..count].partition_point(|segment| segment.end() <= end);
-        let mut cleaned = CleanupResult::default();
-        let unlinked = self.unlink(&all[..count], held.min(self.holds.first()), &mut cleaned);
-        if cleaned.files > 0 {
-            let position = all[cleaned.files].base;
-            self.holds.trimmed_ms.fetch_max(self.log.lock().store_timestamp, Ordering::AcqRel);
-            self.note_discarded();
-            // Trim the queues first, while the files are still open. A reader skips a message whose file is gone, and uses
-            // the object store only for offsets below the queue's minimum.
-            self.trim_queues(position);
-            for _ in 0..cleaned.files {
-                self.segments.pop_front();
-            }
-            // The disk space is freed only when the files are closed.
-            drop(all);
-            self.keys.forget_before(position)?;
-            self.observe();
+        let needed = plan(&candidates, &retention, room, next_bytes, due, now_ms);
+        let expired = plan(
+            &candidates,
+            &Retention { force_ratio: None, ..retention },
+            room,
+            next_bytes,
+            due,
+            now_ms,
+        );
+        let sparse = self.sparse_files(closed, needed > expired || self.is_short_of_space())?;
+        if sparse > 0 && expired == 0 {
+            let files = closed[..sparse].iter().map(|segment| (segment.clone(), Scope::Unexpired));
+            return Ok(Selection { files: files.collect(), is_forced: false });
         }
-        unlinked.map(|()| cleaned)
+
+        let is_forced = sparse == 0 && (needed > expired || self.is_crowded());
+        let files = closed.iter().zip(candidates).map(|(segment, file)| {
+            let age_ms = file.newest_ms.map_or(0, |newest_ms| now_ms.saturating_sub(newest_ms));
+            (segment.clone(), Scope::Promised { age_ms })
+        });
+        Ok(Selection {
+            files: files.take(if is_forced { needed } else { expired }).collect(),
+            is_forced,
+        })
     }
 
-    /// Unlinks log files in order, and stops at the first one that is still needed.
+    /// Unlinks log files in order. It stops at the first one that is still needed, and after one whose messages went to
+    /// a kept file. Returns whether that was the reason.
     fn unlink(
         &self,
-        segments: &[Arc<Segment>],
+        files: &[(Arc<Segment>, Scope)],
         held: u64,
         cleaned: &mut CleanupResult,
-    ) -> io::Result<()> {
-        for (at, segment) in segments.iter().enumerate() {
+    ) -> io::Result<bool> {
+        for (at, (segment, scope)) in files.iter().enumerate() {
             if segment.end() > held {
-                self.ask_holders(&segments[at..]);
+                self.ask_holders(&Vec::from_iter(
+                    files[at..].iter().map(|(segment, _)| segment.clone()),
+                ));
                 break;
             }
             // A hold moves when its records are copied to the end of the log, and a power loss must not take both. If
             // the flush fails, the deletion continues, because the flush may need the space.
-            if cleaned.files == 0 {
+            if at == 0 {
                 self.flush_once();
+                // A replica may not have applied the newest settings of its topics yet.
+                if let Some(owner) = &self.config.owner {
+                    owner.refresh();
+                }
             }
             // A checkpoint must cover the file first, or recovery would have to replay a deleted file.
             if self.covered.load(Ordering::Acquire) < segment.end() {
@@ -263,11 +360,34 @@ impl Core {
                     break;
                 }
             }
+
+            let has_kept = self.keep_messages(segment, *scope).map_err(|error| {
+                io::Error::new(error.kind(), format!("{} stays: {error}", segment.path.display()))
+            })?;
             std::fs::remove_file(&segment.path)?;
             info!(path = %segment.path.display(), "deleted a log file");
             cleaned.files += 1;
             cleaned.bytes += segment.bytes;
+            if has_kept {
+                return Ok(true);
+            }
         }
+        Ok(false)
+    }
+
+    /// Closes the first `count` log files, which are unlinked and end at `position`.
+    fn forget_files(&self, count: usize, position: u64) -> io::Result<()> {
+        self.holds.trimmed_ms.fetch_max(self.log.lock().store_timestamp, Ordering::AcqRel);
+        self.note_discarded();
+        // Trim the queues first, while the files are still open. A reader skips a message whose file is gone, and uses
+        // the object store only for offsets below the queue's minimum.
+        self.trim_queues(position);
+        for _ in 0..count {
+            self.segments.pop_front();
+        }
+
+        self.keys.forget_before(position)?;
+        self.observe();
         Ok(())
     }
 
@@ -309,7 +429,11 @@ impl Core {
     }
 
     /// The generation of the queue and its first offset at or after `position`, or `None` if the minimum is unchanged.
-    fn first_at_or_after(&self, queue: &Queue, position: u64) -> io::Result<Option<(u32, i64)>> {
+    pub(crate) fn first_at_or_after(
+        &self,
+        queue: &Queue,
+        position: u64,
+    ) -> io::Result<Option<(u32, i64)>> {
         let (generation, extent) = {
             let state = queue.state.lock();
             let after = state.extents.partition_point(|e| e.first_position < position);
@@ -603,7 +727,7 @@ mod tests {
         assert_eq!(store.delete_expired(Cleaning::Scheduled, NOW).unwrap().files, 0);
         let is_done = (0..6000).any(|_| {
             leave_wanted_files(&store, &hold);
-            store.core.sleep.wake();
+            store.core.kept.tier.sleep.wake();
             std::thread::sleep(Duration::from_millis(10));
             store.min_position() == 10 * FILE
         });

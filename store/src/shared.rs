@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::config::{Config, Retention};
 use crate::error::TooManyQueues;
 use crate::index::keys::Keys;
+use crate::kept::state::Kept;
 use crate::log::confirmed::Confirmed;
 use crate::log::durable::Durable;
 use crate::log::end::Log;
@@ -25,6 +26,7 @@ use crate::retention::hold::Holds;
 use crate::retention::sleep::Sleep;
 use crate::stats::histogram::Histogram;
 use crate::stock;
+use crate::tier::settings::Level;
 use crate::tier::state::Tier;
 
 /// An open store. Dropping it without [`Store::close`] leaves the directory as a crash would.
@@ -66,6 +68,11 @@ pub(crate) struct Core {
     pub(crate) append_ns: Histogram,
     pub(crate) abort: Abort,
     pub(crate) tier: Option<Tier>,
+    pub(crate) kept: Kept,
+    /// Whether messages may be in kept files or in an object store. Reads look there only if they may.
+    pub(crate) has_objects: AtomicBool,
+    /// The number of times that messages have expired without the deletion of a log file.
+    pub(crate) expiries: AtomicU64,
     /// The end of the log when the store was opened. Older data may not be in the page cache.
     pub(crate) opened_at: u64,
     pub(crate) _lock: stock::Lock,
@@ -112,6 +119,17 @@ impl Store {
         self.core.tier.as_ref().map(|tier| tier.reserved_ms(topic))
     }
 
+    /// How long the messages of a topic without its own retention can be read, unless the disk fills.
+    pub fn default_retention_ms(&self) -> i64 {
+        let local_ms = self.core.retention.lock().reserved_ms;
+        self.core.readable_remote().map_or(local_ms, |tier| tier.settings.reserved_ms.max(local_ms))
+    }
+
+    /// A number that changes when messages are purged, or expire in kept files.
+    pub fn expiries(&self) -> u64 {
+        self.core.expiries.load(Ordering::Acquire)
+    }
+
     /// The maximum size of a record.
     pub fn record_bytes_max(&self) -> usize {
         self.core.config.message_bytes_max.min(self.core.group_bytes_max)
@@ -134,6 +152,22 @@ impl Store {
 }
 
 impl Core {
+    #[inline]
+    pub(crate) fn has_objects(&self) -> bool {
+        self.has_objects.load(Ordering::Acquire)
+    }
+
+    /// The object store, unless reading from it is disabled.
+    pub(crate) fn readable_remote(&self) -> Option<&Tier> {
+        self.tier.as_ref().filter(|tier| tier.settings.level != Level::Disable)
+    }
+
+    /// The places that have messages from deleted log files: the kept files, and then the object store.
+    pub(crate) fn readable_tiers(&self) -> impl Iterator<Item = &Tier> {
+        let kept = self.has_objects().then_some(&self.kept.tier);
+        kept.into_iter().chain(self.readable_remote())
+    }
+
     /// The position from which the log is assumed to be in the page cache.
     pub(crate) fn hot_from(&self) -> u64 {
         if mapped::has_failed() {

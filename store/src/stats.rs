@@ -26,6 +26,9 @@ pub struct Stats {
     pub key_runs: usize,
     pub segments: usize,
     pub segment_bytes: u64,
+    /// The number and size of the files with messages that have outlived their log files.
+    pub kept_files: usize,
+    pub kept_bytes: u64,
     /// The space on the log's disk at the last check.
     pub room: Option<DiskSpace>,
     pub disk_full: bool,
@@ -48,6 +51,7 @@ impl Store {
             (log.messages, log.store_timestamp)
         };
         let segments = core.segments.all();
+        let kept = core.kept.tier.catalog.read().manifest.entries.clone();
         Stats {
             min_position: self.min_position(),
             appended_position: self.appended_position(),
@@ -63,6 +67,8 @@ impl Store {
             segments: segments.len(),
             segment_bytes: segments.iter().map(|segment| segment.bytes).sum(),
             room: core.disk_monitor.room(),
+            kept_files: kept.len(),
+            kept_bytes: kept.iter().map(|entry| entry.bytes).sum(),
             disk_full: core.disk_monitor.full().is_some(),
             appends: core.append_ns.snapshot(),
             flushes: core.durable.flush_ns.snapshot(),

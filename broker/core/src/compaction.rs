@@ -1,5 +1,4 @@
-//! Compaction: writes the last messages of keys again before their log files are deleted. In a topic with unlimited
-//! retention, it does so for all messages.
+//! Compaction: writes the last messages of keys again before their log files are deleted.
 
 #[cfg(test)]
 mod tests;
@@ -9,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::compaction::keys::{Keys, Location};
-use broker_state::compaction::{ADOPTED, LIMITS, TOPIC, WITHOUT_KEY, catch_up, key_of};
+use broker_state::compaction::{LIMITS, TOPIC, catch_up, key_of};
 use broker_state::error::unreadable;
 use broker_state::topics::Topic;
 use protocol::attributes::{self, COMPACTION_RETENTION_MS};
@@ -18,7 +17,7 @@ use protocol::record::Record;
 use protocol::reply::Refusal;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use store::{Access, Batch, NewMessage, QueueRef, Store};
+use store::{Access, Batch, NewMessage, QueueRef};
 use tracing::{error, warn};
 
 use crate::broker::Broker;
@@ -58,7 +57,7 @@ pub fn step(broker: &Broker) -> Result<(), Refusal> {
     // Before the topics are looked at: what is written to a new one lies behind this.
     let end = store.appended_position();
     let mut queues = Vec::new();
-    for topic in broker.state.topics.special().iter().filter(|topic| topic.outlives_log()) {
+    for topic in broker.state.topics.special().iter().filter(|topic| topic.is_compacted) {
         for (queue_id, _) in topic.queues_here(topic.queue_count()) {
             queues.push((topic.clone(), topic.queue(store, queue_id)?));
         }
@@ -68,16 +67,8 @@ pub fn step(broker: &Broker) -> Result<(), Refusal> {
         return Ok(());
     }
     let go_on = || !broker.shutdown.is_cancelled();
-    for (topic, queue) in &queues {
-        let keys = compaction.keys(*queue);
-        if topic.is_compacted {
-            catch_up(store, *queue, &keys, go_on).map_err(unreadable)?;
-            continue;
-        }
-        // The retention may have become unlimited after the hold had passed some messages.
-        let first = first_unkept(store, *queue, &keys.lock());
-        let position = store.position_from(*queue, first).map_err(unreadable)?;
-        compaction.hold.move_to(compaction.hold.position().min(position.unwrap_or(end)));
+    for (_, queue) in &queues {
+        catch_up(store, *queue, &compaction.keys(*queue), go_on).map_err(unreadable)?;
     }
     while store.is_wanted(&compaction.hold) && !broker.shutdown.is_cancelled() {
         let to = compaction.hold.position().saturating_add(STEP_BYTES).min(end);
@@ -92,11 +83,6 @@ pub fn step(broker: &Broker) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// In a topic with unlimited retention, the first offset that is neither kept nor purged.
-fn first_unkept(store: &Store, queue: QueueRef, keys: &Keys) -> i64 {
-    keys.kept_end().max(store.local_min_offset(queue)).max(store.purged(queue))
-}
-
 /// Writes the messages of a queue again that lie before this position and that the topic keeps.
 pub(crate) fn keep(
     broker: &Broker,
@@ -106,11 +92,7 @@ pub(crate) fn keep(
 ) -> Result<(), Refusal> {
     let (store, compaction) = (&broker.store, &broker.state.compaction);
     let keys = compaction.keys(queue);
-    if topic.is_compacted {
-        catch_up(store, queue, &keys, || true).map_err(unreadable)?;
-    } else {
-        keys.lock().purge(store.purged(queue));
-    }
+    catch_up(store, queue, &keys, || true).map_err(unreadable)?;
     let kept: Vec<_> = keys.lock().kept(0).filter(|(_, location)| location.position < to).collect();
     for (offset, location) in kept {
         let bytes = store.known_message_at(location.position).map_err(unreadable)?;
@@ -120,11 +102,13 @@ pub(crate) fn keep(
     }
     // Not up to `to`: tiered storage moves the hold over log files that stay, and readers see their tombstones.
     let min_position = store.min_position();
-    let mut next = store.local_min_offset(queue);
-    keys.lock().forget_deleted(next, min_position);
-    if topic.is_unlimited {
-        next = first_unkept(store, queue, &keys.lock());
+    let min_offset = store.disk_min_offset(queue);
+    keys.lock().forget_deleted(min_offset, min_position);
+    if topic.config.attributes.contains_key(COMPACTION_RETENTION_MS) {
+        // A start finds an expired value for as long as a kept file has it.
+        keys.lock().forget_expired(min_offset);
     }
+    let mut next = store.local_min_offset(queue);
     loop {
         let read = store.read(queue, next, LIMITS, Access::Blocking, store::All);
         let read = read.map_err(unreadable)?;
@@ -157,7 +141,7 @@ fn keep_one(
 ) -> Result<(), Refusal> {
     let Ok((record, _)) = Record::decode(bytes) else { return Ok(()) };
     let key = key_of(&record);
-    if topic.is_compacted && !keys.is_wanted(key, offset, to) {
+    if !keys.is_wanted(key, offset, to) {
         return Ok(());
     }
     let now_ms = clock::now_ms();
@@ -167,20 +151,14 @@ fn keep_one(
     {
         return Ok(());
     }
-    let flag = if topic.is_unlimited { WITHOUT_KEY } else { 0 };
-    let flag = if offset < keys.adopted_end { ADOPTED } else { flag };
-    let message = NewMessage { flag, ..NewMessage::plain(broker.store_host, now_ms, bytes) };
+    let message = NewMessage::plain(broker.store_host, now_ms, bytes);
     let mut batch = Batch::new();
     let queue = broker.queue(TOPIC, 0)?;
     broker.store.push(&mut batch, queue, &message).map_err(broker_state::error::not_pushed)?;
     broker.store.append_own(&mut batch, now_ms).map_err(broker_state::error::refused)?;
     if let Some(stored) = batch.entries().next() {
         let location = Location { position: stored.position, size: stored.size };
-        if topic.is_unlimited {
-            keys.keep_without_key(offset, location);
-        } else {
-            keys.keep(offset, key, record.is_tombstone(), location);
-        }
+        keys.keep(offset, key, record.is_tombstone(), location);
     }
     Ok(())
 }

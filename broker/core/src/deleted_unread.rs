@@ -35,7 +35,8 @@ pub async fn run(broker: Arc<Broker>) {
         }
         rest = PERIOD;
         // A topic that is deleted and created again starts at offset 0.
-        let now = Some((broker.store.min_position(), broker.state.topics.generation()));
+        let generation = broker.state.topics.generation();
+        let now = Some((broker.store.min_position(), broker.store.expiries(), generation));
         let is_tiered = broker.store.is_tiered();
         let is_due = now != seen || is_tiered && scanned.elapsed() >= TIERED_PERIOD;
         if !is_due {
@@ -113,7 +114,7 @@ fn moved_queues(broker: &Broker) -> HashMap<QueueRef, i64> {
 /// A compacted topic keeps its messages when their log file is deleted, and the broker holds what it needs of its own.
 fn is_watched(broker: &Broker, topic: &str) -> bool {
     !name::is_system_topic(topic)
-        && broker.state.topics.made(topic).is_none_or(|it| !it.outlives_log())
+        && broker.state.topics.made(topic).is_none_or(|it| !it.is_compacted)
 }
 
 /// Reports the gap that a pull has met, before the group commits an offset after it.
@@ -174,7 +175,7 @@ fn report(broker: &Broker, group: &str, topic: &str, messages: i64) {
         group,
         topic,
         messages,
-        "retention deleted messages that the group had not consumed; consume faster, or raise fileReservedTime and add disk space"
+        "retention deleted messages that the group had not consumed; consume faster, or give the topic a longer retention"
     );
 }
 

@@ -30,7 +30,6 @@ type Load = fn(
 pub(crate) fn blank(root: &Path) -> Arc<Broker> {
     open(root, |config, store, pool, host, shutdown, tables| {
         let (broker, replaced) = Broker::new(config, store, pool, host, shutdown, tables)?;
-        broker.state.compaction.load_adopted(&broker.store, &broker.state.scaling)?;
         broker_core::transaction::check::load(&broker).unwrap();
         pops::replay::load(&broker.state, &broker.store, replaced.offsets, clock::now_ms())?;
         Ok(Arc::new(broker))

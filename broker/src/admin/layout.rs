@@ -41,7 +41,7 @@ fn creation(broker: &Arc<Broker>, wanted: Vec<TopicConfig>) -> Option<Check> {
         names.push(config.topic_name.clone());
     }
     // A request that the handler will refuse must not leave a claim.
-    if !new.compacted.is_empty() && topics::changes(broker, wanted).is_err() {
+    if !new.compacted.is_empty() && topics::changes(broker, wanted, false).is_err() {
         return None;
     }
     placement::before_creation(broker, new)

@@ -104,7 +104,7 @@ fn without_gaps(
     let [backlog, not_pulled] = broker.store.backlog(queue, [committed, pulled]);
     // Messages that were deleted unread count, as they do in a stock broker. With an object store they cannot be told
     // from the offsets that a restore has left out. A compacted topic has messages that the store does not count.
-    let skips = (broker.store.is_tiered() && !topic.outlives_log())
+    let skips = (broker.store.is_tiered() && !topic.is_compacted)
         || committed > broker.store.min_offset(queue);
     let consumer_offset = if skips { backlog.first.max(committed) } else { committed };
     let mut broker_offset = broker.store.max_offset(queue);
@@ -114,7 +114,7 @@ fn without_gaps(
         pull_offset = (broker_offset - not_pulled.messages).max(consumer_offset);
     }
     let deleted = backlog.first - consumer_offset;
-    let deleted_unread = (deleted > 0 && !topic.outlives_log()).then_some(deleted);
+    let deleted_unread = (deleted > 0 && !topic.is_compacted).then_some(deleted);
     OffsetWrapper {
         consumer_offset,
         broker_offset,

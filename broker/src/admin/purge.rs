@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
-use broker_core::consume::readable::Readable;
 use broker_core::moved::progress::Progress;
 use broker_core::moved::{peers, reads, sync};
 use broker_state::events::Event;
@@ -35,8 +34,6 @@ pub fn purge(context: &Context<'_>) -> Outcome {
         }
         let [all, kept] = store.backlog(queue, [0, offset]);
         messages += all.messages - kept.messages;
-        let readable = Readable::of(broker, &known, queue);
-        messages += readable.count_kept(0) - readable.count_kept(offset);
         // Groups move first, so that the purge is not reported as a loss of unread messages by retention.
         for group in groups.iter().filter(|_| !keeps_offsets) {
             let progress = Progress { broker, topic: &known, queue_id, group };

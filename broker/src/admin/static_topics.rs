@@ -30,6 +30,7 @@ struct Update {
     wanted: TopicConfig,
     given: TopicQueueMappingDetail,
     force: bool,
+    is_copy: bool,
 }
 
 /// Code 513.
@@ -37,7 +38,8 @@ pub fn update(context: &Context<'_>, out: &mut Outbox) {
     let read = || {
         let request: CreateTopic = context.header()?;
         let (given, force) = (context.body()?, request.force.unwrap_or(false));
-        Ok::<_, Refusal>(Update { wanted: topics::wanted(request)?, given, force })
+        let is_copy = topics::is_copy(context.request);
+        Ok::<_, Refusal>(Update { wanted: topics::wanted(request)?, given, force, is_copy })
     };
     match read() {
         Ok(update) => later(context, out, update.run(context.broker.clone())),
@@ -94,7 +96,7 @@ impl Update {
         let known = broker.state.topics.made(topic);
         let old = known.as_ref().and_then(|known| known.mapping.as_deref());
         let mut merged = self.merged(known.as_deref())?;
-        let mut events = topics::changes(broker, vec![self.wanted.clone()])?;
+        let mut events = topics::changes(broker, vec![self.wanted.clone()], self.is_copy)?;
         check_keys_stay(known.as_deref(), &events, &merged)?;
         let taken: Vec<i32> =
             takeovers(known.as_deref(), &merged).iter().map(|(_, it)| it.queue_id).collect();

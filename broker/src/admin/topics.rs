@@ -1,6 +1,6 @@
 //! Topics: created, changed, deleted, and their offsets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::answer::{Context, Outcome, body, done, reply};
 use broker_core::broker::Broker;
@@ -10,18 +10,18 @@ use broker_core::transaction::check::open_in;
 use broker_state::error::{failed, invalid, unreadable, unwritten};
 use broker_state::events::Event;
 use broker_state::topics::{self, TOPICS_MAX};
-use protocol::attributes;
 use protocol::body::{
     CreateTopicListRequestBody, DeleteTopicListRequestBody, MessageQueue, TopicConfig,
     TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
 };
 use protocol::frame::Command;
 use protocol::header::topic::{
-    CountTransactions, CountTransactionsReply, CreateTopic, DeleteTopic,
+    CountTransactions, CountTransactionsReply, CreateTopic, DeleteTopic, IS_COPY,
 };
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
+use protocol::{attributes, retention};
 use remoting::clock;
 use tracing::{info, warn};
 
@@ -30,7 +30,7 @@ use super::{hidden, to_delete, views};
 
 /// Code 17.
 pub fn update(context: &Context<'_>) -> Outcome {
-    change(context.broker, vec![wanted(context.header()?)?])
+    change(context, vec![wanted(context.header()?)?])
 }
 
 /// What a request to create a topic asks for; its attributes are signed changes.
@@ -59,13 +59,14 @@ pub(super) fn wanted(request: CreateTopic) -> Result<TopicConfig, Refusal> {
 /// Code 18. All of them, or none.
 pub fn update_list(context: &Context<'_>) -> Outcome {
     let request: CreateTopicListRequestBody = context.body()?;
-    change(context.broker, request.topic_config_list)
+    change(context, request.topic_config_list)
 }
 
 /// Makes topics, or changes them.
-fn change(broker: &Broker, wanted: Vec<TopicConfig>) -> Outcome {
+fn change(context: &Context<'_>, wanted: Vec<TopicConfig>) -> Outcome {
+    let broker = context.broker;
     let _deciding = broker.deciding.lock();
-    let events = changes(broker, wanted)?;
+    let events = changes(broker, wanted, is_copy(context.request))?;
     let mut reply = done();
     if !events.is_empty() {
         let warnings: Vec<String> = events.iter().filter_map(|it| hides(broker, it)).collect();
@@ -92,8 +93,17 @@ fn hides(broker: &Broker, event: &Event) -> Option<String> {
     of_stored.or_else(|| hidden::unread_queues(new))
 }
 
+/// Whether a request has the attributes of a topic on another broker; see [`IS_COPY`].
+pub(super) fn is_copy(request: &Command<'_>) -> bool {
+    request.fields.get(IS_COPY) == Some("true")
+}
+
 /// What becomes of topics when these are wanted; their attributes are the signed changes of a request.
-pub(super) fn changes(broker: &Broker, wanted: Vec<TopicConfig>) -> Result<Vec<Event>, Refusal> {
+pub(super) fn changes(
+    broker: &Broker,
+    wanted: Vec<TopicConfig>,
+    is_copy: bool,
+) -> Result<Vec<Event>, Refusal> {
     let mut named = BTreeSet::new();
     let mut events = Vec::new();
     let mut new = 0;
@@ -104,7 +114,11 @@ pub(super) fn changes(broker: &Broker, wanted: Vec<TopicConfig>) -> Result<Vec<E
         let known = broker.state.topics.made(&topic);
         let current = known.as_ref().map(|known| &known.config.attributes);
         let attributes = attributes::alter(&attributes::TOPIC, current, &wanted.attributes);
-        let config = TopicConfig { attributes: attributes.map_err(failed)?, ..wanted };
+        let mut config = TopicConfig { attributes: attributes.map_err(failed)?, ..wanted };
+        if !is_copy {
+            retention::align(current.unwrap_or(&BTreeMap::new()), &mut config.attributes);
+        }
+        retention::check(&config.attributes).map_err(invalid)?;
         check_served(broker, &config)?;
         if let Some(known) = known.as_ref().filter(|known| known.is_compacted) {
             check_keys_stay(broker, &known.config, &config)?;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use broker_core::broker::Broker;
 use broker_core::consume::filter::Tags;
-use broker_core::consume::readable::Readable;
 use broker_core::lite::Rules;
 use broker_state::figures::{Budget, GroupMemory};
 use broker_state::groups::FORBIDDEN_READ;
@@ -19,6 +18,7 @@ use protocol::body::{
     GroupFigures, MessageModel, MessageQueue, OTHER_TOPICS, QueueFigures, STUCK_MS,
     SubscriptionData, SubscriptionFigures,
 };
+use protocol::retention::Time;
 use protocol::{light, name, perm};
 
 use super::queue::{Consumers, Position};
@@ -218,7 +218,8 @@ impl Group<'_> {
         figures.filter =
             (!filter.is_empty()).then(|| filter.chars().take(FILTER_CHARS_MAX).collect());
         figures.active |= is_active;
-        (figures.compacted, figures.unlimited) = (topic.is_compacted, topic.is_unlimited);
+        (figures.compacted, figures.unlimited) =
+            (topic.is_compacted, topic.retention.time == Time::Unlimited);
         figures.pops |= !source.pops.is_empty();
         figures.unreadable |= !perm::may_read(topic.config.perm & broker.config.load().permission)
             || broker.state.groups.forbidden(self.name, &topic.name) & FORBIDDEN_READ != 0;
@@ -306,12 +307,6 @@ impl Group<'_> {
             // The queue has only the newest messages; the last message of each older key is kept elsewhere.
             figures.progress.estimated |= figures.progress.deleted_unread > 0;
             figures.progress.deleted_unread = 0;
-        } else if topic.is_unlimited {
-            let readable = Readable::of(self.broker, topic, queue);
-            let kept = readable.count_kept(figures.committed);
-            figures.start = readable.min_offset();
-            figures.progress.lag += kept;
-            figures.progress.deleted_unread = (figures.progress.deleted_unread - kept).max(0);
         }
         figures
     }

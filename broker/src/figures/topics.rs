@@ -53,7 +53,7 @@ fn messages(broker: &Broker, topic: &Topic, queue: QueueRef) -> i64 {
     if topic.is_compacted {
         return broker.store.max_offset(queue) - Readable::of(broker, topic, queue).min_offset();
     }
-    broker.store.backlog(queue, [0])[0].messages + Readable::of(broker, topic, queue).count_kept(0)
+    broker.store.backlog(queue, [0])[0].messages
 }
 
 pub(super) fn per_minute(counter: &Counter, now_ms: i64) -> i64 {

@@ -63,7 +63,7 @@ fn scan(
     visit: &mut dyn FnMut(Header, &str) -> Result<bool, Refusal>,
 ) -> Result<(), Refusal> {
     let Some(queue) = store.find_queue(TOPIC, queue_id) else { return Ok(()) };
-    let min = store.local_min_offset(queue);
+    let min = store.disk_min_offset(queue);
     let first = store.offset_by_time(queue, from_ms, Boundary::Lower).map_err(unreadable)?.max(min);
     let is_full = |offset: &i64| {
         let text = body(store, queue, *offset).unwrap_or_default();
@@ -120,7 +120,7 @@ pub(super) fn changes(
     let Some(queue) = store.find_queue(TOPIC, CHANGES) else { return Ok(Vec::new()) };
     let first =
         store.offset_by_time(queue, request.from_ms, Boundary::Lower).map_err(unreadable)?;
-    let offsets = first.max(store.local_min_offset(queue))..store.next_offset(queue);
+    let offsets = first.max(store.disk_min_offset(queue))..store.next_offset(queue);
     // A change can be stored long after it happened, so its store time gives no upper bound.
     let stored = offsets.rev().take(CHANGES_SCANNED_MAX).filter_map(|at| body(store, queue, at));
     let changes = stored.filter_map(|text| serde_json::from_str::<ChangeRecord>(&text).ok());

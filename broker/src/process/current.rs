@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 use broker_core::broker::Broker;
 use broker_state::metrics::tiered::Counts;
 use parking_lot::Mutex;
+use protocol::retention::Time;
 use store::tier::{Owner, Role, Search};
 
-/// The store is opened before the broker and asks it about tiered storage. Metrics and probes read it.
+/// The store is opened before the broker and asks it about retention and tiered storage. Metrics and probes read it.
 #[derive(Debug, Default)]
 pub struct CurrentBroker {
     broker: Mutex<Weak<Broker>>,
@@ -48,11 +49,24 @@ impl Owner for CurrentBroker {
         }
     }
 
+    fn refresh(&self) -> bool {
+        let Some(broker) = self.broker() else { return false };
+        let state = &broker.state;
+        // The log of a RocketMQ master has no state; its slave copies the tables.
+        !broker.follows
+            || state.journal_end() == 0
+            || state.read_on().is_ok() && state.has_read_beyond(0)
+    }
+
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
         // The role may end while the store looks for what has expired. The default time could be the shorter one.
         let Some(broker) = self.broker() else { return Some(i64::MAX) };
-        let topic = broker.state.topics.get(topic)?;
-        protocol::attributes::reserved_ms(&topic.config.attributes)
+        let retention = broker.state.topics.made(topic)?.retention;
+        match retention.time {
+            _ if retention.is_until_purged() => Some(i64::MAX),
+            Time::AtLeast(time_ms) => Some(time_ms),
+            _ => None,
+        }
     }
 
     fn answered(&self, search: Search, topic: &str, took_ms: u64) {

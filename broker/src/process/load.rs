@@ -41,7 +41,6 @@ pub fn load(
     }
     let (broker, replaced) =
         Broker::new(config, store, pool, store_host, shutdown, follower_tables)?;
-    broker.state.compaction.load_adopted(&broker.store, &broker.state.scaling)?;
     if broker.follows {
         commits::load(&broker);
         return Ok(Arc::new(broker));

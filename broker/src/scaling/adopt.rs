@@ -1,10 +1,10 @@
-//! Stores the earlier messages of a queue with unlimited retention, which a retiring broker group had. They keep their
-//! offsets and store times, and are read like the messages that have outlived their log files.
+//! Stores the earlier messages of a queue that a retiring broker group had. They keep their offsets and store times.
+//!
+//! Each message enters the log as the body of another record. Every replica moves it to a kept file about a second after
+//! that record is confirmed, and only then can it be read.
 
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome, done};
-use broker_state::compaction::keys::Location;
-use broker_state::compaction::{ADOPTED, TOPIC};
 use broker_state::error::{invalid, not_pushed};
 use broker_state::events::Event;
 use broker_state::scaling::ADOPTION;
@@ -12,7 +12,7 @@ use protocol::body::scaling::ImportCursor;
 use protocol::header::scaling::AdoptRecords;
 use protocol::record::Record;
 use remoting::clock;
-use store::{Batch, NewMessage};
+use store::{ADOPTED, Batch, NewMessage, PRESERVED_TOPIC};
 
 use super::SUPER_ONLY;
 use super::import::BATCH_BYTES_MAX;
@@ -33,24 +33,23 @@ pub fn records(context: &Context<'_>) -> Outcome {
             "the topic `{topic}` has left this broker group too; copy its earlier messages to another topic, and purge them"
         )));
     }
-    let (queue, kept) = (known.queue(store, queue_id)?, broker.queue(TOPIC, 0)?);
+    let (queue, kept) = (known.queue(store, queue_id)?, broker.queue(PRESERVED_TOPIC, 0)?);
     let (source, position) = (ADOPTION.to_owned(), store.appended_position().cast_signed());
     let first = ImportCursor { source, topic, queue_id, position, ..ImportCursor::default() };
-    let (mut cursor, keys) =
-        (broker.state.scaling.cursor(first), broker.state.compaction.keys(queue));
-    let (mut batch, mut offsets) = (Batch::with_limit(BATCH_BYTES_MAX), Vec::new());
+    let mut cursor = broker.state.scaling.cursor(first);
+    let mut batch = Batch::with_limit(BATCH_BYTES_MAX);
     while !rest.is_empty() {
         let (record, size) = Record::decode(rest).map_err(invalid)?;
         record.check_body().map_err(invalid)?;
         rest = &rest[size..];
         let (offset, topic) = (record.queue_offset, &*known.name);
-        if !known.is_unlimited || !(0..store.max_offset(queue)).contains(&offset) {
+        if !known.retention.is_named() || !(0..store.max_offset(queue)).contains(&offset) {
             return Err(invalid(format_args!(
-                "the topic `{topic}` needs retention.unlimited=true on this broker, and its queue {queue_id} must have \
+                "the topic `{topic}` needs its own retention on this broker, and its queue {queue_id} must have \
                  passed offset {offset}"
             )));
         }
-        if keys.lock().kept(offset).next().is_some_and(|it| it.0 == offset) {
+        if store.is_kept(queue, offset) {
             continue;
         }
         // The position is unique, and shows to which life of the topic the message belongs.
@@ -60,15 +59,9 @@ pub fn records(context: &Context<'_>) -> Outcome {
         let plain = NewMessage::plain(broker.store_host, clock::now_ms(), &bytes);
         store.push(&mut batch, kept, &NewMessage { flag: ADOPTED, ..plain }).map_err(not_pushed)?;
         cursor.offset = cursor.offset.max(offset + 1);
-        offsets.push(offset);
     }
-    if !offsets.is_empty() {
-        broker.append_with(&mut batch, &[Event::Imported(cursor.clone())])?;
-        let mut keys = keys.lock();
-        for (offset, it) in offsets.into_iter().zip(batch.entries()) {
-            keys.keep_without_key(offset, Location { position: it.position, size: it.size });
-        }
-        keys.adopted_end = cursor.offset;
+    if !batch.is_empty() {
+        broker.append_with(&mut batch, &[Event::Imported(cursor)])?;
     }
     Ok(done())
 }

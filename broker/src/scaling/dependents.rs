@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
-use broker_core::consume::readable::Readable;
 use broker_state::topics::{self, Topic};
 use protocol::body::scaling::{
     DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, StoredTopic, Unread,
@@ -120,7 +119,7 @@ fn messages(broker: &Broker, topic: &Topic) -> i64 {
 fn count(broker: &Broker, range: &StoredRange) -> i64 {
     let Some(queue) = broker.store.find_queue(&range.topic, range.queue_id) else { return 0 };
     let [all, later] = broker.store.backlog(queue, [range.start, range.end]);
-    all.messages - later.messages + Readable::new(broker, queue).count_kept(range.start)
+    all.messages - later.messages
 }
 
 pub(super) fn released_timers(broker: &Broker) -> StoredRange {
@@ -206,7 +205,7 @@ fn stored(broker: &Broker, topic: &Topic) -> Vec<StoredRange> {
     let ranges = readable.map(|(queue_id, queue)| StoredRange {
         topic: topic.name.to_string(),
         queue_id,
-        start: store.min_offset(queue) - Readable::of(broker, topic, queue).count_kept(0),
+        start: store.min_offset(queue),
         end: store.max_offset(queue),
     });
     ranges.filter(|it| it.start < it.end).collect()

@@ -1,8 +1,7 @@
 //! The keys of compacted topics: only the last message of each key is valid, and it is kept forever.
 //!
 //! Messages are stored as always. Which of them is the last of its key is found by reading the queue; when the log file
-//! of one is deleted, it is written again, as it was, into a queue of the broker's own. A topic with unlimited retention
-//! keeps all its messages in the same way.
+//! of one is deleted, it is written again, as it was, into a queue of the broker's own.
 
 pub mod keys;
 
@@ -22,15 +21,10 @@ use store::{
     Status, Store,
 };
 
-use super::scaling::{ADOPTION, Scaling};
 use crate::error::unreadable;
 
 /// Where messages are kept whose log file was deleted.
-pub const TOPIC: &str = "rmq_sys_ferromq_compacted";
-/// The flag of a record in [`TOPIC`] whose message is kept whatever its key is.
-pub const WITHOUT_KEY: i32 = 1;
-/// The flag of such a record whose message need not have been in this log; see `scaling::adopt`.
-pub const ADOPTED: i32 = 2;
+pub const TOPIC: &str = store::PRESERVED_TOPIC;
 /// A thread that serves connections reads at most this many messages to load the keys for a group append.
 const INLINE_MESSAGES_MAX: i64 = 4096;
 /// Messages and bytes that are read, or kept, together.
@@ -44,25 +38,19 @@ pub struct Compaction {
     pub hold: Hold,
 }
 
-/// The messages that a read returns.
+/// The messages that a read returns: the last one of each key, and all that were stored at or after a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum View {
-    /// All messages of a topic with unlimited retention.
-    Unlimited,
-    /// The last message of each key, and all messages that were stored at or after this time.
-    Compacted { all_since_ms: i64 },
+pub struct View {
+    pub all_since_ms: i64,
 }
 
 impl View {
-    pub const NEWEST: Self = Self::Compacted { all_since_ms: i64::MAX };
+    pub const NEWEST: Self = Self { all_since_ms: i64::MAX };
+}
 
-    /// The offset before which only kept messages are read.
-    fn log_start(self, store: &Store, queue: QueueRef) -> i64 {
-        match self {
-            Self::Unlimited => store.min_offset(queue),
-            Self::Compacted { .. } => store.local_min_offset(queue).max(store.purged(queue)),
-        }
-    }
+/// The offset before which only the messages that were written again are read.
+fn log_start(store: &Store, queue: QueueRef) -> i64 {
+    store.disk_min_offset(queue).max(store.purged(queue))
 }
 
 /// A message that is stored only if its key is as its producer thinks.
@@ -78,33 +66,11 @@ impl Compaction {
     pub fn open(store: &Store) -> io::Result<Self> {
         let this = Self { queues: Mutex::default(), hold: store.hold(store.min_position()) };
         each_kept(store, &mut |kept, location| match kept.flag {
-            ADOPTED => Ok(()),
+            // The store moves these messages to its kept files.
+            store::ADOPTED | store::WITHOUT_KEY => Ok(()),
             _ => this.found(store, kept, location),
         })?;
         Ok(this)
-    }
-
-    /// Finds the messages that were adopted in the current life of their topics. Reads the disk.
-    pub fn load_adopted(&self, store: &Store, scaling: &Scaling) -> io::Result<()> {
-        let mut since = HashMap::new();
-        for cursor in scaling.cursors_of(ADOPTION) {
-            let queue = store.queue(&cursor.topic, cursor.queue_id).map_err(io::Error::other)?;
-            self.keys(queue).lock().adopted_end = cursor.offset;
-            since.insert(queue, cursor.position.cast_unsigned());
-        }
-        if since.is_empty() {
-            return Ok(());
-        }
-        each_kept(store, &mut |kept, location| {
-            if kept.flag == ADOPTED
-                && let Ok((record, _)) = Record::decode(kept.body)
-                && let Some(queue) = store.find_queue(record.topic, record.queue_id)
-                && since.get(&queue).is_some_and(|it| location.position >= *it)
-            {
-                self.keys(queue).lock().keep_without_key(record.queue_offset, location);
-            }
-            Ok(())
-        })
     }
 
     /// A message that was kept, unless it is of an earlier life of its topic.
@@ -119,11 +85,7 @@ impl Compaction {
                 return Ok(());
             }
         }
-        if kept.flag == WITHOUT_KEY {
-            self.keys(queue).lock().keep_without_key(offset, location);
-        } else {
-            self.keys(queue).lock().keep(offset, key_of(&record), record.is_tombstone(), location);
-        }
+        self.keys(queue).lock().keep(offset, key_of(&record), record.is_tombstone(), location);
         Ok(())
     }
 
@@ -140,8 +102,8 @@ impl Compaction {
     }
 
     /// The first offset a consumer can read.
-    pub fn min_offset(&self, store: &Store, queue: QueueRef, view: View) -> i64 {
-        let min = view.log_start(store, queue);
+    pub fn min_offset(&self, store: &Store, queue: QueueRef) -> i64 {
+        let min = log_start(store, queue);
         let first = self.keys(queue).lock().kept(store.purged(queue)).next();
         first.map_or(min, |(offset, _)| offset.min(min))
     }
@@ -157,11 +119,11 @@ impl Compaction {
         mut filter: impl Filter,
     ) -> io::Result<Read> {
         let keys = self.keys(queue);
-        if access == Access::Blocking && view != View::Unlimited {
+        if access == Access::Blocking {
             catch_up(store, queue, &keys, || true)?;
         }
         let mut keys = keys.lock();
-        let min = view.log_start(store, queue).max(keys.adopted_end);
+        let min = log_start(store, queue);
         let max = store.max_offset(queue);
         let cold = Read {
             status: Status::Cold,
@@ -177,13 +139,10 @@ impl Compaction {
             is_remote: false,
             ahead: None,
         };
-        if view != View::Unlimited && !follow(store, queue, &mut keys, access)? {
+        if !follow(store, queue, &mut keys, access)? {
             return Ok(cold);
         }
         let min_offset = cold.min_offset;
-        if view == View::Unlimited && offset < min_offset {
-            return Ok(Read { status: Status::BelowMin, next_offset: min_offset, ..cold });
-        }
         if offset < min {
             let kept = read_kept(store, &keys, offset, min, limits, access, &mut filter, cold)?;
             if kept.status != Status::NoMatch {
@@ -191,14 +150,10 @@ impl Compaction {
             }
         }
         let from = if offset < min { min } else { offset };
-        let read = if let View::Compacted { all_since_ms } = view {
-            store.read(queue, from, limits, access, Newest { filter, keys: &keys, all_since_ms })?
-        } else {
-            drop(keys);
-            store.read(queue, from, limits, access, filter)?
-        };
+        let newest = Newest { filter, keys: &keys, all_since_ms: view.all_since_ms };
+        let read = store.read(queue, from, limits, access, newest)?;
         // The log file was deleted during the read, so the next read finds its messages among the kept ones.
-        if read.status == Status::BelowMin && view.log_start(store, queue) > min {
+        if read.status == Status::BelowMin && log_start(store, queue) > min {
             return Ok(Read { status: Status::NoMatch, next_offset: from, min_offset, ..read });
         }
         Ok(Read { min_offset, ..read })
@@ -356,7 +311,7 @@ pub fn catch_up(
 /// The next read of those that follow a queue.
 fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<Status> {
     keys.trim(store.purged(queue));
-    let next = keys.next().max(store.local_min_offset(queue));
+    let next = keys.next().max(store.disk_min_offset(queue));
     let read = store.read(queue, next, LIMITS, access, store::All)?;
     match read.status {
         // Another life of the topic.

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use protocol::attributes::{self, MESSAGE_TYPE, QUEUE_TYPE};
+use protocol::attributes::{MESSAGE_TYPE, QUEUE_TYPE};
 use protocol::body::{DataVersion, LogicQueueMappingItem, TopicConfig, TopicQueueMappingDetail};
 use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
+use protocol::retention::Retention;
 use protocol::{light, name, properties};
 use store::{QueueRef, Store};
 
@@ -38,8 +39,7 @@ pub struct Topic {
     pub traffic: Arc<Traffic>,
     /// Of each key only the last message counts.
     pub is_compacted: bool,
-    /// Its messages are kept until they are purged.
-    pub is_unlimited: bool,
+    pub retention: Retention,
     /// See [`protocol::internal::is_configuration`].
     pub is_configuration: bool,
     /// A message's priority is its queue.
@@ -67,7 +67,7 @@ impl Topic {
             put_bytes: stats.counter(kind::TOPIC_PUT_SIZE, &name),
             traffic: stats.traffic(&name),
             is_compacted: config.is_compacted(),
-            is_unlimited: attributes::is_unlimited(&config.attributes),
+            retention: Retention::of(&config.attributes),
             is_configuration: protocol::internal::is_configuration(&name),
             by_priority: is(&config, MESSAGE_TYPE, "PRIORITY"),
             mapping,
@@ -211,11 +211,6 @@ impl Topic {
         mapping.led_queues().nth(turn).map(|(queue_id, _)| queue_id)
     }
 
-    /// Whether messages are written again before their log file is deleted.
-    pub fn outlives_log(&self) -> bool {
-        self.is_compacted || self.is_unlimited
-    }
-
     /// Its messages are those of the lite topics below it.
     pub fn is_lite(&self) -> bool {
         is(&self.config, MESSAGE_TYPE, "LITE")
@@ -323,7 +318,7 @@ impl Topics {
                 put_bytes: put_bytes.clone(),
                 traffic: traffic.clone(),
                 is_compacted: false,
-                is_unlimited: false,
+                retention: Retention::default(),
                 is_configuration: false,
                 by_priority: false,
                 mapping: None,
@@ -369,7 +364,7 @@ impl Topics {
         self.by_name.read().values().cloned().collect()
     }
 
-    /// The compacted, unlimited, lite and static topics, in no order.
+    /// The compacted, lite and static topics, and those that name their retention, in no order.
     pub fn special(&self) -> Vec<Arc<Topic>> {
         self.special.lock().values().cloned().collect()
     }
@@ -404,7 +399,11 @@ impl Topics {
         let topic = Arc::new(Topic::new(config, life, mapping, stats));
         let name = topic.name.clone();
         // Compaction must know a topic before a producer can find it.
-        if topic.outlives_log() || topic.is_lite() || topic.mapping.is_some() {
+        if topic.is_compacted
+            || topic.retention.is_named()
+            || topic.is_lite()
+            || topic.mapping.is_some()
+        {
             self.special.lock().insert(name.clone(), topic.clone());
         } else {
             self.special.lock().remove(&name);

@@ -1,4 +1,4 @@
-//! Finding messages by key, in the local log and then in the object store.
+//! Finding messages by key, in the local log, the kept files and the object store.
 
 use std::io;
 
@@ -62,13 +62,7 @@ impl Core {
                 found.push(bytes);
             }
         }
-        let mut stopped_at = None;
-        if self.tier.is_some() && found.len() < query.max {
-            let (max, older) = (query.max - found.len(), before.min(min_position));
-            let (records, rest) = self.remote_query(query, hash, older, max)?;
-            found.extend(records);
-            stopped_at = rest;
-        }
+        let stopped_at = self.query_objects(query, hash, before, min_position, &mut found)?;
         let last = found.last().filter(|_| found.len() >= query.max);
         let last = last.and_then(|bytes| Record::decode(bytes).ok());
         let last_found = last.map(|(record, _)| record.physical_offset.cast_unsigned());
@@ -76,6 +70,41 @@ impl Core {
         let last_examined =
             last_examined.filter(|it| positions.len() >= candidates && *it >= min_position);
         Ok((found, last_found.max(last_examined).max(stopped_at)))
+    }
+
+    /// Adds the messages outside the log to `found`. Returns the position at which a search stopped early, if one did.
+    fn query_objects(
+        &self,
+        query: &KeyQuery<'_>,
+        hash: u32,
+        before: u64,
+        min_position: u64,
+        found: &mut Vec<Bytes>,
+    ) -> io::Result<Option<u64>> {
+        let in_log = found.len();
+        let mut stopped_at = None;
+        for tier in self.readable_tiers() {
+            // Adopted messages are in kept files while their positions are still in the log.
+            let last = tier.catalog.read().manifest.entries.last().copied();
+            let overlaps = tier.is_local && last.is_some_and(|last| last.position >= min_position);
+            let max = if overlaps { query.max } else { query.max - in_log };
+            if max > 0 {
+                let before = if overlaps { before } else { before.min(min_position) };
+                let (records, rest) = self.remote_query(tier, query, hash, before, max)?;
+                found.extend(records);
+                stopped_at = stopped_at.max(rest);
+            }
+        }
+
+        if found.len() > in_log {
+            let position = |bytes: &Bytes| {
+                Record::decode(bytes).map_or(0, |(record, _)| record.physical_offset)
+            };
+            found.sort_by_cached_key(|bytes| std::cmp::Reverse(position(bytes)));
+            found.dedup_by_key(|bytes| position(bytes));
+            found.truncate(query.max);
+        }
+        Ok(stopped_at)
     }
 
     /// Whether the message is still in its queue, which is false if its topic was deleted later.
@@ -93,6 +122,6 @@ impl Core {
         let positions = crate::queue::units(&unit).map(|unit| unit.position).next();
         let is_local = first == Some(record.queue_offset) && positions == Some(position);
         // Retention may have deleted the local log file during the query.
-        Ok(is_local || self.tier.as_ref().is_some_and(|tier| tier.is_kept(&record)))
+        Ok(is_local || self.readable_tiers().any(|tier| tier.is_kept(&record)))
     }
 }

@@ -247,7 +247,9 @@ impl Core {
         {
             return Err(match full {
                 AppendError::DiskFull { used_percent, available_bytes, .. } => {
-                    let waits_for = self.waits_for_upload().or_else(|| {
+                    let waits_for = self.waits_for_upload();
+                    let waits_for = waits_for.or_else(|| self.kept.largest.lock().clone());
+                    let waits_for = waits_for.or_else(|| {
                         self.small_disk_remark(log).map(|remark| format!("; {remark}").into())
                     });
                     AppendError::DiskFull { used_percent, available_bytes, waits_for }

@@ -14,6 +14,7 @@ use protocol::record::{Record, sys_flag};
 use tracing::info;
 
 use crate::error::OpenError;
+use crate::kept::unwrap::is_adoption;
 use crate::queue::deletion;
 use crate::queue::files::Extent;
 use crate::queue::light::references::entered;
@@ -51,7 +52,8 @@ pub(crate) fn wanted(root: &Path) -> Result<Option<u64>, OpenError> {
 struct Suffix {
     /// The first removed offset of each queue, which becomes its end offset.
     firsts: HashMap<QueueRef, i64>,
-    /// Whether the truncated part of the log deletes a topic. Only a full replay can then recover that topic's queues.
+    /// Whether the truncated part of the log deletes a topic or adopts messages. Both remove queue entries, which only a
+    /// full replay recovers.
     has_deletions: bool,
 }
 
@@ -101,7 +103,8 @@ impl Core {
                 let read = self.read_record(segment, position, segment.end(), Access::Blocking);
                 let Some(bytes) = read.map_err(io::Error::from).map_err(io())? else { break };
                 let Ok((record, size)) = Record::decode(&bytes) else { break };
-                suffix.has_deletions |= deletion::deleted_topic(&record).is_some();
+                suffix.has_deletions |=
+                    deletion::deleted_topic(&record).is_some() || is_adoption(&record);
                 if sys_flag::enters_queue(record.sys_flag) {
                     let queue = self.queues.intern(record.topic, record.queue_id)?;
                     suffix.firsts.entry(queue).or_insert(record.queue_offset);

@@ -15,29 +15,30 @@ pub struct Backlog {
 }
 
 impl Store {
-    /// Counts the readable messages from each offset on, including those in the object store. All counts refer to the same
+    /// Counts the readable messages from each offset on, including those outside the log. All counts refer to the same
     /// moment. Does not read the disk.
     pub fn backlog<const N: usize>(&self, queue: QueueRef, offsets: [i64; N]) -> [Backlog; N] {
         let core = &self.core;
         let queue = core.queues.queue(queue);
-        let (mut backlogs, offsets, min, remote_min) = {
+        let (mut backlogs, offsets, min, oldest) = {
             let state = queue.state.lock();
             let max = queue.max.load(Ordering::Acquire);
             let offsets = offsets.map(|offset| offset.max(state.purged_end()));
-            (offsets.map(|offset| state.backlog(offset, max)), offsets, state.min, state.remote_min)
+            (offsets.map(|offset| state.backlog(offset, max)), offsets, state.min, state.oldest())
         };
-        if remote_min < min
-            && offsets.iter().any(|offset| *offset < min)
-            && let Some(tier) = &core.tier
-        {
-            let catalog = tier.catalog.read();
-            let spans = catalog.spans(&core.queues.topic(queue).name, queue.queue_id);
-            for (backlog, offset) in backlogs.iter_mut().zip(offsets) {
-                let after = spans.partition_point(|span| span.end <= offset);
-                for span in spans[after..].iter().rev().filter(|span| span.first < min) {
-                    backlog.first = span.first.max(offset);
-                    backlog.messages += span.end.min(min) - backlog.first;
-                }
+        if oldest >= min {
+            return backlogs;
+        }
+
+        for (backlog, mut next) in backlogs.iter_mut().zip(offsets) {
+            while next < min
+                && let Some((_, span)) = core.span_from(queue, next)
+                && span.first < min
+            {
+                let first = span.first.max(next);
+                next = span.end.min(min);
+                backlog.first = backlog.first.min(first);
+                backlog.messages += next - first;
             }
         }
         backlogs
@@ -54,7 +55,7 @@ impl Store {
 
 impl State {
     /// Counts the messages on the local disk between `offset` and `max`.
-    fn backlog(&self, offset: i64, max: i64) -> Backlog {
+    pub(crate) fn backlog(&self, offset: i64, max: i64) -> Backlog {
         let offset = offset.max(self.min);
         let after = self.extents.partition_point(|extent| extent.end() <= offset);
         let extents = self.extents[after..].iter().map(|extent| (extent.base, extent.end()));

@@ -83,6 +83,7 @@ impl Core {
     pub(crate) fn reset_queue(&self, queue: &Queue, state: &mut State, position: u64) {
         self.start_queue_at(state, 0);
         state.remote_min = i64::MAX;
+        state.kept_min = i64::MAX;
         state.purged = 0;
         state.reset_at = Some(position);
         queue.next.store(0, Ordering::Relaxed);
@@ -91,7 +92,8 @@ impl Core {
     }
 
     pub(crate) fn reset_topic(&self, topic: &str, position: u64) {
-        if let Some(tier) = &self.tier {
+        let tiers = || self.tier.iter().chain([&self.kept.tier]);
+        for tier in tiers() {
             // The manifest keeps one deletion for each topic, and the local log cannot supply the one that is replaced.
             let earlier = tier.catalog.read().manifest.deleted.get(topic).copied();
             let is_lost = earlier.is_some_and(|at| at < self.segments.min_position());
@@ -103,9 +105,7 @@ impl Core {
         for (_, queue_ref) in self.queues.of_topic(topic) {
             let queue = self.queues.queue(queue_ref);
             self.reset_queue(queue, &mut queue.state.lock(), position);
-            if let Some(tier) = &self.tier {
-                tier.chunks.lock().forget(queue_ref);
-            }
+            tiers().for_each(|tier| tier.chunks.lock().forget(queue_ref));
             self.mark_dirty(queue_ref, queue);
         }
     }

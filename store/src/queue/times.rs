@@ -10,6 +10,7 @@ use crate::log::segment::store_timestamp;
 use crate::queue::{Queue, QueueRef, Unit};
 use crate::read::types::Boundary;
 use crate::shared::{Core, Store};
+use crate::tier::state::Tier;
 
 impl Store {
     /// Finds the offset in a queue that corresponds to a store time. Reads the disk.
@@ -23,7 +24,7 @@ impl Store {
             let min = self.local_min_offset(queue);
             let found = self.core.offset_by_time(queue, time_ms, boundary);
             // Retry if retention deleted local messages during the search, because the search may have missed them.
-            if !self.is_tiered() || self.local_min_offset(queue) == min {
+            if !self.core.has_objects() || self.local_min_offset(queue) == min {
                 return found.map(|offset| offset.max(self.purged(queue)));
             }
         }
@@ -56,9 +57,11 @@ impl Store {
             last.map_or(max, |extent| extent.end().min(max))
         };
         let remote = || {
-            let catalog = self.core.tier.as_ref()?.catalog.read();
-            let spans = catalog.spans(&self.core.queues.topic(queue).name, queue.queue_id);
-            spans.last().map(|span| span.newest_ms)
+            let topic = &self.core.queues.topic(queue).name;
+            let last =
+                |tier: &Tier| tier.catalog.read().spans(topic, queue.queue_id).last().copied();
+            let tiers = self.core.tier.iter().chain([&self.core.kept.tier]);
+            tiers.filter_map(last).map(|span| span.newest_ms).max()
         };
         Ok(self.core.local_time_at(queue_ref, end - 1)?.or_else(remote))
     }
@@ -91,7 +94,11 @@ impl Core {
     }
 
     fn offset_by_time(&self, queue: QueueRef, time_ms: i64, boundary: Boundary) -> io::Result<i64> {
-        let remote = self.remote_by_time(queue, time_ms, boundary)?;
+        let mut remote = None;
+        for tier in self.readable_tiers() {
+            let found = self.remote_by_time(tier, queue, time_ms, boundary)?;
+            remote = remote.into_iter().chain(found).min();
+        }
         let queue = self.queues.queue(queue);
         let (min, oldest) = {
             let state = queue.state.lock();

@@ -22,7 +22,6 @@ impl Core {
     pub(crate) fn run_maintenance(&self) {
         let mut can_map = true;
         let mut last_checkpoint_ms = self.config.clock.now_ms();
-        let mut cleaner = Cleaner::new(last_checkpoint_ms);
         let mut last_unmapping_ms = last_checkpoint_ms;
         let mut pause = TICK;
         while self.sleep.wait(pause) {
@@ -51,6 +50,29 @@ impl Core {
                 last_unmapping_ms = now_ms;
                 self.unmap_cold();
             }
+        }
+    }
+
+    /// The thread that deletes files. Writing a kept file takes seconds, for which checkpoints must not wait.
+    pub(crate) fn run_cleaner(&self) {
+        let mut cleaner = Cleaner::new(self.config.clock.now_ms());
+        let mut measured_ms = 0;
+        while self.kept.tier.sleep.wait(TICK) {
+            let now_ms = self.config.clock.now_ms();
+            self.tidy_kept(now_ms);
+            if let Err(error) = self.unwrap_messages() {
+                warn!(%error, "cannot move preserved messages to kept files");
+            }
+
+            let is_full = self.disk_monitor.full().is_some();
+            let is_unexplained = is_full && self.kept.largest.lock().is_none();
+            if is_unexplained || now_ms.abs_diff(measured_ms) >= CLEANING_PERIOD_MS {
+                measured_ms = now_ms;
+                if let Err(error) = self.note_largest(self.is_short_of_space()) {
+                    warn!(%error, "cannot measure the topics that name their retention");
+                }
+            }
+
             if let Err(error) = cleaner.step(self, now_ms) {
                 warn!(%error, "cannot delete expired log files");
             }
@@ -93,7 +115,7 @@ impl Cleaner {
 
     pub(super) fn step(&mut self, core: &Core, now_ms: i64) -> io::Result<CleanupResult> {
         let cleaned = self.clean(core, now_ms);
-        self.was_crowded = is_crowded(core);
+        self.was_crowded = core.is_crowded();
         cleaned
     }
 
@@ -103,19 +125,15 @@ impl Cleaner {
         if now_ms.abs_diff(self.last_ms) < CLEANING_PERIOD_MS {
             let held = self.hold.follow(held, end, confirmed);
             // A replica cannot refuse sends, so it must ask its master for copies while it still has room for them.
-            if !self.was_crowded && is_crowded(core) && core.log.lock().is_replica {
+            if !self.was_crowded && core.is_crowded() && core.log.lock().is_replica {
                 return core.delete_expired(Cleaning::Scheduled, held, now_ms);
             }
-            return core.resume_cleanup(held, now_ms);
+            let resumed = core.resume_cleanup(held, now_ms)?;
+            return if resumed.files > 0 { Ok(resumed) } else { core.delete_sparse(held, now_ms) };
         }
         // Copies that have waited for a whole period count as replicated, so that a missing replica cannot fill the disk.
         let held = self.hold.follow(held, end, confirmed.max(self.last_end));
         (self.last_ms, self.last_end) = (now_ms, end);
         core.delete_expired(Cleaning::Scheduled, held, now_ms)
     }
-}
-
-fn is_crowded(core: &Core) -> bool {
-    let force_ratio = core.retention.lock().force_ratio;
-    core.disk_monitor.room().zip(force_ratio).is_some_and(|(room, ratio)| room.used_ratio() > ratio)
 }

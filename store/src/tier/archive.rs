@@ -16,9 +16,9 @@ use crate::tier::object::{Index, Run};
 use crate::tier::remote::Remote;
 use crate::tier::takeover::random;
 
-/// A list of uploaded log files.
+/// A list of uploaded log files, or of kept files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Archive(Manifest);
+pub struct Archive(pub(crate) Manifest);
 
 /// One object of an [`Archive`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,13 +13,30 @@ use crate::tier::object::{Index, Run};
 pub(crate) struct Span {
     pub(crate) first: i64,
     pub(crate) end: i64,
-    /// The log position of the first message, which identifies the object that contains it.
+    /// The log position of the first message.
     pub(crate) position: u64,
+    /// The distance of `position` from that of the object.
+    at: u32,
+    /// The size of the records.
+    pub(crate) bytes: u32,
     pub(crate) first_ms: i64,
     pub(crate) newest_ms: i64,
 }
 
-/// The offset ranges of a queue, one for each object, in log order and therefore in offset order.
+impl Span {
+    fn of(entry: &Entry, run: &Run) -> Span {
+        let Run { first, end, position, first_ms, newest_ms, .. } = *run;
+        let at = (position - entry.position) as u32;
+        Span { first, end, position, at, bytes: run.bytes() as u32, first_ms, newest_ms }
+    }
+
+    /// The position of the object that has these messages, which identifies it.
+    pub(crate) fn object(&self) -> u64 {
+        self.position - u64::from(self.at)
+    }
+}
+
+/// The offset ranges of a queue, in offset order. They do not overlap.
 pub(crate) type Spans = Vec<Span>;
 
 #[derive(Clone, Debug, Default)]
@@ -59,17 +76,54 @@ impl Catalog {
             if self.manifest.is_deleted(&run.topic, run.position) {
                 continue;
             }
-            let Run { first, end, position, first_ms, newest_ms, .. } = *run;
             let queues = self.topics.entry(run.topic.clone()).or_default();
             let spans = queues.entry(run.queue_id).or_default();
-            if spans.last().is_some_and(|last| last.end > first) {
+            if spans.last().is_some_and(|last| last.end > run.first) {
                 // The offsets restarted: a stock broker deleted the topic, which leaves no deletion record.
                 spans.clear();
             }
-            spans.push(Span { first, end, position, first_ms, newest_ms });
+            spans.push(Span::of(&entry, run));
         }
         self.manifest.end = self.manifest.end.max(entry.end());
         self.manifest.entries.push(entry);
+    }
+
+    /// The object that has the messages of a range.
+    pub(crate) fn entry_of(&self, span: &Span) -> Option<Entry> {
+        self.manifest.find(span.object()).copied()
+    }
+
+    /// Adds the offsets of a kept file that no other file has. The files may come in any order.
+    pub(crate) fn insert(&mut self, entry: Entry, index: &Index) {
+        for run in index.runs.iter().filter(|run| run.end > run.first) {
+            if !self.manifest.is_deleted(&run.topic, run.position) {
+                let queues = self.topics.entry(run.topic.clone()).or_default();
+                fill_gaps(queues.entry(run.queue_id).or_default(), Span::of(&entry, run));
+            }
+        }
+        self.manifest.put(entry);
+    }
+
+    /// Removes a kept file with its offsets.
+    pub(crate) fn remove(&mut self, entry: &Entry, index: &Index) {
+        for run in &index.runs {
+            self.retain(&run.topic, run.queue_id, |span| span.object() != entry.position);
+        }
+        self.manifest.entries.retain(|other| other != entry);
+    }
+
+    /// Removes the offset ranges of a queue that are not wanted.
+    pub(crate) fn retain(&mut self, topic: &str, queue_id: i32, is_wanted: impl Fn(&Span) -> bool) {
+        let Some(queues) = self.topics.get_mut(topic) else { return };
+        let Some(spans) = queues.get_mut(&queue_id) else { return };
+
+        spans.retain(is_wanted);
+        if spans.is_empty() {
+            queues.remove(&queue_id);
+        }
+        if queues.is_empty() {
+            self.topics.remove(topic);
+        }
     }
 
     /// Removes the messages of a topic that were stored before the log position of its deletion.
@@ -130,5 +184,50 @@ impl Catalog {
             !queues.is_empty()
         });
         gone
+    }
+}
+
+/// Inserts the parts of `new` that `spans` lack.
+fn fill_gaps(spans: &mut Spans, new: Span) {
+    let mut first = new.first;
+    let mut at = spans.partition_point(|span| span.end <= first);
+    while first < new.end {
+        let next = spans.get(at).copied();
+        let end = next.map_or(new.end, |next| next.first.min(new.end));
+        if first < end {
+            spans.insert(at, Span { first, end, ..new });
+            at += 1;
+        }
+        first = next.map_or(new.end, |next| next.end);
+        at += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_that_several_kept_files_have_is_listed_once() {
+        let span = |first, end| Span {
+            first,
+            end,
+            position: 0,
+            at: 0,
+            bytes: 0,
+            first_ms: 0,
+            newest_ms: 0,
+        };
+        for ((first, end), expected) in [
+            ((40, 50), vec![(10, 20), (30, 40), (40, 50)]),
+            ((0, 5), vec![(0, 5), (10, 20), (30, 40)]),
+            ((12, 18), vec![(10, 20), (30, 40)]),
+            ((15, 35), vec![(10, 20), (20, 30), (30, 40)]),
+            ((0, 45), vec![(0, 10), (10, 20), (20, 30), (30, 40), (40, 45)]),
+        ] {
+            let mut spans = vec![span(10, 20), span(30, 40)];
+            fill_gaps(&mut spans, span(first, end));
+            assert_eq!(Vec::from_iter(spans.iter().map(|span| (span.first, span.end))), expected);
+        }
     }
 }

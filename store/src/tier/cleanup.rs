@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::atomic::Ordering;
 
+use protocol::light;
 use tracing::debug;
 
 use crate::shared::Core;
@@ -43,7 +44,7 @@ impl Core {
             let index = tier.index(entry)?;
             let (mut dead, mut living, mut is_purged) = (0, 0, false);
             for run in index.runs.iter().filter(|run| !run.is_light()) {
-                if tier.is_dead(manifest, &index, run, now_ms) {
+                if self.is_dead(tier, manifest, &index, run, now_ms) {
                     dead += run.bytes();
                     is_purged |= is_deleted(manifest, &index, run)
                         && manifest.deleted[&*run.topic] < purge.before;
@@ -150,21 +151,25 @@ fn is_due((_, since_ms): &(String, i64), now_ms: i64) -> bool {
     now_ms.saturating_sub(*since_ms) >= DELETE_AFTER_MS
 }
 
-impl Tier {
+impl Core {
     /// Whether all records of a queue in an object have expired or were deleted with their topic.
     pub(super) fn is_dead(
         &self,
+        tier: &Tier,
         manifest: &Manifest,
         index: &Index,
         run: &Run,
         now_ms: i64,
     ) -> bool {
-        let reserved_ms = if run.is_light() {
-            self.offsets_reserved_ms(&run.topic)
-        } else {
-            self.reserved_ms(&run.topic)
+        let is_older = |reserved_ms: i64| run.newest_ms < now_ms.saturating_sub(reserved_ms);
+        let has_expired = match tier.reserved_ms(&run.topic) {
+            _ if run.is_light() => is_older(tier.offsets_reserved_ms(&run.topic)),
+            i64::MAX if run.end > run.first => run.end <= self.purged_end(&run.topic, run.queue_id),
+            // No purge applies to records without offsets.
+            i64::MAX if !light::is_light(&run.topic) => is_older(tier.settings.reserved_ms),
+            reserved_ms => is_older(reserved_ms),
         };
-        run.newest_ms < now_ms.saturating_sub(reserved_ms) || is_deleted(manifest, index, run)
+        has_expired || is_deleted(manifest, index, run)
     }
 }
 

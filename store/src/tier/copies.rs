@@ -10,7 +10,7 @@ use crate::recovery::state::i64_of;
 use crate::tier::manifest::{Entry, Manifest, Version};
 use crate::tier::object::Index;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LocalCopies {
     dir: PathBuf,
 }

@@ -209,7 +209,7 @@ impl Core {
 }
 
 /// The log position of a queue's oldest local message.
-pub(super) fn first_position(state: &State) -> Option<u64> {
+pub(crate) fn first_position(state: &State) -> Option<u64> {
     let in_tail = || state.tail.iter().next().map(|unit| unit.position);
     state.extents.first().map(|extent| extent.first_position).or_else(in_tail)
 }

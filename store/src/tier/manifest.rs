@@ -9,6 +9,7 @@ use std::fmt;
 
 use crate::recovery::state::{i64_of, take, u32_of};
 use crate::tier::damaged::Damaged;
+use crate::tier::object::{Index, ObjectSummary};
 
 const MAGIC: u32 = 0xFE44_0A1F;
 
@@ -61,6 +62,13 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// This entry, with the size and the checksums of the object that was written under its name.
+    pub(crate) fn describing(self, written: &ObjectSummary) -> Entry {
+        let Index { file_bytes, file_crc, index_at, newest_ms, .. } = written.index;
+        let ObjectSummary { bytes, crc, .. } = *written;
+        Entry { file_bytes, file_crc, bytes, crc, index_at, newest_ms, ..self }
+    }
+
     pub(crate) fn end(&self) -> u64 {
         self.position + u64::from(self.file_bytes)
     }
@@ -96,6 +104,20 @@ impl Manifest {
     pub(crate) fn entry_at(&self, position: u64) -> Option<&Entry> {
         let after = self.entries.partition_point(|entry| entry.position <= position);
         self.entries.get(after.checked_sub(1)?).filter(|entry| position < entry.end())
+    }
+
+    /// The object that begins at this position of the log.
+    pub(crate) fn find(&self, position: u64) -> Option<&Entry> {
+        let at = self.entries.binary_search_by_key(&position, |entry| entry.position).ok()?;
+        Some(&self.entries[at])
+    }
+
+    /// Adds an object, or replaces the one that begins at the same position.
+    pub(crate) fn put(&mut self, entry: Entry) {
+        match self.entries.binary_search_by_key(&entry.position, |known| known.position) {
+            Ok(at) => self.entries[at] = entry,
+            Err(at) => self.entries.insert(at, entry),
+        }
     }
 
     /// Records a topic deletion. Only the latest deletion of each topic is kept.

@@ -13,8 +13,9 @@ mod unpack;
 
 pub(crate) use checksum::{ObjectSummary, Sink};
 pub(crate) use index::{Block, FOOTER, Index, ROW_BYTES, Run};
-pub(crate) use pack::pack;
+pub(crate) use pack::{pack, pack_places};
 pub(crate) use rewrite::rewrite;
+pub(crate) use scan::Places;
 pub(crate) use unpack::unpack;
 
 #[cfg(test)]

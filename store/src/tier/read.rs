@@ -1,4 +1,4 @@
-//! Reads messages from the object store through a cache. One request fetches many messages.
+//! Reads messages from kept files or the object store, through a cache. One request fetches many messages.
 
 use std::io;
 use std::ops::Range;
@@ -10,11 +10,11 @@ use protocol::light;
 use protocol::record::Record;
 use smallvec::SmallVec;
 
-use crate::queue::QueueRef;
+use crate::queue::{Queue, QueueRef};
 use crate::read::types::{Access, Entry as Found, Filter, Limits, Read, Status};
 use crate::shared::{Core, Store};
 use crate::tier::cache::{CachedRecord, Chunk};
-use crate::tier::catalog::{Span, is_internal_topic};
+use crate::tier::catalog::Span;
 use crate::tier::cursors::Share;
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
@@ -40,22 +40,31 @@ impl Store {
     /// Prefetches old messages into the cache; see [`Read::ahead`]. Blocks on the object store. Errors are ignored, because
     /// the later read reports them.
     pub fn read_ahead(&self, queue_ref: QueueRef, offset: i64) {
-        let Some(tier) = &self.core.tier else { return };
         let queue = self.core.queues.queue(queue_ref);
+        let Some((tier, span)) = self.core.span_from(queue, offset) else { return };
         let is_local = offset >= queue.state.lock().min && tier.settings.level != Level::Force;
         // Prefetching leaves half of the threads to readers that are waiting.
         if is_local || tier.loading.lock().len() >= READERS_MAX / 2 {
             return;
         }
-        let topic = &self.core.queues.topic(queue).name;
-        let span = tier.catalog.read().find(topic, queue.queue_id, offset);
-        if let Some(span) = span.filter(|span| span.first <= offset) {
+        if span.first <= offset {
             let _ = self.core.load_chunk(tier, queue_ref, &span, offset, Purpose::Consume);
         }
     }
 }
 
 impl Tier {
+    fn check_known(&self) -> io::Result<()> {
+        if self.known.load(Ordering::Acquire) {
+            return Ok(());
+        }
+
+        let place = format!("{} {}", self.noun(), self.settings.remote.location());
+        Err(io::Error::other(format!(
+            "the list of old messages has not yet been loaded from {place}"
+        )))
+    }
+
     /// Counts a read, and sets `read.ahead` if the next chunk should be prefetched.
     fn note_read(&self, queue: QueueRef, chunk: &Chunk, read: &mut Read, now_ms: i64) {
         self.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
@@ -69,10 +78,32 @@ impl Tier {
 }
 
 impl Core {
-    /// Reads from the object store. Returns `None` if the offset should be read from the local log.
+    /// The offset range with the queue's first message at or after `offset` outside the log. Kept files are preferred.
+    pub(crate) fn span_from(&self, queue: &Queue, offset: i64) -> Option<(&Tier, Span)> {
+        let topic = &self.queues.topic(queue).name;
+        let find = |tier| Some((tier, Tier::find(tier, topic, queue.queue_id, offset)?));
+        self.readable_tiers().filter_map(find).min_by_key(|(_, span)| span.first.max(offset))
+    }
+
+    /// The tier that answers a read at `offset`, in a queue whose messages in the log begin at `min`.
+    fn tier_for(&self, queue: &Queue, offset: i64, min: i64) -> &Tier {
+        let Some(remote) = &self.tier else { return &self.kept.tier };
+        if offset >= min {
+            return remote;
+        }
+
+        // An object store that has not been listed yet may have the messages before the next kept one.
+        let may_skip = remote.known.load(Ordering::Acquire);
+        match self.span_from(queue, offset) {
+            Some((tier, span)) if may_skip || span.first <= offset => tier,
+            None if may_skip => &self.kept.tier,
+            _ => remote,
+        }
+    }
+
+    /// Reads from a kept file or the object store. Returns `None` if the offset should be read from the local log.
     pub(crate) fn read_remote(
         &self,
-        tier: &Tier,
         queue_ref: QueueRef,
         offset: i64,
         limits: Limits,
@@ -85,13 +116,11 @@ impl Core {
             (state.min, state.oldest())
         };
         let max = queue.max.load(Ordering::Acquire);
+        let tier = self.tier_for(queue, offset, min);
         let everything = matches!(tier.settings.level, Level::Force | Level::NotInMemory);
-        if offset < min && !tier.known.load(Ordering::Acquire) {
-            let location = tier.settings.remote.location();
-            let why = format!(
-                "the list of old messages has not yet been loaded from the object store {location}"
-            );
-            return Err(io::Error::other(why));
+        if offset < min {
+            tier.check_known()?;
+            self.kept.tier.check_known()?;
         }
         let mut read = Read {
             status: Status::NoMatch,
@@ -104,7 +133,9 @@ impl Core {
             is_remote: true,
             ahead: None,
         };
-        if (0..oldest).contains(&offset) && tier.begins_queues_at(oldest) {
+        if (0..oldest).contains(&offset)
+            && self.tier.iter().any(|tier| tier.begins_queues_at(oldest))
+        {
             // The queue starts at a high offset after a restore. Skip to that offset silently, because clients pause for
             // many seconds after an "offset is invalid" response.
             return Ok(Some(Read { next_offset: oldest, ..read }));
@@ -113,8 +144,7 @@ impl Core {
             return Ok(None);
         }
         let topic = &self.queues.topic(queue).name;
-        let span = tier.catalog.read().find(topic, queue.queue_id, offset);
-        let span = span.filter(|_| !is_internal_topic(topic));
+        let span = tier.find(topic, queue.queue_id, offset);
         if offset >= min {
             let wanted = |span: &Span| {
                 let cold = tier.settings.level == Level::Force || span.position < self.hot_from();
@@ -161,16 +191,20 @@ impl Core {
     ) -> io::Result<Arc<Chunk>> {
         let queue = self.queues.queue(queue_ref);
         let topic = &self.queues.topic(queue).name;
-        let entry = tier.catalog.read().manifest.entry_at(span.position).copied();
+        let entry = tier.catalog.read().entry_of(span);
         let expired = || {
             io::Error::new(
                 io::ErrorKind::NotFound,
-                "the messages expired in the object store while they were being read",
+                "the messages expired while they were being read",
             )
         };
         let entry = entry.ok_or_else(expired)?;
         let index = tier.cached_index(&entry)?;
         let Some(number) = index.run_at(topic, queue.queue_id, span.position) else {
+            if tier.is_local {
+                // Another kept file may have the messages now.
+                return Err(expired());
+            }
             // The object was rewritten without these messages.
             let (data, records) = Default::default();
             return Ok(Arc::new(Chunk { first: span.first, end: span.end, data, records }));
@@ -215,7 +249,7 @@ impl Core {
         let _loading = LoadGuard { tier, key };
         if tier.loading.lock().len() > READERS_MAX {
             let why =
-                format!("{READERS_MAX} reads are already waiting for the object store; try again");
+                format!("{READERS_MAX} reads are already waiting for {}; try again", tier.noun());
             return Err(io::Error::other(why));
         }
         let loaded = if run.is_light() {

@@ -1,4 +1,4 @@
-//! Finding messages in the object store by time, by key, and by their position in the log.
+//! Finding messages in kept files and the object store by time, by key, and by their position in the log.
 
 use std::collections::{BTreeSet, BinaryHeap};
 use std::io;
@@ -10,15 +10,15 @@ use protocol::record::Record;
 use crate::index::keys::{KeyItem, KeyPage, KeyQuery};
 use crate::log::segment::store_timestamp;
 use crate::queue::{Queue, QueueRef, Unit};
-use crate::read::types::Boundary;
+use crate::read::types::{Access, Boundary, ReadError};
 use crate::shared::Core;
 use crate::tier::cache::Chunk;
-use crate::tier::catalog::{Span, is_internal_topic};
+use crate::tier::catalog::Span;
 use crate::tier::manifest::Entry;
 use crate::tier::object::ROW_BYTES;
 use crate::tier::parallel::{PARALLEL_REQUESTS, run_parallel};
 use crate::tier::read::Purpose;
-use crate::tier::settings::{Level, Search};
+use crate::tier::settings::Search;
 use crate::tier::state::Tier;
 use crate::tier::table::Table;
 
@@ -44,21 +44,17 @@ impl Core {
         SearchTimer { core: self, tier, search, topic, begun_ms: self.config.clock.now_ms() }
     }
 
-    /// The object store, unless reading from it is disabled.
-    fn readable_tier(&self) -> Option<&Tier> {
-        self.tier.as_ref().filter(|tier| tier.settings.level != Level::Disable)
-    }
-
-    /// The queue's offset range at or after `offset` in the object store, if that offset is no longer on the local disk.
+    /// The queue's offset range at or after `offset` in an object, if that offset is no longer in the log.
     pub(crate) fn remote_before(&self, queue: &Queue, offset: i64) -> Option<(&Tier, Span)> {
-        let tier = self.readable_tier()?;
-        let min = queue.state.lock().min;
-        let topic = &self.queues.topic(queue).name;
-        if offset >= min || is_internal_topic(topic) {
+        if !self.has_objects() {
             return None;
         }
-        let span = tier.catalog.read().find(topic, queue.queue_id, offset)?;
-        (span.first < min).then_some((tier, span))
+
+        let min = queue.state.lock().min;
+        if offset >= min {
+            return None;
+        }
+        self.span_from(queue, offset).filter(|(_, span)| span.first < min)
     }
 
     /// Loads the chunk with the first message at or after `offset` from the object store.
@@ -99,12 +95,75 @@ impl Core {
         Ok(Some((first, units)))
     }
 
-    /// The record at this position of the log, from the object store.
-    pub(crate) fn remote_message_at(&self, position: u64) -> io::Result<Option<Bytes>> {
-        let Some(tier) = self.readable_tier() else { return Ok(None) };
-        let Some(entry) = tier.catalog.read().manifest.entry_at(position).copied() else {
-            return Ok(None);
+    /// The record at a position before the start of the log.
+    pub(crate) fn object_message_at(
+        &self,
+        position: u64,
+        access: Access,
+    ) -> Result<Option<Bytes>, ReadError> {
+        if let Some(record) = self.kept_message_at(position, access)? {
+            return Ok(Some(record));
+        }
+
+        let Some(tier) = self.readable_remote() else { return Ok(None) };
+        let entry = tier.catalog.read().manifest.entry_at(position).copied();
+        match entry {
+            Some(_) if access == Access::Cached => Err(ReadError::Cold),
+            Some(entry) => Ok(Self::message_in(tier, entry, position)?),
+            None => Ok(None),
+        }
+    }
+
+    /// The record at this position of the log, from a kept file.
+    pub(crate) fn kept_message_at(
+        &self,
+        position: u64,
+        access: Access,
+    ) -> Result<Option<Bytes>, ReadError> {
+        let tier = &self.kept.tier;
+        // The ranges of kept files overlap if a log file has both adopted and other messages.
+        let entries: Vec<Entry> = {
+            let catalog = tier.catalog.read();
+            let entries = catalog.manifest.entries.iter();
+            entries
+                .filter(|entry| (entry.position..entry.end()).contains(&position))
+                .copied()
+                .collect()
         };
+        if access == Access::Cached && !entries.is_empty() {
+            return Err(ReadError::Cold);
+        }
+
+        for entry in entries {
+            if let Some(bytes) = Self::message_in(tier, entry, position)? {
+                let is_kept = Record::decode(&bytes).is_ok_and(|(record, _)| tier.is_kept(&record));
+                return Ok(is_kept.then_some(bytes));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The record at an offset of a queue, from a kept file.
+    pub(crate) fn kept_message(
+        &self,
+        queue_ref: QueueRef,
+        offset: i64,
+        access: Access,
+    ) -> Result<Option<Bytes>, ReadError> {
+        let tier = &self.kept.tier;
+        let queue = self.queues.queue(queue_ref);
+        let span = tier.find(&self.queues.topic(queue).name, queue.queue_id, offset);
+        let Some(span) = span.filter(|span| span.first <= offset) else { return Ok(None) };
+        if access == Access::Cached {
+            return Err(ReadError::Cold);
+        }
+
+        let chunk = self.load_chunk(tier, queue_ref, &span, offset, Purpose::Search)?;
+        let cached = chunk.from(offset).first().filter(|cached| cached.offset <= offset);
+        Ok(cached.map(|cached| chunk.record(cached)))
+    }
+
+    fn message_in(tier: &Tier, entry: Entry, position: u64) -> io::Result<Option<Bytes>> {
         let index = tier.cached_index(&entry)?;
         let at = position - entry.position;
         let mut rows = Table::new(tier, &entry, &index, index.rows_at..index.rest_at, ROW_BYTES);
@@ -125,11 +184,11 @@ impl Core {
     /// The offset of the first message in the object store at or after a time (`Lower`), or strictly after it (`Upper`).
     pub(crate) fn remote_by_time(
         &self,
+        tier: &Tier,
         queue_ref: QueueRef,
         time_ms: i64,
         boundary: Boundary,
     ) -> io::Result<Option<i64>> {
-        let Some(tier) = self.readable_tier() else { return Ok(None) };
         let queue = self.queues.queue(queue_ref);
         let topic = &self.queues.topic(queue).name;
         let is_new = |time: i64| match boundary {
@@ -142,9 +201,9 @@ impl Core {
             let spans = catalog.spans(topic, queue.queue_id).iter();
             spans.take_while(|span| span.first < min).find(|span| is_new(span.newest_ms)).copied()
         };
-        let Some(span) = span.filter(|_| !is_internal_topic(topic)) else { return Ok(None) };
+        let Some(span) = span.filter(|_| tier.serves(topic)) else { return Ok(None) };
         let _timed = self.timed(tier, Search::OffsetByTime, topic);
-        let entry = tier.catalog.read().manifest.entry_at(span.position).copied();
+        let entry = tier.catalog.read().entry_of(&span);
         let Some(entry) = entry else { return Ok(None) };
         let index = tier.cached_index(&entry)?;
         let run = index.run_at(topic, queue.queue_id, span.position).map(|run| &index.runs[run]);
@@ -215,22 +274,21 @@ impl Core {
     /// examined too many other messages, it also returns the position at which it stopped.
     pub(crate) fn remote_query(
         &self,
+        tier: &Tier,
         query: &KeyQuery<'_>,
         hash: u32,
         before: u64,
         max: usize,
     ) -> io::Result<KeyPage> {
-        let Some(tier) = self.readable_tier() else { return Ok(KeyPage::default()) };
         let entries: Vec<Entry> = {
             let catalog = tier.catalog.read();
             let queues = catalog.queues().filter(|(topic, ..)| ***topic == *query.topic);
             let spans = queues.flat_map(|(.., spans)| spans);
             let spans =
                 spans.filter(|span| span.position < before && span.newest_ms >= query.begin_ms);
-            let entries = spans.filter_map(|span| catalog.manifest.entry_at(span.position));
-            let positions: BTreeSet<u64> = entries.map(|entry| entry.position).collect();
+            let positions: BTreeSet<u64> = spans.map(Span::object).collect();
             let entries = positions.iter().rev();
-            entries.filter_map(|position| catalog.manifest.entry_at(*position)).copied().collect()
+            entries.filter_map(|position| catalog.manifest.find(*position)).copied().collect()
         };
         let _timed = (!entries.is_empty()).then(|| self.timed(tier, Search::ByKey, query.topic));
         let mut found = Vec::new();

@@ -87,7 +87,7 @@ pub enum Role {
     Reader,
 }
 
-/// The interface through which tiered storage queries and notifies the broker.
+/// The interface through which tiered storage and the kept files query and notify the broker.
 pub trait Owner: Send + Sync {
     fn role(&self) -> Role;
 
@@ -96,7 +96,13 @@ pub trait Owner: Send + Sync {
         u64::MAX
     }
 
-    /// The retention time of a topic, if the topic overrides the default.
+    /// Brings the settings of topics and the purged offsets up to date with the log. Returns false if they are not known.
+    fn refresh(&self) -> bool {
+        true
+    }
+
+    /// The time for which a topic's messages must be kept, if the topic names one. With `i64::MAX`, they are kept until
+    /// they are purged.
     fn reserved_ms(&self, _topic: &str) -> Option<i64> {
         None
     }

@@ -17,7 +17,7 @@ use crate::queue::QueueRef;
 use crate::retention::hold::Hold;
 use crate::retention::sleep::Sleep;
 use crate::tier::cache::{Chunks, Indexes};
-use crate::tier::catalog::Catalog;
+use crate::tier::catalog::{Catalog, Span, is_internal_topic};
 use crate::tier::copies::{LocalCopies, RestoreInfo};
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
@@ -29,10 +29,12 @@ const WARN_AGAIN_MS: i64 = 3_600_000;
 /// A failed read is reported for this long. The read may never be retried, and other reads do not clear the report.
 const FAILED_READ_MS: u64 = 60_000;
 
-/// The state of tiered storage.
+/// The objects of one place, with their catalog and caches: the object store, or the kept files.
 #[derive(Debug)]
 pub(crate) struct Tier {
     pub(crate) settings: Settings,
+    /// Whether the objects are the kept files on the broker's own disk.
+    pub(crate) is_local: bool,
     pub(crate) copies: LocalCopies,
     pub(crate) restored: Option<RestoreInfo>,
     pub(crate) catalog: RwLock<Catalog>,
@@ -96,9 +98,16 @@ impl Tier {
         clock: Clock,
     ) -> io::Result<Tier> {
         let copies = LocalCopies::open(ours.join("remote"))?;
-        Ok(Tier {
-            restored: copies.restored(clock.now_ms())?,
-            copies,
+        let restored = copies.restored(clock.now_ms())?;
+        Ok(Tier { is_local: false, restored, copies, ..Tier::local(settings, clock) })
+    }
+
+    /// The tier of the kept files. It needs no local copies.
+    pub(crate) fn local(settings: Settings, clock: Clock) -> Tier {
+        Tier {
+            is_local: true,
+            restored: None,
+            copies: LocalCopies::default(),
             settings,
             catalog: RwLock::default(),
             known: AtomicBool::new(true),
@@ -112,7 +121,16 @@ impl Tier {
             clock,
             sleep: Sleep::default(),
             counts: Counts::default(),
-        })
+        }
+    }
+
+    /// The queue's offset range in the object that contains `offset`, or else in the next object, if it may be read.
+    pub(crate) fn find(&self, topic: &str, queue_id: i32, offset: i64) -> Option<Span> {
+        self.catalog.read().find(topic, queue_id, offset).filter(|_| self.serves(topic))
+    }
+
+    pub(crate) fn serves(&self, topic: &str) -> bool {
+        self.is_local || !is_internal_topic(topic)
     }
 
     /// Removes the messages of a topic before `position` from the catalog.
@@ -159,11 +177,16 @@ impl Tier {
         if let Some(index) = self.indexes.lock().get(entry) {
             return Ok(index);
         }
+        let read =
+            || Ok::<_, io::Error>(Index::decode(&self.read(entry, entry.index_at..entry.bytes)?)?);
+        if self.is_local {
+            return read().map(Arc::new);
+        }
+
         let index = match self.copies.index(entry) {
             Some(index) => index,
             None => {
-                let tail = self.read(entry, entry.index_at..entry.bytes)?;
-                let index = Index::decode(&tail)?;
+                let index = read()?;
                 if let Err(error) = self.copies.save_index(entry, &index) {
                     warn!(%error, "cannot save the index of an object on the local disk");
                 }
@@ -188,7 +211,8 @@ impl Tier {
             warn!(
                 object = entry.name(),
                 ?range,
-                "checksum mismatch in a read from the object store"
+                "checksum mismatch in a read from {}",
+                self.noun()
             );
         }
         Err(self.note_failed_read(Damaged("checksum mismatch in two consecutive reads").into()))
@@ -201,7 +225,7 @@ impl Tier {
             self.counts.failures.fetch_add(1, Ordering::Relaxed);
             let location = self.settings.remote.location();
             let why =
-                format!("cannot read {} from the object store {location}: {error}", entry.name());
+                format!("cannot read {} from {} {location}: {error}", entry.name(), self.noun());
             self.note_failed_read(io::Error::other(why))
         })?;
         self.counts.downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
@@ -212,9 +236,21 @@ impl Tier {
     /// later.
     fn note_failed_read(&self, error: io::Error) -> io::Error {
         if Outage::note(&self.failed_read, &error.to_string(), self.clock.now_ms()) {
-            warn!(%error, "old messages cannot be read from the object store");
+            warn!(%error, "old messages cannot be read from {}", self.noun());
         }
         error
+    }
+
+    /// Evicts the indexes and records that have not been used for a while.
+    pub(crate) fn expire_caches(&self, now_ms: i64) {
+        let unused_since_ms = now_ms.saturating_sub(self.settings.cache_expiry_ms);
+        self.indexes.lock().expire(unused_since_ms);
+        self.chunks.lock().expire(unused_since_ms);
+        self.chunks.lock().cursors.expire(now_ms);
+    }
+
+    pub(crate) fn noun(&self) -> &'static str {
+        if self.is_local { "the folder of kept files" } else { "the object store" }
     }
 
     /// The current failure of uploads, or else a recent failure of reads.

@@ -55,12 +55,7 @@ impl Core {
             let damaged = segment.with_whole(|log| Ok(damaged_in(log, segment.base)))?;
             self.repairs.ask_for(damaged.iter().map(|it| it.position))?;
         }
-        let mut topic: Option<Topic> = None;
-        let mut index_fields = |record: &Record<'_>, keys: &mut Vec<u32>| {
-            let known = topic.take().filter(|topic| *topic.name == *record.topic);
-            let topic = topic.insert(known.unwrap_or_else(|| Topic::new(record.topic)));
-            self.index_fields(topic, record.sys_flag, record.properties, keys).offsets
-        };
+        let mut index_fields = self.object_index_fields();
         let (entry, index) = self.send(tier, uploader, segment.base, |out| {
             segment.with_whole(|log| object::pack(log, segment.base, &mut index_fields, out))
         })?;
@@ -70,6 +65,16 @@ impl Core {
             self.segments.all().iter().filter(|next| next.base > segment.base).count() - 1;
         info!(object, bytes, waiting, "moved a log file to the object store");
         Ok((entry, index))
+    }
+
+    /// The function that gives a new object the keys of a record, and the number of its offsets.
+    pub(crate) fn object_index_fields(&self) -> impl FnMut(&Record<'_>, &mut Vec<u32>) -> u16 {
+        let mut topic: Option<Topic> = None;
+        move |record, keys| {
+            let known = topic.take().filter(|topic| *topic.name == *record.topic);
+            let topic = topic.insert(known.unwrap_or_else(|| Topic::new(record.topic)));
+            self.index_fields(topic, record.sys_flag, record.properties, keys).offsets
+        }
     }
 
     /// Rewrites an object without its expired or deleted messages.
@@ -82,7 +87,7 @@ impl Core {
     ) -> Result<(Entry, Arc<Index>), StepError> {
         let index = tier.index(entry)?;
         let manifest = tier.catalog.read().manifest.clone();
-        let lives = |run: &Run| !tier.is_dead(&manifest, &index, run, now_ms);
+        let lives = |run: &Run| !self.is_dead(tier, &manifest, &index, run, now_ms);
         self.send(tier, uploader, entry.position, |out| {
             object::rewrite(&index, lives, |range| tier.read(entry, range), out)
         })
@@ -101,7 +106,7 @@ impl Core {
         }
         let started = self.config.clock.now_ms();
         let (epoch, number) = (uploader.fence.version.epoch, uploader.objects);
-        let mut entry = Entry { position, epoch, number, ..Entry::default() };
+        let entry = Entry { position, epoch, number, ..Entry::default() };
         let name = entry.name();
         uploader.objects += 1;
         // Schedule the object for deletion until it is verified, so that a failed upload is cleaned up later.
@@ -133,16 +138,8 @@ impl Core {
         }
         drop(piece);
         upload.finish()?;
+        let entry = entry.describing(&written);
         let index = Arc::new(written.index);
-        entry = Entry {
-            file_bytes: index.file_bytes,
-            file_crc: index.file_crc,
-            bytes: written.bytes,
-            crc: written.crc,
-            index_at: index.index_at,
-            newest_ms: index.newest_ms,
-            ..entry
-        };
         self.verify(tier, &entry)?;
         uploader.garbage.retain(|(garbage, _)| *garbage != name);
         tier.counts.uploaded_bytes.fetch_add(entry.bytes, Ordering::Relaxed);

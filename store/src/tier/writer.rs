@@ -53,11 +53,7 @@ impl Core {
                     uploader.retry
                 }
             };
-            let now_ms = self.config.clock.now_ms();
-            let unused_since_ms = now_ms.saturating_sub(tier.settings.cache_expiry_ms);
-            tier.indexes.lock().expire(unused_since_ms);
-            tier.chunks.lock().expire(unused_since_ms);
-            tier.chunks.lock().cursors.expire(now_ms);
+            tier.expire_caches(self.config.clock.now_ms());
             if !tier.sleep.wait(wait) {
                 return;
             }

@@ -118,30 +118,6 @@ fn set(broker: &Broker, attribute: &str, value: &str) {
 }
 
 #[test]
-fn unlimited_retention_keeps_every_message_that_is_not_purged() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = blank(dir.path());
-    broker.record(&[Event::Topic(plain("t", 1, 6))]).unwrap();
-    let (queue, filler) = (broker.queue("t", 0).unwrap(), broker.queue("filler", 0).unwrap());
-    let all = [0, 1, 2].map(|it| (it, it.to_string()));
-    all.iter().for_each(|it| write(&broker, queue, "same", it.1.as_bytes()));
-    (0..80).for_each(|_| write(&broker, filler, "x", &[0; 30_000]));
-    step(&broker).unwrap();
-    set(&broker, "retention.unlimited", "true");
-    step(&broker).unwrap();
-    roll(&broker);
-    assert_eq!((broker.store.min_offset(queue), read(&broker, queue)), (3, all.to_vec()));
-    broker.record(&[Event::Purged { topic: "t".into(), queue_id: 0, offset: 1 }]).unwrap();
-    assert_eq!(read(&broker, queue), all[1..]);
-    drop(broker);
-    let broker = blank(dir.path());
-    let queue = broker.queue("t", 0).unwrap();
-    roll(&broker);
-    assert_eq!(read(&broker, queue), all[1..]);
-    assert_eq!(broker.state.compaction.keys(queue).lock().kept(0).count(), 2);
-}
-
-#[test]
 fn an_expired_value_frees_its_key_and_no_older_value_returns() {
     let dir = tempfile::tempdir().unwrap();
     let broker = blank(dir.path());

@@ -236,7 +236,7 @@ pub fn max(context: &Context<'_>) -> Outcome {
     let offset = last.map_or(offset, |last| last.logic_offset.max(offset));
     let count = |(from, to): (i64, i64)| {
         let topic = context.broker.state.topics.made(&request.topic)?;
-        let queue = queue.filter(|_| topic.mapping.is_none() && !topic.outlives_log())?;
+        let queue = queue.filter(|_| topic.mapping.is_none() && !topic.is_compacted)?;
         let [all, later] = context.broker.store.backlog(queue, [from, to]);
         Some((all.messages - later.messages).max(0))
     };

@@ -15,7 +15,7 @@ use crate::broker::Broker;
 pub struct Readable<'b> {
     broker: &'b Broker,
     queue: QueueRef,
-    /// `None` if the queue has only the messages of its log files.
+    /// `None` unless the topic is compacted.
     view: Option<View>,
 }
 
@@ -27,8 +27,7 @@ impl<'b> Readable<'b> {
 
     /// The same for who has the topic of the queue at hand.
     pub fn of(broker: &'b Broker, topic: &Topic, queue: QueueRef) -> Self {
-        let view = if topic.is_compacted { View::NEWEST } else { View::Unlimited };
-        Self { broker, queue, view: topic.outlives_log().then_some(view) }
+        Self { broker, queue, view: topic.is_compacted.then_some(View::NEWEST) }
     }
 
     /// The view that also has the replaced messages of a compacted topic, up to the topic's compaction lag.
@@ -39,7 +38,7 @@ impl<'b> Readable<'b> {
 
         let lag_ms = attributes::compaction_lag_ms(&topic.config.attributes);
         let all_since_ms = clock::now_ms().saturating_sub(lag_ms);
-        Self { view: Some(View::Compacted { all_since_ms }), ..self }
+        Self { view: Some(View { all_since_ms }), ..self }
     }
 
     pub fn read(
@@ -72,18 +71,10 @@ impl<'b> Readable<'b> {
 
     pub fn min_offset(self) -> i64 {
         let Broker { store, state, .. } = self.broker;
-        if let Some(view) = self.view {
-            return state.compaction.min_offset(store, self.queue, view);
+        if self.view.is_some() {
+            return state.compaction.min_offset(store, self.queue);
         }
         store.min_offset(self.queue)
-    }
-
-    /// With unlimited retention, the number of offsets from `from` on that have outlived their log files.
-    pub fn count_kept(self, from: i64) -> i64 {
-        if self.view != Some(View::Unlimited) {
-            return 0;
-        }
-        (self.broker.store.min_offset(self.queue) - self.min_offset().max(from)).max(0)
     }
 
     /// Reads the disk.

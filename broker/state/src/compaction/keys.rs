@@ -19,8 +19,6 @@ pub struct Keys {
     unconfirmed: HashMap<Box<[u8]>, Last>,
     /// The first offset that `unconfirmed` does not cover.
     unconfirmed_next: i64,
-    /// The offset after the last adopted message. All messages of this broker before it are kept.
-    pub adopted_end: i64,
     /// The keys before this offset were forgotten.
     trimmed: i64,
 }
@@ -138,21 +136,11 @@ impl Keys {
         }
     }
 
-    /// Like [`Keys::keep`], in a topic that keeps all messages whatever their keys are.
-    pub fn keep_without_key(&mut self, offset: i64, location: Location) {
-        self.kept.insert(offset, location);
-    }
-
-    /// Forgets the kept messages before this offset.
-    pub fn purge(&mut self, offset: i64) {
-        self.kept = self.kept.split_off(&offset);
-    }
-
     /// Forgets the keys whose last message is purged. A kept value among them was deleted by a purged message.
     pub fn trim(&mut self, offset: i64) {
         if offset > self.trimmed {
             self.last.retain(|_, last| last.offset >= offset);
-            self.purge(offset);
+            self.kept = self.kept.split_off(&offset);
             (self.trimmed, self.next) = (offset, self.next.max(offset));
         }
     }
@@ -160,11 +148,6 @@ impl Keys {
     /// The keys that are not deleted, each with the offset of its value.
     pub fn values(&self) -> impl Iterator<Item = (&[u8], i64)> {
         self.last.iter().filter(|it| !it.1.tombstone).map(|(key, last)| (&**key, last.offset))
-    }
-
-    /// The offset after the last kept message.
-    pub fn kept_end(&self) -> i64 {
-        self.kept.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
     /// Forgets a key whose last message is deleted with the log before `up_to`. Returns false if a value was kept after
@@ -195,6 +178,13 @@ impl Keys {
             last.offset >= min_offset || last.value_at.is_some_and(|at| at >= min_position)
         };
         self.last.retain(|_, last| !last.tombstone || is_there(last));
+    }
+
+    /// Forgets the keys whose last message is before `min_offset` and was not written again, because it had expired.
+    pub fn forget_expired(&mut self, min_offset: i64) {
+        let is_there =
+            |last: &Last| last.offset >= min_offset || self.kept.contains_key(&last.offset);
+        self.last.retain(|_, last| last.tombstone || is_there(last));
     }
 
     /// The offset of the last message of a key.

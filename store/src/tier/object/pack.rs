@@ -1,4 +1,4 @@
-//! Converts a log file into an object.
+//! Converts a log file, or some of its records, into an object.
 
 use std::io;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use protocol::record::at;
 use super::checksum::{ChecksumWriter, ObjectSummary, Pages, Sink};
 use super::index::{Block, Index, Run};
 use super::keys::IndexFieldsFn;
-use super::scan::{Records, Scan, scan};
+use super::scan::{Places, Records, Scan, scan, scan_places};
 use crate::log::segment::{mapped, store_timestamp};
 
 /// The target size of a block, the unit in which a queue's records are checksummed and looked up.
@@ -28,6 +28,18 @@ pub(crate) fn pack(
     pack_within(SORTED_MAX, log, position, index_fields, out)
 }
 
+/// Writes some records of `log`, which begins at `position`, as an object. Each gets its place as its position field.
+pub(crate) fn pack_places(
+    log: &[u8],
+    position: u64,
+    places: &Places,
+    index_fields: &mut IndexFieldsFn<'_>,
+    out: &mut Sink<'_>,
+) -> io::Result<ObjectSummary> {
+    let scan = scan_places(log, position, places, index_fields, SORTED_MAX);
+    write(SORTED_MAX, log, position, scan, index_fields, out)
+}
+
 /// Like `pack`, with a limit for in-memory sorting. The limit does not affect the resulting object.
 pub(super) fn pack_within(
     sorted_max: usize,
@@ -40,10 +52,21 @@ pub(super) fn pack_within(
         let why = "log files of 4 GiB or more cannot be uploaded; reduce mappedFileSizeCommitLog";
         return Err(io::Error::other(why));
     }
-    let Scan { mut runs, records, rest, keys, file_crc } =
-        scan(log, position, index_fields, sorted_max);
+    let scan = scan(log, position, index_fields, sorted_max);
+    write(sorted_max, log, position, scan, index_fields, out)
+}
+
+fn write(
+    sorted_max: usize,
+    log: &[u8],
+    position: u64,
+    scan: Scan,
+    index_fields: &mut IndexFieldsFn<'_>,
+    out: &mut Sink<'_>,
+) -> io::Result<ObjectSummary> {
+    let Scan { mut runs, records, rest, keys, file_crc } = scan;
     let mut out = ChecksumWriter { out, crc: crc32fast::Hasher::new(), at: 0, pages: None };
-    write_records(log, &mut runs, &records, sorted_max, &mut out)?;
+    write_records(log, position, &mut runs, &records, sorted_max, &mut out)?;
     let keys_at = out.at;
     out.pages = Some(Pages::default());
     keys.write(log, || records.places(&runs), index_fields, &mut out)?;
@@ -64,8 +87,8 @@ pub(super) fn pack_within(
     let index = Index {
         position,
         file_bytes: log.len() as u32,
-        file_crc,
-        whole: true,
+        file_crc: file_crc.unwrap_or(0),
+        whole: file_crc.is_some(),
         first_ms: times.clone().map(|run| run.first_ms).min().unwrap_or(0),
         newest_ms: times.map(|run| run.newest_ms).max().unwrap_or(0),
         keys_at,
@@ -82,6 +105,7 @@ pub(super) fn pack_within(
 /// Writes the records queue by queue, and records where each queue's range and blocks start in the object.
 fn write_records(
     log: &[u8],
+    position: u64,
     runs: &mut [Run],
     records: &Records,
     sorted_max: usize,
@@ -104,13 +128,16 @@ fn write_records(
             bytes.clear();
             Ok(())
         };
-        for record in in_order.by_ref().take(*count) {
+        for (place, record) in in_order.by_ref().take(*count) {
             let offset =
                 i64::from_be_bytes(*record[at::QUEUE_OFFSET..].first_chunk().expect("it is whole"));
             let time_ms = store_timestamp(record).unwrap_or(0);
             let block = open.get_or_insert(Block { offset, time_ms, bytes: 0, crc: 0 });
             block.bytes += record.len() as u32;
+            let field = bytes.len() + at::PHYSICAL_OFFSET;
             bytes.extend_from_slice(record);
+            // This changes only a record that was wrapped in another one.
+            bytes[field..field + 8].copy_from_slice(&(position + u64::from(place)).to_be_bytes());
             if block.bytes >= BLOCK_BYTES {
                 end(&mut open, &mut bytes)?;
             }
@@ -135,13 +162,14 @@ fn sorted(records: &Records, counts: &[usize], window: Range<usize>) -> Vec<u32>
     places
 }
 
-/// Iterates over the records at these offsets of the log file.
-fn read(log: &[u8], places: Vec<u32>) -> impl Iterator<Item = &[u8]> {
+/// Iterates over the records at these offsets of the log file, each with its offset.
+fn read(log: &[u8], places: Vec<u32>) -> impl Iterator<Item = (u32, &[u8])> {
     (0..places.len()).map(move |number| {
         if let Some(ahead) = places.get(number + 2).map(|at| &log[*at as usize..]) {
             mapped::prefetch(&ahead[..ahead.len().min(PREFETCH_BYTES)]);
         }
         let head = &log[places[number] as usize..];
-        &head[..u32::from_be_bytes(*head.first_chunk().expect("a record has a head")) as usize]
+        let size = u32::from_be_bytes(*head.first_chunk().expect("a record has a head"));
+        (places[number], &head[..size as usize])
     })
 }

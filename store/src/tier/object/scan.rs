@@ -23,7 +23,17 @@ pub(super) struct Scan {
     /// The offset and length of each range that is not a record: damaged bytes, and the padding at the end.
     pub(super) rest: Vec<(u32, u32)>,
     pub(super) keys: Keys,
-    pub(super) file_crc: u32,
+    /// The checksum of the log file, if all of it was scanned.
+    pub(super) file_crc: Option<u32>,
+}
+
+/// Some records of a log file.
+#[derive(Debug, Default)]
+pub(crate) struct Places {
+    /// The offset of each record in the file, in ascending order.
+    pub(crate) starts: Vec<u32>,
+    /// Whether each record is the body of another one. Such a record is in no light queue of this store.
+    pub(crate) are_wrapped: bool,
 }
 
 /// The records of a log file.
@@ -62,10 +72,8 @@ pub(super) fn scan(
     index_fields: &mut IndexFieldsFn<'_>,
     keys_max: usize,
 ) -> Scan {
-    let (mut runs, mut rows, mut rest) = (Vec::new(), Rows::new(log.len()), Vec::new());
-    let mut keys = Keys::new(keys_max, log.len());
-    let mut open = OpenRuns::default();
-    let mut hashes = Vec::new();
+    let mut scanner = Scanner::new(log.len(), keys_max);
+    let mut rest = Vec::new();
     let mut from = 0;
     let (mut crc, mut summed) = (crc32fast::Hasher::new(), 0);
     while from < log.len() {
@@ -92,28 +100,93 @@ pub(super) fn scan(
                 continue;
             }
         };
-        hashes.clear();
-        let offsets = i64::from(index_fields(&record, &mut hashes));
-        let offsets = if light::is_direct(&record) { 0 } else { offsets };
-        let run = open.run(&mut runs, &record, offsets);
-        let known = &mut runs[run as usize];
-        known.newest_ms = known.newest_ms.max(record.store_timestamp);
-        for (name, offset) in light::offsets(&record) {
-            open.enter_light(&mut runs, &record, name, offset);
-        }
-        keys.add(&record, &hashes, rows.len() as u32);
-        rows.push(Row { at: from as u32, size: size as u32, run });
+        let offsets = scanner.index(&record, index_fields);
+        scanner.add(&record, offsets, from, size);
+        scanner.add_light_offsets(&record);
         from += size;
     }
     crc.update(&log[summed..]);
-    let mut numbered: Vec<_> = runs.into_iter().enumerate().collect();
-    numbered.sort_by(|(_, a), (_, b)| {
-        (&a.topic, a.queue_id, a.position).cmp(&(&b.topic, b.queue_id, b.position))
-    });
-    let mut ranks = vec![0; numbered.len()];
-    (0..).zip(&numbered).for_each(|(rank, (number, _))| ranks[*number] = rank);
-    let runs = numbered.into_iter().map(|(_, run)| run).collect();
-    Scan { runs, records: Records { rows, ranks }, rest, keys, file_crc: crc.finalize() }
+    Scan { rest, file_crc: Some(crc.finalize()), ..scanner.finish() }
+}
+
+/// Like [`scan`], for the records at some places. No queue range has a gap, which could hide the messages of another
+/// object.
+pub(super) fn scan_places(
+    log: &[u8],
+    position: u64,
+    places: &Places,
+    index_fields: &mut IndexFieldsFn<'_>,
+    keys_max: usize,
+) -> Scan {
+    let mut scanner = Scanner::new(log.len(), keys_max);
+    scanner.open.splits_at_gaps = true;
+    for from in places.starts.iter().map(|start| *start as usize) {
+        let Ok((record, size)) = Record::decode(&log[from..]) else { continue };
+        let record = Record { physical_offset: (position + from as u64).cast_signed(), ..record };
+
+        let offsets = scanner.index(&record, index_fields);
+        scanner.add(&record, offsets, from, size);
+        if !places.are_wrapped {
+            scanner.add_light_offsets(&record);
+        }
+    }
+    scanner.finish()
+}
+
+/// Collects records in log order.
+struct Scanner {
+    runs: Vec<Run>,
+    rows: Rows,
+    keys: Keys,
+    open: OpenRuns,
+    /// The key hashes of the current record.
+    hashes: Vec<u32>,
+}
+
+impl Scanner {
+    fn new(file_bytes: usize, keys_max: usize) -> Scanner {
+        Scanner {
+            runs: Vec::new(),
+            rows: Rows::new(file_bytes),
+            keys: Keys::new(keys_max, file_bytes),
+            open: OpenRuns::default(),
+            hashes: Vec::new(),
+        }
+    }
+
+    /// Collects the keys of the next record, and returns the number of offsets that it takes in its own queue.
+    fn index(&mut self, record: &Record<'_>, index_fields: &mut IndexFieldsFn<'_>) -> i64 {
+        self.hashes.clear();
+        let offsets = i64::from(index_fields(record, &mut self.hashes));
+        self.keys.add(record, &self.hashes, self.rows.len() as u32);
+        if light::is_direct(record) { 0 } else { offsets }
+    }
+
+    fn add(&mut self, record: &Record<'_>, offsets: i64, at: usize, size: usize) {
+        let run = self.open.run(&mut self.runs, record, offsets);
+        let known = &mut self.runs[run as usize];
+        known.newest_ms = known.newest_ms.max(record.store_timestamp);
+        self.rows.push(Row { at: at as u32, size: size as u32, run });
+    }
+
+    fn add_light_offsets(&mut self, record: &Record<'_>) {
+        for (name, offset) in light::offsets(record) {
+            self.open.enter_light(&mut self.runs, record, name, offset);
+        }
+    }
+
+    fn finish(self) -> Scan {
+        let Scanner { runs, rows, keys, .. } = self;
+        let mut numbered: Vec<_> = runs.into_iter().enumerate().collect();
+        numbered.sort_by(|(_, a), (_, b)| {
+            (&a.topic, a.queue_id, a.position).cmp(&(&b.topic, b.queue_id, b.position))
+        });
+
+        let mut ranks = vec![0; numbered.len()];
+        (0..).zip(&numbered).for_each(|(rank, (number, _))| ranks[*number] = rank);
+        let runs = numbered.into_iter().map(|(_, run)| run).collect();
+        Scan { runs, records: Records { rows, ranks }, rest: Vec::new(), keys, file_crc: None }
+    }
 }
 
 /// A topic, a queue id, and whether the records have queue offsets.
@@ -128,6 +201,8 @@ struct OpenRuns {
     lights: HashMap<Arc<str>, (usize, u64)>,
     /// The queue range of the previous record, cached because the next record is often in the same queue.
     last: Option<(RunKey, u32)>,
+    /// Whether a record that does not continue its queue's range begins a new one.
+    splits_at_gaps: bool,
 }
 
 impl OpenRuns {
@@ -173,6 +248,9 @@ impl OpenRuns {
             Some((known, run)) if *known == key => Some(*run),
             _ => self.runs.get(&key).copied(),
         };
+        if self.splits_at_gaps && key.2 {
+            run = run.filter(|number| runs[*number as usize].end == record.queue_offset);
+        }
         if let Some(number) = run
             && key.2
             && record.queue_offset < runs[number as usize].end

@@ -1,0 +1,232 @@
+//! Purges the messages that have passed the retention of their topic.
+//!
+//! Only the master looks at a clock. A purge is part of the broker's state, so all replicas, and a restored backup, agree
+//! on the first message of each queue. The store frees the space of purged messages.
+
+mod window;
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_core::broker::Broker;
+use broker_state::events::Event;
+use broker_state::topics::Topic;
+use protocol::reply::Refusal;
+use remoting::blocking::spawn_blocking;
+use remoting::clock;
+use store::{Boundary, QueueRef, STORE_TIME_LEAD_MAX_MS, Store};
+use tracing::{error, warn};
+
+use self::window::Window;
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// A queue is purged by time at most this many times within its retention, and at least once in `PAUSE_MAX_MS`.
+const PURGES_MAX: i64 = 20;
+const PAUSE_MAX_MS: i64 = 60_000;
+/// The number of purges in one record of the state.
+const EVENTS_MAX: usize = 1000;
+
+/// The topics that have a limit, with the progress in their queues.
+#[derive(Debug, Default)]
+struct Watched {
+    /// The generation of the table of topics, and the broker's own retention, for which `topics` was made.
+    version: Option<(u64, i64)>,
+    topics: Vec<Limited>,
+    checked_ms: i64,
+}
+
+#[derive(Debug)]
+struct Limited {
+    topic: Arc<Topic>,
+    time_ms: Option<i64>,
+    queues: HashMap<QueueRef, Progress>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    /// No message expires before this time, unless one arrives before `first`.
+    due_ms: i64,
+    first: i64,
+    window: Option<Window>,
+}
+
+/// Purges expired messages until the role of this master ends.
+pub(crate) async fn run(broker: Arc<Broker>) {
+    let mut watched = Watched::default();
+    loop {
+        watched.update(&broker);
+        if !watched.topics.is_empty() {
+            let for_round = broker.clone();
+            let round = spawn_blocking(move || {
+                watched.round(&for_round, clock::now_ms());
+                watched
+            });
+            watched = round.await.unwrap_or_else(|defect| {
+                error!(%defect, "the task that purges expired messages has panicked");
+                Watched::default()
+            });
+        }
+
+        if broker.shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_none() {
+            return;
+        }
+    }
+}
+
+impl Watched {
+    /// Follows the changes of topics. A topic that has changed begins anew.
+    fn update(&mut self, broker: &Broker) {
+        let default_ms = broker.store.default_retention_ms();
+        let version = Some((broker.state.topics.generation(), default_ms));
+        if std::mem::replace(&mut self.version, version) == version {
+            return;
+        }
+
+        let mut known: HashMap<_, _> =
+            self.topics.drain(..).map(|old| (old.topic.name.clone(), old)).collect();
+        for topic in broker.state.topics.special() {
+            let time_ms = topic.retention.time_ms(default_ms);
+            if topic.retention.is_until_purged()
+                && (time_ms.is_some() || topic.retention.bytes.is_some())
+            {
+                let old = known.remove(&topic.name);
+                let old =
+                    old.filter(|old| Arc::ptr_eq(&old.topic, &topic) && old.time_ms == time_ms);
+                self.topics.push(old.unwrap_or_else(|| Limited {
+                    topic,
+                    time_ms,
+                    queues: HashMap::new(),
+                }));
+            }
+        }
+    }
+
+    /// Reads the disk.
+    fn round(&mut self, broker: &Broker, now_ms: i64) {
+        let has_clock_gone_back = now_ms < std::mem::replace(&mut self.checked_ms, now_ms);
+        for limited in &mut self.topics {
+            if broker.shutdown.is_cancelled() {
+                return;
+            }
+            if has_clock_gone_back {
+                limited.queues.values_mut().for_each(|progress| progress.due_ms = now_ms);
+            }
+
+            let events = limited.purges(&broker.store, now_ms);
+            if let Err(error) = record(broker, &limited.topic, &events) {
+                warn!(topic = %limited.topic.name, %error, "cannot purge expired messages");
+                limited.queues.clear();
+            }
+        }
+    }
+}
+
+impl Limited {
+    fn purges(&mut self, store: &Store, now_ms: i64) -> Vec<Event> {
+        let mut events = Vec::new();
+        for (queue_id, queue) in store.queues_of(&self.topic.name) {
+            match self.expired_end(store, queue, now_ms) {
+                Ok(Some(offset)) => {
+                    let offset =
+                        self.within_segment(queue_id, store.backlog(queue, [0])[0].first, offset);
+                    events.push(Event::Purged {
+                        topic: self.topic.name.to_string(),
+                        queue_id,
+                        offset,
+                    });
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(topic = %self.topic.name, queue_id, %error, "cannot find the expired messages of a queue")
+                }
+            }
+        }
+        events
+    }
+
+    /// The offset after the last message of a queue that has passed a limit, if one has.
+    fn expired_end(
+        &mut self,
+        store: &Store,
+        queue: QueueRef,
+        now_ms: i64,
+    ) -> io::Result<Option<i64>> {
+        let first = store.backlog(queue, [0])[0].first;
+        let window = self.topic.retention.bytes.map(|limit| Window::new(limit, first));
+        let progress =
+            self.queues.entry(queue).or_insert(Progress { due_ms: now_ms, first, window });
+        if std::mem::replace(&mut progress.first, first) > first {
+            // The queue has adopted earlier messages.
+            self.queues.remove(&queue);
+            return Ok(None);
+        }
+
+        let mut end = first;
+        if let Some(time_ms) = self.time_ms.filter(|_| progress.due_ms <= now_ms) {
+            progress.due_ms = now_ms.saturating_add((time_ms / PURGES_MAX).min(PAUSE_MAX_MS));
+            let oldest_ms = store.earliest_store_time(queue)?;
+            // A store time in the future comes from a wrong clock, and says nothing about the later messages.
+            let is_plausible =
+                |time_ms: &i64| *time_ms <= now_ms.saturating_add(STORE_TIME_LEAD_MAX_MS);
+            let expires_ms =
+                oldest_ms.filter(is_plausible).map(|oldest_ms| oldest_ms.saturating_add(time_ms));
+            match expires_ms {
+                Some(expires_ms) if expires_ms > now_ms => progress.due_ms = expires_ms,
+                _ => {
+                    end = store.offset_by_time(
+                        queue,
+                        now_ms.saturating_sub(time_ms),
+                        Boundary::Lower,
+                    )?
+                }
+            }
+        }
+
+        if let Some(window) = &mut progress.window {
+            // The end is fixed first, because producers may be faster than this loop.
+            let max = store.max_offset(queue);
+            while window.end() < max {
+                let sizes = store.sizes(queue, window.end())?;
+                if sizes.is_empty() {
+                    break;
+                }
+                sizes.into_iter().for_each(|stretch| window.push(stretch));
+            }
+            end = end.max(window.start());
+        }
+        Ok((end > first).then_some(end))
+    }
+
+    /// Limits a purge to the segment of a moved queue that has the message `first`. The next segment is on another
+    /// broker, and may have newer messages.
+    fn within_segment(&self, queue_id: i32, first: i64, end: i64) -> i64 {
+        let segments = self.topic.segments(queue_id);
+        let next = segments.iter().map(|segment| segment.logic_offset).find(|start| *start > first);
+        next.map_or(end, |next| next.min(end))
+    }
+}
+
+/// Records purges, unless the topic has changed meanwhile.
+fn record(broker: &Broker, topic: &Arc<Topic>, events: &[Event]) -> Result<(), Refusal> {
+    for events in events.chunks(EVENTS_MAX) {
+        let _deciding = broker.deciding.lock();
+        let current = broker.state.topics.made(&topic.name);
+        if !current.is_some_and(|current| Arc::ptr_eq(&current, topic)) {
+            break;
+        }
+
+        // An operator may have purged more in the meantime.
+        let is_new = |event: &&Event| {
+            let Event::Purged { queue_id, offset, .. } = event else { return false };
+            let queue = broker.store.find_queue(&topic.name, *queue_id);
+            queue.is_some_and(|queue| *offset > broker.store.purged(queue))
+        };
+        let events: Vec<Event> = events.iter().filter(is_new).cloned().collect();
+        if !events.is_empty() {
+            broker.record(&events)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! The state of the kept files, and their manifest on the disk.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use machine::atomic_file::write_atomically;
+use parking_lot::Mutex;
+
+use crate::config::Config;
+use crate::queue::QueueRef;
+use crate::tier::manifest::Manifest;
+use crate::tier::remote::Directory;
+use crate::tier::settings::{Settings, SingleBroker};
+use crate::tier::state::Tier;
+
+/// The folder of the kept files, in the store's root.
+pub const FOLDER: &str = "kept";
+pub(super) const MANIFEST: &str = "manifest";
+/// The size of the read cache. It is smaller than that of an object store, because the page cache also has the files.
+const CACHE_BYTES: u64 = 64 << 20;
+
+#[derive(Debug)]
+pub(crate) struct Kept {
+    pub(crate) tier: Tier,
+    pub(crate) folder: PathBuf,
+    pub(super) writer: Mutex<Writer>,
+    pub(super) expired: Mutex<Expired>,
+    /// While this value has clones, no file is deleted from the disk.
+    pub(super) pin: Arc<()>,
+    /// The end of the error for a full disk, which names the largest topics that must be kept.
+    pub(crate) largest: Mutex<Option<Arc<str>>>,
+}
+
+/// The state of the thread that changes the kept files.
+#[derive(Debug, Default)]
+pub(super) struct Writer {
+    /// The wrapped messages before this log position are in kept files.
+    pub(super) unwrapped: u64,
+    /// Whether the catalog has the topic deletions that were in the log at the start.
+    pub(super) knows_deletions: bool,
+    /// The topic deletions of the manifest on the disk.
+    pub(super) saved_deletions: BTreeMap<Box<str>, u64>,
+    /// The files that the manifest no longer lists. A reader may still be using one.
+    pub(super) garbage: Vec<String>,
+    /// For each file, the number of its offset ranges when a rewrite was last considered, and whether space was short.
+    pub(super) examined: HashMap<u64, (usize, bool)>,
+    /// The master's files that had nothing that this replica lacks.
+    pub(super) compared: HashSet<String>,
+}
+
+/// The bytes of each log file that belong to expired messages.
+#[derive(Debug, Default)]
+pub(super) struct Expired {
+    /// The value of `Core::expiries` at the last count.
+    pub(super) seen: u64,
+    pub(super) queues: HashMap<QueueRef, Counted>,
+    /// The bytes by the position of their file.
+    pub(super) files: BTreeMap<u64, u64>,
+}
+
+/// How far the expired messages of a queue are counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counted {
+    pub(super) end: i64,
+    /// The log file that has both the last expired message and the next one, which will expire soon.
+    pub(super) current_file: Option<u64>,
+}
+
+impl Kept {
+    pub(crate) fn new(config: &Config) -> Kept {
+        let folder = config.root.join(FOLDER);
+        let settings = Settings::new(Arc::new(Directory::new(&folder)), Arc::new(SingleBroker));
+        let settings = Settings { cache_bytes: CACHE_BYTES, ..settings };
+
+        Kept {
+            tier: Tier::local(settings, config.clock.clone()),
+            folder,
+            writer: Mutex::default(),
+            expired: Mutex::default(),
+            pin: Arc::default(),
+            largest: Mutex::default(),
+        }
+    }
+}
+
+/// Reads the manifest of a folder, if it has one.
+pub(super) fn read_manifest(folder: &Path) -> io::Result<Option<Manifest>> {
+    match std::fs::read(folder.join(MANIFEST)) {
+        Ok(bytes) => Ok(Some(Manifest::decode(&bytes)?)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+pub(super) fn write_manifest(folder: &Path, manifest: &Manifest) -> io::Result<()> {
+    Directory::make(folder.to_owned())?;
+    write_atomically(&folder.join(MANIFEST), &manifest.encode())
+}

@@ -1,0 +1,124 @@
+//! Moves messages that arrive as the bodies of other records to kept files.
+//!
+//! A retirement sends the earlier messages of a queue in this form, because the log cannot take offsets before the end of
+//! a queue. Releases before 0.5.0 also preserved the messages of topics with unlimited retention in this form.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
+
+use protocol::record::{Record, at};
+use tracing::info;
+
+use crate::kept::state::Writer;
+use crate::log::segment::Segment;
+use crate::queue::{Queue, QueueRef, Unit};
+use crate::shared::{Core, Store};
+use crate::tier::object::Places;
+
+/// The internal topic whose records have other records as their bodies. Compaction uses it with the flag 0.
+pub const PRESERVED_TOPIC: &str = "rmq_sys_ferromq_compacted";
+/// The flag of a record in [`PRESERVED_TOPIC`] with a copy of a message of this log, whatever its key is.
+pub const WITHOUT_KEY: i32 = 1;
+/// The flag of a record in [`PRESERVED_TOPIC`] with a message of another broker group.
+pub const ADOPTED: i32 = 2;
+
+pub(crate) fn is_adoption(record: &Record<'_>) -> bool {
+    record.flag == ADOPTED && record.topic == PRESERVED_TOPIC
+}
+
+impl Store {
+    /// Whether a kept file has the message at this offset.
+    pub fn is_kept(&self, queue: QueueRef, offset: i64) -> bool {
+        let (topic, queue_id) = self.queue_name(queue);
+        self.core.is_kept(topic, queue_id, offset)
+    }
+}
+
+impl Core {
+    fn is_kept(&self, topic: &str, queue_id: i32, offset: i64) -> bool {
+        self.kept.tier.find(topic, queue_id, offset).is_some_and(|span| span.first <= offset)
+    }
+
+    /// Unwraps the messages that have been stored since the last call.
+    pub(crate) fn unwrap_messages(&self) -> io::Result<()> {
+        let Some(queue) = self.queues.find(PRESERVED_TOPIC, 0) else { return Ok(()) };
+        let queue = self.queues.queue(queue);
+        let mut writer = self.kept.writer.lock();
+        let end = self.settled_end();
+
+        loop {
+            let from =
+                self.first_at_or_after(queue, writer.unwrapped)?.map_or(0, |(_, offset)| offset);
+            let next = self.unit_from(queue, from)?.filter(|(_, unit)| unit.position < end);
+            let Some(segment) = next.and_then(|(_, unit)| self.segments.find(unit.position)) else {
+                break;
+            };
+            let until = end.min(segment.end());
+            if until <= writer.unwrapped {
+                break;
+            }
+            self.unwrap_file(&mut writer, queue, from, &segment, until)?;
+        }
+
+        self.kept.tier.known.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Unwraps the records of one log file, from the offset `from` up to the position `until`.
+    fn unwrap_file(
+        &self,
+        writer: &mut Writer,
+        queue: &Queue,
+        from: i64,
+        segment: &Segment,
+        until: u64,
+    ) -> io::Result<()> {
+        let mut starts = Vec::new();
+        let mut damaged = Vec::new();
+        segment.with_whole(|log| {
+            self.each_record(queue, from, &mut |_, Unit { position, .. }| {
+                if position >= until {
+                    return ControlFlow::Break(());
+                }
+                let start = (position - segment.base) as usize;
+                match Record::decode(&log[start..]) {
+                    Ok((outer, _)) if !matches!(outer.flag, WITHOUT_KEY | ADOPTED) => {}
+                    Ok((outer, _)) => {
+                        damaged.extend(outer.check_body().is_err().then_some(position));
+                        let body = start + at::body_length(outer.sys_flag) + size_of::<u32>();
+                        starts.extend(u32::try_from(body).ok().filter(|_| self.is_lacking(&outer)));
+                    }
+                    Err(_) => damaged.push(position),
+                }
+                ControlFlow::Continue(())
+            })
+        })?;
+        self.repairs.ask_for(damaged)?;
+
+        if starts.is_empty() {
+            writer.unwrapped = until;
+            return Ok(());
+        }
+
+        let messages = starts.len();
+        let file = self.pack(writer, segment, Places { starts, are_wrapped: true })?;
+        info!(file = file.0.name(), messages, "moved preserved messages to a kept file");
+
+        let previous = std::mem::replace(&mut writer.unwrapped, until);
+        self.commit(writer, file).inspect_err(|_| writer.unwrapped = previous)
+    }
+
+    /// Whether the message in the body of a record is neither kept nor, if it is a copy, still in the log.
+    fn is_lacking(&self, outer: &Record<'_>) -> bool {
+        let Ok((message, _)) = Record::decode(outer.body) else { return false };
+        let Record { topic, queue_id, queue_offset, .. } = message;
+
+        let queue = self.queues.find(topic, queue_id).map(|queue| self.queues.queue(queue));
+        let is_in_log = queue.is_some_and(|queue| {
+            let state = queue.state.lock();
+            (state.min..state.end()).contains(&queue_offset)
+        });
+        !self.is_kept(topic, queue_id, queue_offset) && (outer.flag == ADOPTED || !is_in_log)
+    }
+}

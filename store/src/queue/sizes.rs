@@ -1,0 +1,73 @@
+//! The sizes of a queue's messages, for a limit in bytes.
+
+use std::io;
+
+use crate::queue::{QueueRef, units};
+use crate::read::types::Access;
+use crate::shared::Store;
+
+/// The number of queue entries that one call reads.
+const STEP: usize = 4096;
+
+/// Consecutive messages of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stretch {
+    /// The offset after the last message.
+    pub end: i64,
+    /// The size of the records.
+    pub bytes: u64,
+}
+
+impl Store {
+    /// The sizes of the next messages from an offset on; none at the end of the queue. In the log, each stretch is one
+    /// record. Elsewhere it is a block, and the first may begin before `from`. Reads the disk, but no message.
+    pub fn sizes(&self, queue: QueueRef, from: i64) -> io::Result<Vec<Stretch>> {
+        let core = &self.core;
+        let queue = core.queues.queue(queue);
+        loop {
+            let min = queue.state.lock().min;
+            if let Some((tier, span)) = core.remote_before(queue, from) {
+                let entry = tier.catalog.read().entry_of(&span);
+                let entry = entry.ok_or_else(|| {
+                    io::Error::other("the messages expired while they were measured")
+                })?;
+                let index = tier.index(&entry)?;
+                let run =
+                    index.run_at(&core.queues.topic(queue).name, queue.queue_id, span.position);
+                let blocks = run.map_or(&[][..], |run| &index.runs[run].blocks);
+
+                let ends = blocks.iter().skip(1).map(|block| block.offset).chain([span.end]);
+                let all =
+                    ends.zip(blocks).map(|(end, block)| Stretch { end, bytes: block.bytes.into() });
+                let mut found: Vec<_> =
+                    all.filter(|block| block.end > from && block.end <= span.end).collect();
+                if found.is_empty() {
+                    found.push(Stretch { end: span.end, bytes: 0 });
+                }
+                return Ok(found);
+            }
+
+            let mut bytes = Vec::new();
+            // The entry before `from` shows whether the first one continues a batch that is stored as one record.
+            let has_previous =
+                core.units(queue, from - 1, 1, Access::Blocking, &mut bytes)? == Some(from - 1);
+            let mut previous =
+                units(&bytes).next().filter(|_| has_previous).map(|unit| unit.position);
+
+            bytes.clear();
+            let Some(first) = core.units(queue, from, STEP, Access::Blocking, &mut bytes)? else {
+                return Ok(Vec::new());
+            };
+            if queue.state.lock().min != min {
+                continue;
+            }
+
+            let all = (first + 1..).zip(units(&bytes)).map(|(end, unit)| {
+                let is_new =
+                    !unit.is_hole() && previous.replace(unit.position) != Some(unit.position);
+                Stretch { end, bytes: if is_new { unit.size.into() } else { 0 } }
+            });
+            return Ok(all.collect());
+        }
+    }
+}
