@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use protocol::attributes::KAFKA_ID;
 use protocol::body::known_groups::KnownGroups;
 use protocol::body::{MessageQueue, TopicRouteData};
-use protocol::kafka::placement::{Partitions, has_kafka_placement};
-use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
+use protocol::kafka::TopicRecord;
+use protocol::kafka::placement::{Doubt, Partitions, has_kafka_placement};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
@@ -27,15 +27,6 @@ pub struct Placement {
     /// The queues in the topic's record, including those that are down.
     recorded: Vec<(String, i32)>,
     doubt: Option<Doubt>,
-}
-
-/// Why the numbers of a route may not be those of Kafka's clients.
-#[derive(Debug, Clone)]
-enum Doubt {
-    /// The topic has no record, and this broker group outside its route may have queues of it.
-    Absent(String),
-    /// The user may not read the topic's record, or the list of brokers.
-    Hidden,
 }
 
 /// A queue of a topic. The name remains valid if the queue of a static topic moves.
@@ -70,14 +61,13 @@ impl Placement {
             Ok(Some(record)) if Some(&record.id) == id => {
                 return Ok(Some(Self::of_groups(topic, route, record)));
             }
-            Ok(_) => Box::pin(absent_group(cluster, topic, route)).await,
+            Ok(_) => Box::pin(absent_groups(cluster, topic, route)).await,
             Err(error) => Err(error),
         };
         let doubt = match absent {
-            Ok(group) => group.map(Doubt::Absent),
-            // On a single broker group, the partitions are the queues.
+            Ok(groups) => Some(Doubt::Absent(groups)),
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                (known_groups(cluster, route).await?.groups.len() > 1).then_some(Doubt::Hidden)
+                Doubt::of_hidden_record(&known_groups(cluster, route).await?)
             }
             Err(error) => return Err(error),
         };
@@ -111,20 +101,9 @@ impl Placement {
         }
         let Some((group, queue)) = self.partitions.place(properties, body) else { return Ok(None) };
 
-        match &self.doubt {
+        match self.doubt.as_ref().and_then(|doubt| doubt.refusal(|_| false)) {
+            Some((code, remark)) => Err(Error::refusal(code, remark)),
             None => Ok(Some(Partition { group: group.to_owned(), queue })),
-            Some(Doubt::Absent(absent)) => {
-                let remark = format!(
-                    "the partition of a key is unknown while the broker group `{absent}` has no master; try again"
-                );
-                Err(Error::refusal(ReplyCode::ServiceNotAvailable, remark))
-            }
-            Some(Doubt::Hidden) => {
-                let remark = format!(
-                    "the partition of a key is unknown; the user needs Get on Topic:{CONFIG_TOPIC} and on the cluster"
-                );
-                Err(Error::refusal(ReplyCode::NoPermission, remark))
-            }
         }
     }
 
@@ -155,7 +134,8 @@ impl Placement {
 
         // The messages of a group that is down must not go to the queue with the same id on another one.
         let is_recorded = self.recorded.iter().any(|(name, id)| name == group && *id == queue);
-        if is_recorded || matches!(&self.doubt, Some(Doubt::Absent(absent)) if absent == group) {
+        let is_absent = matches!(&self.doubt, Some(Doubt::Absent(absent)) if absent.iter().any(|name| name == group));
+        if is_recorded || is_absent {
             return Some(Partition { group: group.to_owned(), queue });
         }
 
@@ -189,31 +169,32 @@ async fn record(cluster: &Cluster, topic: &str) -> Result<Option<TopicRecord>, E
     Ok(entry.and_then(|entry| serde_json::from_value(entry.value).ok()))
 }
 
-/// A broker group outside a route that does not confirm that it lacks the topic.
-async fn absent_group(
+/// The broker groups outside a route that do not confirm that they lack the topic.
+async fn absent_groups(
     cluster: &Cluster,
     topic: &str,
     route: &TopicRouteData,
-) -> Result<Option<String>, Error> {
+) -> Result<Vec<String>, Error> {
     let is_routed = |name: &str| route.queue_datas.iter().any(|holder| holder.broker_name == name);
-    let mut others = known_groups(cluster, route).await?.groups;
-    others.retain(|name, group| !group.has_left() && !is_routed(name));
+    let others = Doubt::groups_to_ask(known_groups(cluster, route).await?, is_routed);
     if others.is_empty() {
-        return Ok(None);
+        return Ok(others);
     }
 
     let registered = cluster.with_scope(Scope::All).info().await?.broker_addr_table;
-    for name in others.into_keys() {
+    let mut absent = Vec::new();
+    for name in others {
         let Some(master) = registered.get(&name).and_then(Master::of) else {
-            return Ok(Some(name));
+            absent.push(name);
+            continue;
         };
         match cluster.topic_config(&master.address, topic).await {
             Ok(None) => {}
             Err(error) if !error.is_temporary() => return Err(error),
-            Ok(Some(_)) | Err(_) => return Ok(Some(name)),
+            Ok(Some(_)) | Err(_) => absent.push(name),
         }
     }
-    Ok(None)
+    Ok(absent)
 }
 
 /// The broker groups that have ever belonged to the clusters of a route. RocketMQ's brokers list none.

@@ -5,10 +5,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use sha2::{Digest as _, Sha256};
 
-use super::{TopicRecord, partition_of, records};
+use super::{CONFIG_TOPIC, TopicRecord, partition_of, records};
 use crate::attributes::{KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER, is_compacted};
+use crate::body::known_groups::KnownGroups;
 use crate::hex;
 use crate::record::Record;
+use crate::reply::ReplyCode;
 
 /// With `true` in this field, READ_KEY returns the key's newest message in any queue. Otherwise it reads only the queue
 /// to which the condition of an append refers.
@@ -97,6 +99,48 @@ impl Partitions {
     }
 }
 
+/// Why the numbers of a route may not be those of Kafka's clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Doubt {
+    /// The topic has no record, and these broker groups outside its route may have queues of it.
+    Absent(Vec<String>),
+    /// The user may not read the topic's record, or the list of brokers.
+    Hidden,
+}
+
+impl Doubt {
+    /// The broker groups that are [`Self::Absent`] unless they confirm that they lack the topic.
+    pub fn groups_to_ask(known: KnownGroups, is_routed: impl Fn(&str) -> bool) -> Vec<String> {
+        let members = known.groups.into_iter().filter(|(_, group)| !group.has_left());
+        members.map(|(name, _)| name).filter(|name| !is_routed(name)).collect()
+    }
+
+    /// On a single broker group, the partitions are the queues, so a hidden record leaves no doubt.
+    pub fn of_hidden_record(known: &KnownGroups) -> Option<Self> {
+        (known.groups.len() > 1).then_some(Self::Hidden)
+    }
+
+    /// The code and the reason with which a message that has a key is refused. `is_known` tells whether the caller
+    /// remembers the queues of a broker group that the route lacks.
+    pub fn refusal(&self, is_known: impl Fn(&str) -> bool) -> Option<(ReplyCode, String)> {
+        match self {
+            Self::Absent(groups) => {
+                let group = groups.iter().find(|group| !is_known(group))?;
+                let remark = format!(
+                    "the partition of a key is unknown while the broker group `{group}` has no master; try again"
+                );
+                Some((ReplyCode::ServiceNotAvailable, remark))
+            }
+            Self::Hidden => {
+                let remark = format!(
+                    "the partition of a key is unknown; the user needs Get on Topic:{CONFIG_TOPIC} and on the cluster"
+                );
+                Some((ReplyCode::NoPermission, remark))
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -143,6 +187,24 @@ mod tests {
         let grouped = properties::encode([("KEYS", "other"), ("__SHARDINGKEY", "acct-7")]);
         assert_eq!(partition(&grouped, b"x", false, 6), Some(4));
         assert_eq!(partition(b"", b"x", false, 6), None);
+    }
+
+    #[test]
+    fn a_key_is_refused_while_an_unknown_group_may_have_partitions() {
+        let mut known = KnownGroups::default();
+        for name in ["down", "remembered", "retired", "routed"] {
+            known.groups.insert(name.to_owned(), Default::default());
+        }
+        known.set_left("retired", true);
+
+        let absent = Doubt::groups_to_ask(known, |name| name == "routed");
+        assert_eq!(absent, ["down", "remembered"]);
+
+        let doubt = Doubt::Absent(absent);
+        let (code, remark) = doubt.refusal(|name| name == "remembered").unwrap();
+        assert_eq!(code, ReplyCode::ServiceNotAvailable);
+        assert!(remark.contains("`down`"), "{remark}");
+        assert_eq!(doubt.refusal(|_| true), None);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::kafka::placement::Partitions;
-use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
+use protocol::kafka::TopicRecord;
+use protocol::kafka::placement::{Doubt, Partitions};
 use protocol::reply::ReplyCode;
 use remoting::pool::Failed;
 
@@ -25,15 +25,6 @@ pub struct PartitionTable {
     doubt: Option<Doubt>,
 }
 
-/// Why the numbers of a route may not be those of Kafka's clients.
-#[derive(Debug)]
-pub(crate) enum Doubt {
-    /// The topic has no record, and these broker groups outside its route may have queues of it.
-    Absent(Vec<String>),
-    /// The topic has a record, which the user may not read.
-    Hidden,
-}
-
 impl PartitionTable {
     pub(crate) fn new(route: Arc<Route>, record: TopicRecord, doubt: Option<Doubt>) -> Arc<Self> {
         let groups = route.brokers.iter().map(|holder| (&*holder.broker, holder.read_queues));
@@ -47,24 +38,8 @@ impl PartitionTable {
     /// Fails unless the numbers of all partitions are certain. `is_known` tells whether the caller remembers the queues
     /// of a broker group that the route lacks.
     pub fn require_numbers(&self, is_known: impl Fn(&str) -> bool) -> Result<(), Failed> {
-        match &self.doubt {
-            None => Ok(()),
-            Some(Doubt::Absent(groups)) => {
-                let Some(group) = groups.iter().find(|group| !is_known(group)) else {
-                    return Ok(());
-                };
-                let remark = format!(
-                    "the partition of a key is unknown while the broker group `{group}` has no master; try again"
-                );
-                Err(refused(ReplyCode::ServiceNotAvailable, remark))
-            }
-            Some(Doubt::Hidden) => {
-                let remark = format!(
-                    "the partition of a key is unknown; the user needs Get on Topic:{CONFIG_TOPIC}"
-                );
-                Err(refused(ReplyCode::NoPermission, remark))
-            }
-        }
+        let refusal = self.doubt.as_ref().and_then(|doubt| doubt.refusal(is_known));
+        refusal.map_or(Ok(()), |(code, remark)| Err(refused(code, remark)))
     }
 
     /// The index into [`Route::brokers`] and the queue id for the key of a message, if it has one. Fails while that

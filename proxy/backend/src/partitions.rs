@@ -9,7 +9,7 @@ use protocol::body::known_groups::KnownGroups;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::topic::GetTopicConfig;
-use protocol::kafka::placement::has_kafka_placement;
+use protocol::kafka::placement::{Doubt, has_kafka_placement};
 use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -19,7 +19,6 @@ use tokio::time::timeout;
 
 use crate::append::AppendError;
 use crate::cluster::Cluster;
-use crate::partition_table::Doubt;
 pub use crate::partition_table::{PartitionTable, TABLE_PERIOD};
 use crate::route::Route;
 use crate::{Backend, refused};
@@ -93,7 +92,7 @@ async fn number(
         }
         Ok(_) => Some(Doubt::Absent(absent_groups(backend, topic, &route).await?)),
         Err(failed) if is_hidden(&failed) => {
-            (known_groups(backend, &route).await?.groups.len() > 1).then_some(Doubt::Hidden)
+            Doubt::of_hidden_record(&known_groups(backend, &route).await?)
         }
         Err(failed) => return Err(failed),
     };
@@ -106,18 +105,18 @@ async fn absent_groups(
     topic: &str,
     route: &Route,
 ) -> Result<Vec<String>, Failed> {
-    let mut others = known_groups(backend, route).await?.groups;
-    others.retain(|name, group| !group.has_left() && route.holder(name).is_none());
+    let known = known_groups(backend, route).await?;
+    let others = Doubt::groups_to_ask(known, |name| route.holder(name).is_some());
 
     let request = GetTopicConfig { topic: topic.to_owned() };
     let mut calls = Vec::new();
-    for name in others.keys() {
+    for name in &others {
         calls.push(timeout(ASK_TIMEOUT, backend.ask(name, &request, Vec::new())));
     }
     let answers = join_all(calls).await;
 
     let mut absent = Vec::new();
-    for (name, answer) in others.keys().zip(answers) {
+    for (name, answer) in others.iter().zip(answers) {
         if !matches!(&answer, Ok(Err(failed)) if is_hidden(failed)) {
             absent.push(name.clone());
         }
