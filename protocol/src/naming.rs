@@ -102,6 +102,21 @@ impl Name {
         (applies && is_kafka_topic(&self.written) && !self.written.starts_with('.'))
             .then(|| self.stored.replace('%', "|"))
     }
+
+    /// The stored name of the topic that a Kafka client finds under this name. The topic need not exist. `exists` is
+    /// called only for a name that can stand for two topics.
+    pub async fn resolve<F, E>(&self, exists: impl Fn(String) -> F) -> Result<String, E>
+    where
+        F: Future<Output = Result<bool, E>>,
+    {
+        if let Some(bus_topic) = self.bus_topic()
+            && !exists(self.stored.clone()).await?
+            && exists(bus_topic.clone()).await?
+        {
+            return Ok(bus_topic);
+        }
+        Ok(self.stored.clone())
+    }
 }
 
 impl fmt::Display for Name {

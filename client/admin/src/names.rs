@@ -43,13 +43,10 @@ pub fn group_attribute(name: &Name) -> Option<String> {
 impl Cluster {
     /// The stored name of the topic that a Kafka client finds under this name. The topic need not exist.
     pub async fn resolve_topic(&self, name: &Name) -> Result<String, Error> {
-        if let Some(bus_topic) = name.bus_topic()
-            && Box::pin(self.route_if_any(name.stored())).await?.is_none()
-            && Box::pin(self.route_if_any(&bus_topic)).await?.is_some()
-        {
-            return Ok(bus_topic);
-        }
-        Ok(name.stored().to_owned())
+        let exists = |topic: String| async move {
+            Box::pin(self.route_if_any(&topic)).await.map(|route| route.is_some())
+        };
+        name.resolve(exists).await
     }
 
     /// The Kafka names of all topics and groups. A name that cannot be read is left out, because the stored name

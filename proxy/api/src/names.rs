@@ -148,14 +148,12 @@ impl Translations {
         };
         let Some(name) = parsed.ok().filter(Name::is_translated) else { return Ok(None) };
 
-        let mut stored = name.stored().to_owned();
-        if key != "group"
-            && let Some((topics, bus_topic)) = topics.zip(name.bus_topic())
-            && !topics.exists(&stored).await?
-            && topics.exists(&bus_topic).await?
-        {
-            stored = bus_topic;
-        }
+        let stored = match topics.filter(|_| key != "group") {
+            Some(topics) => {
+                name.resolve(|topic| async move { topics.exists(&topic).await }).await?
+            }
+            None => name.stored().to_owned(),
+        };
 
         let translated = format!("{prefix}{stored}");
         if key == "group" {

@@ -57,13 +57,9 @@ pub fn unavailable(remark: &str) -> Failed {
 
 /// The stored name of the topic that a Kafka client finds under this name. The topic need not exist.
 pub async fn resolve(backend: &Backend, name: &Name) -> Result<String, Failed> {
-    if let Some(bus_topic) = name.bus_topic()
-        && backend.route(name.stored()).await?.is_none()
-        && backend.route(&bus_topic).await?.is_some()
-    {
-        return Ok(bus_topic);
-    }
-    Ok(name.stored().to_owned())
+    let exists =
+        |topic: String| async move { backend.route(&topic).await.map(|route| route.is_some()) };
+    name.resolve(exists).await
 }
 
 /// Like [`ensure`]. A new topic remembers its Kafka name, if the brokers accept that attribute.
