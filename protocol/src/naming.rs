@@ -95,12 +95,16 @@ impl Name {
         self.written != self.stored
     }
 
+    /// The value of the attribute `kafka.name` for a new topic, if it needs one.
+    pub fn topic_attribute(&self) -> Option<String> {
+        self.is_translated_kafka_topic().then(|| self.written.clone())
+    }
+
     /// The second topic for which a Kafka name can stand, because the topic of a bus has `|` for each dot. That topic
     /// is meant only if it exists and [`Self::stored`] does not.
     pub fn bus_topic(&self) -> Option<String> {
-        let applies = self.is_translated() && self.stored.contains('%');
-        (applies && is_kafka_topic(&self.written) && !self.written.starts_with('.'))
-            .then(|| self.stored.replace('%', "|"))
+        let applies = self.is_translated_kafka_topic() && self.stored.contains('%');
+        applies.then(|| self.stored.replace('%', "|"))
     }
 
     /// The stored name of the topic that a Kafka client finds under this name. The topic need not exist. `exists` is
@@ -116,6 +120,11 @@ impl Name {
             return Ok(bus_topic);
         }
         Ok(self.stored.clone())
+    }
+
+    /// The name of a dead-letter topic is left out, because it follows from the name of its group.
+    fn is_translated_kafka_topic(&self) -> bool {
+        self.is_translated() && is_kafka_topic(&self.written) && !self.written.starts_with('.')
     }
 }
 

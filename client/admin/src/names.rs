@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::{join, join_all};
 use protocol::attributes::KAFKA_NAME;
 use protocol::body::{SubscriptionGroupWrapper, TopicConfig};
-use protocol::naming::{InvalidName, Name, is_kafka_topic};
+use protocol::naming::{InvalidName, Name};
 use protocol::paging::{Pager, Table as _};
 
 pub use self::table::{KafkaNames, candidates};
@@ -25,13 +25,6 @@ impl From<InvalidName> for Error {
     fn from(error: InvalidName) -> Self {
         Self::Invalid(error.to_string())
     }
-}
-
-/// The value of the attribute `kafka.name` for a new topic, if it needs one.
-pub fn topic_attribute(name: &Name) -> Option<String> {
-    let written = name.written();
-    let is_needed = name.is_translated() && is_kafka_topic(written) && !written.starts_with('.');
-    is_needed.then(|| written.to_owned())
 }
 
 /// The value of the attribute `kafka.name` for a new group, if it needs one.
@@ -114,7 +107,7 @@ impl Cluster {
 
     /// Stores the Kafka name of a topic that a broker has created for its first message.
     pub async fn name_new_topic(&self, address: &str, name: &Name) -> Result<(), Error> {
-        let Some(value) = topic_attribute(name) else { return Ok(()) };
+        let Some(value) = name.topic_attribute() else { return Ok(()) };
         let Some(config) = self.topic_config(address, name.stored()).await? else { return Ok(()) };
 
         let attributes = BTreeMap::from([(format!("+{KAFKA_NAME}"), value)]);

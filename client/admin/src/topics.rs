@@ -173,7 +173,7 @@ impl Admin {
         if exists {
             return Err(Error::AlreadyExists { kind: "topic", name: name.to_string() });
         }
-        if let Some(kafka_name) = names::topic_attribute(&name) {
+        if let Some(kafka_name) = name.topic_attribute() {
             spec.attributes.push((KAFKA_NAME.into(), kafka_name));
             // The broker places the keys of a compacted topic, and would refuse the partitions of Kafka's producers.
             if spec.applied_to(None).is_compacted() {

@@ -15,7 +15,7 @@ use protocol::header::route::DeleteTopicFromNamesrv;
 use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
 use protocol::json::{self, Dialect};
 use protocol::kafka::records::send_flags;
-use protocol::naming::{Name, is_kafka_topic};
+use protocol::naming::Name;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
@@ -64,11 +64,7 @@ pub async fn resolve(backend: &Backend, name: &Name) -> Result<String, Failed> {
 
 /// Like [`ensure`]. A new topic remembers its Kafka name, if the brokers accept that attribute.
 pub async fn ensure_named(backend: &Backend, name: &Name, queues: i32) -> Result<(), Failed> {
-    let topic = name.stored();
-    let written = name.written();
-    let has_kafka_name = is_kafka_topic(written) && !written.starts_with('.');
-    let attribute = (name.is_translated() && has_kafka_name).then_some(written);
-    ensure_with(backend, topic, attribute, queues).await.map(drop)
+    ensure_with(backend, name.stored(), name.topic_attribute().as_deref(), queues).await.map(drop)
 }
 
 /// Returns a topic's route. If the topic does not exist, creates it with `queues` queues on each broker of the own cluster.

@@ -9,7 +9,6 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin::cluster::Cluster;
-use admin::names::topic_attribute;
 use protocol::attributes::KAFKA_NAME;
 use protocol::kafka::placement::has_kafka_placement;
 use protocol::naming::{Name, is_kafka_topic};
@@ -134,10 +133,10 @@ fn kafka_name(sources: &[Source<'_>], options: &TopicOptions, written: &Name) ->
     let plain = (places_keys && !written.is_translated() && is_kafka_topic(written.written()))
         .then(|| written.to_string());
 
-    let given = topic_attribute(written).or(plain).filter(|_| written.stored() == options.target);
+    let given = written.topic_attribute().or(plain).filter(|_| written.stored() == options.target);
     given.or_else(|| {
         let source = sources.first().filter(|_| options.topic == options.target)?;
-        topic_attribute(&Name::of_topic(&options.topic, &source.config.attributes))
+        Name::of_topic(&options.topic, &source.config.attributes).topic_attribute()
     })
 }
 

@@ -7,7 +7,7 @@ use protocol::naming::Name;
 
 use super::{Group, Setup, Topic};
 use crate::error::Error;
-use crate::names::{KafkaNames, group_attribute, topic_attribute};
+use crate::names::{KafkaNames, group_attribute};
 use crate::placement::MURMUR2;
 
 type Attributes = BTreeMap<String, String>;
@@ -29,7 +29,7 @@ impl Entry for Topic {
         let is_meant =
             |bus: &String| current.contains_key(bus) && !current.contains_key(name.stored());
         let stored = name.bus_topic().filter(is_meant).unwrap_or_else(|| name.stored().to_owned());
-        Some((stored, topic_attribute(&name)))
+        Some((stored, name.topic_attribute()))
     }
 
     fn attributes(&mut self) -> &mut Attributes {
