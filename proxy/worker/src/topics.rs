@@ -81,27 +81,46 @@ async fn ensure_with(
     if let Some(route) = backend.route(topic).await? {
         return Ok(route);
     }
-    let brokers = backend.own_brokers().await?;
-    // The topic must accept ordered, delayed and transactional messages too.
-    let mixed = "+message.type=MIXED".to_owned();
-    // A broker can refuse either attribute.
-    let choices = match kafka_name.map(|name| format!("+{KAFKA_NAME}={name}")) {
-        Some(named) => vec![format!("{mixed},{named}"), mixed, named],
-        None => vec![mixed],
-    };
 
-    'brokers: for broker in &brokers {
-        let plain = CreateTopic::plain(topic, queues);
-        for attributes in &choices {
-            let request = CreateTopic { attributes: Some(attributes.clone()), ..plain.clone() };
-            if backend.ask(broker, &request, Vec::new()).await.is_ok() {
-                continue 'brokers;
-            }
-        }
-        // Old brokers reject topic attributes.
-        backend.ask(broker, &plain, Vec::new()).await?;
+    let plain = CreateTopic::plain(topic, queues);
+    for broker in &backend.own_brokers().await? {
+        Box::pin(create_with_attributes(backend, broker, &plain, kafka_name)).await?;
     }
     wait_for_route(backend, topic).await
+}
+
+/// Leaves out only an attribute that the broker does not accept. Without its Kafka name, a topic places keys
+/// differently, so a temporary failure must not drop the name.
+async fn create_with_attributes(
+    backend: &Backend,
+    broker: &str,
+    plain: &CreateTopic,
+    kafka_name: Option<&str>,
+) -> Result<(), Failed> {
+    // The topic must accept ordered, delayed and transactional messages too.
+    let mut mixed = Some("+message.type=MIXED");
+    let mut named = kafka_name.map(|name| format!("+{KAFKA_NAME}={name}"));
+
+    loop {
+        let edits = Vec::from_iter(mixed.into_iter().chain(named.as_deref())).join(",");
+        let mut request = plain.clone();
+        if !edits.is_empty() {
+            request.attributes = Some(edits);
+        }
+
+        let Err(failed) = backend.ask(broker, &request, Vec::new()).await else { return Ok(()) };
+        let is_temporary = is_down(&failed)
+            || failed.has_code(ReplyCode::SystemBusy)
+            || failed.has_code(ReplyCode::ServiceNotAvailable);
+
+        if named.is_some() && failed.to_string().contains(KAFKA_NAME) {
+            named = None;
+        } else if mixed.is_some() && !is_temporary {
+            mixed = None;
+        } else {
+            return Err(failed);
+        }
+    }
 }
 
 /// Asks one broker for the configuration of a topic, without a cache.
