@@ -1,40 +1,89 @@
 //! Kafka's settings of a topic, as its record and its attributes give them.
+//!
+//! A setting that brokers enforce is an attribute, and other tools can change it. The record has the other settings. It
+//! can also have limits that an earlier release accepted without enforcing them; see [`unapplied`].
 
 use std::collections::BTreeMap;
 
-use protocol::attributes::{COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, RETENTION_UNLIMITED};
+use protocol::attributes::{
+    self, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS,
+    RETENTION_BYTES,
+};
 use protocol::body::TopicConfig;
+use protocol::retention::{Retention, Time};
 
 pub type Settings = BTreeMap<String, String>;
 
 pub const POLICY: &str = "cleanup.policy";
-pub const RETENTION: &str = "retention.ms";
+pub const RETENTION: &str = attributes::RETENTION_MS;
 pub const LAG: &str = "min.compaction.lag.ms";
 pub const HOUR_MS: i64 = 3_600_000;
 /// A retention of ten years counts as unlimited.
 const UNLIMITED_MS: i64 = 10 * 365 * 24 * HOUR_MS;
 
-/// The settings that were given for a topic. Its attributes have precedence, because other tools can change them.
+/// The settings that were given for a topic, and that apply to it.
 pub fn given(recorded: &Settings, config: &TopicConfig) -> Settings {
-    let mut settings = recorded.clone();
     let attributes = &config.attributes;
+    let mut settings = recorded.clone();
+    for key in [RETENTION, RETENTION_BYTES, MIN_INSYNC_REPLICAS] {
+        settings.remove(key);
+    }
 
-    if attributes.contains_key(COMPACTION_RETENTION_MS)
-        && !(has_policy(&settings, "compact") && has_policy(&settings, "delete"))
-    {
+    let mut copy = |key: &str, attribute: &str| {
+        settings.extend(attributes.get(attribute).map(|value| (key.to_owned(), value.clone())));
+    };
+    copy(LAG, COMPACTION_LAG_MS);
+    copy(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS);
+    copy(MAX_MESSAGE_BYTES, MAX_MESSAGE_BYTES);
+    if !config.is_compacted() {
+        copy(RETENTION_BYTES, RETENTION_BYTES);
+    }
+    settings.extend(time_ms(recorded, config).map(|ms| (RETENTION.to_owned(), ms.to_string())));
+
+    let expires = config.is_compacted() && attributes.contains_key(COMPACTION_RETENTION_MS);
+    if expires && !(has_policy(&settings, "compact") && has_policy(&settings, "delete")) {
         settings.insert(POLICY.to_owned(), "compact,delete".to_owned());
     } else if config.is_compacted() {
         settings.entry(POLICY.to_owned()).or_insert_with(|| "compact".to_owned());
-    } else if attributes.contains_key(RETENTION_UNLIMITED) && !is_unlimited(&settings) {
-        settings.insert(RETENTION.to_owned(), "-1".to_owned());
-    } else if !attributes.contains_key(RETENTION_UNLIMITED) && is_unlimited(&settings) {
-        settings.remove(RETENTION);
-    }
-
-    for (key, attribute) in [(LAG, COMPACTION_LAG_MS), (RETENTION, COMPACTION_RETENTION_MS)] {
-        settings.extend(attributes.get(attribute).map(|value| (key.to_owned(), value.clone())));
     }
     settings
+}
+
+/// The limits that an earlier release stored without enforcing them. Each takes effect when a user sets it again.
+pub fn unapplied(recorded: &Settings, config: &TopicConfig) -> Settings {
+    let given = given(recorded, config);
+    let is_limit = |key: &str, value: i64| match key {
+        RETENTION => !config.is_compacted() && !is_unlimited(recorded),
+        RETENTION_BYTES => !config.is_compacted() && value >= 0,
+        MIN_INSYNC_REPLICAS => value > 1,
+        _ => false,
+    };
+
+    let mut limits = recorded.clone();
+    limits.retain(|key, value| {
+        !given.contains_key(key) && value.parse().is_ok_and(|value| is_limit(key, value))
+    });
+    limits
+}
+
+/// The `retention.ms` that a topic has of its own.
+fn time_ms(recorded: &Settings, config: &TopicConfig) -> Option<i64> {
+    let attributes = &config.attributes;
+    let recorded_ms = retention_ms(recorded);
+    let unlimited_ms = recorded_ms.filter(|_| is_unlimited(recorded));
+    if config.is_compacted() {
+        return attributes::number(attributes, COMPACTION_RETENTION_MS).or(unlimited_ms);
+    }
+
+    match Retention::of(attributes).time {
+        Time::Default => None,
+        // Earlier releases rounded a long time up to the hours of `reserve.time`.
+        Time::AtLeast(time_ms) => {
+            recorded_ms.filter(|ms| (time_ms - HOUR_MS + 1..=time_ms).contains(ms))
+        }
+        Time::Limited(time_ms) => Some(time_ms),
+        Time::Unlimited => unlimited_ms.or(Some(-1)),
+    }
 }
 
 pub fn items(list: &str) -> impl Iterator<Item = &str> {
@@ -46,9 +95,45 @@ pub fn has_policy(settings: &Settings, policy: &str) -> bool {
 }
 
 pub fn retention_ms(settings: &Settings) -> Option<i64> {
-    settings.get(RETENTION)?.parse().ok()
+    attributes::number(settings, RETENTION)
 }
 
 pub fn is_unlimited(settings: &Settings) -> bool {
     retention_ms(settings).is_some_and(|ms| !(0..UNLIMITED_MS).contains(&ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(text: &str) -> Settings {
+        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
+    #[test]
+    fn a_limit_that_was_only_stored_does_not_count_as_given() {
+        let limits = "retention.ms=5 retention.bytes=6 min.insync.replicas=2";
+        let others = "retention.ms=7 retention.bytes=8 min.insync.replicas=1";
+        for (recorded, attributes, applied, left) in [
+            (limits, "", "", limits),
+            (limits, others, others, ""),
+            ("retention.ms=-1 retention.bytes=-1 min.insync.replicas=1", "", "", ""),
+            ("retention.ms=-1", "retention.unlimited=true", "retention.ms=-1", ""),
+            ("retention.ms=604799999", "reserve.time=168", "retention.ms=604799999", ""),
+            ("retention.ms=5", "reserve.time=168", "", "retention.ms=5"),
+            ("max.message.bytes=9 segment.ms=1", "", "max.message.bytes=9 segment.ms=1", ""),
+            (
+                limits,
+                "cleanup.policy=COMPACTION",
+                "cleanup.policy=compact",
+                "min.insync.replicas=2",
+            ),
+        ] {
+            let recorded = pairs(recorded);
+            let config = TopicConfig { attributes: pairs(attributes), ..TopicConfig::default() };
+            assert_eq!(given(&recorded, &config), pairs(applied), "{recorded:?} {attributes}");
+            assert_eq!(unapplied(&recorded, &config), pairs(left), "{recorded:?} {attributes}");
+        }
+    }
 }
