@@ -465,7 +465,7 @@ async fn an_export_writes_the_files_of_a_stock_broker_from_the_log() {
     let settings =
         Config::new(given.map(|(key, value)| (key.to_owned(), value.to_owned()))).unwrap();
     let store = store::Store::open(settings.store_settings()).unwrap();
-    assert_eq!(broker::migration::export::export(settings, &store).unwrap(), [""; 0]);
+    assert_eq!(broker::migration::export::export(settings, &store, [].into()).unwrap(), [""; 0]);
     let text = |name: &str| std::fs::read_to_string(config.join(name)).unwrap();
     assert!(
         text("topics.json").contains(r#""late""#) && !text("topics.json").contains(r#""other""#)

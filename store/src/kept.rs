@@ -16,6 +16,7 @@
 //! or messages that exist twice. The catalog lists each offset once.
 
 pub(crate) mod copy;
+mod export;
 pub(crate) mod load;
 pub(crate) mod select;
 pub(crate) mod sparse;

@@ -136,7 +136,13 @@ impl Core {
 
     /// Recovers the log, and makes the store ready for appends.
     fn prepare(&mut self) -> Result<(), OpenError> {
-        self.recover()?;
+        let request = self.config.root.join(recovery::REBUILD);
+        let rebuilds = request.exists();
+        self.recover(rebuilds)?;
+        if rebuilds {
+            let done = self.checkpoint().and_then(|()| std::fs::remove_file(&request));
+            done.map_err(OpenError::io("write", &self.config.root))?;
+        }
         if let Err(error) = self.abort.record(self.durable.position()) {
             warn!(%error, "cannot write the `abort` file, which marks a running broker; each flush tries again");
         }
@@ -158,7 +164,7 @@ impl Core {
         let _ = self.allocate(&log, log.position, Origin::Own);
     }
 
-    fn recover(&mut self) -> Result<(), OpenError> {
+    fn recover(&mut self, rebuilds: bool) -> Result<(), OpenError> {
         let min = self.segments.min_position();
         let cut = truncation::wanted(&self.config.root)?;
         if let Some(cut) = cut {
@@ -173,6 +179,10 @@ impl Core {
                 return Err(OpenError::LogTooShort { end, durable, state: state.path() });
             }
             match cut {
+                _ if rebuilds => self
+                    .forget(&mut state)
+                    .map(|()| None)
+                    .map_err(OpenError::io("write", state.path()))?,
                 Some(cut) => self.shorten(&mut state, covered, cut)?,
                 None => covered,
             }

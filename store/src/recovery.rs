@@ -37,6 +37,9 @@ const CHECKPOINT_AGAIN_BYTES: u64 = 256 << 20;
 /// A gap of up to this many queue offsets is filled with empty entries. A longer gap is skipped without entries.
 const HOLES_MAX: i64 = 1 << 12;
 
+/// This file in the store root makes the next start rebuild the queues and the key index from the whole log.
+pub(crate) const REBUILD: &str = "ferromq/rebuild";
+
 /// The log files of a directory, oldest first. Those that end after `flushed_before` may not have reached the disk.
 pub(crate) fn segments(
     dir: &Path,

@@ -125,7 +125,8 @@ fn export(config: Config) -> Result<Vec<String>> {
         store.close()?;
     }
     let mut warnings = Vec::from_iter(size_warning?);
-    warnings.extend(broker::migration::export::export(config, &store)?);
+    let (store, not_returned) = store.return_kept()?;
+    warnings.extend(broker::migration::export::export(config, &store, not_returned)?);
     Ok(warnings)
 }
 

@@ -8,6 +8,7 @@ use anyhow::Result;
 use broker_state::config::Config;
 use broker_state::{files, topics};
 use protocol::name::OWN_PREFIX;
+use protocol::retention::Retention;
 use remoting::clock;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
@@ -20,8 +21,12 @@ use crate::process;
 const NAMED_MAX: usize = 10;
 
 /// Writes the timers, tables and queues of a stock broker, and closes the store. Returns a warning for each difference
-/// that consumers will see.
-pub fn export(config: Config, store: &Arc<Store>) -> Result<Vec<String>> {
+/// that consumers will see. `not_returned` has the topics with kept messages that are not in the log.
+pub fn export(
+    config: Config,
+    store: &Arc<Store>,
+    not_returned: BTreeSet<String>,
+) -> Result<Vec<String>> {
     let (root, queue_files) = (config.store_root.clone(), stock_files(&config));
     let listed = files::read(&root).topics.value.topic_config_table;
     let mut added = topics::system_topics(&config);
@@ -43,10 +48,11 @@ pub fn export(config: Config, store: &Arc<Store>) -> Result<Vec<String>> {
         |name: &str| store.queues_of(name).iter().any(|it| store.max_offset(it.1) > 0);
     let compacted = topics.values().filter(|it| it.is_compacted() && has_messages(&it.topic_name));
     let compacted = compacted.map(|it| it.topic_name.clone()).collect();
-    let unlimited = topics.values().filter(|it| protocol::attributes::is_unlimited(&it.attributes));
-    let unlimited = unlimited.map(|it| it.topic_name.clone()).collect();
+    let retained =
+        topics.values().filter(|topic| Retention::of(&topic.attributes).is_until_purged());
+    let retained = retained.map(|topic| topic.topic_name.clone()).collect();
     let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
-    Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted, unlimited))
+    Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted, retained, not_returned))
 }
 
 /// The files the stock broker is configured to have.
@@ -64,7 +70,8 @@ fn stock_files(config: &Config) -> StockFiles {
 fn warnings(
     exported: Exported,
     compacted: BTreeSet<String>,
-    unlimited: BTreeSet<String>,
+    retained: BTreeSet<String>,
+    not_returned: BTreeSet<String>,
 ) -> Vec<String> {
     let repeated = exported.repeated.iter().map(|(topic, count)| format!("{topic} ({count})"));
     let differences = [
@@ -84,8 +91,14 @@ fn warnings(
             compacted,
         ),
         (
-            "RocketMQ has no unlimited retention, and does not deliver messages that are older than its first log file",
-            unlimited,
+            "RocketMQ has no retention for each topic, and deletes all messages with their log file, \
+             fileReservedTime after its last change",
+            retained,
+        ),
+        (
+            "RocketMQ does not deliver the messages that this broker group adopted in a retirement, because the \
+             log has no room for them before its start; copy them to another topic with FerroMQ first",
+            not_returned,
         ),
     ];
     let warning = |(text, topics): (&str, BTreeSet<String>)| {

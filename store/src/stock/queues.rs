@@ -230,7 +230,7 @@ fn put_aside(queues: &Path, aside: &Path) -> io::Result<()> {
     std::fs::rename(queues, aside)
 }
 
-pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn remove_dir(dir: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
