@@ -9,6 +9,7 @@ mod crash;
 mod damage;
 mod golden;
 mod keeping;
+mod kept;
 mod lagging;
 mod light;
 mod replica;
