@@ -21,14 +21,21 @@ use tracing::{info, warn};
 
 const NEEDS_SUPER: &str =
     "only a super user may take a backup, because it contains every topic and every user";
+const NEEDS_NEWER: &str = "this broker has messages in kept files, which this release of `ferromq backup` would leave out; \
+    take the backup with the release that the broker runs";
 
 /// Code 300130.
 pub(crate) fn begin(context: &Context<'_>) -> Outcome {
     takes_super(context, NEEDS_SUPER)?;
-    let (broker, BackupBegin { users_key }) = (context.broker, context.body()?);
+    let (broker, BackupBegin { users_key, kept }) = (context.broker, context.body()?);
     check_master(broker)?;
     write_progress(broker);
     let view = broker.store.backup_view().map_err(unreadable)?;
+    let has_kept = view.kept.archive.objects().next().is_some();
+    if has_kept && !kept {
+        return Err(invalid(NEEDS_NEWER));
+    }
+
     let config = broker.config.load();
     let start = view.files.first().map_or(0, |file| file.base);
     let mut reply = BackupSession {
@@ -40,6 +47,7 @@ pub(crate) fn begin(context: &Context<'_>) -> Outcome {
         time_ms: clock::now_ms().max(view.last_ms),
         // When a file is deleted, the later files have the whole state. An earlier process may have deleted the last one.
         complete_ms: if start == 0 { 0 } else { view.trimmed_ms.max(broker.started_ms) },
+        has_kept,
     };
     let session = Session {
         hold: view.hold,
@@ -47,6 +55,7 @@ pub(crate) fn begin(context: &Context<'_>) -> Outcome {
         offsets: view.offsets,
         archive: view.archive.encode(),
         objects: view.archive.objects().map(|object| (object.name, object.bytes)).collect(),
+        kept: view.kept,
         users_key: users_key.then(|| broker.state.users.key_in_use()).flatten().unwrap_or_default(),
     };
     reply.session = broker.backups.add(session, clock::now_ns(), clock::instant())?;
@@ -84,6 +93,14 @@ pub(crate) fn read(context: &Context<'_>) -> Outcome {
         BackupPart::Log => read_log(broker, range(session.end))?,
         BackupPart::Offsets => slice(&session.offsets),
         BackupPart::Archive => slice(&session.archive),
+        BackupPart::Kept => slice(&session.kept.archive.encode()),
+        BackupPart::KeptFile(name) => {
+            let file = session.kept.archive.objects().find(|file| file.name == name);
+            let file = file.ok_or_else(|| invalid("the backup session has no such kept file"))?;
+            let read = broker.store.read_kept(&name, range(file.bytes));
+            read.map_err(|error| failed(format!("cannot read the kept file {name}: {error}")))?
+                .into()
+        }
         BackupPart::UsersKey => slice(&session.users_key),
         BackupPart::ArchivedObject(name) => {
             let size = session.objects.get(&name);

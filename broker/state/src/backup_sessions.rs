@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use protocol::reply::{Refusal, ReplyCode};
-use store::Hold;
+use store::{Hold, KeptFiles};
 
 const SESSIONS_MAX: usize = 16;
 const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -21,6 +21,7 @@ pub struct Session {
     pub archive: Vec<u8>,
     /// The size of each archived object, by name.
     pub objects: HashMap<String, u64>,
+    pub kept: KeptFiles,
     pub users_key: Vec<u8>,
 }
 
@@ -89,6 +90,7 @@ mod tests {
             offsets: Vec::new(),
             archive: Vec::new(),
             objects: HashMap::new(),
+            kept: KeptFiles::default(),
             users_key: Vec::new(),
         };
         let start = remoting::clock::instant();

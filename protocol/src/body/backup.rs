@@ -11,6 +11,8 @@ pub const READ_BYTES_MAX: u64 = 4 << 20;
 pub struct BackupBegin {
     /// Whether the session includes [`BackupPart::UsersKey`].
     pub users_key: bool,
+    /// Whether the command copies kept files. A broker that has some refuses a command that does not.
+    pub kept: bool,
 }
 
 /// The reply to `BeginBackup`: the log as it was at that moment.
@@ -28,6 +30,8 @@ pub struct BackupSession {
     pub time_ms: i64,
     /// These files contain the whole state for every time from this one on. It is 0 if no file was ever deleted.
     pub complete_ms: i64,
+    /// Whether the session includes [`BackupPart::Kept`].
+    pub has_kept: bool,
 }
 
 /// The data that a session offers.
@@ -41,6 +45,10 @@ pub enum BackupPart {
     Archive,
     /// An object of that manifest, by name.
     ArchivedObject(String),
+    /// The manifest of the kept files that precede the first log file.
+    Kept,
+    /// A file of that manifest, by name.
+    KeptFile(String),
     /// The key that encrypts the secrets of users. It is empty if the broker has no users.
     UsersKey,
 }

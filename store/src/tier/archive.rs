@@ -39,7 +39,8 @@ pub struct ArchivedRun {
     pub offsets: Range<i64>,
     /// The log position of the first message.
     pub position: u64,
-    /// The store time of the last message.
+    /// The store times of the first and the last message.
+    pub first_ms: i64,
     pub newest_ms: i64,
     /// The ranges of the object that have the messages. Each consists of whole records.
     pub blocks: Vec<Range<u64>>,
@@ -59,8 +60,8 @@ impl ArchivedRun {
             end - u64::from(block.bytes)..end
         });
         let blocks = blocks.collect();
-        let Run { topic, queue_id, first, end, position, newest_ms, .. } = run;
-        Self { topic, queue_id, offsets: first..end, position, newest_ms, blocks }
+        let Run { topic, queue_id, first, end, position, first_ms, newest_ms, .. } = run;
+        Self { topic, queue_id, offsets: first..end, position, first_ms, newest_ms, blocks }
     }
 }
 

@@ -51,7 +51,8 @@ impl Session {
     ) -> Result<Self, Error> {
         let link = Link { cluster: cluster.clone(), master, runtime: runtime.clone() };
         let sent_ms = clock::now_ms();
-        let reply = link.call(RequestCode::BeginBackup, &BackupBegin { users_key }, TIMEOUT)?;
+        let reply =
+            link.call(RequestCode::BeginBackup, &BackupBegin { users_key, kept: true }, TIMEOUT)?;
         let Master { name, address } = &link.master;
         let log: BackupSession = serde_json::from_slice(&reply).map_err(|error| {
             admin::Error::Unreadable { address: address.clone(), reason: error.to_string() }
