@@ -10,6 +10,7 @@ pub(crate) mod cursors;
 pub(crate) mod damaged;
 mod direct;
 pub(crate) mod ends;
+mod kept;
 pub(crate) mod light;
 pub(crate) mod load;
 pub(crate) mod manifest;

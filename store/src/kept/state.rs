@@ -28,7 +28,7 @@ pub(crate) struct Kept {
     pub(super) writer: Mutex<Writer>,
     pub(super) expired: Mutex<Expired>,
     /// While this value has clones, no file is deleted from the disk.
-    pub(super) pin: Arc<()>,
+    pub(crate) pin: Arc<()>,
     /// The end of the error for a full disk, which names the largest topics that must be kept.
     pub(crate) largest: Mutex<Option<Arc<str>>>,
 }

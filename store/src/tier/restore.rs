@@ -17,6 +17,7 @@ use crate::tier::catalog::is_internal_topic;
 use crate::tier::copies::{LocalCopies, LocalManifest, RestoreInfo};
 use crate::tier::damaged::Damaged;
 use crate::tier::ends::{self, Ends};
+use crate::tier::kept;
 use crate::tier::load::{LOG_ID, newest_of};
 use crate::tier::manifest::{Entry, Manifest};
 use crate::tier::object::{self, FOOTER, Index};
@@ -107,15 +108,8 @@ pub fn restore(
         entry.end() > manifest.needed_from || is_new || entry.position == last.position
     };
     // The local log must be contiguous, so every file after the first wanted one is rebuilt too.
-    let mut first = manifest.entries.iter().position(is_wanted).unwrap_or(0);
-    for number in (first..manifest.entries.len()).rev() {
-        let follows = |next: &Entry| manifest.entries[number].end() == next.position;
-        if !whole[number] || !manifest.entries.get(number + 1).is_none_or(follows) {
-            first = number + 1;
-            break;
-        }
-    }
-    let wanted = &manifest.entries[first..];
+    let first = manifest.entries.iter().position(is_wanted).unwrap_or(0);
+    let wanted = contiguous_end(&manifest.entries[first..], &whole[first..]);
     progress.files_wanted = wanted.len();
     for entry in wanted {
         let index =
@@ -126,6 +120,8 @@ pub fn restore(
         progress.bytes += u64::from(entry.file_bytes);
         report(progress);
     }
+    let log_start = wanted.first().map_or(manifest.end, |entry| entry.position);
+    kept::restore(root, remote, &manifest, log_start)?;
     let jump = FILES_LOST_MAX * u64::from(last.file_bytes) / OVERHEAD as u64;
     write_ends(ours, &manifest, ends, jump as i64)?;
     // Each start acquires a new epoch, so this offset is higher than any that an earlier restore assigned.
@@ -136,6 +132,16 @@ pub fn restore(
     std::fs::remove_file(root.join(RESTORING))?;
     sync_dir(root)?;
     Ok(progress)
+}
+
+/// The last of these objects, as far as they form a log without a gap. `whole` says which ones have their whole file.
+fn contiguous_end<'e>(entries: &'e [Entry], whole: &[bool]) -> &'e [Entry] {
+    let is_usable = |number: &usize| {
+        let follows = |next: &Entry| entries[*number].end() == next.position;
+        whole[*number] && entries.get(number + 1).is_none_or(follows)
+    };
+    let last_unusable = (0..entries.len()).rfind(|number| !is_usable(number));
+    &entries[last_unusable.map_or(0, |number| number + 1)..]
 }
 
 /// Deletes the log files of a restore that was interrupted, and refuses any others.

@@ -56,7 +56,7 @@ impl Core {
             self.repairs.ask_for(damaged.iter().map(|it| it.position))?;
         }
         let mut index_fields = self.object_index_fields();
-        let (entry, index) = self.send(tier, uploader, segment.base, |out| {
+        let (entry, index) = self.send(tier, uploader, "", segment.base, |out| {
             segment.with_whole(|log| object::pack(log, segment.base, &mut index_fields, out))
         })?;
         tier.counts.uploaded_files.fetch_add(1, Ordering::Relaxed);
@@ -88,16 +88,18 @@ impl Core {
         let index = tier.index(entry)?;
         let manifest = tier.catalog.read().manifest.clone();
         let lives = |run: &Run| !self.is_dead(tier, &manifest, &index, run, now_ms);
-        self.send(tier, uploader, entry.position, |out| {
+        self.send(tier, uploader, "", entry.position, |out| {
             object::rewrite(&index, lives, |range| tier.read(entry, range), out)
         })
     }
 
-    /// Streams the output of `write` to a new object for the log file at `position`, and verifies the object.
-    fn send(
+    /// Streams the output of `write` to a new object for the log file at `position`, and verifies the object. Its name
+    /// begins with `prefix`.
+    pub(super) fn send(
         &self,
         tier: &Tier,
         uploader: &mut Uploader,
+        prefix: &str,
         position: u64,
         write: impl FnOnce(&mut Sink<'_>) -> io::Result<ObjectSummary>,
     ) -> Result<(Entry, Arc<Index>), StepError> {
@@ -107,7 +109,7 @@ impl Core {
         let started = self.config.clock.now_ms();
         let (epoch, number) = (uploader.fence.version.epoch, uploader.objects);
         let entry = Entry { position, epoch, number, ..Entry::default() };
-        let name = entry.name();
+        let name = format!("{prefix}{}", entry.name());
         uploader.objects += 1;
         // Schedule the object for deletion until it is verified, so that a failed upload is cleaned up later.
         uploader.garbage.push((name.clone(), started));
@@ -140,33 +142,32 @@ impl Core {
         upload.finish()?;
         let entry = entry.describing(&written);
         let index = Arc::new(written.index);
-        self.verify(tier, &entry)?;
+        self.verify(tier, &name, &entry)?;
         uploader.garbage.retain(|(garbage, _)| *garbage != name);
         tier.counts.uploaded_bytes.fetch_add(entry.bytes, Ordering::Relaxed);
         Ok((entry, index))
     }
 
     /// Checks that the stored object matches the uploaded bytes.
-    fn verify(&self, tier: &Tier, entry: &Entry) -> Result<(), StepError> {
-        let name = entry.name();
+    fn verify(&self, tier: &Tier, name: &str, entry: &Entry) -> Result<(), StepError> {
         let remote = &tier.settings.remote;
         if !tier.settings.read_back {
             // Check only the size, by reading the last byte.
-            remote.read(&name, Some(entry.bytes - 1..entry.bytes))?;
+            remote.read(name, Some(entry.bytes - 1..entry.bytes))?;
             return Ok(());
         }
         let mut crc = crc32fast::Hasher::new();
         let mut from = 0;
         while from < entry.bytes {
             let to = (from + remote.piece_bytes()).min(entry.bytes);
-            let bytes = remote.read(&name, Some(from..to))?;
+            let bytes = remote.read(name, Some(from..to))?;
             if bytes.len() as u64 != to - from {
                 break;
             }
             crc.update(&bytes);
             from = to;
             if to.is_multiple_of(PIECE_BYTES) || to == entry.bytes {
-                remote.uncache(&name, to);
+                remote.uncache(name, to);
             }
             tier.counts.verified_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             if tier.sleep.is_over() {

@@ -1,6 +1,6 @@
 //! Shared parts of the writer's steps: its state, its errors, and the requests that guard its writes.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +41,19 @@ pub(super) struct Uploader {
     pub(super) with_ends: HashSet<QueueRef>,
     pub(super) new_queues_ms: i64,
     pub(super) ends_name: Option<String>,
+    /// `None` until the object store has been read in this epoch.
+    pub(super) kept: Option<KeptCopies>,
+}
+
+/// The copies of kept files in the object store.
+#[derive(Debug)]
+pub(super) struct KeptCopies {
+    /// The objects, by the position and the checksum of their files.
+    pub(super) files: HashMap<(u64, u32), Entry>,
+    /// The version of their newest manifest.
+    pub(super) version: Option<Version>,
+    /// The contents of that manifest, or `None` if a new one is needed in any case.
+    pub(super) published: Option<Manifest>,
 }
 
 /// The removal of deleted topics from objects that also contain live messages.
@@ -106,6 +119,7 @@ impl Uploader {
             with_ends: HashSet::new(),
             new_queues_ms: 0,
             ends_name: None,
+            kept: None,
         }
     }
 }

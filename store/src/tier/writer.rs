@@ -13,6 +13,7 @@ use crate::tier::catalog::is_internal_topic;
 use crate::tier::cleanup::DAY_MS;
 use crate::tier::copies::LocalManifest;
 use crate::tier::ends;
+use crate::tier::kept;
 use crate::tier::load::{newest_manifest, warn_if_copy_failed};
 use crate::tier::manifest::{self, Fence, Step, Version, epoch_name, epoch_of};
 use crate::tier::object::Run;
@@ -173,13 +174,17 @@ impl Core {
                 uploader.next = None;
                 uploader.with_ends.clear();
                 uploader.ends_name = None;
+                // Another writer may have listed these objects again.
+                uploader.garbage.retain(|(name, _)| !name.starts_with(kept::PREFIX));
+                uploader.kept = None;
                 uploader.fence.took_epoch(newest + 1);
                 Ok(())
             }
         }
     }
 
-    /// Uploads the next closed log file or removes expired objects, and publishes the resulting manifest.
+    /// Uploads the next closed log file or removes expired objects, and publishes the resulting manifest. Kept files
+    /// come last, because they free no space.
     fn publish(
         &self,
         tier: &Tier,
@@ -190,7 +195,9 @@ impl Core {
             self.upload_new_ends(tier, uploader, now_ms)?;
             uploader.next = self.next_manifest(tier, uploader, now_ms)?;
         }
-        let Some(NextManifest { manifest, .. }) = &uploader.next else { return Ok(false) };
+        let Some(NextManifest { manifest, .. }) = &uploader.next else {
+            return self.upload_kept(tier, uploader, now_ms);
+        };
         if !has_epoch(tier, uploader.fence.version.epoch)? {
             // Discard the manifest, because its new object may have been written to an unmounted directory.
             uploader.next = None;
