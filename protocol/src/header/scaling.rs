@@ -14,10 +14,21 @@ header! {
 }
 
 header! {
-    /// Stores the records in the body at their own offsets, which a queue with unlimited retention has passed.
+    /// Stores the records in the body at their own offsets, which a queue with its own retention has passed. A request
+    /// without records is answered with [`AdoptionProgress`].
     pub struct AdoptRecords {
         pub topic: String,
         pub queue_id: i32,
+    }
+}
+
+header! {
+    /// Two positions in the log of a broker. Releases before 0.5.0 send neither, and serve adopted messages at once.
+    pub struct AdoptionProgress {
+        /// All messages that the broker has adopted so far are before this position.
+        pub appended: Option<i64>,
+        /// The adopted messages before this position can be read.
+        pub readable: Option<i64>,
     }
 }
 

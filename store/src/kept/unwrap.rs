@@ -33,6 +33,12 @@ impl Store {
         let (topic, queue_id) = self.queue_name(queue);
         self.core.is_kept(topic, queue_id, offset)
     }
+
+    /// Makes the adopted messages readable that no failover can remove. Returns the log position up to which all are.
+    pub fn unwrap_adopted(&self) -> io::Result<u64> {
+        let end = self.core.settled_end();
+        self.core.unwrap_messages().map(|()| end)
+    }
 }
 
 impl Core {
