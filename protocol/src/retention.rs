@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 
 use crate::attributes::{
-    self, MESSAGE_TYPE, RESERVE_TIME, RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED,
+    self, Changes, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, RESERVE_TIME,
+    RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED,
 };
 
 type Attributes = BTreeMap<String, String>;
+
+const HOUR_MS: i64 = 3_600_000;
 
 /// How long a topic keeps its messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,6 +115,54 @@ pub fn check(attributes: &Attributes) -> Result<(), String> {
     }
 }
 
+/// The changes of a request in the form that RocketMQ and releases before 0.5.0 accept.
+#[derive(Debug)]
+pub struct Fallback {
+    pub changes: Changes,
+    /// The limits that such a broker will not observe, as `name=value`.
+    pub unobserved: Vec<String>,
+}
+
+impl Fallback {
+    /// Returns `None` unless `remark` shows that a broker does not know one of the limits in `changes`.
+    pub fn after(remark: &str, changes: &Changes) -> Option<Self> {
+        // Each limit with its value that limits nothing.
+        const LIMITS: [(&str, i64); 4] = [
+            (RETENTION_MS, -1),
+            (RETENTION_BYTES, -1),
+            (MIN_INSYNC_REPLICAS, 1),
+            (MAX_MESSAGE_BYTES, i32::MAX as i64),
+        ];
+
+        if !LIMITS.iter().any(|(name, _)| remark.contains(&format!("unsupported key: {name}"))) {
+            return None;
+        }
+
+        let given = |name: &str| attributes::number(changes, &format!("+{name}"));
+        let is_paired = given(RESERVE_TIME).is_some_and(|hours| {
+            hours >= 0 && given(RETENTION_MS) == Some(hours.saturating_mul(HOUR_MS))
+        });
+        let mut fallback = Self { changes: changes.clone(), unobserved: Vec::new() };
+        for (name, neutral) in LIMITS {
+            let Some(value) = given(name) else { continue };
+            fallback.changes.remove(&format!("+{name}"));
+            if value != neutral && !(name == RETENTION_MS && is_paired) {
+                fallback.unobserved.push(format!("{name}={value}"));
+            }
+        }
+
+        let time = given(RETENTION_MS).map(|time_ms| match u64::try_from(time_ms) {
+            Ok(time_ms) => (RESERVE_TIME, time_ms.div_ceil(HOUR_MS as u64).to_string()),
+            Err(_) => (RETENTION_UNLIMITED, "true".to_owned()),
+        });
+        if let Some((name, value)) = time {
+            fallback.changes.remove(&format!("-{name}"));
+            fallback.changes.insert(format!("+{name}"), value);
+        }
+        (fallback.changes != *changes).then_some(fallback)
+    }
+}
+
 /// The kind of topic and the remedy, if the messages of such a topic cannot be purged.
 fn refusal(attributes: &Attributes) -> Option<&'static str> {
     if attributes::is_compacted(attributes) {
@@ -129,8 +180,6 @@ fn has_unlimited_flag(attributes: &Attributes) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const HOUR_MS: i64 = 3_600_000;
 
     fn attributes(text: &str) -> Attributes {
         let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
@@ -180,6 +229,25 @@ mod tests {
             let mut new = attributes::alter(&attributes::TOPIC, Some(&old), &parsed).unwrap();
             align(&old, &mut new);
             assert_eq!(new, attributes(expected), "{old:?} {changes}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_broker_gets_the_spellings_that_it_knows() {
+        for (changes, expected, unobserved) in [
+            ("+retention.ms=-1 +retention.bytes=-1", "+retention.unlimited=true", ""),
+            ("+retention.ms=3600000 +reserve.time=1", "+reserve.time=1", ""),
+            ("+retention.ms=3600001 +a=1", "+reserve.time=2 +a=1", "retention.ms=3600001"),
+            ("+retention.bytes=5 +min.insync.replicas=1", "", "retention.bytes=5"),
+            ("+min.insync.replicas=2", "", "min.insync.replicas=2"),
+        ] {
+            let changes = attributes(changes);
+            let fallback = Fallback::after("unsupported key: retention.ms", &changes).unwrap();
+            assert_eq!(fallback.changes, attributes(expected));
+            assert_eq!(fallback.unobserved.join(" "), unobserved);
+
+            let other = "unsupported key: a; the supported keys are retention.ms";
+            assert!(Fallback::after(other, &changes).is_none());
         }
     }
 

@@ -8,9 +8,10 @@ use protocol::attributes::{CLEANUP_POLICY, KEY_PARTITIONER, QUEUE_TYPE};
 use protocol::body::{
     CreateTopicListRequestBody, SubscriptionGroupConfig, SubscriptionGroupList, TopicConfig,
 };
+use protocol::fields::Fields;
 use protocol::header::auth::DeleteAcl;
 use protocol::header::group::DeleteSubscriptionGroup;
-use protocol::header::topic::DeleteTopic;
+use protocol::header::topic::{DeleteTopic, IS_COPY};
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -20,7 +21,7 @@ use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::setup::{Account, Group, Kind, Setup, Topic};
-use crate::update::{delete_route, put_group, put_topic};
+use crate::update::{TopicRequest, delete_route, put_group};
 
 /// The maximum number of topics or groups in one request.
 const BATCH_ENTRIES: usize = 1000;
@@ -59,17 +60,23 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Returns the broker's warnings.
+    /// Returns the broker's warnings. For `is_copy`, see [`crate::update::copy_topic`].
     pub(crate) async fn put_topics(
         &self,
         names: &[&str],
         current: &Setup,
+        is_copy: bool,
     ) -> Result<Vec<String>, Error> {
         let config =
             |name: &str| topic_config(name, &self.desired.topics[name], current.topics.get(name));
         let list = |topic_config_list| CreateTopicListRequestBody { topic_config_list };
-        let one = |config| async move { put_topic(self.cluster, self.address, &config).await };
-        self.put(names, config, (RequestCode::UpdateTopicList, list), one).await
+        let one = |config: TopicConfig| async move {
+            let request = TopicRequest { config: &config, is_copy, mapping: None };
+            request.put(self.cluster, self.address).await
+        };
+        let fields = Fields::default();
+        let fields = if is_copy { fields.with(IS_COPY, "true") } else { fields };
+        self.put(names, config, (RequestCode::UpdateTopicList, &fields, list), one).await
     }
 
     pub(crate) async fn put_groups(&self, names: &[&str]) -> Result<(), Error> {
@@ -79,7 +86,8 @@ impl<'a> Writer<'a> {
         let one = |config| async move {
             put_group(self.cluster, self.address, &config).await.map(|()| None)
         };
-        self.put(names, config, (RequestCode::UpdateSubscriptionGroupList, list), one)
+        let fields = Fields::default();
+        self.put(names, config, (RequestCode::UpdateSubscriptionGroupList, &fields, list), one)
             .await
             .map(drop)
     }
@@ -130,7 +138,7 @@ impl<'a> Writer<'a> {
         &self,
         names: &[&str],
         config: impl Fn(&str) -> C,
-        (code, list): (RequestCode, impl Fn(Vec<C>) -> L),
+        (code, fields, list): (RequestCode, &Fields<'static>, impl Fn(Vec<C>) -> L),
         one: impl Fn(C) -> F,
     ) -> Result<Vec<String>, Error> {
         let (config, one) = (&config, &one);
@@ -144,7 +152,7 @@ impl<'a> Writer<'a> {
             let body =
                 json::write(&list(names.iter().map(|it| config(it)).collect()), Dialect::Fastjson);
             async move {
-                match self.cluster.plain(self.address, code, body).await {
+                match self.cluster.with_fields(self.address, code, fields.clone(), body).await {
                     // The broker refused the list. Send its entries one by one to find out which entry is refused.
                     Err(Error::Refused { .. }) => {
                         self.each(names, |at| one(config(names[at]))).await

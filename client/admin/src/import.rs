@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use protocol::attributes::RESERVE_TIME;
-use protocol::attributes::is_compacted;
+use protocol::attributes::{RESERVE_TIME, RETENTION_MS, is_compacted};
 use protocol::body::SubscriptionGroupConfig;
 use protocol::internal::is_of_proxies;
 use serde::Serialize;
@@ -33,6 +32,8 @@ pub struct ImportOptions {
     pub prune: bool,
     /// Create topics and groups on the masters that lack them. Compacted topics stay on their broker.
     pub every_broker: bool,
+    /// Whether the setup is the export of a cluster, and not a file that a person has written.
+    pub is_export: bool,
 }
 
 /// One difference between a setup and a cluster.
@@ -67,6 +68,8 @@ pub struct ImportPlan {
     pub current: Setup,
     #[serde(skip)]
     cluster: Cluster,
+    #[serde(skip)]
+    is_export: bool,
 }
 
 impl Admin {
@@ -95,6 +98,7 @@ impl Admin {
             desired,
             current,
             cluster,
+            is_export: options.is_export,
         };
         let masters = plan.cluster.masters().await?;
         if options.every_broker {
@@ -197,6 +201,14 @@ impl ImportPlan {
         self.desired.topics.get(topic).is_some_and(|it| !it.static_queues.is_empty())
     }
 
+    /// Whether the setup only repeats a `reserve.time` that stands alone, which must not become a limit.
+    fn is_copy(&self, topic: &str) -> bool {
+        let new = &self.desired.topics[topic].attributes;
+        let old = self.current.topics.get(topic).and_then(|old| old.attributes.get(RESERVE_TIME));
+        let alone = new.get(RESERVE_TIME).filter(|_| !new.contains_key(RETENTION_MS));
+        alone.is_some() && (self.is_export || alone == old)
+    }
+
     /// The changes in order, split into batches of one kind. A batch has either only deletions or no deletions.
     fn batches(&self) -> Vec<&[Change]> {
         let key = |it: &Change| (it.kind, it.action == Action::Delete);
@@ -216,7 +228,7 @@ impl ImportPlan {
         };
         for Change { name, .. } in changes.iter().filter(|it| is_static(it)) {
             let (new, old) = (&self.desired.topics[name], self.current.topics.get(name));
-            Box::pin(static_topics::put(&self.cluster, name, new, old)).await?;
+            Box::pin(static_topics::put(&self.cluster, name, new, old, self.is_copy(name))).await?;
             count(masters.len());
         }
         for master in masters {
@@ -236,7 +248,12 @@ impl ImportPlan {
                 (Kind::Role, _) => writer.replace_roles(&names).await?,
                 (_, Action::Delete) => writer.delete(&names).await?,
                 (Kind::Topic, _) => {
-                    outcome.warnings.extend(writer.put_topics(&names, &self.current).await?)
+                    let (copies, others): (Vec<&str>, Vec<&str>) =
+                        names.into_iter().partition(|name| self.is_copy(name));
+                    for (names, is_copy) in [(copies, true), (others, false)] {
+                        let warnings = writer.put_topics(&names, &self.current, is_copy).await?;
+                        outcome.warnings.extend(warnings);
+                    }
                 }
                 (Kind::Group, _) => writer.put_groups(&names).await?,
                 _ => writer.change_users(&names).await?,

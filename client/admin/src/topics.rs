@@ -28,7 +28,7 @@ use crate::hazard::Hazard;
 use crate::kafka_transactions::Change;
 use crate::placement::MURMUR2;
 use crate::query::{backlog, is_closed, is_internal, known_time, last_consumed, message_count};
-use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
+use crate::update::{DEFAULT_QUEUES, TopicRequest, additions, attribute_edits, delete_route};
 use crate::{names, validate};
 pub use access::Access;
 pub use partitions::KafkaTopic;
@@ -187,8 +187,11 @@ impl Admin {
             masters = self.in_service(masters).await;
             masters.truncate(1);
         }
-        let brokers =
-            masters.into_iter().map(|master| Placement { master, config: config.clone() });
+        let brokers = masters.into_iter().map(|master| Placement {
+            master,
+            config: config.clone(),
+            is_copy: false,
+        });
         Ok(TopicPlan { brokers: brokers.collect(), hazards, admin: self.clone() })
     }
 
@@ -227,7 +230,7 @@ impl Admin {
                 None => spec.applied_to_copy(&first),
             };
             review.add(&self.cluster, &master, old.as_ref(), Some(&config)).await?;
-            brokers.push(Placement { master, config });
+            brokers.push(Placement { master, config, is_copy: old.is_none() });
         }
         if is_static {
             // Producers choose among the logical queues, which stay the same.
@@ -317,11 +320,17 @@ impl TopicSpec {
     /// The configuration for a broker that lacks the topic. It begins as a copy of another broker's, with its attributes.
     fn applied_to_copy(&self, original: &TopicConfig) -> TopicConfig {
         let mut config = self.applied_to(Some(original.clone()));
-        let edits = std::mem::take(&mut config.attributes);
-        let kept =
-            original.attributes.iter().filter(|(name, _)| !edits.contains_key(&format!("-{name}")));
-        config.attributes = kept.map(|(name, value)| (format!("+{name}"), value.clone())).collect();
-        config.attributes.extend(edits.into_iter().filter(|(name, _)| name.starts_with('+')));
+        let mut attributes = original.attributes.clone();
+        for (edit, value) in std::mem::take(&mut config.attributes) {
+            match edit.strip_prefix('+') {
+                Some(name) => attributes.insert(name.to_owned(), value),
+                None => attributes.remove(&edit[1..]),
+            };
+        }
+
+        // A broker stores a copy as it is, so the copy needs the result that the edits have on the other brokers.
+        protocol::retention::align(&original.attributes, &mut attributes);
+        config.attributes = additions(&attributes);
         config
     }
 
@@ -361,13 +370,16 @@ pub struct TopicPlan {
 pub struct Placement {
     pub master: Master,
     pub config: TopicConfig,
+    /// Whether the master lacks a topic that others have.
+    #[serde(skip)]
+    is_copy: bool,
 }
 
 impl TopicPlan {
     /// Fails where a master would refuse the change. A dry run calls this instead of [`Self::apply`].
     pub async fn validate(&self) -> Result<(), Error> {
         let cluster = &self.admin.cluster;
-        for Placement { master: Master { address, .. }, config } in &self.brokers {
+        for Placement { master: Master { address, .. }, config, .. } in &self.brokers {
             let old = cluster.topic_config(address, &config.topic_name).await?;
             validate::topic(config, old.as_ref().map(|it| &it.attributes))
                 .map_err(validate::refusal)?;
@@ -380,8 +392,9 @@ impl TopicPlan {
     /// Sends the change to each master, and stops at the first error.
     pub async fn apply(self) -> Outcome {
         let mut outcome = Outcome::default();
-        for Placement { master, config } in &self.brokers {
-            let result = put_topic(&self.admin.cluster, &master.address, config).await;
+        for Placement { master, config, is_copy } in &self.brokers {
+            let request = TopicRequest { config, is_copy: *is_copy, mapping: None };
+            let result = request.put(&self.admin.cluster, &master.address).await;
             let Some(warning) = outcome.record(&master.address, result) else { break };
             outcome.warnings.extend(warning);
         }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use protocol::attributes::{KAFKA_NAME, KEY_PARTITIONER};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::route::DeleteTopicFromNamesrv;
-use protocol::header::topic::CreateTopic;
+use protocol::header::topic::{CreateTopic, IS_COPY};
 use protocol::json::{self, Dialect};
 use protocol::name;
-use protocol::request::RequestCode;
+use protocol::request::{Request as _, RequestCode};
+use protocol::retention::Fallback;
 
 use crate::cluster::{Cluster, Outcome};
 use crate::error::Error;
@@ -23,14 +25,91 @@ pub async fn put_topic(
     address: &str,
     config: &TopicConfig,
 ) -> Result<Option<String>, Error> {
-    let result = send_topic(cluster, address, config).await;
-    let Some(attributes) = without_refused_name(&result, &config.attributes) else { return result };
+    TopicRequest { config, is_copy: false, mapping: None }.put(cluster, address).await
+}
 
-    Box::pin(send_topic(cluster, address, &TopicConfig { attributes, ..config.clone() })).await?;
-    let topic = &config.topic_name;
-    Ok(Some(format!(
-        "{address} cannot store Kafka names, so lists show the stored name of {topic}"
-    )))
+/// Like [`put_topic`], for a definition that comes from another broker, another cluster or a backup. The broker stores
+/// the attributes as they are, so a `reserve.time` that had no effect there does not become a limit here.
+pub async fn copy_topic(
+    cluster: &Cluster,
+    address: &str,
+    config: &TopicConfig,
+) -> Result<Option<String>, Error> {
+    TopicRequest { config, is_copy: true, mapping: None }.put(cluster, address).await
+}
+
+/// The request that creates or changes one topic.
+#[derive(Clone, Copy)]
+pub(crate) struct TopicRequest<'a> {
+    /// Its attributes are edits.
+    pub(crate) config: &'a TopicConfig,
+    /// See [`copy_topic`].
+    pub(crate) is_copy: bool,
+    /// The encoded mapping of a static topic.
+    pub(crate) mapping: Option<&'a [u8]>,
+}
+
+impl TopicRequest<'_> {
+    /// Sends the request. RocketMQ and earlier releases get it again in a form that they know, if that means the same.
+    pub(crate) async fn put(
+        self,
+        cluster: &Cluster,
+        address: &str,
+    ) -> Result<Option<String>, Error> {
+        let topic = &self.config.topic_name;
+        let mut attributes = self.config.attributes.clone();
+        let mut warning = None;
+        loop {
+            let result = self.send(cluster, address, &attributes).await;
+            if self.mapping.is_none()
+                && let Some(others) = without_refused_name(&result, &attributes)
+            {
+                attributes = others;
+                warning = Some(format!(
+                    "{address} cannot store Kafka names, so lists show the stored name of {topic}"
+                ));
+                continue;
+            }
+
+            let fallback = match &result {
+                Err(Error::Refused { remark, .. }) => Fallback::after(remark, &attributes),
+                _ => None,
+            };
+            let Some(Fallback { changes, unobserved }) = fallback else {
+                return result.map(|of_broker| warning.or(of_broker));
+            };
+            if !unobserved.is_empty() {
+                return Err(Error::Invalid(format!(
+                    "{address} runs RocketMQ or an older FerroMQ, which cannot observe {} of the topic `{topic}`; \
+                     upgrade that broker first",
+                    unobserved.join(" and ")
+                )));
+            }
+            attributes = changes;
+        }
+    }
+
+    async fn send(
+        self,
+        cluster: &Cluster,
+        address: &str,
+        attributes: &BTreeMap<String, String>,
+    ) -> Result<Option<String>, Error> {
+        let edits = attributes.iter().map(|(key, value)| match value.is_empty() {
+            true => key.clone(),
+            false => format!("{key}={value}"),
+        });
+        let attributes = Some(Vec::from_iter(edits).join(","));
+        let (code, force) = match self.mapping {
+            Some(_) => (RequestCode::UpdateStaticTopic, Some(false)),
+            None => (CreateTopic::CODE, None),
+        };
+
+        let fields = Fields::of(&CreateTopic { attributes, force, ..header_of(self.config) });
+        let fields = if self.is_copy { fields.with(IS_COPY, "true") } else { fields };
+        let body = self.mapping.unwrap_or_default().to_vec();
+        Ok(warning_of(&cluster.with_fields(address, code, fields, body).await?))
+    }
 }
 
 /// The other attributes, if a broker has refused `kafka.name`. RocketMQ and earlier releases do not know it.
@@ -47,19 +126,6 @@ fn without_refused_name<T>(
     // Such a broker does not know this companion of the name either.
     others.remove(&format!("+{KEY_PARTITIONER}"));
     others.remove(&format!("+{KAFKA_NAME}")).map(|_| others)
-}
-
-async fn send_topic(
-    cluster: &Cluster,
-    address: &str,
-    config: &TopicConfig,
-) -> Result<Option<String>, Error> {
-    let attributes = config.attributes.iter();
-    let attributes: Vec<_> = attributes
-        .map(|(key, value)| if value.is_empty() { key.clone() } else { format!("{key}={value}") })
-        .collect();
-    let request = CreateTopic { attributes: Some(attributes.join(",")), ..header_of(config) };
-    Ok(warning_of(&cluster.ask(address, &request).await?.1))
 }
 
 /// The warning in a successful reply. A broker sends one if a change of topics hides unread messages.
@@ -112,6 +178,11 @@ async fn send_group(
 ) -> Result<(), Error> {
     let body = json::write(config, Dialect::Fastjson);
     cluster.plain(address, RequestCode::UpdateSubscriptionGroup, body).await.map(drop)
+}
+
+/// The edits that give a new topic these attributes.
+pub fn additions(attributes: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    attributes.iter().map(|(name, value)| (format!("+{name}"), value.clone())).collect()
 }
 
 /// Encodes attributes as brokers expect them: `+name` sets one, and `-name` removes one whose value is empty.

@@ -228,8 +228,8 @@ pub async fn import(mut args: Import, out: &mut dyn Write) -> anyhow::Result<()>
     };
     let own = common.target.user()?;
     let keeps = |kind: Kind, name: &str| keeps_own_user(own.as_deref(), kind, name);
-    let plan =
-        names::plan_import(&admin, setup, ImportOptions { prune, every_broker }, &keeps).await?;
+    let options = ImportOptions { prune, every_broker, is_export: true };
+    let plan = names::plan_import(&admin, setup, options, &keeps).await?;
     let (mut changes, mut losses, mut rows) = (Vec::new(), Vec::new(), Vec::new());
     let subjects = Requests::new(&desired, &stored)?;
     if let Some(proxy) = &proxy {

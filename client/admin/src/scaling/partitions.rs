@@ -18,7 +18,7 @@ use super::group::Group;
 use super::kafka_tables::Entry;
 use crate::error::Error;
 use crate::topics::QUEUES;
-use crate::update::put_topic;
+use crate::update::{additions, copy_topic};
 
 pub(super) type Topics = BTreeMap<String, TopicConfig>;
 
@@ -164,15 +164,13 @@ async fn close(mover: &Mover, topic: &str, first: Option<i32>) -> Result<GroupSt
 }
 
 async fn grow(target: &Group, config: &TopicConfig, queues: i32) -> Result<(), Error> {
-    let signed =
-        config.attributes.iter().map(|(name, it)| (format!("+{name}"), it.clone())).collect();
     let mut new = match target.cluster.topic_config(&target.address, &config.topic_name).await? {
         Some(there) => TopicConfig { attributes: BTreeMap::new(), ..there },
-        None => TopicConfig { attributes: signed, ..config.clone() },
+        None => TopicConfig { attributes: additions(&config.attributes), ..config.clone() },
     };
     new.read_queue_nums = new.read_queue_nums.max(queues);
     new.write_queue_nums = new.write_queue_nums.max(queues);
-    put_topic(&target.cluster, &target.address, &new).await.map(drop)
+    copy_topic(&target.cluster, &target.address, &new).await.map(drop)
 }
 
 /// Makes the proxies stop reading the old queues, so that the group can be switched off.

@@ -182,7 +182,7 @@ impl Spread {
             progress(&format!("creating {} topics on {}", self.topics.len(), to.name));
             let names: Vec<&str> = self.topics.keys().map(String::as_str).collect();
             let writer = Writer::new(cluster, address, Kind::Topic, &setup, &|_| ()).await?;
-            writer.put_topics(&names, &Setup::default()).await?;
+            writer.put_topics(&names, &Setup::default(), true).await?;
         }
         copy_request_modes(from, to).await
     }

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::setup::Topic;
-use crate::update::put_topic;
+use crate::update::TopicRequest;
 
 /// Refuses the changes of `staticQueues` that an import cannot make.
 pub(crate) fn check(new: &Topic, old: Option<&Topic>) -> Result<(), String> {
@@ -43,17 +43,21 @@ pub(crate) async fn put(
     name: &str,
     new: &Topic,
     old: Option<&Topic>,
+    is_copy: bool,
 ) -> Result<(), Error> {
     let mut mappings = Mappings::read(cluster, name).await?;
     if !mappings.layout.configs.is_empty() {
         for (broker, config) in &mappings.layout.configs {
-            put_topic(cluster, mappings.address(broker)?, &change(config, new, old)).await?;
+            let config = &change(config, new, old);
+            let request = TopicRequest { config, is_copy, mapping: None };
+            request.put(cluster, mappings.address(broker)?).await?;
         }
         return Ok(());
     }
     let open = Admin::from(cluster.clone()).in_service(cluster.masters().await?).await;
     let open = open.into_iter().map(|it| it.name).collect();
     let brokers = place(&new.static_queues, &open).ok_or_else(|| cluster.no_master())?;
+    mappings.is_copy = is_copy;
     let layout = &mut mappings.layout;
     (0..).zip(&brokers).for_each(|(queue, broker)| layout.add_segment(queue, broker));
     layout.template =

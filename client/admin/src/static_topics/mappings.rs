@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::body::TopicQueueMappingDetail;
+use protocol::body::{TopicConfig, TopicQueueMappingDetail};
 use protocol::fields::Fields;
 use protocol::frame::Command;
-use protocol::header::topic::{CreateTopic, GetTopicConfig};
+use protocol::header::topic::GetTopicConfig;
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::layout::{Layout, Part};
 use crate::cluster::{Cluster, body};
 use crate::error::Error;
-use crate::update::header_of;
+use crate::update::{TopicRequest, additions};
 
 /// A broker that takes over queues first fetches their state from the previous broker.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,6 +26,8 @@ pub struct Mappings {
     pub layout: Layout,
     /// The address of each master, by broker group.
     pub masters: BTreeMap<String, String>,
+    /// Whether a broker that lacks the topic gets a copy of an existing definition.
+    pub(super) is_copy: bool,
     cluster: Cluster,
 }
 
@@ -74,9 +76,10 @@ impl Mappings {
             })?;
             parts.insert(broker.clone(), Part { config: body(&reply)?, mapping });
         }
+        let is_copy = !parts.is_empty();
         let layout = Layout::of(topic, parts).map_err(Error::Invalid)?;
         let cluster = cluster.with_timeout(cluster.timeout.max(UPDATE_TIMEOUT));
-        Ok(Self { layout, masters, cluster })
+        Ok(Self { layout, masters, is_copy, cluster })
     }
 
     pub(super) fn address(&self, broker: &str) -> Result<&str, Error> {
@@ -91,13 +94,14 @@ impl Mappings {
 
     pub(crate) async fn write(&mut self, broker: &str) -> Result<(), Error> {
         let Part { config, mapping } = self.layout.part(broker);
-        let is_new = !self.layout.configs.contains_key(broker) && !config.attributes.is_empty();
-        let edits = config.attributes.iter().map(|(name, value)| format!("+{name}={value}"));
-        let attributes = is_new.then(|| edits.collect::<Vec<_>>().join(","));
-        let header = CreateTopic { force: Some(false), attributes, ..header_of(&config) };
-        let (code, text) =
-            (RequestCode::UpdateStaticTopic, json::write(&mapping, Dialect::Fastjson));
-        self.cluster.with_fields(self.address(broker)?, code, Fields::of(&header), text).await?;
+        let is_new = !self.layout.configs.contains_key(broker);
+        let attributes = if is_new { additions(&config.attributes) } else { BTreeMap::new() };
+        let edited = TopicConfig { attributes, ..config.clone() };
+        let mapping = json::write(&mapping, Dialect::Fastjson);
+
+        let request =
+            TopicRequest { config: &edited, is_copy: self.is_copy, mapping: Some(&mapping) };
+        Box::pin(request.put(&self.cluster, self.address(broker)?)).await?;
         self.layout.configs.insert(broker.to_owned(), config);
         Ok(())
     }

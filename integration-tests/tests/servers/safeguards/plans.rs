@@ -59,7 +59,7 @@ async fn offsets_and_imports_change_only_when_their_plans_are_applied() {
 
     let mut desired = admin.export().await.unwrap().value;
     desired.groups.remove("billing").unwrap();
-    let options = ImportOptions { prune: true, every_broker: false };
+    let options = ImportOptions { prune: true, ..ImportOptions::default() };
     let plan = admin.plan_import(desired, options, &|_, _| false).await.unwrap();
     let changes: Vec<_> = plan.changes.iter().map(|it| (&*it.name, it.action)).collect();
     assert_eq!(changes, [("billing", Action::Delete)]);

@@ -210,7 +210,7 @@ impl<'a> Target<'a> {
 
     pub(super) fn create(&self, Connection { cluster, runtime }: &Connection) -> Result<(), Error> {
         for (master, config) in &self.created {
-            runtime.block_on(admin::update::put_topic(cluster, &master.address, config))?;
+            runtime.block_on(admin::update::copy_topic(cluster, &master.address, config))?;
         }
         Ok(())
     }

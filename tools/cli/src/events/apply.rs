@@ -90,7 +90,8 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     let pruning = Pruning::plan(server, &wanted, &stored)?;
     let mut brokers = None;
     if let Some(admin) = &admin {
-        let options = ImportOptions { prune: args.prune, every_broker: args.every_broker };
+        let options =
+            ImportOptions { prune: args.prune, every_broker: args.every_broker, is_export: false };
         let own = common.target.user()?;
         let kept = (&pruning, own.as_deref());
         brokers = Some(BrokerChanges::plan(admin, (&files, setup), options, kept).await?);

@@ -4,11 +4,16 @@ use std::collections::BTreeMap;
 
 use backend::Failed;
 use mirror::map::{self, Layout, Place, QueueMap};
-use protocol::attributes::{self, MESSAGE_TYPE};
+use protocol::attributes::{self, Changes, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS};
 use protocol::body::TopicConfig;
+use protocol::frame::Command;
 use protocol::header::offset::GetMinOffset;
-use protocol::header::topic::{CreateTopic, GetTopicConfig};
+use protocol::header::topic::{CreateTopic, GetTopicConfig, IS_COPY};
+use protocol::request::Request as _;
+use protocol::retention::Fallback;
 use protocol::{flows, perm};
+use remoting::pool::read_reply;
+use tracing::warn;
 
 use super::catalog::{Catalog, Found};
 use super::moves;
@@ -106,10 +111,16 @@ async fn model(
     map: &QueueMap,
     found: &Found,
 ) -> Result<TopicConfig, Failed> {
-    let config = match found.holders.is_empty() {
+    let mut config = match found.holders.is_empty() {
         true => config(&context.source, &map.source, source).await?,
         false => config(&context.target, &map.target, found).await?,
     };
+    if let Some(config) = config.as_mut().filter(|_| found.holders.is_empty()) {
+        // The target can have fewer replicas, and must also take the messages from before a change of the size limit.
+        config.attributes.remove(MIN_INSYNC_REPLICAS);
+        config.attributes.remove(MAX_MESSAGE_BYTES);
+    }
+
     Ok(config.unwrap_or_else(|| {
         // The type is hidden by a proxy or a missing permission, so the topic must accept every type.
         let attributes = BTreeMap::from([(MESSAGE_TYPE.to_owned(), "MIXED".to_owned())]);
@@ -165,35 +176,55 @@ async fn update(
             request.read_queue_nums = known.read_queue_nums.max(queues);
             request.write_queue_nums = known.write_queue_nums.max(queues);
             request.perm = known.perm;
+            site.ask(broker, &request).await?;
         } else {
-            request.attributes = changes(&model.attributes);
+            create(site, broker, request, additions(&model.attributes)).await?;
         }
-        match site.ask(broker, &request).await {
-            // A broker can be configured to refuse this type.
-            Err(Failed::Refused { remark, .. }) if remark.contains("MIXED message type") => {
-                let mut others = model.attributes.clone();
-                others.remove(MESSAGE_TYPE);
-                site.ask(broker, &CreateTopic { attributes: changes(&others), ..request }).await?
-            }
-            // RocketMQ and earlier releases do not know these attributes. The others change the contents of the topic.
-            Err(Failed::Refused { remark, .. }) if remark.contains("unsupported key: kafka.") => {
-                let mut others = model.attributes.clone();
-                others.retain(|name, _| !name.starts_with("kafka."));
-                site.ask(broker, &CreateTopic { attributes: changes(&others), ..request }).await?
-            }
-            outcome => outcome?,
-        };
     }
     Ok(())
 }
 
+/// Creates a topic on one broker, without the attributes that the broker refuses and the copy does not depend on.
+async fn create(
+    site: &Site,
+    broker: &str,
+    mut request: CreateTopic,
+    mut changes: Changes,
+) -> Result<(), Failed> {
+    loop {
+        let edits = Vec::from_iter(changes.iter().map(|(name, value)| format!("{name}={value}")));
+        request.attributes = (!edits.is_empty()).then(|| edits.join(","));
+        let mut command = Command::request(CreateTopic::CODE.to_wire(), &request);
+        command.fields = command.fields.with(IS_COPY, "true");
+
+        let reply = site.call(broker, command, site::TIMEOUT).await;
+        let Err(failed) = reply.and_then(read_reply::<CreateTopic>) else { return Ok(()) };
+        let Failed::Refused { remark, .. } = &failed else { return Err(failed) };
+
+        let refused = changes.clone();
+        if remark.contains("MIXED message type") {
+            // A broker can be configured to refuse this type.
+            changes.remove(&format!("+{MESSAGE_TYPE}"));
+        } else if remark.contains("unsupported key: kafka.") {
+            // RocketMQ and earlier releases do not know these attributes. The others change the contents of the topic.
+            changes.retain(|name, _| !name.starts_with("+kafka."));
+        } else if let Some(fallback) = Fallback::after(remark, &changes) {
+            if !fallback.unobserved.is_empty() {
+                let limits = fallback.unobserved.join(", ");
+                warn!(site = site.name(), broker, topic = %request.topic, %limits, "the target runs RocketMQ or an older FerroMQ, which does not observe these limits of the source's topic");
+            }
+            changes = fallback.changes;
+        }
+        if changes == refused {
+            return Err(failed);
+        }
+    }
+}
+
 /// The attributes in the form of a request. Those that brokers would refuse, such as a vendor's own, are left out.
-fn changes(all: &BTreeMap<String, String>) -> Option<String> {
-    let is_known = |(name, value): &(&String, &String)| {
-        let change = attributes::Changes::from([(format!("+{name}"), (*value).clone())]);
-        attributes::alter(&attributes::TOPIC, None, &change).is_ok()
+fn additions(all: &BTreeMap<String, String>) -> Changes {
+    let is_known = |edit: &(String, String)| {
+        attributes::alter(&attributes::TOPIC, None, &Changes::from([edit.clone()])).is_ok()
     };
-    let parts: Vec<String> =
-        all.iter().filter(is_known).map(|(name, value)| format!("+{name}={value}")).collect();
-    (!parts.is_empty()).then(|| parts.join(","))
+    all.iter().map(|(name, value)| (format!("+{name}"), value.clone())).filter(is_known).collect()
 }
