@@ -2,6 +2,8 @@
 
 use crate::name::TOPIC_BYTES_MAX;
 
+/// The consumer group in which proxies register. Its offsets mark the finished messages of outboxes and shuffles.
+pub const GROUP: &str = "FLOW_WORKERS";
 pub const SHUFFLE_PREFIX: &str = "FLOW_SHUFFLE_";
 pub const OUTBOX_PREFIX: &str = "FLOW_OUTBOX_";
 pub const DEAD_PREFIX: &str = "FLOW_DLQ_";
@@ -12,8 +14,7 @@ pub const KEY_QUEUES: u32 = 8;
 pub fn is_of_flows(name: &str) -> bool {
     const KINDS: [&str; 7] = ["DLQ", "GROUP", "OUTBOX", "REDRIVE", "SHUFFLE", "STATE", "TASKS"];
     let kind = name.strip_prefix("FLOW_").and_then(|rest| rest.split_once('_'));
-    matches!(name, "FLOW_PULSE" | "FLOW_WORKERS")
-        || kind.is_some_and(|(kind, _)| KINDS.contains(&kind))
+    matches!(name, "FLOW_PULSE" | GROUP) || kind.is_some_and(|(kind, _)| KINDS.contains(&kind))
 }
 
 /// Returns the topic that holds the dead letters of a flow.

@@ -1,8 +1,8 @@
 //! The topics and groups that belong to brokers and proxies. Clusters store these names, so they must not change.
 
-use crate::flows::is_of_flows;
+use crate::flows::{self, is_of_flows};
 use crate::kafka::is_of_kafka;
-use crate::mirrors::is_of_mirrors;
+use crate::mirrors::{self, is_of_mirrors};
 use crate::name::{self, EVENT_BRIDGE_GROUP, EVENT_RULES_TOPIC};
 
 /// The topic that exists on the broker groups that do not have [`EVENT_RULES_TOPIC`].
@@ -10,10 +10,14 @@ pub const RULES_MARKER_TOPIC: &str = "EVENTBRIDGE_RULES_ELSEWHERE";
 pub const EVENT_HEARTBEAT_TOPIC: &str = "EVENTBRIDGE_PULSE";
 pub const EVENT_PROBE_PREFIX: &str = "EVENTBRIDGE_PROBE";
 pub const EVENT_RETRY_TOPIC: &str = "EVENTBRIDGE_RETRY";
+pub const EVENT_RETRY_GROUP: &str = "EVENTBRIDGE%%RETRY";
 pub const EVENT_HISTORY_TOPIC: &str = "EVENTBRIDGE_HISTORY";
 pub const EVENT_DEAD_PREFIX: &str = "EVENTBRIDGE_DLQ_";
 pub const ARCHIVE_PREFIX: &str = "EVENTBRIDGE_ARCHIVE_";
 pub const ARCHIVE_CHECKPOINT_PREFIX: &str = "EVENTBRIDGE_ARCHIVED_";
+
+/// The consumer groups whose offsets tell a broker where the unfinished work in a topic begins; see [`work_group`].
+pub const WORK_GROUPS: [&str; 3] = [EVENT_RETRY_GROUP, flows::GROUP, mirrors::GROUP];
 
 /// The contents of the topics that a broker needs for itself.
 pub const BROKER_DATA: &str = "data that the brokers or their clients depend on";
@@ -55,7 +59,7 @@ pub fn contents(topic: &str) -> Option<&'static str> {
 
 /// Whether a group belongs to the brokers, the event bridge, a flow or a mirror.
 pub fn is_group(group: &str) -> bool {
-    const PREFIXES: [&str; 4] = ["EVENTBRIDGE%", "FLOW_GROUP_", "FLOW_REDRIVE_", "FLOW_WORKERS"];
+    const PREFIXES: [&str; 4] = ["EVENTBRIDGE%", "FLOW_GROUP_", "FLOW_REDRIVE_", flows::GROUP];
     name::is_system_group(group)
         || group == EVENT_BRIDGE_GROUP
         || is_of_mirrors(group)
@@ -83,6 +87,21 @@ pub fn is_configuration(topic: &str) -> bool {
     matches!(topic, EVENT_RULES_TOPIC | crate::kafka::CONFIG_TOPIC)
 }
 
+/// The group that marks the finished messages of a topic, if proxies store their waiting work in it. Once the group has
+/// an offset in the topic, a broker keeps the messages from the group's offsets on, and purges the earlier ones.
+pub fn work_group(topic: &str) -> Option<&'static str> {
+    if topic == EVENT_RETRY_TOPIC {
+        return Some(EVENT_RETRY_GROUP);
+    }
+    if topic.starts_with(flows::OUTBOX_PREFIX) || topic.starts_with(flows::SHUFFLE_PREFIX) {
+        return Some(flows::GROUP);
+    }
+
+    let has_arrivals =
+        mirrors::mirror_id(topic).is_some_and(|id| topic == mirrors::arrivals_topic(id));
+    has_arrivals.then_some(mirrors::GROUP)
+}
+
 /// Whether a topic holds the retries or the dead letters of a consumer group.
 pub fn is_of_group(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DEAD_LETTER_PREFIX)
@@ -91,6 +110,21 @@ pub fn is_of_group(topic: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_topics_with_waiting_work_have_a_group_that_marks_it() {
+        for (topic, expected) in [
+            ("EVENTBRIDGE_RETRY", Some("EVENTBRIDGE%%RETRY")),
+            ("FLOW_OUTBOX_a", Some("FLOW_WORKERS")),
+            ("FLOW_SHUFFLE_a_0_1", Some("FLOW_WORKERS")),
+            ("MIRROR_HELD_0123456789abcdef", Some("MIRROR_WORKERS")),
+            ("MIRROR_HELD_0123456789abcdef_broker-a", None),
+            ("FLOW_DLQ_a", None),
+            ("orders", None),
+        ] {
+            assert_eq!(work_group(topic), expected, "{topic}");
+        }
+    }
 
     #[test]
     fn a_similar_name_belongs_to_a_user() {

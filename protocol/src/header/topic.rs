@@ -131,3 +131,18 @@ header! {
         pub estimated: bool = false,
     }
 }
+
+header! {
+    /// A form of [`GetTopicSize`] that measures only the unfinished work of proxies; see [`crate::internal::work_group`].
+    pub struct GetWorkSize {
+        pub topic: String,
+        pub work: bool = false,
+    }
+}
+
+header! {
+    pub struct GetWorkSizeReply {
+        /// An estimate, which includes delayed messages. Releases before 0.5.0 do not send it.
+        pub work_bytes: Option<i64>,
+    }
+}

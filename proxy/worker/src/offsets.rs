@@ -68,6 +68,20 @@ pub async fn commit(
     backend.at_leader((&queue.topic, queue.id), &queue.broker, commit).await
 }
 
+/// Commits an offset unless the group has one.
+pub async fn commit_first(
+    backend: &Backend,
+    group: &str,
+    queue: &Queue,
+    offset: i64,
+) -> Result<(), Failed> {
+    match committed(backend, group, queue).await {
+        Ok(Some(_)) => Ok(()),
+        Err(failed) if !failed.has_code(ReplyCode::SubscriptionGroupNotExist) => Err(failed),
+        _ => commit(backend, group, queue, offset).await,
+    }
+}
+
 /// Returns the offset after the last message of a queue.
 pub async fn max(backend: &Backend, queue: &Queue) -> Result<i64, Failed> {
     let header = GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };

@@ -12,7 +12,9 @@ use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
 use protocol::header::route::DeleteTopicFromNamesrv;
-use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
+use protocol::header::topic::{
+    CreateTopic, DeleteTopic, GetTopicConfig, GetWorkSize, GetWorkSizeReply,
+};
 use protocol::json::{self, Dialect};
 use protocol::kafka::records::send_flags;
 use protocol::naming::Name;
@@ -136,6 +138,21 @@ pub async fn config(
         Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok(None),
         Err(failed) => Err(failed),
     }
+}
+
+/// The size of the unfinished work that one broker keeps in a topic. It is 0 if the broker does not keep such work.
+pub async fn work_bytes(backend: &Backend, broker: &str, topic: &str) -> Result<u64, Failed> {
+    let header = GetWorkSize { topic: topic.to_owned(), work: true };
+    let request = Command::request(RequestCode::GetTopicSize.to_wire(), &header);
+    let reply = match backend.command(broker, request).await {
+        Err(failed) if is_denied(&failed) || failed.has_code(ReplyCode::TopicNotExist) => {
+            return Ok(0);
+        }
+        reply => reply?,
+    };
+
+    let size = reply.fields.read::<GetWorkSizeReply>().ok();
+    Ok(size.and_then(|size| size.work_bytes).unwrap_or(0).unsigned_abs())
 }
 
 /// Creates a topic on one broker unless it exists.
