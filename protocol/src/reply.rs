@@ -98,6 +98,8 @@ reply_codes! {
     3001   UserNotExist;
     3002   PolicyNotExist;
     42800  PreconditionFailed;
+    42801  NotEnoughReplicas;
+    42802  DiskFull;
 }
 
 impl ReplyCode {

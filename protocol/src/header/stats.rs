@@ -15,6 +15,14 @@ header! {
     }
 }
 
+/// With this field, GET_BROKER_CONFIG also returns [`REPLICAS`] and [`CONFIRMING_REPLICAS`]. A broker that does not
+/// return them lacks the topic attributes for retention, replicas and message size.
+pub const WITH_REPLICAS: &str = "withReplicas";
+/// The number of brokers in the group, including those that are absent.
+pub const REPLICAS: &str = "replicas";
+/// The number of brokers that have each confirmed message, whatever its topic.
+pub const CONFIRMING_REPLICAS: &str = "confirmingReplicas";
+
 header! {
     pub struct GetBrokerConfigReply {
         pub version: String,
