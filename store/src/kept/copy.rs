@@ -69,7 +69,7 @@ impl Store {
         for (topic, position) in &master.0.deleted {
             core.forget_kept_topic(topic, log_start.min(*position))?;
         }
-        core.kept.writer.lock().compared.retain(|name| {
+        core.kept.writer.lock().compared.retain(|name, _| {
             master.0.entries.binary_search_by(|entry| entry.name().cmp(name)).is_ok()
         });
 
@@ -93,7 +93,9 @@ impl Core {
 
     fn copy_file(&self, entry: &Entry, read: &mut ReadKept<'_>) -> io::Result<bool> {
         let name = entry.name();
-        if self.kept.writer.lock().compared.contains(&name) {
+        let has_retention = |topic: &Arc<str>| self.promised_ms(topic).is_some();
+        let is_settled = |topics: &Vec<Arc<str>>| !topics.iter().any(has_retention);
+        if self.kept.writer.lock().compared.get(&name).is_some_and(is_settled) {
             return Ok(false);
         }
 
@@ -109,6 +111,11 @@ impl Core {
 
         let mut writer = self.kept.writer.lock();
         self.know_deletions(&mut writer)?;
+        // The settings are read first, because a topic may get its retention at any moment.
+        let topics = index.runs.iter().map(|run| run.topic.clone());
+        let mut without_retention: Vec<_> = topics.filter(|topic| !has_retention(topic)).collect();
+        without_retention.dedup();
+
         let is_needed = index.runs.iter().any(|run| self.lacks(run));
         if is_needed {
             self.check_room(entry.bytes)?;
@@ -125,7 +132,7 @@ impl Core {
             self.commit(&mut writer, file)?;
             info!(file = name, bytes = entry.bytes, "copied a kept file from the master");
         }
-        writer.compared.insert(name);
+        writer.compared.insert(name, without_retention);
         Ok(is_needed)
     }
 
@@ -169,6 +176,11 @@ fn download(
 }
 
 impl Archive {
+    /// The log position of the first message in these files.
+    pub fn first_position(&self) -> Option<u64> {
+        self.0.entries.first().map(|entry| entry.position)
+    }
+
     /// Makes these files the kept files of the closed store in `root`. `upload` creates each of them in the folder.
     pub fn install_kept<E: From<io::Error>>(
         &self,

@@ -1,6 +1,6 @@
 //! The state of the kept files, and their manifest on the disk.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,8 +46,9 @@ pub(super) struct Writer {
     pub(super) garbage: Vec<String>,
     /// For each file, the number of its offset ranges when a rewrite was last considered, and whether space was short.
     pub(super) examined: HashMap<u64, (usize, bool)>,
-    /// The master's files that had nothing that this replica lacks.
-    pub(super) compared: HashSet<String>,
+    /// The master's files that had nothing that this replica lacks. Each has its topics without a retention, whose old
+    /// messages the replica needs if they get one.
+    pub(super) compared: HashMap<String, Vec<Arc<str>>>,
 }
 
 /// The bytes of each log file that belong to expired messages.
