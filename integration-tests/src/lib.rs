@@ -14,6 +14,7 @@ pub mod load;
 pub mod pods;
 pub mod queues;
 pub mod records;
+pub mod retention;
 pub mod s3;
 pub mod scrape;
 pub mod shell;

@@ -8,12 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration_tests::ask;
-use integration_tests::cluster::{self, PATIENCE, Process, Standalone};
+use integration_tests::cluster::{self, PATIENCE, Process, Standalone, wait_until};
+use integration_tests::retention::{self, WEEK};
 use integration_tests::wire::Wire;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 use protocol::header::pop::PopMessage;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use remoting::clock;
 use store::{Batch, Clock, NewMessage, Store};
 
@@ -46,7 +48,7 @@ fn an_empty_server_takes_less_than_100_mb_also_after_restarts() {
 }
 
 /// The disk space of a file or a folder. Files that disappear meanwhile count as empty.
-fn allocated_bytes(path: &Path) -> u64 {
+pub(crate) fn allocated_bytes(path: &Path) -> u64 {
     let own = path.symlink_metadata().map_or(0, |metadata| metadata.blocks() * 512);
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     own + entries.map(|entry| allocated_bytes(&entry.path())).sum::<u64>()
@@ -120,6 +122,40 @@ fn a_full_disk_refuses_sends_serves_reads_and_is_over_when_there_is_room() {
     assert!(!said.contains("panicked") && !said.contains("defect"), "{said}");
 }
 
+#[test]
+#[ignore = "needs user and mount namespaces"]
+fn a_disk_that_cannot_keep_a_promise_refuses_sends_until_a_retention_is_shortened() {
+    let data = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::at(data.path());
+    let server = disk.start_with(&[]);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    for topic in ["orders", TOPIC] {
+        retention::set(&mut wire, topic, 1, WEEK).unwrap();
+    }
+    retention::send(&mut wire, "orders", "first").unwrap();
+    assert_eq!(count(&mut wire), 0);
+
+    let body = "x".repeat(64 * 1024);
+    let mut sent = 0;
+    wait_until("a refusal that names the largest topic", || {
+        loop {
+            match retention::send(&mut wire, TOPIC, &body) {
+                Ok(_) => sent += 1,
+                Err(refusal) => return refusal.to_string().contains(&format!("are {TOPIC} (")),
+            }
+        }
+    });
+    assert!(sent * body.len() > (ROOM_MIB / 2) << 20, "only {sent} messages were accepted");
+
+    wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+    assert_eq!(count(&mut wire), sent);
+
+    retention::set(&mut wire, TOPIC, 1, "+retention.bytes=1000000").unwrap();
+    wait_until("free space", || allocated_bytes(&disk.inside()) < 20 << 20);
+    wait_until("a successful send", || retention::send(&mut wire, "orders", "second").is_ok());
+    assert_eq!(wire.bodies("orders", 0), ["first", "second"]);
+}
+
 /// A small file system of its own, in a namespace of its own, as long as this is there.
 struct SmallDisk<'a> {
     holder: Process,
@@ -139,13 +175,16 @@ impl<'a> SmallDisk<'a> {
     }
 
     fn start(&self) -> Standalone {
-        let settings = [
-            ("mappedFileSizeCommitLog", "1048576"),
-            // So that the file system itself says so first.
+        // So that the file system itself says so first.
+        self.start_with(&[
             ("diskSpaceWarningLevelRatio", "100"),
             ("diskSpaceCleanForciblyRatio", "100"),
             ("diskMaxUsedSpaceRatio", "100"),
-        ];
+        ])
+    }
+
+    fn start_with(&self, more: &[(&str, &str)]) -> Standalone {
+        let settings = [&[("mappedFileSizeCommitLog", "1048576")], more].concat();
         let ours = Standalone::command(self.data, &settings);
         let mut command = Command::new("nsenter");
         command.args(["-U", "-m", "--preserve-credentials", "-t", &self.holder.id().to_string()]);

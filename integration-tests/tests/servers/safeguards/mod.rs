@@ -1,6 +1,7 @@
 //! Ordinary commands and requests do not lose, hide or garble data without saying so.
 
 mod compacted;
+mod expiry;
 mod forget_topic;
 mod order_keys;
 mod output;

@@ -22,7 +22,7 @@ const SETTINGS: [(&str, &str); 4] = [
 ];
 
 /// Sends a half message whose id and body are `key`, and returns the request that commits it.
-fn begin(wire: &mut Wire, key: &str) -> EndTransaction {
+pub(super) fn begin(wire: &mut Wire, key: &str) -> EndTransaction {
     let flags = sys_flag::TRANSACTION_PREPARED;
     let header = Send { sys_flag: flags, ..Send::plain("shop", "payments", 0) };
     let mut request = ask::send(RequestCode::SendMessageV2, &header, key.into());
