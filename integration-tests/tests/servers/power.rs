@@ -1,12 +1,14 @@
 //! With `ASYNC_FLUSH`, an administrative change survives a power cut directly after its answer. Needs root.
 
+mod retention;
+
 use std::io::Write as _;
 use std::process::Stdio;
 
 use anyhow::{Result, ensure};
 use integration_tests::ask;
 use integration_tests::cluster::{self, Standalone, until_ok};
-use integration_tests::image::{self, FileSystem, Image, Isolation, freeze};
+use integration_tests::image::{self, FileSystem, Image, Isolation, Scratch, freeze};
 use integration_tests::wire::Wire;
 use protocol::header::route::GetKvConfig;
 use protocol::request::RequestCode;
@@ -46,16 +48,7 @@ const CHANGES: &[(&str, &str, &str)] = &[
 #[test]
 #[ignore = "needs root and loop devices"]
 fn administrative_changes_survive_a_power_cut() {
-    let scratch = match image::isolate().unwrap() {
-        Isolation::Inside(scratch) => scratch,
-        Isolation::Outside(mut again) => {
-            let name = "administrative_changes_survive_a_power_cut";
-            return assert!(
-                again.args([name, "--ignored", "--nocapture"]).status().unwrap().success()
-            );
-        }
-        Isolation::Unavailable(reason) => panic!("{reason}"),
-    };
+    let Some(scratch) = isolated("administrative_changes_survive_a_power_cut") else { return };
     let disk = Image::create(&scratch, "disk", FileSystem::Ext4).unwrap();
     let mut server = start(&disk);
     let mut wire = Wire::connect(server.broker).unwrap();
@@ -74,6 +67,18 @@ fn administrative_changes_survive_a_power_cut() {
         server = cut_power(server, &disk);
         before = state(&server);
         assert_eq!(before.contains(text), is_added, "`{line}` was lost:\n{before}");
+    }
+}
+
+/// Returns the folder for images inside the private namespaces. Outside, it runs the named test in them.
+fn isolated(test: &str) -> Option<Scratch> {
+    match image::isolate().unwrap() {
+        Isolation::Inside(scratch) => Some(scratch),
+        Isolation::Outside(mut again) => {
+            assert!(again.args([test, "--ignored", "--nocapture"]).status().unwrap().success());
+            None
+        }
+        Isolation::Unavailable(reason) => panic!("{reason}"),
     }
 }
 
