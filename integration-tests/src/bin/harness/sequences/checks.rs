@@ -8,8 +8,9 @@ use remoting::clock;
 use serde_json::{Value, json};
 
 use crate::http;
+use crate::sequences::client::{READABLE, READER_GROUP};
 use crate::sequences::kinds::{Reader, Sending};
-use crate::sequences::model::{self, Path, Topic};
+use crate::sequences::model::{self, Path, Place, Topic};
 use crate::sequences::site::Site;
 use crate::sequences::world::{STEP, World};
 use crate::sequences::{client, kafka};
@@ -30,6 +31,7 @@ pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
             query(&mut world.sites[world.active], world.topics[index].kind.name)
         })?;
         settle(world, |world| records(&mut world.sites[world.active], &mut world.topics[index]))?;
+        settle(world, |world| places(&mut world.sites[world.active], &mut world.topics[index]))?;
     }
     settle(world, standby)?;
     settle(world, |world| super::registry::check(world))?;
@@ -108,6 +110,23 @@ fn compare(topic: &Topic, path: &Path, found: &[u64], missing_max: usize) -> Res
     }
     let missing = path.overdue(i64::MAX);
     ensure!(missing.len() <= missing_max, "{subject} lacks the messages {missing:?}");
+    Ok(())
+}
+
+/// The messages of a topic with its own retention must stay at their offsets.
+fn places(site: &mut Site, topic: &mut Topic) -> Result<()> {
+    if !topic.kind.has_retention() {
+        return Ok(());
+    }
+
+    let name = topic.kind.name;
+    for queue in site.client.queues(name, READABLE)? {
+        for message in site.client.pull(READER_GROUP, name, &queue, 0)?.0 {
+            let broker = queue.broker.clone();
+            let place = Place { broker, queue_id: queue.id, offset: message.offset };
+            topic.locate(message.body.number, place).with_context(|| format!("topic {name}"))?;
+        }
+    }
     Ok(())
 }
 

@@ -20,7 +20,7 @@ use serde::Deserialize;
 pub(crate) const READABLE: i32 = 4;
 pub(crate) const WRITABLE: i32 = 2;
 /// Brokers know this group, and plans do not count it as a consumer.
-const READER_GROUP: &str = "TOOLS_CONSUMER";
+pub(crate) const READER_GROUP: &str = "TOOLS_CONSUMER";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Queue {

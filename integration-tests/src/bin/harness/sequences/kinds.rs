@@ -21,6 +21,10 @@ impl Kind {
     pub(crate) fn is_static(&self) -> bool {
         self.flags.contains("--static")
     }
+
+    pub(crate) fn has_retention(&self) -> bool {
+        self.flags.contains("retention.ms")
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +111,8 @@ pub(crate) static KINDS: &[Kind] = &[
     kind("total", "-q 2", PLAIN, &[("summing", TOTALS)]),
     kind("archive", "-q 2", PLAIN, &[("auditing", Reader::Archive { has_pattern: false })]),
     kind("pattern-archive", "-q 2", PLAIN, &[("sampling", Reader::Archive { has_pattern: true })]),
+    kind("weekly", "-q 2 --attribute retention.ms=604800000", PLAIN, &[("weekly", Reader::Stored)]),
+    kind("static-yearly", "-q 2 --static --attribute retention.ms=31536000000", PLAIN, &[("static-yearly", Reader::Stored)]),
     kind("kafka-static", "--static", Sending::Ordered, &[("fetching", PULL)]),
     kind("kafka-ordinary", "-q 2", PLAIN, &[("polling", PULL)]),
     kind("kafka-compacted", "", Sending::Keyed, &[("kafka-compacted", Reader::Stored)]),

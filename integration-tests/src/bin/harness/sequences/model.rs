@@ -25,6 +25,16 @@ pub(crate) struct Topic {
     pub(crate) open_transactions: Vec<Transaction>,
     pub(crate) paths: Vec<Path>,
     pub(crate) kafka: KafkaState,
+    /// The place of each message of a topic with its own retention.
+    places: BTreeMap<u64, Place>,
+}
+
+/// The position of a message at the active site.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) broker: String,
+    pub(crate) queue_id: i32,
+    pub(crate) offset: i64,
 }
 
 /// The state of a topic's Kafka clients. They start again at another site, and in a topic that is created again.
@@ -94,12 +104,26 @@ impl Topic {
             open_transactions,
             paths,
             kafka: KafkaState::new(kind),
+            places: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn restart_kafka(&mut self) {
+    /// The topic has other queues now, because it was created again or the clients use the other site.
+    pub(crate) fn restart(&mut self) {
+        self.places.clear();
         self.kafka =
             KafkaState { failure: self.kafka.failure.take(), ..KafkaState::new(self.kind) };
+    }
+
+    /// Notes the place of a message, which must be the known one. Only a static topic keeps it on another broker group.
+    pub(crate) fn locate(&mut self, number: u64, place: Place) -> Result<(), Violation> {
+        let Some(known) = self.places.insert(number, place.clone()) else { return Ok(()) };
+
+        let must_stay = self.kind.is_static() || known.broker == place.broker;
+        if must_stay && (known.queue_id, known.offset) != (place.queue_id, place.offset) {
+            return Err(Violation::Moved { number, places: format!("{known:?} to {place:?}") });
+        }
+        Ok(())
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -281,6 +305,22 @@ mod tests {
             topic.paths[0].waiting.insert(1, 5);
             topic.allow_removal(0, |_| true);
             assert_eq!(topic.paths[0].overdue(5), owed, "{name}");
+        }
+    }
+
+    #[test]
+    fn only_a_message_of_an_ordinary_topic_gets_another_offset_on_another_broker() {
+        for (name, broker, offset, expected) in [
+            ("weekly", "a", 5, true),
+            ("weekly", "a", 6, false),
+            ("weekly", "b", 6, true),
+            ("static-yearly", "b", 5, true),
+            ("static-yearly", "b", 6, false),
+        ] {
+            let place = |broker: &str, offset| Place { broker: broker.into(), queue_id: 0, offset };
+            let mut topic = topic(name);
+            topic.locate(1, place("a", 5)).unwrap();
+            assert_eq!(topic.locate(1, place(broker, offset)).is_ok(), expected, "{name} {broker}");
         }
     }
 

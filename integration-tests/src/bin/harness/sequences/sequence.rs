@@ -13,7 +13,7 @@ use remoting::clock;
 
 use crate::sequences::kinds::{FEATURES, Feature, KINDS};
 use crate::sequences::model::Topic;
-use crate::sequences::operations::OPERATIONS;
+use crate::sequences::operations::{OPERATIONS, retention};
 use crate::sequences::site::{PORTS, Site};
 use crate::sequences::target::Target;
 use crate::sequences::world::{Refusal, World};
@@ -141,6 +141,10 @@ fn operate(
         world.consume().with_context(|| format!("before {name}"))?;
     }
     super::registry::evolve(world).with_context(|| format!("before {name}"))?;
+    // Every operation of such a seed meets messages whose log files are gone.
+    if world.topics.iter().any(|topic| topic.kind.has_retention()) && retention::can_flood(world) {
+        retention::flood(world).with_context(|| format!("before {name}"))?;
+    }
     world.produce(2);
     if let Err(error) = (operation.run)(world) {
         let Refusal(reason) =

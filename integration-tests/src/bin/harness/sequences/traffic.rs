@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::sequences::client::{self, Client, Message, Queue, READABLE, WRITABLE};
 use crate::sequences::kafka;
 use crate::sequences::kinds::{Kind, Reader, Sending};
-use crate::sequences::model::{self, KEYS, Path, Topic, Transaction};
+use crate::sequences::model::{self, KEYS, Path, Place, Topic, Transaction};
 use crate::sequences::site::Site;
 use crate::sequences::target::FAILING;
 use crate::soak::ledger::Stamp;
@@ -78,6 +78,10 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
     let reply: SendMessageReply =
         reply.with_context(|| format!("message {number}"))?.fields.read()?;
     topic.acknowledge(stamp);
+    if topic.kind.has_retention() {
+        let broker = queue.broker.clone();
+        topic.locate(number, Place { broker, queue_id: queue.id, offset: reply.queue_offset })?;
+    }
     if is_transaction {
         // An offset id ends with the position in the log.
         let log_offset = i64::from_str_radix(&reply.msg_id[reply.msg_id.len() - 16..], 16)?;

@@ -19,11 +19,13 @@ pub(crate) const LOG_BYTES: u64 = 16 << 20;
 pub(crate) const BULK_FILLER: [u8; 1000] = [b'~'; 1000];
 
 const LOG_FOLDER: &str = "data/store/commitlog";
+const KEPT_FOLDER: &str = "data/store/kept";
 const BALLAST: &str = "ballast";
 
 /// The bytes that are in use on a disk, without the ballast.
 #[derive(Debug)]
 pub(crate) struct Contents {
+    /// The log files and the kept files, which share their room.
     pub(crate) log: u64,
     pub(crate) checkpoint: u64,
     pub(crate) queues: u64,
@@ -40,7 +42,8 @@ impl Contents {
         let files = fs::read_dir(&derived).into_iter().flatten().flatten();
         let checkpoints = files.filter(|it| it.file_name().to_string_lossy().starts_with("state-"));
         let checkpoint = checkpoints.map(|file| bytes(&file.path())).sum();
-        let (log, queues) = (bytes(&disk.join(LOG_FOLDER)), bytes(&derived.join("queues")));
+        let log = bytes(&disk.join(LOG_FOLDER)) + bytes(&disk.join(KEPT_FOLDER));
+        let queues = bytes(&derived.join("queues"));
         let other = used.saturating_sub(log + checkpoint + queues + bytes(&disk.join(BALLAST)));
         Ok(Self {
             log,

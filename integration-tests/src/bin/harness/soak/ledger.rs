@@ -43,6 +43,8 @@ pub(crate) enum Violation {
     Early { number: u64, ms: i64 },
     #[error("message {number} arrived {ms} ms after its due time")]
     Late { number: u64, ms: i64 },
+    #[error("message {number} has moved from {places}")]
+    Moved { number: u64, places: String },
     #[error("a Kafka client has failed: {0}")]
     Kafka(String),
 }

@@ -9,6 +9,7 @@ mod faults;
 mod kafka;
 pub(crate) mod ledger;
 mod paths;
+mod retention;
 mod sdk;
 pub(crate) mod site;
 mod usage;
@@ -142,6 +143,7 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
     let tasks =
         runtime.block_on(sdk::start(&run, &site.links)).context("cannot start the clients")?;
     let mut threads = Vec::from_iter(direct::start(&run).into_iter().chain(kafka::start(&run)));
+    threads.extend(retention::start(&run, arguments.half_capacity));
     let (bulk, producers) = arguments.half_capacity.then(|| Bulk::start(&run)).unzip();
     threads.extend(producers.into_iter().flatten());
     let bulk = bulk.as_deref();

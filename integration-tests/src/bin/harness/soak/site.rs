@@ -28,7 +28,7 @@ pub(crate) const MIRROR_NAMESERVER: u16 = 9976;
 const MIRROR_BROKER: u16 = 11_911;
 const MIRROR_PROXY: u16 = 8181;
 
-const ADMIN: (&str, &str) = ("admin", "the secret of the administrator");
+pub(crate) const ADMIN: (&str, &str) = ("admin", "the secret of the administrator");
 pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the application");
 pub(crate) const GUEST: (&str, &str) = ("guest", "the secret of the guest");
 
@@ -144,6 +144,10 @@ impl<'a> Site<'a> {
             "stages -q 2 -k fifo",
         ] {
             command(&main, &format!("topic create {topic}"), "")?;
+        }
+        for shell in [&main, &mirror] {
+            command(shell, "topic create journal -q 1 --attribute retention.ms=604800000", "")?;
+            command(shell, "topic create ticks -q 1 --attribute retention.ms=3000", "")?;
         }
         if self.bulk.is_some() {
             command(&main, &format!("topic create {BULK_TOPIC} -q {BULK_QUEUES}"), "")?;

@@ -2,6 +2,7 @@
 
 mod groups;
 mod plan;
+pub(crate) mod retention;
 mod storage;
 mod switches;
 mod topics;
@@ -40,6 +41,7 @@ pub(crate) static OPERATIONS: &[Operation] = &[
     operation("recreate", |world| world.topics.iter().any(topics::is_ordinary), topics::recreate),
     operation("reset-group", |world| world.topics.iter().any(topics::has_group), topics::reset_group),
     operation("expire", |world| world.has(Feature::Tiered), storage::expire),
+    operation("flood", retention::can_flood, retention::flood),
     operation("restore-backup", |_| true, storage::restore_backup),
     operation("restore-to-time", |_| true, storage::restore_to_time),
     operation("restore-store", storage::can_restore_store, storage::restore_store),

@@ -69,5 +69,5 @@ pub(super) fn fail_over(world: &mut World) -> Result<()> {
 fn switch(world: &mut World) {
     world.active = 1 - world.active;
     world.topics.iter_mut().for_each(|topic| topic.before_mirror = topic.count());
-    world.topics.iter_mut().for_each(|topic| topic.restart_kafka());
+    world.topics.iter_mut().for_each(|topic| topic.restart());
 }
