@@ -135,6 +135,25 @@ impl Image {
         &self.mount_point
     }
 
+    /// The share of the file system that is not available to users, as a broker counts it.
+    pub fn used_ratio(&self) -> Result<f64> {
+        let space = rustix::fs::statvfs(&self.mount_point)?;
+        Ok(1.0 - space.f_bavail as f64 / space.f_blocks as f64)
+    }
+
+    /// Flushes the file system, and returns the number of bytes that its device has written.
+    pub fn written_bytes(&self) -> Result<u64> {
+        const SECTOR_BYTES: u64 = 512;
+        const WRITTEN_SECTORS_FIELD: usize = 6;
+
+        let folder = File::open(&self.mount_point)?;
+        rustix::fs::syncfs(&folder)?;
+
+        let counters = fs::read_to_string(device_folder(&folder)?.join("stat"))?;
+        let sectors = counters.split_whitespace().nth(WRITTEN_SECTORS_FIELD);
+        Ok(sectors.context("the device has no counters")?.parse::<u64>()? * SECTOR_BYTES)
+    }
+
     /// Stops the file system without writing anything.
     ///
     /// [`freeze`] the processes that use it first, kill them afterwards, and then call [`Image::remount`].
@@ -191,15 +210,21 @@ pub fn freeze(processes: &[&Process]) -> Result<()> {
 
 /// Fails unless `folder` is on a loop device whose backing file is `image`.
 fn ensure_backed_by(folder: &File, image: &Path) -> Result<()> {
-    let device = folder.metadata()?.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let backing = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file"));
+    let device = device_folder(folder)?;
+    let backing = fs::read_to_string(device.join("loop/backing_file"));
     ensure!(
         backing.is_ok_and(|backing| Path::new(backing.trim_end()) == image),
-        "device {major}:{minor} is not the loop device of {}",
+        "{} is not the loop device of {}",
+        device.display(),
         image.display()
     );
     Ok(())
+}
+
+/// The kernel's description of the device that holds a file.
+fn device_folder(file: &File) -> Result<PathBuf> {
+    let device = file.metadata()?.dev();
+    Ok(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device)).into())
 }
 
 /// Repeats a command until it succeeds: a mount point and its loop device stay busy for a moment after their last use.

@@ -16,6 +16,7 @@ mod operations;
 mod power;
 mod read_figures;
 mod relay;
+mod retention;
 mod scale;
 mod sequences;
 mod soak;
@@ -39,6 +40,7 @@ usage: harness COMMAND [ARGUMENT…]; docs/internals/testing.md lists the argume
   operations     measures lists, metrics, quotas and the HTTP API
   scale          measures a cluster with very many topics, groups or connections
   tiering        measures tiered storage
+  retention      measures topics with their own retention
   event-figures  measures the delivery of events
   flow-figures   measures flows and mirrors
   read-figures   measures the cost of reading a backlog";
@@ -50,6 +52,7 @@ fn main() -> Result<ExitCode> {
     match command.as_str() {
         "matrix" => return matrix::main(arguments),
         "power" => return power::main(arguments),
+        "retention" => return retention::main(arguments),
         "sequences" => return sequences::main(arguments),
         "soak" => return soak::main(arguments),
         "background" => background::main(arguments)?,

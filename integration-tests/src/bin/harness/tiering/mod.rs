@@ -23,9 +23,9 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use tempfile::TempDir;
 
-const BODY: [u8; 1024] = [b'x'; 1024];
-const MIB: f64 = (1 << 20) as f64;
-const QUEUES: i32 = 8;
+pub(crate) const BODY: [u8; 1024] = [b'x'; 1024];
+pub(crate) const MIB: f64 = (1 << 20) as f64;
+pub(crate) const QUEUES: i32 = 8;
 const TOPICS: usize = 10_000;
 /// Sends that are timed in a round, one each millisecond: for as long as a log file takes to be uploaded.
 const SENDS: u32 = 5000;
@@ -44,8 +44,8 @@ const READERS: [(&str, Option<Duration>, bool); 4] = [
 ];
 
 /// One of our brokers.
-struct Ours {
-    server: Standalone,
+pub(crate) struct Ours {
+    pub(crate) server: Standalone,
     data: TempDir,
 }
 
@@ -143,13 +143,13 @@ fn compare_latencies(brokers: [&Ours; 2], messages: usize) -> Result<()> {
 }
 
 #[expect(clippy::print_stdout, reason = "this is what the command says")]
-fn row(workload: &str, goal: &str, measured: &str) {
+pub(crate) fn row(workload: &str, goal: &str, measured: &str) {
     println!("| {workload} | {goal} | {measured} |");
 }
 
 impl Ours {
     /// With log files of an eighth of what is sent.
-    fn start(messages: usize, is_tiered: bool) -> Result<Self> {
+    pub(crate) fn start(messages: usize, is_tiered: bool) -> Result<Self> {
         let data = tempfile::tempdir()?;
         let archive = data.path().join("archive").display().to_string();
         let file_bytes = (messages * BODY.len() / 8).min(1 << 30);
@@ -163,7 +163,11 @@ impl Ours {
         Self::start_with(data, file_bytes, if is_tiered { &tiered } else { &[] })
     }
 
-    fn start_with(data: TempDir, file_bytes: usize, more: &[(&str, &str)]) -> Result<Self> {
+    pub(crate) fn start_with(
+        data: TempDir,
+        file_bytes: usize,
+        more: &[(&str, &str)],
+    ) -> Result<Self> {
         let file_bytes = file_bytes.to_string();
         let settings = [
             ("httpPort", "0"),
@@ -173,8 +177,8 @@ impl Ours {
         Ok(Self { server: Standalone::start(data.path(), &[&settings, more].concat())?, data })
     }
 
-    /// Waits until every message is in the object store alone.
-    fn move_away(&self) -> Result<()> {
+    /// Waits until every message has left the log.
+    pub(crate) fn move_away(&self) -> Result<()> {
         let mut wire = Wire::connect(self.server.broker)?;
         let end = status(&mut wire, "commitLogMaxOffset")?;
         let log = self.data.path().join("store/commitlog");
@@ -255,7 +259,7 @@ fn call_all(
     Ok(())
 }
 
-fn fill(broker: SocketAddr, topic: &str, messages: usize) -> Result<()> {
+pub(crate) fn fill(broker: SocketAddr, topic: &str, messages: usize) -> Result<()> {
     Wire::connect(broker)?.ask(&ask::topic(topic, QUEUES))?;
     call_all(broker, messages, |number| ask::plain_send(topic, number as i32 % QUEUES, &BODY))
 }
@@ -302,7 +306,10 @@ fn read_checked(
 }
 
 /// MiB a second of one reader of each broker, in the best of three passes in turn.
-fn speeds<const N: usize>(brokers: [SocketAddr; N], messages: usize) -> Result<[f64; N]> {
+pub(crate) fn speeds<const N: usize>(
+    brokers: [SocketAddr; N],
+    messages: usize,
+) -> Result<[f64; N]> {
     let pass = |broker| -> Result<f64> {
         let (started, mut bytes) = (clock::instant(), 0);
         for queue_id in 0..QUEUES {
