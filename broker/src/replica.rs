@@ -8,6 +8,7 @@ mod find_master;
 pub(crate) mod log_range;
 mod members;
 mod no_role;
+mod put_aside;
 pub mod recovery;
 pub(crate) mod repair;
 pub(crate) mod second_master;
@@ -17,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use broker_core::broker::{Broker, Master};
 use broker_state::config::Config;
 use broker_state::config::replicas::BrokerRole;
@@ -349,6 +350,7 @@ impl Host {
         let pool = Pool::new(life.clone()).with_tls(tls.clone());
         let finder = MasterFinder {
             broker: running.broker.clone(),
+            current: self.ports.current.clone(),
             replica: self.replica.clone(),
             master: master.to_owned(),
             epoch,
@@ -402,7 +404,7 @@ async fn cut(
     }
     match position {
         Some(position) => in_place(|| Store::truncate(&config.store_root, position))?,
-        None => in_place(|| put_aside(config))?,
+        None => in_place(|| put_aside::all(config))?,
     }
     loop {
         match process::open_store(config, ports).await {
@@ -447,33 +449,6 @@ fn forget_derived(root: &Path) {
             _ => {}
         }
     }
-}
-
-/// Moves a log away that another one replaces. One such is kept, in case it was the wrong way round.
-fn put_aside(config: &Config) -> Result<()> {
-    let log = config.store_settings().commit_log;
-    let aside = log.with_extension("replaced");
-    if aside.exists() {
-        std::fs::remove_dir_all(&aside)
-            .with_context(|| format!("cannot remove {}", aside.display()))?;
-    }
-    std::fs::rename(&log, &aside).with_context(|| format!("cannot move {}", log.display()))?;
-    warn!(path = %aside.display(), "the previous commit log was moved to this path; you can delete it");
-    for derived in ["ferromq", "epochFileCheckpoint"] {
-        let path = config.store_root.join(derived);
-        let gone = if path.is_dir() {
-            std::fs::remove_dir_all(&path)
-        } else {
-            std::fs::remove_file(&path)
-        };
-        match gone {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(error).with_context(|| format!("cannot remove {}", path.display()));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

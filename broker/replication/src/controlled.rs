@@ -210,8 +210,10 @@ impl Task {
 
     /// Tells every controller that this broker is alive. Each keeps its own account, so that a new leader knows.
     async fn beat(&mut self, now: Instant) {
-        let Status { epoch, end, confirmed, is_verified, is_intact, is_idle, .. } =
+        let Status { epoch, end, confirmed, is_verified, is_intact, is_idle, lacks_kept, .. } =
             self.replica.status();
+        // An election after restarts chooses the longest log, so such a store reports what an empty one does.
+        let (epoch, end, confirmed) = if lacks_kept { (0, 0, 0) } else { (epoch, end, confirmed) };
         let reported_in = self.no_master.as_ref().filter(|_| is_idle).map(|it| it.epoch);
         let settings = &self.links.settings;
         let header = BrokerHeartbeat {

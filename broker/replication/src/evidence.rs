@@ -31,6 +31,11 @@ pub(crate) fn collect(store: &Store) -> Result<Evidence, CopyError> {
             }
         }
     }
+    // Kept files have messages too, and the log is the only proof that they belong to the master's history.
+    if store.kept_files().archive.first_position().is_some() {
+        last_message = last_message.or(last_record);
+    }
+
     let mark = |(position, size): (u64, u32)| -> Result<Mark, CopyError> {
         Ok(Mark { position, size, checksum: checksum(store, position, size)? })
     };

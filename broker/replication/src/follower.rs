@@ -1,8 +1,10 @@
 //! The follower's side of replication: copies the master's log unchanged, and acknowledges its position.
 
+mod connection;
+mod kept;
+
 use std::sync::Arc;
 
-use auth::Credentials;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
@@ -10,39 +12,16 @@ use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::process::Shutdown;
 use remoting::server::host_of;
-use remoting::socket;
-use remoting::tls::Connector;
 use store::{Epochs, Hold, QueueRef, Receiver, Store};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tracing::{debug, info, warn};
 
-use crate::authentication::{self, Side};
-use crate::frame::{Frame, GREETING, Hello, Offer, PROBE, Start};
+use self::connection::{Dialed, dial, introduce};
+pub use self::connection::{Ended, Target};
+use self::kept::Copier;
+use crate::frame::{Frame, Hello, Offer, Start};
 use crate::leader::{LeaderError, send, with_heartbeats};
 use crate::{BEAT, SILENCE_MAX, STOCK_SILENCE, evidence, incomplete, intact, stock};
-
-/// Whom to follow, and as who.
-#[derive(Clone, Debug)]
-pub struct Target {
-    /// The master's replication address, `host:port`.
-    pub address: String,
-    /// The name of the broker group.
-    pub group: String,
-    /// The follower's id.
-    pub id: i64,
-    /// Where the follower serves clients.
-    pub own_address: String,
-    /// The epoch of the master, if a controller gave it one.
-    pub master_epoch: Option<i32>,
-    /// The master's log, if the master may be a stock broker.
-    pub stock_from: Option<stock::StockLog>,
-    /// Encrypts the connection, if it is to be.
-    pub tls: Option<Connector>,
-    /// What master and follower prove to each other, if they are to.
-    pub credentials: Option<Credentials>,
-    /// Whether a master that asks for no proof is refused.
-    pub wants_proof: bool,
-}
 
 /// What a follower's owner is told.
 #[derive(Clone, Debug)]
@@ -51,33 +30,15 @@ pub enum News {
     Following,
     /// The same with a stock master, which keeps a part of its state beside its log.
     FollowingStock,
-    /// The log has everything that the master had acknowledged when this connection began.
+    /// The store has everything that the master had acknowledged when this connection began, and its kept files.
     CaughtUp,
+    /// Whether messages may be deleted by the settings in this log. That is so while the log is current, and when a full
+    /// disk leaves no choice.
+    MayExpire(bool),
     /// The master was heard, and is told what this log has.
     Heard,
     /// New messages in these queues have become visible to readers.
     Visible(Vec<QueueRef>),
-}
-
-/// Why a follower does not follow any more.
-#[derive(Debug)]
-pub enum Ended {
-    /// Its log has to end here before it can go on; see [`Store::truncate`].
-    Cut(u64),
-    /// Its log has nothing in common with the master's, and has to begin anew.
-    Anew,
-    /// The master does not want it.
-    Refused(String),
-    /// The connection is gone, or something else that may pass.
-    Lost(String),
-    /// It was told to end.
-    Told,
-}
-
-impl<E: std::error::Error> From<E> for Ended {
-    fn from(error: E) -> Self {
-        Self::Lost(error.to_string())
-    }
 }
 
 /// Follows a master until something is in the way. The store takes nothing else meanwhile. `hold` keeps of the log
@@ -125,23 +86,10 @@ async fn following(
     hold: &Hold,
     told: &mut impl FnMut(News),
 ) -> Result<WantsEvidence, Ended> {
-    let connecting = tokio::time::timeout(SILENCE_MAX, socket::dial(&target.address));
-    let (mut stream, _) = connecting.await??;
-    socket::prepare_strictly(&stream);
-    stream.write_all(&PROBE).await?;
-    let mut greeting = [0; 8];
     let patience = if target.stock_from.is_some() { STOCK_SILENCE } else { SILENCE_MAX };
-    match tokio::time::timeout(patience, stream.read_exact(&mut greeting)).await {
-        Ok(read) => {
-            read?;
-            if greeting != GREETING {
-                return Err(Ended::Lost(
-                    "the server at this address is not a master's replication port".into(),
-                ));
-            }
-        }
-        // A stock master passes the probe over, and waits for a position.
-        Err(_) => {
+    let stream = match dial(&target.address, patience).await? {
+        Dialed::Ours(stream) => stream,
+        Dialed::Silent(stream) => {
             let Some(from) = target.stock_from.clone() else {
                 return Err(Ended::Lost("the master did not respond in time".into()));
             };
@@ -151,7 +99,7 @@ async fn following(
             told(News::FollowingStock);
             return Err(stock::follow(store, stream, from, hold, || told(News::Heard)).await);
         }
-    }
+    };
     match &target.tls {
         Some(tls) => {
             let shaking_hands = tls.connect(host_of(&target.address), stream);
@@ -177,26 +125,11 @@ async fn of_ours(
     let (group, proves) = (target.group.clone(), target.credentials.is_some());
     let (id, address) = (target.id, target.own_address.clone());
     let hello = Hello { group, id, master_epoch, min, end, epochs, proves, address, offer };
-    send(&mut stream, &Frame::Hello(hello.clone())).await?;
     let mut input = BytesMut::new();
-    let mut answer = read_in_time(&mut stream, &mut input).await?;
-    if let Some(credentials) = &target.credentials {
-        if let Frame::Question(question) = answer {
-            prove(credentials, &question, &mut stream, &mut input).await?;
-            answer = read_in_time(&mut stream, &mut input).await?;
-        } else if target.wants_proof && !matches!(answer, Frame::Refused(_)) {
-            let remark = "the master does not authenticate its replicas; set auth.enabled=true on the master";
-            return Err(Ended::Refused(remark.into()));
-        }
-    }
-    let (theirs, start, synced, master_end) = match answer {
-        Frame::Welcome { epochs, start, synced, end } => (epochs, start, synced, end),
-        Frame::Refused(reason) => return Err(Ended::Refused(reason)),
-        Frame::Question(_) => {
-            let remark = "the master requires authentication; set auth.enabled=true and innerClientAuthenticationCredentials on this broker";
-            return Err(Ended::Refused(remark.into()));
-        }
-        _ => return Err(LeaderError::Unexpected.into()),
+    let answer = introduce(target, &Frame::Hello(hello.clone()), &mut stream, &mut input).await?;
+    let Frame::Welcome { epochs: theirs, start, synced, end: master_end, kept_from } = answer
+    else {
+        return Err(LeaderError::Unexpected.into());
     };
     match start {
         Start::Cut(position) => return Err(Ended::Cut(position)),
@@ -210,7 +143,8 @@ async fn of_ours(
     if !stays_intact || start == Start::Anew {
         in_place(|| intact::revoke(store.root()))?;
     }
-    let mut ours = hello.epochs;
+    let kept = in_place(|| Copier::new(store, kept_from))?;
+    let mut ours = hello.epochs.clone();
     if matches!(offer, Offer::Made(_)) {
         // The log has proved to be a part of the master's, and so takes its epochs.
         ours.clone_from(&theirs);
@@ -222,17 +156,19 @@ async fn of_ours(
     if target.master_epoch.is_some() {
         store.wait_for_confirmation();
     }
-    let (receiver, has_caught_up) = (Receiver::default(), false);
     let mut copy = Copy {
         store,
         hold,
-        receiver,
+        kept: &kept,
+        receiver: Receiver::default(),
         theirs,
         ours,
         end,
         synced,
         master_end,
-        has_caught_up,
+        has_caught_up: false,
+        is_current: false,
+        is_full: false,
         stays_intact,
         intact_at: None,
         told,
@@ -240,35 +176,19 @@ async fn of_ours(
     if let Some(master_end) = master_end {
         copy.check_caught_up(master_end);
     }
-    match copy.run(stream, input).await? {}
-}
 
-/// Proves to the master that this broker belongs to its cluster, and has it prove the same.
-async fn prove(
-    credentials: &Credentials,
-    question: &str,
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    input: &mut BytesMut,
-) -> Result<(), Ended> {
-    let own = authentication::question().ok_or(LeaderError::NoRandomness)?;
-    let answer = authentication::answer(credentials, Side::Follower, question, &own);
-    send(stream, &answer.ok_or(LeaderError::NoRandomness)?).await?;
-    let answer = match read_in_time(stream, input).await? {
-        Frame::Proof(answer) => answer,
-        Frame::Refused(reason) => return Err(Ended::Refused(reason)),
-        _ => return Err(LeaderError::Unexpected.into()),
+    let Err(ended) = tokio::select! {
+        ended = copy.run(stream, input) => ended,
+        never = Box::pin(kept.run(target, &hello)) => match never {},
     };
-    let proven = authentication::check(credentials, Side::Master, &own, &answer);
-    proven.map(drop).ok_or_else(|| {
-        Ended::Refused(
-            "the master has different innerClientAuthenticationCredentials than this broker".into(),
-        )
-    })
+    copy.stop_expiry();
+    Err(ended)
 }
 
 struct Copy<'a, T> {
     store: &'a Arc<Store>,
     hold: &'a Hold,
+    kept: &'a Copier,
     receiver: Receiver,
     theirs: Epochs,
     ours: Epochs,
@@ -279,6 +199,10 @@ struct Copy<'a, T> {
     /// Where the master's log ended when it welcomed this follower, if it said so.
     master_end: Option<u64>,
     has_caught_up: bool,
+    /// Whether the log is confirmed up to `master_end`, so that it has the settings of all topics.
+    is_current: bool,
+    /// Whether an append has failed, which usually means that the disk is full.
+    is_full: bool,
     /// Whether the log remains [`intact`] through a crash, once it has caught up.
     stays_intact: bool,
     /// The position that must be on disk before that is recorded.
@@ -350,20 +274,45 @@ impl<T: FnMut(News)> Copy<'_, T> {
     fn ack(&self, synced: u64) -> Frame {
         let all = synced >= self.store.appended_position();
         let synced = if all { self.end } else { synced.min(self.end) };
-        Frame::Ack { received: self.end, synced, wanted: self.store.wanted_end() }
+        let wanted = self.store.wanted_end();
+        Frame::Ack { received: self.end, synced, wanted, lacks_kept: self.kept.is_lacking() }
+    }
+
+    /// Whether this log is confirmed up to where the master's ended at the start of the connection.
+    fn has_reached_master(&self, confirmed: u64) -> bool {
+        self.master_end.is_none_or(|end| self.end.min(confirmed) >= end)
+    }
+
+    /// Stops all deletions after the connection has ended, because topics may now get a retention unnoticed.
+    fn stop_expiry(&mut self) {
+        if !self.is_full {
+            self.hold.move_to(self.store.min_position());
+            (self.told)(News::MayExpire(false));
+        }
     }
 
     /// Follows the master's hold. Its first position on a connection relies on copies up to `master_end`.
     fn move_hold(&self, held_from: u64, confirmed: u64) {
-        let has_copies = self.master_end.is_none_or(|end| self.end.min(confirmed) >= end);
-        if has_copies || held_from < self.hold.position() {
+        if self.has_reached_master(confirmed) || held_from < self.hold.position() {
             self.hold.move_to(held_from);
         }
     }
 
     /// After a failed append, releases the originals of copies that end before `copies_end`, if no other log file can
     /// be deleted. The disk would otherwise never have room for the copies.
-    fn make_room(&self, held_from: u64, confirmed: u64, copies_end: u64) -> std::io::Result<()> {
+    fn make_room(
+        &mut self,
+        held_from: u64,
+        confirmed: u64,
+        copies_end: u64,
+    ) -> std::io::Result<()> {
+        self.is_full = true;
+        // Such a log may not have the settings of the topics yet, which say what must be kept.
+        if self.kept.is_lacking() {
+            return Ok(());
+        }
+        (self.told)(News::MayExpire(true));
+
         let store = self.store;
         let held = self.hold.position();
         let holds_first_file = held < store.min_position() + store.last_file().bytes;
@@ -422,7 +371,10 @@ impl<T: FnMut(News)> Copy<'_, T> {
             | Frame::Welcome { .. }
             | Frame::Ack { .. }
             | Frame::Question(_)
-            | Frame::Proof(_) => {
+            | Frame::Proof(_)
+            | Frame::KeptHello(_)
+            | Frame::ReadKept { .. }
+            | Frame::KeptBytes(_) => {
                 return Err(LeaderError::Unexpected.into());
             }
         }
@@ -431,7 +383,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
 
     /// `acknowledged` is a position behind every message that the master had acknowledged.
     fn check_caught_up(&mut self, acknowledged: u64) {
-        if !self.has_caught_up && self.end >= acknowledged {
+        if !self.has_caught_up && self.end >= acknowledged && !self.kept.is_lacking() {
             self.has_caught_up = true;
             self.intact_at = self.stays_intact.then(|| self.store.appended_position());
             (self.told)(News::CaughtUp);
@@ -472,6 +424,12 @@ impl<T: FnMut(News)> Copy<'_, T> {
         if !more.is_empty() {
             (self.told)(News::Visible(more));
         }
+
+        if !self.is_current && self.has_reached_master(confirmed) {
+            self.is_current = true;
+            (self.told)(News::MayExpire(true));
+            self.kept.begin();
+        }
     }
 }
 
@@ -483,22 +441,5 @@ struct PendingWrite(Arc<Mutex<bool>>);
 impl Drop for PendingWrite {
     fn drop(&mut self) {
         *self.0.try_lock().unwrap_or_else(|| in_place(|| self.0.lock())) = true;
-    }
-}
-
-/// Reads the next frame, for as long as bytes keep arriving.
-async fn read_in_time(
-    stream: &mut (impl AsyncRead + Unpin),
-    input: &mut BytesMut,
-) -> Result<Frame, Ended> {
-    loop {
-        if let Some(frame) = Frame::decode(input)? {
-            return Ok(frame);
-        }
-
-        let read = tokio::time::timeout(SILENCE_MAX, stream.read_buf(input)).await;
-        if read.map_err(|_| LeaderError::Silent)?? == 0 {
-            return Err(Ended::Lost("the master has closed the connection".into()));
-        }
     }
 }

@@ -3,6 +3,8 @@
 //! A follower begins with eight bytes that a stock master passes over and ours answers with [`GREETING`], so that it
 //! learns whom it has reached. Then both sides send frames: length (4), kind (1), fields.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use store::{Epoch, Epochs, LogFile, LogRange, QueueEnd};
 
@@ -93,6 +95,9 @@ pub enum Frame {
         synced: bool,
         /// Where the master's log ends at this moment. Masters of earlier versions do not say it.
         end: Option<u64>,
+        /// A log that begins after this position needs the master's kept files; `u64::MAX` if none does. Masters of
+        /// earlier releases have no kept files, and do not say it.
+        kept_from: Option<u64>,
     },
     /// The master's other answer, with the reason.
     Refused(String),
@@ -116,11 +121,22 @@ pub enum Frame {
         synced: u64,
         /// The end of the held log files that it has to delete, or 0. Earlier releases neither send nor read it.
         wanted: u64,
+        /// It has not copied the master's kept files yet. Earlier releases neither send nor read it.
+        lacks_kept: bool,
     },
     /// A master wants to know whether its follower belongs here.
     Question(String),
     /// The follower's answer, and the master's to what that asks in turn.
     Proof(String),
+    /// Begins a second connection of a follower, for kept files. The master answers with their list.
+    KeptHello(Hello),
+    /// Asks for a part of a kept file.
+    ReadKept {
+        name: String,
+        range: Range<u64>,
+    },
+    /// The list of the kept files, or a part of one. Both have their own checksums.
+    KeptBytes(Bytes),
 }
 
 /// Bytes that are no frame.
@@ -148,24 +164,13 @@ impl Frame {
         out.put_u32(0);
         let mut tail = Bytes::new();
         match self {
-            Self::Hello(hello) => {
-                out.put_u8(1);
-                put_text(&mut out, &hello.group);
-                out.put_i64(hello.id);
-                out.put_i32(hello.master_epoch);
-                out.put_u64(hello.min);
-                out.put_u64(hello.end);
-                put_epochs(&mut out, &hello.epochs);
-                out.put_u8(hello.proves.into());
-                put_text(&mut out, &hello.address);
-                put_offer(&mut out, hello.offer);
-            }
-            Self::Welcome { epochs, start, synced, end } => {
+            Self::Hello(hello) => put_hello(&mut out, 1, hello),
+            Self::Welcome { epochs, start, synced, end, kept_from } => {
                 out.put_u8(2);
                 put_start(&mut out, *start);
                 put_epochs(&mut out, epochs);
                 out.put_u8(u8::from(*synced));
-                end.iter().for_each(|end| out.put_u64(*end));
+                end.iter().chain(kept_from).for_each(|position| out.put_u64(*position));
             }
             Self::Refused(reason) => {
                 out.put_u8(3);
@@ -173,12 +178,7 @@ impl Frame {
             }
             Self::QueueEnds(ends) => {
                 out.put_u8(4);
-                out.put_u32(u32::try_from(ends.len()).expect("queues are limited"));
-                for QueueEnd { topic, queue_id, end } in ends {
-                    put_text(&mut out, topic);
-                    out.put_i32(*queue_id);
-                    out.put_i64(*end);
-                }
+                put_queue_ends(&mut out, ends);
             }
             Self::Data { confirmed, held_from, range } => {
                 out.put_u8(5);
@@ -196,15 +196,27 @@ impl Frame {
                 out.put_u64(*held_from);
                 out.put_u64(*end);
             }
-            Self::Ack { received, synced, wanted } => {
+            Self::Ack { received, synced, wanted, lacks_kept } => {
                 out.put_u8(7);
                 out.put_u64(*received);
                 out.put_u64(*synced);
                 out.put_u64(*wanted);
+                out.put_u8(u8::from(*lacks_kept));
             }
             Self::Question(text) | Self::Proof(text) => {
                 out.put_u8(if matches!(self, Self::Question(_)) { 8 } else { 9 });
                 put_text(&mut out, text);
+            }
+            Self::KeptHello(hello) => put_hello(&mut out, 10, hello),
+            Self::ReadKept { name, range } => {
+                out.put_u8(11);
+                put_text(&mut out, name);
+                out.put_u64(range.start);
+                out.put_u64(range.end);
+            }
+            Self::KeptBytes(bytes) => {
+                out.put_u8(12);
+                tail = bytes.clone();
             }
         }
         let length =
@@ -235,17 +247,7 @@ impl Frame {
         let kind = input.try_get_u8().map_err(short)?;
         let next = |input: &mut Bytes| input.try_get_u64().map_err(short);
         Ok(match kind {
-            1 => Self::Hello(Hello {
-                group: text(input)?,
-                id: input.try_get_i64().map_err(short)?,
-                master_epoch: input.try_get_i32().map_err(short)?,
-                min: next(input)?,
-                end: next(input)?,
-                epochs: epochs(input)?,
-                proves: input.try_get_u8() == Ok(1),
-                address: text(input).unwrap_or_default(),
-                offer: offer(input)?,
-            }),
+            1 => Self::Hello(hello(input)?),
             2 => {
                 let (kind, position) = (input.try_get_u8().map_err(short)?, next(input)?);
                 let start = match kind {
@@ -257,7 +259,8 @@ impl Frame {
                 let epochs = epochs(input)?;
                 // Masters of older releases do not say it.
                 let synced = input.try_get_u8() != Ok(0);
-                Self::Welcome { epochs, start, synced, end: input.try_get_u64().ok() }
+                let end = input.try_get_u64().ok();
+                Self::Welcome { epochs, start, synced, end, kept_from: input.try_get_u64().ok() }
             }
             3 => Self::Refused(text(input)?),
             4 => {
@@ -287,11 +290,52 @@ impl Frame {
                 received: next(input)?,
                 synced: next(input)?,
                 wanted: next(input).unwrap_or(0),
+                lacks_kept: input.try_get_u8() == Ok(1),
             },
             8 => Self::Question(text(input)?),
             9 => Self::Proof(text(input)?),
+            10 => Self::KeptHello(hello(input)?),
+            11 => Self::ReadKept { name: text(input)?, range: next(input)?..next(input)? },
+            12 => Self::KeptBytes(std::mem::take(input)),
             kind => return Err(FrameError::Kind(kind)),
         })
+    }
+}
+
+fn put_hello(out: &mut BytesMut, kind: u8, hello: &Hello) {
+    out.put_u8(kind);
+    put_text(out, &hello.group);
+    out.put_i64(hello.id);
+    out.put_i32(hello.master_epoch);
+    out.put_u64(hello.min);
+    out.put_u64(hello.end);
+    put_epochs(out, &hello.epochs);
+    out.put_u8(hello.proves.into());
+    put_text(out, &hello.address);
+    put_offer(out, hello.offer);
+}
+
+fn hello(input: &mut Bytes) -> Result<Hello, FrameError> {
+    let short = |_| FrameError::Short;
+    Ok(Hello {
+        group: text(input)?,
+        id: input.try_get_i64().map_err(short)?,
+        master_epoch: input.try_get_i32().map_err(short)?,
+        min: input.try_get_u64().map_err(short)?,
+        end: input.try_get_u64().map_err(short)?,
+        epochs: epochs(input)?,
+        proves: input.try_get_u8() == Ok(1),
+        address: text(input).unwrap_or_default(),
+        offer: offer(input)?,
+    })
+}
+
+fn put_queue_ends(out: &mut BytesMut, ends: &[QueueEnd]) {
+    out.put_u32(u32::try_from(ends.len()).expect("queues are limited"));
+    for QueueEnd { topic, queue_id, end } in ends {
+        put_text(out, topic);
+        out.put_i32(*queue_id);
+        out.put_i64(*end);
     }
 }
 
@@ -401,31 +445,37 @@ mod tests {
         vec![
             Frame::Hello(Hello { offer, ..hello.clone() }),
             Frame::Hello(Hello { offer: Offer::Willing, ..hello.clone() }),
+            Frame::KeptHello(hello.clone()),
             Frame::Hello(hello),
             Frame::Welcome {
                 epochs: epochs.clone(),
                 start: Start::Compare,
                 synced: true,
                 end: Some(99),
+                kept_from: Some(7),
             },
             Frame::Welcome {
                 epochs: epochs.clone(),
                 start: Start::GoOn,
                 synced: true,
                 end: Some(99),
+                kept_from: Some(7),
             },
             Frame::Welcome {
                 epochs: epochs.clone(),
                 start: Start::Cut(90),
                 synced: false,
                 end: Some(0),
+                kept_from: None,
             },
-            Frame::Welcome { epochs, start: Start::Anew, synced: true, end: None },
+            Frame::Welcome { epochs, start: Start::Anew, synced: true, end: None, kept_from: None },
             Frame::Refused("of another group".into()),
             Frame::QueueEnds(vec![QueueEnd { topic: "t".into(), queue_id: 3, end: 17 }]),
             Frame::Data { confirmed: 1, held_from: 2, range },
             Frame::Beat { confirmed: 1, held_from: 2, end: 3 },
-            Frame::Ack { received: 5, synced: 4, wanted: 3 },
+            Frame::Ack { received: 5, synced: 4, wanted: 3, lacks_kept: true },
+            Frame::ReadKept { name: "segments/1.0.2".into(), range: 3..9 },
+            Frame::KeptBytes(Bytes::from_static(b"kept")),
             Frame::Question("who?".into()),
             Frame::Proof("I".into()),
         ]

@@ -1,17 +1,26 @@
-//! Marks a log that has lost the originals of records whose copies it has not received yet.
+//! Marks a store that must not become the master's, because it lacks older records.
 //!
 //! A slave with a full disk must delete before it can receive. Until its log reaches the copies, it may lack topics,
 //! offsets and delayed messages, and must not become the master. The marker is the empty file
-//! `ferromq/incomplete-FROM-UNTIL`, because a full disk has no room for content. These functions wait for the disk.
+//! `ferromq/incomplete-FROM-UNTIL`, because a full disk has no room for content.
+//!
+//! The empty file `ferromq/lacks-kept` marks a slave that has not copied the master's kept files yet.
+//!
+//! These functions wait for the disk.
 
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use store::Store;
 
 const FOLDER: &str = "ferromq";
 const PREFIX: &str = "incomplete-";
+const LACKS_KEPT: &str = "ferromq/lacks-kept";
+
+/// The explanation for operators while [`lacks_kept`] holds.
+pub const COPYING_KEPT: &str = "this slave has not yet copied the kept files of its master, so it is not in sync \
+                                and cannot become the master";
 
 #[derive(Debug)]
 struct Marker {
@@ -37,8 +46,35 @@ pub(crate) fn record(store: &Store, from: u64, until: u64) -> io::Result<()> {
     replaced.try_for_each(|marker| fs::remove_file(&marker.path))
 }
 
-/// Fails if the log lacks records that a master needs. Otherwise removes the markers.
+/// Whether the store in `root` may lack messages that its master has in kept files.
+pub fn lacks_kept(root: &Path) -> bool {
+    root.join(LACKS_KEPT).exists()
+}
+
+pub fn set_lacks_kept(root: &Path, is_lacking: bool) -> io::Result<()> {
+    if is_lacking == lacks_kept(root) {
+        return Ok(());
+    }
+
+    let path = root.join(LACKS_KEPT);
+    if is_lacking {
+        File::create(path)?;
+    } else {
+        fs::remove_file(path)?;
+    }
+    File::open(root.join(FOLDER))?.sync_all()
+}
+
+/// Fails if the store lacks records that a master needs. Otherwise removes the markers.
 pub fn check(store: &Store) -> io::Result<()> {
+    if lacks_kept(store.root()) {
+        return Err(io::Error::other(format!(
+            "this store may lack older messages: as a slave, it had not yet copied the kept files of its master. Let \
+             it finish as a slave, or promote another slave. To accept the loss, delete {}",
+            store.root().join(LACKS_KEPT).display()
+        )));
+    }
+
     let end = store.appended_position();
     for Marker { path, from, until } in markers(store)? {
         if store.min_position() > from && end < until {

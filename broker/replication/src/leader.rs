@@ -2,6 +2,7 @@
 
 mod admission;
 mod checksums;
+mod kept;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -27,11 +28,10 @@ use tokio::task::JoinSet;
 use tokio::time::Timeout;
 use tracing::{debug, info, warn};
 
-use self::admission::Admitted;
 use self::checksums::Checksums;
 use crate::attendance::Attendance;
 use crate::authentication::Entry;
-use crate::frame::{Frame, GREETING, Hello, PROBE, Start};
+use crate::frame::{Frame, GREETING, Hello, PROBE};
 use crate::replica_set::{InSync, Limits, Progress, ReplicaSet, Rule};
 use crate::roster::{self, Roster};
 use crate::safe::{Safe, WaitSafe};
@@ -320,8 +320,8 @@ impl Leader {
         }
     }
 
-    /// The followers that are absent, that have not caught up for some time, or that a controller has not admitted, with
-    /// the bytes that each lacks.
+    /// The followers that are absent, that have not caught up for some time, that lack kept files, or that a controller
+    /// has not admitted, with the bytes of the log that each lacks.
     pub fn lagging(&self) -> BTreeMap<i64, u64> {
         let end = self.store.appended_position();
         // Of a slave that has not connected to this master, only the log since its start is known to be missing.
@@ -335,7 +335,7 @@ impl Leader {
                 let is_excluded =
                     self.is_of_an_epoch() && id >= 0 && !set.in_sync().members.contains(&id);
                 let is_behind = progress.received < end && behind_ms > BEHIND_MAX_MS;
-                if !is_connected || is_excluded || is_behind {
+                if !is_connected || is_excluded || is_behind || set.lacks_kept(id) {
                     lagging.insert(id, end.saturating_sub(progress.received));
                 } else {
                     lagging.remove(&id);
@@ -367,7 +367,9 @@ impl Leader {
         }
         let end = self.store.appended_position();
         for (slave, progress, _) in self.ask(|set| set.followers().collect::<Vec<_>>()) {
-            if progress.received >= end {
+            if self.ask(|set| set.lacks_kept(slave)) {
+                warn!(slave, "a slave has not copied the kept files, and cannot be promoted");
+            } else if progress.received >= end {
                 info!(slave, end, "a slave has the whole log");
             } else {
                 warn!(
@@ -616,47 +618,6 @@ impl Leader {
         self.welcome(stream, remote).await
     }
 
-    async fn welcome(
-        &self,
-        mut stream: Prefixed<Stream>,
-        remote: SocketAddr,
-    ) -> Result<(), LeaderError> {
-        let mut input = BytesMut::new();
-        let first = tokio::time::timeout(SILENCE_MAX, read_frame(&mut stream, &mut input));
-        let Ok(Frame::Hello(hello)) = first.await.map_err(|_| LeaderError::Silent)? else {
-            return Err(LeaderError::Unexpected);
-        };
-        let unproven = self.ask_who_it_is(&hello, &mut stream, &mut input).await?;
-        let admitted = match unproven.map(str::to_owned).or_else(|| self.refusal(&hello)) {
-            Some(reason) => Err(reason),
-            None => self.admit(&hello).await?,
-        };
-        let Admitted { start, epochs, min, end, held_from } = match admitted {
-            Ok(admitted) => admitted,
-            Err(reason) => {
-                warn!(%remote, id = hello.id, reason, "rejecting a follower");
-                self.count_refusal();
-                return Ok(send(&mut stream, &Frame::Refused(reason)).await?);
-            }
-        };
-        if let Some(roster) = self.roster.as_ref().filter(|_| start != Start::Compare) {
-            in_place(|| roster.lock().add(hello.id, &hello.address, self.now_ms()));
-        }
-        info!(%remote, id = hello.id, end = hello.end, ?start, "follower connected");
-        let synced = self.settings.synced;
-        send(&mut stream, &Frame::Welcome { epochs, start, synced, end: Some(end) }).await?;
-        let is_empty = hello.min == hello.end;
-        let (from, queue_ends) = match start {
-            Start::GoOn => (hello.end, Vec::new()),
-            // The follower derives the ends of the queues that have messages from the log.
-            Start::Anew if is_empty => (min, self.store.queue_ends()),
-            // It comes again when it has done that.
-            Start::Cut(_) | Start::Anew | Start::Compare => return Ok(()),
-        };
-        self.replicate(stream, input, remote, &hello, Beginning { from, queue_ends, held_from })
-            .await
-    }
-
     /// Serves an admitted follower until its connection ends.
     async fn replicate(
         &self,
@@ -671,7 +632,11 @@ impl Leader {
             .lock()
             .insert(hello.id, Link { number: connection, remote, transfer: Transfer::default() });
         let progress = Progress { received: from, synced: 0 };
-        self.change(|set, now_ms| set.joined(hello.id, progress, now_ms));
+        self.change(|set, now_ms| {
+            set.joined(hello.id, progress, now_ms);
+            // It must not become a member before its first acknowledgement says what it has.
+            set.set_lacks_kept(hello.id, !set.in_sync().members.contains(&hello.id));
+        });
         if !self.is_of_an_epoch() {
             self.attendance.lock().joined(hello.id, roster::checked(&hello.address));
         }
@@ -785,7 +750,7 @@ impl Leader {
     ) -> Result<(), LeaderError> {
         loop {
             let read = tokio::time::timeout(SILENCE_MAX, read_frame(reader, &mut input)).await;
-            let Frame::Ack { received, synced, wanted } =
+            let Frame::Ack { received, synced, wanted, lacks_kept } =
                 read.map_err(|_| LeaderError::Silent)??
             else {
                 return Err(LeaderError::Unexpected);
@@ -794,7 +759,10 @@ impl Leader {
                 return Ok(());
             }
             let progress = Progress { received, synced };
-            let known = self.change(|set, now_ms| set.acked(id, progress, now_ms));
+            let known = self.change(|set, now_ms| {
+                set.set_lacks_kept(id, lacks_kept);
+                set.acked(id, progress, now_ms)
+            });
             if known.is_none() {
                 return Err(LeaderError::Beyond { received });
             }

@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::leader::Leader;
 use crate::replica_set::InSync;
-use crate::{history, intact};
+use crate::{history, incomplete, intact};
 
 /// What a broker is to its group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub struct Status {
     pub is_intact: bool,
     /// The epoch and the end are current, and nothing is appended to the log.
     pub is_idle: bool,
+    /// The master's kept files are not copied yet, so the log is neither verified nor intact.
+    pub lacks_kept: bool,
 }
 
 /// What the broker is told to become.
@@ -208,8 +210,13 @@ impl Replica {
                 Err(_) => {}
             }
             now.lacks_epochs = !is_current;
-            now.last.is_intact =
-                !now.last.is_verified && !has_run_alone && intact::holds(store.root(), end);
+            let lacks_kept = incomplete::lacks_kept(store.root());
+            now.last.lacks_kept = lacks_kept;
+            now.last.is_verified &= !lacks_kept;
+            now.last.is_intact = !now.last.is_verified
+                && !lacks_kept
+                && !has_run_alone
+                && intact::holds(store.root(), end);
             now.last.confirmed = match &now.leader {
                 Some(leader) => leader.safe_position(),
                 None => store.confirmed_position(),
@@ -281,11 +288,14 @@ impl Replica {
             return Err(explanation);
         }
         let is_complete = self.is_complete();
+        let store = self.now.lock().store.upgrade();
+        let lacks_kept = store.is_some_and(|store| incomplete::lacks_kept(store.root()));
         let why = match role {
             Role::Waiting => "the controller has not yet named a master for this broker group",
             Role::Follower { connected: false, .. } => {
                 "this slave is not yet connected to its master"
             }
+            Role::Follower { .. } if lacks_kept => incomplete::COPYING_KEPT,
             Role::Follower { epoch: Some(_), .. } if !is_complete => {
                 "this slave has not yet caught up with its master"
             }

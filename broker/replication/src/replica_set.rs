@@ -90,6 +90,8 @@ struct Follower {
     awaited: bool,
     /// How often the controller has refused a set in which it was new.
     refusals: u32,
+    /// It lacks older messages that are in kept files, so it cannot be a member however much of the log it has.
+    lacks_kept: bool,
 }
 
 /// What a master knows of its followers, by broker id. Stock slaves have none, and get a negative one for each connection.
@@ -164,6 +166,14 @@ impl ReplicaSet {
             mark,
             ..follower.clone()
         };
+    }
+
+    pub fn set_lacks_kept(&mut self, id: i64, lacks_kept: bool) {
+        self.followers.entry(id).and_modify(|follower| follower.lacks_kept = lacks_kept);
+    }
+
+    pub fn lacks_kept(&self, id: i64) -> bool {
+        self.followers.get(&id).is_some_and(|follower| follower.lacks_kept)
     }
 
     /// Nothing comes from a follower any more. That may as well be the fault of this master's network.
@@ -268,6 +278,7 @@ impl ReplicaSet {
             follower.awaited = self.asked.is_none()
                 && !self.in_sync.members.contains(id)
                 && follower.connected
+                && !follower.lacks_kept
                 && is_near
                 && !follower.lag_timer.is_slow(now_ms);
         }
@@ -343,7 +354,7 @@ impl ReplicaSet {
             let late = now_ms.saturating_sub(follower.caught_up_ms) > max;
             // Nobody joins who lacks what was promised.
             let has_all = follower.connected && self.has(*id) >= promised;
-            if late || !(has_all || members.contains(id)) {
+            if late || follower.lacks_kept || !(has_all || members.contains(id)) {
                 continue;
             }
             if follower.refusals > 0 {

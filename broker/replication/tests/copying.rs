@@ -297,7 +297,7 @@ fn put_group(store: &Store, count: usize, body: &[u8]) -> u64 {
 }
 
 /// Follows through a relay that closes the connection after `limit` bytes from the master, or when `end` is reached.
-/// Returns the position of the follower's hold.
+/// Returns the last position of the follower's hold during the connection.
 async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: u64) -> u64 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -315,8 +315,16 @@ async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: 
     };
     let (target, hold, stop) =
         (Target { address, ..master.target(2, None) }, store.hold(0), Shutdown::new());
-    within(async { tokio::join!(follow(store, &target, &hold, |_| (), &stop), relay) }).await;
-    hold.position()
+    let mut held = 0;
+    let note_hold = |news| {
+        if matches!(news, News::Heard) {
+            held = hold.position();
+        }
+    };
+    within(async { tokio::join!(follow(store, &target, &hold, note_hold, &stop), relay) }).await;
+
+    assert!(held == 0 || hold.position() == 0, "a disconnected follower holds its whole log");
+    held
 }
 
 #[tokio::test]

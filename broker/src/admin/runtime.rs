@@ -19,6 +19,7 @@ use protocol::json::java_double;
 use protocol::language::version;
 use protocol::name;
 use remoting::clock;
+use replication::incomplete;
 use store::{Durations, Stats};
 
 type Table = BTreeMap<String, String>;
@@ -198,6 +199,9 @@ fn replication_trouble(broker: &Broker, now_ms: i64) -> Option<String> {
             return Some(format!("the master rejects this slave: {reason}"));
         }
         let silent_ms = now_ms - broker.from_master.lock().last_ms.max(broker.started_ms);
+        if silent_ms <= SILENT_MAX_MS && incomplete::lacks_kept(broker.store.root()) {
+            return Some(incomplete::COPYING_KEPT.to_owned());
+        }
         return (broker.follows && silent_ms > SILENT_MAX_MS).then(|| {
             format!("this slave has not replicated from a master for {} s", silent_ms / 1000)
         });

@@ -1,6 +1,7 @@
 //! The broker of the current role, for the parts of the process that outlive a role.
 
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use broker_core::broker::Broker;
@@ -13,14 +14,21 @@ use store::tier::{Owner, Role, Search};
 #[derive(Debug, Default)]
 pub struct CurrentBroker {
     broker: Mutex<Weak<Broker>>,
+    /// Whether a slave may delete messages by its tables, which may otherwise be incomplete or outdated.
+    may_expire: AtomicBool,
     /// What becomes of its object store, over all roles.
     pub counts: Arc<Counts>,
 }
 
 impl CurrentBroker {
     pub fn set(&self, broker: &Arc<Broker>) {
+        self.set_may_expire(false);
         // Another one replaces it when its role changes.
         *self.broker.lock() = Arc::downgrade(broker);
+    }
+
+    pub(crate) fn set_may_expire(&self, may_expire: bool) {
+        self.may_expire.store(may_expire, Ordering::Release);
     }
 
     /// Nobody between two roles.
@@ -51,11 +59,21 @@ impl Owner for CurrentBroker {
 
     fn refresh(&self) -> bool {
         let Some(broker) = self.broker() else { return false };
+        // Connections can keep a broker alive after its role has ended and its tables were handed over.
+        if broker.shutdown.is_cancelled() {
+            return false;
+        }
+        if !broker.follows {
+            return true;
+        }
+
+        // The flag is read first, because it speaks of the part of the log that is applied next.
+        let may_expire = self.may_expire.load(Ordering::Acquire);
         let state = &broker.state;
         // The log of a RocketMQ master has no state; its slave copies the tables.
-        !broker.follows
-            || state.journal_end() == 0
-            || state.read_on().is_ok() && state.has_read_beyond(0)
+        let is_read =
+            state.journal_end() == 0 || state.read_on().is_ok() && state.has_read_beyond(0);
+        may_expire && is_read
     }
 
     fn reserved_ms(&self, topic: &str) -> Option<i64> {

@@ -19,6 +19,7 @@ use tracing::warn;
 use super::stock_master::StockMaster;
 use super::stock_master::handover::{Handover, StopRequest};
 use super::{commits, members};
+use crate::process::current::CurrentBroker;
 
 /// How soon a master is followed again at first, and at last.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -31,6 +32,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Looks for the master and follows it, again and again.
 pub(super) struct MasterFinder {
     pub(super) broker: Arc<Broker>,
+    pub(super) current: Arc<CurrentBroker>,
     pub(super) replica: Replica,
     /// The master's address for clients; empty where nameservers or the configuration say it.
     pub(super) master: String,
@@ -116,8 +118,10 @@ impl MasterFinder {
             News::Following => is_accepted(),
             News::FollowingStock => {
                 is_accepted();
+                self.current.set_may_expire(true);
                 is_stocks.notify_one();
             }
+            News::MayExpire(may_expire) => self.current.set_may_expire(may_expire),
             News::CaughtUp => {
                 self.replica.set_verified(true);
                 has_caught_up.notify_one();

@@ -1,31 +1,83 @@
 //! Decides whether a master accepts a follower: its credentials, its group and id, and whether its log would be lost.
 
+use std::net::SocketAddr;
+
 use bytes::BytesMut;
 use remoting::blocking::in_place;
 use remoting::blocking::spawn_blocking;
 use remoting::detect::{Prefixed, Stream};
 use store::Epochs;
-use tracing::warn;
+use tracing::{info, warn};
 
-use super::{Leader, LeaderError, Settings, read_frame, send};
+use super::{Beginning, Leader, LeaderError, Settings, kept, read_frame, send};
 use crate::authentication::{self, Entry, Side};
 use crate::frame::{Frame, Hello, Offer, Start};
 use crate::history::{self, Log};
 use crate::{SILENCE_MAX, evidence};
 
 /// Where a follower begins, and the state of the master's log from which that follows.
-pub(super) struct Admitted {
-    pub(super) start: Start,
-    pub(super) epochs: Epochs,
-    pub(super) min: u64,
-    pub(super) end: u64,
+struct Admitted {
+    start: Start,
+    epochs: Epochs,
+    min: u64,
+    end: u64,
     /// A log that reaches `end` does not need the part before this position.
-    pub(super) held_from: u64,
+    held_from: u64,
 }
 
 impl Leader {
+    /// Reads the first frame of a follower, and serves its connection if it is accepted.
+    pub(super) async fn welcome(
+        &self,
+        mut stream: Prefixed<Stream>,
+        remote: SocketAddr,
+    ) -> Result<(), LeaderError> {
+        let mut input = BytesMut::new();
+        let first = tokio::time::timeout(SILENCE_MAX, read_frame(&mut stream, &mut input));
+        let (hello, wants_kept) = match first.await.map_err(|_| LeaderError::Silent)? {
+            Ok(Frame::Hello(hello)) => (hello, false),
+            Ok(Frame::KeptHello(hello)) => (hello, true),
+            _ => return Err(LeaderError::Unexpected),
+        };
+
+        let unproven = self.ask_who_it_is(&hello, &mut stream, &mut input).await?;
+        let admitted = match unproven.map(str::to_owned).or_else(|| self.refusal(&hello)) {
+            Some(reason) => Err(reason),
+            None if wants_kept => return kept::serve(&self.store, stream, input).await,
+            None => self.admit(&hello).await?,
+        };
+        let Admitted { start, epochs, min, end, held_from } = match admitted {
+            Ok(admitted) => admitted,
+            Err(reason) => {
+                warn!(%remote, id = hello.id, reason, "rejecting a follower");
+                self.count_refusal();
+                return Ok(send(&mut stream, &Frame::Refused(reason)).await?);
+            }
+        };
+        if let Some(roster) = self.roster.as_ref().filter(|_| start != Start::Compare) {
+            in_place(|| roster.lock().add(hello.id, &hello.address, self.now_ms()));
+        }
+        info!(%remote, id = hello.id, end = hello.end, ?start, "follower connected");
+
+        let is_empty = hello.min == hello.end;
+        let synced = self.settings.synced;
+        let kept_from = Some(kept::needed_from(&self.store, is_empty).await?);
+        let welcome = Frame::Welcome { epochs, start, synced, end: Some(end), kept_from };
+        send(&mut stream, &welcome).await?;
+
+        let (from, queue_ends) = match start {
+            Start::GoOn => (hello.end, Vec::new()),
+            // The follower derives the ends of the queues that have messages from the log.
+            Start::Anew if is_empty => (min, self.store.queue_ends()),
+            // It comes again when it has done that.
+            Start::Cut(_) | Start::Anew | Start::Compare => return Ok(()),
+        };
+        self.replicate(stream, input, remote, &hello, Beginning { from, queue_ends, held_from })
+            .await
+    }
+
     /// Has the follower prove that it belongs here, and proves the same. Says why it may not follow.
-    pub(super) async fn ask_who_it_is(
+    async fn ask_who_it_is(
         &self,
         hello: &Hello,
         stream: &mut Prefixed<Stream>,
@@ -64,7 +116,7 @@ impl Leader {
         Ok(None)
     }
 
-    pub(super) fn refusal(&self, hello: &Hello) -> Option<String> {
+    fn refusal(&self, hello: &Hello) -> Option<String> {
         let Settings { group, id, epoch, .. } = &self.settings;
         if hello.group != *group {
             return Some(format!(
@@ -87,10 +139,7 @@ impl Leader {
     }
 
     /// Compares the follower's log with the master's. The inner error is the reason for a refusal.
-    pub(super) async fn admit(
-        &self,
-        hello: &Hello,
-    ) -> Result<Result<Admitted, String>, LeaderError> {
+    async fn admit(&self, hello: &Hello) -> Result<Result<Admitted, String>, LeaderError> {
         let looks_unrelated = self.looks_unrelated(hello, self.store.appended_position());
         let mut shared = Vec::new();
         if let Offer::Made(made) = hello.offer {

@@ -56,6 +56,26 @@ fn who_claims_more_than_there_is_is_not_believed() {
 }
 
 #[test]
+fn a_follower_without_the_kept_files_is_neither_a_member_nor_awaited() {
+    let mut set = set(Rule::InSync { min: Some(1) }, &[1, 2]);
+    set.advanced(at(100));
+    for id in [2, 3] {
+        set.joined(id, at(100), 0);
+        set.set_lacks_kept(id, true);
+    }
+    assert_eq!(set.ask(0), Some([1].into()));
+
+    set.agreed(in_sync(&[1], 2), 0);
+    assert_eq!(set.ask(0), None);
+    set.advanced(at(200));
+    assert_eq!(set.safe(), 200);
+
+    set.set_lacks_kept(3, false);
+    set.acked(3, at(200), 0);
+    assert_eq!(set.ask(0), Some([1, 3].into()));
+}
+
+#[test]
 fn while_a_change_is_open_old_and_new_members_count() {
     let mut set = set(Rule::InSync { min: Some(1) }, &[1, 2]);
     set.advanced(at(100));

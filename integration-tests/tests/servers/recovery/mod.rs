@@ -7,6 +7,7 @@ mod controlled;
 mod earlier_release;
 mod fixed_roles;
 mod histories;
+mod kept;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
