@@ -3,7 +3,7 @@
 //! Only the master looks at a clock. A purge is part of the broker's state, so all replicas, and a restored backup, agree
 //! on the first message of each queue. The store frees the space of purged messages.
 
-mod window;
+pub(crate) mod window;
 
 use std::collections::HashMap;
 use std::io;

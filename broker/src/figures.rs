@@ -40,9 +40,12 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
         }
         (Some(topic), None) => {
             page.rows = row(topic).into_iter().collect();
-            let local_ms = broker.store.retention().reserved_ms;
-            page.tiered_retention_ms =
-                broker.store.tiered_retention_ms(topic).map(|it| it.max(local_ms));
+            if let Some(topic) =
+                broker.state.topics.made(topic).filter(|_| broker.store.is_tiered())
+            {
+                let time_ms = topic.retention.time_ms(broker.store.default_retention_ms());
+                page.tiered_retention_ms = Some(time_ms.unwrap_or(i64::MAX));
+            }
         }
         (None, _) => {
             let mut names =
@@ -113,6 +116,7 @@ fn empty_page<T: Default>(broker: &Broker) -> FiguresPage<T> {
         version: FiguresVersion { started_ms: broker.started_ms, counter: 0 },
         now_ms: clock::now_ms(),
         retention_ms: (!store.is_tiered()).then(|| store.retention().reserved_ms),
+        default_retention_ms: Some(store.default_retention_ms()),
         ..FiguresPage::default()
     }
 }

@@ -107,6 +107,13 @@ pub fn is_of_group(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DEAD_LETTER_PREFIX)
 }
 
+/// Whether a topic holds the dead letters of a consumer group, a bus or a flow.
+pub fn has_dead_letters(topic: &str) -> bool {
+    const PREFIXES: [&str; 3] =
+        [name::DEAD_LETTER_PREFIX, EVENT_DEAD_PREFIX, crate::flows::DEAD_PREFIX];
+    PREFIXES.iter().any(|prefix| topic.strip_prefix(prefix).is_some_and(|owner| !owner.is_empty()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::attributes::{
     self, Changes, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, RESERVE_TIME,
     RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED,
@@ -16,7 +18,8 @@ type Attributes = BTreeMap<String, String>;
 const HOUR_MS: i64 = 3_600_000;
 
 /// How long a topic keeps its messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Time {
     /// The time of the broker.
     #[default]
@@ -29,7 +32,8 @@ pub enum Time {
 }
 
 /// The limits that a topic sets for itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Retention {
     pub time: Time,
     /// The limit for each queue. The newest messages of this size are kept.

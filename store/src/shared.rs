@@ -114,11 +114,6 @@ impl Store {
         self.core.tier.is_some()
     }
 
-    /// How long the object store keeps the messages of a topic.
-    pub fn tiered_retention_ms(&self, topic: &str) -> Option<i64> {
-        self.core.tier.as_ref().map(|tier| tier.reserved_ms(topic))
-    }
-
     /// How long the messages of a topic without its own retention can be read, unless the disk fills.
     pub fn default_retention_ms(&self) -> i64 {
         let local_ms = self.core.retention.lock().reserved_ms;

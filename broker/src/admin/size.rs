@@ -48,7 +48,7 @@ pub fn scaled(bytes: i64, messages: i64, sampled: i64) -> i64 {
 /// Reads about `wanted` entries of a queue. Returns their number and the size of their messages.
 fn sample(store: &Store, queue: QueueRef, wanted: i64) -> io::Result<(i64, i64)> {
     let (min, max) = (store.min_offset(queue), store.max_offset(queue));
-    let local = store.local_min_offset(queue).max(min);
+    let local = store.disk_min_offset(queue).max(min);
     // A read from the object store is slow, so it is made only for a queue without local messages, and only once.
     let (start, places) = if local < max { (local, PLACES) } else { (min, 1) };
     let places = if wanted >= max - start { 1 } else { places.min(wanted) };

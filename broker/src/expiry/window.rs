@@ -9,7 +9,7 @@ const STEPS: u64 = 64;
 
 /// The messages at the end of a queue that have at least the size of the limit, and at most one step more.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(crate) struct Window {
     limit: u64,
     start: i64,
     steps: VecDeque<Stretch>,
@@ -18,21 +18,21 @@ pub(super) struct Window {
 
 impl Window {
     /// An empty window at an offset.
-    pub(super) fn new(limit: u64, start: i64) -> Window {
+    pub(crate) fn new(limit: u64, start: i64) -> Window {
         Window { limit, start, steps: VecDeque::new(), bytes: 0 }
     }
 
     /// The first offset that is kept.
-    pub(super) fn start(&self) -> i64 {
+    pub(crate) fn start(&self) -> i64 {
         self.start
     }
 
     /// The offset of the next message to add.
-    pub(super) fn end(&self) -> i64 {
+    pub(crate) fn end(&self) -> i64 {
         self.steps.back().map_or(self.start, |last| last.end)
     }
 
-    pub(super) fn push(&mut self, stretch: Stretch) {
+    pub(crate) fn push(&mut self, stretch: Stretch) {
         self.bytes += stretch.bytes;
         match self.steps.back_mut() {
             // A stretch without bytes continues a batch, which must not be split.

@@ -22,6 +22,7 @@ use protocol::retention::Time;
 use protocol::{light, name, perm};
 
 use super::queue::{Consumers, Position};
+use super::size;
 use super::topics::{last_stored_ms, per_minute};
 
 /// The most topics and queues that are listed for one group. The totals include the others.
@@ -220,6 +221,9 @@ impl Group<'_> {
         figures.active |= is_active;
         (figures.compacted, figures.unlimited) =
             (topic.is_compacted, topic.retention.time == Time::Unlimited);
+        if topic.retention.is_named() || broker.store.is_tiered() {
+            figures.retention_ms = topic.retention.time_ms(broker.store.default_retention_ms());
+        }
         figures.pops |= !source.pops.is_empty();
         figures.unreadable |= !perm::may_read(topic.config.perm & broker.config.load().permission)
             || broker.state.groups.forbidden(self.name, &topic.name) & FORBIDDEN_READ != 0;
@@ -248,6 +252,7 @@ impl Group<'_> {
             queue.progress.estimated |= is_sql && queue.progress.lag > 0;
             figures.progress.add(&queue.progress);
             figures.queue_count += 1;
+            figures.near_bytes_limit |= size::is_near_limit(broker, topic, &queue);
             if self.selection.with_queues {
                 let place = MessageQueue::new(&*topic.name, &*broker.config.load().name, queue_id);
                 queue.client = broker.state.locks.holder(self.name, &place, now_ms);

@@ -1,14 +1,21 @@
 //! Code 300042: the offsets of a topic's queues at several times.
 
+use std::io;
+
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::consume::readable::Readable;
 use broker_state::error::{invalid, unreadable};
 use broker_state::figures::Budget;
 use protocol::body::{QueueOffsets, SEARCH_TIMES_MAX, SearchOffsetsPage, SearchOffsetsRequest};
-use store::Boundary;
+use store::{Boundary, QueueRef, Store};
+
+use crate::admin::size::{measure, scaled};
+use crate::expiry::window::Window;
 
 /// A page ends with the queue that reaches this many offsets.
 const PAGE_OFFSETS: usize = 100_000;
+/// The sizes of this many messages of a queue are read. A longer queue is sampled.
+const MEASURED_MAX: i64 = 1 << 16;
 
 pub fn search_offsets(context: &Context<'_>) -> Outcome {
     let (broker, request) = (context.broker, context.body::<SearchOffsetsRequest>()?);
@@ -39,8 +46,32 @@ pub fn search_offsets(context: &Context<'_>) -> Outcome {
                 let at = readable.offset_by_time(*time_ms, Boundary::Lower).map_err(unreadable)?;
                 *offset = at.max(found.start).min(found.end);
             }
+            if let Some(bytes) = request.newest_bytes {
+                let from = newest_from(&broker.store, queue, bytes).map_err(unreadable)?;
+                found.newest_from = Some(from.max(found.start).min(found.end));
+            }
         }
         page.queues.push(found);
     }
     body(&page)
+}
+
+/// The first offset that a limit in bytes keeps.
+fn newest_from(store: &Store, queue: QueueRef, bytes: u64) -> io::Result<i64> {
+    let end = store.max_offset(queue);
+    let [stored] = store.backlog(queue, [0]);
+    if stored.messages > MEASURED_MAX {
+        let all = measure(store, &[queue], MEASURED_MAX)?.bytes;
+        return Ok(end - scaled(stored.messages, bytes.min(all.unsigned_abs()).cast_signed(), all));
+    }
+
+    let mut window = Window::new(bytes, stored.first);
+    while window.end() < end {
+        let sizes = store.sizes(queue, window.end())?;
+        if sizes.is_empty() {
+            break;
+        }
+        sizes.into_iter().for_each(|stretch| window.push(stretch));
+    }
+    Ok(window.start())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use broker_core::broker::Broker;
 use broker_state::figures::{Budget, SizeSample};
 use broker_state::topics::Topic;
+use protocol::body::QueueFigures;
 use store::QueueRef;
 
 use crate::admin::size::{measure, scaled};
@@ -13,6 +14,19 @@ use crate::admin::size::{measure, scaled};
 const ENTRIES_MAX: i64 = 4096;
 /// An estimate is only scaled until one in this many messages has been added or removed.
 const CHANGE_DIVISOR: i64 = 16;
+
+/// Whether a group's unread messages in a queue have nine tenths of the topic's limit in bytes. It uses the last
+/// measurement of the topic, and reads no disk.
+pub(super) fn is_near_limit(broker: &Broker, topic: &Topic, queue: &QueueFigures) -> bool {
+    let Some(limit) = topic.retention.bytes.filter(|_| queue.progress.lag > 0) else {
+        return false;
+    };
+    let unread = queue.end - queue.committed.max(queue.start);
+
+    let sizes = broker.figures.sizes.lock();
+    let bytes = sizes.get(&topic.name).map(|size| scaled(size.bytes, unread, size.messages));
+    bytes.is_some_and(|bytes| bytes.unsigned_abs() >= limit - limit / 10)
+}
 
 /// The size of the messages in these queues, and whether it is an estimate.
 pub(super) fn of(
@@ -37,7 +51,7 @@ pub(super) fn of(
     let tolerance = if messages < ENTRIES_MAX { 0 } else { messages / CHANGE_DIVISOR };
     if known.as_ref().is_none_or(|it| change(it) > tolerance) && budget.allows(known.is_none()) {
         let mut local = queues.to_vec();
-        local.retain(|it| store.local_min_offset(*it) < store.max_offset(*it));
+        local.retain(|it| store.disk_min_offset(*it) < store.max_offset(*it));
         if let measured @ 1.. = count(&local)
             && let Ok(size) = measure(store, &local, ENTRIES_MAX)
         {

@@ -46,6 +46,7 @@ pub(super) fn figures(
         bytes: size.map(|(bytes, _)| bytes),
         bytes_estimated: size.is_some_and(|(_, estimated)| estimated),
         delayed,
+        retention: topic.retention.is_named().then(|| Box::new(topic.retention)),
     })
 }
 

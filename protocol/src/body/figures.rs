@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::retention::Retention;
+
 /// The most times that one [`SearchOffsetsRequest`] may contain.
 pub const SEARCH_TIMES_MAX: usize = 1001;
 /// The most entries that one [`InFlightList`] or one page of lite topics contains.
@@ -63,10 +65,12 @@ pub struct FiguresPage<T> {
     pub total: Option<i64>,
     /// The broker's time.
     pub now_ms: i64,
-    /// How long the broker keeps messages. It is absent if an object store keeps them longer.
+    /// How long the broker keeps its log files. It is absent if an object store keeps them longer.
     pub retention_ms: Option<i64>,
     /// If one topic is selected and the broker has an object store, how long its messages can be read.
     pub tiered_retention_ms: Option<i64>,
+    /// How long the messages of a topic without its own retention can be read. A broker that omits it has no limits for topics.
+    pub default_retention_ms: Option<i64>,
 }
 
 /// A digest of a set of names that does not depend on their order.
@@ -105,6 +109,9 @@ pub struct TopicFigures {
     /// Absent if the topic has been sent no delayed message since the broker started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed: Option<Box<DelayedFigures>>,
+    /// Absent unless the topic names its retention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Box<Retention>>,
 }
 
 /// The delayed messages that were sent to a topic. The topic stores them only when they are due.
@@ -155,6 +162,12 @@ pub struct SubscriptionFigures {
     pub compacted: bool,
     /// Retention keeps all messages.
     pub unlimited: bool,
+    /// How long the topic keeps messages, if that is not the `retention_ms` of the page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention_ms: Option<i64>,
+    /// The unread messages of a queue have nearly the size to which the topic limits it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub near_bytes_limit: bool,
     pub progress: Progress,
     /// The messages for this group that were stored in the last minute.
     pub in_per_minute: i64,
@@ -247,6 +260,9 @@ pub struct PendingMessage {
 pub struct SearchOffsetsRequest {
     pub topic: String,
     pub times_ms: Vec<i64>,
+    /// Also requests [`QueueOffsets::newest_from`] for this size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_bytes: Option<u64>,
     /// The page begins at this queue.
     pub from_queue: i32,
 }
@@ -268,6 +284,9 @@ pub struct QueueOffsets {
     pub end: i64,
     /// For each requested time, the offset of the first message that was stored at or after it.
     pub offsets: Vec<i64>,
+    /// The first offset that a retention of the requested size keeps. It is an estimate in a long queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_from: Option<i64>,
 }
 
 /// Requests the messages that a group has popped and not acknowledged (300043).
