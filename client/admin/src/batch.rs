@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::attributes::{CLEANUP_POLICY, KEY_PARTITIONER, QUEUE_TYPE};
+use protocol::attributes::{CLEANUP_POLICY, Changes, KEY_PARTITIONER, QUEUE_TYPE};
 use protocol::body::{
     CreateTopicListRequestBody, SubscriptionGroupConfig, SubscriptionGroupList, TopicConfig,
 };
@@ -65,10 +65,15 @@ impl<'a> Writer<'a> {
         &self,
         names: &[&str],
         current: &Setup,
+        retention_edits: &(dyn Fn(&str) -> Changes + Sync),
         is_copy: bool,
     ) -> Result<Vec<String>, Error> {
-        let config =
-            |name: &str| topic_config(name, &self.desired.topics[name], current.topics.get(name));
+        let config = |name: &str| {
+            let mut config =
+                topic_config(name, &self.desired.topics[name], current.topics.get(name));
+            config.attributes.extend(retention_edits(name));
+            config
+        };
         let list = |topic_config_list| CreateTopicListRequestBody { topic_config_list };
         let one = |config: TopicConfig| async move {
             let request = TopicRequest { config: &config, is_copy, mapping: None };
@@ -243,7 +248,9 @@ async fn concurrently<T, F: Future<Output = Result<T, Error>>>(
 }
 
 pub(crate) fn topic_config(name: &str, it: &Topic, old: Option<&Topic>) -> TopicConfig {
-    let mut attributes = attribute_changes(old.map(|old| &old.attributes), &it.attributes);
+    // The edits of the retention differ between brokers, so the caller adds them.
+    let mut attributes =
+        attribute_changes(old.map(Topic::other_attributes).as_ref(), &it.other_attributes());
     // A broker refuses a request that sets these attributes of an existing topic, even to their current values.
     for key in [CLEANUP_POLICY, KEY_PARTITIONER, QUEUE_TYPE] {
         if old.is_some_and(|old| old.attributes.get(key) == it.attributes.get(key)) {

@@ -11,9 +11,9 @@ mod merge;
 mod refresh;
 mod rows;
 mod stock;
-mod table;
+pub(crate) mod table;
 mod topic;
-mod volume;
+pub(crate) mod volume;
 
 pub use details::*;
 pub use find::MessageMatches;

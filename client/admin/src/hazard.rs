@@ -34,6 +34,12 @@ pub enum Hazard {
     RemovedCopies {
         places: Vec<String>,
     },
+    /// Each loss names a topic with its new retention, and counts the stored and unread messages that it deletes.
+    ShortenedRetention {
+        losses: Vec<String>,
+        /// The same without the names of groups, for a user who may not list them.
+        without_groups: Vec<String>,
+    },
     /// The topic has received messages.
     ChangedType {
         topic: String,
@@ -197,6 +203,7 @@ impl Hazard {
                 format!("keep messages from mirrors that have not copied them ({})", listed(places, "; "))),
             Self::RemovedCopies { places } => ("removesCopies", Confirmation,
                 format!("remove copies that are not made again, so that they are missing after a switch ({})", listed(places, "; "))),
+            Self::ShortenedRetention { losses, .. } => ("shortensRetention", Confirmation, listed(losses, "; ")),
             Self::ChangedType { topic, from, to } => ("changesType", Confirmation,
                 format!("change the type of {topic} from {from} to {to}, so that its gRPC and HTTP producers can send only {to} messages")),
             Self::MovedOrderKeys { topics } => ("movesOrderKeys", Confirmation, keys(topics)),

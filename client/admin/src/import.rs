@@ -1,12 +1,14 @@
 //! Compares a [`Setup`] with a cluster, and plans the changes that make the cluster match it.
 
+mod retention;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use protocol::attributes::{RESERVE_TIME, RETENTION_MS, is_compacted};
+use protocol::attributes::is_compacted;
 use protocol::body::SubscriptionGroupConfig;
-use protocol::internal::is_of_proxies;
+use protocol::internal::{has_dead_letters, is_of_proxies};
 use serde::Serialize;
 
 use crate::absent::Object;
@@ -22,6 +24,7 @@ use crate::static_topics::import as static_topics;
 use crate::topics::review::{self, Review};
 use crate::topics::waiting::Waiting;
 use crate::validate;
+use retention::RetentionEdits;
 
 /// The timeout of each request of an import. A broker waits for its disk and for its nameservers before it replies.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,9 +70,9 @@ pub struct ImportPlan {
     #[serde(skip)]
     pub current: Setup,
     #[serde(skip)]
-    cluster: Cluster,
+    retention: RetentionEdits,
     #[serde(skip)]
-    is_export: bool,
+    cluster: Cluster,
 }
 
 impl Admin {
@@ -90,28 +93,30 @@ impl Admin {
         let current = export.value;
         let warnings = [export.warnings, without_effect(&desired)].concat();
         let desired = desired.with_stored_names(&current)?;
-        let desired = desired.without_event_runtime().completed_by(&current);
+        let mut desired = desired.without_event_runtime().completed_by(&current);
+        let masters = cluster.masters().await?;
+        let retention = RetentionEdits::plan(&cluster, &masters, &mut desired, &current, options);
+        let retention = Box::pin(retention).await?;
         let mut plan = ImportPlan {
             changes: changes(&desired, &current, options.prune),
             hazards: Vec::new(),
             warnings,
             desired,
             current,
+            retention,
             cluster,
-            is_export: options.is_export,
         };
-        let masters = plan.cluster.masters().await?;
-        if options.every_broker {
-            plan.add_missing(&masters).await?;
-        }
+        plan.add_differing_retention();
+        plan.add_missing(&masters, options.every_broker).await?;
         plan.review_roles(&masters).await?;
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
         plan.review_queues();
         let info = plan.cluster.known_info().await?;
+        let is_own = |topic: &str| is_internal(&info, topic) || has_dead_letters(topic);
         plan.changes.retain(|Change { kind, name, action, .. }| {
             *action != Action::Delete
-                || !(*kind == Kind::Topic && is_internal(&info, name) || keeps(*kind, name))
+                || !(*kind == Kind::Topic && is_own(name) || keeps(*kind, name))
         });
         let [deleted, groups] = [Kind::Topic, Kind::Group].map(|kind| {
             let all =
@@ -144,7 +149,8 @@ impl Admin {
 
 /// Warnings about the entries that are accepted, because an export can contain them, but have no effect or an unlikely one.
 fn without_effect(desired: &Setup) -> Vec<String> {
-    let names = desired.topics.keys().chain(desired.groups.keys()).filter(|it| is_of_proxies(it));
+    let topics = desired.topics.keys().filter(|name| !has_dead_letters(name));
+    let names = topics.chain(desired.groups.keys()).filter(|it| is_of_proxies(it));
     let mut warnings =
         Vec::from_iter(names.map(|it| format!("`{it}` is ignored, because the proxies manage it")));
     for (name, user) in &desired.users {
@@ -201,14 +207,6 @@ impl ImportPlan {
         self.desired.topics.get(topic).is_some_and(|it| !it.static_queues.is_empty())
     }
 
-    /// Whether the setup only repeats a `reserve.time` that stands alone, which must not become a limit.
-    fn is_copy(&self, topic: &str) -> bool {
-        let new = &self.desired.topics[topic].attributes;
-        let old = self.current.topics.get(topic).and_then(|old| old.attributes.get(RESERVE_TIME));
-        let alone = new.get(RESERVE_TIME).filter(|_| !new.contains_key(RETENTION_MS));
-        alone.is_some() && (self.is_export || alone == old)
-    }
-
     /// The changes in order, split into batches of one kind. A batch has either only deletions or no deletions.
     fn batches(&self) -> Vec<&[Change]> {
         let key = |it: &Change| (it.kind, it.action == Action::Delete);
@@ -228,7 +226,9 @@ impl ImportPlan {
         };
         for Change { name, .. } in changes.iter().filter(|it| is_static(it)) {
             let (new, old) = (&self.desired.topics[name], self.current.topics.get(name));
-            Box::pin(static_topics::put(&self.cluster, name, new, old, self.is_copy(name))).await?;
+            let edits = |broker: &str| self.retention.of(name, broker);
+            let is_copy = self.retention.copies.contains(name);
+            Box::pin(static_topics::put(&self.cluster, name, new, old, &edits, is_copy)).await?;
             count(masters.len());
         }
         for master in masters {
@@ -249,9 +249,11 @@ impl ImportPlan {
                 (_, Action::Delete) => writer.delete(&names).await?,
                 (Kind::Topic, _) => {
                     let (copies, others): (Vec<&str>, Vec<&str>) =
-                        names.into_iter().partition(|name| self.is_copy(name));
+                        names.into_iter().partition(|name| self.retention.copies.contains(*name));
+                    let edits = |topic: &str| self.retention.of(topic, &master.name);
                     for (names, is_copy) in [(copies, true), (others, false)] {
-                        let warnings = writer.put_topics(&names, &self.current, is_copy).await?;
+                        let warnings =
+                            writer.put_topics(&names, &self.current, &edits, is_copy).await?;
                         outcome.warnings.extend(warnings);
                     }
                 }
@@ -316,12 +318,31 @@ impl ImportPlan {
         Ok(())
     }
 
-    /// Adds the topics and groups that some masters lack. Masters that have them keep their own settings.
-    async fn add_missing(&mut self, masters: &[Master]) -> Result<(), Error> {
+    /// Adds the topics whose retention differs only on later masters.
+    fn add_differing_retention(&mut self) {
+        let mut names = std::mem::take(&mut self.retention.differing);
+        for change in self.changes.iter().filter(|change| change.kind == Kind::Topic) {
+            names.remove(&change.name);
+        }
+
+        let change =
+            |name| Change { kind: Kind::Topic, name, action: Action::Change, masters: Vec::new() };
+        self.changes.splice(..0, names.into_iter().map(change));
+    }
+
+    /// Adds the dead-letter topics that some masters lack, and with `every_broker` all such topics and groups. Masters that
+    /// have them keep their own settings.
+    async fn add_missing(&mut self, masters: &[Master], every_broker: bool) -> Result<(), Error> {
+        let is_spread = |topic: &&String| every_broker || has_dead_letters(topic);
+        let spread = Vec::from_iter(self.desired.topics.keys().filter(is_spread));
+        if !every_broker && spread.is_empty() {
+            return Ok(());
+        }
+
         let mut missing = BTreeMap::<(Kind, &str), Vec<Master>>::new();
         for master in masters {
             let topics = self.cluster.topic_configs(&master.address).await?.topic_config_table;
-            for name in self.desired.topics.keys().filter(|name| !topics.contains_key(*name)) {
+            for name in spread.iter().copied().filter(|name| !topics.contains_key(*name)) {
                 let setups = [&self.desired, &self.current];
                 if !setups
                     .iter()
@@ -331,6 +352,10 @@ impl ImportPlan {
                     missing.entry((Kind::Topic, name)).or_default().push(master.clone());
                 }
             }
+            if !every_broker {
+                continue;
+            }
+
             let groups =
                 self.cluster.group_configs(&master.address).await?.subscription_group_table;
             for name in self.desired.groups.keys().filter(|name| !groups.contains_key(*name)) {
@@ -435,13 +460,16 @@ impl ImportPlan {
         if existing.is_empty() {
             return Ok(review);
         }
+
+        review.copies.clone_from(&self.retention.copies);
         for master in masters {
             // The number of queues may differ between brokers.
             let configs = self.cluster.topic_configs(&master.address).await?.topic_config_table;
             for (change, current) in &mut existing {
                 let (old, new) = (configs.get(&change.name), &self.desired.topics[&change.name]);
                 let is_static = !new.static_queues.is_empty();
-                let spreads = every_broker && !is_compacted(&current.attributes) && !is_static;
+                let is_spread = every_broker || has_dead_letters(&change.name);
+                let spreads = is_spread && !is_compacted(&current.attributes) && !is_static;
                 if change.action == Action::Change && (old.is_some() || spreads) {
                     change.masters.push(master.clone());
                 }
@@ -450,15 +478,14 @@ impl ImportPlan {
                     Some(old) => static_topics::change(old, new, None),
                     None => topic_config(&change.name, new, None),
                 });
-                if let Some(config) = &mut config
-                    && current.attributes.contains_key(RESERVE_TIME)
-                    && !new.attributes.contains_key(RESERVE_TIME)
-                {
-                    config.attributes.insert(format!("-{RESERVE_TIME}"), String::new());
+                if let Some(config) = &mut config {
+                    config.attributes.extend(self.retention.of(&change.name, &master.name));
                 }
                 review.add(&self.cluster, master, old, config.as_ref()).await?;
             }
         }
+        review.queues.retain(|topic, _| !has_dead_letters(topic));
+
         // A change without masters would go to all of them.
         match existing.iter().find(|(change, _)| change.masters.is_empty()) {
             Some((change, _)) => Err(Error::no_such("topic", &change.name)),

@@ -39,6 +39,7 @@ pub mod record;
 pub mod replicas;
 pub mod resend;
 pub mod reset;
+pub mod retention;
 pub mod roles;
 pub mod scaling;
 pub mod scan;

@@ -1,6 +1,7 @@
 //! The configuration of a cluster as one value, for export and import.
 
 mod names;
+mod retention;
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use protocol::body::{
     GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig, TopicConfigAndMappingSerializeWrapper,
     TopicQueueMappingDetail,
 };
-use protocol::internal::is_of_proxies;
+use protocol::internal::{has_dead_letters, is_of_proxies};
 use protocol::reply::ReplyCode;
 use schemars::{JsonSchema, Schema, SchemaGenerator, schema_for_value};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -18,6 +19,7 @@ use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
 use crate::masters::{self, MissingBroker};
+use crate::retention::{RetentionBytes, RetentionTime};
 use crate::roles::RoleSpec;
 use crate::update::DEFAULT_QUEUES;
 
@@ -50,6 +52,11 @@ pub struct Topic {
     /// For a static topic, the broker group of each queue.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "static_queues")]
     pub static_queues: Vec<String>,
+    /// If this field or `retentionBytes` is missing, an import keeps the topic's current value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RetentionTime>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention_bytes: Option<RetentionBytes>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
 }
@@ -72,6 +79,8 @@ impl Default for Topic {
             perm: protocol::perm::READ_WRITE,
             ordered: false,
             static_queues: Vec::new(),
+            retention: None,
+            retention_bytes: None,
             attributes: BTreeMap::new(),
         }
     }
@@ -137,17 +146,24 @@ impl Kind {
 
 impl Setup {
     /// Removes the topics and groups that the event runtime manages. Pruning them would delete the event rules and
-    /// offsets.
+    /// offsets. Dead-letter topics stay, because their retention belongs to the user.
     pub(crate) fn without_event_runtime(mut self) -> Self {
-        self.topics.retain(|name, _| !is_of_proxies(name));
+        self.topics.retain(|name, _| !is_of_proxies(name) || has_dead_letters(name));
         self.groups.retain(|name, _| !is_of_proxies(name));
         self
     }
 
     /// Fills the optional group settings that are missing with their values in `current`. The queues of an existing
-    /// static topic stay where they are.
+    /// static topic stay where they are. Of a dead-letter topic, a file sets only the retention and the attributes.
     pub(crate) fn completed_by(mut self, current: &Self) -> Self {
         for (name, topic) in &mut self.topics {
+            if has_dead_letters(name) {
+                let old = current.topics.get(name);
+                topic.read_queues = old.map_or(1, |old| old.read_queues);
+                topic.write_queues = old.map_or(1, |old| old.write_queues);
+                topic.perm = old.map_or(protocol::perm::READ_WRITE, |old| old.perm);
+            }
+
             let old = current.topics.get(name).map_or(&[][..], |it| &it.static_queues);
             let is_same = topic.static_queues.is_empty() || topic.static_queues.len() == old.len();
             topic.set_static_queues(if is_same {
@@ -201,9 +217,9 @@ impl From<&TopicConfig> for Topic {
             write_queues: it.write_queue_nums,
             perm: it.perm,
             ordered: it.order,
-            static_queues: Vec::new(),
-            attributes: it.attributes.clone(),
+            ..Self::default()
         }
+        .with_attributes(it.attributes.clone())
     }
 }
 
@@ -227,6 +243,7 @@ impl Admin {
     /// destinations and rules are not included, because proxies hold them.
     pub async fn export(&self) -> Result<Partial<Setup>, Error> {
         let mut export = read(&self.cluster).await?;
+        export.value.topics.retain(|name, topic| !has_dead_letters(name) || topic.has_retention());
         for missing in masters::split(&self.cluster.known_info().await?).1 {
             let MissingBroker { broker, error } = &missing;
             export.warnings.push(format!(
@@ -246,7 +263,10 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Partial<Setup>, Error> {
         for (name, mapping) in table.topic_queue_mapping_detail_map {
             mappings.entry(name).or_default().push(mapping);
         }
-        for (name, mut config) in cluster.user_topics(&address, false).await?.topic_config_table {
+        for (name, mut config) in cluster.user_topics(&address, true).await?.topic_config_table {
+            if name.starts_with(protocol::name::RETRY_PREFIX) {
+                continue;
+            }
             // This attribute is the state of a mirror, which sets and removes it.
             config.attributes.remove(protocol::attributes::MIRROR_READ_ONLY);
             // A topic that is created from the export must get an id of its own.

@@ -15,6 +15,7 @@ use std::ops::RangeInclusive;
 use protocol::attributes::{KAFKA_NAME, KEY_PARTITIONER};
 use protocol::body::TopicConfig;
 use protocol::header::topic::DeleteTopic;
+use protocol::internal::has_dead_letters;
 use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
@@ -28,6 +29,7 @@ use crate::hazard::Hazard;
 use crate::kafka_transactions::Change;
 use crate::placement::MURMUR2;
 use crate::query::{backlog, is_closed, is_internal, known_time, last_consumed, message_count};
+use crate::retention::RetentionChange;
 use crate::update::{DEFAULT_QUEUES, TopicRequest, additions, attribute_edits, delete_route};
 use crate::{names, validate};
 pub use access::Access;
@@ -181,7 +183,7 @@ impl Admin {
             }
         }
 
-        let hazards = self.topic_hazards(&spec.name).await?;
+        let hazards = self.topic_hazards(&spec).await?;
         let (mut masters, config) = (self.cluster.masters().await?, spec.applied_to(None));
         if config.is_compacted() {
             masters = self.in_service(masters).await;
@@ -197,12 +199,20 @@ impl Admin {
 
     /// Plans a change of a topic on the masters that have it. See also [`TopicSpec::every_broker`].
     pub async fn plan_update_topic(&self, spec: &TopicSpec) -> Result<TopicPlan, Error> {
-        let (spec, true) = self.with_stored_name(spec).await? else {
-            return Err(Error::no_such("topic", &spec.name));
-        };
+        let (mut stored, exists) = self.with_stored_name(spec).await?;
+        // A broker creates a dead-letter topic with its first dead letter, and would give it the default retention.
+        let is_for_dead_letters = stored.is_retention_of_dead_letters();
+        stored.every_broker |= is_for_dead_letters;
+        match exists {
+            true => {}
+            false if is_for_dead_letters => return Box::pin(self.plan_create_topic(spec)).await,
+            false => return Err(Error::no_such("topic", &spec.name)),
+        }
+
+        let spec = stored;
         let reached = (!spec.every_broker).then_some(spec.name.as_str());
         self.cluster.require_one_cluster(reached).await?;
-        let (mut hazards, mut current) = (self.topic_hazards(&spec.name).await?, Vec::new());
+        let (mut hazards, mut current) = (self.topic_hazards(&spec).await?, Vec::new());
         for master in self.cluster.masters().await? {
             current.push((self.cluster.topic_config(&master.address, &spec.name).await?, master));
         }
@@ -232,8 +242,8 @@ impl Admin {
             review.add(&self.cluster, &master, old.as_ref(), Some(&config)).await?;
             brokers.push(Placement { master, config, is_copy: old.is_none() });
         }
-        if is_static {
-            // Producers choose among the logical queues, which stay the same.
+        if is_static || is_for_dead_letters {
+            // Producers choose among the logical queues, which stay the same. Dead letters have no order keys.
             review.queues.clear();
         }
         hazards.extend(Box::pin(review.hazards(self)).await);
@@ -241,10 +251,13 @@ impl Admin {
     }
 
     /// The hazards that any creation or change of this topic has.
-    async fn topic_hazards(&self, topic: &str) -> Result<Vec<Hazard>, Error> {
+    async fn topic_hazards(&self, spec: &TopicSpec) -> Result<Vec<Hazard>, Error> {
+        let topic = spec.name.as_str();
         let info = self.cluster.known_info().await?;
         let absent = Object::Topic(topic).absent_masters(&self.cluster, &info, None).await?;
-        Ok(Hazard::of_topic(&info, topic).into_iter().chain(absent).collect())
+        let internal =
+            Hazard::of_topic(&info, topic).filter(|_| !spec.is_retention_of_dead_letters());
+        Ok(internal.into_iter().chain(absent).collect())
     }
 
     /// The masters whose groups are not drained, or all masters if every group is drained.
@@ -293,6 +306,9 @@ impl Admin {
     async fn with_stored_name(&self, spec: &TopicSpec) -> Result<(TopicSpec, bool), Error> {
         let name = Name::topic(&spec.name)?;
         Error::check_range("queues", spec.queues, QUEUES)?;
+        spec.retention
+            .check_alone(spec.attributes.iter().map(|(key, _)| key))
+            .map_err(Error::Invalid)?;
 
         let stored = self.cluster.resolve_topic(&name).await?;
         let exists = self.cluster.route_if_any(&stored).await?.is_some();
@@ -312,11 +328,24 @@ pub struct TopicSpec {
     pub access: Option<Access>,
     /// The attributes to set. An empty value removes the attribute.
     pub attributes: Vec<(String, String)>,
+    /// A change of only the retention creates a dead-letter topic on the broker groups in service that lack it.
+    pub retention: RetentionChange,
     /// Whether a change also creates the topic on the broker groups in service that lack it.
     pub every_broker: bool,
 }
 
 impl TopicSpec {
+    /// Whether this sets the retention of a dead-letter topic, and nothing else.
+    fn is_retention_of_dead_letters(&self) -> bool {
+        let is_limit = |(key, _): &(String, String)| crate::retention::KEYS.contains(&key.as_str());
+        has_dead_letters(&self.name)
+            && !(self.retention.is_empty() && self.attributes.is_empty())
+            && self.attributes.iter().all(is_limit)
+            && self.queues.is_none()
+            && self.kind.is_none()
+            && self.access.is_none()
+    }
+
     /// The configuration for a broker that lacks the topic. It begins as a copy of another broker's, with its attributes.
     fn applied_to_copy(&self, original: &TopicConfig) -> TopicConfig {
         let mut config = self.applied_to(Some(original.clone()));
@@ -335,13 +364,16 @@ impl TopicSpec {
     }
 
     fn applied_to(&self, old: Option<TopicConfig>) -> TopicConfig {
+        let default_queues = if has_dead_letters(&self.name) { 1 } else { DEFAULT_QUEUES };
         let mut config = old.unwrap_or_else(|| TopicConfig {
             topic_name: self.name.clone(),
-            read_queue_nums: DEFAULT_QUEUES,
-            write_queue_nums: DEFAULT_QUEUES,
+            read_queue_nums: default_queues,
+            write_queue_nums: default_queues,
             ..TopicConfig::default()
         });
-        config.attributes = attribute_edits(&self.attributes);
+
+        config.attributes = self.retention.edits(&config.attributes);
+        config.attributes.extend(attribute_edits(&self.attributes));
         if let Some(queues) = self.queues {
             (config.read_queue_nums, config.write_queue_nums) = (queues, queues);
         }

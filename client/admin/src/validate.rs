@@ -30,6 +30,7 @@ pub(crate) fn topic(new: &TopicConfig, current: Option<&Attributes>) -> Result<(
         ));
     }
     let after = attributes::alter(&attributes::TOPIC, current, &new.attributes)?;
+    protocol::retention::check(&after)?;
     if is_compacted(&after) && after.get(attributes::QUEUE_TYPE).is_some_and(|it| it == "BatchCQ") {
         return Err("a compacted topic cannot have queue.type=BatchCQ".to_owned());
     }

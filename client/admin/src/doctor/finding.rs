@@ -111,6 +111,10 @@ pub enum FindingCode {
     ClockSkew,
     /// `broker`, `address`, `percent`, `limitPercent`
     DiskFilling,
+    /// `broker`, `address`, `bytes` (now), `expectedBytes` (at the current rates), `limitBytes`, `topics` (the largest)
+    RetentionExceedsDisk,
+    /// `topic`, `setting` (the stored one, with its value), `command` (applies it)
+    RetentionNotApplied,
     /// `broker`, `address`, `error`
     ObjectStoreFailing,
     /// `broker`, `address`, `error`

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::rows::{GroupRow, TopicRow};
 use crate::groups::GroupSettings;
 use crate::masters::MissingBroker;
+use crate::retention::TopicRetention;
 use crate::topics::{Access, TopicQueue};
 
 /// A topic with its settings, queues and groups.
@@ -45,6 +46,8 @@ pub struct TopicSettings {
     pub write_queues: i32,
     pub access: Access,
     pub attributes: BTreeMap<String, String>,
+    /// It is absent for a compacted topic, and if the broker runs RocketMQ or an older FerroMQ.
+    pub retention: Option<TopicRetention>,
 }
 
 /// A group with its settings, queues and members, and the cause of its lag.

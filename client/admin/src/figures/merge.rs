@@ -9,6 +9,7 @@ use protocol::{internal, name};
 
 use super::rows::{GroupRow, GroupState, Lag, SubscriptionRow, TopicKind, TopicRow};
 use crate::query::{is_internal, known_time};
+use crate::retention::TopicRetention;
 use crate::topics::Access;
 
 /// A topic without new messages for this long, and without active groups, is unused.
@@ -22,6 +23,8 @@ pub(super) struct Source {
     /// The broker's time. Ages are computed with it, so that they do not depend on our clock.
     pub now_ms: i64,
     pub retention_ms: Option<i64>,
+    /// Absent if topics cannot have limits on this broker.
+    pub default_retention_ms: Option<i64>,
     /// The broker does not support the requests for figures.
     pub is_limited: bool,
     /// The rows contain only settings.
@@ -67,11 +70,22 @@ pub(super) fn topic(info: &ClusterInfo, parts: &[(&Source, &TopicFigures)]) -> T
         last_stored_ms: parts.iter().map(|it| it.1.last_stored_ms).max().and_then(known_time),
         delayed_rate: last_delayed_ms.map(|_| per_second(delayed.map(|it| it.per_minute).sum())),
         last_delayed_ms,
+        retention: retention(parts),
         groups: is_known.then_some(0),
         stuck_groups: 0,
         wait_ms: None,
         unused: is_known && !system && !awaits_messages && parts.iter().all(is_old),
     }
+}
+
+/// The shortest retention of a topic on these brokers, if all of them report it.
+pub(super) fn retention(parts: &[(&Source, &TopicFigures)]) -> Option<TopicRetention> {
+    let on_brokers = parts.iter().map(|(source, figures)| {
+        let default_ms = source.default_retention_ms.filter(|_| !figures.compacted)?;
+        let own = figures.retention.as_deref().copied().unwrap_or_default();
+        Some(TopicRetention::of(own, default_ms))
+    });
+    on_brokers.reduce(|all, one| Some(all?.shortest(one?)))?
 }
 
 pub(super) fn add_group(topic: &mut TopicRow, group: &GroupRow, subscription: &SubscriptionRow) {
@@ -102,8 +116,11 @@ impl Totals {
     fn add(&mut self, source: &Source, figures: &SubscriptionFigures) {
         let age = |time_ms: i64| (source.now_ms - time_ms).max(0);
         let wait_ms = figures.progress.oldest_ms.map(age);
-        let retention_ms = source.retention_ms.filter(|_| !figures.compacted && !figures.unlimited);
-        let expires_in_ms = wait_ms.zip(retention_ms).map(|(wait, kept)| kept - wait);
+        let retention_ms = figures.retention_ms.or(source.retention_ms);
+        let retention_ms = retention_ms.filter(|_| !figures.compacted && !figures.unlimited);
+        let by_time_ms = wait_ms.zip(retention_ms).map(|(wait, kept)| kept - wait);
+        let expires_in_ms =
+            by_time_ms.into_iter().chain(figures.near_bytes_limit.then_some(0)).min();
         self.progress.add(&figures.progress);
         self.wait_ms = self.wait_ms.max(wait_ms);
         self.expires_in_ms = self.expires_in_ms.into_iter().chain(expires_in_ms).min();

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::MissingBroker;
 use crate::names::table::KafkaNames;
+use crate::retention::TopicRetention;
 use crate::topics::access::Access;
 
 /// The figures of all topics and groups of a cluster at one time.
@@ -114,6 +115,8 @@ pub struct TopicRow {
     pub delayed_rate: Option<f64>,
     /// When the last delayed message was sent, if one was since the brokers started.
     pub last_delayed_ms: Option<i64>,
+    /// The shortest retention on the topic's brokers. It is absent for a compacted topic, and if a broker runs RocketMQ or an older FerroMQ.
+    pub retention: Option<TopicRetention>,
     /// The number of groups that consume the topic, including those of rules and flows.
     pub groups: Option<u32>,
     /// The number of those groups that are stuck in this topic.
@@ -177,7 +180,7 @@ pub struct Lag {
     pub wait_ms: Option<i64>,
     /// The time until the lag is gone at the current rates. It is absent if the lag is not shrinking.
     pub catch_up_ms: Option<i64>,
-    /// The time until retention may delete the oldest message in the lag. It is negative if that time has passed.
+    /// The time until retention may delete the oldest message in the lag. It is negative if that time has passed, and at most 0 if the lag nearly fills the topic's limit in bytes.
     pub expires_in_ms: Option<i64>,
     /// Messages stored for the group per second.
     pub rate_in: Option<f64>,

@@ -47,7 +47,7 @@ impl Row for GroupFigures {
 }
 
 /// Sends one of the requests for figures. Returns `None` if the broker does not support it.
-pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
+pub(crate) async fn ask<T: DeserializeOwned + Send + 'static>(
     cluster: &Cluster,
     address: &str,
     code: RequestCode,
@@ -79,7 +79,12 @@ pub(super) async fn page<T: Row>(
 }
 
 pub(super) fn source<T>(page: &FiguresPage<T>) -> Source {
-    Source { now_ms: page.now_ms, retention_ms: page.retention_ms, ..Source::default() }
+    Source {
+        now_ms: page.now_ms,
+        retention_ms: page.retention_ms,
+        default_retention_ms: page.default_retention_ms,
+        ..Source::default()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +119,7 @@ impl BrokerTable {
             source: Source {
                 now_ms: clock::now_ms(),
                 retention_ms: None,
+                default_retention_ms: None,
                 is_limited: true,
                 is_bare: true,
             },

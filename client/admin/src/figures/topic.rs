@@ -57,6 +57,17 @@ struct Part {
     tiered_retention_ms: Option<i64>,
 }
 
+impl Part {
+    /// How long the broker keeps the topic's messages, unless that is unlimited or unknown.
+    fn retention_ms(&self) -> Option<i64> {
+        if let Some(retention) = merge::retention(&[(&self.source, &self.figures)]) {
+            return retention.time_ms;
+        }
+        let expires = !protocol::attributes::is_unlimited(&self.config.attributes);
+        self.tiered_retention_ms.or(self.source.retention_ms).filter(|_| expires)
+    }
+}
+
 impl Admin {
     /// The settings, queues and groups of a topic.
     pub async fn topic_detail(&self, topic: &str) -> Result<TopicDetail, Error> {
@@ -152,17 +163,10 @@ pub(super) async fn detail(
     for group in &group_list {
         group.subscriptions.iter().for_each(|it| merge::add_group(&mut row, group, it));
     }
-    let retention_ms = found
-        .iter()
-        .map(|(_, it)| it.tiered_retention_ms.or(it.source.retention_ms))
-        .min()
-        .flatten();
+    let retention_ms = found.iter().filter_map(|(_, part)| part.retention_ms()).min();
     let tiered = found.iter().any(|(_, it)| it.tiered_retention_ms.is_some());
-    let expires =
-        found.iter().any(|it| !protocol::attributes::is_unlimited(&it.1.config.attributes));
-    let retention_ms = retention_ms.filter(|_| expires);
     let (mut brokers, mut queue_list, mut limited) = (Vec::new(), Vec::new(), Vec::new());
-    for (master, Part { config, stats, source, .. }) in found {
+    for (master, Part { config, stats, source, figures, .. }) in found {
         queue_list.extend(stats.offset_table.iter().map(|(queue, offsets)| TopicQueue {
             broker: master.name.clone(),
             queue: queue.queue_id,
@@ -180,6 +184,7 @@ pub(super) async fn detail(
             write_queues: config.write_queue_nums,
             access: Access::of(config.perm),
             attributes: config.attributes,
+            retention: merge::retention(&[(&source, &figures)]),
         });
     }
     queue_list.sort_by(|one, other| (&one.broker, one.queue).cmp(&(&other.broker, other.queue)));

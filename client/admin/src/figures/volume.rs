@@ -113,8 +113,17 @@ async fn offsets(
     times_ms: &[i64],
 ) -> Result<Vec<QueueOffsets>, Error> {
     let (topic, times_ms) = (topic.to_owned(), times_ms.to_vec());
-    let (mut request, mut queues) =
-        (SearchOffsetsRequest { topic, times_ms, from_queue: 0 }, Vec::new());
+    let request = SearchOffsetsRequest { topic, times_ms, ..SearchOffsetsRequest::default() };
+    search_offsets(cluster, address, request).await
+}
+
+/// Reads all pages of a search on one broker.
+pub(crate) async fn search_offsets(
+    cluster: &Cluster,
+    address: &str,
+    mut request: SearchOffsetsRequest,
+) -> Result<Vec<QueueOffsets>, Error> {
+    let mut queues = Vec::new();
     loop {
         let page: Option<SearchOffsetsPage> =
             table::ask(cluster, address, RequestCode::SearchOffsets, &request).await?;
@@ -155,7 +164,13 @@ async fn stock_offsets(
                 "a RocketMQ broker would need more than {STOCK_LOOKUPS_MAX} lookups; use fewer buckets"
             )));
         }
-        queues.push(QueueOffsets { queue_id: queue.queue_id, start, end, offsets });
+        queues.push(QueueOffsets {
+            queue_id: queue.queue_id,
+            start,
+            end,
+            offsets,
+            newest_from: None,
+        });
     }
     let found: Vec<_> =
         stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;

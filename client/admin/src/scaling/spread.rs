@@ -182,7 +182,8 @@ impl Spread {
             progress(&format!("creating {} topics on {}", self.topics.len(), to.name));
             let names: Vec<&str> = self.topics.keys().map(String::as_str).collect();
             let writer = Writer::new(cluster, address, Kind::Topic, &setup, &|_| ()).await?;
-            writer.put_topics(&names, &Setup::default(), true).await?;
+            let edits = |name: &str| crate::update::additions(&self.topics[name].attributes);
+            writer.put_topics(&names, &Setup::default(), &edits, true).await?;
         }
         copy_request_modes(from, to).await
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::attributes::Changes;
 use protocol::body::TopicConfig;
 use remoting::clock;
 
@@ -43,13 +44,15 @@ pub(crate) async fn put(
     name: &str,
     new: &Topic,
     old: Option<&Topic>,
+    retention_edits: &(dyn Fn(&str) -> Changes + Sync),
     is_copy: bool,
 ) -> Result<(), Error> {
     let mut mappings = Mappings::read(cluster, name).await?;
     if !mappings.layout.configs.is_empty() {
         for (broker, config) in &mappings.layout.configs {
-            let config = &change(config, new, old);
-            let request = TopicRequest { config, is_copy, mapping: None };
+            let mut config = change(config, new, old);
+            config.attributes.extend(retention_edits(broker));
+            let request = TopicRequest { config: &config, is_copy, mapping: None };
             request.put(cluster, mappings.address(broker)?).await?;
         }
         return Ok(());
@@ -60,8 +63,10 @@ pub(crate) async fn put(
     mappings.is_copy = is_copy;
     let layout = &mut mappings.layout;
     (0..).zip(&brokers).for_each(|(queue, broker)| layout.add_segment(queue, broker));
-    layout.template =
-        TopicConfig { attributes: new.attributes.clone(), ..topic_config(name, new, None) };
+
+    let mut attributes = new.attributes.clone();
+    new.retention_change().apply(&mut attributes);
+    layout.template = TopicConfig { attributes, ..topic_config(name, new, None) };
     layout.next_epoch(clock::now_ms());
     mappings.write_all().await
 }

@@ -7,6 +7,7 @@ use protocol::header::topic::{GetTopicSize, PurgeTopic};
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use protocol::retention::Retention;
 use serde::Serialize;
 
 use super::access::Access;
@@ -18,6 +19,7 @@ use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::{Answers, ask_each};
 use crate::query::{backlog, known_time, message_count};
+use crate::retention::{self, TopicRetention};
 
 const HOUR_MS: i64 = 3_600_000;
 /// The default of `tieredStoreFileReservedTime`, which a broker does not report.
@@ -39,10 +41,15 @@ pub struct TopicDescription {
     pub bytes: Option<i64>,
     /// The size was computed from a sample of the messages.
     pub estimated: bool,
-    /// The time for which the broker keeps its log files. It is absent if the user may not read the broker's settings.
+    /// The retention that applies. It is absent for a compacted topic, and on RocketMQ or an older FerroMQ.
+    #[serde(skip)]
+    pub retention: Option<TopicRetention>,
+    /// The time for which the broker keeps the topic's messages on its disk. It is absent if it is unlimited or unknown.
     pub retention_ms: Option<i64>,
     /// The time for which the object store keeps the topic's messages, if the broker has one.
     pub tiered_retention_ms: Option<i64>,
+    /// The limit for each queue.
+    pub retention_bytes: Option<u64>,
     pub last_stored_ms: Option<i64>,
 }
 
@@ -147,8 +154,17 @@ async fn describe(
     let is_set = |key: &&str| settings.get(*key).is_some_and(|it| !matches!(&**it, "" | "null"));
     let is_tiered = ["objectStoreBucket", "tieredStoreFilePath"].iter().any(is_set);
     let broker_ms = hours("tieredStoreFileReservedTime").unwrap_or(TIERED_RETENTION_MS);
-    let tiered_retention_ms =
-        is_tiered.then(|| reserved_ms(&config.attributes).unwrap_or(broker_ms));
+    let local_ms = hours("fileReservedTime");
+
+    let default_ms = retention::default_ms(cluster, &address).await.ok().flatten();
+    let applied = default_ms.filter(|_| !config.is_compacted());
+    let applied = applied.map(|ms| TopicRetention::of(Retention::of(&config.attributes), ms));
+    let (retention_ms, tiered_retention_ms) = match applied.map(|retention| retention.time_ms) {
+        Some(time_ms) if is_tiered => (local_ms.into_iter().chain(time_ms).min(), time_ms),
+        Some(time_ms) => (time_ms, None),
+        None => (local_ms, is_tiered.then(|| reserved_ms(&config.attributes).unwrap_or(broker_ms))),
+    };
+
     let kind = config.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str).to_lowercase();
     Ok(Some(TopicDescription {
         kind,
@@ -160,8 +176,10 @@ async fn describe(
         messages: queues.values().map(message_count).sum(),
         bytes: size.as_ref().map(|it| it.bytes),
         estimated: size.is_some_and(|it| it.estimated),
-        retention_ms: hours("fileReservedTime"),
+        retention: applied,
+        retention_ms,
         tiered_retention_ms,
+        retention_bytes: applied.and_then(|retention| retention.bytes),
         last_stored_ms: queues.values().filter_map(|it| known_time(it.last_update_timestamp)).max(),
     }))
 }

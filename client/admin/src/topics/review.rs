@@ -1,6 +1,6 @@
 //! Finds the hazards of changing or emptying topics, for single topics and for imports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::attributes::is_compacted;
@@ -17,6 +17,7 @@ use crate::hidden;
 use crate::kafka_transactions::Change;
 use crate::mirrors::describe_uncopied;
 use crate::order_keys::QueueChange;
+use crate::retention;
 use crate::scaling::flows::{Configuration, Flow};
 
 /// The changes of the settings of existing topics.
@@ -29,8 +30,11 @@ pub(crate) struct Review {
     /// The old and the new type of each topic whose type changes.
     types: BTreeMap<String, (String, String)>,
     reductions: Vec<Reduction>,
+    retentions: Vec<retention::losses::Change>,
     /// The topics that lose queues or the write permission.
     restricted: Vec<String>,
+    /// The topics whose attributes the brokers store as they are; see [`crate::update::copy_topic`].
+    pub(crate) copies: BTreeSet<String>,
     pub(crate) queues: BTreeMap<String, QueueChange>,
 }
 
@@ -47,6 +51,8 @@ impl Review {
         self.queues.entry(topic.clone()).or_default().add(&master.name, old, new);
         let Some((old, new)) = old.zip(new) else { return Ok(()) };
         self.reductions.extend(Reduction::of(cluster, master, old, new));
+        let is_copy = self.copies.contains(topic);
+        self.retentions.extend(retention::losses::Change::of(master, old, new, is_copy));
         if new.write_queue_nums < old.write_queue_nums
             || perm::may_write(old.perm) && !perm::may_write(new.perm)
         {
@@ -80,6 +86,7 @@ impl Review {
         let mut hazards = Vec::from_iter(hidden);
         hazards.extend(Hazard::if_any(self.uncopied, |places| Hazard::UncopiedMessages { places }));
         hazards.extend(losses::reducing(&admin.cluster, &self.reductions).await);
+        hazards.extend(Box::pin(retention::losses::hazard(&admin.cluster, &self.retentions)).await);
         hazards.extend(Change::RestrictTopics(&self.restricted).hazard(&admin.cluster).await);
         for (topic, (from, to)) in self.types {
             if admin.may_have_messages(&topic).await {

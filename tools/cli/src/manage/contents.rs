@@ -29,11 +29,12 @@ pub(super) async fn list(
         row["messages"] = json!(found.and_then(|it| it.messages));
         row["bytes"] = json!(found.and_then(|it| it.bytes));
         row["estimated"] = json!(found.is_some_and(|it| it.bytes_estimated));
+        row["retention"] = json!(found.and_then(|it| it.retention).map(|it| it.to_string()));
         rows.push(row);
     }
 
     let columns = match with_sizes {
-        true => "name kind queues access messages bytes estimated | brokers",
+        true => "name kind queues access messages bytes estimated | brokers retention",
         false => "name kind queues access | brokers",
     };
     let mut output = Output::partial(columns, &rows, &figures.missing);
@@ -64,12 +65,12 @@ pub(super) async fn describe(
     }
     let Some(kafka) = kafka else {
         let columns = "broker kind queues access messages bytes retention lastStored attributes estimated \
-                       | readQueues compacted retentionMs tieredRetentionMs";
+                       | readQueues compacted retentionMs tieredRetentionMs retentionBytes";
         return Ok(Output::partial(columns, &rows, &answers.missing));
     };
 
     let columns = "broker kind partitions access messages bytes retention lastStored estimated \
-                   | queues compacted retentionMs tieredRetentionMs attributes";
+                   | queues compacted retentionMs tieredRetentionMs retentionBytes attributes";
     let table = Table::of(columns, &rows).above(settings_table(admin, &kafka).await);
     Ok(Output::Table(table, Vec::new()))
 }
@@ -87,16 +88,23 @@ fn retention(topic: &TopicDescription) -> Option<String> {
         return Some("last message of each key".to_owned());
     }
     let text = |ms: i64| time::duration_text(Duration::from_millis(ms.unsigned_abs()));
-    if protocol::attributes::is_unlimited(&topic.attributes) {
-        return Some("unlimited".to_owned());
-    }
-    let local = text(topic.retention_ms?);
-    Some(match topic.tiered_retention_ms {
-        Some(ms) => format!("{local} on disk, {} in the object store", text(ms)),
-        None if topic.attributes.contains_key("reserve.time") => {
-            format!("{local} (reserve.time needs tiered storage)")
+    let on_both = topic.retention_ms.zip(topic.tiered_retention_ms).map(|(local_ms, tiered_ms)| {
+        format!("{} on disk, {} in the object store", text(local_ms), text(tiered_ms))
+    });
+
+    let Some(applied) = topic.retention else {
+        // RocketMQ and earlier releases apply `reserve.time` only in an object store.
+        if protocol::attributes::is_unlimited(&topic.attributes) {
+            return Some("unlimited".to_owned());
         }
-        None => local,
+        return on_both.or_else(|| topic.retention_ms.map(text));
+    };
+    let limits = on_both.filter(|_| applied.bytes.is_none()).unwrap_or_else(|| applied.to_string());
+    Some(match applied.unapplied_ms {
+        Some(ms) => {
+            format!("{limits} (reserve.time is not in effect; set --retention {})", text(ms))
+        }
+        None => limits,
     })
 }
 

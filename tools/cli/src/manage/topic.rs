@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use admin::Admin;
+use admin::retention::{RetentionBytes, RetentionChange, RetentionTime};
 use admin::topics::{self, KafkaTopic, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
 
@@ -41,7 +42,7 @@ pub enum Command {
     },
     /// Move queues of a static topic to other broker groups, or complete an interrupted move
     Move(super::static_topic::MoveArgs),
-    /// Change a topic; asks for confirmation if the change would hide unread messages or move order keys
+    /// Change a topic; asks for confirmation if the change would shorten its retention, hide unread messages or move order keys
     #[command(alias = "set")]
     Update {
         #[command(flatten)]
@@ -94,6 +95,12 @@ pub struct Settings {
     /// Whether clients may consume from the topic (read) and send to it (write)
     #[arg(short, long, value_enum)]
     access: Option<Access>,
+    /// How long messages are kept, such as 30m or 7d; `unlimited`; or `default` for the time of the broker
+    #[arg(long, value_name = "DURATION")]
+    retention: Option<RetentionTime>,
+    /// Size of the newest messages that each queue keeps, as in Kafka, such as 500MB or 10GiB; or `unlimited`
+    #[arg(long, value_name = "SIZE")]
+    retention_bytes: Option<RetentionBytes>,
     #[command(flatten)]
     more: Attributes,
 }
@@ -131,6 +138,7 @@ impl Settings {
                 Access::None => topics::Access::None,
             }),
             attributes: self.more.attributes.clone(),
+            retention: RetentionChange { time: self.retention, bytes: self.retention_bytes },
             every_broker: false,
         }
     }

@@ -87,7 +87,7 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         kind: None,
         access: body.access,
         attributes,
-        every_broker: false,
+        ..TopicSpec::default()
     };
     let plan = match created {
         true => Box::pin(admin.plan_create_topic(&spec)).await?,

@@ -73,6 +73,11 @@ fn visible(caller: &Caller, mut hazard: Hazard) -> Hazard {
         Hazard::HiddenMessages { topics, places } if !caller.may(Kind::Group, "", LIST) => {
             *places = topics.iter().map(|topic| format!("unread messages in {topic}")).collect();
         }
+        Hazard::ShortenedRetention { losses, without_groups }
+            if !caller.may(Kind::Group, "", LIST) =>
+        {
+            losses.clone_from(without_groups);
+        }
         Hazard::ReroutedOrderKeys { topics } | Hazard::StoppedSends { topics, .. }
             if !caller.may(Kind::Topic, "", LIST) =>
         {
