@@ -168,7 +168,8 @@ fn table(all: &[Manifest], shown: &[Manifest], output: Format) -> Table {
 
 fn show(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {
     let backup = args.location.open()?.find(args.id.as_deref()).map_err(with_status)?;
-    let mut table = Table::new("id cluster broker time bytes usersKey | start end parent");
+    let mut table =
+        Table::new("id cluster broker time bytes usersKey | start end parent keptBytes");
     for group in &backup.groups {
         table.row([
             json!(backup.id),
@@ -180,6 +181,7 @@ fn show(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {
             json!(group.start),
             json!(group.end),
             json!(group.parent),
+            size_cell(group.kept_bytes, output),
         ]);
     }
     Ok(table.print(output, out)?)

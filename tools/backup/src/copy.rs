@@ -7,7 +7,7 @@ use serde::Serialize;
 use store::tier::{Archive, ArchivedObject};
 
 use crate::error::Error;
-use crate::manifest::{ArchivedFile, Group, LogFile, Manifest, Object, Piece};
+use crate::manifest::{ArchivedFile, Group, LogFile, Manifest, Object, Piece, Tier};
 use crate::objects::{Objects, Uploader, in_parallel, intact};
 use crate::observer::Meter;
 use crate::piece::{Chunk, Need};
@@ -18,6 +18,7 @@ use crate::session::Session;
 pub(crate) struct Known {
     /// The pieces by position. They all come from one log.
     pieces: BTreeMap<u64, Piece>,
+    /// The objects of tiered storage and the kept files, by name.
     archived: HashMap<String, ArchivedFile>,
     /// The previous backup with its id, as long as the master's log is found to continue it.
     parent: Option<(String, Group)>,
@@ -54,8 +55,8 @@ impl Known {
         group: &Group,
     ) -> Result<Self, Error> {
         let files = in_parallel(&group.log, |it| intact(objects.read_json::<LogFile>(*it)))?;
-        let archived =
-            in_parallel(&group.archived, |it| intact(objects.read_json::<ArchivedFile>(*it)))?;
+        let lists = Tier::ALL.map(|tier| group.lists(tier)).concat();
+        let archived = in_parallel(&lists, |it| intact(objects.read_json::<ArchivedFile>(*it)))?;
         let pieces = files.into_iter().flatten().flat_map(|file| file.pieces);
         Ok(Self {
             pieces: pieces.map(|piece| (piece.position, piece)).collect(),
@@ -93,17 +94,27 @@ impl Copier<'_> {
         let (log, objects) = (self.session.log.clone(), self.objects);
         let start = log.files.first().map_or(log.end, |(position, _)| *position);
         let archive = self.session.read(&BackupPart::Archive, 0, u64::MAX)?;
-        let archived: Vec<_> = Archive::decode(&archive)?.objects().collect();
-        self.meter.expect(log.end - start + archived.iter().map(|it| it.bytes).sum::<u64>());
+        let kept = match log.has_kept {
+            true => self.session.read(&BackupPart::Kept, 0, u64::MAX)?,
+            false => Vec::new(),
+        };
+        let remote_objects = objects_of(&archive)?;
+        let kept_objects = objects_of(&kept)?;
+        let kept_bytes = size_of_all(&kept_objects);
+        let earlier_bytes = kept_bytes + size_of_all(&remote_objects);
+        self.meter.expect(log.end - start + earlier_bytes);
+
         self.forget_diverged(start)?;
-        let (files, archived_files) = objects.with_uploads(self.is_full, |upload| {
+        let (files, kept_files, archived_files) = objects.with_uploads(self.is_full, |upload| {
             let files =
                 log.files.iter().map(|(position, size)| self.log_file(*position, *size, upload));
             let files = files.collect::<Result<Vec<_>, _>>()?;
-            self.session.keep_from = log.end;
-            let archived = archived.iter().map(|object| self.archived_file(object, upload));
-            Ok((files, archived.collect::<Result<Vec<_>, _>>()?))
+            // The other files can take hours, in which the broker must be able to delete its newer log files too.
+            self.session.keep_from = u64::MAX;
+            let kept_files = self.archived_files(Tier::Kept, &kept_objects, upload)?;
+            Ok((files, kept_files, self.archived_files(Tier::Remote, &remote_objects, upload)?))
         })?;
+
         let pieces = || files.iter().flat_map(|file| &file.pieces);
         if let Some(piece) = pieces().find(|piece| piece.damaged) {
             self.meter.observer.warn(&format!(
@@ -130,13 +141,16 @@ impl Copier<'_> {
                 complete_ms,
                 start,
                 end: log.end,
-                bytes: piece_bytes + archived.iter().map(|it| it.bytes).sum::<u64>(),
+                bytes: piece_bytes + earlier_bytes,
+                kept_bytes,
                 parent: self.known.parent.as_ref().map(|(id, _)| id.clone()),
                 request_ms: Some(self.session.request_ms),
                 gaps_ms: self.known.gaps_after(complete_ms, log.time_ms),
                 log: upload_json(&files, upload)?,
                 archived: upload_json(&archived_files, upload)?,
                 archive: parts(&archive)?,
+                kept_files: upload_json(&kept_files, upload)?,
+                kept: parts(&kept)?,
                 offsets: parts(&offsets)?,
                 users_key: parts(&users_key)?,
             })
@@ -162,7 +176,7 @@ impl Copier<'_> {
         if parent.end <= start {
             self.meter.observer.warn(&format!(
                 "{broker} has deleted log files that it wrote after the backup {id}, so some times between the two \
-                 backups cannot be restored; take backups more often than fileReservedTime"
+                 backups cannot be restored; to cover them, take backups more often than it deletes log files"
             ));
         } else if let Some(piece) = first_lost {
             self.meter.observer.warn(&format!(
@@ -249,8 +263,18 @@ impl Copier<'_> {
         Ok(Piece { position, object: upload(bytes)?, oldest_ms, closes, damaged })
     }
 
+    fn archived_files(
+        &mut self,
+        tier: Tier,
+        objects: &[ArchivedObject],
+        upload: Uploader<'_>,
+    ) -> Result<Vec<ArchivedFile>, Error> {
+        objects.iter().map(|object| self.archived_file(tier, object, upload)).collect()
+    }
+
     fn archived_file(
         &mut self,
+        tier: Tier,
         object: &ArchivedObject,
         upload: Uploader<'_>,
     ) -> Result<ArchivedFile, Error> {
@@ -262,7 +286,12 @@ impl Copier<'_> {
             self.meter.add(*bytes);
             return Ok(file.clone());
         }
-        let (source, mut parts) = (BackupPart::ArchivedObject(name.clone()), Vec::new());
+
+        let source = match tier {
+            Tier::Kept => BackupPart::KeptFile(name.clone()),
+            Tier::Remote => BackupPart::ArchivedObject(name.clone()),
+        };
+        let mut parts = Vec::new();
         let mut checksum = crc32fast::Hasher::new();
         for position in (0..*bytes).step_by(READ_BYTES_MAX as usize) {
             let part = self.session.read(&source, position, READ_BYTES_MAX)?;
@@ -273,13 +302,26 @@ impl Copier<'_> {
         let file = ArchivedFile { name: name.clone(), crc32: checksum.finalize(), parts };
         if file.crc32 != *crc {
             self.meter.observer.warn(&format!(
-                "the object {name} in the tiered storage of {} is damaged; it was copied as it is",
-                self.session.log.broker
+                "{}: {} is damaged; it was copied as it is",
+                self.session.log.broker,
+                tier.describe(name)
             ));
         }
         self.known.archived.insert(name.clone(), file.clone());
         Ok(file)
     }
+}
+
+/// The files that an encoded manifest lists. A broker without kept files sends no manifest for them.
+fn objects_of(manifest: &[u8]) -> Result<Vec<ArchivedObject>, Error> {
+    if manifest.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(Archive::decode(manifest)?.objects().collect())
+}
+
+fn size_of_all(objects: &[ArchivedObject]) -> u64 {
+    objects.iter().map(|object| object.bytes).sum()
 }
 
 fn upload_json(values: &[impl Serialize], upload: Uploader<'_>) -> Result<Vec<Object>, Error> {

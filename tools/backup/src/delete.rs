@@ -115,6 +115,7 @@ fn unused(
         let mut new: Group = group.clone();
         new.log.retain(|list| lists.insert(*list));
         new.archived.retain(|list| lists.insert(*list));
+        new.kept_files.retain(|list| lists.insert(*list));
         used.extend(objects.used_by(&new)?.iter().map(|object| object.sha256));
     }
     let unused = objects.list()?.into_iter().filter(|(digest, _)| !used.contains(digest));

@@ -1,4 +1,4 @@
-//! The log and the archived objects of one broker group at a point in time, as they are read from backups.
+//! The log, the kept files and the archived objects of one broker group at a point in time, as they are read from backups.
 
 use std::ops::Range;
 
@@ -6,14 +6,16 @@ use bytes::Bytes;
 use protocol::light;
 use protocol::record::Record;
 use remoting::clock::rfc3339;
-use store::tier::{Archive, ArchivedRun};
+use store::tier::{Archive, ArchivedObject, ArchivedRun};
 
 use crate::error::Error;
-use crate::manifest::{ArchivedFile, Group, LogFile, Manifest, Object, Piece};
+use crate::manifest::{ArchivedFile, Group, LogFile, Manifest, Object, Piece, Tier};
 use crate::objects::{Objects, PARALLEL, in_parallel};
 use crate::piece::Chunk;
 use crate::repository::{Repository, manifest_name};
 use crate::select::{Point, chain_for, group_of};
+
+pub(crate) type Visitor<'v> = &'v mut dyn FnMut(&Record<'_>) -> Result<(), Error>;
 
 #[derive(Debug)]
 pub(crate) struct Image<'a> {
@@ -28,6 +30,7 @@ pub(crate) struct Image<'a> {
     /// The end of the log.
     pub(crate) end: u64,
     pub(crate) archive: Archive,
+    pub(crate) kept: Archive,
 }
 
 /// A piece of the log with its contents up to the end of the image.
@@ -77,9 +80,13 @@ impl<'a> Image<'a> {
         check_layout(&files, base.start, last.end)
             .map_err(|defect| Error::damaged(manifest_name(&backup.id), defect))?;
         let archive = Archive::decode(&objects.read_parts(&base.archive)?)?;
+        let kept = match base.kept.is_empty() {
+            true => Archive::default(),
+            false => Archive::decode(&objects.read_parts(&base.kept)?)?,
+        };
         let (time_ms, end) = (point.time_ms.unwrap_or(last.time_ms), last.end);
         let mut image =
-            Self { objects, backup: backup.clone(), time_ms, base, files, end, archive };
+            Self { objects, backup: backup.clone(), time_ms, base, files, end, archive, kept };
         if point.time_ms.is_some() {
             image.check_later_deletions()?;
             image.cut()?;
@@ -165,7 +172,7 @@ impl<'a> Image<'a> {
     pub(crate) fn each_record(
         &self,
         is_wanted: impl Fn(&Piece) -> bool,
-        see: &mut dyn FnMut(&Record<'_>) -> Result<(), Error>,
+        see: Visitor<'_>,
     ) -> Result<(), Error> {
         self.files.iter().try_for_each(|file| {
             self.each_piece(file, &is_wanted, &mut |it| it.records().iter().try_for_each(&mut *see))
@@ -183,10 +190,20 @@ impl<'a> Image<'a> {
         Reader { objects: &self.objects, last: None }
     }
 
-    /// The list of the parts of each archived object.
-    pub(crate) fn archived_files(&self) -> impl Iterator<Item = Result<ArchivedFile, Error>> {
-        self.archive.objects().enumerate().map(|(index, object)| {
-            let list = self.base.archived.get(index);
+    fn manifest(&self, tier: Tier) -> &Archive {
+        match tier {
+            Tier::Kept => &self.kept,
+            Tier::Remote => &self.archive,
+        }
+    }
+
+    /// The list of the parts of each file of a place.
+    pub(crate) fn archived_files(
+        &self,
+        tier: Tier,
+    ) -> impl Iterator<Item = Result<ArchivedFile, Error>> {
+        self.manifest(tier).objects().enumerate().map(move |(index, object)| {
+            let list = self.base.lists(tier).get(index);
             let file = list.map(|it| self.objects.read_json::<ArchivedFile>(*it)).transpose()?;
             file.filter(|file| file.name == object.name).ok_or_else(|| {
                 Error::damaged(manifest_name(&self.backup.id), format!("lacks {}", object.name))
@@ -194,25 +211,40 @@ impl<'a> Image<'a> {
         })
     }
 
-    /// Reads the index of each archived object, in log order, without the topics that were deleted before the log begins.
-    /// Returns the number of objects that were damaged in tiered storage.
+    /// Reads the index of each file of a place, in log order, without the topics that were deleted before the log begins.
+    /// Returns the number of files that were damaged on the original broker.
     pub(crate) fn each_run(
         &self,
+        tier: Tier,
         see: &mut dyn FnMut(&ArchivedFile, &ArchivedRun) -> Result<(), Error>,
     ) -> Result<u64, Error> {
+        let manifest = self.manifest(tier);
+        // A deletion in the log counts only if the log is read that far.
+        let is_deleted = |run: &ArchivedRun| {
+            manifest.is_deleted(&run.topic, run.position)
+                && !manifest.is_deleted(&run.topic, self.base.start.saturating_sub(1))
+        };
+
         let mut damaged = 0;
-        for (object, file) in self.archive.objects().zip(self.archived_files()) {
+        for (object, file) in manifest.objects().zip(self.archived_files(tier)) {
             let file = file?;
-            let index = self.reader().range(&file, object.index_at..object.bytes)?;
-            let runs = ArchivedRun::decode_all(&index);
-            damaged += u64::from(runs.is_err() || file.crc32 != object.crc);
-            for run in runs.unwrap_or_default() {
-                if !self.archive.is_deleted(&run.topic, run.position) {
-                    see(&file, &run)?;
-                }
+            let runs = self.runs(&object, &file)?;
+            damaged += u64::from(runs.is_none() || file.crc32 != object.crc);
+            for run in runs.iter().flatten().filter(|run| !is_deleted(run)) {
+                see(&file, run)?;
             }
         }
         Ok(damaged)
+    }
+
+    /// The index of a file, unless it was damaged on the original broker.
+    pub(crate) fn runs(
+        &self,
+        object: &ArchivedObject,
+        file: &ArchivedFile,
+    ) -> Result<Option<Vec<ArchivedRun>>, Error> {
+        let index = self.reader().range(file, object.index_at..object.bytes)?;
+        Ok(ArchivedRun::decode_all(&index).ok())
     }
 }
 
@@ -243,12 +275,28 @@ impl Reader<'_> {
         Ok(bytes)
     }
 
-    /// A range of an archived object. The result is shorter if the object ends.
-    pub(crate) fn range(
+    /// Reads the intact records of some blocks of a file.
+    pub(crate) fn each_record(
         &mut self,
         file: &ArchivedFile,
-        range: Range<u64>,
-    ) -> Result<Vec<u8>, Error> {
+        blocks: &[Range<u64>],
+        see: Visitor<'_>,
+    ) -> Result<(), Error> {
+        for block in blocks {
+            let bytes = self.range(file, block.clone())?;
+            let mut rest = &bytes[..];
+            while let Ok((record, size)) = Record::decode(rest) {
+                rest = &rest[size..];
+                if record.check_body().is_ok() {
+                    see(&record)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A range of a file. The result is shorter if the file ends.
+    fn range(&mut self, file: &ArchivedFile, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let (mut bytes, mut start) = (Vec::new(), 0);
         for part in &file.parts {
             let (from, to) = (range.start.max(start), range.end.min(start + part.bytes));

@@ -10,6 +10,7 @@ mod lock;
 mod manifest;
 mod objects;
 mod observer;
+mod offsets;
 mod piece;
 mod registry_records;
 mod repository;

@@ -5,7 +5,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &str = "ferromq-backup";
-const VERSION: &str = "1";
+const VERSION: &str = "2";
+/// The format of a backup without kept files, which earlier releases can restore.
+const VERSION_WITHOUT_KEPT: &str = "1";
 
 /// One backup of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,8 +32,11 @@ pub struct Group {
     /// The range of the log.
     pub start: u64,
     pub end: u64,
-    /// The size of the log and of the archived objects.
+    /// The size of the log, the kept files and the archived objects.
     pub bytes: u64,
+    /// The size of the kept files.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub kept_bytes: u64,
     /// The earlier backup whose log this one continues without a gap.
     pub parent: Option<String>,
     /// When the command sent the request that began the copy, and when it had the answer, by its own clock. Earlier
@@ -48,9 +53,38 @@ pub struct Group {
     pub(crate) archived: Vec<Object>,
     /// The parts of tiered storage's manifest.
     pub(crate) archive: Vec<Object>,
+    /// One `ArchivedFile` for each file of `kept`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept_files: Vec<Object>,
+    /// The parts of the manifest of the kept files, if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept: Vec<Object>,
     /// The parts of the list of queue offsets.
     pub(crate) offsets: Vec<Object>,
     pub(crate) users_key: Vec<Object>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// Where a broker has the messages of its deleted log files. Both places have the same formats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tier {
+    Kept,
+    Remote,
+}
+
+impl Tier {
+    pub(crate) const ALL: [Self; 2] = [Self::Kept, Self::Remote];
+
+    /// Describes a file of this place.
+    pub(crate) fn describe(self, name: &str) -> String {
+        match self {
+            Self::Kept => format!("the kept file {name}"),
+            Self::Remote => format!("{name} of tiered storage"),
+        }
+    }
 }
 
 /// A reference to an object.
@@ -80,7 +114,7 @@ pub(crate) struct Piece {
     pub(crate) damaged: bool,
 }
 
-/// An object of tiered storage.
+/// An object of tiered storage, or a kept file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ArchivedFile {
     pub(crate) name: String,
@@ -123,7 +157,9 @@ impl Manifest {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let json = serde_json::to_string_pretty(self).expect("a manifest is plain data") + "\n";
-        format!("{MAGIC} {VERSION} {}\n{json}", Digest::of(json.as_bytes())).into_bytes()
+        let has_kept = self.groups.iter().any(|group| !group.kept.is_empty());
+        let version = if has_kept { VERSION } else { VERSION_WITHOUT_KEPT };
+        format!("{MAGIC} {version} {}\n{json}", Digest::of(json.as_bytes())).into_bytes()
     }
 
     /// The error completes a sentence about the object.
@@ -131,10 +167,14 @@ impl Manifest {
         let text = String::from_utf8_lossy(bytes);
         let (head, json) = text.split_once('\n').unwrap_or((&text, ""));
         match head.split(' ').collect::<Vec<_>>()[..] {
-            [MAGIC, VERSION, digest] if digest == Digest::of(json.as_bytes()).to_string() => {
+            [MAGIC, VERSION | VERSION_WITHOUT_KEPT, digest]
+                if digest == Digest::of(json.as_bytes()).to_string() =>
+            {
                 serde_json::from_str(json).map_err(|error| format!("is malformed: {error}"))
             }
-            [MAGIC, VERSION, ..] => Err("does not match its checksum".to_owned()),
+            [MAGIC, VERSION | VERSION_WITHOUT_KEPT, ..] => {
+                Err("does not match its checksum".to_owned())
+            }
             [MAGIC, version, ..] if version.parse::<u32>().is_ok() => Err(format!(
                 "has backup format {version}, but this release reads format {VERSION}; use a newer release"
             )),
@@ -149,12 +189,22 @@ impl Group {
         !self.users_key.is_empty()
     }
 
+    /// One `ArchivedFile` for each file of a place.
+    pub(crate) fn lists(&self, tier: Tier) -> &[Object] {
+        match tier {
+            Tier::Kept => &self.kept_files,
+            Tier::Remote => &self.archived,
+        }
+    }
+
     /// The objects that the manifest names itself, with a description of each.
     pub(crate) fn roots(&self) -> impl Iterator<Item = (Object, &'static str)> + '_ {
         let lists = [
             (&self.log, "the list of pieces of a log file"),
             (&self.archived, "the list of parts of an object of tiered storage"),
             (&self.archive, "the manifest of tiered storage"),
+            (&self.kept_files, "the list of parts of a kept file"),
+            (&self.kept, "the manifest of the kept files"),
             (&self.offsets, "the offsets of queues"),
             (&self.users_key, "the key of the users' secrets"),
         ];
@@ -230,7 +280,7 @@ mod tests {
         for (changed, defect) in [
             (text.replace("one", "two"), "does not match its checksum"),
             (text[..40].to_owned(), "does not match its checksum"),
-            (text.replace("backup 1", "backup 2"), "has backup format 2"),
+            (text.replace("backup 1", "backup 3"), "has backup format 3"),
             (String::new(), "is not the manifest"),
         ] {
             assert!(Manifest::decode(changed.as_bytes()).unwrap_err().starts_with(defect));

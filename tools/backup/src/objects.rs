@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
-use crate::manifest::{ArchivedFile, Digest, Group, LogFile, Object};
+use crate::manifest::{ArchivedFile, Digest, Group, LogFile, Object, Tier};
 use crate::repository::Repository;
 
 const DATA: &str = "data";
@@ -95,7 +95,9 @@ impl<'a> Objects<'a> {
     }
 
     pub(crate) fn archived_files(&self, group: &Group) -> Result<Vec<ArchivedFile>, Error> {
-        in_parallel(&group.archived, |object| self.read_json(*object))
+        in_parallel(&Tier::ALL.map(|tier| group.lists(tier)).concat(), |object| {
+            self.read_json(*object)
+        })
     }
 
     /// Every object that the copy of a group consists of.

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use machine::atomic_file::write_secret;
 use store::tier::{Archive, Remote, RemoteError};
-use store::{Store, UNFINISHED_RESTORE};
+use store::{KEPT_FOLDER, Store, UNFINISHED_RESTORE};
 
 use crate::error::Error;
 use crate::image::{Image, candidates};
-use crate::manifest::{Group, LogFile, Object};
+use crate::manifest::{ArchivedFile, Group, LogFile, Object, Tier};
 use crate::objects::PARALLEL;
 use crate::observer::{Meter, Observer};
 use crate::repository::{Repository, manifest_name};
@@ -43,8 +43,9 @@ pub struct RestorePlan<'a> {
     pub group: Group,
     /// The other groups of the cluster at that time, and whether a backup covers each.
     pub other_groups: Vec<(String, bool)>,
-    /// The size of the log, and of the objects for tiered storage.
+    /// The size of the log, of the kept files, and of the objects for tiered storage.
     pub log_bytes: u64,
+    pub kept_bytes: u64,
     pub archive_bytes: u64,
     image: Image<'a>,
     destination: Destination,
@@ -75,6 +76,7 @@ pub fn plan_restore<'a>(
         group: group_of(&image.backup, broker)?.clone(),
         other_groups: others.map(|name| (name.to_owned(), is_covered(name))).collect(),
         log_bytes: image.log_bytes(),
+        kept_bytes: image.base.kept_bytes,
         archive_bytes: archive.objects().map(|object| object.bytes).sum(),
         window_ms: image.backup.window_ms(point.time_ms.is_some()),
         image,
@@ -178,9 +180,10 @@ impl RestorePlan<'_> {
         let _locked = self.begin(&marker)?;
         let (meter, mut review) =
             (Meter::start(observer, "restoring the log, in MiB"), self.new_review());
-        meter.expect(self.log_bytes + self.archive_bytes);
+        meter.expect(self.log_bytes + self.kept_bytes + self.archive_bytes);
         self.image.files.iter().try_for_each(|it| self.write_log_file(it, &mut review, &meter))?;
         sync_folder(&self.destination.store.commit_log)?;
+        self.write_kept(&meter)?;
         if let Some(tier) = &self.destination.tier {
             self.write_archive(&**tier, &meter)?;
         }
@@ -215,7 +218,8 @@ impl RestorePlan<'_> {
         let written = file.write_all_at(&text, 0).and_then(|()| file.set_len(text.len() as u64));
         written.and_then(|()| file.sync_all()).map_err(Error::file(marker))?;
         sync_folder(root)?;
-        let others = ["ferromq", "abort", "checkpoint", USERS_KEY].map(|name| root.join(name));
+        let others =
+            ["ferromq", "abort", "checkpoint", KEPT_FOLDER, USERS_KEY].map(|name| root.join(name));
         for path in entries(commit_log)?.iter().chain(&others).filter(|path| path.exists()) {
             let remove = if path.is_dir() { std::fs::remove_dir_all } else { std::fs::remove_file };
             remove(path).map_err(Error::file(path))?;
@@ -241,25 +245,46 @@ impl RestorePlan<'_> {
         out.sync_all().map_err(Error::file(path))
     }
 
-    fn write_archive(&self, tier: &dyn Remote, meter: &Meter<'_>) -> Result<(), Error> {
-        let mut lists = self.image.archived_files();
-        self.archive.install(tier, self.root(), |object| {
-            let name = &object.name;
-            let file = lists.next().expect("the image has a list for each object")?;
-            let failed = |error: RemoteError| Error::Storage {
-                action: format!("write {name}"),
-                location: tier.location(),
-                reason: error.to_string(),
-            };
-            let mut upload = tier.upload(name).map_err(failed)?;
-            for parts in file.parts.chunks(PARALLEL) {
-                let bytes = self.image.objects.read_parts(parts)?;
-                meter.add(bytes.len() as u64);
-                let mut pieces = bytes.chunks(tier.piece_bytes() as usize);
-                pieces.try_for_each(|piece| upload.write(piece)).map_err(failed)?;
+    fn write_kept(&self, meter: &Meter<'_>) -> Result<(), Error> {
+        let mut lists = self.image.archived_files(Tier::Kept);
+        self.image.kept.install_kept(self.root(), |folder, object| {
+            let file = lists.next().expect("the image has a list for each file")?;
+            // A store starts without a missing file, but refuses a damaged index. The review counts the file as damaged.
+            if file.crc32 != object.crc && self.image.runs(object, &file)?.is_none() {
+                return Ok(());
             }
-            upload.finish().map_err(failed)
+            self.write_object(folder, &file, meter)
         })
+    }
+
+    fn write_archive(&self, tier: &dyn Remote, meter: &Meter<'_>) -> Result<(), Error> {
+        let mut lists = self.image.archived_files(Tier::Remote);
+        self.archive.install(tier, self.root(), |_| {
+            let file = lists.next().expect("the image has a list for each object")?;
+            self.write_object(tier, &file, meter)
+        })
+    }
+
+    fn write_object(
+        &self,
+        remote: &dyn Remote,
+        file: &ArchivedFile,
+        meter: &Meter<'_>,
+    ) -> Result<(), Error> {
+        let failed = |error: RemoteError| Error::Storage {
+            action: format!("write {}", file.name),
+            location: remote.location(),
+            reason: error.to_string(),
+        };
+
+        let mut upload = remote.upload(&file.name).map_err(failed)?;
+        for parts in file.parts.chunks(PARALLEL) {
+            let bytes = self.image.objects.read_parts(parts)?;
+            meter.add(bytes.len() as u64);
+            let mut pieces = bytes.chunks(remote.piece_bytes() as usize);
+            pieces.try_for_each(|piece| upload.write(piece)).map_err(failed)?;
+        }
+        upload.finish().map_err(failed)
     }
 
     /// Opens the store once, which checks every record, and continues the queues whose messages had all expired.

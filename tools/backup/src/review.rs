@@ -1,22 +1,25 @@
 //! Finds the messages and objects that the restore of a broker group loses, repeats or needs help with.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
-use protocol::attributes::{is_compacted, is_unlimited};
+use protocol::attributes::is_compacted;
 use protocol::internal::{self, RULES_MARKER_TOPIC};
 use protocol::kafka::{COORDINATOR_TOPIC, STAGED_PREFIX};
 use protocol::name::{self, EVENT_RULES_TOPIC};
 use protocol::properties::{self, name as property};
-use protocol::record::Record;
+use protocol::record::{Record, sys_flag};
+use protocol::retention::{self, Time};
 use serde_json::Value;
 use store::QueueEnd;
+use store::tier::ArchivedRun;
 
 use crate::error::Error;
-use crate::image::Image;
+use crate::image::{Image, Reader};
+use crate::manifest::{ArchivedFile, Tier};
 use crate::objects::intact;
-use crate::state::{State, Topic, preserved};
-
-const HOUR_MS: i64 = 3_600_000;
+use crate::offsets::Ages;
+use crate::state::{State, Topic, is_for_kept_file, offsets, preserved};
 
 /// Numbers of messages by the name of a topic or group.
 pub type Counts = BTreeMap<String, u64>;
@@ -28,9 +31,11 @@ pub struct Effects {
     pub left_out: Counts,
     /// Whether `left_out` is incomplete, because objects of the backup are damaged or missing.
     pub has_uncounted: bool,
-    /// The messages that are older than the retention time of the restored broker, by topic. Purged ones count too.
+    /// The messages that are older than the retention time of the restored broker, by topic.
     pub expired: Counts,
-    /// The pieces of the log and the objects of tiered storage that were damaged on the original broker.
+    /// The messages that are older than the `retention.ms` of their topic, by topic. No key of the broker keeps them.
+    pub past_own_limit: Counts,
+    /// The pieces of the log, the kept files and the objects of tiered storage that were damaged on the original broker.
     pub damaged: u64,
     /// The copies of the other groups may end this much earlier than this one.
     pub window_ms: i64,
@@ -57,9 +62,19 @@ pub struct Definition {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Retention {
     pub now_ms: i64,
-    pub local_ms: i64,
-    /// The time in tiered storage, for topics without their own; `i64::MAX` if it deletes nothing.
-    pub tiered_ms: Option<i64>,
+    /// The time of the topics that have none of their own.
+    pub default_ms: i64,
+    /// Whether only purges remove messages, because the broker has tiered storage that deletes nothing.
+    pub only_purges: bool,
+}
+
+impl Retention {
+    /// The messages of a topic that were stored by this time have expired.
+    fn deadline_ms(self, own: retention::Retention) -> i64 {
+        let time_ms = own.time_ms(self.default_ms);
+        let time_ms = time_ms.filter(|_| own.is_until_purged() || !self.only_purges);
+        time_ms.map_or(i64::MIN, |time_ms| self.now_ms.saturating_sub(time_ms))
+    }
 }
 
 /// Reads the records of an image in their order.
@@ -79,8 +94,10 @@ pub(crate) struct Review {
 /// The messages of a topic since its last deletion.
 #[derive(Debug, Default)]
 struct Contents {
-    /// The numbers of messages by their age in hours, from the local retention time on.
-    ages: BTreeMap<i64, u64>,
+    /// The restored messages by queue, including the purged ones.
+    queues: BTreeMap<i32, Ages>,
+    /// The offsets in tiered storage by queue, if it is not restored.
+    left_out: BTreeMap<i32, Vec<Range<i64>>>,
     in_window: u64,
     /// The offset after the last message that compaction has preserved, by queue.
     preserved_ends: BTreeMap<i32, i64>,
@@ -105,9 +122,14 @@ impl Review {
             let contents = self.topics.entry(inner.topic.to_owned()).or_default();
             let end = contents.preserved_ends.entry(inner.queue_id).or_default();
             *end = inner.queue_offset.saturating_add(1).max(*end);
+            if is_for_kept_file(record) {
+                self.see_message(&inner);
+            }
             self.see_definition(&inner);
         } else if !name::is_system_topic(record.topic) {
-            self.count_age(record.topic, record.store_timestamp, 1);
+            if sys_flag::enters_queue(record.sys_flag) {
+                self.see_message(record);
+            }
             if is_in_window {
                 self.topics.entry(record.topic.to_owned()).or_default().in_window += 1;
             }
@@ -115,12 +137,46 @@ impl Review {
         }
     }
 
-    fn count_age(&mut self, topic: &str, stored_ms: i64, messages: u64) {
-        let age_ms = self.retention.now_ms.saturating_sub(stored_ms);
-        if age_ms >= self.retention.local_ms {
-            let ages = &mut self.topics.entry(topic.to_owned()).or_default().ages;
-            *ages.entry(age_ms / HOUR_MS).or_default() += messages;
+    fn see_message(&mut self, record: &Record<'_>) {
+        let now_ms = self.retention.now_ms;
+        let stored_ms = record.store_timestamp;
+        let ages = self.contents(record.topic).queues.entry(record.queue_id).or_default();
+        ages.add(offsets(record), stored_ms..=stored_ms, now_ms);
+    }
+
+    /// Adds messages of a kept file or an archived object. All records of the log must have been seen.
+    fn see_run(
+        &mut self,
+        reader: &mut Reader<'_>,
+        file: &ArchivedFile,
+        run: &ArchivedRun,
+        is_restored: bool,
+    ) -> Result<(), Error> {
+        let topic = self.state.tables.topics.get(&*run.topic);
+        let own = topic.and_then(|topic| retention_of(&run.topic, topic));
+        let Some(own) = own.filter(|_| !self.state.is_deleted(&run.topic, run.position)) else {
+            return Ok(());
+        };
+
+        let retention = self.retention;
+        if !is_restored {
+            let left_out = self.contents(&run.topic).left_out.entry(run.queue_id).or_default();
+            left_out.push(run.offsets.clone());
+        } else if (run.first_ms..run.newest_ms).contains(&retention.deadline_ms(own)) {
+            // Only some of these messages have expired.
+            reader.each_record(file, &run.blocks, &mut |record| {
+                self.see_message(record);
+                Ok(())
+            })?;
+        } else {
+            let ages = self.contents(&run.topic).queues.entry(run.queue_id).or_default();
+            ages.add(run.offsets.clone(), run.first_ms..=run.newest_ms, retention.now_ms);
         }
+        Ok(())
+    }
+
+    fn contents(&mut self, topic: &str) -> &mut Contents {
+        self.topics.entry(topic.to_owned()).or_default()
     }
 
     fn see_definition(&mut self, record: &Record<'_>) {
@@ -172,33 +228,24 @@ impl Review {
         listed
     }
 
-    /// Reads the indexes of the archived objects, and sums up. `keeps_archive` says whether these objects are restored.
+    /// Reads the indexes of the kept files and the archived objects, and sums up. `keeps_archive` says whether these objects
+    /// are restored.
     pub(crate) fn finish(
         mut self,
         image: &Image<'_>,
         keeps_archive: bool,
     ) -> Result<Effects, Error> {
         let mut effects = Effects { window_ms: self.window_ms, ..Effects::default() };
-        let damaged = image.each_run(&mut |_, run| {
-            let topic = self.state.tables.topics.get(&*run.topic);
-            let topic = topic.filter(|topic| expires(&run.topic, topic));
-            let Some(topic) = topic.filter(|_| !self.state.is_deleted(&run.topic, run.position))
-            else {
-                return Ok(());
-            };
-            let first = topic.first_offset(run.queue_id).max(run.offsets.start);
-            let messages = run.offsets.end.saturating_sub(first).max(0).cast_unsigned();
-            if keeps_archive {
-                self.count_age(&run.topic, run.newest_ms, messages);
-            } else {
-                add(&mut effects.left_out, &run.topic, messages);
-            }
-            Ok(())
+        let mut reader = image.reader();
+        effects.damaged = image
+            .each_run(Tier::Kept, &mut |file, run| self.see_run(&mut reader, file, run, true))?;
+        let damaged = image.each_run(Tier::Remote, &mut |file, run| {
+            self.see_run(&mut reader, file, run, keeps_archive)
         });
         // Missing objects must not prevent a restore that leaves them out.
         let damaged = if keeps_archive { Some(damaged?) } else { intact(damaged)? };
         effects.has_uncounted = damaged.is_none();
-        effects.damaged = image.pieces().filter(|piece| piece.damaged).count() as u64;
+        effects.damaged += image.pieces().filter(|piece| piece.damaged).count() as u64;
         effects.damaged += damaged.filter(|_| keeps_archive).unwrap_or(0);
         let topics = &self.state.tables.topics;
         effects.has_definitions_elsewhere =
@@ -210,9 +257,15 @@ impl Review {
         let has_transactions = topics.keys().any(|it| it.starts_with(STAGED_PREFIX))
             || self.topics.get(COORDINATOR_TOPIC).is_some_and(|it| it.in_window > 0);
         for (name, contents) in &self.topics {
-            if let Some(topic) = topics.get(name).filter(|topic| expires(name, topic)) {
-                let hours = self.retention_ms(topic) / HOUR_MS;
-                add(&mut effects.expired, name, contents.ages.range(hours..).map(|it| it.1).sum());
+            if let Some(topic) = topics.get(name)
+                && let Some(own) = retention_of(name, topic)
+            {
+                let counts = match own.time {
+                    Time::Limited(_) => &mut effects.past_own_limit,
+                    _ => &mut effects.expired,
+                };
+                add(counts, name, contents.expired(topic, self.retention.deadline_ms(own)));
+                add(&mut effects.left_out, name, contents.only_left_out(topic));
             }
             if has_proxies || has_transactions {
                 add(&mut effects.stored_in_window, name, contents.in_window);
@@ -226,25 +279,37 @@ impl Review {
         }
         Ok(effects)
     }
+}
 
-    fn retention_ms(&self, topic: &Topic) -> i64 {
-        let own =
-            topic.config.as_ref().and_then(|it| protocol::attributes::reserved_ms(&it.attributes));
-        match self.retention.tiered_ms {
-            None => self.retention.local_ms,
-            Some(i64::MAX) => i64::MAX,
-            Some(default_ms) => own.unwrap_or(default_ms).max(self.retention.local_ms),
+impl Contents {
+    fn expired(&self, topic: &Topic, deadline_ms: i64) -> u64 {
+        let count = |(queue_id, ages): (&i32, &Ages)| {
+            ages.stored_by(deadline_ms).count_from(topic.first_offset(*queue_id))
+        };
+        self.queues.iter().map(count).sum()
+    }
+
+    /// The number of readable messages in tiered storage that no restored place has too.
+    fn only_left_out(&self, topic: &Topic) -> u64 {
+        let mut count = 0;
+        for (queue_id, ranges) in &self.left_out {
+            let first = topic.first_offset(*queue_id);
+            let ages = self.queues.get(queue_id);
+            let mut all = ages.map(|ages| ages.stored_by(i64::MAX)).unwrap_or_default();
+            let restored = all.count_from(first);
+
+            ranges.iter().for_each(|range| all.insert(range.clone()));
+            count += all.count_from(first) - restored;
         }
+        count
     }
 }
 
-/// Whether the messages of a topic are gone with their log files.
-fn expires(name: &str, topic: &Topic) -> bool {
-    !name::is_system_topic(name)
-        && topic
-            .config
-            .as_ref()
-            .is_some_and(|it| !is_compacted(&it.attributes) && !is_unlimited(&it.attributes))
+/// The retention of a topic, unless it is one whose messages the broker writes to the log again.
+fn retention_of(name: &str, topic: &Topic) -> Option<retention::Retention> {
+    let attributes = &topic.config.as_ref()?.attributes;
+    let is_ordinary = !name::is_system_topic(name) && !is_compacted(attributes);
+    is_ordinary.then(|| retention::Retention::of(attributes))
 }
 
 fn add(counts: &mut Counts, name: &str, messages: u64) {

@@ -102,10 +102,10 @@ impl Session {
     }
 }
 
-/// A large response keeps a core busy for a millisecond at both ends, and delays the broker's clients. The log of a near broker
+/// A large response keeps a core busy for a millisecond at both ends, and delays the broker's clients. The disk of a near broker
 /// is therefore read in small steps. Each read of an archived object costs a request to the object store.
 fn read_bytes(part: &BackupPart, round_trip: Duration) -> u64 {
-    let BackupPart::Log = part else { return READ_BYTES_MAX };
+    let (BackupPart::Log | BackupPart::KeptFile(_)) = part else { return READ_BYTES_MAX };
     let bytes = (round_trip.as_micros() as u64).saturating_mul(LOG_READ_BYTES_PER_US);
     bytes.clamp(LOG_READ_BYTES_MIN, READ_BYTES_MAX)
 }

@@ -3,17 +3,15 @@
 //! This crate must not depend on the broker, so it reads the few lines of the stored format that it needs itself.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use protocol::body::{TopicConfig, TopicQueueMappingDetail};
 use protocol::json;
 use protocol::properties::{self, name as property};
-use protocol::record::Record;
+use protocol::record::{Record, sys_flag};
 use timer::Change;
 
 const STATE_TOPIC: &str = "rmq_sys_ferromq_state";
-const COMPACTED_TOPIC: &str = "rmq_sys_ferromq_compacted";
-/// The flag of a preserved message that has come from a retired broker group.
-pub(crate) const ADOPTED: i32 = 2;
 
 /// The state after the records that were applied.
 #[derive(Debug, Default)]
@@ -149,8 +147,24 @@ pub(crate) fn position(record: &Record<'_>) -> u64 {
     record.physical_offset.cast_unsigned()
 }
 
-/// The message that compaction has preserved in this record, if it is such a copy.
+/// The number of messages in a record, which is a whole batch in a topic with `queue.type=BatchCQ`.
+pub(crate) fn messages(record: &Record<'_>) -> i64 {
+    let is_batch = record.sys_flag & sys_flag::INNER_BATCH != 0;
+    let number = is_batch.then(|| properties::get_number(record.properties, property::INNER_NUM));
+    number.flatten().unwrap_or(1_i64).max(1)
+}
+
+pub(crate) fn offsets(record: &Record<'_>) -> Range<i64> {
+    record.queue_offset..record.queue_offset.saturating_add(messages(record))
+}
+
+/// Whether a broker moves the message in the body of this record of the preserved topic to a kept file.
+pub(crate) fn is_for_kept_file(record: &Record<'_>) -> bool {
+    matches!(record.flag, store::WITHOUT_KEY | store::ADOPTED)
+}
+
+/// The message in the body of this record, if it is a preserved or an adopted one.
 pub(crate) fn preserved<'r>(record: &Record<'r>) -> Option<Record<'r>> {
-    let body = (record.topic == COMPACTED_TOPIC).then_some(record.body)?;
+    let body = (record.topic == store::PRESERVED_TOPIC).then_some(record.body)?;
     Some(Record::decode(body).ok()?.0)
 }

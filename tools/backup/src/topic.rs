@@ -1,5 +1,6 @@
 //! Restores one topic into a running cluster.
 
+mod earlier;
 mod import;
 mod options;
 mod schemas;
@@ -19,9 +20,11 @@ use remoting::clock::rfc3339;
 use crate::error::Error;
 use crate::image::{Image, candidates};
 use crate::observer::{Meter, Observer};
+use crate::offsets::Offsets;
 use crate::registry_records::RegistryRecords;
 use crate::repository::Repository;
 use crate::select::{Point, groups_at};
+use crate::state;
 use import::{Connection, Importer};
 pub use options::{TopicGroup, TopicOptions, TopicReport};
 use source::Source;
@@ -238,13 +241,23 @@ fn copy(
         let starts = segments.get(&record.queue_id);
         starts.map_or(0, |starts| starts.range(..=record.queue_offset).count())
     };
+    // During a retirement, two groups have the same messages of a static topic.
+    let mut copied = BTreeMap::<i32, Offsets>::new();
     for round in 0..=segments.values().map(BTreeSet::len).max().unwrap_or(0) {
         for (source, importer) in sources.iter().zip(&mut importers) {
             source.each_message(&mut |record| {
                 if segment_of(record) != round {
                     return Ok(());
                 }
-                let messages = source::messages(record);
+                if source.state.mapping.is_some() && !source.is_compacted() {
+                    let offsets = copied.entry(record.queue_id).or_default();
+                    if offsets.contains(record.queue_offset) {
+                        return Ok(());
+                    }
+                    offsets.insert(state::offsets(record));
+                }
+
+                let messages = state::messages(record);
                 let end = record.queue_offset.saturating_add(messages);
                 for (group, offsets) in &source.state.offsets {
                     if offsets.get(&record.queue_id).is_none_or(|it| end > *it) {

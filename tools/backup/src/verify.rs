@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 use crate::image::check_layout;
-use crate::manifest::{ArchivedFile, Group, LogFile, Object};
+use crate::manifest::{ArchivedFile, Group, LogFile, Object, Tier};
 use crate::objects::{Objects, in_parallel};
 use crate::observer::{Meter, Observer};
 use crate::repository::{Repository, manifest_name};
@@ -94,10 +94,13 @@ impl Verifier<'_> {
         {
             self.manifest_problem(id, defect);
         }
-        for list in &group.archived {
-            let Some(file) = self.list::<ArchivedFile>(*list)? else { continue };
-            let contents = format!("{broker}: {} of tiered storage", file.name);
-            self.check(id, file.parts.iter().map(|it| (*it, contents.clone())).collect(), meter)?;
+        for tier in Tier::ALL {
+            for list in group.lists(tier) {
+                let Some(file) = self.list::<ArchivedFile>(*list)? else { continue };
+                let contents = format!("{broker}: {}", tier.describe(&file.name));
+                let parts = file.parts.iter().map(|part| (*part, contents.clone()));
+                self.check(id, parts.collect(), meter)?;
+            }
         }
         Ok(())
     }

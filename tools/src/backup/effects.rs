@@ -18,6 +18,11 @@ pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String>
             "these messages are older than the retention time, so the broker may delete them as soon as it starts: {topics}. To keep them, raise fileReservedTime"
         ));
     }
+    if let Some(topics) = counted(&effects.past_own_limit) {
+        all.push(format!(
+            "these messages are older than the retention of their own topic, so the broker purges them as soon as it starts: {topics}. To get them back, start the cluster, and then restore each topic from this backup with --topic NAME --as OTHER, where its retention begins again"
+        ));
+    }
     if effects.damaged > 0 {
         all.push(damage(&plan.group.broker, effects.damaged));
     }

@@ -10,7 +10,7 @@ use cli::notice;
 use cli::output::Format;
 use cli::time::{self, Moment};
 use remoting::clock;
-use store::tier::SingleBroker;
+use store::tier::{Level, SingleBroker};
 
 use super::location::LocationFlags;
 use super::terminal::{observed, size, with_status};
@@ -73,6 +73,9 @@ pub(super) async fn run(args: &Args, output: Format, out: &mut dyn Write) -> Res
         plan.root().display(),
         size(plan.log_bytes)
     );
+    if plan.kept_bytes > 0 {
+        action += &format!(", {} of kept files", size(plan.kept_bytes));
+    }
     if plan.archive_bytes > 0 {
         action += &format!(", and {} for tiered storage", size(plan.archive_bytes));
     }
@@ -93,10 +96,12 @@ pub(super) async fn run(args: &Args, output: Format, out: &mut dyn Write) -> Res
 
 fn retention(config: &Config) -> Result<Retention> {
     let tier = tiering::settings(config, Arc::new(SingleBroker), Arc::default())?;
+    let tier = tier.filter(|tier| tier.level != Level::Disable);
+    let local_ms = config.reserved_hours.cast_signed().saturating_mul(3_600_000);
     Ok(Retention {
         now_ms: clock::now_ms(),
-        local_ms: config.reserved_hours.cast_signed().saturating_mul(3_600_000),
-        tiered_ms: tier.map(|it| if it.delete { it.reserved_ms } else { i64::MAX }),
+        default_ms: tier.as_ref().map_or(local_ms, |tier| tier.reserved_ms.max(local_ms)),
+        only_purges: tier.is_some_and(|tier| !tier.delete),
     })
 }
 

@@ -1,5 +1,6 @@
 //! `ferromq backup`: the runbook "back up and restore elsewhere", and the faults that a backup must survive.
 
+mod kept;
 mod restores;
 
 use std::collections::BTreeSet;

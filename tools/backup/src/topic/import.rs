@@ -14,8 +14,9 @@ use protocol::record::{Record, sys_flag};
 use tokio::runtime::Runtime;
 
 use super::options::{TopicGroup, TopicOptions};
-use super::source::{Source, messages};
+use super::source::Source;
 use crate::error::Error;
+use crate::state::messages;
 
 /// A master waits for its disk and its replicas before it answers.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -54,6 +54,6 @@ pub struct TopicGroup {
     /// The number of messages, delayed or not, that an earlier run has stored.
     pub stored_before: u64,
     pub open_transactions: u64,
-    /// The pieces of the log and the objects of tiered storage that were damaged on the original broker.
+    /// The pieces of the log, the kept files and the objects of tiered storage that were damaged on the original broker.
     pub damaged: u64,
 }

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use protocol::attributes::{is_compacted, is_unlimited};
+use protocol::attributes::is_compacted;
 use protocol::body::TopicConfig;
 use protocol::name;
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag};
+use protocol::retention::Retention;
 
+use super::earlier::Earlier;
 use crate::error::Error;
-use crate::image::Image;
-use crate::manifest::Piece;
+use crate::image::{Image, Visitor};
+use crate::manifest::{Piece, Tier};
 use crate::observer::Meter;
 use crate::registry_records::RegistryRecords;
-use crate::state::{self, ADOPTED, State, position, preserved};
-
-type Visitor<'v> = &'v mut dyn FnMut(&Record<'_>) -> Result<(), Error>;
+use crate::state::{self, State, is_for_kept_file, offsets, position, preserved};
 
 #[derive(Debug)]
 pub(super) struct Source<'a> {
@@ -34,6 +34,7 @@ struct Found {
     /// The position of the last deletion of the topic.
     deleted_at: u64,
     queues: BTreeMap<i32, Queue>,
+    earlier: Earlier,
     /// The positions of the pieces with messages, and of those with delayed messages.
     pieces: HashSet<u64>,
     timer_pieces: HashSet<u64>,
@@ -48,6 +49,8 @@ struct Queue {
     /// The position at which the offsets last began again. A RocketMQ broker leaves no other sign of a deletion.
     since: u64,
     next: i64,
+    /// The first offset that is an ordinary record of the log.
+    first_in_log: Option<i64>,
 }
 
 /// The newest message of a key.
@@ -70,12 +73,7 @@ impl<'a> Source<'a> {
     ) -> Result<Option<Self>, Error> {
         let (mut state, mut found) = (State::default(), Found::default());
         let mut records = RegistryRecords::default();
-        let mut damaged = image.each_run(&mut |_, run| {
-            if *run.topic == *topic {
-                found.see_offsets(run.queue_id, run.offsets.start, run.offsets.end, run.position);
-            }
-            Ok(())
-        })?;
+        let mut damaged = found.see_files(&image, topic)?;
         for file in &image.files {
             image.each_piece(file, |_| true, &mut |loaded| {
                 for record in loaded.records() {
@@ -98,6 +96,7 @@ impl<'a> Source<'a> {
             deleted_ms.extend(state.deletions.get(topic).map(|(_, time_ms)| *time_ms));
             return Ok(None);
         };
+        found.choose_earlier(&config, &own);
         let (timers, open_transactions) = (state.tables.timers, found.halves.len() as u64);
         Ok(Some(Self { image, config, state: own, open_transactions, damaged, timers, found }))
     }
@@ -120,53 +119,22 @@ impl<'a> Source<'a> {
         if self.is_compacted() {
             return self.each_value(see);
         }
-        if !is_unlimited(&self.config.attributes) {
-            return self.each_original(see);
-        }
-        // The messages that have outlived their log files come before the first original of their queue.
-        let (mut firsts, mut kept) = (HashMap::new(), std::collections::BTreeMap::new());
-        self.each_original(&mut |record| {
-            firsts.entry(record.queue_id).or_insert(record.queue_offset);
-            Ok(())
-        })?;
-        self.image.each_record(|piece| self.has_messages(piece), &mut |stored| {
-            if let Some(it) = preserved(stored).filter(|it| self.is_readable(it)) {
-                // Adopted messages replace all originals before them.
-                let first = firsts.entry(it.queue_id).or_insert(i64::MAX);
-                if stored.flag == ADOPTED {
-                    *first = (it.queue_offset + 1).max(*first);
-                }
-                kept.insert((it.queue_id, it.queue_offset), position(stored));
-            }
-            Ok(())
-        })?;
-        kept.retain(|(queue_id, offset), _| *offset < firsts[queue_id]);
-        self.each_at(kept.into_values(), see)?;
-        self.each_original(&mut |it| {
-            if it.queue_offset < firsts[&it.queue_id] { Ok(()) } else { see(it) }
-        })
-    }
 
-    fn each_original(&self, see: Visitor<'_>) -> Result<(), Error> {
-        let mut reader = self.image.reader();
-        self.image.each_run(&mut |file, run| {
-            let is_wanted = *run.topic == *self.config.topic_name
-                && run.offsets.end > self.state.first_offset(run.queue_id);
-            for block in run.blocks.iter().filter(|_| is_wanted) {
-                let bytes = reader.range(file, block.clone())?;
-                let mut rest = &bytes[..];
-                while let Ok((record, size)) = Record::decode(rest) {
-                    rest = &rest[size..];
-                    if self.is_readable(&record) && record.check_body().is_ok() {
-                        see(&record)?;
-                    }
-                }
+        // A retirement can adopt messages that the group also has as ordinary records.
+        let mut ends = HashMap::<i32, i64>::new();
+        let mut see_once = |record: &Record<'_>| {
+            if !self.is_readable(record) {
+                return Ok(());
             }
-            Ok(())
-        })?;
-        self.image.each_record(|piece| self.has_messages(piece), &mut |record| {
-            if self.is_readable(record) { see(record) } else { Ok(()) }
-        })
+            let end = ends.entry(record.queue_id).or_default();
+            if record.queue_offset < *end {
+                return Ok(());
+            }
+            *end = offsets(record).end;
+            see(record)
+        };
+        self.found.earlier.each_record(&self.image, &mut see_once)?;
+        self.image.each_record(|piece| self.has_messages(piece), &mut see_once)
     }
 
     fn has_messages(&self, piece: &Piece) -> bool {
@@ -178,11 +146,10 @@ impl<'a> Source<'a> {
         record.topic == self.config.topic_name
             && sys_flag::enters_queue(record.sys_flag)
             && queue.is_some_and(|it| position(record) >= it.since.max(self.found.deleted_at))
-            && record.queue_offset.saturating_add(messages(record))
-                > self.state.first_offset(record.queue_id)
+            && offsets(record).end > self.state.first_offset(record.queue_id)
     }
 
-    /// Reads the newest message of each key that is not deleted. Tiered storage has no message that counts.
+    /// Reads the newest message of each key that is not deleted. Only the log has messages that count.
     fn each_value(&self, see: Visitor<'_>) -> Result<(), Error> {
         let mut keys = HashMap::<(i32, Vec<u8>), Newest>::new();
         self.image.each_record(|piece| self.has_messages(piece), &mut |stored| {
@@ -250,17 +217,60 @@ impl<'a> Source<'a> {
 }
 
 impl Found {
+    /// Reads the indexes of the files that precede the log, and returns the number of damaged files.
+    fn see_files(&mut self, image: &Image<'_>, topic: &str) -> Result<u64, Error> {
+        let mut damaged = 0;
+        for tier in Tier::ALL {
+            damaged += image.each_run(tier, &mut |file, run| {
+                if *run.topic != *topic {
+                    return Ok(());
+                }
+
+                self.earlier.add_run(file, run);
+                self.queues.entry(run.queue_id).or_default();
+                // Kept files can repeat offsets, so they are no sign of a new beginning.
+                if tier == Tier::Remote {
+                    self.see_offsets(
+                        run.queue_id,
+                        run.offsets.start,
+                        run.offsets.end,
+                        run.position,
+                    );
+                }
+                Ok(())
+            })?;
+        }
+        Ok(damaged)
+    }
+
+    /// Drops the earlier messages that are purged, and the copies of messages that are still in the log.
+    fn choose_earlier(&mut self, config: &TopicConfig, state: &state::Topic) {
+        // Releases before 0.5.0 made the copies, and ignored them once the topic had lost its retention.
+        let has_copies = Retention::of(&config.attributes).is_named();
+        let queues = &self.queues;
+        self.earlier.finish(|queue_id, offsets, is_copy| {
+            let first_in_log = queues.get(&queue_id).and_then(|queue| queue.first_in_log);
+            let is_in_log = first_in_log.is_some_and(|first| offsets.start >= first);
+            offsets.end > state.first_offset(queue_id) && (!is_copy || has_copies && !is_in_log)
+        });
+    }
+
     fn see(&mut self, topic: &str, record: &Record<'_>, piece: u64) {
         if record.topic == topic && sys_flag::enters_queue(record.sys_flag) {
             let offset = record.queue_offset;
             self.see_offsets(record.queue_id, offset, offset.saturating_add(1), position(record));
+            self.queues.entry(record.queue_id).or_default().first_in_log.get_or_insert(offset);
             self.pieces.insert(piece);
         } else if let Some(inner) = preserved(record).filter(|it| it.topic == topic) {
             self.queues.entry(inner.queue_id).or_default();
+            if is_for_kept_file(record) {
+                self.earlier.add_wrapped(record, inner.queue_id, offsets(&inner));
+            }
             self.pieces.insert(piece);
         } else if store::deleted_topic(record) == Some(topic) {
             self.deleted_at = position(record);
             self.queues.clear();
+            self.earlier = Earlier::default();
             self.pieces.clear();
         } else if let Some(due_ms) = due_ms(topic, record) {
             self.timer_pieces.insert(piece);
@@ -282,16 +292,10 @@ impl Found {
         let queue = self.queues.entry(queue_id).or_default();
         if first == 0 && queue.next > 0 {
             queue.since = position;
+            queue.first_in_log = None;
         }
         queue.next = end;
     }
-}
-
-/// The number of messages in a record, which is a whole batch in a topic with `queue.type=BatchCQ`.
-pub(super) fn messages(record: &Record<'_>) -> i64 {
-    let is_batch = record.sys_flag & sys_flag::INNER_BATCH != 0;
-    let number = is_batch.then(|| properties::get_number(record.properties, property::INNER_NUM));
-    number.flatten().unwrap_or(1_i64).max(1)
 }
 
 fn is_for(topic: &str, record: &Record<'_>) -> bool {

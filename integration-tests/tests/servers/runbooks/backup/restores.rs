@@ -14,13 +14,13 @@ const COMPACTED: &str = "--attribute cleanup.policy=COMPACTION";
 
 impl Machine {
     /// The standard output and the standard error of a command that succeeds.
-    fn says(&self, line: &str) -> String {
+    pub(super) fn says(&self, line: &str) -> String {
         let (out, err) = self.expect(0, line, "");
         out + &err
     }
 
     /// The messages of each queue in their order, without the fields that describe their place.
-    fn queues(&self, topic: &str) -> Vec<Vec<Value>> {
+    pub(super) fn queues(&self, topic: &str) -> Vec<Vec<Value>> {
         let mut queues = BTreeMap::<_, Vec<_>>::new();
         for line in self.run(&format!("sub {topic} --since start --no-follow -o json")).lines() {
             let mut message: Value = serde_json::from_str(line).unwrap();
@@ -34,7 +34,7 @@ impl Machine {
     }
 
     /// Starts a nameserver and broker groups, and directs the following commands to them.
-    fn cluster(&mut self, name: &str, groups: &[&str]) -> Vec<Process> {
+    pub(super) fn cluster(&mut self, name: &str, groups: &[&str]) -> Vec<Process> {
         let (process, nameserver) = cluster::nameserver(&self.path(name)).unwrap();
         self.set("NAMESRV_ADDR", nameserver);
         let brokers = groups.iter().map(|group| {
