@@ -20,10 +20,10 @@ mod partitions;
 mod producers;
 mod relocations;
 mod report;
+mod retained;
 mod retire;
 mod spread;
 mod static_topics;
-mod unlimited;
 
 pub use add::{AddOptions, AddPlan};
 pub use protocol::body::scaling::Phase;

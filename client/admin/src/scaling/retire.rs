@@ -20,7 +20,7 @@ use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
 use super::{
     Progress, absent, archives, compacted, followers, kafka, left_behind, mirror_state, partitions,
-    producers, relocations, static_topics, unlimited,
+    producers, relocations, retained, static_topics,
 };
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -138,7 +138,7 @@ impl RetirePlan {
     pub async fn report(&self) -> Result<RetireReport, Error> {
         let (mut report, mut rows) = (self.obstacles().await?, Rows::default());
         for (topic, (_, ranges)) in
-            Box::pin(unlimited::stored(&self.connect().await?.1.source)).await?
+            Box::pin(retained::stored(&self.connect().await?.1.source)).await?
         {
             if let count @ 1.. = ranges.iter().map(|it| it.end - it.start).sum::<i64>() {
                 let how = (Handling::Move, "its messages move last, with their offsets");
@@ -166,7 +166,7 @@ impl RetirePlan {
             rows.add(DependentKind::Producers, "", None, (Handling::Wait, &detail));
         }
         let mut spread = Spread::plan(&info, std::slice::from_ref(source), target).await?;
-        let unlimited = Box::pin(unlimited::stored(source)).await?;
+        let unlimited = Box::pin(retained::stored(source)).await?;
         all.stored.retain(|it| !unlimited.contains_key(&it.topic));
         all.unconsumed.retain(|it| !unlimited.contains_key(&it.topic));
         spread.static_topics.retain(|it| !unlimited.contains_key(it));
@@ -286,7 +286,7 @@ impl RetirePlan {
         }
         let mut moved = Vec::new();
         if report.dependents.is_empty() {
-            moved = Box::pin(unlimited::move_all(mover, info, &status)).await?;
+            moved = Box::pin(retained::move_all(mover, info, &status)).await?;
             Box::pin(producers::move_all(mover)).await?;
         }
         if report.dependents.is_empty() && status.phase != Phase::Retired {
