@@ -1,15 +1,16 @@
 //! Stores the earlier messages of a queue that a retiring broker group had. They keep their offsets and store times.
 //!
 //! Each message enters the log as the body of another record. Every replica moves it to a kept file about a second after
-//! that record is confirmed, and only then can it be read.
+//! that record is confirmed, and only then can it be read. [`AdoptionProgress`] tells the sender when.
 
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome, done};
-use broker_state::error::{invalid, not_pushed};
+use broker_state::error::{invalid, not_pushed, unwritten};
 use broker_state::events::Event;
 use broker_state::scaling::ADOPTION;
 use protocol::body::scaling::ImportCursor;
-use protocol::header::scaling::AdoptRecords;
+use protocol::frame::Command;
+use protocol::header::scaling::{AdoptRecords, AdoptionProgress};
 use protocol::record::Record;
 use remoting::clock;
 use store::{ADOPTED, Batch, NewMessage, PRESERVED_TOPIC};
@@ -17,13 +18,15 @@ use store::{ADOPTED, Batch, NewMessage, PRESERVED_TOPIC};
 use super::SUPER_ONLY;
 use super::import::BATCH_BYTES_MAX;
 
-/// Code 300115. A request without records only shows that the broker knows this code.
+/// Code 300115. A request without records asks for the progress.
 pub fn records(context: &Context<'_>) -> Outcome {
     takes_super(context, SUPER_ONLY)?;
     let (AdoptRecords { topic, queue_id }, broker) = (context.header()?, context.broker);
     let (store, mut rest) = (&broker.store, &context.request.body[..]);
     if rest.is_empty() {
-        return Ok(done());
+        let appended = Some(store.appended_position().cast_signed());
+        let readable = Some(store.unwrap_adopted().map_err(unwritten)?.cast_signed());
+        return Ok(Command::reply(&AdoptionProgress { appended, readable }));
     }
     let _deciding = broker.deciding.lock();
     let known = broker.topic(&topic)?;
@@ -49,7 +52,7 @@ pub fn records(context: &Context<'_>) -> Outcome {
                  passed offset {offset}"
             )));
         }
-        if store.is_kept(queue, offset) {
+        if offset < store.purged(queue) || store.is_kept(queue, offset) {
             continue;
         }
         // The position is unique, and shows to which life of the topic the message belongs.

@@ -11,10 +11,12 @@ use protocol::body::scaling::{
 use protocol::body::{GroupFigures, STUCK_MS, dead_letter_offsets};
 use protocol::internal::{EVENT_DEAD_PREFIX, EVENT_HEARTBEAT_TOPIC, EVENT_HISTORY_TOPIC};
 use protocol::reply::Refusal;
-use protocol::{attributes, flows, light, name};
+use protocol::{flows, light, name};
 use remoting::clock;
 
 use crate::{dead_letters, figures};
+
+const HOUR_MS: i64 = 3_600_000;
 
 /// Code 300111.
 pub fn list(context: &Context<'_>) -> Outcome {
@@ -72,8 +74,8 @@ pub fn list(context: &Context<'_>) -> Outcome {
 /// Adds the lists from which an operator learns what stays behind.
 fn add_contents(broker: &Broker, groups: &[GroupFigures], all: &mut Dependents) {
     for topic in broker.state.topics.all().iter().filter(|it| !it.is_compacted) {
-        let reserved_hours =
-            attributes::reserved_ms(&topic.config.attributes).map(|ms| ms / 3_600_000);
+        let own_ms = topic.retention.time_ms(0).filter(|ms| *ms > 0 && ms % HOUR_MS == 0);
+        let reserved_hours = own_ms.map(|ms| ms / HOUR_MS);
         let (topic, messages) = (topic.name.to_string(), messages(broker, topic));
         all.stored.push(StoredTopic { topic, messages, reserved_hours });
     }

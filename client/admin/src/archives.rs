@@ -4,7 +4,8 @@ pub(crate) mod losses;
 pub mod retention;
 
 use protocol::archives::{self, Part};
-use protocol::body::MessageQueue;
+use protocol::body::{MessageQueue, TopicConfig};
+use protocol::retention::Retention;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -56,6 +57,13 @@ impl Archive {
     /// It is 0 if the archive is only a pattern over its bus.
     pub(crate) fn retention_hours(&self) -> i64 {
         self.retention_days.saturating_mul(24)
+    }
+
+    /// Whether the archive has its events in this topic, for at least the topic's own retention time.
+    pub(crate) fn covers(&self, config: &TopicConfig) -> bool {
+        let own_ms = Retention::of(&config.attributes).time_ms(0);
+        let archived_ms = self.retention_hours().saturating_mul(HOUR_MS);
+        self.topic() == config.topic_name && own_ms.is_some_and(|own_ms| own_ms <= archived_ms)
     }
 
     /// Whether a count of stored messages includes no events that the pattern leaves out.

@@ -63,6 +63,11 @@ pub enum Hazard {
         broker: String,
         topics: Vec<String>,
     },
+    /// These topics name their retention, but their messages on a retiring group cannot move.
+    LeftRetained {
+        broker: String,
+        topics: Vec<String>,
+    },
     /// The target of a retirement lacks these topics, so their queues close without a grace period.
     InterruptedSends {
         topics: Vec<String>,
@@ -211,7 +216,9 @@ impl Hazard {
                 format!("change the queues of {}, so that any order keys move to other queues", listed(topics, ", "))),
             Self::ReroutedOrderKeys { topics } => ("reroutesOrderKeys", Warning, keys(topics)),
             Self::LeftRecords { broker, topics } => ("leavesRecords", Confirmation,
-                format!("leave the records of {} on {broker} without waiting for Kafka readers that commit no offsets, such as Spark; they move if the topic has unlimited retention", listed(topics, ", "))),
+                format!("leave the records of {} on {broker} without waiting for Kafka readers that commit no offsets, such as Spark; they move if the topic has its own retention", listed(topics, ", "))),
+            Self::LeftRetained { broker, topics } => ("leavesRetainedMessages", Confirmation,
+                format!("leave messages of {} on {broker} before their retention ends, because those of lite topics, priority topics and archived buses cannot move with their offsets", listed(topics, ", "))),
             Self::InterruptedSends { topics } => ("interruptsSends", Confirmation,
                 format!("refuse RocketMQ's sends to {} until each producer refreshes its route; `ferromq broker add` for the target avoids that, but adds Kafka partitions", listed(topics, ", "))),
             Self::StoppedSends { broker, topics } => ("stopsSends", Warning,

@@ -37,7 +37,14 @@ struct Move {
     events: i64,
 }
 
-pub(super) fn retaining(stored: &Configuration) -> Result<Vec<Archive>, Error> {
+/// The archives that have a retention, or `None` while their definitions are being moved. The messages of their buses
+/// cannot be adopted, because an archive would copy them again from the new queues.
+pub(super) async fn of_cluster(any: &Group) -> Result<Option<Vec<Archive>>, Error> {
+    let stored = Configuration::read(&any.cluster, &any.cluster.info().await?).await?;
+    (!stored.is_unreadable).then(|| retaining(&stored)).transpose()
+}
+
+fn retaining(stored: &Configuration) -> Result<Vec<Archive>, Error> {
     Ok(Archive::all(stored)?.into_iter().filter(|it| it.retention_hours() > 0).collect())
 }
 

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use protocol::attributes::{KAFKA_ID, KEY_PARTITIONER, is_unlimited};
+use protocol::attributes::{KAFKA_ID, KEY_PARTITIONER};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{Dependents, FirstOffsets, ImportCursor};
 use protocol::fields::Fields;
@@ -20,7 +20,7 @@ use super::copy::Mover;
 use super::group::Group;
 use super::report::{DependentKind, Handling, Rows};
 use super::static_topics::UNMOVABLE;
-use super::{partitions, producers};
+use super::{partitions, producers, retained};
 use crate::cluster::body;
 use crate::error::Error;
 use crate::hazard::Hazard;
@@ -34,7 +34,7 @@ pub(super) fn is_used(topic: &TopicConfig) -> bool {
 /// The effects of a group's retirement that Kafka clients do not expect. Fails if the groups cannot carry it out.
 pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard>, Error> {
     let (mut all, mut left) = (source.topics().await?.topic_config_table, Vec::new());
-    all.retain(|topic, it| (is_used(it) || is_unlimited(&it.attributes)) && !is_of_group(topic));
+    all.retain(|topic, it| is_used(it) && !is_of_group(topic));
     for Group { cluster, address, .. } in
         if all.is_empty() { Vec::new() } else { vec![source, target] }
     {
@@ -47,7 +47,8 @@ pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard
             early.push(topic);
         }
     }
-    all.retain(|_, it| !it.is_compacted() && !is_unlimited(&it.attributes));
+    let moving = retained::topics(source).await?;
+    all.retain(|topic, config| !config.is_compacted() && !moving.contains_key(topic));
     for topic in all.into_keys() {
         let queues = source.cluster.topic_stats_at(&source.address, &topic).await?.offset_table;
         left.extend((!queues.is_empty()).then_some(topic));

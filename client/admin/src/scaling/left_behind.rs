@@ -34,7 +34,7 @@ pub(super) fn list(
             add(DependentKind::Unconsumed, topic, unconsumed, detail);
         }
         staying.insert(topic.as_str(), messages - if skip_unconsumed { 0 } else { unconsumed });
-        let kept = reserved_hours.map(|it| format!(" before their reserve.time of {it} hours"));
+        let kept = reserved_hours.map(|it| format!(" before their retention of {it} hours"));
         let (count, kept) = (messages - unconsumed, kept.unwrap_or_default());
         match topic.as_str() {
             _ if count <= 0 => {}

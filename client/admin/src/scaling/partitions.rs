@@ -1,4 +1,4 @@
-//! Continues the queues of ordinary topics on the target, if Kafka clients use them or their retention is unlimited.
+//! Continues the queues of ordinary topics on the target, if Kafka clients use them or they name their retention.
 //!
 //! Each queue is closed, and gets a new queue that begins at its end. No message is in both, so RocketMQ's consumers,
 //! flows and mirrors only see more queues. The partition table names a new queue before it appears in the route,
@@ -6,13 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use protocol::attributes::{KAFKA_ID, MESSAGE_TYPE, is_unlimited};
+use protocol::attributes::{KAFKA_ID, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{FirstOffsets, GroupStatus, ScalingChange, StoredRange, Successor};
-use protocol::internal::{is_of_group, is_of_proxies};
+use protocol::internal::{self, is_of_group, is_of_proxies};
 use protocol::kafka::{EarlierQueue, TopicRecord};
+use protocol::retention::Retention;
 use remoting::clock;
 
+use super::archives;
 use super::copy::Mover;
 use super::group::Group;
 use super::kafka_tables::Entry;
@@ -24,16 +26,36 @@ pub(super) type Topics = BTreeMap<String, TopicConfig>;
 
 /// The topics of a group whose queues must continue elsewhere.
 pub(super) async fn topics(source: &Group) -> Result<Topics, Error> {
-    let (mut all, status) = (source.topics().await?, source.status().await?.unwrap_or_default());
-    all.topic_config_table.retain(|topic, it| {
-        let is_plain = !matches!(kind(it), "LITE" | "PRIORITY");
-        let is_wanted =
-            it.attributes.contains_key(KAFKA_ID) || is_plain && is_unlimited(&it.attributes);
-        (is_wanted || status.closed_topics.contains_key(topic))
-            && !(it.is_compacted() || is_of_group(topic))
+    let all = source.topics().await?;
+    let status = source.status().await?.unwrap_or_default();
+    let must_continue = |config: &TopicConfig| {
+        config.attributes.contains_key(KAFKA_ID)
+            || status.closed_topics.contains_key(&config.topic_name)
+    };
+
+    let mut found = all.topic_config_table;
+    found.retain(|topic, config| {
+        let is_plain = !matches!(kind(config), "LITE" | "PRIORITY");
+        (must_continue(config) || is_plain && is_retained(config))
+            && !(config.is_compacted() || is_of_group(topic))
             && !all.topic_queue_mapping_detail_map.contains_key(topic)
     });
-    Ok(all.topic_config_table)
+
+    if !found.values().all(must_continue) {
+        // The messages of an archived bus do not move, so it needs no new queues. Until the archives can be read, any
+        // topic may be such a bus.
+        let archives = Box::pin(archives::of_cluster(source)).await?;
+        let is_unarchived = |topic: &String| {
+            archives.as_ref().is_some_and(|all| all.iter().all(|it| it.bus_topic != *topic))
+        };
+        found.retain(|topic, config| must_continue(config) || is_unarchived(topic));
+    }
+    Ok(found)
+}
+
+/// Whether a user's topic names its retention. Each kind of internal topic has its own way to move.
+pub(super) fn is_retained(config: &TopicConfig) -> bool {
+    Retention::of(&config.attributes).is_named() && internal::contents(&config.topic_name).is_none()
 }
 
 /// Whether the queues of one of [`topics`] have yet to move.

@@ -57,6 +57,7 @@ pub enum DependentKind {
     CompactedTopic,
     StaticTopic,
     Partitions,
+    /// A topic that names its retention. Release 0.4.0 moved only those whose retention is unlimited.
     UnlimitedTopic,
     Rules,
     Flow,

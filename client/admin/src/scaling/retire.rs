@@ -116,6 +116,7 @@ impl Admin {
             let (from, to) = (from?, to?);
             Box::pin(mirrors::refuse_users(&info, (&from, &to))).await?;
             hazards = Box::pin(kafka::hazards(&from, &to)).await?;
+            hazards.extend(Box::pin(retained::hazard(&from, &to)).await?);
         }
         // The start of a retirement and its cancellation change the queues that producers use.
         if options.cancel == earlier.is_some() {
@@ -137,11 +138,14 @@ impl RetirePlan {
     /// Lists what depends on the group now. It changes nothing.
     pub async fn report(&self) -> Result<RetireReport, Error> {
         let (mut report, mut rows) = (self.obstacles().await?, Rows::default());
-        for (topic, (_, ranges)) in
-            Box::pin(retained::stored(&self.connect().await?.1.source)).await?
-        {
+        let source = self.connect().await?.1.source;
+        for topic in Box::pin(retained::topics(&source)).await?.into_keys() {
+            let ranges = retained::ranges(&source, &topic).await?;
             if let count @ 1.. = ranges.iter().map(|it| it.end - it.start).sum::<i64>() {
-                let how = (Handling::Move, "its messages move last, with their offsets");
+                let how = (
+                    Handling::Move,
+                    "it has its own retention, so its messages move last, with their offsets and store times",
+                );
                 rows.add(DependentKind::UnlimitedTopic, &topic, Some(count), how);
                 report.ready = false;
             }
@@ -166,10 +170,10 @@ impl RetirePlan {
             rows.add(DependentKind::Producers, "", None, (Handling::Wait, &detail));
         }
         let mut spread = Spread::plan(&info, std::slice::from_ref(source), target).await?;
-        let unlimited = Box::pin(retained::stored(source)).await?;
-        all.stored.retain(|it| !unlimited.contains_key(&it.topic));
-        all.unconsumed.retain(|it| !unlimited.contains_key(&it.topic));
-        spread.static_topics.retain(|it| !unlimited.contains_key(it));
+        let retained = Box::pin(retained::topics(source)).await?;
+        all.stored.retain(|it| !retained.contains_key(&it.topic));
+        all.unconsumed.retain(|it| !retained.contains_key(&it.topic));
+        spread.static_topics.retain(|it| !retained.contains_key(it));
         let stored = Configuration::read(&self.cluster, &info).await?;
         all.unread.retain(|it| mirrors.is_done() || !followers::is_following(&stored, &it.group));
         let left_behind = left_behind::list(&info, &stored, &all, self.options.skip_unconsumed)?;

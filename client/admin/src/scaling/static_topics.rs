@@ -11,7 +11,7 @@ use crate::query::message_count;
 use crate::static_topics::MovePlan;
 
 pub(super) const UNMOVABLE: &str = "these messages cannot move without their offsets; consume them in a group, give the \
-                                    topic unlimited retention, or skip unconsumed messages";
+                                    topic its own retention, or skip unconsumed messages";
 
 async fn plans(admin: &Admin, mover: &Mover) -> Result<Vec<MovePlan>, Error> {
     admin.plan_move_off(&mover.source.name, std::slice::from_ref(&mover.target.name)).await
