@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use broker_state::topics::Topic;
 use protocol::reply::{Refusal, ReplyCode};
 use replication::leader::Leader;
 use replication::safe::{NotMaster, WaitSafe};
@@ -20,6 +21,8 @@ use flush_waiters::{Durable, FlushWaiters};
 pub struct Committed {
     disk: Option<Durable>,
     replicas: Option<WaitSafe>,
+    /// The replicas that a topic demands.
+    copies: Option<WaitSafe>,
     /// Where anybody waits for replicas.
     leader: Option<Arc<Leader>>,
     patience: [Duration; 2],
@@ -38,6 +41,42 @@ pub enum NotCommitted {
 pub fn may_begin(broker: &Broker) -> Result<(), Refusal> {
     let lack = broker.leader.get().and_then(|leader| leader.lacks());
     lack.map_or(Ok(()), |lack| Err(Refusal::new(ReplyCode::SystemError, lack)))
+}
+
+/// Refuses a message while fewer replicas are in sync than its topic demands.
+pub(crate) fn has_copies(broker: &Broker, topic: &Topic) -> Result<(), Refusal> {
+    let copies = topic.copies();
+    if copies <= 1 {
+        return Ok(());
+    }
+
+    let config = broker.config.load();
+    let count = |leader: &Arc<Leader>| leader.ask(|set| set.in_sync_count(config.replicas.gap_max));
+    let in_sync = broker.leader.get().map_or(1, count);
+    if in_sync >= copies {
+        return Ok(());
+    }
+    let remark = format!(
+        "in-sync replicas not enough: the broker group {} has {in_sync}, and topic {} has min.insync.replicas={copies}; \
+         start the missing replicas, or lower that attribute",
+        config.name, topic.name
+    );
+    Err(Refusal::new(ReplyCode::SystemError, remark))
+}
+
+/// Adds to the result of [`wait`] that this number of replicas must have the log up to `end`.
+#[cold]
+pub(crate) fn with_copies(
+    broker: &Broker,
+    committed: Option<Committed>,
+    end: u64,
+    copies: usize,
+) -> Committed {
+    let config = broker.config.load();
+    let patience = [config.sync_flush_timeout, config.replicas.slave_timeout];
+    let nothing = Committed { disk: None, replicas: None, copies: None, leader: None, patience };
+    let copies = broker.leader.get().map(|leader| leader.until_copied(end, copies));
+    Committed { copies, ..committed.unwrap_or(nothing) }
 }
 
 /// Waits until the log is committed up to `end`; `None` if nobody has to wait for that.
@@ -60,7 +99,7 @@ pub fn wait(
     }
     let disk = (!on_disk).then(|| waiters.durable(&broker.store, end));
     let patience = [config.sync_flush_timeout, config.replicas.slave_timeout];
-    Some(Committed { disk, replicas, leader: leader.cloned(), patience })
+    Some(Committed { disk, replicas, copies: None, leader: leader.cloned(), patience })
 }
 
 impl Committed {
@@ -100,6 +139,10 @@ impl Future for Committed {
             ready!(Pin::new(replicas).poll(context))?;
             self.replicas = None;
         }
+        if let Some(copies) = &mut self.copies {
+            ready!(Pin::new(copies).poll(context))?;
+            self.copies = None;
+        }
         Poll::Ready(Ok(()))
     }
 }
@@ -138,8 +181,13 @@ mod tests {
         };
         let leader = Leader::new(store.clone(), dir.path(), settings, |_| ()).unwrap();
         let patience = [Duration::ZERO; 2];
-        let committed =
-            || Committed { disk: None, replicas: None, leader: Some(leader.clone()), patience };
+        let committed = || Committed {
+            disk: None,
+            replicas: None,
+            copies: None,
+            leader: Some(leader.clone()),
+            patience,
+        };
         assert_eq!(committed().when_done(), ReplyCode::Success);
         let alone = InSync { members: [1].into(), epoch: 2, replicas: 3 };
         leader.change(|set, now_ms| set.agreed(alone, now_ms));

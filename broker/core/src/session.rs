@@ -10,7 +10,7 @@ use protocol::frame::Command;
 use protocol::header::group::ForgetTopic;
 use protocol::header::send::Send;
 use protocol::header::topic::PurgeTopic;
-use protocol::reply::Refusal;
+use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use remoting::audit;
 use remoting::clock;
@@ -33,6 +33,7 @@ use crate::commit;
 use crate::forward;
 use crate::forward::carry_over::CarryOver;
 use crate::placement::{self, Check, NewTopics};
+use crate::produce::group::with_exact_code;
 use crate::produce::send::{Added, BEHIND_MAX, SendBatch};
 use crate::request::{Find, Request, Run};
 
@@ -372,6 +373,7 @@ impl Session {
         if row.is_some_and(|row| row.needs_copies)
             && let Err(refusal) = commit::may_begin(&self.broker)
         {
+            let refusal = with_exact_code(request, ReplyCode::NotEnoughReplicas, refusal);
             return out.now.refuse(to, &refusal);
         }
         self.sends.has_consumer |= row.is_some_and(|row| !row.fast_port);

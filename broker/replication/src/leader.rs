@@ -111,6 +111,8 @@ pub struct Leader {
     safe: Arc<Safe>,
     /// Up to where senders are told of success: what is safe, but for `Settings::copies_for_senders`.
     committed: Arc<Safe>,
+    /// Up to where a number of replicas have the log, for each number that a topic has asked for.
+    copied: OnceLock<Mutex<BTreeMap<usize, Arc<Safe>>>>,
     /// Called with the queues in which new messages have become visible to readers.
     seen: Box<VisibilityCallback>,
     /// The newest connection of each follower.
@@ -175,6 +177,7 @@ impl Leader {
             attendance: Mutex::new(Attendance::new(expected)),
             safe: Arc::default(),
             committed: Arc::default(),
+            copied: OnceLock::new(),
             seen: Box::new(seen),
             connections: Mutex::default(),
             next_connection: AtomicU64::new(0),
@@ -254,6 +257,30 @@ impl Leader {
         self.committed.position() >= end
     }
 
+    /// Resolves when so many replicas have everything before this position, whatever the rule of the group is. The
+    /// master counts as one of them, so the caller waits for its disk separately.
+    pub fn until_copied(&self, end: u64, copies: usize) -> WaitSafe {
+        let all = self.copied.get_or_init(Mutex::default);
+        let copied = all.lock().entry(copies).or_default().clone();
+        self.refresh();
+        copied.until(end)
+    }
+
+    /// The number of brokers in the group, including those that are absent.
+    pub fn replicas(&self) -> usize {
+        let with_slaves = 1 + self.expected_slaves().len();
+        self.ask(|set| {
+            let connected = set.followers().filter(|(_, _, is_connected)| *is_connected).count();
+            let InSync { members, replicas, .. } = set.in_sync();
+            with_slaves.max(1 + connected).max(members.len()).max(*replicas).max(set.required())
+        })
+    }
+
+    /// The number of replicas that have each message whose sender is told of success.
+    pub fn confirming_replicas(&self) -> usize {
+        self.settings.copies_for_senders.unwrap_or_else(|| self.ask(ReplicaSet::required))
+    }
+
     /// What the set of replicas says.
     pub fn ask<T>(&self, question: impl FnOnce(&ReplicaSet) -> T) -> T {
         question(&self.set.lock())
@@ -279,7 +306,16 @@ impl Leader {
         self.confirm(visible);
         self.safe.reach(safe);
         self.committed.reach(committed);
+        if let Some(copied) = self.copied.get() {
+            self.reach_copies(&copied.lock());
+        }
         changed
+    }
+
+    fn reach_copies(&self, copied: &BTreeMap<usize, Arc<Safe>>) {
+        for (copies, position) in copied {
+            position.reach(self.ask(|set| set.copied_by(*copies)));
+        }
     }
 
     /// Whether a controller says who is master.
@@ -444,6 +480,9 @@ impl Leader {
     pub fn end(&self) {
         self.safe.close();
         self.committed.close();
+        if let Some(copied) = self.copied.get() {
+            copied.lock().values().for_each(|position| position.close());
+        }
     }
 
     fn own(&self) -> Progress {

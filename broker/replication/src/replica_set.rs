@@ -301,6 +301,34 @@ impl ReplicaSet {
         all.get(copies.max(1) - 1).copied().unwrap_or(0).min(own)
     }
 
+    /// Up to where `copies - 1` followers have the log. With a controller only members count, because a failover
+    /// elects one of them.
+    pub fn copied_by(&self, copies: usize) -> u64 {
+        let candidates = self.followers.keys().filter(|id| self.can_succeed(**id));
+        let mut ends: Vec<u64> = candidates.map(|id| self.has(*id)).collect();
+        ends.sort_unstable_by(|a, b| b.cmp(a));
+        copies.checked_sub(2).map_or(u64::MAX, |index| ends.get(index).copied().unwrap_or(0))
+    }
+
+    /// The number of replicas that can confirm a new message, the master among them.
+    pub fn in_sync_count(&self, gap_max: u64) -> usize {
+        if !matches!(self.rule, Rule::InSync { .. }) {
+            return self.available(gap_max);
+        }
+        let connected = self.followers.iter().filter(|(_, follower)| follower.connected);
+        1 + connected.filter(|(id, _)| self.can_succeed(**id)).count()
+    }
+
+    /// The number of replicas without which the rule confirms no message.
+    pub fn required(&self) -> usize {
+        match self.rule {
+            Rule::Own => 1,
+            Rule::Copies(copies) => copies,
+            Rule::Available { min, .. } => min,
+            Rule::InSync { min } => min.unwrap_or(self.min),
+        }
+    }
+
     /// Why nothing is taken at the moment: there are `.0` members in sync of at least `.1`.
     pub fn lacks(&self) -> Option<(usize, usize)> {
         match self.rule {
@@ -381,6 +409,10 @@ impl ReplicaSet {
             it.connected && self.own.received.saturating_sub(it.progress.received) <= gap_max
         };
         1 + self.followers.values().filter(is_near).count()
+    }
+
+    fn can_succeed(&self, id: i64) -> bool {
+        !matches!(self.rule, Rule::InSync { .. }) || self.in_sync.members.contains(&id)
     }
 
     /// How many members stay however slow they are.

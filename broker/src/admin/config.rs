@@ -6,7 +6,7 @@ use broker_core::broker::Broker;
 use broker_state::config::{Config, ConfigError};
 use broker_state::error::{failed, invalid};
 use protocol::frame::Command;
-use protocol::header::stats::GetBrokerConfigReply;
+use protocol::header::stats::{CONFIRMING_REPLICAS, GetBrokerConfigReply, REPLICAS, WITH_REPLICAS};
 use protocol::java_properties;
 use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
@@ -23,7 +23,14 @@ pub fn get(context: &Context<'_>) -> Outcome {
     let version = json::write(&config.version, Dialect::Standard);
     let version = String::from_utf8(version).expect("JSON is text");
     let text = java_properties::write(config.pairs());
-    let reply = Command::reply(&GetBrokerConfigReply { version }).with_body(text);
+    let mut reply = Command::reply(&GetBrokerConfigReply { version }).with_body(text);
+    if context.request.fields.get(WITH_REPLICAS).is_some()
+        && let Some(leader) = context.broker.leader.get()
+    {
+        reply.fields = (reply.fields)
+            .with(REPLICAS, leader.replicas().to_string())
+            .with(CONFIRMING_REPLICAS, leader.confirming_replicas().to_string());
+    }
     Ok(remoting::tls::expiry::report(reply))
 }
 

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use protocol::attributes::{MESSAGE_TYPE, QUEUE_TYPE};
+use protocol::attributes::{
+    self, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, QUEUE_TYPE,
+};
 use protocol::body::{DataVersion, LogicQueueMappingItem, TopicConfig, TopicQueueMappingDetail};
 use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
@@ -40,6 +42,8 @@ pub struct Topic {
     /// Of each key only the last message counts.
     pub is_compacted: bool,
     pub retention: Retention,
+    /// `None` if a send has to meet only the conditions of the broker.
+    pub send_limits: Option<SendLimits>,
     /// See [`protocol::internal::is_configuration`].
     pub is_configuration: bool,
     /// A message's priority is its queue.
@@ -48,6 +52,24 @@ pub struct Topic {
     pub mapping: Option<Arc<TopicQueueMappingDetail>>,
     /// The store's queues, looked up once each.
     queues: Box<[OnceLock<QueueRef>]>,
+}
+
+/// The conditions that a topic sets for a send.
+#[derive(Clone, Copy, Debug)]
+pub struct SendLimits {
+    /// The number of replicas that must have a message before it is confirmed.
+    pub copies: usize,
+    pub body_bytes_max: usize,
+}
+
+impl SendLimits {
+    fn of(config: &TopicConfig) -> Option<Self> {
+        let number = |name| usize::try_from(attributes::number(&config.attributes, name)?).ok();
+        let copies = number(MIN_INSYNC_REPLICAS).unwrap_or(1);
+        let body_bytes_max = number(MAX_MESSAGE_BYTES);
+        (copies > 1 || body_bytes_max.is_some())
+            .then(|| Self { copies, body_bytes_max: body_bytes_max.unwrap_or(usize::MAX) })
+    }
 }
 
 impl Topic {
@@ -68,6 +90,7 @@ impl Topic {
             traffic: stats.traffic(&name),
             is_compacted: config.is_compacted(),
             retention: Retention::of(&config.attributes),
+            send_limits: SendLimits::of(&config),
             is_configuration: protocol::internal::is_configuration(&name),
             by_priority: is(&config, MESSAGE_TYPE, "PRIORITY"),
             mapping,
@@ -75,6 +98,12 @@ impl Topic {
             name,
             config,
         }
+    }
+
+    /// The number of replicas that must have a message before it is confirmed, in addition to the rule of the group.
+    #[inline]
+    pub fn copies(&self) -> usize {
+        self.send_limits.map_or(1, |limits| limits.copies)
     }
 
     pub fn queue_count(&self) -> i32 {
@@ -319,6 +348,7 @@ impl Topics {
                 traffic: traffic.clone(),
                 is_compacted: false,
                 retention: Retention::default(),
+                send_limits: None,
                 is_configuration: false,
                 by_priority: false,
                 mapping: None,

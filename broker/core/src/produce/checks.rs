@@ -105,6 +105,18 @@ pub(super) fn has_body(topic: &Topic, body: &[u8]) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Applies the topic's own limit to the body of one message.
+pub(super) fn size_in_topic(topic: &Topic, bytes: usize) -> Result<(), Refusal> {
+    match topic.send_limits.map(|limits| limits.body_bytes_max) {
+        Some(max) if bytes > max => Err(illegal(format!(
+            "the message body for topic {} has {bytes} bytes, over the limit of {max}; send less, or raise the \
+             topic's max.message.bytes",
+            topic.name
+        ))),
+        _ => Ok(()),
+    }
+}
+
 #[inline]
 pub(super) fn size(config: &Config, topic: &str, bytes: usize) -> Result<(), Refusal> {
     let max = config.message_bytes_max;

@@ -27,7 +27,7 @@ use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Outbox, shown};
 use remoting::workers::give_way_in_bulk;
-use store::{Batch, NewMessage};
+use store::{AppendError, Batch, NewMessage};
 
 use super::properties::{SendProperties, separator};
 use super::read_key::queue_of_key;
@@ -38,6 +38,7 @@ use crate::access::permit::takes_super;
 use crate::access::quotas;
 use crate::answer::{Context, committed, later};
 use crate::broker::Broker;
+use crate::commit;
 use crate::discovery::{
     self,
     tally::{Labels, Pending, Producer},
@@ -73,7 +74,7 @@ pub fn load_keys(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
 
 /// Codes 300030 and 300032. The response waits for the disk and the replicas as that of a send does.
 pub fn append(context: &Context<'_>, out: &mut Outbox) {
-    let Stored { mut reply, end, flushes, traced } = match store(context) {
+    let Stored { mut reply, end, flushes, replicas, traced } = match store(context) {
         Ok(stored) => stored,
         Err(Refused(None, refusal)) => return out.now.refuse(context.to, &refusal),
         Err(Refused(Some(index), Refusal { code, remark })) => {
@@ -81,7 +82,11 @@ pub fn append(context: &Context<'_>, out: &mut Outbox) {
             return out.now.answer(context.to, append::refusal(index, refusal));
         }
     };
-    let Some(mut committed) = committed(context.broker, end, flushes) else {
+    let mut committed = committed(context.broker, end, flushes);
+    if replicas > 1 {
+        committed = Some(commit::with_copies(context.broker, committed, end, replicas));
+    }
+    let Some(mut committed) = committed else {
         traced.into_iter().for_each(Steps::finish);
         return out.now.answer(context.to, reply);
     };
@@ -100,12 +105,24 @@ pub fn append(context: &Context<'_>, out: &mut Outbox) {
     });
 }
 
+/// Gives a refusal of APPEND_COPIES a code which says that nothing was stored, and why. The clients of other requests
+/// know only RocketMQ's codes.
+pub(crate) fn with_exact_code(request: &Command<'_>, code: ReplyCode, refusal: Refusal) -> Refusal {
+    if request.code == RequestCode::AppendCopies.to_wire() {
+        Refusal { code, ..refusal }
+    } else {
+        refusal
+    }
+}
+
 /// A group that is in the log.
 struct Stored {
     reply: Command<'static>,
     end: u64,
     /// The group changes the configuration of the event bridge, so the response waits for the disk in either mode.
     flushes: bool,
+    /// The number of replicas that its topics demand.
+    replicas: usize,
     traced: Option<Steps>,
 }
 
@@ -149,8 +166,9 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         suffix: OnceCell::new(),
         is_of_mirror,
     };
-    copies.first().map_or(Ok(()), |it| encoder.check_guard(&it.message))?;
+    let guarded = copies.first().map_or(Ok(None), |it| encoder.check_guard(&it.message))?;
     let (mut batch, pushed, runs) = encoder.encode(&messages, &copies)?;
+    let replicas = demanded_replicas(context, runs.iter().map(|run| &run.0).chain(&guarded))?;
     let key_index = pushed.iter().rposition(|message| message.has_key);
     if condition.is_some() && key_index.is_none() {
         let remark = "the group must contain a message for the topic and key of its condition";
@@ -162,10 +180,7 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         Some(it) => broker.state.compaction.append(&broker.store, &mut batch, it, now_ms)?,
         None => broker.store.append(&mut batch, now_ms),
     };
-    let appended = appended.map_err(|error| {
-        broker.stats.flow.put_failed(&error, batch.len());
-        refused(error)
-    })?;
+    let appended = appended.map_err(|error| not_appended(context, error, &batch))?;
     broker.arrived(&batch);
     if pushed.iter().any(|message| message.kind == MessageType::Delay) {
         broker.timers.arrived();
@@ -190,8 +205,32 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         reply: Command::reply(&AppendGroupReply { key_offset }).with_body(body),
         end: appended.end,
         flushes: messages.iter().any(|message| internal::is_configuration(message.topic)),
+        replicas,
         traced: traces::sent(broker, begun, &batch),
     })
+}
+
+/// The highest number of replicas that one of the topics demands. Fails if fewer are in sync.
+fn demanded_replicas<'a>(
+    context: &Context<'_>,
+    topics: impl Iterator<Item = &'a Arc<Topic>>,
+) -> Result<usize, Refusal> {
+    let limited = topics.filter(|topic| topic.send_limits.is_some());
+    let Some(strictest) = limited.max_by_key(|topic| topic.copies()) else { return Ok(1) };
+    commit::has_copies(context.broker, strictest).map_err(|refusal| {
+        with_exact_code(context.request, ReplyCode::NotEnoughReplicas, refusal)
+    })?;
+    Ok(strictest.copies())
+}
+
+fn not_appended(context: &Context<'_>, error: AppendError, batch: &Batch) -> Refusal {
+    context.broker.stats.flow.put_failed(&error, batch.len());
+    match error {
+        AppendError::DiskFull { .. } => {
+            with_exact_code(context.request, ReplyCode::DiskFull, refused(error))
+        }
+        error => refused(error),
+    }
 }
 
 /// Updates the shared counters of a topic once for each run of its messages.
@@ -349,10 +388,12 @@ impl Encoder<'_> {
         Ok(found)
     }
 
-    /// Applies the [`kafka::Guard`] of a producer's state.
-    fn check_guard(&self, state: &GroupEntry<'_>) -> Result<(), Refusal> {
+    /// Applies the [`kafka::Guard`] of a producer's state. Returns the topic if the group stages a batch for it.
+    fn check_guard(&self, state: &GroupEntry<'_>) -> Result<Option<Arc<Topic>>, Refusal> {
         let guard = properties::get(state.properties, kafka::GUARD_PROPERTY);
-        let Some(guard) = guard.filter(|_| kafka::is_of_kafka(state.topic)) else { return Ok(()) };
+        let Some(guard) = guard.filter(|_| kafka::is_of_kafka(state.topic)) else {
+            return Ok(None);
+        };
         let kafka::Guard { topic: name, queue, id, bytes } =
             serde_json::from_slice(guard).map_err(invalid)?;
         let topic = self.context.broker.topic(&name)?;
@@ -368,7 +409,8 @@ impl Encoder<'_> {
             checks::size(self.config, &name, bytes)?;
         }
         checks::is_open_for(self.context.broker, &name)?;
-        topic.check_leads(checks::queue_id(&topic, queue, 0)?)
+        topic.check_leads(checks::queue_id(&topic, queue, 0)?)?;
+        Ok(bytes.is_some().then_some(topic))
     }
 
     fn push<'m>(
@@ -470,6 +512,9 @@ fn check(
         "a message of a group cannot have EXPECTED_KEY_OFFSET; use the condition of the request"
     } else {
         checks::has_body(topic, message.body)?;
+        if topic.send_limits.is_some() {
+            checks::size_in_topic(topic, message.body.len())?;
+        }
         return checks::size(config, &topic.name, message.body.len());
     };
     Err(illegal(remark.to_owned()))

@@ -1,11 +1,13 @@
 //! Handles READ_KEY: returns the newest message of a key in a compacted topic.
 
+use broker_state::compaction::key_of;
 use broker_state::error::{defect, invalid, unreadable};
 use bytes::Bytes;
 use protocol::attributes::KEY_PARTITIONER;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::send::ReadKey;
+use protocol::kafka::PRODUCERS_PREFIX;
 use protocol::kafka::placement::ANY_QUEUE;
 use protocol::perm;
 use protocol::record::Record;
@@ -17,6 +19,7 @@ use store::QueueRef;
 use crate::access::permit::copy_check;
 use crate::answer::{Context, committed, later, until_kept};
 use crate::broker::Broker;
+use crate::commit::{self, Committed};
 
 /// Code 300031. The read includes messages that the replicas have not confirmed, but the response waits until the
 /// message is committed. Otherwise a failover could give its offset to another message of the same key, and a
@@ -37,7 +40,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         let Ok((record, size)) = Record::decode(&found) else { return Ok(reply) };
         copies.record(&record)?;
         let end = record.physical_offset.cast_unsigned() + size as u64;
-        if let Some(committed) = committed(&broker, end, false) {
+        if let Some(committed) = until_confirmed(&broker, &record, end)? {
             until_kept(committed, true).await.map_err(|refusal| {
                 let remark = "the key's newest message is not yet flushed or replicated; try again";
                 Refusal::new(refusal.code, remark)
@@ -45,6 +48,26 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         }
         Ok(if record.is_tombstone() { reply } else { reply.with_body(found.to_vec()) })
     });
+}
+
+/// What is left to wait for until a record that ends at `end` is as safe as a confirmed send.
+fn until_confirmed(
+    broker: &Broker,
+    record: &Record<'_>,
+    end: u64,
+) -> Result<Option<Committed>, Refusal> {
+    let committed = committed(broker, end, false);
+    if !record.topic.starts_with(PRODUCERS_PREFIX) {
+        return Ok(committed);
+    }
+
+    // A repeated batch is confirmed from this state, whose key is `PRODUCER/TOPIC/PARTITION`.
+    let key = std::str::from_utf8(key_of(record)).unwrap_or_default();
+    let topic = key.split('/').nth(1).and_then(|name| broker.state.topics.made(name));
+    let Some(topic) = topic.filter(|topic| topic.copies() > 1) else { return Ok(committed) };
+    commit::has_copies(broker, &topic)
+        .map_err(|refusal| Refusal { code: ReplyCode::NotEnoughReplicas, ..refusal })?;
+    Ok(Some(commit::with_copies(broker, committed, end, topic.copies())))
 }
 
 /// The record of the key's newest message; empty if there is none.

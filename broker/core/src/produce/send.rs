@@ -64,6 +64,8 @@ pub struct SendBatch {
     made_topic: bool,
     /// One of the pending messages changes the configuration of the event bridge, so the answers wait for the disk.
     flushes: bool,
+    /// The number of replicas that the topics of the pending messages demand. It is the same for all of them.
+    copies: usize,
     /// Unique keys of the pending messages, one after another.
     keys: Vec<u8>,
     last: Option<Last>,
@@ -148,6 +150,7 @@ impl SendBatch {
             has_consumer: false,
             made_topic: false,
             flushes: false,
+            copies: 1,
             keys: Vec::new(),
             last: None,
             waiters: broker.flush_waiters.here(),
@@ -172,7 +175,7 @@ impl SendBatch {
         let send: Send<'_> = request.fields.read()?;
         let config = broker.config.load();
         // Taken out while its message is added, and put back whatever comes of that.
-        let Some(mut last) = self.topic(broker, &config, &send, may_create)? else {
+        let Some(mut last) = self.topic(broker, &config, &send, may_create, out)? else {
             return Ok(Added::NewTopic);
         };
         let producer =
@@ -210,7 +213,11 @@ impl SendBatch {
             self.commit(broker, out);
         }
         checks::size(config, &topic.name, request.body.len())?;
-        if send.batch || request.code == 320 {
+        let is_batch = send.batch || request.code == 320;
+        if topic.send_limits.is_some() {
+            check_limits(broker, topic, send, queue_id, &request.body, is_batch)?;
+        }
+        if is_batch {
             self.add_batch(broker, config, peer, request, send, producer, last, queue_id)?;
         } else {
             self.add_one(broker, config, peer, request, send, producer, last, queue_id, out)?;
@@ -228,6 +235,7 @@ impl SendBatch {
         config: &Config,
         send: &Send<'_>,
         may_create: bool,
+        out: &mut Outbox,
     ) -> Result<Option<Last>, Refusal> {
         let generation = broker.state.topics.generation();
         if let Some(last) = self.last.take()
@@ -238,16 +246,21 @@ impl SendBatch {
         }
         checks::accepts_sends(config)?;
         checks::is_open_for(broker, send.topic)?;
-        let topic = match broker.state.topics.made(send.topic) {
+        let known = broker.state.topics.made(send.topic);
+        let is_new = known.is_none();
+        let topic = match known {
             Some(topic) => topic,
             None if !may_create && template_topic(broker, send, 0).is_some() => return Ok(None),
-            None => {
-                self.made_topic = true;
-                create_topic(broker, send)?
-            }
+            None => create_topic(broker, send)?,
         };
         checks::may_send_to(broker, config, &topic)?;
         checks::is_not_standby(&topic)?;
+        if topic.copies() != self.copies {
+            // The messages of other topics must not wait for the replicas of this one.
+            self.commit_all(broker, out)?;
+            self.copies = topic.copies();
+        }
+        self.made_topic |= is_new;
         // The generation from before the look-up: a change in between is seen by the next message.
         let traffic = Uncounted::default();
         let is_of_users = discovery::is_of_users(&topic.name);
@@ -287,11 +300,7 @@ impl SendBatch {
         let expected = props.expected.filter(|_| last.topic.is_compacted);
         if expected.is_some() {
             // It enters the log alone.
-            self.commit(broker, out);
-            if !self.pending.is_empty() {
-                let remark = "the broker is busy writing earlier messages to disk; try again";
-                return Err(Refusal::new(ReplyCode::SystemBusy, remark));
-            }
+            self.commit_all(broker, out)?;
         }
         let mut added = Vec::new();
         let key_at = self.keys.len();
@@ -495,6 +504,16 @@ impl SendBatch {
         }
     }
 
+    /// Commits the pending messages, so that the next one begins a batch.
+    fn commit_all(&mut self, broker: &Broker, out: &mut Outbox) -> Result<(), Refusal> {
+        self.commit(broker, out);
+        if self.pending.is_empty() {
+            return Ok(());
+        }
+        let remark = "the broker is busy writing earlier messages to disk; try again";
+        Err(Refusal::new(ReplyCode::SystemBusy, remark))
+    }
+
     /// Whether what was collected is to enter the log with the sends of other connections. [`SendBatch::commit`] follows
     /// when these have had their turn.
     pub fn join_others(&mut self, broker: &Broker) -> bool {
@@ -551,7 +570,12 @@ impl SendBatch {
 
     fn answer(&mut self, broker: &Broker, end: u64, traced: Option<Steps>, out: &mut Outbox) {
         let host = broker.store_host;
-        let committed = commit::wait(broker, &self.waiters, end, self.flushes);
+        let mut committed = commit::wait(broker, &self.waiters, end, self.flushes);
+        if self.copies > 1 {
+            committed = Some(commit::with_copies(broker, committed, end, self.copies));
+            // A producer cannot waive what the topic demands.
+            self.pending.iter_mut().for_each(|pending| pending.wait = true);
+        }
         // Who learns that a first message is stored may look for its topic at once.
         let announced = std::mem::take(&mut self.made_topic).then(|| caught_up(broker));
         let mut waiting = Vec::with_capacity(committed.as_ref().map_or(0, |_| self.pending.len()));
@@ -716,6 +740,31 @@ fn condition(
         return Err(illegal(remark));
     };
     Ok(Condition { queue, key: key.to_vec(), expected })
+}
+
+/// Applies the conditions that a topic sets for itself.
+#[cold]
+fn check_limits(
+    broker: &Broker,
+    topic: &Topic,
+    send: &Send<'_>,
+    queue_id: i32,
+    body: &[u8],
+    is_batch: bool,
+) -> Result<(), Refusal> {
+    match checks::size_in_topic(topic, body.len()) {
+        // Clients and proxies form batches by themselves, so the limit is for each message.
+        Err(_) if is_batch => {
+            let outer = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
+            for (index, message) in batch::decode(topic, queue_id, &outer, body)?.iter().enumerate()
+            {
+                let checked = checks::size_in_topic(topic, message.entry.body.len());
+                checked.map_err(|refusal| batch::numbered(index, &refusal))?;
+            }
+        }
+        checked => checked?,
+    }
+    commit::has_copies(broker, topic)
 }
 
 /// What the producer of a delayed message takes it back with.

@@ -35,6 +35,26 @@ fn a_message_is_safe_when_as_many_have_it_as_the_rule_wants() {
 }
 
 #[test]
+fn the_copies_of_a_topic_are_those_that_could_become_the_master() {
+    for (rule, ends, counts) in [
+        (Rule::Own, [u64::MAX, 80, 60, 0], [3, 2]),
+        (Rule::InSync { min: Some(1) }, [u64::MAX, 60, 0, 0], [2, 1]),
+    ] {
+        let mut set = set(rule.clone(), &[1, 3]);
+        set.advanced(at(100));
+        for (id, position) in [(2, 80), (3, 60)] {
+            set.joined(id, at(0), 0);
+            set.acked(id, at(position), 0).unwrap();
+        }
+        let with_all = set.in_sync_count(100);
+
+        set.left(3);
+        assert_eq!([1, 2, 3, 4].map(|copies| set.copied_by(copies)), ends, "{rule:?}");
+        assert_eq!([with_all, set.in_sync_count(100)], counts, "{rule:?}");
+    }
+}
+
+#[test]
 fn only_what_is_on_disk_counts_where_that_was_promised() {
     let mut set =
         ReplicaSet::new(1, Rule::Copies(2), true, Limits::default(), InSync::default(), 0, 0);
