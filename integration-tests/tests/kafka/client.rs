@@ -184,6 +184,17 @@ impl Client {
         count: i32,
         settings: &[(&str, &str)],
     ) -> Answer<()> {
+        self.create_replicated(name, count, -1, settings).map(drop)
+    }
+
+    /// Returns the replication factor of the response.
+    pub(crate) fn create_replicated(
+        &mut self,
+        name: &str,
+        count: i32,
+        replicas: i16,
+        settings: &[(&str, &str)],
+    ) -> Answer<i16> {
         let setting = |(key, value): &(&str, &str)| {
             let setting = create_topics_request::CreatableTopicConfig::default();
             setting.with_name(text(key)).with_value(Some(text(value)))
@@ -191,8 +202,10 @@ impl Client {
         let topic = create_topics_request::CreatableTopic::default().with_name(text(name));
         let topic =
             topic.with_num_partitions(count).with_configs(settings.iter().map(setting).collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-        answer(self.ask(7, &request).topics[0].error_code, ())
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![topic.with_replication_factor(replicas)]);
+        let created = &self.ask(7, &request).topics[0];
+        answer(created.error_code, created.replication_factor)
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Answer<()> {

@@ -21,6 +21,7 @@ mod limits;
 mod records;
 mod replaced;
 mod retirement;
+mod settings;
 mod setup;
 mod topics;
 mod transactions;

@@ -74,7 +74,11 @@ fn a_setting_that_cannot_be_honoured_is_refused() {
     let mut client = site.client();
     retry(|| client.create("t", 1, &[]));
     let wrong = [
-        ("retention.ms", "604800000"),
+        ("flush.messages", "1"),
+        ("flush.ms", "0"),
+        ("message.timestamp.after.max.ms", "3600000"),
+        ("max.decompressed.message.bytes", "1000"),
+        ("remote.storage.enable", "true"),
         ("retention.ms", "x"),
         ("colour", "red"),
         ("cleanup.policy", "no"),
@@ -82,6 +86,15 @@ fn a_setting_that_cannot_be_honoured_is_refused() {
     for (key, value) in wrong {
         assert_eq!(client.create("new", 1, &[(key, value)]), Err(InvalidConfig), "{key}");
         assert_eq!(client.set("t", key, value), Err(InvalidConfig), "{key}");
+    }
+    for (key, value) in [
+        ("delete.retention.ms", "604800000"),
+        ("min.compaction.lag.ms", "604800000"),
+        ("max.compaction.lag.ms", "60000"),
+    ] {
+        let compacted = [("cleanup.policy", "compact"), (key, value)];
+        assert_eq!(client.create("new", 1, &compacted), Err(InvalidConfig), "{key}");
+        assert_eq!(client.set("t", key, value), Ok(()), "{key}");
     }
     assert_eq!(client.set("t", "cleanup.policy", "compact"), Err(InvalidConfig));
     assert_eq!([0, 16_385].map(|it| client.create("new", it, &[])), [Err(InvalidPartitions); 2]);

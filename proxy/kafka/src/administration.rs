@@ -28,26 +28,33 @@ use remoting::clock;
 
 use crate::configs::{self, limited};
 use crate::context::Context;
-use crate::settings::{Defaults, Settings};
+use crate::settings::Settings;
+use crate::settings::brokers::Brokers;
+use crate::topic_changes::Definition;
 use crate::{list_offsets, topic_changes};
 
 pub(crate) struct CreateTopics {
-    /// The name, the number of partitions or -1, and the settings of each topic.
-    topics: Vec<(String, i32, Settings)>,
+    topics: Vec<Definition>,
     dry_run: bool,
 }
 
 impl Decode for CreateTopics {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let topics = reader.structs(|it| {
-            let (name, count, _replicas) = (it.string()?, it.i32()?, it.i16()?);
-            let assigned = it.structs(|it| it.skip(4).and_then(|()| it.array(Reader::i32)))?.len();
+            let (name, count, factor) = (it.string()?, it.i32()?, it.i16()?);
+            // The ids in an assignment are those of proxies, so only their number has a meaning.
+            let assigned =
+                it.structs(|it| it.skip(4).and_then(|()| Ok(it.array(Reader::i32)?.len())))?;
             let settings = it.structs(|it| Ok((it.string()?, it.string()?.trim().to_owned())))?;
-            Ok((
+            Ok(Definition {
                 name,
-                if assigned > 0 { assigned as i32 } else { count },
-                Settings::from_iter(settings),
-            ))
+                partitions: if assigned.is_empty() { count } else { assigned.len() as i32 },
+                replicas: assigned
+                    .iter()
+                    .max()
+                    .map_or_else(|| factor.into(), |count| *count as i64),
+                settings: Settings::from_iter(settings),
+            })
         })?;
         let (_timeout_ms, dry_run) = (reader.i32()?, version >= 1 && reader.bool()?);
         Ok(Self { topics: limited(topics)?, dry_run })
@@ -59,15 +66,16 @@ pub(crate) async fn create_topics(
     request: CreateTopics,
 ) -> CreateTopicsResponse {
     let (server, mut response) = (&context.server, CreateTopicsResponse::default());
-    let defaults = Defaults::read(server).await;
-    for (name, count, settings) in request.topics {
-        let count = if count == -1 { server.config.partitions } else { count };
+    let brokers = Brokers::read(server).await;
+    for mut definition in request.topics {
+        if definition.partitions == -1 {
+            definition.partitions = server.config.partitions;
+        }
+        let name = definition.name.clone();
         let creating = async {
             context.authorize(Kind::Topic, &names::stored(&name)?.0, &[Action::Create]).await?;
-            let defaults = defaults.as_ref().map_err(Refusal::clone)?;
-            topic_changes::create(server, defaults, &name, count, &settings, request.dry_run)
-                .await?;
-            Ok(configs::of_topic(defaults, &settings, &Settings::new()))
+            let brokers = brokers.as_ref().map_err(Refusal::clone)?;
+            topic_changes::create(server, brokers, &definition, request.dry_run).await
         };
         let created = Box::pin(creating).await;
         if !request.dry_run {
@@ -77,13 +85,14 @@ pub(crate) async fn create_topics(
             .with_name(text(&name).into())
             .with_error_code(context.code(&created))
             .with_error_message(message(&created));
-        if let Ok(entries) = created {
-            let entries = entries.into_iter().map(|it| {
+        if let Ok(applied) = created {
+            let entries = configs::of_topic(&applied).into_iter().map(|it| {
                 let entry = CreatableTopicConfigs::default().with_name(it.name);
                 entry.with_value(it.value).with_config_source(it.config_source)
             });
             result.configs = Some(entries.collect());
-            (result.num_partitions, result.replication_factor) = (count, 1);
+            result.num_partitions = definition.partitions;
+            result.replication_factor = applied.replicas() as i16;
             if !request.dry_run
                 && let Some(record) = server.topics.loader.record(&stored_topic(&name)).0
             {

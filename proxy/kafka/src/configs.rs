@@ -13,10 +13,14 @@ use kafka_protocol::messages::{
     alter_configs_response, incremental_alter_configs_response,
 };
 use kafka_wire::Reader;
+use protocol::body::TopicConfig;
 use protocol::kafka::stored_topic;
 
 use crate::context::{Context, DESCRIBE};
-use crate::settings::{self, Defaults, KEYS, POLICY, Settings, Values};
+use crate::settings::applied::Applied;
+use crate::settings::brokers::Brokers;
+use crate::settings::update::Update;
+use crate::settings::{self, KEYS, POLICY, Settings, Values};
 use crate::topic_changes;
 
 /// The limit for the topics in a request of administration.
@@ -52,10 +56,10 @@ impl Decode for Describe {
 }
 
 pub(crate) async fn describe(context: &Context, request: Describe) -> DescribeConfigsResponse {
-    let defaults = &Defaults::read(&context.server).await;
+    let brokers = &Brokers::read(&context.server).await;
     let results = concurrently(request.0, |(kind, name, keys)| async move {
-        let found = match defaults {
-            Ok(defaults) => entries(context, defaults, kind, &name).await,
+        let found = match brokers {
+            Ok(brokers) => entries(context, brokers, kind, &name).await,
             Err(refusal) => Err(refusal.clone()),
         };
         let is_wanted = |it: &Entry| keys.is_empty() || keys.iter().any(|key| *key == *it.name);
@@ -71,7 +75,7 @@ pub(crate) async fn describe(context: &Context, request: Describe) -> DescribeCo
 
 async fn entries(
     context: &Context,
-    defaults: &Defaults,
+    brokers: &Brokers,
     kind: i8,
     name: &str,
 ) -> Result<Vec<Entry>, Refusal> {
@@ -81,7 +85,9 @@ async fn entries(
             // The attributes are unknown while none of its brokers is available.
             topic.queue(0)?;
         }
-        return Ok(of_topic(defaults, &settings::given(&topic), &topic.config.attributes));
+        let groups = brokers
+            .of_topic(|group| topic.partitions.iter().any(|part| part.queue.broker == group));
+        return Ok(of_topic(&Applied::new(groups, &topic.settings, &topic.config)));
     }
     let config = &context.server.config;
     context.authorize(Kind::Cluster, &config.cluster, &[Action::Get]).await?;
@@ -91,10 +97,12 @@ async fn entries(
             "only topics and brokers have settings",
         ));
     }
-    let (of, number) = (|key| defaults.of(key, &Settings::new()), Values::From(0));
+    let defaults = Applied::new(brokers.groups.clone(), &Settings::new(), &TopicConfig::default());
+    let of = |key| defaults.value(key);
+    let number = Values::From(0);
     let all = [
-        ("auto.create.topics.enable", Values::Flag, defaults.creates_topics.to_string()),
-        ("default.replication.factor", number, "1".to_owned()),
+        ("auto.create.topics.enable", Values::Flag, brokers.creates_topics.to_string()),
+        ("default.replication.factor", number, defaults.replicas().to_string()),
         ("delete.topic.enable", Values::Flag, "true".to_owned()),
         ("log.cleanup.policy", Values::List, of(POLICY)),
         ("log.message.timestamp.type", Values::OneOf(&[]), of("message.timestamp.type")),
@@ -109,10 +117,10 @@ async fn entries(
     Ok(if name.is_empty() { Vec::new() } else { all.into() })
 }
 
-pub(crate) fn of_topic(defaults: &Defaults, given: &Settings, attributes: &Settings) -> Vec<Entry> {
-    let entries = KEYS.iter().map(|&(key, values, _)| match given.get(key) {
-        Some(value) => entry(key, values, value.clone(), FROM_TOPIC),
-        None => entry(key, values, defaults.of(key, attributes), FROM_DEFAULT),
+pub(crate) fn of_topic(applied: &Applied) -> Vec<Entry> {
+    let entries = KEYS.iter().map(|&(key, values, _)| {
+        let source = if applied.is_given(key) { FROM_TOPIC } else { FROM_DEFAULT };
+        entry(key, values, applied.value(key), source)
     });
     entries.collect()
 }
@@ -179,8 +187,13 @@ async fn change(
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     }
     names::check_writable(name)?;
-    let edit =
-        |old| edits.iter().try_fold(if is_incremental { old } else { Settings::new() }, apply);
+    let edit = |old| {
+        if !is_incremental {
+            return edits.iter().try_fold(Settings::new(), apply).map(Update::whole);
+        }
+        let settings = edits.iter().try_fold(old, apply)?;
+        Ok(Update { settings, keys: edits.iter().map(|(key, ..)| key.clone()).collect() })
+    };
     let changed = match context.current_topic(name, &[Action::Update]).await {
         Ok(topic) => topic_changes::configure(&context.server, &topic, &edit, dry_run).await,
         Err(refusal) => Err(refusal),

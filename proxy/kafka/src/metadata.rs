@@ -23,8 +23,10 @@ use protocol::kafka::{stored_group, stored_topic};
 
 use crate::context::{Context, DESCRIBE};
 use crate::nodes::{self, Node};
-use crate::settings::{Defaults, Settings};
+use crate::settings::Settings;
+use crate::settings::brokers::Brokers;
 use crate::topic_changes;
+use crate::topic_changes::Definition;
 
 /// The numbers of Kafka's operations, with the actions that permit them.
 const TOPIC_OPERATIONS: &[(i32, &[Action])] = &[
@@ -149,12 +151,14 @@ async fn find(context: &Context, name: &str, may_create: bool) -> Found {
     if context.authorize(Kind::Topic, &stored, &[Action::Create, Action::Pub]).await.is_err() {
         return found;
     }
-    let defaults = Defaults::read(server).await?;
-    if !defaults.creates_topics {
+    let brokers = Brokers::read(server).await?;
+    if !brokers.creates_topics {
         return found;
     }
-    let (partitions, settings) = (server.config.partitions, Settings::new());
-    match topic_changes::create(server, &defaults, name, partitions, &settings, false).await {
+    let partitions = server.config.partitions;
+    let definition =
+        Definition { name: name.to_owned(), partitions, replicas: -1, settings: Settings::new() };
+    match topic_changes::create(server, &brokers, &definition, false).await {
         Err(it) if it.code == ResponseError::TopicAlreadyExists => {}
         created => {
             context.audit("CreateTopics", &format!("topic={stored}"), &created);

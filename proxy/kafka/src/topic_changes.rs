@@ -6,7 +6,7 @@ use std::time::Duration;
 use admin::cluster::Master;
 use admin::hazard::{Hazard, Severity};
 use admin::static_topics::mappings::Mappings;
-use admin::topics::QUEUES;
+use admin::topics::{QUEUES, TopicSpec};
 use admin::update::put_topic;
 use futures_util::future::BoxFuture;
 use kafka_core::error::Refusal;
@@ -21,7 +21,10 @@ use remoting::clock;
 use worker::PutError;
 
 use crate::server::Server;
-use crate::settings::{self, Defaults, Settings, has_policy};
+use crate::settings::applied::Applied;
+use crate::settings::brokers::{Brokers, Group};
+use crate::settings::update::Update;
+use crate::settings::{self, Settings, has_policy};
 use crate::topics::loader::require_masters;
 
 /// The time after which the lease of a failed proxy ends. A change may take half of it.
@@ -30,30 +33,31 @@ const LEASE: Duration = Duration::from_secs(60);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(25);
 
-type Change<'a> = BoxFuture<'a, Result<(), Refusal>>;
+type Change<'a, T> = BoxFuture<'a, Result<T, Refusal>>;
+
+/// A topic that a client asks for.
+pub(crate) struct Definition {
+    pub(crate) name: String,
+    pub(crate) partitions: i32,
+    /// The replication factor, or -1 for that of the broker group.
+    pub(crate) replicas: i64,
+    pub(crate) settings: Settings,
+}
 
 pub(crate) async fn create(
     server: &Server,
-    defaults: &Defaults,
-    name: &str,
-    partitions: i32,
-    settings: &Settings,
+    brokers: &Brokers,
+    definition: &Definition,
     dry_run: bool,
-) -> Result<(), Refusal> {
+) -> Result<Applied, Refusal> {
+    let Definition { name, partitions, replicas, settings } = definition;
     names::check_writable(name)?;
-    check_count(partitions)?;
+    check_count(*partitions)?;
+    settings.iter().try_for_each(|(key, value)| settings::check(key, value))?;
     let (stored, loader) = (&names::stored(name)?.0, &server.topics.loader);
-    let id = rand::random::<u128>();
-    let mut attributes = defaults.attributes(settings, &Settings::new())?;
-    let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
-    set(KAFKA_ID, &format!("{id:032x}"));
-    if has_policy(settings, "compact") {
-        set(CLEANUP_POLICY, "COMPACTION");
-        set(KEY_PARTITIONER, "murmur2");
-    }
-    // Unlike the id, the name survives an export and a backup, and with it the placement of keys.
-    set(KAFKA_NAME, name);
+
     let change = async move {
+        // This answer comes first, because applications repeat their definitions at each start.
         if loader.load(name).await?.is_some() {
             let message = format!("Topic '{name}' already exists.");
             return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
@@ -61,38 +65,95 @@ pub(crate) async fn create(
         // A group without a master may have an ordinary topic of this name, whose messages a new topic would hide.
         require_masters(&loader.groups().await?)?;
         loader.check_owner(stored).await?;
-        let home = emptiest(server, stored).await?;
-        if dry_run {
-            return Ok(());
-        }
+
+        let update = Update::whole(settings.clone()).fitted_to(brokers);
+        let replicas = if brokers.is_single { 1 } else { *replicas };
+        let check =
+            |group: &Group| group.check_replicas(replicas).and_then(|()| update.check(group));
+        let (home, group) = first_fit(by_load(server, stored).await?, brokers, check)?;
+
+        let id = rand::random::<u128>();
+        let mut config = TopicConfig { topic_name: stored.clone(), ..TopicConfig::default() };
+        config.attributes = update.attributes(group, &Settings::new(), &config);
+        add_identity(&mut config.attributes, definition, id);
+        let groups = vec![group.clone()];
         let record = TopicRecord {
             id: format!("{id:032x}"),
-            name: name.to_owned(),
-            settings: settings.clone(),
+            name: name.clone(),
+            settings: update.record(&groups, &Settings::new()),
             earlier: Vec::new(),
-            partitions: (0..partitions).map(|queue| (home.name.clone(), queue)).collect(),
+            partitions: (0..*partitions).map(|queue| (home.name.clone(), queue)).collect(),
             former: loader.predecessor(stored),
         };
-        loader.save(stored, Some(&record), loader.record(stored).1).await?;
-        let mut config =
-            TopicConfig { topic_name: stored.clone(), attributes, ..TopicConfig::default() };
-        if config.is_compacted() {
-            // A retirement moves a compacted topic as a whole, which it cannot do with a static one.
-            (config.read_queue_nums, config.write_queue_nums) = (partitions, partitions);
-            config.attributes = edits(&Settings::new(), &config.attributes);
-            put_topic(server.admin.cluster(), &home.address, &config).await?;
-        } else {
-            let mut mappings = Mappings::read(server.admin.cluster(), stored).await?;
-            mappings.layout.template = config;
-            add_queues(mappings, partitions, BTreeSet::from([home.name])).await?;
+        let applied = Applied::new(groups, &record.settings, &config);
+        if dry_run {
+            return Ok(applied);
         }
-        settle(server, name, |it| it.is_some_and(|it| it.id == id && is_online(it))).await
+
+        loader.save(stored, Some(&record), loader.record(stored).1).await?;
+        place(server, home, config, *partitions).await?;
+        settle(server, name, |it| it.is_some_and(|it| it.id == id && is_online(it))).await?;
+        Ok(applied)
     };
     exclusively(server, stored, dry_run, Box::pin(change)).await
 }
 
-/// The master in service with the fewest queues. Fails if any master has a topic with this name.
-async fn emptiest(server: &Server, stored: &str) -> Result<Master, Refusal> {
+/// Adds the attributes that never change.
+fn add_identity(attributes: &mut Settings, definition: &Definition, id: u128) {
+    let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
+    set(KAFKA_ID, &format!("{id:032x}"));
+    if has_policy(&definition.settings, "compact") {
+        set(CLEANUP_POLICY, "COMPACTION");
+        set(KEY_PARTITIONER, "murmur2");
+    }
+    // Unlike the id, the name survives an export and a backup, and with it the placement of keys.
+    set(KAFKA_NAME, &definition.name);
+}
+
+/// Creates the queues of a new topic.
+async fn place(
+    server: &Server,
+    home: Master,
+    mut config: TopicConfig,
+    partitions: i32,
+) -> Result<(), Refusal> {
+    if config.is_compacted() {
+        // A retirement moves a compacted topic as a whole, which it cannot do with a static one.
+        (config.read_queue_nums, config.write_queue_nums) = (partitions, partitions);
+        config.attributes = edits(&Settings::new(), &config.attributes);
+        put_topic(server.admin.cluster(), &home.address, &config).await?;
+        return Ok(());
+    }
+    let mut mappings = Mappings::read(server.admin.cluster(), &config.topic_name).await?;
+    mappings.layout.template = config;
+    add_queues(mappings, partitions, BTreeSet::from([home.name])).await
+}
+
+/// The first master whose group passes the check, or else the first refusal.
+fn first_fit(
+    masters: Vec<Master>,
+    brokers: &Brokers,
+    check: impl Fn(&Group) -> Result<(), Refusal>,
+) -> Result<(Master, &Group), Refusal> {
+    let mut first_refusal = None;
+    for master in masters {
+        let group = brokers.groups.iter().find(|group| group.name == master.name);
+        let group = group.ok_or_else(|| {
+            Refusal::unavailable(format!(
+                "the broker group {} has just started; try again",
+                master.name
+            ))
+        })?;
+        match check(group) {
+            Ok(()) => return Ok((master, group)),
+            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
+        }
+    }
+    Err(first_refusal.unwrap_or_else(|| Refusal::unavailable("no broker group has a master")))
+}
+
+/// The masters, beginning with the one in service that has the fewest queues. Fails if any has a topic with this name.
+async fn by_load(server: &Server, stored: &str) -> Result<Vec<Master>, Refusal> {
     let (cluster, mut ranked) = (server.admin.cluster(), Vec::new());
     for master in cluster.masters().await? {
         let topics = cluster.topic_configs(&master.address).await?.topic_config_table;
@@ -107,8 +168,8 @@ async fn emptiest(server: &Server, stored: &str) -> Result<Master, Refusal> {
         let queues: i64 = of_users.map(|it| i64::from(it.write_queue_nums)).sum();
         ranked.push(((is_drained, queues), master));
     }
-    let first = ranked.into_iter().min_by_key(|it| it.0);
-    first.map(|it| it.1).ok_or_else(|| Refusal::unavailable("no broker group has a master"))
+    ranked.sort_by_key(|(load, _)| *load);
+    Ok(ranked.into_iter().map(|(_, master)| master).collect())
 }
 
 async fn add_queues(
@@ -162,11 +223,11 @@ pub(crate) async fn grow(
     exclusively(server, name, dry_run, Box::pin(change)).await
 }
 
-/// Replaces the settings of a topic by the result of `edit`, which gets the current ones.
+/// Changes the settings of a topic by the result of `edit`, which gets the current ones.
 pub(crate) async fn configure(
     server: &Server,
     Topic { name: stored, kafka_name: name, .. }: &Topic,
-    edit: &(dyn Fn(Settings) -> Result<Settings, Refusal> + Sync),
+    edit: &(dyn Fn(Settings) -> Result<Update, Refusal> + Sync),
     dry_run: bool,
 ) -> Result<(), Refusal> {
     let loader = &server.topics.loader;
@@ -176,31 +237,65 @@ pub(crate) async fn configure(
         if !(topic.config.is_compacted() && is_online(&topic)) {
             require_masters(&loader.groups().await?)?;
         }
-        let (settings, defaults) = (edit(settings::given(&topic))?, Defaults::read(server).await?);
-        if has_policy(&settings, "compact") != topic.config.is_compacted() {
+        let brokers = Brokers::read(server).await?;
+        let update = edit(Update::base(&topic.settings, &topic.config))?.fitted_to(&brokers);
+        if has_policy(&update.settings, "compact") != topic.config.is_compacted() {
             return Err(settings::invalid(
                 "`cleanup.policy` cannot gain or lose `compact`; create a new topic",
             ));
         }
-        for found in loader.configs(stored, &loader.route(stored).await?).await {
+
+        // No group changes before all have passed the checks.
+        let route = loader.route(stored).await?;
+        let configs = loader.configs(stored, &route).await;
+        let mut changes = Vec::new();
+        for (holder, found) in route.readable_first().zip(configs) {
             let Some((address, config)) = found? else { continue };
-            let wanted = defaults.attributes(&settings, &config.attributes)?;
-            let attributes = edits(&config.attributes, &wanted);
-            if !attributes.is_empty() && !dry_run {
-                put_topic(server.admin.cluster(), &address, &TopicConfig { attributes, ..config })
-                    .await?;
+            let group = brokers.groups.iter().find(|group| group.name == holder.broker);
+            let group = group.ok_or_else(|| {
+                Refusal::unavailable(format!("the broker group {} has no master", holder.broker))
+            })?;
+            update.check(group)?;
+            let attributes =
+                edits(&config.attributes, &update.attributes(group, &topic.settings, &config));
+            if !attributes.is_empty() {
+                changes.push((address, TopicConfig { attributes, ..config }));
             }
+        }
+        if let Some((_, config)) = changes.first() {
+            Box::pin(check_archives(server, config)).await?;
         }
         if dry_run {
             return Ok(());
         }
+
+        for (address, config) in &changes {
+            put_topic(server.admin.cluster(), address, config).await?;
+        }
         let (record, revision) = loader.record(stored);
-        let record =
-            TopicRecord { settings, ..record.ok_or_else(|| Refusal::unknown_topic(name))? };
+        let mut record = record.ok_or_else(|| Refusal::unknown_topic(name))?;
+        let groups = brokers.of_topic(|group| route.holder(group).is_some());
+        record.settings = update.record(&groups, &record.settings);
         loader.save(stored, Some(&record), revision).await?;
         settle(server, name, |it| it.is_some_and(|it| it.settings == record.settings)).await
     };
     exclusively(server, stored, dry_run, Box::pin(change)).await
+}
+
+/// Refuses a retention that would delete the events of an archive. The attributes of `change` have signs.
+async fn check_archives(server: &Server, change: &TopicConfig) -> Result<(), Refusal> {
+    let unsigned =
+        change.attributes.iter().map(|(key, value)| (key[1..].to_owned(), value.clone()));
+    let attributes = Vec::from_iter(unsigned.filter(|(key, _)| key.starts_with("retention.")));
+    if attributes.is_empty() {
+        return Ok(());
+    }
+
+    let name = &change.topic_name;
+    let spec = TopicSpec { name: name.clone(), attributes, ..TopicSpec::default() };
+    let mut hazards = server.admin.plan_update_topic(&spec).await?.hazards;
+    hazards.retain(|hazard| matches!(hazard, Hazard::ShortenedArchives { .. }));
+    check_hazards(&hazards, &format!("ferromq topic update {name}"))
 }
 
 pub(crate) async fn delete(server: &Server, topic: &Topic) -> Result<(), Refusal> {
@@ -226,12 +321,12 @@ pub(crate) fn check_hazards(hazards: &[Hazard], command: &str) -> Result<(), Ref
 }
 
 /// Runs a change under a lease. Otherwise two proxies could create one topic on different broker groups.
-async fn exclusively(
+async fn exclusively<T>(
     server: &Server,
     stored: &str,
     dry_run: bool,
-    change: Change<'_>,
-) -> Result<(), Refusal> {
+    change: Change<'_, T>,
+) -> Result<T, Refusal> {
     if dry_run {
         return change.await;
     }

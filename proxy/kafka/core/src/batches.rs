@@ -26,7 +26,7 @@ pub(crate) fn only_batch(
     mut bytes: Bytes,
     is_transactional: bool,
 ) -> Result<Batch, Refusal> {
-    if let Some(max) = topic.setting("max.message.bytes").and_then(|it| it.parse().ok()) {
+    if let Some(max) = topic.batch_bytes_max() {
         check_size("bytes of the batch (max.message.bytes)", bytes.len(), max)?;
     }
     check_size("bytes of the batch", bytes.len(), BATCH_BYTES_MAX)?;

@@ -216,6 +216,12 @@ fn failure(context: &Context, topic: &Topic, queue: &Queue, error: AppendError) 
         AppendError::Failed(it) if it.has_code(ReplyCode::MessageIllegal) => {
             invalid(Refusal::from(it).message)
         }
+        AppendError::Failed(failed) if failed.has_code(ReplyCode::NotEnoughReplicas) => {
+            Refusal { code: ResponseError::NotEnoughReplicas, ..failed.into() }
+        }
+        AppendError::Failed(failed) if failed.has_code(ReplyCode::DiskFull) => {
+            Refusal { code: ResponseError::KafkaStorageError, ..failed.into() }
+        }
         _ => {
             context.server.topic_cache.doubt(&topic.kafka_name);
             error.into()

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use backend::route::Route;
 use kafka_protocol::error::ResponseError;
+use protocol::attributes::{self, MAX_MESSAGE_BYTES};
 use protocol::body::TopicConfig;
 use protocol::kafka::{EarlierQueue, TopicRecord};
 use worker::Queue;
@@ -128,6 +129,12 @@ impl Topic {
 
     pub fn setting(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str)
+    }
+
+    /// The topic's limit for a batch as it was sent. Only the record has it if an earlier release has set it.
+    pub(crate) fn batch_bytes_max(&self) -> Option<usize> {
+        let limit = |of| attributes::number(of, MAX_MESSAGE_BYTES);
+        limit(&self.config.attributes).or_else(|| limit(&self.settings))?.try_into().ok()
     }
 
     pub fn has_append_time(&self) -> bool {

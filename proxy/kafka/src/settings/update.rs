@@ -1,0 +1,126 @@
+//! A request's change of settings, and the attributes and the record that result from it.
+
+use admin::topics::kafka_settings::{self, LAG, RETENTION, is_unlimited};
+use kafka_core::error::Refusal;
+use protocol::attributes::{
+    COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS,
+    RESERVE_TIME, RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED, number,
+};
+use protocol::body::TopicConfig;
+use protocol::retention::{Retention, Time};
+
+use super::brokers::{Brokers, Group};
+use super::{KEYS, POLICY, Settings, has_policy};
+
+/// Only the keys that a request names are checked and applied. A limit that an earlier release has only stored thus
+/// stays without effect when another setting changes.
+#[derive(Debug, Clone)]
+pub(crate) struct Update {
+    /// All settings of the topic after the change.
+    pub(crate) settings: Settings,
+    /// The keys that the request sets or deletes.
+    pub(crate) keys: Vec<String>,
+}
+
+impl Update {
+    /// An update that resets all other settings.
+    pub(crate) fn whole(settings: Settings) -> Self {
+        Self { settings, keys: KEYS.iter().map(|(key, ..)| (*key).to_owned()).collect() }
+    }
+
+    /// The settings from which an incremental update starts.
+    pub(crate) fn base(recorded: &Settings, config: &TopicConfig) -> Settings {
+        let mut settings = kafka_settings::given(recorded, config);
+        // The time of a compacted topic takes effect when its policy gains `delete`.
+        if let Some(time_ms) = recorded.get(RETENTION).filter(|_| config.is_compacted()) {
+            settings.entry(RETENTION.to_owned()).or_insert_with(|| time_ms.clone());
+        }
+        settings
+    }
+
+    /// Lowers the demand for replicas to one if the cluster is a single broker.
+    pub(crate) fn fitted_to(mut self, brokers: &Brokers) -> Self {
+        if brokers.is_single
+            && let Some(replicas) = self.settings.get_mut(MIN_INSYNC_REPLICAS)
+        {
+            "1".clone_into(replicas);
+        }
+        self
+    }
+
+    pub(crate) fn check(&self, group: &Group) -> Result<(), Refusal> {
+        self.keys.iter().try_for_each(|key| group.check(key, &self.settings))
+    }
+
+    /// The attributes that a topic needs on a group where it has the configuration `current`.
+    pub(crate) fn attributes(
+        &self,
+        group: &Group,
+        recorded: &Settings,
+        current: &TopicConfig,
+    ) -> Settings {
+        let mut all = current.attributes.clone();
+        let has_attributes = group.replicas.is_some();
+        let is_compacted = has_policy(&self.settings, "compact");
+
+        for key in &self.keys {
+            let value = self.settings.get(key).cloned();
+            match key.as_str() {
+                LAG if is_compacted => put(&mut all, COMPACTION_LAG_MS, value),
+                POLICY | RETENTION if is_compacted => {
+                    let expires =
+                        has_policy(&self.settings, "delete") && !is_unlimited(&self.settings);
+                    let time_ms = number(&self.settings, RETENTION).unwrap_or(group.retention_ms);
+                    put(&mut all, COMPACTION_RETENTION_MS, expires.then(|| time_ms.to_string()));
+                }
+                RETENTION => {
+                    if is_reserve_time_of_kafka(recorded, current) {
+                        all.remove(RESERVE_TIME);
+                    }
+                    let is_unlimited = is_unlimited(&self.settings);
+                    let time_ms = if is_unlimited { Some("-1".to_owned()) } else { value };
+                    put(&mut all, RETENTION_MS, time_ms.filter(|_| has_attributes));
+                    let flag = (is_unlimited && !has_attributes).then(|| "true".to_owned());
+                    put(&mut all, RETENTION_UNLIMITED, flag);
+                }
+                RETENTION_BYTES if has_attributes && !is_compacted => put(&mut all, key, value),
+                MIN_INSYNC_REPLICAS if has_attributes => put(&mut all, key, value),
+                MAX_MESSAGE_BYTES if has_attributes => {
+                    let bytes = number(&self.settings, key).map(|bytes| bytes.min(i32::MAX.into()));
+                    put(&mut all, key, bytes.map(|bytes| bytes.to_string()));
+                }
+                _ => {}
+            }
+        }
+        all
+    }
+
+    /// The settings for the record of a topic on these groups, which had `recorded`.
+    pub(crate) fn record(&self, groups: &[Group], recorded: &Settings) -> Settings {
+        let mut all = recorded.clone();
+        for key in &self.keys {
+            let is_recorded = match key.as_str() {
+                RETENTION => has_policy(&self.settings, "compact") || is_unlimited(&self.settings),
+                RETENTION_BYTES | MIN_INSYNC_REPLICAS => false,
+                // Proxies can enforce it without the brokers.
+                MAX_MESSAGE_BYTES => groups.iter().any(|group| group.replicas.is_none()),
+                _ => true,
+            };
+            put(&mut all, key, self.settings.get(key).filter(|_| is_recorded).cloned());
+        }
+        all
+    }
+}
+
+/// Whether an earlier release has turned the topic's `retention.ms` into its `reserve.time`.
+fn is_reserve_time_of_kafka(recorded: &Settings, config: &TopicConfig) -> bool {
+    matches!(Retention::of(&config.attributes).time, Time::AtLeast(_))
+        && kafka_settings::given(recorded, config).contains_key(RETENTION)
+}
+
+fn put(all: &mut Settings, key: &str, value: Option<String>) {
+    match value {
+        Some(value) => all.insert(key.to_owned(), value),
+        None => all.remove(key),
+    };
+}
