@@ -35,7 +35,10 @@ pub fn purge(context: &Context<'_>) -> Outcome {
         let [all, kept] = store.backlog(queue, [0, offset]);
         messages += all.messages - kept.messages;
         // Groups move first, so that the purge is not reported as a loss of unread messages by retention.
-        for group in groups.iter().filter(|_| !keeps_offsets) {
+        // The offsets of flows mark their finished work, so a flow must find the gap.
+        for group in
+            groups.iter().filter(|group| !keeps_offsets && *group != protocol::flows::GROUP)
+        {
             let progress = Progress { broker, topic: &known, queue_id, group };
             if progress.committed().is_some_and(|committed| committed < offset) {
                 events.extend(progress.events(offset));

@@ -5,7 +5,7 @@ use std::io;
 use broker_core::answer::{Context, Outcome};
 use broker_state::error::unreadable;
 use protocol::frame::Command;
-use protocol::header::topic::{GetTopicSize, GetTopicSizeReply};
+use protocol::header::topic::{GetTopicSizeReply, GetWorkSize, GetWorkSizeReply};
 use store::{QueueRef, Store};
 
 /// The number of queue entries that one request reads. The size of a larger topic is estimated.
@@ -14,8 +14,13 @@ const ENTRIES_MAX: i64 = 1 << 18;
 const PLACES: i64 = 16;
 
 pub fn size(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.header::<GetTopicSize>()?);
+    let (broker, request) = (context.broker, context.header::<GetWorkSize>()?);
     let (topic, store) = (broker.topic(&request.topic)?, &broker.store);
+    if request.work {
+        let bytes = crate::work::bytes(broker, &topic).map_err(unreadable)?;
+        return Ok(Command::reply(&GetWorkSizeReply { work_bytes: Some(bytes.cast_signed()) }));
+    }
+
     let queues = Vec::from_iter(store.queues_of(&topic.name).into_iter().map(|(_, queue)| queue));
     let mut reply = measure(store, &queues, ENTRIES_MAX).map_err(unreadable)?;
     // A compacted topic also has messages whose log files are deleted.

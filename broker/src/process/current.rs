@@ -79,11 +79,12 @@ impl Owner for CurrentBroker {
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
         // The role may end while the store looks for what has expired. The default time could be the shorter one.
         let Some(broker) = self.broker() else { return Some(i64::MAX) };
-        let retention = broker.state.topics.made(topic)?.retention;
+        let topic = broker.state.topics.made(topic)?;
+        let retention = topic.retention;
         match retention.time {
             _ if retention.is_until_purged() => Some(i64::MAX),
             Time::AtLeast(time_ms) => Some(time_ms),
-            _ => None,
+            _ => crate::work::marking_group(&broker, &topic).map(|_| i64::MAX),
         }
     }
 

@@ -188,6 +188,7 @@ fn is_bookmark(group: &str) -> bool {
         || group.starts_with("FLOW_REDRIVE_")
         || protocol::mirrors::is_of_mirrors(group)
         || group == protocol::kafka::GROUP
+        || group == flows::GROUP
         || group.strip_prefix("FLOW_GROUP_").is_some_and(is_private)
 }
 
