@@ -17,6 +17,8 @@ pub struct Options {
     pub copies: Copies,
     /// The limit on the state of this flow in one proxy.
     pub state_bytes_max: u64,
+    /// The limit on the events that the flow has read, and that wait for a stateful step or a target.
+    pub backlog_bytes_max: u64,
     /// How far the watermark of a queue stays behind its newest event time, unless a side of a join sets that.
     pub lateness_ms: i64,
     /// How long a queue must be silent before it stops holding back the watermark.
@@ -60,12 +62,15 @@ impl Options {
             [("auto", Copies::Auto), ("process", Copies::Process), ("ignore", Copies::Ignore)];
         let partitions = flow.optional("partitions", |it| it.integer(1..=PARTITIONS_MAX))?;
         let state_bytes_max = flow.optional("stateBytesMax", |it| it.integer(1024..=1 << 40))?;
+        let backlog_bytes_max =
+            flow.optional("backlogBytesMax", |it| it.integer(1024..=1 << 50))?;
         Ok(Self {
             partitions: partitions.unwrap_or(16) as u32,
             on_error: flow.optional("onError", |it| it.choice(&on_error))?.unwrap_or_default(),
             on_gap: flow.optional("onGap", |it| it.choice(&on_gap))?.unwrap_or_default(),
             copies: flow.optional("copies", |it| it.choice(&copies))?.unwrap_or_default(),
             state_bytes_max: state_bytes_max.unwrap_or(256 << 20),
+            backlog_bytes_max: backlog_bytes_max.unwrap_or(1 << 30),
             lateness_ms: duration("lateness")?.unwrap_or(0),
             idle_ms: duration("idle")?.unwrap_or(5000),
             has_time_path: time.as_ref().is_some_and(|time| time.get("path").is_some()),

@@ -26,7 +26,7 @@ use crate::{spelling, warnings};
 pub const STEPS_MAX: usize = 64;
 /// Each stateful step needs a shuffle topic and tasks of its own.
 const STATEFUL_STEPS_MAX: usize = 8;
-const FIELDS: [&str; 12] = [
+const FIELDS: [&str; 13] = [
     "name",
     "description",
     "source",
@@ -38,6 +38,7 @@ const FIELDS: [&str; 12] = [
     "onGap",
     "copies",
     "stateBytesMax",
+    "backlogBytesMax",
     "tests",
 ];
 

@@ -129,10 +129,11 @@ export function Settings({ name, isSaved, fields }: { name: string; isSaved: boo
             </div>
           </More>
         )}
-        <More label={t.failures} names={["onError", "onGap"]}>
+        <More label={t.failures} names={["onError", "onGap", "backlogBytesMax"]}>
           <div class="fields">
             <Choice name="onError" label={t.onError} options={Object.entries(t.onErrorKinds)} />
             <Choice name="onGap" label={t.onGap} options={Object.entries(t.onGapKinds)} />
+            <Text name="backlogBytesMax" label={t.backlogBytesMax} notation={number} placeholder="1073741824" />
           </div>
         </More>
       </div>

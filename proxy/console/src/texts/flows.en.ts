@@ -148,6 +148,7 @@ export default {
   timeUnit: "Unit of a number",
   timeFormat: "Format of a text",
   partitions: "Partitions",
+  backlogBytesMax: "Backlog limit in bytes",
   stateBytesMax: "State limit in bytes",
   failures: "Failures",
   onError: "If a message fails",

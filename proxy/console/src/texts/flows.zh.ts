@@ -144,6 +144,7 @@ export default {
   timeUnit: "数字的单位",
   timeFormat: "文本的格式",
   partitions: "分区数",
+  backlogBytesMax: "积压上限（字节）",
   stateBytesMax: "状态上限（字节）",
   failures: "故障处理",
   onError: "消息处理失败时",

@@ -9,14 +9,16 @@ use backend::route::Route;
 use backend::{Backend, Failed};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use protocol::attributes::{RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED};
 use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::topic::CreateTopic;
+use protocol::internal::work_group;
 use protocol::request::RequestCode;
 use remoting::clock;
 use tokio::sync::OnceCell;
-use worker::{CheckpointTable, topics};
+use worker::{CheckpointTable, Queue, offsets, topics};
 
 use crate::names;
 
@@ -114,7 +116,7 @@ impl Brokers {
         }
     }
 
-    /// Creates a topic on a broker unless it exists.
+    /// Creates a topic on a broker unless it exists. The broker then keeps the work in an outbox or a shuffle.
     pub(crate) async fn ensure(
         &self,
         broker: &str,
@@ -123,9 +125,48 @@ impl Brokers {
     ) -> Result<(), Failed> {
         let create = || async {
             let request = CreateTopic::plain(topic, queues.cast_signed());
-            Box::pin(topics::create_on(&self.backend, broker, &request)).await
+            if topic.starts_with(names::DEAD_PREFIX) {
+                return Box::pin(self.create_like_others(broker, request)).await;
+            }
+
+            Box::pin(topics::create_on(&self.backend, broker, &request)).await?;
+            match work_group(topic) {
+                Some(_) => Box::pin(self.keep_work(broker, topic)).await,
+                None => Ok(()),
+            }
         };
         self.creation(broker, topic).get_or_try_init(create).await.copied()
+    }
+
+    /// Creates a topic with the retention that an operator has given it on other brokers.
+    async fn create_like_others(&self, broker: &str, plain: CreateTopic) -> Result<(), Failed> {
+        let other = self.backend.topic(&plain.topic).await.unwrap_or_default();
+        let attributes = other.iter().flat_map(|config| &config.attributes);
+        let limits = attributes.filter(|(key, _)| {
+            [RETENTION_MS, RETENTION_BYTES, RETENTION_UNLIMITED].contains(&key.as_str())
+        });
+        let changes: Vec<String> = limits.map(|(key, value)| format!("+{key}={value}")).collect();
+
+        if !changes.is_empty() {
+            let request = CreateTopic { attributes: Some(changes.join(",")), ..plain.clone() };
+            match topics::create_on(&self.backend, broker, &request).await {
+                // An older broker refuses these attributes.
+                Err(Failed::Refused { .. }) => {}
+                outcome => return outcome,
+            }
+        }
+        topics::create_on(&self.backend, broker, &plain).await
+    }
+
+    /// Gives an outbox or a shuffle its first mark, from which on the broker keeps its unfinished messages.
+    pub(crate) async fn keep_work(&self, broker: &str, topic: &str) -> Result<(), Failed> {
+        let queue = Queue { topic: topic.to_owned(), broker: broker.to_owned(), id: 0 };
+        offsets::commit_first(&self.backend, names::GROUP, &queue, 0).await
+    }
+
+    /// The offset before which the messages of an outbox or a shuffle are finished.
+    pub(crate) async fn mark(&self, queue: &Queue) -> Result<i64, Failed> {
+        Ok(offsets::committed(&self.backend, names::GROUP, queue).await?.unwrap_or(0))
     }
 
     pub(crate) async fn ensure_table(&self, table: &CheckpointTable) -> Result<(), Failed> {

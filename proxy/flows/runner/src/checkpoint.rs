@@ -108,6 +108,17 @@ pub(crate) struct Work {
     /// The dead letters after the position of a redrive that a selection has redriven or purged.
     #[serde(skip_serializing_if = "Offsets::is_empty")]
     pub(crate) settled: Offsets,
+    /// The large events whose first part the reader of an outbox has passed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) large: Vec<LargeEvent>,
+}
+
+/// The offsets of the first and the last part of an event in an outbox.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LargeEvent {
+    pub(crate) id: String,
+    pub(crate) first: i64,
+    pub(crate) last: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -50,7 +50,14 @@ pub(crate) async fn list(
         {
             let batch = (wanted - letters.len()).min(32) as i32;
             let pulled = task.cluster().pull(queue, first, batch, None, Duration::ZERO).await?;
-            let PullResult::Found { records, next_offset } = pulled else { break };
+            let (records, next_offset) = match pulled {
+                PullResult::Found { records, next_offset } => (records, next_offset),
+                // The oldest dead letters have expired since they were counted.
+                PullResult::Moved { next_offset } if next_offset > first => {
+                    (bytes::Bytes::new(), next_offset)
+                }
+                PullResult::Moved { .. } | PullResult::Nothing { .. } => break,
+            };
             (next, bytes) = (next_offset, bytes + records.len());
             let found = topics::decode(&records).filter(|it| offsets.contains(it.queue_offset));
             letters.extend(found.map(|record| DeadLetter {

@@ -21,7 +21,7 @@ use crate::census::Rounds;
 use crate::checkpoint::Work;
 use crate::copies::TargetCopies;
 use crate::draft::{Destination, Draft};
-use crate::input::{Input, Pulled};
+use crate::input::{Gaps, Input, Pulled};
 use crate::journal::Halt;
 use crate::log::BrokerLog;
 use crate::meter::{BROKER_PAUSE_MAX, PAUSE_MAX, Retry};
@@ -54,6 +54,8 @@ pub(crate) struct Feed<'t> {
     lead: Lead,
     /// Shows the reason while the state is too large.
     state_limit: Retry,
+    /// Shows the reason while too many events wait for a stateful step or a target.
+    backlog_limit: Retry,
     /// Shows the reason while another flow holds the watermark back.
     writer: Retry,
 }
@@ -85,7 +87,7 @@ impl<'t> Feed<'t> {
                 tags: task.tags(),
                 position: position.clone(),
                 end,
-                skips_gaps: end.is_some() || matches!(plan.options().on_gap, OnGap::Skip),
+                gaps: gaps(task),
                 is_compacted: (!matches!(kind, Kind::Source { .. })).then_some(false),
                 creates: queues.map(|queues| (task.instance.shared.brokers.clone(), queues)),
             };
@@ -110,6 +112,7 @@ impl<'t> Feed<'t> {
             lead: task.spec.lead(task.instance.state_bytes_max()),
             writer: task.meter.retry(BROKER_PAUSE_MAX),
             state_limit: task.meter.retry(BROKER_PAUSE_MAX),
+            backlog_limit: task.meter.retry(BROKER_PAUSE_MAX),
         })
     }
 
@@ -229,6 +232,16 @@ impl<'t> Feed<'t> {
 
     async fn may_read(&mut self) -> bool {
         let instance = &self.task.instance;
+        if matches!(self.task.spec.kind, Kind::Source { .. }) && instance.is_backlog_full() {
+            drop(self.backlog_limit.failed(format!(
+                "the events that wait for a stateful step or a target exceed the limit of {} bytes, so the flow has \
+                 stopped reading its source; it continues when they are done, or when you raise `backlogBytesMax`",
+                instance.backlog_bytes_max()
+            )));
+            return false;
+        }
+        self.backlog_limit.succeeded();
+
         match &self.task.spec.kind {
             Kind::Source { peers } if self.lead.must_wait(i64::MIN) => {
                 let others = peers.iter().filter(|peer| peer.name != self.task.spec.name);
@@ -253,6 +266,35 @@ impl<'t> Feed<'t> {
             _ => true,
         }
     }
+}
+
+/// A copy of a table stays wrong after a gap in its outbox, so `onGap` does not apply there. `flow skip` accepts one gap.
+fn gaps(task: &Task) -> Gaps {
+    let flow = &task.instance.flow;
+    let targets = flow.plan.targets();
+    if let Kind::Deliver { target } = task.spec.kind
+        && flow::is_copy(&targets[target].target)
+    {
+        let skips = flow.skips.iter().filter(|skip| skip.subject.is_none());
+        let ends = skips.filter_map(|skip| skip.ends.get(&task.spec.name).copied());
+        let advice = format!(
+            "the copy lacks these changes; run `ferromq flow skip {} {}`, and then `ferromq flow snapshot` for all tables",
+            flow.plan.name(),
+            targets[target].target.name
+        );
+        return Gaps { skipped_before: ends.max().unwrap_or(0), advice };
+    }
+
+    let skips = matches!(task.spec.kind, Kind::Redrive { .. })
+        || matches!(flow.plan.options().on_gap, OnGap::Skip);
+    let advice = match targets.iter().any(|target| flow::is_copy(&target.target)) {
+        true => {
+            "its copies of tables lack these changes until the tables get a new snapshot; set `onGap: skip`, and \
+                 then take that snapshot"
+        }
+        false => "set `onGap: skip` to continue without them",
+    };
+    Gaps { skipped_before: if skips { i64::MAX } else { 0 }, advice: advice.to_owned() }
 }
 
 /// Starts the reader of a task that reads an outside source.

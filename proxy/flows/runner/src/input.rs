@@ -16,6 +16,7 @@ use worker::{Queue, first_replaced, offsets, topics};
 use crate::brokers::Brokers;
 use crate::checkpoint::{OLDEST, Position, Work};
 use crate::meter::{BROKER_PAUSE_MAX, Retry, TaskMeter};
+use crate::names;
 use crate::source::Cluster;
 
 const PULL_MESSAGES: i64 = 1024;
@@ -33,11 +34,20 @@ pub(crate) struct Input {
     pub(crate) position: Position,
     /// If set, the reader ends at this offset.
     pub(crate) end: Option<i64>,
-    pub(crate) skips_gaps: bool,
+    pub(crate) gaps: Gaps,
     /// Whether the topic is compacted. For a source topic, it is unknown until a filter or a gap makes it matter.
     pub(crate) is_compacted: Option<bool>,
     /// For an internal topic, the means to create it and its number of queues.
     pub(crate) creates: Option<(Arc<Brokers>, u32)>,
+}
+
+/// The reaction to messages that were deleted before the task read them.
+#[derive(Debug, Clone)]
+pub(crate) struct Gaps {
+    /// The task continues after a gap that begins before this offset.
+    pub(crate) skipped_before: i64,
+    /// The remedy that the task shows at any other gap.
+    pub(crate) advice: String,
 }
 
 /// The result of one pull.
@@ -165,12 +175,16 @@ impl Input {
         if offset >= min {
             return Ok(0);
         }
-        let missing = if offset == OLDEST { 0 } else { (min - offset).unsigned_abs() };
-        if missing > 0 && !self.skips_gaps {
+
+        let mark = self.outbox_mark().await.map_err(|failed| self.describe(&failed))?;
+        let first = offset.max(mark).min(min);
+        let missing = if offset == OLDEST { 0 } else { min.abs_diff(first) };
+        if missing > 0 && first >= self.gaps.skipped_before {
             return Err(format!(
-                "the messages from offset {offset} to {} of the queue `{queue}` were deleted before the flow read \
-                 them; set `onGap: skip` to continue without them",
-                min - 1
+                "the messages from offset {first} to {} of the queue `{queue}` were deleted before the flow read \
+                 them; {}",
+                min - 1,
+                self.gaps.advice
             ).into());
         }
         if missing > 0 {
@@ -178,6 +192,16 @@ impl Input {
         }
         self.position.offset = min;
         Ok(missing)
+    }
+
+    /// The offset before which an outbox has had nothing more for this reader; 0 for other queues.
+    async fn outbox_mark(&self) -> Result<i64, Failed> {
+        match &self.creates {
+            Some((brokers, _)) if self.queue.topic.starts_with(names::OUTBOX_PREFIX) => {
+                brokers.mark(&self.queue).await
+            }
+            _ => Ok(0),
+        }
     }
 
     /// Returns the lowest offset that can be read, and the first offset that has a new message although it was read.

@@ -1,7 +1,8 @@
 //! Carries an event that is larger than a message through an outbox, as several parts.
 //!
 //! The parts have the same delivery id and are committed together, but messages of other tasks can lie between them. A
-//! reader ignores a part until it meets the last one, and then looks back for the others. So it needs no state.
+//! reader ignores a part until it meets the last one, and then looks back for the others. Its checkpoint names the first
+//! part, so that the broker keeps the parts that the reader has passed.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use protocol::properties::{self, name};
 use worker::{Queue, topics};
 
+use crate::checkpoint::{LargeEvent, Work};
 use crate::source::Cluster;
 use crate::{draft, wire};
 
@@ -33,6 +35,36 @@ pub(crate) fn cut(whole: &Entry, body_bytes_max: usize) -> Vec<Entry> {
 pub(crate) fn place(inner: &Entry) -> Option<(usize, usize)> {
     let (index, count) = properties::get_str(&inner.properties, PART)?.split_once(' ')?;
     Some((index.parse().ok()?, count.parse().ok()?))
+}
+
+/// Notes the part that a reader has just passed.
+pub(crate) fn note(work: &mut Work, id: &str, (index, count): (usize, usize)) {
+    let offset = work.positions[0].offset - 1;
+    if index == 0 && work.large.iter().all(|event| event.first != offset) {
+        work.large.push(LargeEvent { id: id.to_owned(), first: offset, last: None });
+    }
+
+    let is_open = |event: &&mut LargeEvent| event.id == id && event.last.is_none();
+    if index + 1 == count
+        && let Some(event) = work.large.iter_mut().find(is_open)
+    {
+        event.last = Some(offset);
+    }
+}
+
+/// Forgets the events before an offset to which the reader will not return.
+pub(crate) fn forget_before(work: &mut Work, offset: i64) {
+    work.large.retain(|event| is_needed(event, offset));
+}
+
+/// The offset of the first part that a reader needs when it continues from a checkpoint.
+pub(crate) fn first_needed(work: &Work) -> Option<i64> {
+    let offset = work.positions.first()?.offset;
+    work.large.iter().filter(|event| is_needed(event, offset)).map(|event| event.first).min()
+}
+
+fn is_needed(event: &LargeEvent, offset: i64) -> bool {
+    event.last.unwrap_or(event.first + 2 * DISTANCE_MAX) >= offset
 }
 
 /// Returns the outbox messages with the `count` parts that precede a part at the offset `end`, in their order.
@@ -76,4 +108,29 @@ pub(crate) async fn earlier(
         ))
     })?;
     Ok(parts.split_off(surplus))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::Position;
+
+    #[test]
+    fn a_first_part_is_needed_until_the_position_is_after_the_last_part() {
+        let position = Position { queue: String::new(), offset: 0, last: None };
+        let mut work = Work { positions: vec![position], ..Work::default() };
+        for (offset, id, index, expected) in
+            [(5, "a", 0, Some(5)), (6, "b", 0, Some(5)), (8, "a", 1, Some(6)), (9, "b", 1, None)]
+        {
+            work.positions[0].pass(offset, 0);
+            note(&mut work, id, (index, 2));
+            assert_eq!(first_needed(&work), expected, "after {offset}");
+        }
+
+        // A reader commits an earlier position while it holds events that it has not delivered.
+        work.positions[0].offset = 8;
+        assert_eq!(first_needed(&work), Some(5));
+        forget_before(&mut work, 9);
+        assert_eq!(first_needed(&work), Some(6));
+    }
 }

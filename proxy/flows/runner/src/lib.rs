@@ -18,6 +18,7 @@ mod delivery;
 mod draft;
 mod emitter;
 mod feed;
+mod finished;
 mod first_partitions;
 mod home;
 mod host;

@@ -16,7 +16,7 @@ use crate::host::Identity;
 /// The prefix of all topics and groups that flows manage.
 pub(crate) const PREFIX: &str = "FLOW_";
 /// The consumer group in which proxies register. It is also used for pulls in this cluster.
-pub(crate) const GROUP: &str = "FLOW_WORKERS";
+pub(crate) const GROUP: &str = flows::GROUP;
 pub(crate) const WORKERS: WorkerGroup = WorkerGroup { name: GROUP, heartbeat_topic: "FLOW_PULSE" };
 
 /// Returns the consumer group that shows the positions of a flow.

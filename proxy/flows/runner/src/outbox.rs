@@ -81,6 +81,8 @@ impl TargetReader {
         self.cursor.backlog.extend(job.pulls);
         if self.held.is_empty() {
             self.held_since_ms = clock::now_ms();
+            let offset = self.cursor.work.positions[0].offset;
+            large::forget_before(&mut self.cursor.work, offset);
         }
         let events_max = self.batch.map_or(self.round_events, |batch| batch.count);
         let bytes_max = self.batch.map_or(usize::MAX, |batch| batch.bytes);
@@ -144,8 +146,13 @@ pub(crate) async fn next_parcel(
 ) -> worker::Result<Option<(Parcel, usize)>> {
     while let Some(bytes) = next(cursor, tag) {
         let ((envelope, mut entry), mut memory) = (open(&bytes)?, bytes.len());
+        let place = large::place(&entry);
+        if let Some(place) = place {
+            large::note(&mut cursor.work, &envelope.name, place);
+        }
+
         let position = &cursor.work.positions[0];
-        match large::place(&entry) {
+        match place {
             Some((index, count)) if index + 1 < count => continue,
             Some((index, _)) => {
                 entry.body =

@@ -57,7 +57,7 @@ struct Revision(Arc<Flow>);
 
 impl PartialEq for Revision {
     fn eq(&self, other: &Self) -> bool {
-        self.0.revision == other.0.revision
+        (self.0.revision, self.0.paused) == (other.0.revision, other.0.paused)
     }
 }
 
@@ -112,7 +112,7 @@ impl Runner {
         let mut revisions = Supervisor::new("the runner of flows".to_owned(), Stop::Cancel);
         while !self.shutdown.is_cancelled() {
             let active = flows.borrow_and_update().clone().into_iter();
-            let active = active.filter(|it| !it.paused && it.follows.is_none());
+            let active = active.filter(|it| it.follows.is_none());
             revisions.set(active.map(|flow| (flow.identity.id.clone(), Revision(flow))));
             revisions.start(|Revision(flow), stop| {
                 Box::pin(supervisor::run(self.instance(flow), members.clone(), stop))

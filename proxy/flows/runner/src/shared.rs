@@ -1,6 +1,7 @@
 //! The resources that the tasks of a proxy share, and those that the tasks of one flow share.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use connector::{CompiledTarget, Context};
@@ -56,6 +57,10 @@ pub(crate) struct Instance {
     pub(crate) stuck: Mutex<Vec<(String, Place)>>,
     /// Tells the supervisor that the source has a queue for which there is no task.
     pub(crate) new_queues: Notify,
+    /// Signals that a task in this proxy has committed.
+    pub(crate) commits: Notify,
+    /// Whether the unfinished work exceeded its limit at the last measurement.
+    is_backlog_full: AtomicBool,
     pub(crate) clocks: Clocks,
     /// In a redrive, the watermark of each stateful step.
     pub(crate) watermarks: OnceLock<Vec<i64>>,
@@ -77,6 +82,8 @@ impl Instance {
             queue_names: Mutex::default(),
             stuck: Mutex::default(),
             new_queues: Notify::new(),
+            commits: Notify::new(),
+            is_backlog_full: AtomicBool::new(false),
             clocks: Clocks::default(),
             watermarks: OnceLock::new(),
             settlement: OnceLock::new(),
@@ -92,6 +99,21 @@ impl Instance {
     pub(crate) fn catch_up_bytes_max(&self) -> u64 {
         const ROOM_BYTES_MIN: u64 = 64 << 20;
         self.state_bytes_max() + self.state_bytes_max().max(ROOM_BYTES_MIN)
+    }
+
+    /// The limit of the flow's unfinished work. A stateful step leaves the events of a fast queue unread until the source
+    /// has supplied those of the slow queues, so these events alone must not stop the source.
+    pub(crate) fn backlog_bytes_max(&self) -> u64 {
+        let least = if self.flow.plan.stages() > 1 { self.state_bytes_max() } else { 0 };
+        self.flow.plan.options().backlog_bytes_max.max(least)
+    }
+
+    pub(crate) fn is_backlog_full(&self) -> bool {
+        self.is_backlog_full.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_backlog_full(&self, is_full: bool) {
+        self.is_backlog_full.store(is_full, Ordering::Relaxed);
     }
 
     /// The retired broker groups of the source's cluster. Another cluster may have groups with the same names.

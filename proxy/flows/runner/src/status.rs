@@ -99,7 +99,7 @@ fn missing_brokers(
             if topology.brokers().all(|(listed, _)| listed != broker) {
                 reasons.insert(format!(
                     "the broker `{broker}` of the target topic `{topic}` is missing, and messages for its queues wait \
-                     until retention deletes them; start the broker, or reset the flow if the broker was removed"
+                     for it; start the broker, or reset the flow if the broker was removed"
                 ));
             }
         }

@@ -110,6 +110,7 @@ impl StreamReader {
             self.held_since_ms = clock::now_ms();
             self.finished.clone_from(&self.cursor.work.positions[0]);
         }
+        crate::large::forget_before(&mut self.cursor.work, self.finished.offset);
         while self.planned.is_empty()
             && self.wants_more()
             && let Some((parcel, memory)) =

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use remoting::clock;
 use remoting::process::Shutdown;
+use tokio::sync::watch;
 use tracing::warn;
 use worker::{Members, SharedTask, Stop, Supervisor};
 
 use crate::census::Rounds;
 use crate::shared::Instance;
 use crate::store::Task;
-use crate::task;
 use crate::topology::{Kind, Spec, Topology};
+use crate::{finished, task};
 
 /// How often a flow looks for new queues and brokers.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(10);
@@ -21,9 +23,16 @@ const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until `stop` is cancelled and the flow's tasks have ended.
 pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Shutdown) {
+    if instance.flow.paused {
+        stop.run_until_cancelled(Box::pin(finished::keep(&instance))).await;
+        return stop.cancelled().await;
+    }
+
     let subject = format!("the flow `{}`", instance.flow.plan.name());
     let mut supervisor = Supervisor::new(subject, Stop::Cancel);
     let rounds = Arc::<Rounds>::default();
+    let topologies = watch::Sender::new(Topology::default());
+    let marking = Box::pin(finished::run(&instance, topologies.subscribe()));
     let supervising = async {
         let (mut topology, mut specs, mut discover_at) =
             (Topology::default(), Vec::new(), clock::instant());
@@ -37,6 +46,7 @@ pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Sh
                 let is_stable = topology == before;
                 if !is_stable {
                     specs = topology.tasks(&instance.flow);
+                    topologies.send_replace(topology.clone());
                 }
                 instance.meter.set_problems(topology.problems.len());
                 let is_calm = is_stable && topology.problems.is_empty();
@@ -58,7 +68,7 @@ pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Sh
             supervisor.wait(pause).await;
         }
     };
-    stop.run_until_cancelled(supervising).await;
+    stop.run_until_cancelled(join(supervising, marking)).await;
     instance.meter.set_problems(0);
     supervisor.finish().await;
 }

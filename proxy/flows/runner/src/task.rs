@@ -217,6 +217,7 @@ impl<'t> Session<'t> {
         let mut store = self.store.lock().await;
         let has_moved = batch.work.has_moved(store.work());
         Box::pin(store.commit(self.task, batch)).await?;
+        self.task.instance.commits.notify_one();
         if has_moved {
             self.retry.lock().succeeded();
             self.committed

@@ -85,7 +85,9 @@ fn plan_skip(
             "the flow has no target `{target}` outside this cluster"
         )));
     }
-    let waiting: Vec<_> = own.filter(|(task, _)| task.lag_seconds > 0.0).collect();
+    // A task that waits at a gap may have no later event.
+    let waiting: Vec<_> =
+        own.filter(|(task, _)| task.lag_seconds > 0.0 || task.waiting.is_some()).collect();
     let count: i64 = waiting.iter().map(|(_, queue)| queue.end - queue.offset).sum();
     if count == 0 {
         return Err(Error::conflict(format!("no events wait for the target `{target}`")));

@@ -36,6 +36,13 @@ pub(super) async fn unread(
             let pull = cluster.pull(&queue, offset, PULL_MESSAGES, tag.as_deref(), Duration::ZERO);
             let (records, next) = match pull.await.map_err(failed)? {
                 PullResult::Found { records, next_offset } => (records, next_offset),
+                // The reader has finished these messages since its checkpoint was read, so its saved state lacks them.
+                PullResult::Moved { .. } if tag.is_none() && position.offset >= 0 => {
+                    let name = &position.queue;
+                    return Err(
+                        format!("the queue `{name}` no longer has the offset {offset}").into()
+                    );
+                }
                 PullResult::Nothing { next_offset } | PullResult::Moved { next_offset } => {
                     (Bytes::new(), next_offset)
                 }

@@ -172,6 +172,7 @@ async fn skip_handed_over(task: &Task) -> worker::Result<()> {
         position.offset = offsets::max(&*task.cluster().backend()?, &queue).await?;
         position.last = None;
     }
+    work.large.clear();
     let state = StateWrite::Snapshot(Bytes::new());
     Ok(store.commit(task, Batch { work, state, drafts: Vec::new() }).await?)
 }
