@@ -65,6 +65,8 @@ pub struct Config {
     pub event_networks: Vec<IpNet>,
     /// Where targets that are files are written.
     pub event_files: Option<PathBuf>,
+    /// The limit of the stored retries of all rules.
+    pub event_retry_bytes_max: u64,
     /// The key with which credentials of targets are sealed; the same for all proxies of a cluster.
     pub event_key_file: Option<PathBuf>,
     pub flows: flow_api::Settings,
@@ -112,6 +114,7 @@ impl Default for Config {
             history: true,
             event_networks: Vec::new(),
             event_files: None,
+            event_retry_bytes_max: 1 << 30,
             event_key_file: None,
             flows: flow_api::Settings::default(),
             runs_mirrors: true,
@@ -158,6 +161,7 @@ impl Config {
             sources: crate::connectors::SOURCES,
             policy: events::address::Policy { near, allowed: self.event_networks.clone() },
             event_files: self.event_files.clone(),
+            retry_bytes_max: self.event_retry_bytes_max,
             body_bytes_max: self.gateway.body_bytes_max,
             local_address: self.listeners.first().map_or(loopback, |first| first.bind.ip()),
             cluster,
@@ -303,6 +307,7 @@ impl Values {
             event_bridge: self.get("enableEventBridge", d.event_bridge)?,
             event_networks: self.networks()?,
             event_files: self.text("eventFileDirectory").map(PathBuf::from),
+            event_retry_bytes_max: self.get("eventRetryBytesMax", d.event_retry_bytes_max)?,
             event_key_file: self.text("eventKeyFile").map(PathBuf::from),
             flows: self.flows(&d.flows)?,
             runs_mirrors: self.get("enableMirrors", d.runs_mirrors)?,

@@ -109,6 +109,7 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         sources: &[],
         policy: Default::default(),
         event_files: None,
+        retry_bytes_max: 1 << 30,
         body_bytes_max: 1024,
         local_address: [127, 0, 0, 1].into(),
         cluster: None,

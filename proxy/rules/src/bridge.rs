@@ -38,6 +38,8 @@ pub struct Settings {
     pub policy: Policy,
     /// The directory in which file targets write. If it is not set, file targets are unavailable.
     pub event_files: Option<PathBuf>,
+    /// The limit of the stored retries of all rules.
+    pub retry_bytes_max: u64,
     /// The size limit of a message body.
     pub body_bytes_max: usize,
     /// An address of this proxy, which becomes part of message ids.
@@ -109,6 +111,7 @@ impl Bridge {
             sources,
             policy,
             event_files,
+            retry_bytes_max,
             body_bytes_max,
             local_address,
             cluster,
@@ -128,7 +131,7 @@ impl Bridge {
             Context::new(backend.clone(), policy, event_files, services, shutdown.clone());
         let bridge = Arc::new(Self {
             control: Control::new(backend, configuration.clone()),
-            deliveries: Arc::new(Deliveries::new(queues, buses.clone(), context)),
+            deliveries: Arc::new(Deliveries::new(queues, buses.clone(), context, retry_bytes_max)),
             configuration,
             buses,
             sources,
@@ -185,6 +188,7 @@ impl Bridge {
                     configuration,
                     buses.cluster.as_ref()
                 ))),
+                shutdown.run_until_cancelled(Box::pin(deliveries.backlog.run(buses))),
                 assignment.run(),
                 deliveries.write_history(shutdown.clone()),
             );

@@ -1,6 +1,7 @@
 //! Delivers events to targets: ordering, batching, rate limits, retries, dead letters and the delivery history.
 
 mod attempts;
+pub(crate) mod backlog;
 mod deferred;
 mod failures;
 pub(crate) mod history;
@@ -19,6 +20,7 @@ use remoting::clock;
 use remoting::process::Shutdown;
 
 use crate::bus::Buses;
+use backlog::Backlog;
 use history::History;
 use job::Job;
 use queue::DeliveryQueues;
@@ -33,14 +35,21 @@ pub(crate) struct Deliveries {
     pub(crate) queues: Arc<DeliveryQueues>,
     buses: Arc<Buses>,
     pub(crate) context: Arc<Context>,
+    pub(crate) backlog: Backlog,
     store: DeliveryStore,
     history: History,
 }
 
 impl Deliveries {
-    pub(crate) fn new(queues: Arc<DeliveryQueues>, buses: Arc<Buses>, context: Context) -> Self {
+    pub(crate) fn new(
+        queues: Arc<DeliveryQueues>,
+        buses: Arc<Buses>,
+        context: Context,
+        retry_bytes_max: u64,
+    ) -> Self {
         let (store, history) = (DeliveryStore::new(buses.clone()), History::default());
-        Self { queues, buses, context: Arc::new(context), store, history }
+        let backlog = Backlog::new(retry_bytes_max);
+        Self { queues, buses, context: Arc::new(context), backlog, store, history }
     }
 
     /// Writes the delivery history to its topic until shutdown.

@@ -6,6 +6,7 @@ use protocol::body::history::{FailingTarget, SeriesKey, SeriesKind};
 use remoting::clock;
 
 use crate::bridge::Bridge;
+use crate::delivery::backlog;
 
 impl Bridge {
     /// The names of all rules, as `BUS/RULE`.
@@ -33,6 +34,8 @@ impl Bridge {
         for state in self.deliveries.queues.all().iter().map(|queue| queue.target_state()) {
             let (it, error) = (&state.target, state.failures.lock().lasting_error(now_ms));
             failing.extend(error.map(|error| {
+                let is_full = self.deliveries.backlog.is_full();
+                let error = if is_full { format!("{error}; {}", backlog::FULL) } else { error };
                 let (bus, rule, target) = (it.bus.clone(), it.rule.clone(), it.target.name.clone());
                 FailingTarget { bus, rule, target, error }
             }));

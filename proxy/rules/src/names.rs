@@ -73,7 +73,7 @@ impl Reader {
             Self::Target { bus, rule, target } => reader_group(&[bus, rule, target]),
             Self::Replay { bus, replay } => reader_group(&[bus, "", replay]),
             Self::Archive { archive, .. } => reader_group(&["", "ARCHIVE", archive]),
-            Self::Retries => reader_group(&["", "RETRY"]),
+            Self::Retries => internal::EVENT_RETRY_GROUP.to_owned(),
             Self::Schedules => reader_group(&["", "SCHEDULES"]),
         }
     }

@@ -22,6 +22,7 @@ use super::deferred::QueuedJob;
 use super::history::{HistoryEntry, Outcome};
 use super::job::Job;
 use super::queue::{DeliveryQueue, TargetState};
+use crate::names::Reader;
 
 /// The maximum number of deliveries that wait for one target's concurrency limit. Further deliveries are stored for a
 /// retry.
@@ -149,18 +150,21 @@ impl DeliveryQueue {
         }
     }
 
-    /// Makes attempts until the events are delivered, stored for a retry or dead-lettered. Ordered deliveries set
-    /// `retry_in_place`: they always wait in memory, because later events would overtake a stored one.
+    /// Makes attempts until the events are delivered, stored for a retry or dead-lettered. Ordered deliveries always
+    /// wait in memory, because later events would overtake a stored one. So do new deliveries while too many retries
+    /// are stored, which pauses their reader.
     async fn deliver(
         self: Arc<Self>,
         deliveries: Arc<Deliveries>,
         mut jobs: Vec<Job>,
-        retry_in_place: bool,
+        is_ordered: bool,
     ) {
         loop {
             let state = self.target_state();
             let target = &state.target;
             self.split(&deliveries, target, &mut jobs);
+            let retry_in_place = is_ordered
+                || deliveries.backlog.is_full() && jobs[0].in_flight.reader != Reader::Retries;
             let permit = match self.wait_for_turn(&state, &jobs[0], retry_in_place).await {
                 Turn::Granted(permit) => permit,
                 Turn::Postponed { at_ms } => {
@@ -401,6 +405,7 @@ impl DeliveryQueue {
             match next {
                 NextStep::Retry { at_ms } => {
                     deliveries.store.store_for_retry(target, job, at_ms, &error.message).await;
+                    deliveries.backlog.grown.notify_one();
                 }
                 NextStep::Dead(reason) if target.target.dead_letters => {
                     deliveries.store.dead_letter(target, job, reason, error).await;

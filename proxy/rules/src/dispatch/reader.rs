@@ -1,6 +1,7 @@
 //! Turns the records of one queue into deliveries: new events of a bus or a replay, or stored retries.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use connector::CompiledTarget;
@@ -10,7 +11,7 @@ use protocol::properties;
 use protocol::record::Record;
 use remoting::process::Shutdown;
 use tracing::{debug, warn};
-use worker::{Queue, QueueReader, ReaderOptions};
+use worker::{Queue, QueueReader, ReaderOptions, offsets};
 
 use super::replays;
 use super::takeovers::{Share, Takeovers};
@@ -27,6 +28,7 @@ use crate::plan::{Plan, replayed};
 
 /// How far a broker's clock may lag behind the clock of the proxy that created a rule.
 const CLOCK_SKEW_MS: i64 = 60_000;
+const COMMIT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reads a queue until `stop` is cancelled, the plan no longer has the reader, or a replay reaches its end.
 pub(super) async fn run(
@@ -51,6 +53,10 @@ pub(super) async fn run(
         }
         _ => None,
     };
+    if reader == Reader::Retries {
+        stop.run_until_cancelled(Box::pin(keep_retries(buses, &queue))).await;
+    }
+
     let options = ReaderOptions { group: reader.group(), probe_group: GROUP, until_ms };
     // Saving a rule commits its start offsets. An offset is missing only if the queue is newer or its broker was down.
     let start_ms = || oldest_ms(&configuration.plan(), &reader);
@@ -95,6 +101,20 @@ pub(super) async fn run(
     let (has_ended, ()) = tokio::join!(source.close(), takeovers.close());
     if has_ended && let Reader::Replay { bus, replay } = &in_flight.reader {
         replays::finish_if_complete(buses, bus, replay).await;
+    }
+}
+
+/// Commits the first offset in a queue of retries, because a broker keeps them only for a reader that it knows.
+async fn keep_retries(buses: &Buses, queue: &Queue) {
+    let backend = &buses.backend;
+    let commit = async || {
+        let first = offsets::min(backend, queue).await?;
+        offsets::commit_first(backend, &Reader::Retries.group(), queue, first).await
+    };
+
+    while let Err(failed) = commit().await {
+        debug!(queue = queue.text(), %failed, "cannot commit the first offset of the retries");
+        tokio::time::sleep(COMMIT_PAUSE).await;
     }
 }
 
