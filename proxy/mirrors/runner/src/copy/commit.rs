@@ -9,7 +9,7 @@ use protocol::header::topic::CreateTopic;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::peer::CallError;
-use worker::{Commit, Output};
+use worker::{Commit, Output, Queue, offsets};
 
 use super::budget::Budget;
 use super::sends::{Failure, Sender};
@@ -163,6 +163,10 @@ impl<'t> Writer<'t> {
             let created = table.site.ask(broker, &CreateTopic::plain(topic, 1)).await;
             created
                 .map_err(|it| Fault::state(format!("cannot create the topic `{topic}`: {it}")))?;
+            // The broker keeps the notes once they have a mark. After a failure here, the holder sets the first one.
+            let notes = Queue { topic: topic.clone(), broker: broker.clone(), id: 0 };
+            let _ =
+                Box::pin(offsets::commit_first(&backend, mirror::names::GROUP, &notes, 0)).await;
             outcome = table.stored.commit(&backend, commit).await;
         }
         let advance = |offset| (slot.offset, slot.checkpoint) = (Some(offset), Some(checkpoint));

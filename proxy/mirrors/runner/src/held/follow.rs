@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::held::Reading;
+use mirror::names;
 use mirror::report::ProblemKind;
 use remoting::clock;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::{AbortHandle, JoinSet};
+use worker::offsets;
 
 use super::feeds::{self, DelayQueues, Feed};
 use super::holder::{Holder, Interruption};
@@ -87,6 +89,7 @@ impl<'a> Follower<'a> {
                 }
                 _ = sweeps.tick() => {
                     let readings = self.readings();
+                    self.mark_arrivals();
                     self.holder.sweep(&readings).await?;
                     None
                 }
@@ -112,6 +115,18 @@ impl<'a> Follower<'a> {
             if has_written && !is_behind {
                 tokio::time::sleep(GATHER).await;
             }
+        }
+    }
+
+    /// Tells the brokers which notes of arrivals are applied and stored. They keep the others, without which a switch
+    /// would schedule delivered messages again. A broker that does not answer must not delay the holder.
+    fn mark_arrivals(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+
+        for (key, Followed { feed, .. }) in self.feeds.iter().filter(|(_, it)| it.feed.has_arrivals)
+        {
+            let Some(position) = self.holder.state.positions.get(key) else { continue };
+            self.tasks.spawn(mark(feed.clone(), position.next));
         }
     }
 
@@ -245,6 +260,15 @@ impl<'a> Follower<'a> {
 
 async fn list_timers(context: &Context) -> worker::Result<DelayQueues> {
     feeds::delay_queues(context).await.map_err(|it| context.source.describe(&it))
+}
+
+/// The next round repeats a failure.
+async fn mark(feed: Arc<Feed>, offset: i64) {
+    let Ok(backend) = feed.site.backend() else { return };
+    let marked = offsets::committed(&backend, names::GROUP, &feed.queue).await;
+    if !marked.is_ok_and(|marked| marked == Some(offset)) {
+        let _ = offsets::commit(&backend, names::GROUP, &feed.queue, offset).await;
+    }
 }
 
 async fn find_timers(context: Arc<Context>, found: Sender<Found>) {
