@@ -17,3 +17,4 @@ mod schemas_in_transit;
 mod serializers;
 mod sql;
 mod static_topics;
+mod waiting_work;

@@ -221,3 +221,45 @@ fn a_mirror_names_the_flows_that_cannot_follow_because_the_target_hides_its_own(
     a.mirror("out", a.local(), b.remote(), json!({"topics": ["orders"]}));
     a.wait_for_status("out", |it| it["problems"].to_string().contains("namesakes of `bill`"));
 }
+
+#[test]
+fn held_messages_and_unapplied_notes_of_arrivals_outlive_their_log_files() {
+    let (mut a, b) = (Site::ours("a"), Site::ours_with("b", &EXPIRING));
+    a.create_topic("orders", 1);
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
+    a.send_message("orders", 0, &Outgoing::new("later").with("TIMER_DELAY_MS", 3_600_000));
+    a.send_message("orders", 0, &Outgoing::new("soon").with("TIMER_DELAY_MS", 1100));
+    b.wait_for("orders", 1);
+    let notes = format!("MIRROR_HELD_{}", b.json("mirror show m")["id"].as_str().unwrap());
+    b.wait_for_offset("MIRROR_WORKERS", &notes, 0, 1);
+
+    // The notes of a mirror whose holder has stopped, and those of an older proxy, which sets no mark.
+    let (stopped, unmarked) = ("MIRROR_HELD_000000000000000a", "MIRROR_HELD_000000000000000b");
+    for topic in [stopped, unmarked] {
+        b.create_topic(topic, 1);
+        b.send_all(topic, 0, 0..4);
+    }
+    b.commit("MIRROR_WORKERS", stopped, 0, 2);
+    expire(&b, unmarked);
+    b.wait("the purge of the applied notes", || {
+        (b.read(&notes)[0].is_empty() && b.texts(stopped)[0] == ["2", "3"]).then_some(())
+    });
+
+    a.kill();
+    b.ok("mirror failover m --yes", "");
+    assert_eq!(b.status("m")["held"], json!({"messages": 0, "scheduled": 1}));
+}
+
+#[test]
+fn expired_dead_letters_of_a_group_are_neither_counted_nor_redriven() {
+    let site = Site::ours("a");
+    site.create_group("billing");
+    site.create_topic_with(DEAD, 1, "+retention.bytes=1");
+    for body in ["first", "second", "last"] {
+        site.send_message(DEAD, 0, &Outgoing::new(body).with("RETRY_TOPIC", "orders"));
+    }
+
+    site.wait("the expiry", || (site.texts(DEAD)[0] == ["last"]).then_some(()));
+    assert!(site.ok("group redrive billing", "").contains("redrove 1 "));
+    assert_eq!(site.wait_for(RETRIES, 1)[0][0].text(), "last");
+}
