@@ -3,6 +3,7 @@
 mod groups;
 mod messages;
 mod offsets;
+pub mod promised;
 mod queue;
 mod size;
 pub mod tag_lag;

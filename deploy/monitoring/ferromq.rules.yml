@@ -21,7 +21,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The disk of {{ $labels.node_id }} will be full within a day"
-          description: "When the disk fills up, the broker deletes messages before fileReservedTime has passed."
+          description: "When the disk fills up, the broker deletes messages of topics without their own retention early, and then refuses sends."
+      - alert: FerroMQRetentionExceedsDisk
+        expr: ferromq_promised_size_bytes > 0.6 * ferromq_promised_limit_bytes
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Topics with their own retention fill the disk of {{ $labels.node_id }}"
+          description: "The broker will refuse sends. `ferromq doctor` names the largest topics; shorten their retention, or enlarge the disk."
       - alert: FerroMQAppendFailures
         expr: rate(ferromq_append_failures_total[5m]) > 0
         for: 5m

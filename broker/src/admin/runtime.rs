@@ -18,9 +18,12 @@ use protocol::header::stats::ViewBrokerStatsData;
 use protocol::json::java_double;
 use protocol::language::version;
 use protocol::name;
+use protocol::naming::Name;
 use remoting::clock;
 use replication::incomplete;
 use store::{Durations, Stats};
+
+use crate::figures::promised::{self, Promised};
 
 type Table = BTreeMap<String, String>;
 
@@ -56,6 +59,7 @@ pub fn info(context: &Context<'_>) -> Outcome {
     let earliest = broker.store.store_time_of(figures.min_position).map_err(unreadable)?;
     put(&mut table, "earliestMessageTimeStamp", earliest.unwrap_or(-1));
     disk(broker, &mut table, &figures);
+    kept(broker, &mut table, &figures, now_ms);
     body(&KVTable { table })
 }
 
@@ -252,6 +256,34 @@ fn disk(broker: &Broker, table: &mut Table, figures: &Stats) {
     put(table, "consumeQueueDiskRatio", &ratio);
     let (total, free) = (readable_bytes(room.total_bytes), readable_bytes(room.available_bytes));
     put(table, "commitLogDirCapacity", format!("Total : {total}, Free : {free}."));
+}
+
+/// The kept files, and the messages that a full disk cannot delete. A broker without them reports only RocketMQ's names.
+fn kept(broker: &Broker, table: &mut Table, figures: &Stats, now_ms: i64) {
+    const NAMED_MAX: usize = 3;
+
+    if figures.kept_files > 0 {
+        put(table, "keptFiles", figures.kept_files);
+        put(table, "keptBytes", figures.kept_bytes);
+    }
+
+    // The other statistics matter most when the disk cannot be read.
+    let promised = Promised::measure(broker, now_ms).unwrap_or_default();
+    if promised.topics.is_empty() {
+        return;
+    }
+    put(table, "promisedBytes", promised.bytes);
+    put(table, "promisedBytesExpected", promised.expected_bytes);
+    if let Some(limit) = promised::limit_bytes(broker, figures) {
+        put(table, "promisedBytesMax", limit);
+    }
+
+    let largest = promised.topics.iter().take(NAMED_MAX).filter_map(|largest| {
+        let topic = broker.state.topics.made(&largest.topic)?;
+        let name = Name::of_topic(&topic.name, &topic.config.attributes);
+        Some(format!("{name} ({})", readable_bytes(largest.bytes)))
+    });
+    put(table, "promisedTopics", Vec::from_iter(largest).join(", "));
 }
 
 /// `1536` as `1.5 KiB`.

@@ -221,7 +221,7 @@ fn log(broker: &Broker, page: &mut Page, now_ms: i64) {
     let unflushed = figures.appended_position.saturating_sub(figures.durable_position);
     let kept = figures.appended_position.saturating_sub(figures.min_position);
     page.metric(&broker_state::metrics::names::STORAGE_SIZE)
-        .add(&on_disk, bytes(kept + figures.queue_file_bytes));
+        .add(&on_disk, bytes(kept + figures.kept_bytes + figures.queue_file_bytes));
     page.metric(&broker_state::metrics::names::FLUSH_BEHIND).add(&on_disk, bytes(unflushed));
     // An empty log, or one whose first record cannot be read now, has the age 0.
     let oldest_ms = broker.store.store_time_of(figures.min_position).ok().flatten();
@@ -233,6 +233,15 @@ fn log(broker: &Broker, page: &mut Page, now_ms: i64) {
         page.one(&broker_state::metrics::names::DISK_AVAILABLE, bytes(room.available_bytes));
     }
     page.one(&broker_state::metrics::names::DISK_FULL, i64::from(figures.disk_full));
+    page.one(&broker_state::metrics::names::KEPT_FILES, bytes(figures.kept_files as u64));
+    page.one(&broker_state::metrics::names::KEPT_SIZE, bytes(figures.kept_bytes));
+    if let Ok(topics) = broker.store.promised_bytes() {
+        let promised = topics.iter().map(|topic| topic.bytes).sum();
+        page.one(&broker_state::metrics::names::PROMISED_SIZE, bytes(promised));
+    }
+    if let Some(limit) = crate::figures::promised::limit_bytes(broker, &figures) {
+        page.one(&broker_state::metrics::names::PROMISED_LIMIT, bytes(limit));
+    }
     page.one(&broker_state::metrics::names::QUEUES, figures.queues.into());
     durations(page, &broker_state::metrics::names::APPEND_TIME, &figures.appends);
     durations(page, &broker_state::metrics::names::FLUSH_TIME, &figures.flushes);

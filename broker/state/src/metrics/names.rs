@@ -110,14 +110,15 @@ pub const KAFKA_PROBLEMS: Metric = Metric::gauge(
     "Kafka transactions that cannot complete, or that have lost writes within a day",
 );
 pub const STORAGE_SIZE: Metric =
-    Metric::gauge("rocketmq_storage_size", "Size of the log and the queues").in_unit(Unit::Bytes);
+    Metric::gauge("rocketmq_storage_size", "Size of the log, the kept files and the queues")
+        .in_unit(Unit::Bytes);
 pub const FLUSH_BEHIND: Metric = Metric::gauge(
     "rocketmq_storage_flush_behind_bytes",
     "Bytes of the log not yet flushed to disk",
 )
 .in_unit(Unit::Bytes);
 pub const RESERVE_TIME: Metric =
-    Metric::gauge("rocketmq_storage_message_reserve_time", "Age of the oldest message")
+    Metric::gauge("rocketmq_storage_message_reserve_time", "Age of the oldest message in the log")
         .in_unit(Unit::Milliseconds);
 
 pub const DISK_SIZE: Metric =
@@ -127,6 +128,20 @@ pub const DISK_AVAILABLE: Metric =
         .in_unit(Unit::Bytes);
 pub const DISK_FULL: Metric =
     Metric::gauge("ferromq_disk_full", "1 while the disk is too full to accept messages");
+pub const KEPT_FILES: Metric =
+    Metric::gauge("ferromq_kept_files", "Files with messages that have outlived their log files");
+pub const KEPT_SIZE: Metric =
+    Metric::gauge("ferromq_kept_size", "Size of the kept files").in_unit(Unit::Bytes);
+pub const PROMISED_SIZE: Metric = Metric::gauge(
+    "ferromq_promised_size",
+    "Size of the messages on the disk whose topics have their own retention",
+)
+.in_unit(Unit::Bytes);
+pub const PROMISED_LIMIT: Metric = Metric::gauge(
+    "ferromq_promised_limit",
+    "Size of such messages at which the broker refuses sends",
+)
+.in_unit(Unit::Bytes);
 pub const QUEUES: Metric = Metric::gauge("ferromq_queues", "Queues in the store");
 pub const APPEND_TIME: Metric = Metric::histogram(
     "ferromq_append_time",
@@ -324,6 +339,10 @@ pub const METRICS: &[Metric] = &[
     DISK_SIZE,
     DISK_AVAILABLE,
     DISK_FULL,
+    KEPT_FILES,
+    KEPT_SIZE,
+    PROMISED_SIZE,
+    PROMISED_LIMIT,
     QUEUES,
     APPEND_TIME,
     FLUSH_TIME,
