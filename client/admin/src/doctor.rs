@@ -7,6 +7,7 @@ mod finding;
 mod groups;
 mod mirrors;
 mod replicas;
+mod retention;
 mod transactions;
 mod trust;
 mod writes;
@@ -133,6 +134,7 @@ impl Admin {
             of_groups,
             dead,
             of_kafka,
+            unapplied,
         ) = tokio::join!(
             Box::pin(brokers(reader, &info, findings)),
             Box::pin(reader.of_brokers(&info)),
@@ -142,11 +144,13 @@ impl Admin {
             Box::pin(groups::check(self, cluster, stock_time)),
             Box::pin(groups::dead_letters(cluster, &info)),
             Box::pin(transactions::check(cluster, &info)),
+            Box::pin(retention::unapplied(self, cluster, &info)),
         );
         closed.extend(reports.iter().filter(|it| it.is_read_only()).map(|it| it.name.clone()));
         findings.extend(writes::drained(&info, &closed));
         findings.extend(events::missing_rules(rules, of_groups.has_readers));
-        findings.extend(of_groups.findings.into_iter().chain(dead.1).chain(of_kafka));
+        findings
+            .extend(of_groups.findings.into_iter().chain(dead.1).chain(of_kafka).chain(unapplied));
         checkup.group_dead_letters = dead.0;
         for (subject, missing) in [
             ("groups", &of_groups.missing),
@@ -203,7 +207,9 @@ async fn brokers(
             writes::refusal(&it.name, &it.runtime, it.received_ms).filter(|_| it.is_master);
         let time =
             clocks::of_broker(&it.name, &it.address, &it.runtime, it.received_ms, it.round_trip);
-        let checks = [time, disk_of(it), object_store_of(it), replication_of(it), refusal];
+        let promised = retention::of_disk(&it.name, &it.address, &it.runtime);
+        let checks =
+            [time, disk_of(it), promised, object_store_of(it), replication_of(it), refusal];
         for finding in checks.into_iter().flatten() {
             let code = finding.code;
             findings.push(finding.coded(code, json!({"broker": it.name, "address": it.address})));

@@ -164,7 +164,7 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
     if let Some(it) = worst(&is_losing) {
         let message =
             format!("retention will soon delete unread messages of {}; {}", it.topic, backlog(it));
-        let advice = "consume the messages, raise `fileReservedTime`, or reset the group's offsets if they are not needed";
+        let advice = "consume the messages, raise the limit with `ferromq topic update --retention` or `--retention-bytes`, or reset the group's offsets if they are not needed";
         findings.push(
             Finding::problem(subject(), message, advice)
                 .coded(Code::GroupLosingMessages, values(it)),
