@@ -52,7 +52,7 @@ fn the_size_follows_sends_and_a_purge_and_marks_an_estimate() {
 }
 
 #[test]
-fn the_retention_of_a_tiered_topic_is_the_longer_of_the_two_tiers() {
+fn the_retention_of_a_tiered_topic_is_its_own_or_the_longer_of_the_two_tiers() {
     let objects = tempfile::tempdir().unwrap();
     let path = ("tieredStoreFilePath", objects.path().to_str().unwrap());
     let site = Site::start(
@@ -60,7 +60,7 @@ fn the_retention_of_a_tiered_topic_is_the_longer_of_the_two_tiers() {
         &[path, ("fileReservedTime", "24"), ("tieredStoreFileReservedTime", "720")],
     );
     for (topic, attribute, hours) in
-        [("plain", "", 720_i64), ("long", "1000", 1000), ("short", "1", 24)]
+        [("plain", "", 720_i64), ("long", "1000", 1000), ("short", "1", 1)]
     {
         site.http
             .put(&format!("topics/{topic}"), json!({"attributes": {"reserve.time": attribute}}));

@@ -10,6 +10,7 @@ mod queues;
 mod recall;
 mod records;
 mod retention;
+mod retention_commands;
 mod rules;
 mod server;
 mod transactions;

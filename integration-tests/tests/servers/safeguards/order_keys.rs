@@ -45,7 +45,7 @@ fn put(server: &Server, body: &Value) -> String {
 fn a_topic_reaches_another_broker_group_only_on_request() {
     let server = start();
     let _second = server.add_broker("broker-b");
-    server.ok("topic update orders --access read-write --attribute reserve.time=5");
+    server.ok("topic update orders --access read-write --attribute reserve.time=5 --yes");
     server.refuses("topic create orders", "", "already exists");
     server.ok("group create billing");
     server.ok("group update billing --retries 3");
@@ -67,7 +67,9 @@ fn a_topic_reaches_another_broker_group_only_on_request() {
     says(&server, "topic update orders --every-broker --yes", "", MOVES);
     assert_eq!(layout(&server), json!([8, ["broker-a", "broker-b"]]));
     let described = server.json("topic describe orders");
-    assert_eq!(described[1]["attributes"], json!({"message.type": "FIFO", "reserve.time": "6"}));
+    let attributes =
+        json!({"message.type": "FIFO", "reserve.time": "6", "retention.ms": "21600000"});
+    assert_eq!(described[1]["attributes"], attributes);
     says(&server, "broker drain broker-b --yes", "", MOVES);
     says(&server, "broker resume broker-b", "", MOVES);
 }

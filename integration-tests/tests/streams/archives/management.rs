@@ -186,6 +186,7 @@ fn a_change_of_a_topic_names_the_archived_events_that_it_costs() {
     }
     let mut file = site.shell.json("export");
     file["topics"]["shop"]["attributes"].as_object_mut().unwrap().remove("reserve.time");
+    file["topics"]["shop"]["retention"] = json!("default");
     site.shell.fails("import -", &file.to_string(), &[all, "expire after 72 hours"]);
     site.shell.fails(
         "apply -f -",

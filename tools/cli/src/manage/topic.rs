@@ -6,6 +6,7 @@ use admin::Admin;
 use admin::retention::{RetentionBytes, RetentionChange, RetentionTime};
 use admin::topics::{self, KafkaTopic, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
+use serde_json::json;
 
 use super::common::{Args, Attributes, Common, Output};
 use super::contents;
@@ -22,11 +23,11 @@ pub enum Command {
         /// Include system, retry and dead-letter topics
         #[arg(short, long)]
         all: bool,
-        /// Add the number of messages and their size in bytes
+        /// Add the number of messages, their size in bytes, and the retention
         #[arg(long)]
         size: bool,
     },
-    /// Show the offsets and the number of messages in each queue of a topic
+    /// Show the offsets, the number of messages and the retention of each queue of a topic
     Show(TopicName),
     /// Show the settings, size and retention of a topic on each broker group
     Describe(TopicName),
@@ -182,21 +183,34 @@ pub async fn run(
 
 async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
     let mut queues = admin.topic(topic).await?;
-    if queues.iter().all(|queue| queue.kafka_name.is_none()) {
-        return Ok(Output::table("broker queue start end messages lastStored", &queues));
-    }
-    if !common.output.is_for_people() {
-        let columns = "broker queue start end messages lastStored kafkaName partition";
-        return Ok(Output::table(columns, &queues));
+    let is_of_kafka = queues.iter().any(|queue| queue.kafka_name.is_some());
+    let shows_partitions = is_of_kafka && common.output.is_for_people();
+    if shows_partitions {
+        queues.sort_by_key(|queue| queue.partition);
     }
 
-    queues.sort_by_key(|queue| queue.partition);
+    // A user who may read a topic's offsets need not have the permission to read the figures of its brokers.
+    let retentions = Box::pin(admin.topic_retention(topic)).await.unwrap_or_default();
+    let mut rows = Vec::new();
+    for queue in &queues {
+        let mut row = json!(queue);
+        row["retention"] = json!(retentions.get(&queue.broker).map(ToString::to_string));
+        rows.push(row);
+    }
+    if !shows_partitions {
+        let columns = match is_of_kafka {
+            true => "broker queue start end messages lastStored kafkaName partition retention",
+            false => "broker queue start end messages lastStored retention",
+        };
+        return Ok(Output::table(columns, &rows));
+    }
+
     // The flag `--queue` of other commands needs the queue, so it is shown unless it equals the partition.
     let columns = match queues.iter().all(|queue| queue.partition == Some(queue.queue)) {
-        true => "partition broker start end messages lastStored | queue kafkaName",
-        false => "partition broker queue start end messages lastStored | kafkaName",
+        true => "partition broker start end messages lastStored retention | queue kafkaName",
+        false => "partition broker queue start end messages lastStored retention | kafkaName",
     };
-    let mut table = Table::of(columns, &queues);
+    let mut table = Table::of(columns, &rows);
     if let Some(kafka) = Box::pin(KafkaTopic::read(admin.cluster(), topic)).await {
         table = table.above(contents::settings_table(admin, &kafka).await);
     }
