@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::Failed;
-use connector::SinkError;
+use connector::{SinkError, TopicMessage};
+use protocol::naming::Name;
 use remoting::clock;
 use tokio::runtime::Handle;
 
@@ -28,28 +29,42 @@ impl CompactedTopics {
         Self { brokers, runtime, answers: RefCell::default() }
     }
 
-    pub(crate) async fn contains(&self, topic: &str) -> Result<bool, SinkError> {
+    /// While the brokers do not answer, their last answer holds, because an existing topic keeps its cleanup policy.
+    pub(crate) async fn contains(&self, message: &TopicMessage) -> Result<bool, SinkError> {
+        let TopicMessage { topic, name, .. } = message;
         let known = self.answers.borrow().get(topic).copied();
         if let Some((is_compacted, _)) = known.filter(|(_, at)| at.elapsed() < ANSWER_PERIOD) {
             return Ok(is_compacted);
         }
-        let asking = self.runtime.spawn(ask(self.brokers.clone(), topic.to_owned()));
-        let is_compacted = asking.await.map_err(SinkError::retryable)??;
+
+        let asking = self.runtime.spawn(ask(self.brokers.clone(), topic.clone()));
+        let is_compacted = match (asking.await.map_err(SinkError::retryable)?, known) {
+            (Ok(Some(is_compacted)), _) | (Err(_), Some((is_compacted, _))) => is_compacted,
+            (Ok(None), _) => return Err(missing(name)),
+            (Err(failed), None) => {
+                let reason =
+                    format!("cannot read the settings of the target topic `{name}`: {failed}");
+                return Err(SinkError::retryable(reason));
+            }
+        };
+
         let mut answers = self.answers.borrow_mut();
         if answers.len() >= TOPICS_MAX {
             answers.clear();
         }
-        answers.insert(topic.to_owned(), (is_compacted, clock::instant()));
+        answers.insert(topic.clone(), (is_compacted, clock::instant()));
         Ok(is_compacted)
     }
 }
 
-/// A missing topic may yet be created as a compacted one, unless the flow creates it.
-async fn ask(brokers: Arc<Brokers>, topic: String) -> Result<bool, SinkError> {
-    let unavailable = |failed: Failed| SinkError::retryable(failed.to_string());
-    match brokers.backend.topic(&topic).await.map_err(unavailable)? {
-        Some(config) => Ok(config.is_compacted()),
-        None if brokers.creates_topics().await.map_err(unavailable)? => Ok(false),
-        None => Err(SinkError::retryable(format!("the topic `{topic}` does not exist; create it"))),
+/// Returns `None` for a missing topic that the flow may not create. It may yet be created as a compacted one.
+async fn ask(brokers: Arc<Brokers>, topic: String) -> Result<Option<bool>, Failed> {
+    match brokers.backend.topic(&topic).await? {
+        Some(config) => Ok(Some(config.is_compacted())),
+        None => Ok(brokers.creates_topics().await?.then_some(false)),
     }
+}
+
+fn missing(name: &Name) -> SinkError {
+    SinkError::retryable(format!("the target topic `{name}` does not exist; create it"))
 }

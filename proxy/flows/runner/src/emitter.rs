@@ -437,15 +437,19 @@ impl Emitter {
         event: &Event,
         message: &mut TopicMessage,
     ) -> Result<(), SinkError> {
-        let Entry { properties: stored, body, .. } = &mut message.entry;
-        if event.is_deletion() {
-            if **body == *EMPTY_BODY && Box::pin(self.compacted.contains(&message.topic)).await? {
-                body.clear();
-            }
-        } else if !properties::contains(stored, name::KEYS)
-            && Box::pin(self.compacted.contains(&message.topic)).await.unwrap_or(false)
-        {
-            properties::append(stored, name::KEYS, event.id.as_bytes());
+        let is_deletion = event.is_deletion();
+        let needs_change = match is_deletion {
+            true => *message.entry.body == *EMPTY_BODY,
+            false => !properties::contains(&message.entry.properties, name::KEYS),
+        };
+        if !needs_change || !Box::pin(self.compacted.contains(message)).await? {
+            return Ok(());
+        }
+
+        if is_deletion {
+            message.entry.body.clear();
+        } else {
+            properties::append(&mut message.entry.properties, name::KEYS, event.id.as_bytes());
         }
         Ok(())
     }
@@ -462,7 +466,7 @@ impl Emitter {
         let Some(target) = target else { return Ok(false) };
         let is_compacted = match self.topic_message(index, target, &Delivery::new(event, "")).await
         {
-            Ok(message) => self.compacted.contains(&message.topic).await,
+            Ok(message) => self.compacted.contains(&message).await,
             Err(error) => Err(error),
         };
         match is_compacted {
