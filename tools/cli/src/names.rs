@@ -13,6 +13,8 @@ use admin::setup::{Kind, Setup};
 use admin::{Admin, Error, ErrorKind};
 use protocol::naming::{InvalidName, Name};
 
+use crate::terminal::notice;
+
 fn known() -> MutexGuard<'static, KafkaNames> {
     static KNOWN: Mutex<KafkaNames> =
         Mutex::new(KafkaNames { topics: BTreeMap::new(), groups: BTreeMap::new() });
@@ -88,7 +90,7 @@ pub(crate) fn typed_group(stored: &str) -> String {
 /// and the topic then gets its Kafka name from its first Kafka client.
 pub(crate) async fn name_new_topic(cluster: &Cluster, address: &str, stored: &str) {
     if let Ok(name) = Name::topic(&typed_topic(stored)) {
-        let _ = Box::pin(cluster.name_new_topic(address, &name)).await;
+        report_unnamed(&name, Box::pin(cluster.name_new_topic(address, &name)).await);
     }
 }
 
@@ -101,8 +103,21 @@ pub(crate) async fn of_missing_group(admin: &Admin, stored: &str) -> Option<Name
 
 /// Like [`name_new_topic`], for a group on all masters that have it.
 pub(crate) async fn name_new_group(cluster: &Cluster, name: &Name) {
-    for master in cluster.masters().await.unwrap_or_default() {
-        let _ = Box::pin(cluster.name_new_group(&master.address, name)).await;
+    let naming = async {
+        for master in cluster.masters().await? {
+            cluster.name_new_group(&master.address, name).await?;
+        }
+        Ok(())
+    };
+    report_unnamed(name, Box::pin(naming).await);
+}
+
+/// A failure does not stop the command, whose messages are already stored or can be read under either name.
+fn report_unnamed(name: &Name, result: Result<(), Error>) {
+    if let Err(error) = result
+        && error.kind() != ErrorKind::PermissionDenied
+    {
+        notice(&format!("cannot store the name {name}, so lists show its stored form: {error}"));
     }
 }
 

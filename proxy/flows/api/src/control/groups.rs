@@ -14,12 +14,13 @@ use protocol::json::{self, Dialect};
 use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use tracing::warn;
 use worker::topics::unavailable;
 
 /// How long the names can delay the saving of flows.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Failures are ignored, because the stored name works too, and RocketMQ's brokers refuse the attribute.
+/// A failure is only logged, because the stored name works too, and RocketMQ's brokers refuse the attribute.
 pub(super) async fn store_names(backend: &Backend, plans: &[&Plan]) {
     let local = plans.iter().map(|plan| plan.source()).filter(|source| source.nameserver.is_none());
     let groups = local.filter_map(|source| source.group.clone());
@@ -29,13 +30,19 @@ pub(super) async fn store_names(backend: &Backend, plans: &[&Plan]) {
     }
 
     let storing = async {
-        for broker in backend.own_brokers().await.unwrap_or_default() {
+        for broker in backend.own_brokers().await? {
             for name in &names {
-                let _ = store_name(backend, &broker, name).await;
+                if let Err(failed) = store_name(backend, &broker, name).await {
+                    warn!("cannot store the Kafka name of the group {name} on {broker}: {failed}");
+                }
             }
         }
+        Ok(())
     };
-    let _ = tokio::time::timeout(PATIENCE, storing).await;
+    let outcome = tokio::time::timeout(PATIENCE, storing).await;
+    if let Err(failed) = outcome.unwrap_or_else(|_| Err(unavailable("a broker does not answer"))) {
+        warn!("cannot store the Kafka names of the groups of flows: {failed}");
+    }
 }
 
 async fn store_name(backend: &Backend, broker: &str, name: &Name) -> Result<(), Failed> {
