@@ -1,6 +1,7 @@
 //! The source of a flow: its cluster, its queues, its start positions, and the events in its messages.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,8 @@ pub(crate) struct Source {
     plan: Plan,
     host: Arc<dyn Host>,
     filters: Vec<Filter>,
+    /// The Kafka names that the definition has for its source topics, by their stored names.
+    written_topics: BTreeMap<String, String>,
 }
 
 impl Cluster {
@@ -197,7 +200,20 @@ impl Source {
         let filters = texts.into_iter().filter_map(|(text, language)| {
             Some(Filter::parse(text.as_ref()?, language).expect("the plan has checked its filters"))
         });
-        Self { cluster, group, plan: plan.clone(), host: host.clone(), filters: filters.collect() }
+
+        let spellings = source.names.iter().zip(&source.spellings);
+        let written_topics = spellings
+            .filter(|(stored, written)| stored != written)
+            .map(|(stored, written)| (with_namespace(plan, stored), with_namespace(plan, written)))
+            .collect();
+        Self {
+            cluster,
+            group,
+            plan: plan.clone(),
+            host: host.clone(),
+            filters: filters.collect(),
+            written_topics,
+        }
     }
 
     /// Returns the topic of a name in the definition, or `None` for a bus that does not exist.
@@ -209,18 +225,9 @@ impl Source {
         }
     }
 
-    /// The Kafka name of a source topic, if the definition has it.
-    fn written_topic(&self, topic: &str) -> Option<String> {
-        let source = self.plan.source();
-        let mut translated = source.names.iter().zip(&source.spellings).filter(|(a, b)| a != b);
-        let (_, written) =
-            translated.find(|(name, _)| with_namespace(&self.plan, name) == topic)?;
-        Some(with_namespace(&self.plan, written))
-    }
-
     /// Makes the source of a plain message spell its topic as the definition does.
     fn respelled(&self, mut event: Event, topic: &str) -> Event {
-        if let Some(written) = self.written_topic(topic)
+        if let Some(written) = self.written_topics.get(topic)
             && event.kind == events::event::message::PLAIN
             && event.source.strip_prefix("/topics/") == Some(topic)
         {
@@ -275,7 +282,7 @@ impl Source {
         /// The number of queues that the event bridge gives a bus on each broker.
         const BUS_QUEUES: i32 = 4;
         let topic = self.topic(name).ok_or_else(|| format!("the bus `{name}` does not exist"))?;
-        let shown = self.written_topic(&topic).unwrap_or_else(|| topic.clone());
+        let shown = self.written_topics.get(&topic).unwrap_or(&topic);
         let unavailable = |failed| format!("cannot find the source topic `{shown}`: {failed}");
         let backend = self.cluster.backend().map_err(unavailable)?;
         let route = match self.is_bus() {

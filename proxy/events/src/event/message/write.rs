@@ -405,13 +405,16 @@ fn hide(stored: &mut Vec<u8>, name: &str, value: &str) {
     }
 }
 
-/// The attributes of every message have constant names, which need no allocation.
+/// The attributes of most messages have constant names, which need no allocation.
 fn header_name(prefix: &str, attribute: &str) -> Cow<'static, str> {
     Cow::Borrowed(match (prefix, attribute) {
         (PREFIX, "specversion") => "CE_specversion",
         (PREFIX, "id") => "CE_id",
         (PREFIX, "source") => "CE_source",
         (PREFIX, "type") => "CE_type",
+        (PREFIX, HOPS) => "CE_ebhops",
+        (PREFIX, KEYS) => "CE_keys",
+        (PREFIX, TAGS) => "CE_tags",
         (PREFIX, "datacontenttype") => CONTENT_TYPE,
         (KAFKA_PREFIX, "datacontenttype") => KAFKA_CONTENT_TYPE,
         _ => return [prefix, attribute].concat().into(),
@@ -427,15 +430,10 @@ fn bytes_of(text: Cow<'_, str>) -> Cow<'_, [u8]> {
 
 /// Whether an attribute of a plain message is a property that its producer set.
 fn is_users(name: &str) -> bool {
-    const CORE: &[&str] = &[
-        "specversion",
-        "id",
-        "source",
-        "type",
-        "subject",
-        "time",
-        "datacontenttype",
-        "dataschema",
-    ];
-    !CORE.contains(&name) && ![TAGS, KEYS, PARTITION_KEY].contains(&name) && !name.starts_with("eb")
+    // This runs for each attribute of each message, and a `match` compares lengths first.
+    match name {
+        "specversion" | "id" | "source" | "type" | "subject" | "time" => false,
+        "datacontenttype" | "dataschema" | TAGS | KEYS | PARTITION_KEY => false,
+        _ => !name.starts_with("eb"),
+    }
 }
