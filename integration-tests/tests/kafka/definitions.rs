@@ -247,6 +247,12 @@ fn cloud_events_of_kafka_producers_match_rules_and_reach_kafka_consumers() {
     let query =
         "SELECT id, attributes ->> 'partitionkey' FROM bus('shop') WHERE type = 'order.paid'";
     assert_eq!(sql(shell, query), "1,New York;2,New York");
+    for id in ["1", "2"] {
+        let shown = shell.ok(&format!("event show {id} --bus shop -o json"), "");
+        let shown: Value = serde_json::from_str(&shown).unwrap();
+        assert_eq!((&shown["event"]["id"], &shown["copies"]), (&json!(id), &json!(1)));
+        assert_eq!(shown["rules"][0]["matches"], true);
+    }
 
     assert_eq!(wait_for_records(&mut client, "shop.keys", 2).len(), 2);
     wait_for_records(&mut client, "shop.types", 3);

@@ -150,6 +150,27 @@ impl Buses {
         Ok(true)
     }
 
+    /// Calls `each` for up to `messages` of the newest messages in each queue of a bus.
+    pub(crate) async fn scan_newest(
+        &self,
+        bus: &str,
+        messages: u64,
+        each: &mut (dyn FnMut(&Record<'_>) + Send),
+    ) -> Result<()> {
+        let range = TimeRange { from_ms: 0, until_ms: clock::now_ms() + 60_000 };
+        let mut scan = Scan::new(Direction::Backward, messages);
+        let mut visit = |_: &Queue, record: &Record<'_>, _: &Bytes| {
+            each(record);
+            Continue(())
+        };
+
+        for queue in &self.queues(bus).await? {
+            scan.messages = messages;
+            let _ = self.scan_queue(queue, None, range, &mut scan, &mut visit).await?;
+        }
+        Ok(())
+    }
+
     /// Breaks with true if `each` has stopped the scan, and with false if a limit has.
     async fn scan_queue(
         &self,

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use api::{Error, Result};
 use bytes::Bytes;
 use events::event::Event;
-use protocol::properties;
 use protocol::record::Record;
+use protocol::{kafka, properties};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -19,6 +19,9 @@ use crate::delivery::history::{self, HistoryEntry, Outcome};
 use crate::delivery::stored::StoredDelivery;
 use crate::names::RETRY_TOPIC;
 use crate::plan::validator::CHECKED;
+
+/// The key of a Kafka record is not the id of its event, so this many of the newest messages of each queue are read.
+const UNINDEXED_MAX: u64 = 10_000;
 
 /// An event with the rules of its bus and its delivery attempts.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -57,6 +60,14 @@ struct Stored {
     is_checked: bool,
 }
 
+/// Where an event is searched, with the name of the topic.
+#[derive(Clone, Copy)]
+enum Place<'a> {
+    Index(&'a str),
+    /// The Kafka records among the newest messages of the bus.
+    Newest(&'a str),
+}
+
 /// Looks up an event, with the result of matching it against each rule and all delivery attempts. Without `source`, it
 /// takes the newest event with this id.
 pub(crate) async fn event(
@@ -67,10 +78,13 @@ pub(crate) async fn event(
 ) -> Result<EventTrace> {
     let is_wanted = |stored: &Stored| source.is_none_or(|source| source == stored.event.source);
     let topic = buses.configuration.bus(bus)?.topic().to_owned();
-    let mut all = find(buses, bus, &topic, id).await?;
+    let mut all = Vec::new();
     // An event that a schedule generated is not on the bus; it is stored only in the retry topic.
-    if !all.iter().any(is_wanted) {
-        all = find(buses, bus, RETRY_TOPIC, id).await?;
+    for place in [Place::Index(&topic), Place::Index(RETRY_TOPIC), Place::Newest(&topic)] {
+        all = Box::pin(find(buses, bus, place, id)).await?;
+        if all.iter().any(is_wanted) {
+            break;
+        }
     }
 
     let sources = Vec::from_iter(all.iter().map(|stored| stored.event.source.clone()));
@@ -114,10 +128,11 @@ pub(crate) async fn event(
     })
 }
 
-/// The events of a bus that have an id in one topic: one for each source, newest first.
-async fn find(buses: &Buses, bus: &str, topic: &str, id: &str) -> Result<Vec<Stored>> {
+/// The events of a bus that have an id in one place: one for each source, newest first.
+async fn find(buses: &Buses, bus: &str, place: Place<'_>, id: &str) -> Result<Vec<Stored>> {
+    let (Place::Index(topic) | Place::Newest(topic)) = place;
     let mut by_source = BTreeMap::<String, Stored>::new();
-    history::find(&buses.backend, topic, id, |record| {
+    let mut add = |record: &Record<'_>| {
         let delivery = StoredDelivery::read(record.properties);
         let is_retry = topic == RETRY_TOPIC;
         if is_retry && delivery.as_ref().is_none_or(|delivery| delivery.bus != bus) {
@@ -138,8 +153,19 @@ async fn find(buses: &Buses, bus: &str, topic: &str, id: &str) -> Result<Vec<Sto
             newest = Stored { copies, ..max_by_key(other, newest, |stored| stored.stored_ms) };
         }
         by_source.insert(newest.event.source.clone(), newest);
-    })
-    .await?;
+    };
+
+    match place {
+        Place::Index(_) => history::find(&buses.backend, topic, id, add).await?,
+        Place::Newest(_) => {
+            let mut add_if_of_kafka = |record: &Record<'_>| {
+                if properties::contains(record.properties, kafka::PROPERTY) {
+                    add(record);
+                }
+            };
+            buses.scan_newest(bus, UNINDEXED_MAX, &mut add_if_of_kafka).await?;
+        }
+    }
 
     let mut all = Vec::from_iter(by_source.into_values());
     all.sort_by_key(|stored| Reverse(stored.stored_ms));
