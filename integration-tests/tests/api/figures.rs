@@ -5,5 +5,6 @@ mod diagnoses;
 mod groups;
 mod hazards;
 mod neighbours;
+mod retention;
 pub(crate) mod shop;
 mod topics;

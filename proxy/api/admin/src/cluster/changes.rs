@@ -8,6 +8,7 @@ use admin::cluster::{Cluster, Master, Outcome};
 use admin::groups::GroupSpec;
 use admin::masters::Answers;
 use admin::reset::{OffsetMove, Target};
+use admin::retention::RetentionChange;
 use admin::topics::TopicSpec;
 use api::Permission::On;
 use api::{
@@ -87,7 +88,8 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         kind: None,
         access: body.access,
         attributes,
-        ..TopicSpec::default()
+        retention: RetentionChange { time: body.retention, bytes: body.retention_bytes },
+        every_broker: false,
     };
     let plan = match created {
         true => Box::pin(admin.plan_create_topic(&spec)).await?,

@@ -8,6 +8,7 @@ use admin::figures::{GroupRow, GroupState, MessageMatch, TopicKind, TopicRow};
 use admin::hazard::Hazard;
 use admin::masters::MissingBroker;
 use admin::reset::QueueOffset;
+use admin::retention::{RetentionBytes, RetentionTime};
 use admin::topics::Access;
 use api::ListQuery;
 use schemars::JsonSchema;
@@ -52,12 +53,14 @@ pub(crate) struct TopicBody {
     pub access: Option<Access>,
     /// Keeps only the last message of each key. This cannot be changed later.
     pub compacted: Option<bool>,
+    pub retention: Option<RetentionTime>,
+    pub retention_bytes: Option<RetentionBytes>,
     /// The attributes to set. An empty value removes the attribute.
     pub attributes: BTreeMap<String, String>,
     /// Fails with status 409 if the topic exists.
     pub create_only: bool,
-    /// Allows a change that makes unread messages unreadable, moves the order keys of an ordered topic, or changes the
-    /// type of a used topic. Without it, such a change fails with status 409.
+    /// Allows a change that shortens the retention of stored messages, makes unread messages unreadable, moves the order
+    /// keys of an ordered topic, or changes the type of a used topic. Without it, such a change fails with status 409.
     pub force: bool,
 }
 
