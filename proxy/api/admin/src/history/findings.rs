@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin::doctor::{self, Checkup, FindingCode as Code, flow_finding, mirror_finding};
 use api::{Call, Caller, GET, Json, Kind};
+use protocol::naming::Name;
 use serde_json::Value;
 
 use crate::history::state::{self, State};
@@ -56,7 +57,9 @@ pub(crate) fn visible(
 
 fn may_see(caller: &Caller, cluster: &str, finding: &doctor::Finding) -> bool {
     let may = |kind, name: &str| caller.may(kind, name, GET);
-    if finding.name("topic").is_some_and(|topic| !may(Kind::Topic, topic)) {
+    // A finding can have the Kafka name of its topic.
+    let may_get = |topic| Name::topic(topic).is_ok_and(|name| may(Kind::Topic, name.stored()));
+    if finding.name("topic").is_some_and(|topic| !may_get(topic)) {
         return false;
     }
     if let Some(mirror) = finding.name("mirror") {
@@ -114,6 +117,15 @@ fn action(finding: &doctor::Finding) -> Action {
             let [bus, rule] = ["bus", "rule"].map(|key| finding.name(key).unwrap_or_default());
             let command = format!("ferromq rule show {} --bus {}", quoted(rule), quoted(bus));
             return Action { open: Place::Rule, name: format!("{bus}/{rule}"), command };
+        }
+        Code::RetentionNotApplied => {
+            let [name, command] =
+                ["topic", "command"].map(|key| finding.name(key).unwrap_or_default());
+            return Action {
+                open: Place::Topic,
+                name: name.to_owned(),
+                command: command.to_owned(),
+            };
         }
         Code::FlowDeadLetters => (Place::FlowDeadLetters, "flow", "flow dead"),
         Code::FlowPaused => (Place::Flow, "flow", "flow resume"),

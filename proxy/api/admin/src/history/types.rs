@@ -228,6 +228,7 @@ pub(crate) struct Action {
 pub(crate) enum Place {
     Cluster,
     Broker,
+    Topic,
     Group,
     GroupDeadLetters,
     Rule,
