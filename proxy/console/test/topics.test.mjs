@@ -19,14 +19,19 @@ test("a topic is created in three clicks, and a bad or taken name keeps the form
   await tab.fill("Name", "orders|eu%1");
   await tab.page.getByRole("dialog").getByLabel("Type").selectOption("fifo");
   await tab.fill("Queues on each broker", "3");
+  await tab.page.getByLabel("Retention", { exact: true }).selectOption("limited");
+  await tab.fill("Keep messages for", "30");
+  await tab.see("Enter a duration above 0");
+  await tab.fill("Keep messages for", "30d");
+  await tab.fill("Size limit of each queue", "10GiB");
   await tab.click("Add an attribute");
-  await tab.fill("Value", "720");
-  await tab.page.locator(".pair-list").getByLabel("Name").fill("reserve.time");
-  await tab.see("on brokers with tiered storage");
+  await tab.fill("Value", "100000");
+  await tab.page.locator(".pair-list").getByLabel("Name").fill("max.message.bytes");
   await tab.audit("topic-create");
   const command = await tab.command();
   await tab.click("Create");
   await tab.see("This topic has no messages yet.");
+  await tab.see("kept for 30 d, up to 10 GiB in each queue");
   // The attribute is optional, and took one more click.
   assert.equal(tab.clicks, 3 + 1);
 
@@ -100,6 +105,53 @@ test("the tabs show groups, queues and traffic, and a change that hides messages
   assert.equal((await cluster.json(["topic", "show", "stock"])).length, 6);
   await cluster.shell(command.replace("6", "7"));
   assert.equal((await cluster.json(["topic", "show", "stock"])).length, 7);
+});
+
+test("a shorter retention needs consent, and a stored one waits for it", async (t) => {
+  const retentionOf = async (topic) => (await cluster.api("GET", `/v1/topics/${encodeURIComponent(topic)}`)).retention;
+  // A topic of the type LITE only stores the attribute, as RocketMQ does.
+  await cluster.api("PUT", "/v1/topics/moved", { kind: "lite", attributes: { "reserve.time": "2" } });
+  await cluster.api("PUT", "/v1/topics/moved", { kind: "normal" });
+  await cluster.cli(["pub", "moved"], "one\ntwo\nthree\n");
+  const tab = await open(t, cluster, "#/topics/moved/settings");
+  const isBlocked = async () => (await tab.control("Save").getAttribute("aria-disabled")) === "true";
+  await tab.see("The stored limit of 2 h (reserve.time) is not in effect.");
+  await tab.audit("topic-unapplied");
+
+  await tab.click("Review the limit");
+  await tab.see("delete 0 of its 3 stored messages now");
+  await tab.audit("topic-retention");
+  assert.ok(await isBlocked());
+  await tab.click("I accept these consequences");
+  await tab.click("Save");
+  await tab.gone("is not in effect");
+  await tab.see("kept for 2 h");
+
+  await tab.click("Edit settings");
+  await tab.fill("Keep messages for", "1h");
+  await tab.see("limit the retention of moved to 1h");
+  await tab.click("I accept these consequences");
+  await tab.fill("Keep messages for", "10m");
+  await tab.see("limit the retention of moved to 10m");
+  await tab.audit("topic-shorter");
+  assert.ok(await isBlocked());
+  await tab.click("I accept these consequences");
+  await tab.click("Save");
+  await tab.see("kept for 10 min");
+  assert.equal((await retentionOf("moved")).timeMs, 600_000);
+
+  await cluster.cli(["group", "create", "audit"]);
+  await tab.go("#/groups/audit");
+  await tab.click("More actions");
+  await tab.click("Retention of dead letters");
+  await tab.page.getByLabel("Retention", { exact: true }).selectOption("unlimited");
+  await tab.see("Changes the topic on");
+  const command = await tab.command();
+  await tab.click("Save");
+  await tab.see("The retention was saved.");
+  assert.equal((await retentionOf("%DLQ%audit")).timeMs, null);
+  await cluster.shell(command.replace("unlimited", "30d"));
+  assert.equal((await retentionOf("%DLQ%audit")).timeMs, 30 * 86_400_000);
 });
 
 test("a topic is deleted in five clicks, after a dry run and its typed name", async (t) => {

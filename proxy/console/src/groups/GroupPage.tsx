@@ -1,5 +1,5 @@
 // One consumer group: its heading, actions and tabs, and the message that is open beside them.
-import { History, Inbox, Pause, Pencil, Play, Trash2, Users } from "lucide-preact";
+import { History, Hourglass, Inbox, Pause, Pencil, Play, Trash2, Users } from "lucide-preact";
 import { useState } from "preact/hooks";
 import {
   ApiError,
@@ -29,6 +29,7 @@ import {
   useGet,
 } from "../kit";
 import { MessagePanel } from "../messages/MessagePanel";
+import { DeadLetterRetention } from "../topics/retention";
 import { Limited, LoadedTab } from "./cells";
 import { State } from "./columns";
 import { DeleteGroup } from "./DeleteGroup";
@@ -47,7 +48,7 @@ export function GroupPage(props: { name: string; tab: string }) {
   const query = useGet("/v1/groups/{group}", { path });
   const name = query.data?.name ?? storedName(props.name);
   const shown = shownName(name);
-  const [dialog, setDialog] = useState<"reset" | "edit" | "create" | "delete">();
+  const [dialog, setDialog] = useState<"reset" | "edit" | "retention" | "create" | "delete">();
   const pause = useAction(async (paused: boolean) => {
     await post(paused ? "/v1/groups/{group}/pause" : "/v1/groups/{group}/resume", { path });
     toast(paused ? t.pausedNow(shown) : t.resumed(shown));
@@ -95,6 +96,13 @@ export function GroupPage(props: { name: string; tab: string }) {
       <Menu
         items={[
           { label: t.deadLetters, icon: Inbox, href: href(["dead-letters"], { kind: "group", name }) },
+          {
+            label: t.deadRetention,
+            icon: Hourglass,
+            needs: ["Update", `Topic:%DLQ%${name}`],
+            disabled: fixed,
+            onClick: () => setDialog("retention"),
+          },
           { ...update, label: t.edit, icon: Pencil, onClick: () => setDialog("edit") },
           {
             label: t.delete,
@@ -152,6 +160,7 @@ export function GroupPage(props: { name: string; tab: string }) {
       </Split>
       {dialog === "reset" && group && <ResetDialog group={group} onClose={close} />}
       {dialog === "edit" && group && <GroupDialog name={shown} settings={group.settings} onClose={close} />}
+      {dialog === "retention" && <DeadLetterRetention group={name} onClose={close} />}
       {dialog === "delete" && <DeleteGroup name={name} onClose={close} />}
     </Page>
   );

@@ -141,6 +141,8 @@ function emphasize(title: string, name: string) {
 function actionOf({ code, action: { open, name } }: Finding): [label: string, href: string] {
   const dead = (kind: string): [string, string] => [t.redrive, href(["dead-letters"], { kind, name })];
   switch (open) {
+    case "topic":
+      return [t.inspect, href(["topics", name, "settings"])];
     case "group":
       return [code === "groupStuck" ? t.showIt : t.inspect, href(["groups", name])];
     case "rule":

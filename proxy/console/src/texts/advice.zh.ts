@@ -126,8 +126,12 @@ export default new Map([
     "请增加消费者；如果每个消费者已各有一个队列，请增加队列；或者提高消费速度。",
   ],
   [
-    "consume the messages, raise `fileReservedTime`, or reset the group's offsets if they are not needed",
-    "请消费这些消息或调高 fileReservedTime；如果不再需要它们，请重置消费位点。",
+    "consume the messages, raise the limit with `ferromq topic update --retention` or `--retention-bytes`, or reset the group's offsets if they are not needed",
+    "请消费这些消息，或用 ferromq topic update --retention 或 --retention-bytes 调高上限；如果不再需要它们，请重置消费位点。",
+  ],
+  [
+    "limit these topics with `ferromq topic update TOPIC --retention DURATION` or `--retention-bytes SIZE`, enlarge the disk, add a broker group, or enable tiered storage",
+    "请用 ferromq topic update TOPIC --retention DURATION 或 --retention-bytes SIZE 限制这些主题，或扩容磁盘、添加 Broker 组、启用分级存储。",
   ],
   [
     "give all members the same topics and filters, or move some of them to another group",

@@ -27,6 +27,14 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `The disk of ${v("broker")} is ${count(n("percent"))}% full`,
     `${v("address")} refuses messages at ${count(n("limitPercent"))}%.`,
   ],
+  retentionExceedsDisk: (v, n) => [
+    `The retention of topics may fill the disk of ${v("broker")}`,
+    `They keep ${bytes(n("bytes"))} on ${v("address")}, and ${bytes(n("expectedBytes"))} at the current rates. Sends are refused at ${bytes(n("limitBytes"))}. The largest are ${v("topics")}.`,
+  ],
+  retentionNotApplied: (v) => [
+    `A stored retention of ${v("topic")} is not in effect`,
+    `${v("setting")} deletes nothing until you agree to it.`,
+  ],
   objectStoreFailing: (v) => [`${v("broker")} cannot use its object store`, v("error")],
   replicationFailing: (v) => [`Replication fails in ${v("broker")}`, `${v("address")}: ${v("error")}`],
   replicaOutOfSync: (v, n) =>

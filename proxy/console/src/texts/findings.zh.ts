@@ -24,6 +24,14 @@ const sentences: typeof en = {
     `${v("broker")} 的磁盘已使用 ${count(n("percent"))}%`,
     `使用率达到 ${count(n("limitPercent"))}% 时，${v("address")} 将拒绝消息。`,
   ],
+  retentionExceedsDisk: (v, n) => [
+    `主题的保留策略可能占满 ${v("broker")} 的磁盘`,
+    `这些主题目前在 ${v("address")} 上保留 ${bytes(n("bytes"))}，按当前速率将达到 ${bytes(n("expectedBytes"))}。达到 ${bytes(n("limitBytes"))} 时将拒绝发送。最大的主题：${v("topics")}。`,
+  ],
+  retentionNotApplied: (v) => [
+    `${v("topic")} 已存储的保留策略尚未生效`,
+    `在你确认之前，${v("setting")} 不会删除任何消息。`,
+  ],
   objectStoreFailing: (v) => [`${v("broker")} 无法使用对象存储`, `错误：${v("error")}`],
   replicationFailing: (v) => [`${v("broker")} 的复制失败`, `${v("address")} 的错误：${v("error")}`],
   replicaOutOfSync: (v, n) =>

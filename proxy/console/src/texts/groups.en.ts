@@ -161,6 +161,7 @@ export default {
   pausedNow: (name: string) => `The group ${name} was paused.`,
   resumed: (name: string) => `The group ${name} was resumed.`,
   deadLetters: "Dead letters",
+  deadRetention: "Retention of dead letters",
 
   why: "Cause of the lag",
   causes: causes as Record<keyof typeof causes, Explanation>,

@@ -71,6 +71,7 @@ export default {
   pausedNow: (name) => `已暂停消费者组 ${name}。`,
   resumed: (name) => `已恢复消费者组 ${name}。`,
   deadLetters: "死信",
+  deadRetention: "死信的保留策略",
 
   why: "堆积原因",
   causes: {

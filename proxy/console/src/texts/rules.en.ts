@@ -195,7 +195,7 @@ export default {
   archive: "Archive",
   retention: "Retention",
   retentionDays: "Retention in days",
-  retentionHint: "More days than the brokers keep their log files need tiered storage.",
+  retentionHint: "The brokers keep the events for this long, and need the disk space or an object store for them.",
   days: (count: number) => (count === 1 ? "1 day" : `${count} days`),
   retentionOfBus: "That of the bus",
   archivePatternHint: "Without a pattern, the bus itself keeps all events for this time.",

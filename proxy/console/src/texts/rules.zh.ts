@@ -190,7 +190,7 @@ export default {
   archive: "归档",
   retention: "保留时长",
   retentionDays: "保留天数",
-  retentionHint: "超过 Broker 日志文件的保留时长时，需要启用分级存储。",
+  retentionHint: "Broker 会在此期间保留事件，因此需要足够的磁盘空间或对象存储。",
   days: (count) => `${count} 天`,
   retentionOfBus: "与事件总线相同",
   archivePatternHint: "不设置事件模式时，由事件总线本身按此时长保留全部事件。",

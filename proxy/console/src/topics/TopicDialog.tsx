@@ -1,4 +1,5 @@
 // Creates a topic, or changes its settings after a dry run.
+import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { attributeFlags, changedAttributes, nameProblem } from "../groups/settings";
 import {
@@ -19,25 +20,33 @@ import {
 } from "../kit";
 import { type Pair, PairList, repeatedName } from "../messages/PairList";
 import { reportText } from "../texts/reports";
+import { useHazards } from "./hazards";
+import { changeOf, limitsOf, RETENTION_ATTRIBUTES, RetentionFields } from "./retention";
 import { t } from "./texts";
 
 export const KINDS = ["normal", "fifo", "delay", "transaction", "priority", "lite", "mixed"] as const;
 const ACCESSES = ["read-write", "read", "write", "none"] as const;
-/** The hours for which tiered storage keeps the messages. Other brokers ignore it. */
-const RETENTION = "reserve.time";
 /** The attributes that have a field of their own, or that identify the topic. */
 const OWN_FIELDS = ["message.type", "cleanup.policy", "kafka.id", "kafka.name"];
 const NAME_BYTES_MAX = 127;
 
+/** Compacted topics, topics of the type LITE and those on older brokers have only attributes for their retention. */
+const canHaveLimits = (topic: Schema<"TopicDetail"> | undefined) =>
+  !topic || (topic.retention != null && topic.kind !== "lite");
+
+const deletesMessages = ({ hazards = [] }: Schema<"Saved">) => hazards.some(({ kind }) => kind === "shortensRetention");
+
 function valuesOf(topic: Schema<"TopicDetail"> | undefined) {
   const { writeQueues = 8, attributes = {} } = topic?.brokers[0] ?? {};
   const same = topic?.brokers.every((it) => it.writeQueues === writeQueues && it.readQueues === writeQueues) ?? true;
+  const own = canHaveLimits(topic) ? [...OWN_FIELDS, ...RETENTION_ATTRIBUTES] : OWN_FIELDS;
   return {
     kind: topic?.kind ?? "normal",
     queues: same ? writeQueues : undefined,
     access: topic?.access ?? "read-write",
     compacted: topic?.compacted ?? false,
-    pairs: Object.entries(attributes).filter(([name]) => !OWN_FIELDS.includes(name)) as Pair[],
+    limits: limitsOf(topic?.retention),
+    pairs: Object.entries(attributes).filter(([name]) => !own.includes(name)) as Pair[],
   };
 }
 
@@ -53,7 +62,10 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
   const changed = <Name extends keyof typeof before>(name: Name) =>
     form[name] === before[name] ? undefined : form[name];
   const attributes = changedAttributes(before.pairs, form.pairs);
+  const hasLimits = editing ? canHaveLimits(props.topic) : !form.compacted && form.kind !== "lite";
+  const limits = changeOf(before.limits, hasLimits ? form.limits : before.limits);
   const change = {
+    ...limits.body,
     kind: changed("kind"),
     queues: changed("queues"),
     access: changed("access"),
@@ -64,6 +76,7 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
   const problem = !editing && nameProblem(name, NAME_BYTES_MAX);
   const unchanged = Object.values(change).every((it) => it === undefined) && Object.keys(attributes).length === 0;
   const [warned, setWarned] = useState(false);
+  const hazards = useHazards(body);
   const path = { topic: name };
   const preview = async (signal: AbortSignal) => {
     const plan = await put("/v1/topics/{topic}", { path, query: { dryRun: true }, body, signal });
@@ -74,8 +87,15 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
     kind: change.kind,
     queues: change.queues,
     access: change.access,
+    ...limits.flags,
     attribute: attributeFlags({ ...attributes, ...(change.compacted && { "cleanup.policy": "COMPACTION" }) }),
   });
+  const dryRun = {
+    key: unchanged || limits.problem ? null : body,
+    load: preview,
+    show: (plan: Schema<"Saved">) => <Plan plan={plan}>{deletesMessages(plan) && hazards.consent}</Plan>,
+    refuses: (plan: Schema<"Saved">) => deletesMessages(plan) && !hazards.force,
+  };
   const kinds = [...new Set([...KINDS, before.kind])];
   return (
     <ActionDialog
@@ -83,8 +103,8 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
       action={editing ? t.save : t.createAction}
       command={editing && unchanged ? undefined : command}
       danger={warned && !unchanged}
-      disabled={problem || repeatedName(form.pairs)}
-      dryRun={editing ? { key: unchanged ? null : body, load: preview, show: Plan } : undefined}
+      disabled={problem || limits.problem || repeatedName(form.pairs)}
+      dryRun={editing ? dryRun : undefined}
       run={() => put("/v1/topics/{topic}", { path, body: { ...body, force: warned } })}
       onDone={() => {
         toast(editing ? t.saved(name) : t.created(name));
@@ -110,19 +130,19 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
       ) : (
         <Checkbox label={t.compactedChoice} {...bind("compacted")} />
       )}
+      {hasLimits && <RetentionFields before={before.limits} {...bind("limits")} />}
       <PairList
         label={t.attributes}
         add={t.addAttribute}
-        names={["lite.topic.expiration", "queue.type", RETENTION]}
+        names={["lite.topic.expiration", "queue.type"]}
         pairs={form.pairs}
         onChange={bind("pairs").onChange}
       />
-      {RETENTION in attributes && <Notice tone="warn">{t.retentionChange}</Notice>}
     </ActionDialog>
   );
 }
 
-function Plan({ brokers, warnings }: Schema<"Saved">) {
+function Plan({ plan: { brokers, warnings }, children }: { plan: Schema<"Saved">; children: ComponentChildren }) {
   return (
     <div class="field">
       <p>{t.changesOn(format.list(brokers))}</p>
@@ -136,6 +156,7 @@ function Plan({ brokers, warnings }: Schema<"Saved">) {
           </ul>
         </Notice>
       )}
+      {children}
     </div>
   );
 }

@@ -38,6 +38,7 @@ import { sqlHref } from "../sql/link";
 import { DeleteTopic } from "./DeleteTopic";
 import { sizeText } from "./figures";
 import { PurgeTopic } from "./PurgeTopic";
+import { RetentionDialog, retentionSummary, UnappliedNotice } from "./retention";
 import { TopicDialog } from "./TopicDialog";
 import { Marks } from "./TopicList";
 import { Groups, LiteTopics, Queues, readersOf, Settings, Traffic } from "./tabs";
@@ -69,7 +70,7 @@ export function TopicPage(props: { name: string; tab: string }) {
   const query = useGet("/v1/topics/{topic}", { path: { topic: props.name } });
   const name = query.data?.name ?? storedName(props.name);
   const shown = shownName(name);
-  const [dialog, setDialog] = useState<"send" | "edit" | "create" | "purge" | "delete" | File>();
+  const [dialog, setDialog] = useState<"send" | "edit" | "retention" | "create" | "purge" | "delete" | File>();
   const [revision, setRevision] = useState(0);
   const tab = TABS.find((it) => it === props.tab) ?? "messages";
   const topic = query.data;
@@ -167,6 +168,7 @@ export function TopicPage(props: { name: string; tab: string }) {
       actions={actions}
     >
       <TopicTabs name={name} topic={topic} current={tab} />
+      {topic && !reserved && <UnappliedNotice topic={topic} onReview={() => setDialog("retention")} />}
       {tab === "messages" ? (
         <>
           {topic && <ErrorNote error={query.error} retry={query.reload} />}
@@ -191,6 +193,9 @@ export function TopicPage(props: { name: string; tab: string }) {
       )}
       {dialog === "send" && <SendDialog topic={name} onClose={close} onSent={sent} />}
       {dialog === "edit" && topic && <TopicDialog name={shown} topic={topic} onClose={close} />}
+      {dialog === "retention" && topic && (
+        <RetentionDialog name={shown} title={t.retentionOf(shown)} retention={topic.retention} onClose={close} />
+      )}
       {dialog === "purge" && <PurgeTopic name={shown} onDone={sent} onClose={close} />}
       {dialog === "delete" && <DeleteTopic name={shown} onClose={close} />}
       {dialog instanceof File && <ImportDialog topic={shown} file={dialog} onClose={close} onSent={sent} />}
@@ -204,7 +209,7 @@ function LazyCatalogTab(props: { topic: string; tab: string; entry: Query<Entry>
 }
 
 function Summary({ topic, entry }: { topic?: Schema<"TopicDetail">; entry?: Entry }) {
-  const { messages, rate, delayedRate, retentionMs, compacted } = topic ?? {};
+  const { messages, rate, delayedRate } = topic ?? {};
   const [bus, owner] = [entry?.channel.match(/^bus:(.*)/)?.[1], entry?.row?.declaration?.owner];
   const link = (label: string, to: string, text: string) => (
     <>
@@ -221,7 +226,7 @@ function Summary({ topic, entry }: { topic?: Schema<"TopicDetail">; entry?: Entr
       (delayedRate
         ? t.receivesDelayed(format.compact(delayedRate), format.compact(rate))
         : t.receives(format.compact(rate))),
-    retentionMs != null && !compacted && t.keptFor(format.duration(retentionMs)),
+    topic && retentionSummary(topic),
     bus && link(t.ofBus, resourceHref("buses", { name: bus }), bus),
     owner && link(t.ownedBy, teamHref(owner), owner),
   ].filter(Boolean);

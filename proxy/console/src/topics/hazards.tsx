@@ -8,9 +8,16 @@ type Preview = { plan: { hazards?: Schema<"Hazard">[] } };
 
 const needsForce = ({ plan }: Preview) => plan.hazards?.some(({ severity }) => severity === "confirmation") ?? false;
 
-export function useHazards() {
-  const [accepted, setAccepted] = useState(false);
+/** The consent holds only for the `change` for which it was given. */
+export function useHazards(change: unknown = null) {
+  const key = JSON.stringify(change);
+  const [acceptedKey, setAcceptedKey] = useState<string>();
+  const accepted = acceptedKey === key;
+  const consent = (
+    <Checkbox label={t.acceptHazards} value={accepted} onChange={(yes) => setAcceptedKey(yes ? key : undefined)} />
+  );
   return {
+    consent,
     force: accepted || undefined,
     refuses: (preview: Preview) => needsForce(preview) && !accepted,
     show: (preview: Preview) => (
@@ -20,7 +27,7 @@ export function useHazards() {
             <span translate={false}>{t.would(reportText(effect))}</span>
           </Notice>
         ))}
-        {needsForce(preview) && <Checkbox label={t.acceptHazards} value={accepted} onChange={setAccepted} />}
+        {needsForce(preview) && consent}
       </>
     ),
   };

@@ -30,6 +30,7 @@ import {
 import { LITE_TOPIC } from "../messages/message";
 import { termValue } from "../messages/terms";
 import { sizeText } from "./figures";
+import { RetentionFact, timeText } from "./retention";
 import { t } from "./texts";
 
 type Props = { topic: Schema<"TopicDetail"> };
@@ -236,21 +237,12 @@ function Producers({ topic }: { topic: string }) {
   );
 }
 
-function Retention({ topic: { retentionMs, tiered } }: Props) {
-  return (
-    <>
-      {format.duration(retentionMs)}{" "}
-      <span class="muted">· {tiered || retentionMs == null ? t.tieredRetention : t.retentionSource}</span>
-    </>
-  );
-}
-
 export function Settings(
   props: Props & { reserved: string | false | undefined; open: (dialog: "edit" | "delete") => void },
 ) {
   const { topic, reserved, open } = props;
   const resource = `Topic:${topic.name}`;
-  const variants = new Set(topic.brokers.map(({ broker: _, ...settings }) => JSON.stringify(settings)));
+  const variants = new Set(topic.brokers.map(({ broker: _, retention: __, ...settings }) => JSON.stringify(settings)));
   const edit = (
     <Button compact icon={Pencil} needs={["Update", resource]} disabled={reserved} onClick={() => open("edit")}>
       {t.edit}
@@ -276,7 +268,11 @@ export function Settings(
               </>,
             ],
             [t.access, t.accesses[topic.access]],
-            [t.retention, topic.compacted ? t.compactedHint : <Retention topic={topic} />],
+            [t.retention, topic.compacted ? t.compactedHint : <RetentionFact topic={topic} />],
+            topic.retention != null && [
+              t.sizeLimit,
+              topic.retention.bytes == null ? t.retentionModes.unlimited : format.bytes(topic.retention.bytes),
+            ],
           ]}
         />
       </Card>
@@ -301,6 +297,11 @@ export function Settings(
             { title: t.writeQueues, number: true, cell: (it) => format.count(it.writeQueues) },
             { title: t.readQueues, number: true, optional: true, cell: (it) => format.count(it.readQueues) },
             { title: t.access, optional: true, cell: (it) => t.accesses[it.access] },
+            topic.retention != null && {
+              title: t.retention,
+              optional: true,
+              cell: ({ retention }) => (retention ? timeText(retention) : format.UNKNOWN),
+            },
             { title: t.attributes, class: "fill lines", cell: (it) => <Attributes attributes={it.attributes} /> },
           ]}
         />
