@@ -175,11 +175,14 @@ impl Limited {
             match expires_ms {
                 Some(expires_ms) if expires_ms > now_ms => progress.due_ms = expires_ms,
                 _ => {
-                    end = store.offset_by_time(
-                        queue,
-                        now_ms.saturating_sub(time_ms),
-                        Boundary::Lower,
-                    )?
+                    // A retirement may yet fill a gap with messages that have not expired.
+                    let gap = first_gap(store, queue, first);
+                    let oldest_ms = now_ms.saturating_sub(time_ms);
+                    end = store.offset_by_time(queue, oldest_ms, Boundary::Lower)?;
+                    if let Some(gap) = gap.filter(|gap| *gap < end) {
+                        end = gap;
+                        progress.due_ms = now_ms;
+                    }
                 }
             }
         }
@@ -206,6 +209,25 @@ impl Limited {
         let next = segments.iter().map(|segment| segment.logic_offset).find(|start| *start > first);
         next.map_or(end, |next| next.min(end))
     }
+}
+
+/// The first offset after the message `first` that has no message, unless that is the end of the queue.
+fn first_gap(store: &Store, queue: QueueRef, first: i64) -> Option<i64> {
+    let is_gapless = |end: i64| {
+        let [all, later] = store.backlog(queue, [first, end]);
+        all.messages - later.messages == end - first
+    };
+
+    let mut low = first;
+    let mut high = store.max_offset(queue);
+    if is_gapless(high) {
+        return None;
+    }
+    while high - low > 1 {
+        let middle = low + (high - low) / 2;
+        if is_gapless(middle) { low = middle } else { high = middle }
+    }
+    Some(low)
 }
 
 /// Records purges, unless the topic has changed meanwhile.
