@@ -14,8 +14,7 @@ use crate::error::Error;
 use crate::scaling::flows::Configuration;
 use crate::scaling::group::Group;
 use crate::scan::QueueRange;
-
-const HOUR_MS: i64 = 3_600_000;
+use retention::HOUR_MS;
 
 /// The fields of an archive's record that decide where its events are.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use protocol::body::{ClusterInfo, TopicConfig};
-use protocol::request::RequestCode;
+use protocol::retention::Retention;
 use remoting::clock;
 
-use super::retention::{self, ATTRIBUTE, BrokerRetention};
+use super::retention::{self, BrokerRetention, HOUR_MS};
 use super::{Archive, count};
 use crate::cluster::{Cluster, Master};
 use crate::error::Error;
@@ -22,8 +22,8 @@ pub(crate) struct Reduction {
     topic: String,
     /// The first queue that becomes unreadable.
     hidden_from: Option<i32>,
-    /// The old and the new attribute `reserve.time`, if it may become shorter.
-    reserved: Option<(Option<i64>, Option<i64>)>,
+    /// The old and the new retention, if it changes.
+    retention: Option<(Retention, Retention)>,
 }
 
 impl Reduction {
@@ -33,34 +33,42 @@ impl Reduction {
         master: &Master,
         old: &TopicConfig,
         new: &TopicConfig,
+        is_copy: bool,
     ) -> Option<Self> {
         let remaining = hidden::remaining(old, new.read_queue_nums, new.perm);
         let hidden_from = (remaining < old.read_queue_nums).then_some(remaining);
-        let before = retention::attribute(&old.attributes);
-        let after = match new.attributes.get(&format!("+{ATTRIBUTE}")) {
-            Some(hours) => hours.parse::<i64>().ok().filter(|hours| *hours >= 0),
-            None => before.filter(|_| !new.attributes.contains_key(&format!("-{ATTRIBUTE}"))),
-        };
-        let is_longer = before.zip(after).is_some_and(|(before, after)| after > before);
-        let reserved = (after != before && !is_longer).then_some((before, after));
+        let before = Retention::of(&old.attributes);
+        let edited = crate::retention::after(&old.attributes, &new.attributes, is_copy);
+        let after = edited.map_or(before, |attributes| Retention::of(&attributes));
+        let retention = (after != before).then_some((before, after));
         let (group, topic) = (group(cluster, master), old.topic_name.clone());
-        (hidden_from.is_some() || reserved.is_some()).then_some(Self {
+        (hidden_from.is_some() || retention.is_some()).then_some(Self {
             group,
             topic,
             hidden_from,
-            reserved,
+            retention,
         })
     }
 
-    /// The new retention in hours, if it is shorter than both the old one and that of the archive.
-    async fn shortened(&self, archive: &Archive) -> Option<i64> {
-        let (before, after) = self.reserved.filter(|_| archive.is_in(&self.topic))?;
+    /// Says when events expire, if that is earlier than both the old retention and that of the archive allow.
+    async fn shortened(&self, archive: &Archive) -> Option<String> {
+        let (before, after) = self.retention.filter(|_| archive.is_in(&self.topic))?;
         let Group { cluster, address, .. } = &self.group;
         // A user who may change a topic need not have the permission to read the settings.
-        let settings = cluster.settings(address, RequestCode::GetBrokerConfig).await;
-        let broker = settings.map_or(BrokerRetention::UNKNOWN, |it| BrokerRetention::of(&it));
-        let needed = Some(archive.retention_hours()).filter(|it| *it > 0).unwrap_or(i64::MAX);
-        Some(broker.effective(after)).filter(|hours| *hours < broker.effective(before).min(needed))
+        let broker = BrokerRetention::read(cluster, address).await;
+        let broker = broker.unwrap_or(BrokerRetention::UNKNOWN);
+
+        let needed_ms = match archive.retention_hours() {
+            0 => i64::MAX,
+            hours => hours.saturating_mul(HOUR_MS),
+        };
+        let time_ms = broker.time_ms(after.time);
+        if time_ms < broker.time_ms(before.time).min(needed_ms) {
+            return Some(format!("after {}", retention::describe(time_ms)));
+        }
+
+        let bytes = after.bytes.filter(|bytes| before.bytes.is_none_or(|old| *bytes < old))?;
+        Some(format!("when a queue exceeds {bytes} bytes"))
     }
 }
 
@@ -77,21 +85,20 @@ async fn count_reduced(cluster: &Cluster, changes: &[Reduction]) -> Result<Vec<H
     let stored = Configuration::read(cluster, &cluster.info().await?).await?;
     let (mut hidden, mut expiring) = (Vec::new(), Vec::new());
     for archive in Archive::all(&stored)? {
-        let (mut unreadable, mut early) = (Loss::default(), BTreeMap::<i64, Loss>::new());
+        let (mut unreadable, mut early) = (Loss::default(), BTreeMap::<String, Loss>::new());
         for change @ Reduction { group, topic, hidden_from, .. } in changes {
             if let Some(first) = *hidden_from {
                 unreadable.add(&archive, group, topic, first).await?;
             }
-            if let Some(hours) = change.shortened(&archive).await {
-                early.entry(hours).or_default().add(&archive, group, topic, 0).await?;
+            if let Some(when) = change.shortened(&archive).await {
+                early.entry(when).or_default().add(&archive, group, topic, 0).await?;
             }
         }
         let name = &archive.name;
         if unreadable.events > 0 {
             hidden.push(format!("{unreadable} of the archive `{name}`"));
         }
-        let describe =
-            |(hours, loss)| format!("{loss} of the archive `{name}` expire after {hours} hours");
+        let describe = |(when, loss)| format!("{loss} of the archive `{name}` expire {when}");
         expiring.extend(early.into_iter().map(describe));
     }
     let hidden = Hazard::if_any(hidden, |losses| Hazard::HiddenArchivedEvents { losses });

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use protocol::archives::{self, Part};
+use protocol::attributes::RESERVE_TIME;
 use protocol::body::ClusterInfo;
 use protocol::body::scaling::Dependents;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::name::EVENT_RULES_TOPIC;
 use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
-use protocol::request::RequestCode;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ use super::copy::Mover;
 use super::flows::Configuration;
 use super::group::{Group, records};
 use super::report::{DependentKind, Handling, Rows};
-use crate::archives::retention::{ATTRIBUTE, BrokerRetention};
+use crate::archives::retention::BrokerRetention;
 use crate::archives::{Archive, count};
 use crate::error::Error;
 use crate::message::each_message;
@@ -131,7 +131,7 @@ pub(super) async fn move_all(
         }
         progress(&format!("moving the archive {}", archive.name));
         for Move { mut part, before, queues, .. } in moves {
-            let attributes = Some(format!("+{ATTRIBUTE}={}", archive.retention_hours()));
+            let attributes = Some(format!("+{RESERVE_TIME}={}", archive.retention_hours()));
             let plain = CreateTopic::plain(&part.topic, (part.ends.len() as i32).max(1));
             target.cluster.ask(&target.address, &CreateTopic { attributes, ..plain }).await?;
             for queue in &queues {
@@ -156,8 +156,8 @@ pub(super) async fn move_all(
 
 /// The reason why the target cannot take the events of an archive.
 async fn obstacle(target: &Group, archive: &Archive) -> Result<Option<String>, Error> {
-    let settings = target.cluster.settings(&target.address, RequestCode::GetBrokerConfig).await?;
-    Ok(BrokerRetention::of(&settings).check(&target.name, archive.retention_hours()).err())
+    let retention = BrokerRetention::read(&target.cluster, &target.address).await?;
+    Ok(retention.check(&target.name, archive.retention_hours()).err())
 }
 
 /// The parts that the source holds, and a new one if it has events in the archive's own topic.

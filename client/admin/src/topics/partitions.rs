@@ -6,10 +6,10 @@ use protocol::attributes::{KAFKA_ID, KAFKA_NAME};
 use protocol::body::{TopicConfig, TopicRouteData};
 use protocol::kafka::TopicRecord;
 use protocol::naming::Name;
-use protocol::request::RequestCode;
+use protocol::retention::Retention;
 
-use super::kafka_settings::{self, HOUR_MS, POLICY, RETENTION, Settings};
-use crate::archives::retention::{self, BrokerRetention};
+use super::kafka_settings::{self, POLICY, RETENTION, Settings};
+use crate::archives::retention::BrokerRetention;
 use crate::cluster::{Cluster, Master, static_leaders};
 use crate::scaling::kafka_tables::Entry;
 
@@ -57,12 +57,10 @@ impl KafkaTopic {
 
         if !self.config.is_compacted()
             && !settings.contains_key(RETENTION)
-            && let Ok(of_broker) =
-                cluster.settings(&self.master.address, RequestCode::GetBrokerConfig).await
+            && let Ok(broker) = BrokerRetention::read(cluster, &self.master.address).await
         {
-            let own = retention::attribute(&self.config.attributes);
-            let hours = BrokerRetention::of(&of_broker).effective(own);
-            settings.insert(RETENTION.to_owned(), hours.saturating_mul(HOUR_MS).to_string());
+            let time_ms = broker.time_ms(Retention::of(&self.config.attributes).time);
+            settings.insert(RETENTION.to_owned(), time_ms.to_string());
         }
         settings
     }

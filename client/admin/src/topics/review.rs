@@ -50,8 +50,8 @@ impl Review {
         let Some(TopicConfig { topic_name: topic, .. }) = new.or(old) else { return Ok(()) };
         self.queues.entry(topic.clone()).or_default().add(&master.name, old, new);
         let Some((old, new)) = old.zip(new) else { return Ok(()) };
-        self.reductions.extend(Reduction::of(cluster, master, old, new));
         let is_copy = self.copies.contains(topic);
+        self.reductions.extend(Reduction::of(cluster, master, old, new, is_copy));
         self.retentions.extend(retention::losses::Change::of(master, old, new, is_copy));
         if new.write_queue_nums < old.write_queue_nums
             || perm::may_write(old.perm) && !perm::may_write(new.perm)

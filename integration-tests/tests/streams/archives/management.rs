@@ -4,9 +4,12 @@ use integration_tests::cluster::wait_until;
 use integration_tests::shell::printed;
 use integration_tests::wire::{Wire, success};
 use integration_tests::{ask, shell};
+use protocol::body::TopicConfig;
 use protocol::header::send::Send;
+use protocol::header::topic::GetTopicConfig;
 use protocol::name::EVENT_RULES_TOPIC;
 use protocol::request::RequestCode;
+use protocol::retention::{Retention, Time};
 use serde_json::{Value, json};
 
 use super::support::{PAID, Site, boundary, paid, send_orders, start};
@@ -47,6 +50,42 @@ fn archives_without_a_pattern_raise_the_retention_of_their_bus_and_restore_it() 
     );
     assert!(site.shell.ok("archive show short", "").contains("1 day, in the bus's topic"));
     site.shell.fails("archive create short -b default --days 1", "", &["another bus"]);
+}
+
+#[test]
+fn an_archive_needs_no_tiered_storage_and_never_shortens_the_retention_of_its_bus() {
+    let (server, shell) = shell::start(&[]);
+    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    send_orders(server.0.broker, 0..10);
+    let mut wire = Wire::connect(server.0.broker).unwrap();
+    let mut time = || {
+        let (_, body) = wire.ask(&GetTopicConfig { topic: "shop".to_owned() }).unwrap();
+        Retention::of(&protocol::json::read::<TopicConfig>(&body).unwrap().attributes).time
+    };
+
+    let days = |count: i64| count * 86_400_000;
+    for (retention, own, archived) in [
+        ("default", Time::Default, Time::AtLeast(days(30))),
+        ("90m", Time::Limited(5_400_000), Time::Limited(days(30))),
+        ("100d", Time::Limited(days(100)), Time::Limited(days(100))),
+        ("unlimited", Time::Unlimited, Time::Unlimited),
+    ] {
+        shell.ok(&format!("topic update shop --retention {retention} --yes"), "");
+        shell.ok("archive create month -b shop --days 30", "");
+        assert_eq!(time(), archived, "{retention}");
+        assert!(!shell.ok("archive show month", "").contains("tiered"), "{retention}");
+
+        let loss = "10 events of the archive `month` expire";
+        shell.fails("topic update shop --retention 10d", "", &[loss, "after 240 hours", "--yes"]);
+        shell.fails("topic update shop --retention-bytes 1MB", "", &[loss, "1000000 bytes"]);
+
+        shell.ok("archive delete month --yes", "");
+        assert_eq!(time(), own, "{retention}");
+    }
+
+    shell.ok("topic update shop --retention-bytes 1MB --yes", "");
+    shell.fails("archive create month -b shop --days 30", "", &["retention.bytes"]);
+    shell.ok(&format!("archive create paid -b shop --days 30 --pattern {PAID}"), "");
 }
 
 #[test]
@@ -125,12 +164,10 @@ fn an_archive_of_an_earlier_release_is_a_pattern_until_it_gets_a_retention() {
     let update = |days: Value| {
         site.amazon("UpdateArchive", &json!({"ArchiveName": "a", "RetentionDays": days}))
     };
-    for (days, reason) in
-        [(json!(30), "tieredStoreFilePath"), (json!(-1), "0 to 36500"), (json!("3"), "integer")]
-    {
+    for (days, reason) in [(json!(-1), "0 to 36500"), (json!("3"), "integer")] {
         assert!(update(days)["message"].as_str().unwrap().contains(reason), "{reason}");
     }
-    assert_eq!(update(json!(3))["RetentionDays"], 3);
+    assert_eq!(update(json!(30))["RetentionDays"], 30);
     assert_eq!(site.settled("a"), 9);
     let listed = &site.amazon("ListArchives", &json!({}))["Archives"][0];
     assert!(listed["EventCount"] == 9 && listed["SizeBytes"].as_i64() > Some(900), "{listed}");

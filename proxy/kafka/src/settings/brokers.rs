@@ -16,6 +16,7 @@ use protocol::header::Empty;
 use protocol::header::stats::{CONFIRMING_REPLICAS, REPLICAS, WITH_REPLICAS};
 use protocol::java_properties;
 use protocol::request::RequestCode;
+use protocol::retention::Time;
 use remoting::pool::successful;
 
 use super::{Settings, has_policy, invalid};
@@ -110,7 +111,7 @@ impl Brokers {
 impl Group {
     fn new(name: String, config: &Settings, reply: &Command<'_>, body_bytes_max: usize) -> Self {
         let field = |name: &str| reply.fields.get(name)?.parse().ok();
-        let retention = BrokerRetention::of(config);
+        let retention = BrokerRetention::of_reply(reply);
         let is_synchronous = config.get("flushDiskType").is_some_and(|mode| mode == "SYNC_FLUSH");
         let interval_ms = number(config, "flushIntervalCommitLog").unwrap_or(i64::MAX);
         let message_bytes_max = number(config, "maxMessageSize").unwrap_or(i64::MAX);
@@ -118,7 +119,7 @@ impl Group {
             name,
             replicas: field(REPLICAS),
             confirming_replicas: field(CONFIRMING_REPLICAS).unwrap_or(1),
-            retention_ms: retention.effective(None).saturating_mul(HOUR_MS),
+            retention_ms: retention.time_ms(Time::Default),
             log_ms: retention.local.saturating_mul(HOUR_MS),
             is_tiered: retention.tiered.is_some(),
             flush_ms: if is_synchronous { 0 } else { interval_ms },

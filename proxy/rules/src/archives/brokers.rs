@@ -1,20 +1,22 @@
 //! The topics of archives on each broker, and their retention.
 
-use admin::archives::retention::{self, ATTRIBUTE, BrokerRetention};
+use admin::archives::retention::{self, BrokerRetention};
 use admin::masters::MissingBroker;
+use admin::update::header_of;
 use backend::{Backend, Failed};
 use protocol::archives::Part;
+use protocol::attributes::{self, RESERVE_TIME};
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::topic::CreateTopic;
-use protocol::java_properties;
+use protocol::header::topic::{CreateTopic, IS_COPY};
 use protocol::reply::ReplyCode;
-use protocol::request::RequestCode;
+use protocol::request::{Request as _, RequestCode};
+use protocol::retention::{Retention, Time};
 use worker::Queue;
 use worker::topics::config;
 
-use super::definition::Archive;
+use super::definition::{Archive, Storage};
 
 /// The brokers that have a topic, with its configuration there. A cached route could still lack a broker.
 pub(super) async fn holders(
@@ -70,36 +72,62 @@ pub(crate) fn queues_of_part(part: &Part) -> impl Iterator<Item = Queue> {
 /// Gives a moved part the retention of its archive.
 pub(super) async fn retain_part(backend: &Backend, part: &Part, hours: i64) -> Result<(), Failed> {
     let Some(config) = config(backend, &part.holder, &part.topic).await? else { return Ok(()) };
-    set_attribute(backend, &part.holder, &config, Some(hours)).await
+    retain_copies(backend, &part.holder, &config, hours).await
 }
 
 pub(super) async fn retention(backend: &Backend, broker: &str) -> Result<BrokerRetention, Failed> {
-    let request = Command::request(RequestCode::GetBrokerConfig.to_wire(), &Empty {});
-    let reply = backend.command(broker, request).await?;
-    Ok(BrokerRetention::of(&java_properties::read(&String::from_utf8_lossy(&reply.body))))
+    let mut request = Command::request(RequestCode::GetBrokerConfig.to_wire(), &Empty {});
+    request.fields = BrokerRetention::request_fields();
+    Ok(BrokerRetention::of_reply(&backend.command(broker, request).await?))
 }
 
-/// Sets or removes the attribute `reserve.time` of an existing topic, and keeps its other settings.
-pub(super) async fn set_attribute(
+/// Gives a topic that has only the events of one archive the retention of that archive.
+async fn retain_copies(
     backend: &Backend,
     broker: &str,
     config: &TopicConfig,
-    hours: Option<i64>,
+    hours: i64,
 ) -> Result<(), Failed> {
-    if retention::attribute(&config.attributes) == hours {
+    if attributes::number(&config.attributes, RESERVE_TIME) == Some(hours) {
         return Ok(());
     }
-    let change = hours.map_or_else(|| format!("-{ATTRIBUTE}"), |it| format!("+{ATTRIBUTE}={it}"));
-    let request = CreateTopic {
-        write_queue_nums: config.write_queue_nums,
-        perm: config.perm,
-        topic_filter_type: config.topic_filter_type.name().to_owned(),
-        topic_sys_flag: Some(config.topic_sys_flag),
-        order: config.order,
-        attributes: Some(change),
-        ..CreateTopic::plain(&config.topic_name, config.read_queue_nums)
-    };
-    backend.ask(broker, &request, Vec::new()).await.map(drop)
+
+    let attributes = Some(format!("+{RESERVE_TIME}={hours}"));
+    backend
+        .ask(broker, &CreateTopic { attributes, ..header_of(config) }, Vec::new())
+        .await
+        .map(drop)
+}
+
+/// Changes the retention of a bus's topic, and keeps its other settings.
+pub(super) async fn retain_bus(
+    backend: &Backend,
+    broker: &str,
+    config: &TopicConfig,
+    time: Time,
+) -> Result<(), Failed> {
+    let edits = retention::edits(&config.attributes, time);
+    if edits.is_empty() {
+        return Ok(());
+    }
+
+    let header = CreateTopic { attributes: Some(edits.join(",")), ..header_of(config) };
+    let mut request = Command::request(CreateTopic::CODE.to_wire(), &header);
+    // Without this field, `reserve.time` would also become a limit.
+    request.fields = request.fields.with(IS_COPY, "true");
+    backend.command(broker, request).await.map(drop)
+}
+
+/// Returns the reason if the topic of a bus can delete events of an archive without copies before their time.
+pub(super) fn check_bytes(archive: &Archive, bus: &TopicConfig) -> Result<(), String> {
+    match Retention::of(&bus.attributes).bytes.filter(|_| archive.storage() == Storage::Bus) {
+        Some(bytes) => Err(format!(
+            "the archive has its events in the topic `{}`, which keeps only {bytes} bytes in each queue; remove the \
+             topic's attribute retention.bytes",
+            bus.topic_name
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Makes a broker keep the events of an archive for its retention. `bus` is the topic of the bus on that broker.
@@ -114,16 +142,16 @@ pub(super) async fn prepare(
         retain_part(backend, part, hours).await?;
     }
     let Some(topic) = &archive.copy_topic else {
-        let current = retention::attribute(&bus.attributes);
+        let current = Retention::of(&bus.attributes).time;
         let raised = retention(backend, broker).await?.raised(current, Some(hours));
-        return set_attribute(backend, broker, bus, raised).await;
+        return retain_bus(backend, broker, bus, raised).await;
     };
     match config(backend, broker, topic).await? {
         Some(copies) if copies.read_queue_nums >= bus.read_queue_nums => {
-            set_attribute(backend, broker, &copies, Some(hours)).await?;
+            retain_copies(backend, broker, &copies, hours).await?;
         }
         _ => {
-            let attributes = Some(format!("+{ATTRIBUTE}={hours}"));
+            let attributes = Some(format!("+{RESERVE_TIME}={hours}"));
             let request =
                 CreateTopic { attributes, ..CreateTopic::plain(topic, bus.read_queue_nums.max(1)) };
             backend.ask(broker, &request, Vec::new()).await?;

@@ -8,6 +8,7 @@ use events::rule::{Bus, Progress};
 use protocol::archives;
 use protocol::body::TopicConfig;
 use protocol::header::group::DeleteSubscriptionGroup;
+use protocol::retention::{Retention, Time};
 use remoting::clock;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -26,6 +27,8 @@ use crate::plan::keys::{ARCHIVE, key};
 const RETAINING_MAX: usize = 1000;
 /// The key prefix of the records with the `reserve.time` that a topic had before archives raised it.
 const OWN_RETENTION: &str = "own-retention";
+/// The same for `retention.ms`.
+const OWN_LIMIT: &str = "own-limit";
 
 /// The consequences of a change of an archive.
 #[derive(Debug, Default, Serialize, JsonSchema)]
@@ -160,6 +163,11 @@ async fn check(buses: &Buses, before: Option<&Archive>, after: &Archive, bus: &B
         ));
     }
     let holders = brokers::holders(backend, bus.topic()).await?;
+    for (_, config) in &holders {
+        let refusal = brokers::check_bytes(after, config);
+        refusal.map_err(|reason| Error::invalid(format!("retentionDays: {reason}")))?;
+    }
+
     let names = if holders.is_empty() {
         backend.brokers().await?
     } else {
@@ -231,15 +239,19 @@ struct Holder {
     broker: String,
     config: TopicConfig,
     retention: BrokerRetention,
-    /// The attribute `reserve.time` that the topic would have without archives.
-    own: Option<i64>,
+    /// The retention that the topic would have without archives.
+    own: Time,
 }
 
 async fn bus_holders(buses: &Buses, topic: &str, managed: Option<i64>) -> Result<Vec<Holder>> {
-    let recorded = buses.configuration.get(&key(OWN_RETENTION, &[topic]))?.0;
+    let hours: Option<i64> = buses.configuration.get(&key(OWN_RETENTION, &[topic]))?.0;
+    let limit_ms: Option<i64> = buses.configuration.get(&key(OWN_LIMIT, &[topic]))?.0;
+    let reserved = hours.map(|hours| Time::AtLeast(hours.saturating_mul(HOUR_MS)));
+    let recorded = limit_ms.map(Time::Limited).or(reserved).unwrap_or_default();
+
     let mut holders = Vec::new();
     for (broker, config) in brokers::holders(&buses.backend, topic).await? {
-        let own = retention::own(retention::attribute(&config.attributes), managed, recorded);
+        let own = retention::own(Retention::of(&config.attributes).time, managed, recorded);
         let retention = brokers::retention(&buses.backend, &broker).await?;
         holders.push(Holder { broker, config, retention, own });
     }
@@ -254,10 +266,18 @@ async fn set_bus_retention(
     needed: Option<i64>,
 ) -> Result<()> {
     let holders = bus_holders(buses, topic, managed).await?;
-    let own = holders.iter().map(|it| it.own).max().flatten().filter(|_| needed.is_some());
-    buses.configuration.update(&key(OWN_RETENTION, &[topic]), |_| Ok(own)).await?;
+    let longest = holders.iter().max_by_key(|holder| holder.retention.time_ms(holder.own));
+    let (hours, limit_ms) = match longest.filter(|_| needed.is_some()).map(|holder| holder.own) {
+        Some(Time::AtLeast(time_ms)) => (Some(time_ms / HOUR_MS), None),
+        Some(Time::Limited(time_ms)) => (None, Some(time_ms)),
+        _ => (None, None),
+    };
+    for (prefix, value) in [(OWN_RETENTION, hours), (OWN_LIMIT, limit_ms)] {
+        buses.configuration.update(&key(prefix, &[topic]), |_| Ok(value)).await?;
+    }
+
     for Holder { broker, config, retention, own } in holders {
-        brokers::set_attribute(&buses.backend, &broker, &config, retention.raised(own, needed))
+        brokers::retain_bus(&buses.backend, &broker, &config, retention.raised(own, needed))
             .await?;
     }
     Ok(())
@@ -276,16 +296,20 @@ pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effec
     if archive.storage() == Storage::Bus {
         let (managed, others) = hours_on(buses, bus.topic(), &archive.name);
         let holders = bus_holders(buses, bus.topic(), managed).await?;
-        let kept = |it: &Holder| it.retention.effective(it.retention.raised(it.own, others));
-        let hours = holders.iter().map(kept).min().unwrap_or(0);
-        until_ms = now_ms.saturating_sub(hours.saturating_mul(HOUR_MS));
+        let kept = |it: &Holder| it.retention.time_ms(it.retention.raised(it.own, others));
+        let kept_ms = holders.iter().map(kept).min().unwrap_or(0);
+        until_ms = now_ms.saturating_sub(kept_ms);
+        let time = match kept_ms {
+            i64::MAX => "an unlimited time".to_owned(),
+            _ => retention::describe(kept_ms),
+        };
         which = format!(
-            " that are older than the {hours} hours for which the bus `{}` then keeps events",
+            " that are older than the {time} for which the bus `{}` then keeps events",
             bus.name
         );
         effect.warnings.extend((!holders.is_empty()).then(|| format!(
-            "the archive `{}` has no copies; after its deletion, the bus `{}` keeps its events for {}",
-            archive.name, bus.name, counted(hours, "hour")
+            "the archive `{}` has no copies; after its deletion, the bus `{}` keeps its events for {time}",
+            archive.name, bus.name
         )));
     }
     let times = (archive.oldest_ms(now_ms), until_ms);

@@ -12,7 +12,7 @@ use protocol::header::topic::GetTopicSize;
 use remoting::clock;
 use schemars::JsonSchema;
 use serde::Serialize;
-use worker::{Queue, offsets};
+use worker::{Queue, offsets, topics};
 
 use super::definition::{Archive, Storage};
 use super::{brokers, checkpoint};
@@ -108,6 +108,11 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
         let broker = &queues[0].broker;
         let retention = brokers::retention(backend, broker).await?;
         status.warnings.extend(retention.check(broker, archive.retention_hours()).err());
+
+        let config = topics::config(backend, broker, bus.topic()).await?;
+        let limit = config.and_then(|config| brokers::check_bytes(archive, &config).err());
+        let limit = limit.filter(|limit| !status.warnings.contains(limit));
+        status.warnings.extend(limit);
     }
     status.missing = missing::with_silent(buses, bus.topic(), silent).await?;
     for MissingBroker { broker, error } in &status.missing {

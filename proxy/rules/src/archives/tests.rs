@@ -5,8 +5,11 @@ use std::net::SocketAddr;
 use admin::archives::retention::{self, BrokerRetention};
 use events::event::{Event, REPLAY};
 use events::pattern::Dialect;
+use protocol::frame::Command;
+use protocol::header::Empty;
 use protocol::record::Record;
-use protocol::{archives, properties};
+use protocol::retention::{Retention, Time};
+use protocol::{archives, attributes, properties};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -134,37 +137,59 @@ fn a_copy_has_the_origin_of_its_message_and_is_not_delayed_again() {
 }
 
 #[test]
-fn a_retention_beyond_the_log_files_needs_tiered_storage() {
-    let of = |settings: &str| BrokerRetention::of(&protocol::java_properties::read(settings));
+fn only_an_earlier_broker_needs_tiered_storage_for_a_long_retention() {
+    let of = |settings: &str| {
+        BrokerRetention::of_reply(
+            &Command::reply(&Empty {}).with_body(settings.as_bytes().to_vec()),
+        )
+    };
     assert_eq!(of("fileReservedTime=48").check("a", 48), Ok(()));
     for settings in ["tieredStoreFilePath=", "objectStoreBucket=b\ntieredStorageLevel=DISABLE"] {
-        assert!(of(settings).check("a", 96).unwrap_err().contains("tieredStoreFilePath"));
+        assert!(of(settings).check("a", 96).unwrap_err().contains("upgrade it"));
+        assert_eq!(BrokerRetention { keeps_topics: true, ..of(settings) }.check("a", 96), Ok(()));
     }
     assert_eq!(of("tieredStoreFilePath=/a").check("a", 9600), Ok(()));
-    let minus_one = [(retention::ATTRIBUTE.to_owned(), "-1".to_owned())].into();
-    assert_eq!(of("tieredStoreFilePath=/a").effective(retention::attribute(&minus_one)), 72);
 }
 
 #[test]
 fn changes_of_archives_never_shorten_what_another_archive_or_the_operator_keeps() {
     let mut random = seeded();
-    for _ in 0..500 {
-        let broker = BrokerRetention { local: 0, tiered: Some(24 * random.random_range(1..6)) };
-        let chosen = random.random_bool(0.5).then(|| 24 * random.random_range(0..8));
-        let (mut attribute, mut recorded, mut archives) = (chosen, None, [None; 3]);
+    for _ in 0..2000 {
+        let tiered = random.random_bool(0.5).then(|| 24 * random.random_range(1..6));
+        let keeps_topics = tiered.is_none() || random.random_bool(0.5);
+        let broker =
+            BrokerRetention { local: 24 * random.random_range(0..4), tiered, keeps_topics };
+
+        let hours: i64 = 24 * random.random_range(0..8);
+        let spellings = [
+            String::new(),
+            format!("+reserve.time={hours}"),
+            format!("+retention.ms={}", hours * HOUR_MS + 60_000),
+            format!("+reserve.time={hours},+retention.ms={}", hours * HOUR_MS),
+            "+retention.ms=-1".to_owned(),
+        ];
+        let given = attributes::parse(&spellings[random.random_range(0..spellings.len())]).unwrap();
+        let chosen = attributes::alter(&attributes::TOPIC, None, &given).unwrap();
+        let chosen_ms = broker.time_ms(Retention::of(&chosen).time);
+
+        let mut current = chosen.clone();
+        let mut recorded = Time::Default;
+        let mut archives = [None; 3];
         for step in (0..20).rev() {
             let managed = archives.into_iter().max().flatten();
             // The last steps delete all archives.
             let is_kept = step >= 3 && random.random_bool(0.6);
             archives[step % 3] = is_kept.then(|| 24 * random.random_range(1..10));
             let wanted = archives.into_iter().max().flatten();
-            recorded = retention::own(attribute, managed, recorded);
-            attribute = broker.raised(recorded, wanted);
-            assert_eq!(
-                broker.effective(attribute),
-                broker.effective(chosen).max(wanted.unwrap_or(0))
-            );
+
+            recorded = retention::own(Retention::of(&current).time, managed, recorded);
+            let edits = retention::edits(&current, broker.raised(recorded, wanted));
+            let edits = attributes::parse(&edits.join(",")).unwrap();
+            current = attributes::alter(&attributes::TOPIC, Some(&current), &edits).unwrap();
+
+            let kept_ms = broker.time_ms(Retention::of(&current).time);
+            assert_eq!(kept_ms, chosen_ms.max(wanted.unwrap_or(0) * HOUR_MS), "{chosen:?}");
         }
-        assert_eq!(attribute, chosen);
+        assert_eq!(current, chosen);
     }
 }
