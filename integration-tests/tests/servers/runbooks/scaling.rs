@@ -1,5 +1,7 @@
 //! The runbooks of `docs/scaling.md`: draining, adding and retiring a broker group.
 
+mod retained;
+
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -34,13 +36,19 @@ impl Site {
     }
 
     fn start_broker(&mut self, name: &'static str) {
-        let (store, settings) = (self.data.path().join(name), [("brokerName", name)]);
+        self.start_broker_with(name, &[]);
+    }
+
+    fn start_broker_with(&mut self, name: &'static str, more: &[(&str, &str)]) -> SocketAddr {
+        let store = self.data.path().join(name);
+        let settings = [&[("brokerName", name)], more].concat();
         let (process, address) =
             cluster::broker(&store, &self.address().to_string(), &settings).unwrap();
         self.brokers.insert(name, process);
         wait_until("the registration", || {
             self.attempt("broker list").contains(&format!(":{} ", address.port()))
         });
+        address
     }
 
     fn command(&self, line: &str) -> Command {
@@ -316,7 +324,7 @@ fn the_first_group_is_retired_under_load() {
 fn the_plan_of_a_retirement_counts_the_messages_that_stay_behind() {
     let mut site = Site::start(&["a"]);
     for line in [
-        "topic create orders --queues 1 --attribute reserve.time=900",
+        "topic create orders --queues 1",
         "topic create notes --queues 1",
         "group create billing",
         "pub orders one",
@@ -335,6 +343,5 @@ fn the_plan_of_a_retirement_counts_the_messages_that_stay_behind() {
     };
     let (read, skipped) = (r#""readMessages" "orders" 2"#, r#""unconsumed" "notes" 1"#);
     assert_eq!(left_behind("--dry-run"), [read]);
-    assert!(site.run("broker retire a --dry-run").contains("reserve.time of 900 hours"));
     assert_eq!(left_behind("--skip-unconsumed -y --grace 0s --wait --timeout 2m"), [skipped, read]);
 }

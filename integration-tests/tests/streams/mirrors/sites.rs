@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use integration_tests::{ask, cluster};
 use protocol::body::TopicConfig;
-use protocol::header::topic::GetTopicConfig;
+use protocol::header::topic::{CreateTopic, GetTopicConfig, IS_COPY};
 use protocol::json;
 use serde_json::{Value, json};
 
@@ -54,6 +54,30 @@ fn target_topics_get_the_queues_and_attributes_of_the_source_and_grow_with_it() 
     let stock = target.wait_for("stock", 5);
     assert_eq!((queues.len(), stock.len(), stock.concat().len()), (6, 2, 5));
     target.wait("the deleted topic", || (target.queues("prices").len() == 2).then_some(()));
+}
+
+#[test]
+fn a_target_topic_has_the_retention_of_the_source() {
+    let (source, target) = (Site::ours("a"), Site::ours("b"));
+    let limits = "+retention.ms=604800000,+retention.bytes=1000000000";
+    source.create_topic_with("limited", 1, &format!("{limits},+max.message.bytes=1000"));
+    source.create_topic("stored", 1);
+    // RocketMQ and earlier releases store this attribute without a limit.
+    let attributes = Some("+reserve.time=1".to_owned());
+    let mut request = ask::request(&CreateTopic { attributes, ..ask::topic("stored", 1) });
+    request.fields = request.fields.with(IS_COPY, "true");
+    assert_eq!(source.masters()[0].call(request).unwrap().code, 0);
+
+    let topics = ["limited", "stored"];
+    topics.iter().for_each(|topic| source.send(topic, 0, "one"));
+    target.mirror("m", source.remote(), target.local(), json!({"topics": topics}));
+
+    let copied = topics.map(|topic| {
+        target.wait_for(topic, 1);
+        json!(config(&target, topic).attributes)
+    });
+    let limited = json!({"retention.ms": "604800000", "retention.bytes": "1000000000"});
+    assert_eq!(copied, [limited, json!({"reserve.time": "1"})]);
 }
 
 #[test]
