@@ -1,10 +1,11 @@
 //! Finding messages by key, in the local log, the kept files and the object store.
 
+use std::collections::HashSet;
 use std::io;
 
 use bytes::Bytes;
 use protocol::properties::KEY_SEPARATOR;
-use protocol::record::{Record, key_prefix};
+use protocol::record::{Record, key_prefix, sys_flag};
 
 use crate::index::keys::{KeyKind, KeyPage, KeyQuery, mix, seconds, tag_key};
 use crate::read::types::Access;
@@ -101,7 +102,14 @@ impl Core {
                 Record::decode(bytes).map_or(0, |(record, _)| record.physical_offset)
             };
             found.sort_by_cached_key(|bytes| std::cmp::Reverse(position(bytes)));
-            found.dedup_by_key(|bytes| position(bytes));
+
+            // A message that was adopted twice has two positions.
+            let mut seen = HashSet::new();
+            found.retain(|bytes| {
+                let Ok((record, _)) = Record::decode(bytes) else { return false };
+                !sys_flag::enters_queue(record.sys_flag)
+                    || seen.insert((record.queue_id, record.queue_offset))
+            });
             found.truncate(query.max);
         }
         Ok(stopped_at)
@@ -110,7 +118,7 @@ impl Core {
     /// Whether the message is still in its queue, which is false if its topic was deleted later.
     fn is_current(&self, bytes: &[u8], position: u64) -> io::Result<bool> {
         let Ok((record, _)) = Record::decode(bytes) else { return Ok(false) };
-        if !protocol::record::sys_flag::enters_queue(record.sys_flag) {
+        if !sys_flag::enters_queue(record.sys_flag) {
             return Ok(true);
         }
         let Some(queue) = self.queues.find(record.topic, record.queue_id) else {

@@ -10,6 +10,7 @@ use protocol::name::{
 use protocol::record;
 use tracing::{error, info};
 
+use crate::kept::sparse::is_worth_copying;
 use crate::log::repairs::is_intact;
 use crate::log::segment::Segment;
 use crate::queue::{Queue, Unit, units};
@@ -48,7 +49,7 @@ impl Core {
     }
 
     /// Prepares the deletion of a log file. Returns whether it has written a kept file.
-    pub(crate) fn keep_messages(&self, segment: &Segment, scope: Scope) -> io::Result<bool> {
+    pub(crate) fn keep_messages(&self, segment: &Segment, mut scope: Scope) -> io::Result<bool> {
         self.unwrap_messages()?;
 
         let mut writer = self.kept.writer.lock();
@@ -58,6 +59,15 @@ impl Core {
         {
             // A topic may get its retention while a file is written, so the selection is repeated.
             while let Some((places, bytes)) = self.select(segment, scope)? {
+                // Dropping the few other messages before their time would hardly relieve a full disk.
+                let is_forced = matches!(scope, Scope::Promised { age_ms } if age_ms < self.retention.lock().reserved_ms);
+                if is_forced
+                    && !is_worth_copying(segment.bytes.saturating_sub(bytes), segment.bytes, true)
+                {
+                    scope = Scope::Unexpired;
+                    continue;
+                }
+
                 self.check_room(bytes)?;
                 let messages = places.starts.len();
                 let file = self.pack(&mut writer, segment, places)?;

@@ -84,6 +84,10 @@ impl Kept {
             largest: Mutex::default(),
         }
     }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        Arc::strong_count(&self.pin) > 1
+    }
 }
 
 /// Reads the manifest of a folder, if it has one.

@@ -46,10 +46,10 @@ impl Core {
     }
 
     /// Deletes about one log file's worth of the oldest messages that no topic must keep, because the disk is nearly
-    /// full. Returns whether there were any.
+    /// full. Returns false, and deletes nothing, if that would free hardly any space.
     pub(crate) fn evict(&self, now_ms: i64) -> io::Result<bool> {
         let mut writer = self.kept.writer.lock();
-        if !self.may_expire_kept() {
+        if self.kept.is_pinned() || !self.may_expire_kept() {
             return Ok(false);
         }
 
@@ -73,7 +73,10 @@ impl Core {
                 last = Some(file);
             }
         }
-        let Some(last) = last else { return Ok(false) };
+        let Some(last) = last.filter(|_| is_worth_copying(bytes, self.config.segment_bytes, true))
+        else {
+            return Ok(false);
+        };
 
         warn!(
             bytes,

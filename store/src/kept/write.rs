@@ -188,7 +188,7 @@ impl Core {
 
     /// Deletes the files that the manifest no longer lists, unless a backup is reading them.
     pub(super) fn delete_garbage_files(&self, writer: &mut Writer) {
-        if Arc::strong_count(&self.kept.pin) > 1 {
+        if self.kept.is_pinned() {
             return;
         }
 
