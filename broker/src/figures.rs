@@ -17,10 +17,13 @@ use std::sync::Arc;
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
 use broker_core::lite::Rules;
+use broker_state::error::failed;
 use broker_state::figures::{Budget, Changes, in_page};
 use broker_state::names::Start;
 use parking_lot::Mutex;
 use protocol::body::{FiguresPage, FiguresRequest, FiguresVersion, GroupFigures, names_digest};
+use protocol::frame::Command;
+use protocol::header::Empty;
 use remoting::clock;
 
 use groups::Selection;
@@ -61,7 +64,9 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
             omit_unchanged(&broker.figures.topics, &request, &mut page, |row| &row.name);
         }
     }
-    body(&page)
+
+    // The writer of RocketMQ's JSON has no form for the time of a `Retention`.
+    Ok(Command::reply(&Empty {}).with_body(serde_json::to_vec(&page).map_err(failed)?))
 }
 
 /// Code 300041.

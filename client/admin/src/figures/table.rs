@@ -3,6 +3,7 @@
 use protocol::body::{
     FiguresPage, FiguresRequest, FiguresVersion, GroupFigures, TopicFigures, names_digest,
 };
+use protocol::frame::Command;
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -56,11 +57,20 @@ pub(crate) async fn ask<T: DeserializeOwned + Send + 'static>(
     match cluster.plain(address, code, json::write(request, Dialect::Fastjson)).await {
         Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => Ok(None),
         Err(error) => Err(error),
-        Ok(reply) if reply.body.len() <= INLINE_BYTES_MAX => body(&reply).map(Some),
+        Ok(reply) if reply.body.len() <= INLINE_BYTES_MAX => decode(code, &reply).map(Some),
         Ok(reply) => {
-            let decoded = spawn_blocking(move || body(&reply).map(Some)).await;
+            let decoded = spawn_blocking(move || decode(code, &reply).map(Some)).await;
             decoded.map_err(|error| Error::unreadable(address, error))?
         }
+    }
+}
+
+fn decode<T: DeserializeOwned>(code: RequestCode, reply: &Command<'_>) -> Result<T, Error> {
+    match code {
+        // The reader of RocketMQ's JSON has no form for the time of a `Retention`.
+        RequestCode::GetTopicFigures => serde_json::from_slice(&reply.body)
+            .map_err(|error| Error::unreadable("the server", error)),
+        _ => body(reply),
     }
 }
 

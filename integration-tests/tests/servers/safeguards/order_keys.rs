@@ -52,6 +52,7 @@ fn a_topic_reaches_another_broker_group_only_on_request() {
     let file = server.ok("export --no-events");
     let changed = file.replace("reserve.time\" = \"5", "reserve.time\" = \"6");
     assert!(changed != file && server.run("import -", &changed).is_ok);
+    let changed = changed.replace("\"5h\"", "\"6h\"");
     assert!(server.run("apply -f -", "buses: [{name: orders}]").is_ok);
     assert!(put(&server, &json!({"access": "read-write"})).starts_with("HTTP/1.1 200"));
     for (line, input) in [

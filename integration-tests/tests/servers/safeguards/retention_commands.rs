@@ -52,6 +52,7 @@ fn a_shorter_retention_counts_the_stored_and_unread_messages_and_asks_first() {
     let planned = server.run("topic update orders --retention-bytes 25KB --dry-run", "");
     assert!(planned.is_ok && (planned.out + &planned.err).contains(by_size));
     assert_eq!(described(&server, "orders", "retention"), json!(["30d"]));
+    assert_eq!(server.json("topic list --size")[0]["retention"], "30d");
 
     server.ok("topic update orders --retention unlimited");
     assert_eq!(described(&server, "orders", "retentionMs"), json!([null]));
