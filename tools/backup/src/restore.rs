@@ -335,39 +335,59 @@ mod tests {
         }
     }
 
+    fn golden(format: u32) -> Repository {
+        let address = format!("{}/golden/format-{format}", env!("CARGO_MANIFEST_DIR"));
+        let repository = Repository::open(&Location { address, ..Location::default() }).unwrap();
+        assert_eq!(verify(&repository, None, &Silent).unwrap().problems, []);
+        for backup in repository.backups().unwrap().backups {
+            let stored = repository.read(&manifest_name(&backup.id)).unwrap().unwrap();
+            assert_eq!(backup.encode(), stored);
+        }
+        repository
+    }
+
+    /// The bodies of the topic `orders` after a restore.
+    fn restored(repository: &Repository, point: &Point) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let config = store::Config::new(dir.path(), Clock::new(|| 0, || 0));
+        let config = store::Config { maintenance: false, segment_bytes: 1 << 20, ..config };
+        let destination = Destination {
+            store: config.clone(),
+            tier: None,
+            without_archive: false,
+            retention: Retention::default(),
+        };
+        plan_restore(repository, "broker-a", point, destination).unwrap().apply(&Silent).unwrap();
+
+        let store = Store::open(config).unwrap();
+        let queue = store.queue("orders", 0).unwrap();
+        let body_at = |offset| {
+            let limits = Limits { messages: 1, bytes: 1 << 20, scan: 9 };
+            let read = store.read(queue, offset, limits, Access::Blocking, store::All).unwrap();
+            let (_, bytes) = read.records().next().unwrap();
+            String::from_utf8_lossy(Record::decode(bytes).unwrap().0.body).into_owned()
+        };
+        Vec::from_iter((0..store.max_offset(queue)).map(body_at)).join(" ")
+    }
+
     /// The two backups were taken after the messages `one` and `two`, and after `three`.
     #[test]
     fn the_golden_backups_of_format_1_are_restored() {
-        let address = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/format-1").to_owned();
-        let repository = Repository::open(&Location { address, ..Location::default() }).unwrap();
-        assert_eq!(verify(&repository, None, &Silent).unwrap().problems, []);
+        let repository = golden(1);
         let backups = repository.backups().unwrap().backups;
         let (first, second) = (&backups[0], &backups[1]);
-        assert_eq!(second.encode(), repository.read(&manifest_name(&second.id)).unwrap().unwrap());
         for (backup, time_ms, expected) in [
             (None, None, "one two three"),
             (Some(first.id.clone()), None, "one two"),
             (Some(second.id.clone()), Some(first.time_ms()), "one two"),
         ] {
-            let dir = tempfile::tempdir().unwrap();
-            let config = store::Config::new(dir.path(), Clock::new(|| 0, || 0));
-            let config = store::Config { maintenance: false, segment_bytes: 1 << 20, ..config };
-            let destination = Destination {
-                store: config.clone(),
-                tier: None,
-                without_archive: false,
-                retention: Retention::default(),
-            };
-            let plan =
-                plan_restore(&repository, "broker-a", &Point { backup, time_ms }, destination);
-            plan.unwrap().apply(&Silent).unwrap();
-            let store = Store::open(config).unwrap();
-            let limits = Limits { messages: 9, bytes: 1 << 20, scan: 9 };
-            let queue = store.queue("orders", 0).unwrap();
-            let read = store.read(queue, 0, limits, Access::Blocking, store::All).unwrap();
-            let bodies: Vec<_> =
-                read.records().map(|it| Record::decode(it.1).unwrap().0.body).collect();
-            assert_eq!(bodies.join(&b' '), expected.as_bytes());
+            assert_eq!(restored(&repository, &Point { backup, time_ms }), expected);
         }
+    }
+
+    /// The messages `one` and `two` are in a kept file.
+    #[test]
+    fn the_golden_backup_of_format_2_is_restored() {
+        assert_eq!(restored(&golden(2), &Point::default()), "one two three");
     }
 }
