@@ -123,12 +123,7 @@ async fn is_off(cluster: &Cluster, address: &str, key: &str) -> bool {
 
 /// The error that the change itself would get, so that both have the same exit status.
 pub(crate) fn refusal(remark: String) -> Error {
-    Error::Refused {
-        address: String::new(),
-        request: 0,
-        code: ReplyCode::InvalidParameter as i32,
-        remark,
-    }
+    Error::refusal(ReplyCode::InvalidParameter, remark)
 }
 
 fn queues(field: &str, count: i32) -> Result<(), String> {
