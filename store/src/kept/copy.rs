@@ -118,7 +118,7 @@ impl Core {
 
         let is_needed = index.runs.iter().any(|run| self.lacks(run));
         if is_needed {
-            self.check_room(entry.bytes)?;
+            self.check_spare_room(entry.bytes)?;
             let file = self.write_file(&mut writer, entry.position, |out| {
                 if download(&name, 0..entry.bytes, read, out)? != entry.crc {
                     return Err(Damaged("checksum mismatch in the copy of a kept file").into());

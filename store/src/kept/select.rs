@@ -55,20 +55,25 @@ impl Core {
         let mut writer = self.kept.writer.lock();
         let is_uploaded = |end: u64| segment.end() <= end;
         let mut has_written = false;
+        let has_expired_behind = scope == Scope::Unexpired;
         if !self.readable_remote().is_some_and(|tier| is_uploaded(tier.catalog.read().manifest.end))
         {
             // A topic may get its retention while a file is written, so the selection is repeated.
             while let Some((places, bytes)) = self.select(segment, scope)? {
                 // Dropping the few other messages before their time would hardly relieve a full disk.
                 let is_forced = matches!(scope, Scope::Promised { age_ms } if age_ms < self.retention.lock().reserved_ms);
-                if is_forced
-                    && !is_worth_copying(segment.bytes.saturating_sub(bytes), segment.bytes, true)
-                {
+                let frees_space =
+                    is_worth_copying(segment.bytes.saturating_sub(bytes), segment.bytes, true);
+                if is_forced && !frees_space {
                     scope = Scope::Unexpired;
                     continue;
                 }
 
-                self.check_room(bytes)?;
+                if frees_space || has_expired_behind {
+                    self.check_room(bytes)?;
+                } else {
+                    self.check_spare_room(bytes)?;
+                }
                 let messages = places.starts.len();
                 let file = self.pack(&mut writer, segment, places)?;
                 info!(
@@ -192,10 +197,21 @@ impl Core {
     }
 
     /// Fails if a new file would take the space that the broker's own state needs.
+    pub(super) fn check_spare_room(&self, bytes: u64) -> io::Result<()> {
+        let reserve = self.retention.lock().free_bytes_min;
+        self.check_room_above(reserve, bytes)
+    }
+
+    /// Fails if a file that lets the store free more space does not fit. It may use the reserve, or else a disk that is
+    /// full would stay so.
     pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        self.check_room_above(0, bytes)
+    }
+
+    fn check_room_above(&self, reserve: u64, bytes: u64) -> io::Result<()> {
         let available = self.config.disk.room(&self.config.root)?.available_bytes;
         // The lookup tables of a file add a few percent.
-        let needed = bytes + bytes / 8 + self.retention.lock().free_bytes_min;
+        let needed = bytes + bytes / 8 + reserve;
         if available < needed {
             let why = format!(
                 "keeping its messages needs {needed} free bytes, and the disk has {available}"

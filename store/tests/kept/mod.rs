@@ -232,6 +232,25 @@ fn expired_messages_free_their_space_early_and_cost_no_other_topic_a_message() {
 }
 
 #[test]
+fn expired_space_is_freed_although_the_disk_has_less_than_its_reserve() {
+    let site = Site::new(&[("busy", UNTIL_PURGED), ("orders", UNTIL_PURGED)]);
+    let mut config = site.config();
+    config.retention.free_bytes_min = 10 * FILE_BYTES;
+    let store = Store::open(config).unwrap();
+    let [orders] = fill(&store, ["orders"], 100);
+
+    let used = size(&site.root().join("commitlog"));
+    site.disk_bytes.store(used + 8 * FILE_BYTES, Ordering::SeqCst);
+    store.observe_disk();
+    assert!(try_send(&store, "orders", 50, NOW).is_err());
+
+    purge(&store, "busy", i64::MAX);
+    clean(&store, NOW);
+    assert_has(&store, "orders", &orders);
+    try_send(&store, "orders", 50, NOW).unwrap();
+}
+
+#[test]
 fn a_full_disk_refuses_sends_and_names_the_largest_topic() {
     let site = Site::new(&[("large", UNTIL_PURGED)]);
     site.disk_bytes.store(60 * FILE_BYTES, Ordering::SeqCst);
