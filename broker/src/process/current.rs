@@ -8,6 +8,7 @@ use broker_core::broker::Broker;
 use broker_state::metrics::tiered::Counts;
 use parking_lot::Mutex;
 use protocol::retention::Time;
+use replication::replica_set::ReplicaSet;
 use store::tier::{Owner, Role, Search};
 
 /// The store is opened before the broker and asks it about retention and tiered storage. Metrics and probes read it.
@@ -55,6 +56,13 @@ impl Owner for CurrentBroker {
             None if broker.config.load().state_version > 0 => 0,
             _ => u64::MAX,
         }
+    }
+
+    fn followed_position(&self) -> u64 {
+        let Some(broker) = self.broker() else { return 0 };
+        let lowest =
+            |set: &ReplicaSet| set.followers().map(|(_, progress, _)| progress.received).min();
+        broker.leader.get().and_then(|leader| leader.ask(lowest)).unwrap_or(u64::MAX)
     }
 
     fn refresh(&self) -> bool {

@@ -63,9 +63,9 @@ impl Core {
             return Ok(0);
         }
         let Some(first) = closed.first() else { return Ok(0) };
-        if !self.config.owner.as_ref().is_some_and(|owner| owner.refresh()) {
+        let Some(owner) = self.config.owner.as_ref().filter(|owner| owner.refresh()) else {
             return Ok(0);
-        }
+        };
 
         if !is_unchanged {
             self.count_expired(&mut expired)?;
@@ -80,7 +80,10 @@ impl Core {
             expired: expired.files.get(&segment.base).copied().unwrap_or(0),
             is_expiring: expiring.contains(&segment.base),
         };
-        let files: Vec<File> = closed.iter().map(file).collect();
+        // A replica that misses a log file has to begin anew, and to copy all kept files.
+        let end = if is_short { u64::MAX } else { owner.followed_position() };
+        let followed = closed.iter().take_while(|segment| segment.end() <= end);
+        let files: Vec<File> = followed.map(file).collect();
 
         let count = count(&files, is_short);
         let fits = || self.check_room(files[0].bytes.saturating_sub(files[0].expired)).is_ok();

@@ -96,6 +96,11 @@ pub trait Owner: Send + Sync {
         u64::MAX
     }
 
+    /// The lowest position at which a known replica continues, whether or not it is connected or in sync.
+    fn followed_position(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Brings the settings of topics and the purged offsets up to date with the log. Returns false if they are not known.
     fn refresh(&self) -> bool {
         true

@@ -26,7 +26,11 @@ const UNTIL_PURGED: i64 = i64::MAX;
 
 /// The retention of topics, as a broker would tell it.
 #[derive(Debug, Default)]
-struct Topics(Mutex<HashMap<String, i64>>);
+struct Topics {
+    times_ms: HashMap<String, i64>,
+    /// The position of a replica that lags behind.
+    followed: Mutex<Option<u64>>,
+}
 
 impl Owner for Topics {
     fn role(&self) -> Role {
@@ -34,7 +38,11 @@ impl Owner for Topics {
     }
 
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
-        self.0.lock().get(topic).copied()
+        self.times_ms.get(topic).copied()
+    }
+
+    fn followed_position(&self) -> u64 {
+        self.followed.lock().unwrap_or(u64::MAX)
     }
 }
 
@@ -50,7 +58,7 @@ impl Site {
         let topics = topics.iter().map(|(topic, time_ms)| ((*topic).to_owned(), *time_ms));
         Site {
             dir: tempfile::tempdir().unwrap(),
-            topics: Arc::new(Topics(Mutex::new(topics.collect()))),
+            topics: Arc::new(Topics { times_ms: topics.collect(), ..Topics::default() }),
             disk_bytes: Arc::new(AtomicU64::new(1 << 40)),
         }
     }
@@ -248,6 +256,22 @@ fn expired_space_is_freed_although_the_disk_has_less_than_its_reserve() {
     clean(&store, NOW);
     assert_has(&store, "orders", &orders);
     try_send(&store, "orders", 50, NOW).unwrap();
+}
+
+#[test]
+fn expired_files_wait_for_a_replica_while_the_disk_has_room() {
+    let site = Site::new(&[("busy", UNTIL_PURGED)]);
+    let store = site.open();
+    fill(&store, [], 100);
+    purge(&store, "busy", i64::MAX);
+
+    *site.topics.followed.lock() = Some(3 * FILE_BYTES + 1);
+    clean(&store, NOW);
+    assert_eq!(store.min_position(), 3 * FILE_BYTES);
+
+    site.disk_bytes.store(size(&site.root().join("commitlog")) * 5 / 4, Ordering::SeqCst);
+    clean(&store, NOW);
+    assert_eq!(store.stats().segments, 1);
 }
 
 #[test]
