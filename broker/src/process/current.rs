@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use broker_core::broker::Broker;
 use broker_state::metrics::tiered::Counts;
 use parking_lot::Mutex;
+use protocol::naming::Name;
 use protocol::retention::Time;
 use replication::replica_set::ReplicaSet;
 use store::tier::{Owner, Role, Search};
@@ -94,6 +95,12 @@ impl Owner for CurrentBroker {
             Time::AtLeast(time_ms) => Some(time_ms),
             _ => crate::work::marking_group(&broker, &topic).map(|_| i64::MAX),
         }
+    }
+
+    fn shown_name(&self, topic: &str) -> String {
+        let known = self.broker().and_then(|broker| broker.state.topics.made(topic));
+        let name = known.map(|known| Name::of_topic(topic, &known.config.attributes));
+        name.as_ref().map_or(topic, Name::written).to_owned()
     }
 
     fn answered(&self, search: Search, topic: &str, took_ms: u64) {

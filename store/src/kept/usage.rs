@@ -83,8 +83,10 @@ impl Core {
         let mut topics = if is_short { self.promised_bytes()? } else { Vec::new() };
         topics.retain(|topic| topic.bytes >> 20 > 0);
 
-        let describe =
-            |TopicBytes { topic, bytes }: &TopicBytes| format!("{topic} ({} MiB)", bytes >> 20);
+        let Some(owner) = &self.config.owner else { return Ok(()) };
+        let describe = |TopicBytes { topic, bytes }: &TopicBytes| {
+            format!("{} ({} MiB)", owner.shown_name(topic), bytes >> 20)
+        };
         let names: Vec<_> = topics.iter().take(NAMED_MAX).map(describe).collect();
         *self.kept.largest.lock() = (!names.is_empty()).then(|| {
             let names = names.join(", ");

@@ -64,11 +64,11 @@ impl Core {
                 warn!(%error, "cannot move preserved messages to kept files");
             }
 
-            let is_full = self.disk_monitor.full().is_some();
-            let is_unexplained = is_full && self.kept.largest.lock().is_none();
+            let is_short = self.is_short_of_space();
+            let is_unexplained = is_short && self.kept.largest.lock().is_none();
             if is_unexplained || now_ms.abs_diff(measured_ms) >= CLEANING_PERIOD_MS {
                 measured_ms = now_ms;
-                if let Err(error) = self.note_largest(self.is_short_of_space()) {
+                if let Err(error) = self.note_largest(is_short) {
                     warn!(%error, "cannot measure the topics that name their retention");
                 }
             }

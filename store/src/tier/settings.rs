@@ -112,6 +112,11 @@ pub trait Owner: Send + Sync {
         None
     }
 
+    /// The name under which users know a topic.
+    fn shown_name(&self, topic: &str) -> String {
+        topic.to_owned()
+    }
+
     /// Reports the duration of a search in the object store.
     fn answered(&self, _search: Search, _topic: &str, _took_ms: u64) {}
 

@@ -161,7 +161,11 @@ fn by_key(store: &Store, topic: &str, key: &str) -> Vec<i64> {
 fn assert_has(store: &Store, topic: &str, sent: &[Sent]) {
     let queue = store.queue(topic, 0).unwrap();
     let first = store.min_offset(queue);
-    assert_eq!(first, sent.first().map_or(store.max_offset(queue), |sent| sent.offset), "{topic}");
+    assert_eq!(
+        first,
+        sent.first().map_or_else(|| store.max_offset(queue), |sent| sent.offset),
+        "{topic}"
+    );
     assert!(
         bodies(store, topic, 0, first).iter().eq(sent.iter().map(|sent| &sent.body)),
         "{topic}"
