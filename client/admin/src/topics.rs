@@ -364,7 +364,7 @@ impl TopicSpec {
     }
 
     fn applied_to(&self, old: Option<TopicConfig>) -> TopicConfig {
-        let default_queues = if has_dead_letters(&self.name) { 1 } else { DEFAULT_QUEUES };
+        let default_queues = if self.is_retention_of_dead_letters() { 1 } else { DEFAULT_QUEUES };
         let mut config = old.unwrap_or_else(|| TopicConfig {
             topic_name: self.name.clone(),
             read_queue_nums: default_queues,
