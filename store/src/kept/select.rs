@@ -50,7 +50,7 @@ impl Core {
 
     /// Prepares the deletion of a log file. Returns whether it has written a kept file.
     pub(crate) fn keep_messages(&self, segment: &Segment, mut scope: Scope) -> io::Result<bool> {
-        self.unwrap_messages()?;
+        self.unwrap_before(segment.end())?;
 
         let mut writer = self.kept.writer.lock();
         let is_uploaded = |end: u64| segment.end() <= end;

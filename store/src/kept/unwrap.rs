@@ -48,10 +48,17 @@ impl Core {
 
     /// Unwraps the messages that have been stored since the last call.
     pub(crate) fn unwrap_messages(&self) -> io::Result<()> {
+        self.unwrap_before(u64::MAX)?;
+        self.kept.tier.known.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// The same up to a log position. A disk may have room for the later messages only when the earlier log files are gone.
+    pub(super) fn unwrap_before(&self, position: u64) -> io::Result<()> {
         let Some(queue) = self.queues.find(PRESERVED_TOPIC, 0) else { return Ok(()) };
         let queue = self.queues.queue(queue);
         let mut writer = self.kept.writer.lock();
-        let end = self.settled_end();
+        let end = self.settled_end().min(position);
 
         loop {
             let from =
@@ -66,8 +73,6 @@ impl Core {
             }
             self.unwrap_file(&mut writer, queue, from, &segment, until)?;
         }
-
-        self.kept.tier.known.store(true, Ordering::Release);
         Ok(())
     }
 
@@ -82,6 +87,7 @@ impl Core {
     ) -> io::Result<()> {
         let mut starts = Vec::new();
         let mut damaged = Vec::new();
+        let mut bytes = 0;
         segment.with_whole(|log| {
             self.each_record(queue, from, &mut |_, Unit { position, .. }| {
                 if position >= until {
@@ -90,7 +96,8 @@ impl Core {
                 let start = (position - segment.base) as usize;
                 match Record::decode(&log[start..]) {
                     Ok((outer, _)) if !matches!(outer.flag, WITHOUT_KEY | ADOPTED) => {}
-                    Ok((outer, _)) => {
+                    Ok((outer, size)) => {
+                        bytes += size as u64;
                         damaged.extend(outer.check_body().is_err().then_some(position));
                         let body = start + at::body_length(outer.sys_flag) + size_of::<u32>();
                         starts.extend(u32::try_from(body).ok().filter(|_| self.is_lacking(&outer)));
@@ -102,17 +109,22 @@ impl Core {
         })?;
         self.repairs.ask_for(damaged)?;
 
-        if starts.is_empty() {
-            writer.unwrapped = until;
-            return Ok(());
+        if !starts.is_empty() {
+            self.check_spare_room(bytes)?;
+            let messages = starts.len();
+            let file = self.pack(writer, segment, Places { starts, are_wrapped: true })?;
+            info!(file = file.0.name(), messages, "moved preserved messages to a kept file");
+
+            let previous = std::mem::replace(&mut writer.unwrapped, until);
+            self.commit(writer, file).inspect_err(|_| writer.unwrapped = previous)?;
         }
+        writer.unwrapped = until;
 
-        let messages = starts.len();
-        let file = self.pack(writer, segment, Places { starts, are_wrapped: true })?;
-        info!(file = file.0.name(), messages, "moved preserved messages to a kept file");
-
-        let previous = std::mem::replace(&mut writer.unwrapped, until);
-        self.commit(writer, file).inspect_err(|_| writer.unwrapped = previous)
+        // The log no longer needs these records, so a file that has mostly them goes early.
+        if bytes > 0 {
+            *self.kept.expired.lock().files.entry(segment.base).or_default() += bytes;
+        }
+        Ok(())
     }
 
     /// Whether the message in the body of a record is neither kept nor, if it is a copy, still in the log.
