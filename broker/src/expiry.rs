@@ -166,25 +166,12 @@ impl Limited {
         let mut end = first;
         if let Some(time_ms) = self.time_ms.filter(|_| progress.due_ms <= now_ms) {
             progress.due_ms = now_ms.saturating_add((time_ms / PURGES_MAX).min(PAUSE_MAX_MS));
-            let oldest_ms = store.earliest_store_time(queue)?;
-            // A store time in the future comes from a wrong clock, and says nothing about the later messages.
-            let is_plausible =
-                |time_ms: &i64| *time_ms <= now_ms.saturating_add(STORE_TIME_LEAD_MAX_MS);
-            let expires_ms =
-                oldest_ms.filter(is_plausible).map(|oldest_ms| oldest_ms.saturating_add(time_ms));
-            match expires_ms {
-                Some(expires_ms) if expires_ms > now_ms => progress.due_ms = expires_ms,
-                _ => {
-                    // A retirement may yet fill a gap with messages that have not expired.
-                    let gap = first_gap(store, queue, first);
-                    let oldest_ms = now_ms.saturating_sub(time_ms);
-                    end = store.offset_by_time(queue, oldest_ms, Boundary::Lower)?;
-                    if let Some(gap) = gap.filter(|gap| *gap < end) {
-                        end = gap;
-                        progress.due_ms = now_ms;
-                    }
+            end = match progress.end_by_time(store, queue, time_ms, now_ms) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    store.offset_after_older_ranges(queue, now_ms.saturating_sub(time_ms))
                 }
-            }
+                end => end?,
+            };
         }
 
         if let Some(window) = &mut progress.window {
@@ -208,6 +195,36 @@ impl Limited {
         let segments = self.topic.segments(queue_id);
         let next = segments.iter().map(|segment| segment.logic_offset).find(|start| *start > first);
         next.map_or(end, |next| next.min(end))
+    }
+}
+
+impl Progress {
+    /// The offset after the messages that are older than `time_ms`. It also notes when the next one will be.
+    fn end_by_time(
+        &mut self,
+        store: &Store,
+        queue: QueueRef,
+        time_ms: i64,
+        now_ms: i64,
+    ) -> io::Result<i64> {
+        // A store time in the future comes from a wrong clock, and says nothing about the later messages.
+        let is_plausible =
+            |time_ms: &i64| *time_ms <= now_ms.saturating_add(STORE_TIME_LEAD_MAX_MS);
+        let first_ms = store.earliest_store_time(queue)?.filter(is_plausible);
+        let expires_ms = first_ms.map(|first_ms| first_ms.saturating_add(time_ms));
+        if let Some(expires_ms) = expires_ms.filter(|expires_ms| *expires_ms > now_ms) {
+            self.due_ms = expires_ms;
+            return Ok(self.first);
+        }
+
+        // A retirement may yet fill a gap with messages that have not expired.
+        let gap = first_gap(store, queue, self.first);
+        let end = store.offset_by_time(queue, now_ms.saturating_sub(time_ms), Boundary::Lower)?;
+        let gap = gap.filter(|gap| *gap < end);
+        if gap.is_some() {
+            self.due_ms = now_ms;
+        }
+        Ok(gap.unwrap_or(end))
     }
 }
 

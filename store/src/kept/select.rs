@@ -7,11 +7,10 @@ use protocol::light;
 use protocol::name::{
     REVIVE_TOPIC_PREFIX, SCHEDULE_TOPIC, TRANSACTION_HALF_TOPIC, TRANSACTION_OP_TOPIC,
 };
-use protocol::record;
+use protocol::record::{Record, sys_flag};
 use tracing::{error, info};
 
 use crate::kept::sparse::is_worth_copying;
-use crate::log::repairs::is_intact;
 use crate::log::segment::Segment;
 use crate::queue::{Queue, Unit, units};
 use crate::read::types::Access;
@@ -30,6 +29,27 @@ pub(crate) enum Scope {
     Promised { age_ms: i64 },
     /// All that have not expired, because the file is deleted before its time.
     Unexpired,
+}
+
+/// The messages that a selection has found.
+#[derive(Debug, Default)]
+struct Found {
+    starts: Vec<u32>,
+    bytes: u64,
+    /// The positions of records with a damaged body, which are kept as they are.
+    damaged: Vec<u64>,
+    /// The positions of records with a damaged header, which cannot be kept.
+    unreadable: Vec<u64>,
+}
+
+/// Whether a record says that it has this place in a queue. A batch that is stored as one record has several offsets.
+fn is_at(record: &Record<'_>, topic: &str, queue_id: i32, offset: i64) -> bool {
+    let offsets =
+        if record.sys_flag & sys_flag::INNER_BATCH == 0 { 1 } else { i64::from(u16::MAX) };
+    record.topic == topic
+        && record.queue_id == queue_id
+        && sys_flag::enters_queue(record.sys_flag)
+        && (offset - offsets + 1..=offset).contains(&record.queue_offset)
 }
 
 /// Whether the broker itself writes what it still needs of a topic to the end of the log before a file is deleted.
@@ -96,48 +116,92 @@ impl Core {
         Ok(has_written)
     }
 
-    /// The readable messages of a log file that are in the scope, and their size.
+    /// The readable messages of a log file that are in the scope, and their size. Fails while another replica may still
+    /// repair one.
     fn select(&self, segment: &Segment, scope: Scope) -> io::Result<Option<(Places, u64)>> {
-        if self.config.owner.is_none() {
+        let queues = self.queues_in_scope(segment, scope);
+        if queues.is_empty() {
             return Ok(None);
         }
-
-        let mut starts = Vec::new();
-        let mut bytes = 0;
-        for (_, queue) in self.queues.all() {
-            let (from, first) = {
-                let state = queue.state.lock();
-                (state.min.max(state.purged_end()), first_position(&state))
-            };
-            let is_here = first.is_some_and(|first| first < segment.end());
-            if !is_here || !self.is_in_scope(&self.queues.topic(queue).name, scope) {
-                continue;
-            }
-            if self.visible_end() < segment.end() {
-                return Err(io::Error::other(
-                    "it has messages to keep that the replicas have not confirmed",
-                ));
-            }
-
-            self.each_record(queue, from, &mut |_, unit| {
-                if unit.position >= segment.end() {
-                    return ControlFlow::Break(());
-                }
-                if unit.position >= segment.base {
-                    starts.push(unit.position - segment.base);
-                    bytes += u64::from(unit.size);
-                }
-                ControlFlow::Continue(())
-            })?;
+        if self.visible_end() < segment.end() {
+            return Err(io::Error::other(
+                "it has messages to keep that the replicas have not confirmed",
+            ));
+        }
+        if u32::try_from(segment.bytes).is_err() {
+            return Err(io::Error::other(
+                "a log file of 4 GiB or more cannot have kept messages; reduce mappedFileSizeCommitLog",
+            ));
         }
 
+        let mut found = Found::default();
+        segment.with_whole(|log| {
+            queues.iter().try_for_each(|queue| self.select_queue(segment, log, queue, &mut found))
+        })?;
+        let Found { mut starts, bytes, damaged, unreadable } = found;
+        self.repairs.ask_for(damaged.iter().chain(&unreadable).copied())?;
+        for position in unreadable {
+            error!(position, "a message that cannot be read is not kept");
+        }
+
+        starts.sort_unstable();
+        starts.dedup();
         // A message with which a kept file begins has been kept before, and a new file must not replace that one.
         let catalog = self.kept.tier.catalog.read();
-        starts.retain(|start| catalog.manifest.find(segment.base + start).is_none());
-        drop(catalog);
-
-        let starts = self.readable_starts(segment, starts)?;
+        starts.retain(|start| catalog.manifest.find(segment.base + u64::from(*start)).is_none());
         Ok((!starts.is_empty()).then_some((Places { starts, are_wrapped: false }, bytes)))
+    }
+
+    /// The queues in the scope that may have messages in a log file.
+    fn queues_in_scope(&self, segment: &Segment, scope: Scope) -> Vec<&Queue> {
+        if self.config.owner.is_none() {
+            return Vec::new();
+        }
+
+        let is_wanted = |queue: &&Queue| {
+            let first = first_position(&queue.state.lock());
+            first.is_some_and(|first| first < segment.end())
+                && self.is_in_scope(&self.queues.topic(queue).name, scope)
+        };
+        self.queues.all().map(|(_, queue)| queue).filter(is_wanted).collect()
+    }
+
+    fn select_queue(
+        &self,
+        segment: &Segment,
+        log: &[u8],
+        queue: &Queue,
+        found: &mut Found,
+    ) -> io::Result<()> {
+        let topic = &*self.queues.topic(queue).name;
+        let from = queue.state.lock().purged_end();
+
+        self.each_record(queue, from, &mut |offset, Unit { position, size, .. }| {
+            if position >= segment.end() {
+                return ControlFlow::Break(());
+            }
+            let Some(start) = position.checked_sub(segment.base) else {
+                return ControlFlow::Continue(());
+            };
+
+            // No checksum covers the header, from which a kept file takes the queue and the offset.
+            let record = Record::decode(&log[start as usize..]).ok().filter(|(record, decoded)| {
+                let is_whole =
+                    *decoded == size as usize && record.physical_offset == position.cast_signed();
+                is_whole && (light::is_light(topic) || is_at(record, topic, queue.queue_id, offset))
+            });
+            match record {
+                Some((record, _)) => {
+                    found.starts.push(start as u32);
+                    found.bytes += u64::from(size);
+                    if self.repairs.are_offered() && record.check_body().is_err() {
+                        found.damaged.push(position);
+                    }
+                }
+                None => found.unreadable.push(position),
+            }
+            ControlFlow::Continue(())
+        })
     }
 
     fn is_in_scope(&self, topic: &str, scope: Scope) -> bool {
@@ -149,51 +213,6 @@ impl Core {
             }
             Scope::Unexpired => !is_held(topic),
         }
-    }
-
-    /// Sorts the places of records, and drops those without a record. Fails while another replica may still repair one.
-    fn readable_starts(&self, segment: &Segment, starts: Vec<u64>) -> io::Result<Vec<u32>> {
-        if starts.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        let too_large = |_| {
-            io::Error::other(
-                "a log file of 4 GiB or more cannot have kept messages; reduce mappedFileSizeCommitLog",
-            )
-        };
-        let mut starts: Vec<u32> =
-            starts.into_iter().map(u32::try_from).collect::<Result<_, _>>().map_err(too_large)?;
-        starts.sort_unstable();
-        starts.dedup();
-
-        segment.with_whole(|log| {
-            let position = |start: u32| segment.base + u64::from(start);
-            let record = |start: u32| {
-                let rest = &log[start as usize..];
-                record::peek(rest).ok().map(|size| &rest[..size])
-            };
-            let is_damaged = |start: &u32| {
-                !record(*start).is_some_and(|bytes| is_intact(bytes, position(*start)))
-            };
-            self.repairs.ask_for(starts.iter().copied().filter(is_damaged).map(position))?;
-
-            starts.retain(|start| {
-                let decoded = record(*start).and_then(|bytes| record::Record::decode(bytes).ok());
-                let is_readable = decoded.is_some_and(|(record, _)| {
-                    record.physical_offset == position(*start).cast_signed()
-                });
-                if !is_readable {
-                    error!(
-                        position = position(*start),
-                        "a message that cannot be read is not kept"
-                    );
-                }
-                is_readable
-            });
-            Ok(())
-        })?;
-        Ok(starts)
     }
 
     /// Fails if a new file would take the space that the broker's own state needs.

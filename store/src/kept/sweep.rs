@@ -161,7 +161,12 @@ impl Core {
         for entry in entries.into_iter().filter(is_used) {
             let state = (spans_by_file[&entry.position], is_short);
             if writer.examined.get(&entry.position) != Some(&state) {
-                self.shrink_file(writer, entry, is_short)?;
+                match self.shrink_file(writer, entry, is_short) {
+                    // A smaller file may fit, and make room for this one.
+                    Err(error) if error.kind() == io::ErrorKind::StorageFull => continue,
+                    Err(error) => warn!(file = entry.name(), %error, "cannot rewrite a kept file"),
+                    Ok(()) => {}
+                }
                 writer.examined.insert(entry.position, state);
             }
         }

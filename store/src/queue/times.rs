@@ -79,6 +79,19 @@ impl Store {
         }
     }
 
+    /// The offset after the oldest ranges of a queue, outside the log, that have no message of this time or later. It
+    /// reads nothing, so it also passes damaged blocks.
+    pub fn offset_after_older_ranges(&self, queue: QueueRef, time_ms: i64) -> i64 {
+        let mut next = self.purged(queue);
+        let queue = self.core.queues.queue(queue);
+        while let Some((_, span)) = self.core.remote_before(queue, next)
+            && span.newest_ms < time_ms
+        {
+            next = span.end;
+        }
+        next
+    }
+
     /// The store time of the message at a log position. Reads the disk.
     pub fn store_time_of(&self, position: u64) -> io::Result<Option<i64>> {
         self.core.time_of(&Unit { position, size: 0, tags_code: 0 })

@@ -4,12 +4,13 @@ mod model;
 mod moving;
 
 use std::collections::HashMap;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use protocol::record::Record;
+use protocol::record::{self, Record};
 use store::tier::{Owner, Role};
 use store::{
     Access, AppendError, Batch, Boundary, Cleaning, Config, Disk, DiskSpace, KeyKind, KeyQuery,
@@ -344,6 +345,21 @@ fn the_sizes_of_a_queue_add_up_in_kept_files_and_in_the_log() {
     assert_eq!(total(), expected);
     clean(&store, LATER);
     assert_eq!(total(), expected);
+}
+
+#[test]
+fn a_damaged_offset_costs_only_its_own_message() {
+    let site = Site::new(&[("orders", UNTIL_PURGED)]);
+    let store = site.open();
+    let [mut orders] = fill(&store, ["orders"], 40);
+
+    let damaged = orders.remove(2);
+    let path = site.root().join(format!("commitlog/{:020}", 0));
+    let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(&[1], damaged.position + record::at::QUEUE_OFFSET as u64 + 2).unwrap();
+
+    clean(&store, LATER);
+    assert_has(&store, "orders", &orders);
 }
 
 #[test]
