@@ -129,8 +129,7 @@ impl Limited {
         for (queue_id, queue) in store.queues_of(&self.topic.name) {
             match self.expired_end(store, queue, now_ms) {
                 Ok(Some(offset)) => {
-                    let offset =
-                        self.within_segment(queue_id, store.backlog(queue, [0])[0].first, offset);
+                    let offset = self.within_segment(queue_id, store.first_offset(queue), offset);
                     events.push(Event::Purged {
                         topic: self.topic.name.to_string(),
                         queue_id,
@@ -153,7 +152,7 @@ impl Limited {
         queue: QueueRef,
         now_ms: i64,
     ) -> io::Result<Option<i64>> {
-        let first = store.backlog(queue, [0])[0].first;
+        let first = store.first_offset(queue);
         let window = self.topic.retention.bytes.map(|limit| Window::new(limit, first));
         let progress =
             self.queues.entry(queue).or_insert(Progress { due_ms: now_ms, first, window });
@@ -178,7 +177,7 @@ impl Limited {
             // The end is fixed first, because producers may be faster than this loop.
             let max = store.max_offset(queue);
             while window.end() < max {
-                let sizes = store.sizes(queue, window.end())?;
+                let sizes = store.sizes(queue, window.end(), window.step_bytes())?;
                 if sizes.is_empty() {
                     break;
                 }

@@ -173,7 +173,7 @@ fn bytes_from(store: &Store, queue: QueueRef, offset: i64) -> io::Result<u64> {
 
     let mut bytes = 0;
     while start < max {
-        let sample = store.sizes(queue, start)?;
+        let sample = store.sizes(queue, start, 0)?;
         let Some(last) = sample.last().filter(|last| last.end > start) else { break };
         let sample_bytes: u64 = sample.iter().map(|stretch| stretch.bytes).sum();
 

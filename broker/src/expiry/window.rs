@@ -32,11 +32,17 @@ impl Window {
         self.steps.back().map_or(self.start, |last| last.end)
     }
 
+    /// The size of the steps in which the window moves.
+    pub(crate) fn step_bytes(&self) -> u64 {
+        self.limit / STEPS
+    }
+
     pub(crate) fn push(&mut self, stretch: Stretch) {
+        let step_bytes = self.step_bytes();
         self.bytes += stretch.bytes;
         match self.steps.back_mut() {
             // A stretch without bytes continues a batch, which must not be split.
-            Some(last) if last.bytes < self.limit / STEPS || stretch.bytes == 0 => {
+            Some(last) if last.bytes < step_bytes || stretch.bytes == 0 => {
                 *last = Stretch { end: stretch.end, bytes: last.bytes + stretch.bytes };
             }
             _ => self.steps.push_back(stretch),

@@ -67,7 +67,7 @@ fn newest_from(store: &Store, queue: QueueRef, bytes: u64) -> io::Result<i64> {
 
     let mut window = Window::new(bytes, stored.first);
     while window.end() < end {
-        let sizes = store.sizes(queue, window.end())?;
+        let sizes = store.sizes(queue, window.end(), window.step_bytes())?;
         if sizes.is_empty() {
             break;
         }

@@ -75,7 +75,7 @@ impl Store {
 
         let mut copied = 0;
         for entry in master.0.entries.iter().filter(|entry| entry.end() <= log_start) {
-            copied += usize::from(core.copy_file(entry, read)?);
+            copied += usize::from(core.copy_file(&master.0, entry, read)?);
         }
         Ok(copied)
     }
@@ -91,7 +91,12 @@ impl Core {
             .try_for_each(|(queue_id, _)| self.fit_queue(&catalog, topic, queue_id))
     }
 
-    fn copy_file(&self, entry: &Entry, read: &mut ReadKept<'_>) -> io::Result<bool> {
+    fn copy_file(
+        &self,
+        master: &Manifest,
+        entry: &Entry,
+        read: &mut ReadKept<'_>,
+    ) -> io::Result<bool> {
         let name = entry.name();
         let has_retention = |topic: &Arc<str>| self.promised_ms(topic).is_some();
         let is_settled = |topics: &Vec<Arc<str>>| !topics.iter().any(has_retention);
@@ -111,6 +116,13 @@ impl Core {
 
         let mut writer = self.kept.writer.lock();
         self.know_deletions(&mut writer)?;
+        // A cleanup forgets the deletion of a topic that no file of this store has.
+        for run in &index.runs {
+            if let Some(position) = master.deleted.get(&*run.topic) {
+                self.forget_kept_topic(&run.topic, self.segments.min_position().min(*position))?;
+            }
+        }
+
         // The settings are read first, because a topic may get its retention at any moment.
         let topics = index.runs.iter().map(|run| run.topic.clone());
         let mut without_retention: Vec<_> = topics.filter(|topic| !has_retention(topic)).collect();

@@ -29,7 +29,7 @@ impl Core {
     /// Deletes the kept files whose messages have all expired, and rewrites those of which enough has.
     pub(crate) fn sweep(&self, sweep: Sweep) -> io::Result<()> {
         let mut writer = self.kept.writer.lock();
-        self.forget_deletions();
+        self.kept.tier.catalog.write().forget_deletions_before(self.segments.min_position());
         if !self.may_expire_kept() {
             return Ok(());
         }
@@ -110,15 +110,6 @@ impl Core {
             !catalog.manifest.entries.is_empty() && !is_unsettled
         };
         is_ready && self.config.owner.as_ref().is_some_and(|owner| owner.refresh())
-    }
-
-    /// Forgets the topic deletions that precede the log and all kept files.
-    fn forget_deletions(&self) {
-        let log_start = self.segments.min_position();
-        let manifest = &mut self.kept.tier.catalog.write().manifest;
-        let first =
-            manifest.entries.first().map_or(log_start, |entry| entry.position.min(log_start));
-        manifest.deleted.retain(|_, position| *position > first);
     }
 
     /// Removes as many of each queue's oldest offset ranges as `count` returns. Returns whether it removed any.

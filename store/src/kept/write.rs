@@ -131,6 +131,10 @@ impl Core {
         self.save_manifest(writer, manifest)?;
         tier.catalog.write().manifest.entries.retain(is_used);
         for entry in unused {
+            // With a damaged index, the deletions of the file's topics are only remembered for longer.
+            if let Ok(index) = tier.index(&entry) {
+                tier.catalog.write().uncount(&index);
+            }
             writer.examined.remove(&entry.position);
             writer.garbage.push(entry.name());
         }

@@ -44,6 +44,15 @@ impl Store {
         backlogs
     }
 
+    /// The offset of the first readable message, or the end of the queue if there is none. It counts nothing.
+    pub fn first_offset(&self, queue: QueueRef) -> i64 {
+        let from = self.purged(queue);
+        let queue = self.core.queues.queue(queue);
+        // The log comes first, because its messages may move to a kept file in between.
+        let in_log = queue.state.lock().backlog(from, queue.max.load(Ordering::Acquire)).first;
+        self.core.remote_before(queue, from).map_or(in_log, |(_, span)| span.first.max(from))
+    }
+
     /// Counts the offsets from the queue's minimum to its end that lie in gaps.
     pub fn gap_offsets(&self, queue: QueueRef) -> i64 {
         let (min, max) = (self.min_offset(queue), self.max_offset(queue));

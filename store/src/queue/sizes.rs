@@ -20,13 +20,18 @@ pub struct Stretch {
 
 impl Store {
     /// The sizes of the next messages from an offset on; none at the end of the queue. In the log, each stretch is one
-    /// record. Elsewhere it is a block, and the first may begin before `from`. Reads the disk, but no message.
-    pub fn sizes(&self, queue: QueueRef, from: i64) -> io::Result<Vec<Stretch>> {
+    /// record. Elsewhere it is a block, or all messages of a file if they have at most `step_bytes`, and the first may
+    /// begin before `from`. Reads the disk, but no message.
+    pub fn sizes(&self, queue: QueueRef, from: i64, step_bytes: u64) -> io::Result<Vec<Stretch>> {
         let core = &self.core;
         let queue = core.queues.queue(queue);
         loop {
             let min = queue.state.lock().min;
             if let Some((tier, span)) = core.remote_before(queue, from) {
+                if u64::from(span.bytes) <= step_bytes {
+                    return Ok(vec![Stretch { end: span.end, bytes: span.bytes.into() }]);
+                }
+
                 let entry = tier.catalog.read().entry_of(&span);
                 let entry = entry.ok_or_else(|| {
                     io::Error::other("the messages expired while they were measured")

@@ -45,6 +45,8 @@ pub(crate) struct Catalog {
     topics: HashMap<Arc<str>, HashMap<i32, Spans>>,
     /// For each topic, the retention time that applied when its messages last expired. Their objects may still exist.
     expired_by_ms: HashMap<Arc<str>, i64>,
+    /// For each topic, the number of its ranges in kept files, including those that are deleted or have expired.
+    stored_runs: HashMap<Arc<str>, usize>,
 }
 
 /// Whether the topic holds internal broker state. Clients never read such a topic, and the broker reads it only from the
@@ -95,6 +97,9 @@ impl Catalog {
 
     /// Adds the offsets of a kept file that no other file has. The files may come in any order.
     pub(crate) fn insert(&mut self, entry: Entry, index: &Index) {
+        for run in &index.runs {
+            *self.stored_runs.entry(run.topic.clone()).or_default() += 1;
+        }
         for run in index.runs.iter().filter(|run| run.end > run.first) {
             if !self.manifest.is_deleted(&run.topic, run.position) {
                 let queues = self.topics.entry(run.topic.clone()).or_default();
@@ -110,6 +115,23 @@ impl Catalog {
             self.retain(&run.topic, run.queue_id, |span| span.object() != entry.position);
         }
         self.manifest.entries.retain(|other| other != entry);
+        self.uncount(index);
+    }
+
+    /// Notes that the ranges of a kept file are no longer stored.
+    pub(crate) fn uncount(&mut self, index: &Index) {
+        for run in &index.runs {
+            self.stored_runs.entry(run.topic.clone()).and_modify(|runs| *runs -= 1);
+        }
+    }
+
+    /// Forgets the deletions before the start of the log, unless a kept file has records of their topic.
+    pub(crate) fn forget_deletions_before(&mut self, log_start: u64) {
+        self.stored_runs.retain(|_, runs| *runs > 0);
+        let stored_runs = &self.stored_runs;
+        self.manifest
+            .deleted
+            .retain(|topic, position| *position > log_start || stored_runs.contains_key(&**topic));
     }
 
     /// Removes the offset ranges of a queue that are not wanted.

@@ -333,7 +333,7 @@ fn the_sizes_of_a_queue_add_up_in_kept_files_and_in_the_log() {
     let total = || {
         let (mut next, mut bytes) = (0, 0);
         while next < 50 {
-            for stretch in store.sizes(queue, next).unwrap() {
+            for stretch in store.sizes(queue, next, 0).unwrap() {
                 (next, bytes) = (stretch.end, bytes + stretch.bytes);
             }
         }
