@@ -197,8 +197,7 @@ impl Core {
         let due = cleaning == Cleaning::Manual || self.retention.lock().hours.contains(&hour);
 
         let is_short = self.is_short_of_space();
-        let default_ms = if due || is_short { self.retention.lock().reserved_ms } else { i64::MAX };
-        if let Err(error) = self.sweep(Sweep { now_ms, default_ms, is_short }) {
+        if let Err(error) = self.sweep(Sweep { now_ms, is_due: due, is_short }) {
             warn!(%error, "cannot free the space of expired messages in the kept files");
         }
         self.delete_before(u64::MAX, held, due, now_ms)

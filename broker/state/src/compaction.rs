@@ -153,8 +153,9 @@ impl Compaction {
         let newest = Newest { filter, keys: &keys, all_since_ms: view.all_since_ms };
         let read = store.read(queue, from, limits, access, newest)?;
         // The log file was deleted during the read, so the next read finds its messages among the kept ones.
-        if read.status == Status::BelowMin && log_start(store, queue) > min {
-            return Ok(Read { status: Status::NoMatch, next_offset: from, min_offset, ..read });
+        if log_start(store, queue) > from {
+            let nothing = Read { slices: smallvec![], entries: Vec::new(), bytes: 0, ..read };
+            return Ok(Read { status: Status::NoMatch, next_offset: from, min_offset, ..nothing });
         }
         Ok(Read { min_offset, ..read })
     }

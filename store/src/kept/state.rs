@@ -40,6 +40,8 @@ pub(super) struct Writer {
     pub(super) unwrapped: u64,
     /// Whether the catalog has the topic deletions that were in the log at the start.
     pub(super) knows_deletions: bool,
+    /// Whether messages have been checked for expiry since the start.
+    pub(super) has_swept: bool,
     /// The topic deletions of the manifest on the disk.
     pub(super) saved_deletions: BTreeMap<Box<str>, u64>,
     /// The files that the manifest no longer lists. A reader may still be using one.

@@ -19,8 +19,8 @@ use crate::tier::object::{self, Index, Run};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sweep {
     pub(crate) now_ms: i64,
-    /// The retention of topics that name none, or `i64::MAX` at an hour at which their messages stay.
-    pub(crate) default_ms: i64,
+    /// Whether it is an hour at which the messages of topics without a retention are deleted.
+    pub(crate) is_due: bool,
     /// Whether disk space is low, so that smaller gains justify a rewrite.
     pub(crate) is_short: bool,
 }
@@ -34,8 +34,13 @@ impl Core {
             return Ok(());
         }
 
+        // A start finds the expired messages again that are in files which have not been rewritten.
+        let is_first = !std::mem::replace(&mut writer.has_swept, true);
+        let is_due = sweep.is_due || sweep.is_short || is_first;
+        let default_ms = if is_due { self.retention.lock().reserved_ms } else { i64::MAX };
+
         self.drop_spans(|topic, queue_id, spans| {
-            let time_ms = self.promised_ms(topic).unwrap_or(0).max(sweep.default_ms);
+            let time_ms = self.promised_ms(topic).unwrap_or(0).max(default_ms);
             let purged_end = self.purged_end(topic, queue_id);
             let has_expired = |span: &&Span| {
                 span.end <= purged_end || span.newest_ms < sweep.now_ms.saturating_sub(time_ms)

@@ -177,12 +177,12 @@ fn begins_lately(
     access: Access,
 ) -> Result<bool, ReadError> {
     // A queue whose first messages are in an object store is not recent.
-    let min = store.local_min_offset(queue);
+    let min = store.disk_min_offset(queue);
     if min > first && !store.is_first_offset(min) {
         return Ok(false);
     }
     let recent_from = store.appended_position().saturating_sub(recent_bytes);
-    if store.min_position() >= recent_from {
+    if store.min_position() >= recent_from && min == store.local_min_offset(queue) {
         return Ok(true);
     }
     // Nothing passes, so that of the first message only the place is looked up.
