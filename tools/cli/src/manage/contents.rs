@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use admin::Admin;
 use admin::hazard::listed;
+use admin::retention::TopicRetention;
 use admin::topics::contents::TopicDescription;
 use admin::topics::{KafkaTopic, TopicSummary};
 use serde_json::json;
@@ -29,7 +30,8 @@ pub(super) async fn list(
         row["messages"] = json!(found.and_then(|it| it.messages));
         row["bytes"] = json!(found.and_then(|it| it.bytes));
         row["estimated"] = json!(found.is_some_and(|it| it.bytes_estimated));
-        row["retention"] = json!(found.and_then(|it| it.retention).map(|it| it.to_string()));
+        let applied = found.and_then(|figures| figures.retention);
+        row["retention"] = json!(applied.map(|applied| retention_text(&topic.name, applied)));
         rows.push(row);
     }
 
@@ -54,7 +56,7 @@ pub(super) async fn describe(
     for (master, found) in &answers.found {
         let mut row = json!(found);
         row["broker"] = json!(master.name);
-        row["retention"] = json!(retention(found));
+        row["retention"] = json!(retention(topic, found));
         row["partitions"] = json!(found.read_queues);
         rows.push(row);
     }
@@ -83,7 +85,16 @@ pub(super) async fn settings_table(admin: &Admin, topic: &KafkaTopic) -> Table {
     table
 }
 
-fn retention(topic: &TopicDescription) -> Option<String> {
+/// A topic of waiting work does not have the broker's time, which its figures report.
+pub(super) fn retention_text(topic: &str, applied: TopicRetention) -> String {
+    if is_kept_until_done(topic, applied) { "until done".to_owned() } else { applied.to_string() }
+}
+
+fn is_kept_until_done(topic: &str, applied: TopicRetention) -> bool {
+    !applied.promised && protocol::internal::work_group(topic).is_some()
+}
+
+fn retention(name: &str, topic: &TopicDescription) -> Option<String> {
     if topic.compacted {
         return Some("last message of each key".to_owned());
     }
@@ -99,7 +110,8 @@ fn retention(topic: &TopicDescription) -> Option<String> {
         }
         return on_both.or_else(|| topic.retention_ms.map(text));
     };
-    let limits = on_both.filter(|_| applied.bytes.is_none()).unwrap_or_else(|| applied.to_string());
+    let on_both = on_both.filter(|_| applied.bytes.is_none() && !is_kept_until_done(name, applied));
+    let limits = on_both.unwrap_or_else(|| retention_text(name, applied));
     Some(match applied.unapplied_ms {
         Some(ms) => {
             format!("{limits} (reserve.time is not in effect; set --retention {})", text(ms))

@@ -194,7 +194,8 @@ async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Fai
     let mut rows = Vec::new();
     for queue in &queues {
         let mut row = json!(queue);
-        row["retention"] = json!(retentions.get(&queue.broker).map(ToString::to_string));
+        let applied = retentions.get(&queue.broker).copied();
+        row["retention"] = json!(applied.map(|applied| contents::retention_text(topic, applied)));
         rows.push(row);
     }
     if !shows_partitions {
