@@ -7,6 +7,7 @@ use admin::import::{Action, Change, ImportOptions, ImportPlan};
 use admin::setup::{self, Setup};
 use anyhow::{Context as _, Result, ensure};
 use events::unknown;
+use protocol::attributes::RESERVE_TIME;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -69,6 +70,21 @@ fn entries<T: DeserializeOwned + JsonSchema>(
     Ok(all)
 }
 
+/// Names the new topics whose limit comes from `reserve.time`, which may have had no effect in an exported cluster.
+/// The files give a `retention` for the topics in `explicit`.
+fn warn_of_reserve_times(plan: &ImportPlan, explicit: &[String]) {
+    for (name, topic) in &plan.desired.topics {
+        let is_new = !plan.current.topics.contains_key(name);
+        let is_implied = topic.attributes.contains_key(RESERVE_TIME) && !explicit.contains(name);
+        let Some(time) = topic.retention.filter(|_| is_new && is_implied) else { continue };
+
+        notice(&format!(
+            "warning: the messages of the new topic `{name}` will expire after {time}, because it has the attribute \
+             {RESERVE_TIME}; add `retention: {time}` to confirm that, or remove the attribute"
+        ));
+    }
+}
+
 /// The planned changes of topics, groups and users.
 #[derive(Debug)]
 pub(super) struct BrokerChanges {
@@ -92,8 +108,12 @@ impl BrokerChanges {
                 pruning.keeps_used(it.name, name) || keeps_own_user(own, kind, name)
             })
         };
+        let with_retention = desired.topics.iter().filter(|(_, topic)| topic.retention.is_some());
+        let explicit = Vec::from_iter(with_retention.map(|(name, _)| name.clone()));
+
         let mut plan = names::plan_import(admin, desired, options, &keeps).await?;
         plan.warnings.iter().for_each(|warning| notice(warning));
+        warn_of_reserve_times(&plan, &explicit);
         for name in plan.desired.users.keys().filter(|it| !plan.current.users.contains_key(*it)) {
             notice(&format!(
                 "warning: the user `{name}` is not created, because it needs a password: run `ferromq user create {name}`, \
