@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-V27DHNLT.js";import{Oc as f,Sb as r,Ta as t,Uc as o,Wc as i}from"./chunk-23WQEK4E.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};
