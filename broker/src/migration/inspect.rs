@@ -59,7 +59,7 @@ const PARTS: [(&str, Status, &str, &str); 9] = [
 ];
 
 /// Other folders of the root that a stock broker or FerroMQ creates, by the part of their name before a dot.
-const KNOWN_FOLDERS: [&str; 11] = [
+const KNOWN_FOLDERS: [&str; 12] = [
     "commitlog",
     "config",
     "consumequeue",
@@ -70,6 +70,7 @@ const KNOWN_FOLDERS: [&str; 11] = [
     "kvStore",
     "tiered_index_file",
     "ferromq",
+    store::KEPT_FOLDER,
     "lost+found",
 ];
 
