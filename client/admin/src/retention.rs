@@ -1,20 +1,14 @@
 //! The retention of topics: how people set it, what applies on a broker, and what a shorter limit deletes.
 
+mod brokers;
 mod change;
 pub(crate) mod losses;
 
-use std::collections::BTreeMap;
-
-use protocol::body::{FiguresPage, FiguresRequest, TopicFigures};
-use protocol::request::RequestCode;
 use protocol::retention::{Retention, Time};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Master};
-use crate::error::Error;
-use crate::figures::table;
-use crate::handle::Admin;
+pub(crate) use brokers::default_ms;
 pub(crate) use change::{Attributes, KEYS, TIME_KEYS, after, difference};
 pub use change::{RetentionBytes, RetentionChange, RetentionTime, size_text};
 
@@ -71,44 +65,6 @@ impl std::fmt::Display for TopicRetention {
         }
         Ok(())
     }
-}
-
-impl Admin {
-    /// The retention of a topic on each broker group that reports one.
-    pub async fn topic_retention(
-        &self,
-        topic: &str,
-    ) -> Result<BTreeMap<String, TopicRetention>, Error> {
-        let route = self.cluster.route(topic).await?;
-        let masters: Vec<_> = route.broker_datas.iter().filter_map(Master::of).collect();
-
-        let mut found = BTreeMap::new();
-        for Master { name, address } in masters {
-            let Some(page) = figures(&self.cluster, &address, topic).await? else { continue };
-            let row = page.rows.first().filter(|row| !row.compacted);
-            let own = row.map(|row| row.retention.as_deref().copied().unwrap_or_default());
-            if let Some((own, default_ms)) = own.zip(page.default_retention_ms) {
-                found.insert(name, TopicRetention::of(own, default_ms));
-            }
-        }
-        Ok(found)
-    }
-}
-
-/// The retention of a topic without its own on a broker. It is `None` for a broker on which topics cannot have limits:
-/// RocketMQ, or an earlier release.
-pub(crate) async fn default_ms(cluster: &Cluster, address: &str) -> Result<Option<i64>, Error> {
-    // No topic has this name, so the page has no rows.
-    Ok(figures(cluster, address, "").await?.and_then(|page| page.default_retention_ms))
-}
-
-async fn figures(
-    cluster: &Cluster,
-    address: &str,
-    topic: &str,
-) -> Result<Option<FiguresPage<TopicFigures>>, Error> {
-    let request = FiguresRequest { topic: Some(topic.to_owned()), ..FiguresRequest::default() };
-    table::ask(cluster, address, RequestCode::GetTopicFigures, &request).await
 }
 
 #[cfg(test)]
