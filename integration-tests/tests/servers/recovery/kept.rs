@@ -134,7 +134,8 @@ impl Hidden {
 
 /// Starts a master with fixed roles on the store `a`, with ten orders in its kept files.
 fn master_with_orders(site: &Site) -> (Process, Vec<Order>) {
-    let master = site.start("a", &[]);
+    // The master keeps its log for a stopped slave until it has given that slave up.
+    let master = site.start("a", &[("slaveAbsenceTimeoutMillis", "1000")]);
     let mut orders = Vec::new();
     send_orders(&mut connect(&master), &mut orders);
     (master, orders)
