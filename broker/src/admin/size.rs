@@ -14,7 +14,8 @@ const ENTRIES_MAX: i64 = 1 << 18;
 const PLACES: i64 = 16;
 
 pub fn size(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.header::<GetWorkSize>()?);
+    let broker = context.broker;
+    let request = context.header::<GetWorkSize>()?;
     let (topic, store) = (broker.topic(&request.topic)?, &broker.store);
     if request.work {
         let bytes = crate::work::bytes(broker, &topic).map_err(unreadable)?;

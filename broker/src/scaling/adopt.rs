@@ -36,7 +36,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
             "the topic `{topic}` has left this broker group too; copy its earlier messages to another topic, and purge them"
         )));
     }
-    let (queue, kept) = (known.queue(store, queue_id)?, broker.queue(PRESERVED_TOPIC, 0)?);
+    let queue = known.queue(store, queue_id)?;
+    let kept = broker.queue(PRESERVED_TOPIC, 0)?;
     let (source, position) = (ADOPTION.to_owned(), store.appended_position().cast_signed());
     let first = ImportCursor { source, topic, queue_id, position, ..ImportCursor::default() };
     let mut cursor = broker.state.scaling.cursor(first);

@@ -212,7 +212,8 @@ impl Admin {
         let spec = stored;
         let reached = (!spec.every_broker).then_some(spec.name.as_str());
         self.cluster.require_one_cluster(reached).await?;
-        let (mut hazards, mut current) = (self.topic_hazards(&spec).await?, Vec::new());
+        let mut hazards = self.topic_hazards(&spec).await?;
+        let mut current = Vec::new();
         for master in self.cluster.masters().await? {
             current.push((self.cluster.topic_config(&master.address, &spec.name).await?, master));
         }

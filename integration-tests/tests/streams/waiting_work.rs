@@ -201,7 +201,8 @@ fn new_deliveries_are_not_stored_while_the_retries_exceed_their_limit() {
 #[test]
 fn dead_letters_keep_the_retention_of_their_topic_and_only_the_remaining_ones_are_redriven() {
     let ((server, _data), shell) = start(&EXPIRING);
-    let (of_flow, of_rule) = (Target::start(REFUSES), Target::start(REFUSES));
+    let of_flow = Target::start(REFUSES);
+    let of_rule = Target::start(REFUSES);
     shell.publish("in", events(0..1));
     shell.apply(&flow_to(&of_flow, ""));
     rule(server.proxy, "r", &of_rule.with(json!({})));

@@ -41,7 +41,9 @@ pub(crate) struct CreateTopics {
 impl Decode for CreateTopics {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let topics = reader.structs(|it| {
-            let (name, count, factor) = (it.string()?, it.i32()?, it.i16()?);
+            let name = it.string()?;
+            let count = it.i32()?;
+            let factor = it.i16()?;
             // The ids in an assignment are those of proxies, so only their number has a meaning.
             let assigned =
                 it.structs(|it| it.skip(4).and_then(|()| Ok(it.array(Reader::i32)?.len())))?;

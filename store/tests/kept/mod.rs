@@ -69,7 +69,8 @@ impl Site {
     }
 
     fn config(&self) -> Config {
-        let (root, disk_bytes) = (self.root().to_owned(), self.disk_bytes.clone());
+        let root = self.root().to_owned();
+        let disk_bytes = self.disk_bytes.clone();
         let disk = Disk::new(move |_| {
             let total_bytes = disk_bytes.load(Ordering::SeqCst);
             let used = size(&root.join("commitlog")) + size(&root.join("kept/segments"));
@@ -331,7 +332,8 @@ fn the_sizes_of_a_queue_add_up_in_kept_files_and_in_the_log() {
     fill(&store, ["orders"], 50);
     let queue = store.queue("orders", 0).unwrap();
     let total = || {
-        let (mut next, mut bytes) = (0, 0);
+        let mut next = 0;
+        let mut bytes = 0;
         while next < 50 {
             for stretch in store.sizes(queue, next, 0).unwrap() {
                 (next, bytes) = (stretch.end, bytes + stretch.bytes);

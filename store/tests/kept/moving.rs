@@ -25,7 +25,8 @@ fn wrap(source: &Store, target: &Store, offsets: std::ops::Range<i64>) {
 #[test]
 fn adopted_messages_precede_the_queue_and_count_once() {
     let sites = [(); 2].map(|()| Site::new(&[("orders", UNTIL_PURGED)]));
-    let (source, mut heir) = (sites[0].open(), sites[1].open());
+    let source = sites[0].open();
+    let mut heir = sites[1].open();
     let [mut sent] = fill(&source, ["orders"], 30);
     fill(&heir, [], 40);
     heir.continue_queue(&QueueEnd { topic: "orders".into(), queue_id: 0, end: 30 }).unwrap();
@@ -51,7 +52,8 @@ fn adopted_messages_precede_the_queue_and_count_once() {
 #[test]
 fn a_new_replica_copies_the_kept_files_once() {
     let sites = [(); 2].map(|()| Site::new(&[("orders", UNTIL_PURGED), ("silent", UNTIL_PURGED)]));
-    let (master, replica) = (sites[0].open(), sites[1].open());
+    let master = sites[0].open();
+    let replica = sites[1].open();
     let [silent] = fill(&master, ["silent"], 20);
     let [orders] = fill(&master, ["orders"], 50);
     clean(&master, LATER);

@@ -72,7 +72,8 @@ pub(super) fn append(
 /// The rows back to the start of the last snapshot, newest first. Unreadable records are skipped.
 pub(super) fn read(store: &Store, log: &mut Log) -> Vec<Observed> {
     let Some(queue) = store.find_queue(TOPIC, 0) else { return Vec::new() };
-    let (mut rows, mut first) = (Vec::new(), store.disk_min_offset(queue));
+    let mut rows = Vec::new();
+    let mut first = store.disk_min_offset(queue);
     let (mut offset, mut is_in_snapshot) = (store.next_offset(queue), false);
     while offset > first {
         offset -= 1;

@@ -269,7 +269,8 @@ async fn copy(
             );
             return Err(Error::BrokerUnavailable { broker: from.name.clone(), reason });
         }
-        let (bytes, mut selected) = (bytes.unwrap_or_default(), Vec::new());
+        let bytes = bytes.unwrap_or_default();
+        let mut selected = Vec::new();
         for (record, bytes) in records(&bytes)?.iter().filter(|it| it.0.queue_offset < range.end) {
             readers.mark((record, bytes), (from, to, retirement), &mut selected);
         }

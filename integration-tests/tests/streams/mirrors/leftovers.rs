@@ -224,7 +224,8 @@ fn a_mirror_names_the_flows_that_cannot_follow_because_the_target_hides_its_own(
 
 #[test]
 fn held_messages_and_unapplied_notes_of_arrivals_outlive_their_log_files() {
-    let (mut a, b) = (Site::ours("a"), Site::ours_with("b", &EXPIRING));
+    let mut a = Site::ours("a");
+    let b = Site::ours_with("b", &EXPIRING);
     a.create_topic("orders", 1);
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
     a.send_message("orders", 0, &Outgoing::new("later").with("TIMER_DELAY_MS", 3_600_000));
@@ -234,7 +235,8 @@ fn held_messages_and_unapplied_notes_of_arrivals_outlive_their_log_files() {
     b.wait_for_offset("MIRROR_WORKERS", &notes, 0, 1);
 
     // The notes of a mirror whose holder has stopped, and those of an older proxy, which sets no mark.
-    let (stopped, unmarked) = ("MIRROR_HELD_000000000000000a", "MIRROR_HELD_000000000000000b");
+    let stopped = "MIRROR_HELD_000000000000000a";
+    let unmarked = "MIRROR_HELD_000000000000000b";
     for topic in [stopped, unmarked] {
         b.create_topic(topic, 1);
         b.send_all(topic, 0, 0..4);

@@ -58,7 +58,8 @@ fn target_topics_get_the_queues_and_attributes_of_the_source_and_grow_with_it() 
 
 #[test]
 fn a_target_topic_has_the_retention_of_the_source() {
-    let (source, target) = (Site::ours("a"), Site::ours("b"));
+    let source = Site::ours("a");
+    let target = Site::ours("b");
     let limits = "+retention.ms=604800000,+retention.bytes=1000000000";
     source.create_topic_with("limited", 1, &format!("{limits},+max.message.bytes=1000"));
     source.create_topic("stored", 1);
@@ -130,7 +131,8 @@ fn a_mirror_does_not_connect_to_an_untrusted_forbidden_or_identical_cluster() {
 #[test]
 #[ignore = "needs half a minute"]
 fn an_idle_mirror_notices_a_silent_link_and_abandons_its_connections() {
-    let (source, target) = (Site::ours("a"), Site::ours("b"));
+    let source = Site::ours("a");
+    let target = Site::ours("b");
     let link = source.link(Duration::ZERO);
     source.create_topic("orders", 1);
     source.send("orders", 0, "before");
