@@ -124,10 +124,8 @@ pub(crate) fn key(event: &Event) -> Option<Bytes> {
 pub(crate) fn headers(event: &Event) -> Result<Vec<Header>, String> {
     let listed = event.attribute(HEADERS).map(parse_headers).transpose()?.unwrap_or_default();
     let is_listed = |name: &str| listed.iter().any(|(_, (known, _))| known == name.as_bytes());
-    // The tombstone of a change event has its key in `keys` too. So has a record whose key a topic of FerroMQ encoded.
-    let repeats_key = event.kind.ends_with(".tombstone")
-        || event.attribute(OFFSET).is_some() && event.key() == event.group_as_key();
-    let is_key = |name: &str| name == KEYS && repeats_key;
+    // The tombstone of a change event has its key in `keys` too.
+    let is_key = |name: &str| name == "keys" && event.kind.ends_with(".tombstone");
     // In a topic of FerroMQ, a header `CE_NAME` becomes the attribute `NAME` too.
     let is_echo = |name: &str, value: &str| {
         listed.iter().any(|(_, (known, known_value))| {
