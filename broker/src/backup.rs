@@ -27,7 +27,8 @@ const NEEDS_NEWER: &str = "this broker has messages in kept files, which this re
 /// Code 300130.
 pub(crate) fn begin(context: &Context<'_>) -> Outcome {
     takes_super(context, NEEDS_SUPER)?;
-    let (broker, BackupBegin { users_key, kept }) = (context.broker, context.body()?);
+    let broker = context.broker;
+    let BackupBegin { users_key, kept } = context.body()?;
     check_master(broker)?;
     write_progress(broker);
     let view = broker.store.backup_view().map_err(unreadable)?;

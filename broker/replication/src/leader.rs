@@ -276,7 +276,7 @@ impl Leader {
         })
     }
 
-    /// The number of replicas that have each message whose sender is told of success.
+    /// The number of replicas that have a message when its send is confirmed.
     pub fn confirming_replicas(&self) -> usize {
         self.settings.copies_for_senders.unwrap_or_else(|| self.ask(ReplicaSet::required))
     }

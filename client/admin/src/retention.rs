@@ -44,7 +44,7 @@ impl TopicRetention {
         }
     }
 
-    /// What holds on both of two brokers.
+    /// The retention that two brokers both guarantee.
     pub(crate) fn shortest(self, other: Self) -> Self {
         let time_ms = |retention: &Self| retention.time_ms.unwrap_or(i64::MAX);
         let shorter = if time_ms(&other) < time_ms(&self) { other } else { self };

@@ -50,7 +50,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     });
 }
 
-/// What is left to wait for until a record that ends at `end` is as safe as a confirmed send.
+/// The remaining wait until a record that ends at `end` is as safe as a confirmed send.
 fn until_confirmed(
     broker: &Broker,
     record: &Record<'_>,

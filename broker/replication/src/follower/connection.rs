@@ -31,7 +31,7 @@ pub struct Target {
     pub stock_from: Option<stock::StockLog>,
     /// Encrypts the connection, if it is to be.
     pub tls: Option<Connector>,
-    /// What master and follower prove to each other, if they are to.
+    /// The credentials with which master and follower authenticate each other, if any.
     pub credentials: Option<Credentials>,
     /// Whether a master that asks for no proof is refused.
     pub wants_proof: bool,
@@ -40,7 +40,7 @@ pub struct Target {
 /// Why a follower does not follow any more.
 #[derive(Debug)]
 pub enum Ended {
-    /// Its log has to end here before it can go on; see [`Store::truncate`].
+    /// The follower must truncate its log at this position before it continues; see [`Store::truncate`].
     Cut(u64),
     /// Its log has nothing in common with the master's, and has to begin anew.
     Anew,

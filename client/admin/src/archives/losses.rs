@@ -85,7 +85,8 @@ async fn count_reduced(cluster: &Cluster, changes: &[Reduction]) -> Result<Vec<H
     let stored = Configuration::read(cluster, &cluster.info().await?).await?;
     let (mut hidden, mut expiring) = (Vec::new(), Vec::new());
     for archive in Archive::all(&stored)? {
-        let (mut unreadable, mut early) = (Loss::default(), BTreeMap::<String, Loss>::new());
+        let mut unreadable = Loss::default();
+        let mut early = BTreeMap::<String, Loss>::new();
         for change @ Reduction { group, topic, hidden_from, .. } in changes {
             if let Some(first) = *hidden_from {
                 unreadable.add(&archive, group, topic, first).await?;

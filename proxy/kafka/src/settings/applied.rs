@@ -1,4 +1,4 @@
-//! The values that really apply to a topic, which clients are told.
+//! The effective settings of a topic, as they are reported to clients.
 
 use admin::topics::kafka_settings::{self, HOUR_MS, LAG, RETENTION, is_unlimited};
 use protocol::attributes::{MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, number};

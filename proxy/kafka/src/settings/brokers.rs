@@ -1,4 +1,4 @@
-//! What each broker group does for a topic, and the settings that it can honour.
+//! The capabilities of each broker group, and the topic settings that it can honour.
 
 use std::collections::HashMap;
 use std::time::Duration;
