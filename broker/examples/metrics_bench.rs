@@ -24,12 +24,15 @@ const ROUNDS: usize = 20;
 fn main() -> Result<()> {
     let mut given = std::env::args().skip(1).map(|text| text.parse::<usize>());
     let mut next = |default| given.next().unwrap_or(Ok(default)).context("numbers are expected");
-    let (topics, groups, of_group) = (next(10_000)?, next(1_000)?, next(10)?);
+    let topics = next(10_000)?;
+    let groups = next(1_000)?;
+    let of_group = next(10)?;
     let folder = tempfile::tempdir()?;
     let root = folder.path().display().to_string();
     let config = Config::new([("storePathRootDir".to_owned(), root)])?;
     let store = Store::open(store::Config { maintenance: false, ..config.store_settings() })?;
-    let (shutdown, host) = (Shutdown::new(), ([127, 0, 0, 1], 10911).into());
+    let shutdown = Shutdown::new();
+    let host = ([127, 0, 0, 1], 10911).into();
     let labels = Metrics::labels(&config);
     let broker = load::load(config, store, Pool::new(shutdown.clone()), host, shutdown, None)?;
     let message = NewMessage::plain(host, clock::now_ms(), &[b'x'; 100]);
@@ -58,11 +61,13 @@ fn main() -> Result<()> {
         }
         broker.record(&events)?;
     }
-    let (current, registry) = (Arc::new(CurrentBroker::default()), Registry::new(SERIES_MAX));
+    let current = Arc::new(CurrentBroker::default());
+    let registry = Registry::new(SERIES_MAX);
     current.set(&broker);
     let metrics = Metrics::new(current, None);
     registry.add(labels, move |page| metrics.write(page));
-    let (mut times, before) = (Vec::new(), cpu_ns()?);
+    let mut times = Vec::new();
+    let before = cpu_ns()?;
     let mut bytes = 0;
     for _ in 0..ROUNDS {
         let begun = clock::instant();

@@ -71,7 +71,8 @@ pub fn pending(broker: &Broker, group: &str) -> Result<Option<PendingDeadLetters
 
 /// Code 300046.
 pub fn list(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.header::<GetDeadLetters>()?);
+    let broker = context.broker;
+    let request = context.header::<GetDeadLetters>()?;
     let mut groups = Vec::new();
     match request.consumer_group.filter(|group| !group.is_empty()) {
         Some(group) => groups.extend(pending(broker, &group)?),
@@ -91,14 +92,16 @@ pub fn list(context: &Context<'_>) -> Outcome {
 
 /// Code 300047.
 pub fn settle(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.header::<SettleDeadLetters>()?);
+    let broker = context.broker;
+    let request = context.header::<SettleDeadLetters>()?;
     let group = &request.consumer_group;
     let mut selected = Offsets::default();
     context.body::<DeadLetterOffsets>()?.ranges.into_iter().for_each(|it| selected.insert(it));
     let topic = broker.topic(&name::dead_letter_topic(group))?;
     let retries = request.redrive.then(|| retry_queue(broker, group)).transpose()?;
     loop {
-        let (before, stored) = (broker.state.dead_letters.of(group), stored(broker, group));
+        let before = broker.state.dead_letters.of(group);
+        let stored = stored(broker, group);
         let mut ranges = Vec::new();
         for (queue, stored) in &stored {
             let within = |it: Range<i64>| it.start.max(stored.start)..it.end.min(stored.end);
@@ -125,7 +128,8 @@ pub fn settle(context: &Context<'_>) -> Outcome {
 /// The readable queues of a group's dead-letter topic, each with the indexes of its messages. Brokers write to the first
 /// queue, but clients and earlier releases may have used the others.
 fn stored(broker: &Broker, group: &str) -> Vec<(QueueRef, Range<i64>)> {
-    let (store, topic) = (&broker.store, name::dead_letter_topic(group));
+    let store = &broker.store;
+    let topic = name::dead_letter_topic(group);
     let readable = broker.state.topics.made(&topic).map_or(0, |it| it.readable_count());
     let queues = store.queues_of(&topic).into_iter().filter(|(id, _)| *id < readable.max(1));
     let indexes = |(id, queue)| {
@@ -149,7 +153,8 @@ fn present(broker: &Broker, queue: QueueRef, ranges: Vec<Range<i64>>) -> Vec<Ran
                 let [all, later] = broker.store.backlog(queue, [first, until]);
                 all.messages - later.messages == until - first
             };
-            let (mut dense, mut beyond) = (first + 1, end + 1);
+            let mut dense = first + 1;
+            let mut beyond = end + 1;
             while beyond - dense > 1 {
                 let middle = dense.midpoint(beyond);
                 *(if is_dense(middle) { &mut dense } else { &mut beyond }) = middle;
@@ -207,7 +212,9 @@ impl Change {
         to: QueueRef,
         ranges: &[(QueueRef, Range<i64>)],
     ) -> Result<Self, Refusal> {
-        let (mut change, mut messages, mut bytes) = (Self::purge(Vec::new()), 0, 0);
+        let mut change = Self::purge(Vec::new());
+        let mut messages = 0;
+        let mut bytes = 0;
         for (from, indexes) in ranges {
             let (queue_id, Range { start: mut offset, end }) = dead_letter_offsets(indexes);
             while offset < end {

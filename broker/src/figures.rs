@@ -35,8 +35,10 @@ const PAGE_ROWS: usize = 4000;
 
 /// Code 300040.
 pub fn topic_page(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.body::<FiguresRequest>()?);
-    let (mut page, budget) = (empty_page(broker), Budget::start());
+    let broker = context.broker;
+    let request = context.body::<FiguresRequest>()?;
+    let mut page = empty_page(broker);
+    let budget = Budget::start();
     let row = |name: &str| topics::figures(broker, name, page.now_ms, &budget);
     match (&request.topic, &request.lite_topics) {
         (Some(parent), Some(selection)) => {
@@ -71,9 +73,12 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
 
 /// Code 300041.
 pub fn group_page(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.body::<FiguresRequest>()?);
-    let (mut page, budget) = (empty_page(broker), Budget::start());
-    let (topic, with_queues) = (request.topic.as_deref(), request.group.is_some());
+    let broker = context.broker;
+    let request = context.body::<FiguresRequest>()?;
+    let mut page = empty_page(broker);
+    let budget = Budget::start();
+    let topic = request.topic.as_deref();
+    let with_queues = request.group.is_some();
     let selection = Selection { topic, with_queues, now_ms: page.now_ms, budget: &budget };
     let names = match (&request.group, topic) {
         (Some(group), _) => vec![group.as_str().into()],

@@ -105,8 +105,8 @@ struct Step {
 }
 
 fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal> {
-    let (key, creates) =
-        (kafka::stored_group(name), matches!(request, Request::Join(_) | Request::Commit { .. }));
+    let key = kafka::stored_group(name);
+    let creates = matches!(request, Request::Join(_) | Request::Commit { .. });
     let config = if creates { Some(broker.group(&key)?) } else { broker.state.groups.get(&key) };
     let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
     with_table(broker, |table| {
@@ -120,7 +120,8 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             return plain(new().group.handle(request, 0));
         }
         let entry = table.groups.entry(key.clone()).or_insert_with(new);
-        let (reply, before) = (entry.group.handle(request, now_ms(broker)), entry.end);
+        let reply = entry.group.handle(request, now_ms(broker));
+        let before = entry.end;
         stored::save(broker, &key, entry)?;
         if let Ok(Reply::Synced { group, .. }) = &reply
             && entry.end > before
@@ -210,7 +211,8 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
         return Ok(());
     }
     with_table(broker, |table| {
-        let (now_ms, mut outcome) = (now_ms(broker), Ok(()));
+        let now_ms = now_ms(broker);
+        let mut outcome = Ok(());
         table.groups.retain(|name, entry| {
             match broker.state.groups.get(name) {
                 None if entry.group.is_empty() && entry.reported == entry.group.version => {

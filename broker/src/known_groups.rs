@@ -48,7 +48,8 @@ pub(crate) fn merge(context: &Context<'_>) -> Outcome {
 
 /// The stored list, with an entry for this group that agrees with its phase.
 fn current(broker: &Broker) -> KnownGroups {
-    let (config, mut known) = (broker.config.load(), broker.state.scaling.known_groups());
+    let config = broker.config.load();
+    let mut known = broker.state.scaling.known_groups();
     let first = || KnownGroup { version: 0, cluster: config.cluster.clone() };
     known.groups.entry(config.name.clone()).or_insert_with(first);
     known.set_left(&config.name, broker.state.scaling.phase() == Phase::Retired);
@@ -57,7 +58,8 @@ fn current(broker: &Broker) -> KnownGroups {
 
 /// The entries of `other` that the log lacks. A group's own first entry is implied, so a single group writes nothing.
 fn unstored(broker: &Broker, other: &KnownGroups) -> KnownGroups {
-    let (config, stored) = (broker.config.load(), broker.state.scaling.known_groups());
+    let config = broker.config.load();
+    let stored = broker.state.scaling.known_groups();
     let mut news = stored.news_in(other);
     news.groups.retain(|name, it| *name != config.name || it.version > 0);
     news
@@ -154,7 +156,8 @@ async fn store_in_background(broker: &Arc<Broker>, known: KnownGroups) {
 
 /// The groups that any nameserver lists.
 async fn registered(broker: &Broker) -> ClusterInfo {
-    let (addresses, code) = (nameservers(broker), RequestCode::GetBrokerClusterInfo);
+    let addresses = nameservers(broker);
+    let code = RequestCode::GetBrokerClusterInfo;
     let asked = addresses.iter().map(|it| ask::<ClusterInfo>(broker, it, code, Vec::new()));
     let mut all = ClusterInfo::default();
     for info in join_all(Vec::from_iter(asked)).await.into_iter().flatten() {
@@ -234,7 +237,8 @@ mod tests {
     fn only_the_phase_decides_whether_this_group_has_left() {
         let dir = tempfile::tempdir().unwrap();
         let broker = blank(dir.path());
-        let (name, end) = (broker.config.load().name.clone(), broker.store.appended_position());
+        let name = broker.config.load().name.clone();
+        let end = broker.store.appended_position();
         store(&broker, &current(&broker)).unwrap();
         assert_eq!(broker.store.appended_position(), end, "a single group writes nothing");
         let mut forgotten = current(&broker);

@@ -86,7 +86,8 @@ async fn start_as_master(config: Config, shutdown: Shutdown) -> anyhow::Result<R
         "a slave, or a broker with a controller, must run in its own process; use `ferromq broker`"
     );
     let (config, ports) = prepare(config)?;
-    let (store, ports) = (open_store(&config, &ports).await?, Arc::new(ports));
+    let store = open_store(&config, &ports).await?;
+    let ports = Arc::new(ports);
     let store = Box::pin(replica::recovery::run(&config, &ports, store, &shutdown)).await?;
     let leads = config.leader_settings(None, InSync::default());
     serve(config, &ports, &store, Some(leads), None, shutdown).await
@@ -217,7 +218,9 @@ async fn lead(
     let leader = Leader::new(store.clone(), &config.store_root, settings, seen)
         .context("cannot save the new master epoch while starting as the master")?;
     let end = Shutdown::new();
-    let (served, tls, ends) = (leader.clone(), tls.clone(), end.clone());
+    let served = leader.clone();
+    let tls = tls.clone();
+    let ends = end.clone();
     let serving = tokio::spawn(async move {
         let listener = match listener {
             Some(listener) => Some(listener),
@@ -254,7 +257,8 @@ pub(crate) async fn serve(
     shutdown: Shutdown,
 ) -> anyhow::Result<Running> {
     let server = ports.listen()?;
-    let (address, follows) = (server.address, config.follows);
+    let address = server.address;
+    let follows = config.follows;
     let mut serving = JoinSet::new();
     let leading = match leads {
         Some(settings) => Some(lead(&mut config, store, settings, &ports.tls).await?),
@@ -264,7 +268,8 @@ pub(crate) async fn serve(
     let calls = Shutdown::new();
     let pool = Pool::new(calls.clone()).with_tls(Connector::new(&config.tls)?);
     let pool = pool.signing_as(config.members.clone());
-    let (opened, root) = (store.clone(), config.store_root.clone());
+    let opened = store.clone();
+    let root = config.store_root.clone();
     let fast = config.port.checked_sub(2).map(|port| SocketAddr::new(config.bind_ip, port));
     let for_broker = shutdown.clone();
     let broker = spawn_blocking(move || {
@@ -305,7 +310,8 @@ pub(crate) async fn serve(
         ports.hold.lock().take();
         tokio::spawn(write_files(broker.clone(), root))
     };
-    let (calls, current) = (calls.drop_guard(), ports.current.clone());
+    let calls = calls.drop_guard();
+    let current = ports.current.clone();
     Ok(Running { broker, current, address, workers, serving, calls, files, leading })
 }
 
@@ -546,7 +552,8 @@ async fn write_files(broker: Arc<Broker>, root: PathBuf) {
         if with_offsets {
             offsets_due = 0;
         }
-        let (for_step, for_root) = (broker.clone(), root.clone());
+        let for_step = broker.clone();
+        let for_root = root.clone();
         let step = spawn_blocking(move || {
             if let Err(error) = write_once(&for_step, &for_root, &mut writer, with_offsets, last) {
                 warn!(%error, "cannot write config/*.json; no state is lost, because the log contains all of it");
@@ -581,7 +588,8 @@ fn write_once(
     if writer.tables_are_due(&broker.state) || wants_snapshot || is_last {
         writer.write_tables(&broker.state, root)?;
     }
-    let (state, mut files) = (&broker.state, Ok(()));
+    let state = &broker.state;
+    let mut files = Ok(());
     // Large files take seconds, so they can lack deletions from just before the snapshot.
     let update_files = || {
         files = writer

@@ -64,7 +64,8 @@ pub type Begun<'a> = Box<dyn FnOnce(Replica, Arc<CurrentBroker>) + Send + 'a>;
 async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<()> {
     let (config, ports) = process::prepare(config)?;
     let (replica, orders) = Replica::new();
-    let (ports, shutdown) = (Arc::new(ports), Shutdown::new());
+    let ports = Arc::new(ports);
+    let shutdown = Shutdown::new();
     let host = Host {
         config,
         ports,
@@ -113,7 +114,9 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
         }
     };
     begun(replica, host.ports.current.clone());
-    let (ports, ended, mut host) = (host.ports.clone(), host.shutdown.clone(), host);
+    let ports = host.ports.clone();
+    let ended = host.shutdown.clone();
+    let mut host = host;
     tokio::spawn(async move {
         ended.cancelled().await;
         ports.close();
@@ -189,7 +192,8 @@ impl Host {
                     self.lead(&store, settings, done.take(), &life).await?
                 }
                 Order::Follow { master, epoch } => {
-                    let (master, epoch) = (master.clone(), *epoch);
+                    let master = master.clone();
+                    let epoch = *epoch;
                     self.follow(&store, &master, epoch, done.take(), &life).await?
                 }
             };
@@ -236,7 +240,8 @@ impl Host {
         let life = self.shutdown.child_token();
         match Connector::new(&self.config.tls) {
             Ok(tls) => {
-                let (ports, config) = (self.ports.clone(), self.config.clone());
+                let ports = self.ports.clone();
+                let config = self.config.clone();
                 tokio::spawn(no_role::serve(
                     ports,
                     config,

@@ -30,7 +30,8 @@ pub fn status(context: &Context<'_>) -> Outcome {
 
 /// Code 300112. Answers with the new status.
 pub fn change(context: &Context<'_>) -> Outcome {
-    let (broker, change) = (context.broker, context.body::<ScalingChange>()?);
+    let broker = context.broker;
+    let change = context.body::<ScalingChange>()?;
     let is_only_status =
         change == ScalingChange { status: change.status.clone(), ..ScalingChange::default() };
     let ScalingChange { status, topics, first_offsets, moved, closed, starts } = change;
@@ -48,7 +49,8 @@ pub fn change(context: &Context<'_>) -> Outcome {
             if offset != FirstOffsets::NONE
                 && broker.state.offsets.committed(&first.group, &first.topic, queue_id).is_none()
             {
-                let (group, topic) = (first.group.clone(), first.topic.clone());
+                let group = first.group.clone();
+                let topic = first.topic.clone();
                 events.push(Event::Offset { group, topic, queue_id, offset: offset.max(0) });
             }
         }

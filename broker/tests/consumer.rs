@@ -167,7 +167,8 @@ impl Stage {
     /// The process dies: what the store and the tails hold is all that is left.
     pub(crate) async fn killed(self) -> tempfile::TempDir {
         let copy = tempfile::tempdir().unwrap();
-        let (from, to) = (self.folder.path().to_owned(), copy.path().to_owned());
+        let from = self.folder.path().to_owned();
+        let to = copy.path().to_owned();
         tokio::task::spawn_blocking(move || copy_all(&from, &to)).await.unwrap();
         self.end().await;
         copy
@@ -215,14 +216,16 @@ fn position(topic: &str, record: &Record<'_>) -> (i32, i64) {
     if !light::is_light(topic) || record.reconsume_times != 0 {
         return (record.queue_id, record.queue_offset);
     }
-    let (names, offsets) = (property("INNER_MULTI_DISPATCH"), property("INNER_MULTI_QUEUE_OFFSET"));
+    let names = property("INNER_MULTI_DISPATCH");
+    let offsets = property("INNER_MULTI_QUEUE_OFFSET");
     (0, light::entered(names, offsets).find(|(name, _)| *name == topic).unwrap().1)
 }
 
 /// Parses a response by the rules of the Java remoting client, and panics where that client throws or warns.
 pub(crate) fn read_of(topic: &str, reply: &Command<'_>) -> Vec<Got> {
     let field = |name: &str| reply.fields.get(name).unwrap();
-    let (starts, offsets) = (entries(reply, "startOffsetInfo"), entries(reply, "msgOffsetInfo"));
+    let starts = entries(reply, "startOffsetInfo");
+    let offsets = entries(reply, "msgOffsetInfo");
     entries(reply, "orderCountInfo").values().for_each(|it| assert!(it.parse::<i32>().is_ok()));
     let mut seen = BTreeMap::new();
     let mut got = Vec::new();

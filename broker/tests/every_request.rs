@@ -308,11 +308,14 @@ async fn a_retry_makes_the_group_it_is_for() {
 async fn names_that_a_client_repeats_for_each_of_its_groups_and_locks_are_short() {
     let stage = Stage::new().await;
     let beat = |client: usize, group: usize| {
-        let (client, group) = ("c".repeat(client), "g".repeat(group));
+        let client = "c".repeat(client);
+        let group = "g".repeat(group);
         format!(r#"{{"clientID":"{client}","producerDataSet":[{{"groupName":"{group}"}}]}}"#)
     };
     let lock = |client: usize, group: usize, topic: usize| {
-        let (client, group, topic) = ("c".repeat(client), "g".repeat(group), "t".repeat(topic));
+        let client = "c".repeat(client);
+        let group = "g".repeat(group);
+        let topic = "t".repeat(topic);
         format!(
             r#"{{"clientId":"{client}","consumerGroup":"{group}","mqSet":[{{"brokerName":"b","queueId":0,"topic":"{topic}"}}]}}"#
         )

@@ -302,7 +302,8 @@ async fn under_a_limit_for_cold_reads_every_lite_topic_has_its_turn() {
     for topic in topics {
         stage.say(topic, &"x".repeat(30_000)).await;
     }
-    let (started, mut got) = (remoting::clock::instant(), Vec::new());
+    let started = remoting::clock::instant();
+    let mut got = Vec::new();
     while got.len() < topics.len() {
         got.extend(stage.pop_lite(20_000, 60_000).await.into_iter().map(|it| it.lite_topic));
         assert!(started.elapsed().as_secs() < 15, "{got:?}");

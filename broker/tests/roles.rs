@@ -50,7 +50,8 @@ fn free_port() -> u16 {
 impl Member {
     async fn start(id: i64, settings: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (port, root) = (free_port().to_string(), folder.path().display().to_string());
+        let port = free_port().to_string();
+        let root = folder.path().display().to_string();
         let given = [
             ("storePathRootDir", root.as_str()),
             ("brokerName", "b-a"),
@@ -63,7 +64,8 @@ impl Member {
         let given = given.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let mut config = Config::new(given).unwrap();
         config.replicas.by_controller = true;
-        let (shutdown, (tell, told)) = (Shutdown::new(), tokio::sync::oneshot::channel());
+        let shutdown = Shutdown::new();
+        let (tell, told) = tokio::sync::oneshot::channel();
         let begun: replica::Begun<'_> = Box::new(move |replica, _| {
             replica.set_id(id);
             tell.send(replica).unwrap();
@@ -106,7 +108,8 @@ async fn send(pool: &Pool, to: &str, body: String) -> i32 {
 }
 
 async fn bodies(pool: &Pool, from: &str) -> Vec<String> {
-    let (mut found, mut offset) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut offset = 0;
     loop {
         let pull = PullMessage::everything("g", "orders", 0, offset, 1000);
         let request = Command::request(PullMessage::CODE.to_wire(), &pull);
@@ -172,7 +175,8 @@ async fn senders_wait_for_the_whole_set_unless_told_otherwise_and_readers_always
         let settings = [("allAckInSyncStateSet", all)];
         let members = vec![Member::start(1, &settings).await, Member::start(2, &settings).await];
         elect(&members, 0, 1).await;
-        let (pool, master) = (Pool::new(Shutdown::new()), &members[0].address);
+        let pool = Pool::new(Shutdown::new());
+        let master = &members[0].address;
         assert_eq!(send(&pool, master, "both".to_owned()).await, 0);
         let copied = async { while bodies(&pool, master).await.is_empty() {} };
         tokio::time::timeout(WAIT, copied).await.unwrap();
@@ -289,7 +293,8 @@ async fn users_and_groups_may_be_changed_at_every_member_as_stock_tools_do() {
     };
     assert!(groups().await.contains(r#""groupName":"g""#));
     // The same holds for a list.
-    let (code, list) = (RequestCode::DeleteSubscriptionGroupList, br#"{"groupNameList":["g"]}"#);
+    let code = RequestCode::DeleteSubscriptionGroupList;
+    let list = br#"{"groupNameList":["g"]}"#;
     pool.ask_plain(&members[0].address, code, list.to_vec(), WAIT).await.unwrap();
     assert!(!groups().await.contains(r#""groupName":"g""#));
     make().await.unwrap();

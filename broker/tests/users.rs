@@ -27,7 +27,8 @@ impl Server {
     async fn start(home: &Path) -> Self {
         std::fs::create_dir_all(home.join("conf")).unwrap();
         std::fs::write(home.join("conf/plain_acl.yml"), ACCOUNTS).unwrap();
-        let (root, home) = (home.join("store").display().to_string(), home.display().to_string());
+        let root = home.join("store").display().to_string();
+        let home = home.display().to_string();
         let given = [
             ("storePathRootDir", root.as_str()),
             ("rocketmqHome", &home),

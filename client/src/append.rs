@@ -83,7 +83,8 @@ impl Appender {
         if servers.is_empty() || servers.iter().any(|it| !it.contains(':')) {
             return Err(invalid("the servers", "each address must have the form host:port"));
         }
-        let (routes, turn) = (Mutex::default(), AtomicU32::new(0));
+        let routes = Mutex::default();
+        let turn = AtomicU32::new(0);
         Ok(Self { servers, pool: Pool::new(Shutdown::new()), routes, turn })
     }
 
@@ -334,7 +335,8 @@ fn stored_properties(message: &Message) -> Vec<u8> {
         time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis().to_string()
     });
     let delay_ms = message.remaining_delay().map(|delay| delay.as_millis().to_string());
-    let (keys, priority) = (message.keys.join(" "), message.priority.map(|it| it.to_string()));
+    let keys = message.keys.join(" ");
+    let priority = message.priority.map(|it| it.to_string());
     let system = [
         (name::TAGS, message.tag.as_deref()),
         (name::KEYS, Some(keys.trim())),

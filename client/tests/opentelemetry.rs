@@ -157,7 +157,8 @@ async fn a_trace_follows_a_message_from_the_producer_to_the_consumer() {
     let in_listener =
         tokio::time::timeout(Duration::from_secs(60), current_spans.recv()).await.unwrap();
     push.shutdown().await;
-    let (send, process) = (spans("send orders").remove(1), spans("process orders").remove(0));
+    let send = spans("send orders").remove(1);
+    let process = spans("process orders").remove(0);
     assert_eq!((send.span_kind, process.span_kind), (SpanKind::Producer, SpanKind::Consumer));
     assert_eq!([send.span_context.trace_id(), process.span_context.trace_id()], [trace_id; 2]);
     assert_eq!(

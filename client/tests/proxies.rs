@@ -121,7 +121,8 @@ async fn an_idle_client_connects_again_after_one_unanswered_heartbeat() {
     };
     let proxy = Proxy::start(producers(), hang).await;
     let options = options(&[&proxy]).request_timeout(PATIENCE * 10);
-    let (_producer, begun) = (Producer::builder(options).start().await.unwrap(), clock::instant());
+    let _producer = Producer::builder(options).start().await.unwrap();
+    let begun = clock::instant();
     while proxy.settings.lock().len() < 2 {
         assert!(begun.elapsed() < PATIENCE * 2, "it keeps the connection");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -246,8 +247,8 @@ async fn a_client_that_no_proxy_takes_hears_why_at_once() {
         assert!(!error.is_retryable(), "{what}: {error}");
         assert!(started.elapsed() < PATIENCE / 2, "{what}: {:?}", started.elapsed());
     }
-    let (bad, good) =
-        (Proxy::start(Code::Forbidden, usual).await, Proxy::start(producers(), usual).await);
+    let bad = Proxy::start(Code::Forbidden, usual).await;
+    let good = Proxy::start(producers(), usual).await;
     let producer = Producer::builder(options(&[&bad, &good])).start().await.unwrap();
     producer.send(&message()).await.unwrap();
 }
@@ -567,7 +568,8 @@ async fn an_ordered_sequence_that_is_given_up_comes_again_at_once_and_in_order()
 
 #[tokio::test]
 async fn nothing_overtakes_a_message_whose_acknowledgement_may_not_have_counted() {
-    let (receives, acks) = (Turns::default(), Turns::default());
+    let receives = Turns::default();
+    let acks = Turns::default();
     let (tell, mut hidden) = mpsc::unbounded_channel();
     let proxy = Proxy::start(ordered_consumers(), move |call: &Call| match call.rpc.as_str() {
         "ReceiveMessage" if receives.next() == 0 => {
@@ -619,7 +621,8 @@ async fn a_poll_ends_with_its_subscription() {
 
 #[tokio::test]
 async fn a_receive_in_order_that_breaks_off_is_repeated_as_a_whole() {
-    let (receives, attempts) = (Turns::default(), Arc::new(parking_lot::Mutex::new(Vec::new())));
+    let receives = Turns::default();
+    let attempts = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let named = attempts.clone();
     let proxy = Proxy::start(ordered_consumers(), move |call: &Call| match call.rpc.as_str() {
         "ReceiveMessage" => {
@@ -721,7 +724,8 @@ async fn a_full_consumer_asks_for_no_more() {
         .subscribe("orders", Filter::All)
         .cached_messages_max(MAX)
         .start(move |_| {
-            let (show, gate) = (show.clone(), gate.clone());
+            let show = show.clone();
+            let gate = gate.clone();
             async move {
                 let _ = show.send(());
                 if let Some(gate) = gate.lock().await.take() {

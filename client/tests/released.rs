@@ -28,7 +28,8 @@ fn values_keep_their_variants_fields_and_traits() {
     fn handle<T: Debug + Send + Sync + Unpin>() {}
 
     let mut options = Options::new("a:1").unwrap();
-    let (access_key, secret) = ("a".to_owned(), "s".to_owned());
+    let access_key = "a".to_owned();
+    let secret = "s".to_owned();
     options.credentials = Some(Credentials { access_key, secret, session_token: None });
     value(&options);
     match options.security {

@@ -40,7 +40,8 @@ fn avro(body: &[u8]) -> bool {
 }
 
 fn protobuf(body: &[u8]) -> bool {
-    let (is_order, is_legacy) = (decode(&ORDER, body), decode(&LEGACY, body));
+    let is_order = decode(&ORDER, body);
+    let is_legacy = decode(&LEGACY, body);
     is_order || is_legacy
 }
 

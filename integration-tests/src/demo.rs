@@ -198,7 +198,8 @@ pub struct Sent {
 
 /// Sends numbered messages one after the other, without trying any again, until `end`.
 pub fn produce(topic: &str, way: Way, end: &AtomicBool) -> Vec<Sent> {
-    let (known, mut sent) = (Mutex::new(None), Vec::new());
+    let known = Mutex::new(None);
+    let mut sent = Vec::new();
     let find = || match way {
         Way::Route { nameserver, .. } => master_address(nameserver).ok(),
         Way::Proxy(address) => Some(address),
@@ -249,7 +250,8 @@ pub fn produce(topic: &str, way: Way, end: &AtomicBool) -> Vec<Sent> {
 
 /// How many sends failed, and how long it was at most from the begin of one that failed to the next success.
 pub fn failures(sent: &[Sent]) -> (usize, Duration) {
-    let (mut first, mut longest) = (None, Duration::ZERO);
+    let mut first = None;
+    let mut longest = Duration::ZERO;
     for one in sent {
         if !one.acknowledged {
             first.get_or_insert(one.begun);

@@ -48,8 +48,9 @@ impl Counter {
 
     /// Appends the next group. After an error, read the counter again.
     pub fn append(&mut self, wire: &mut Wire, topic: &str, number: u64) -> Result<()> {
-        let (state, count, bodies) =
-            (state_topic(topic), (self.groups + 1).to_string(), bodies(number));
+        let state = state_topic(topic);
+        let count = (self.groups + 1).to_string();
+        let bodies = bodies(number);
         let properties = format!("KEYS\u{1}{KEY}\u{2}");
         let messages = [
             GroupEntry::plain(topic, 1, bodies[0].as_bytes(), b""),
@@ -79,7 +80,8 @@ pub fn send_batch(wire: &mut Wire, topic: &str, number: u64) -> Result<()> {
 /// Returns the numbers of the stored groups and those of the stored batches. Fails if one of them is incomplete.
 pub fn stored(wire: &mut Wire, topic: &str) -> Result<[BTreeSet<u64>; 2]> {
     let [firsts, rests, batches] = [1, 2, 3].map(|queue_id| wire.bodies(topic, queue_id));
-    let (first, rest) = (firsts.len(), rests.len());
+    let first = firsts.len();
+    let rest = rests.len();
     ensure!(
         rest == 2 * first,
         "{first} groups have their first message, with {rest} other messages"

@@ -23,7 +23,8 @@ pub struct Broker {
 impl Broker {
     pub fn start(class_path: &str, data: &Path) -> Result<Self> {
         let path = |name: &str| data.join(name).display().to_string();
-        let (port, file) = (free_port()?, path("server.properties"));
+        let port = free_port()?;
+        let file = path("server.properties");
         std::fs::write(&file, broker_settings(port, &path("log")))?;
         let format =
             ["kafka.tools.StorageTool", "format", "--standalone", "-t", "figures", "-c", &file];

@@ -131,7 +131,8 @@ impl Shared {
             return Ok(*port);
         }
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let (port, shared) = (listener.local_addr()?.port(), self.clone());
+        let port = listener.local_addr()?.port();
+        let shared = self.clone();
         state.relays.insert(server_port, port);
         spawn(move || {
             for client in listener.incoming().flatten().take_while(|_| !shared.state().is_closed) {
@@ -148,7 +149,8 @@ impl Shared {
         server.set_nodelay(true)?;
         let streams = [client.try_clone()?, server.try_clone()?];
         let mut state = self.state();
-        let (id, epoch) = (state.next_connection, state.epoch);
+        let id = state.next_connection;
+        let epoch = state.epoch;
         state.next_connection += 1;
         state.connections.insert(id, streams);
         drop(state);

@@ -87,7 +87,9 @@ impl LargeCluster {
 
     /// The time of each page of the list of topics. Together they must contain each topic once.
     pub fn pages(&self) -> Result<Vec<Duration>> {
-        let (mut names, mut times, mut after) = (BTreeSet::new(), Vec::new(), Some(String::new()));
+        let mut names = BTreeSet::new();
+        let mut times = Vec::new();
+        let mut after = Some(String::new());
         while let Some(cursor) = after {
             let (page, time) =
                 self.get(&format!("topics?limit=1000&sort=-messages&after={cursor}"))?;

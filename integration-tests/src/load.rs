@@ -127,7 +127,8 @@ pub fn numbers(entries: &[Entry]) -> BTreeSet<u64> {
 
 /// Checks that the first deliveries of each order key arrived in the order of their numbers.
 pub fn assert_in_order(received: &[Entry], keys: u64) {
-    let (mut seen, mut last) = (BTreeSet::new(), BTreeMap::new());
+    let mut seen = BTreeSet::new();
+    let mut last = BTreeMap::new();
     for entry in received.iter().filter(|entry| seen.insert(entry.number)) {
         let before = last.insert(entry.number % keys, entry.number);
         assert!(before < Some(entry.number), "{entry:?} arrived after message {before:?}");

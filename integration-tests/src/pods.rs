@@ -64,7 +64,8 @@ impl Pods {
     /// there are any.
     pub fn start(secrets: Option<&Path>) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let (objects, net) = (objects()?, network());
+        let objects = objects()?;
+        let net = network();
         let mut pods = Vec::new();
         for (at, owner) in objects.iter().filter(|it| !it["spec"]["template"].is_null()).enumerate()
         {
@@ -163,7 +164,8 @@ impl Pod {
         // What the pod would see there: its own folders, itself behind all of its addresses, and others by their names.
         let mut seen = vec![("0.0.0.0".to_owned(), ip.to_string())];
         for mount in items(&container["volumeMounts"]) {
-            let (volume, path) = (text(&mount["name"]), text(&mount["mountPath"]));
+            let volume = text(&mount["name"]);
+            let path = text(&mount["mountPath"]);
             seen.push((path.to_owned(), home.join(volume).display().to_string()));
         }
         seen.extend(names.iter().cloned());
@@ -344,7 +346,8 @@ fn address(network: u8, owner: usize, index: u64) -> Ipv4Addr {
 /// Returns the names to replace with addresses, and a hosts file in which each service has the addresses of its pods. The name
 /// of a single pod is replaced, because clients outside the pods have to reach it.
 fn names(objects: &[Value], pods: &[(&Value, u64, Ipv4Addr)]) -> (Vec<(String, String)>, String) {
-    let (mut names, mut hosts) = (Vec::new(), "127.0.0.1 localhost\n".to_owned());
+    let mut names = Vec::new();
+    let mut hosts = "127.0.0.1 localhost\n".to_owned();
     for (owner, index, ip) in pods {
         if let Some(service) = owner["spec"]["serviceName"].as_str() {
             let name = format!("{}-{index}.{service}", text(&owner["metadata"]["name"]));

@@ -58,12 +58,14 @@ impl Reader {
             pull.suspend_timeout_millis = wait.as_millis() as i64;
         }
         let request = ask::request(&pull);
-        let (code, reply) = (request.code, wire.call(request)?);
+        let code = request.code;
+        let reply = wire.call(request)?;
         if reply.code == ReplyCode::PullNotFound.to_wire() {
             return Ok(0);
         }
         let reply = success(code, reply)?;
-        let (mut records, mut count) = (&reply.body[..], 0);
+        let mut records = &reply.body[..];
+        let mut count = 0;
         while !records.is_empty() {
             let (record, size) = Record::decode(records)?;
             each(&record);

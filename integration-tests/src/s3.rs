@@ -57,7 +57,8 @@ impl S3 {
         command.args(["--quiet", "posix"]).arg(home);
         let process = Process::start(command)?;
         cluster::until("the S3 server", || TcpStream::connect(server).ok())?;
-        let (endpoint, relay) = (format!("http://{}", listener.local_addr()?), Arc::default());
+        let endpoint = format!("http://{}", listener.local_addr()?);
+        let relay = Arc::default();
         let shared = Arc::clone(&relay);
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
@@ -110,7 +111,8 @@ impl Relay {
 
     fn note(&self, request: &[u8]) {
         let mut words = request.split(|byte| *byte == b' ').map(String::from_utf8_lossy);
-        let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let method = words.next().unwrap_or_default();
+        let path = words.next().unwrap_or_default();
         if path.contains("/segments/") {
             let count = if method == "GET" { &self.gets } else { &self.puts };
             count.fetch_add(1, Ordering::Relaxed);

@@ -169,7 +169,8 @@ pub fn nameserver_4_9(home: &Path, user: &Credentials) -> Result<(Process, Socke
     for role in ["namesrv", "broker"] {
         fs::write(conf.join(format!("logback_{role}.xml")), "<configuration/>")?;
     }
-    let (name, secret) = (&user.access_key, user.secret.reveal());
+    let name = &user.access_key;
+    let secret = user.secret.reveal();
     let accounts =
         format!("accounts:\n- {{accessKey: {name}, secretKey: {secret}, admin: true}}\n");
     fs::write(conf.join("plain_acl.yml"), accounts)?;
@@ -196,7 +197,8 @@ fn broker_of(
     fs::create_dir_all(home)?;
     // It also takes the port two below for old clients and the one above for replicas.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
-    let (port, ha_port) = (address.port(), address.port() + 1);
+    let port = address.port();
+    let ha_port = address.port() + 1;
     let conf = home.join("broker.conf");
     let store = home.join("store");
     let mut text = format!(
@@ -249,7 +251,8 @@ pub fn proxy_with_remoting(
     fs::create_dir_all(home)?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
     let conf = home.join("rmq-proxy.json");
-    let (port, remoting) = (address.port(), free_port()?);
+    let port = address.port();
+    let remoting = free_port()?;
     let text = format!(
         r#"{{"rocketMQClusterName":"DefaultCluster","grpcServerPort":{port},"remotingListenPort":{remoting},"remotingAccessAddr":"127.0.0.1"}}"#
     );
@@ -281,7 +284,8 @@ pub fn mqadmin(args: &[&str]) -> Result<String> {
 pub fn mqadmin_as(home: &Path, user: &Credentials, args: &[&str]) -> Result<String> {
     let conf = home.join("conf");
     fs::create_dir_all(&conf)?;
-    let (name, secret) = (&user.access_key, user.secret.reveal());
+    let name = &user.access_key;
+    let secret = user.secret.reveal();
     fs::write(conf.join("tools.yml"), format!("accessKey: {name}\nsecretKey: {secret}\n"))?;
     mqadmin_at(home, args)
 }

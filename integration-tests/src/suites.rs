@@ -136,7 +136,10 @@ fn exception(side: Side, client: &str, case: &str) -> Option<&'static str> {
     rows(include_str!("../clients/exceptions.tsv")).find_map(|line| {
         let mut fields = line.split('\t');
         let mut next = || fields.next().unwrap_or_default();
-        let (server, who, what, why) = (next(), next(), next(), next());
+        let server = next();
+        let who = next();
+        let what = next();
+        let why = next();
         let is_this = |word: &str| word == "*" || word.parse::<Side>().is_ok_and(|it| it == side);
         let is_side = server.split(',').any(is_this);
         let is_client = who == "*" || who == client;
@@ -314,7 +317,9 @@ fn brokers(name_server: &mut Wire) -> Result<Vec<SocketAddr>> {
 
 fn group(name: &str, kind: &str, waits: Waits) -> SubscriptionGroupConfig {
     let is_ordered = kind.starts_with("ordered");
-    let (initial, max, multiplier) = (RETRY_AFTER_MILLIS, 2 * RETRY_AFTER_MILLIS, 2);
+    let initial = RETRY_AFTER_MILLIS;
+    let max = 2 * RETRY_AFTER_MILLIS;
+    let multiplier = 2;
     let group_retry_policy = if is_ordered && waits == Waits::Growing {
         GroupRetryPolicy {
             r#type: GroupRetryPolicyType::Exponential,

@@ -64,8 +64,8 @@ pub fn exercise(
     let doctor = ferromq().args(["doctor", "-n", &server.nameserver.to_string()]).output()?;
     ensure!(matches!(doctor.status.code(), Some(0 | 1)) && !doctor.stdout.is_empty(), "{doctor:?}");
     let of_doctor = ("doctor", started.elapsed());
-    let (names, settings) =
-        (server.nameserver.to_string(), [("brokerName", "added"), ("httpPort", "off")]);
+    let names = server.nameserver.to_string();
+    let settings = [("brokerName", "added"), ("httpPort", "off")];
     let _added = cluster::broker(&folder.path().join("added"), &names, &settings)?;
     until_ok("the new broker to register", || check("broker list", "added", 1))?;
     timed("broker add", "broker add added --yes", &format!("{topics} topics, {groups} groups"), 1)?;

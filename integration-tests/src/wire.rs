@@ -48,8 +48,10 @@ impl Wire {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
-        let (out, input) = (Vec::new(), Vec::new());
-        let (encoding, user) = (Encoding::Json, access::user());
+        let out = Vec::new();
+        let input = Vec::new();
+        let encoding = Encoding::Json;
+        let user = access::user();
         Ok(Self { stream, encoding, user, out, input, opaque: 0 })
     }
 
@@ -143,7 +145,8 @@ impl Wire {
 
     /// The bodies of the messages that a group without offsets finds in a queue.
     pub fn bodies(&mut self, topic: &str, queue_id: i32) -> Vec<String> {
-        let (mut found, mut offset) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut offset = 0;
         loop {
             let pull = PullMessage::everything("readers", topic, queue_id, offset, 1000);
             let Ok((reply, records)) = self.ask(&pull) else { return found };

@@ -34,7 +34,8 @@ async fn main() -> anyhow::Result<()> {
     println!("routes, quiet:                {quiet}");
     let busy = Arc::new(AtomicBool::new(true));
     let registering = async {
-        let (mut count, mut worst) = (0, Duration::ZERO);
+        let mut count = 0;
+        let mut worst = Duration::ZERO;
         while busy.load(Ordering::Relaxed) {
             count += 1;
             worst = worst.max(register(&broker, address, topics, 1 + count).await?);
@@ -112,7 +113,9 @@ async fn ask_in_turn(
     topics: i64,
     seed: i64,
 ) -> anyhow::Result<Vec<Duration>> {
-    let (started, mut latencies, mut number) = (clock::instant(), Vec::new(), seed);
+    let started = clock::instant();
+    let mut latencies = Vec::new();
+    let mut number = seed;
     while started.elapsed() < duration {
         number = (number * 31 + 7) % topics;
         let topic = format!("topic-of-some-length-{number:08}");

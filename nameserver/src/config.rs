@@ -282,10 +282,12 @@ impl Config {
                 return Err(NotChanged::StartOnly((*key).to_owned()));
             }
         }
-        let (mut values, mut changed) = (self.values.clone(), self.changed.clone());
+        let mut values = self.values.clone();
+        let mut changed = self.changed.clone();
         values.extend(new.clone());
         changed.extend(new);
-        let (tls, controller) = (self.tls.clone(), self.controller.clone());
+        let tls = self.tls.clone();
+        let controller = self.controller.clone();
         let mut access = self.access.clone();
         if let Some(mode) = values.get(auth::MODE) {
             let wrong = || Refused::Access(auth::Refused::Mode(mode.clone()));

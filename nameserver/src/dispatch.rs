@@ -34,7 +34,9 @@ impl Service for NameServer {
     type Session = Asking;
 
     fn open(self: &Arc<Self>, peer: &Arc<Peer>) -> Asking {
-        let (server, peer, of_broker) = (self.clone(), peer.clone(), AtomicBool::new(false));
+        let server = self.clone();
+        let peer = peer.clone();
+        let of_broker = AtomicBool::new(false);
         Asking(Arc::new(Connection { server, peer, of_broker }))
     }
 }
@@ -42,14 +44,16 @@ impl Service for NameServer {
 impl Session for Asking {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
-        let (server, source) = (&self.0.server, self.0.peer.remote.ip());
+        let server = &self.0.server;
+        let source = self.0.peer.remote.ip();
         let admitted = match &server.guard {
             Some(_) if self.0.peer.certified_user(&request).is_some() => None,
             Some(guard) => guard.admit_at_once(server, &request, source),
             None => Some(Ok(())),
         };
         let Some(admitted) = admitted else {
-            let (connection, request) = (self.0.clone(), request.into_owned());
+            let connection = self.0.clone();
+            let request = request.into_owned();
             return out.later(async move {
                 let mut chunk = Chunk::default();
                 put(&mut chunk, to, connection.admit_and_answer(request).await);

@@ -144,7 +144,8 @@ fn folder() -> tempfile::TempDir {
 async fn brokers_register_with_several_nameservers_and_leave_them() {
     let data = folder();
     let served = [Served::start(data.path(), "").await, Served::start(data.path(), "").await];
-    let (of_broker, client) = (Caller::new(), Caller::new());
+    let of_broker = Caller::new();
+    let client = Caller::new();
     for (at, compressed) in served.iter().zip([false, true]) {
         let header = RegisterBroker { compressed, ..broker(0) };
         let (reply, _) = of_broker.register(at, &header, &["T", "U"]).await;
@@ -451,7 +452,8 @@ async fn the_rest_of_a_group_is_told_on_their_own_ports_when_the_lowest_id_chang
     let replica = Server::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
     let replica_address = replica.address.to_string();
     tokio::spawn(replica.serve(Arc::new(Inbox(sender)), shutdown.clone()));
-    let (of_master, of_replica) = (Caller::new(), Caller::new());
+    let of_master = Caller::new();
+    let of_replica = Caller::new();
     let header = |id, address: &str| RegisterBroker {
         broker_addr: address.into(),
         enable_acting_master: Some(true),
@@ -482,7 +484,8 @@ async fn the_rest_of_a_group_is_told_on_their_own_ports_when_the_lowest_id_chang
 async fn a_bad_request_ends_alone_whatever_its_code_and_body() {
     let data = folder();
     let at = Served::start(data.path(), "").await;
-    let (caller, of_broker) = (Caller::new(), Caller::new());
+    let caller = Caller::new();
+    let of_broker = Caller::new();
     of_broker.register(&at, &broker(0), &["T", "U"]).await;
     let mut bodies: BTreeMap<&str, Vec<u8>> = BTreeMap::from([
         ("empty", Vec::new()),

@@ -238,8 +238,8 @@ mod tests {
         assert_eq!(encode(&messages()).unwrap(), BODY);
         assert_eq!(decode(BODY).unwrap(), messages());
         assert_eq!(messages().iter().map(GroupEntry::encoded_bytes).sum::<usize>(), BODY.len());
-        let (placement, mut bytes) =
-            (Placement { queue_id: 2, queue_offset: -1, position: 258 }, Vec::new());
+        let placement = Placement { queue_id: 2, queue_offset: -1, position: 258 };
+        let mut bytes = Vec::new();
         placement.encode_into(&mut bytes);
         assert_eq!(bytes, b"\0\0\0\x02\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0\0\0\x01\x02");
         assert_eq!(Placement::decode_all(&bytes, 1), Some(vec![placement]));
@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn the_limits_apply_in_both_directions() {
-        let (small, large) = (GroupEntry::plain("t", 0, b"", b""), vec![0; GROUP_BYTES_MAX + 1]);
+        let small = GroupEntry::plain("t", 0, b"", b"");
+        let large = vec![0; GROUP_BYTES_MAX + 1];
         assert_eq!((encode(&[]), decode(&[])), (Err(GroupError::Empty), Err(GroupError::Empty)));
         assert_eq!(decode(&large), Err(GroupError::TooLarge(large.len())));
         let body = &large[small.encoded_bytes()..];

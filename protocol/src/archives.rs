@@ -56,7 +56,8 @@ pub fn checkpoint_topic(topic: &str, broker: &str) -> String {
 
 /// The topic for a [`Part`]. `identity` separates the parts of all archives with this name, and `suffix` their moves.
 pub fn moved_topic(archive: &str, identity: &[String], suffix: &str) -> String {
-    let (name, identity) = (fit(archive.to_owned(), 64), identity.iter().map(String::as_str));
+    let name = fit(archive.to_owned(), 64);
+    let identity = identity.iter().map(String::as_str);
     format!("{TOPIC_PREFIX}{name}%{:016x}{suffix}", hash(&Vec::from_iter(identity)))
 }
 
@@ -134,7 +135,8 @@ pub fn encode_moved(record: &Record<'_>, out: &mut Vec<u8>) -> Result<(), Encode
     let body = packed_body.as_deref().unwrap_or(record.body);
     // An import recognizes a repeated record by its log position, which the messages of a batch share.
     let physical_offset = record.queue_offset;
-    let (body_crc, properties) = (body_crc(body), &marked[..]);
+    let body_crc = body_crc(body);
+    let properties = &marked[..];
     let moved = Record { body_crc, physical_offset, sys_flag: flags, body, properties, ..*record };
     moved.encode_into(out).map(drop)
 }

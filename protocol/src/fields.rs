@@ -124,7 +124,8 @@ impl Sink for Fields<'_> {
         let start = u32::try_from(text.len()).expect("headers are below 16 MiB");
         text.extend_from_slice(name.as_bytes());
         text.extend_from_slice(value);
-        let (name, value) = (name.len() as u32, value.len() as u32);
+        let name = name.len() as u32;
+        let value = value.len() as u32;
         self.pairs.push(Pair { key: (start, name), value: (start + name, value) });
     }
 }

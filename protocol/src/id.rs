@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn unique_ids_differ_and_come_back() {
         let mut ids = UniqueIds::new("10.0.0.1".parse().unwrap(), 70_000, 0xDEAD_BEEF);
-        let (first, second) = (ids.next(1_709_164_800_000), ids.next(1_709_251_200_000));
+        let first = ids.next(1_709_164_800_000);
+        let second = ids.next(1_709_251_200_000);
         assert_ne!(first.encode(), second.encode());
         assert_eq!(UniqueId::decode(&first.encode()), Ok(first));
         assert_eq!((first.pid, first.counter, second.counter), (4464, 0, 1));

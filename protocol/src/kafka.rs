@@ -245,7 +245,8 @@ mod tests {
 
     #[test]
     fn only_a_null_value_deletes_a_key() {
-        let (null, other) = (b"KAFKA\x01n\x02", b"KAFKA\x01e\x02");
+        let null = b"KAFKA\x01n\x02";
+        let other = b"KAFKA\x01e\x02";
         assert!(is_tombstone(b"", b"") && is_tombstone(EMPTY_BODY, null));
         assert!(!is_tombstone(EMPTY_BODY, other) && !is_tombstone(b"value", null));
         assert!(is_plain_tombstone(b"", null) && !is_plain_tombstone(b"", other));

@@ -77,7 +77,9 @@ pub mod version {
     /// The ordinal of a 5.x release such as `5.0.7`. Returns `None` for any other text.
     pub fn ordinal(release: &str) -> Option<i32> {
         let mut numbers = release.split(['.', '-']).map(|number| number.parse::<i32>().ok());
-        let (major, minor, patch) = (numbers.next()??, numbers.next()??, numbers.next()??);
+        let major = numbers.next()??;
+        let minor = numbers.next()??;
+        let patch = numbers.next()??;
         let exists = major == 5 && (0..10).contains(&minor) && (0..10).contains(&patch);
         exists.then(|| V5_0_0 + 20 * minor + 2 * patch)
     }
@@ -88,9 +90,11 @@ pub mod version {
         if ordinal < FIRST_4_0 {
             return format!("V3_{ordinal}");
         }
-        let (release, snapshot) = (ordinal - FIRST_4_0, ordinal % 2 == 0);
+        let release = ordinal - FIRST_4_0;
+        let snapshot = ordinal % 2 == 0;
         let release = if snapshot { release + 1 } else { release };
-        let (major, rest) = (4 + release / 200, release % 200);
+        let major = 4 + release / 200;
+        let rest = release % 200;
         let suffix = if snapshot { "_SNAPSHOT" } else { "" };
         format!("V{major}_{}_{}{suffix}", rest / 20, rest % 20 / 2)
     }

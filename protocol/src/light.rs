@@ -75,7 +75,8 @@ fn is_queue(name: &str) -> bool {
 /// `INNER_MULTI_DISPATCH` and `INNER_MULTI_QUEUE_OFFSET`.
 pub fn entered<'a>(names: &'a [u8], offsets: &'a [u8]) -> impl Iterator<Item = (&'a str, i64)> {
     let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
-    let (names, offsets) = (text(names), text(offsets));
+    let names = text(names);
+    let offsets = text(offsets);
     let both = names.split(SEPARATOR).zip(offsets.split(SEPARATOR));
     both.filter_map(|(name, offset)| {
         let offset = offset.parse().ok().filter(|offset| (0..OFFSET_MAX).contains(offset))?;

@@ -180,7 +180,8 @@ mod tests {
     /// Lists the topics of a broker that pages by number, whose version is `version(requests so far)`.
     /// Returns the numbers of topics and of requests.
     fn list(total: usize, pages: bool, version: impl Fn(i64) -> i64) -> (usize, i64) {
-        let (mut pager, mut requests) = (Pager::<Topics>::default(), 0);
+        let mut pager = Pager::<Topics>::default();
+        let mut requests = 0;
         while let Some(fields) = pager.request() {
             let data_version = DataVersion { counter: version(requests), ..DataVersion::default() };
             requests += 1;

@@ -215,7 +215,8 @@ mod tests {
     #[test]
     fn what_is_written_reads_back() {
         for (from, to) in [(FROM, TO), ("[2001:db8::1]:1", "[::1]:2"), (FROM, "[::1]:2")] {
-            let (from, to): (SocketAddr, SocketAddr) = (from.parse().unwrap(), to.parse().unwrap());
+            let from: SocketAddr = from.parse().unwrap();
+            let to: SocketAddr = to.parse().unwrap();
             let (read_from, read_to) = check(&write(from, to)).addresses.unwrap();
             assert_eq!((read_from.ip().to_canonical(), read_from.port()), (from.ip(), from.port()));
             assert_eq!(read_to, to);

@@ -70,7 +70,8 @@ impl ReadQueues {
 
     /// Returns `None` if the body is malformed, or has more than [`QUEUES_MAX`] queues.
     pub fn decode(mut body: &[u8]) -> Option<Self> {
-        let (rest, mut queues) = (&mut body, Vec::new());
+        let rest = &mut body;
+        let mut queues = Vec::new();
         let wait_ms = u32::from_be_bytes(take(rest)?).min(WAIT_MAX_MS);
         let bytes_max = u32::from_be_bytes(take(rest)?).min(BYTES_MAX);
         while !rest.is_empty() && queues.len() < QUEUES_MAX {
@@ -89,7 +90,8 @@ impl ReadQueues {
 impl QueueResult {
     /// The parts of the body of a response. The records are not copied.
     pub fn encode_all(results: Vec<Self>) -> Vec<Bytes> {
-        let (mut body, mut heads) = (Vec::<Bytes>::new(), Vec::<u8>::new());
+        let mut body = Vec::<Bytes>::new();
+        let mut heads = Vec::<u8>::new();
         for it in results {
             heads.extend_from_slice(&it.code.to_wire().to_be_bytes());
             for offset in [it.min_offset, it.max_offset, it.next_offset] {

@@ -70,7 +70,9 @@ fn base64(text: &str) -> Option<Vec<u8>> {
     if digits.len() > TEXT_BYTES_MAX || digits.len() % 4 == 1 {
         return None;
     }
-    let (mut bytes, mut bits, mut held) = (Vec::with_capacity(digits.len()), 0u32, 0u32);
+    let mut bytes = Vec::with_capacity(digits.len());
+    let mut bits = 0u32;
+    let mut held = 0u32;
     for digit in digits.bytes() {
         let value = match digit {
             b'A'..=b'Z' => digit - b'A',

@@ -461,7 +461,8 @@ mod tests {
     #[test]
     fn properties_in_pieces_equal_properties_in_one() {
         let record = sample("t", b"b");
-        let (mut whole, mut pieces) = (Vec::new(), Vec::new());
+        let mut whole = Vec::new();
+        let mut pieces = Vec::new();
         record.encode_into(&mut whole).unwrap();
         record.encode_with_properties(&[b"TAGS", b"\x01", b"", b"a\x02"], &mut pieces).unwrap();
         assert_eq!(whole, pieces);

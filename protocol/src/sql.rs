@@ -125,7 +125,8 @@ impl Expr {
                 match (left.value(properties)?, right.value(properties)?) {
                     (Value::Unknown, _) | (_, Value::Unknown) => Value::Unknown,
                     (Value::Text(left), Value::Text(right)) => {
-                        let (left, right) = (number(left)?, number(right)?);
+                        let left = number(left)?;
+                        let right = number(right)?;
                         Value::Bool(order.holds(compare(left, right)?))
                     }
                     (left, right) => Value::Bool(order.holds(compare(left, right)?)),

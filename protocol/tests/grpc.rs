@@ -39,10 +39,12 @@ fn compiled() -> Rows {
         for service in &file.service {
             for method in &service.method {
                 let stream = |is: bool| if is { "stream " } else { "" };
-                let (input, output) = (short(method.input_type()), short(method.output_type()));
-                let (from, to) =
-                    (stream(method.client_streaming()), stream(method.server_streaming()));
-                let (name, method) = (service.name(), method.name());
+                let input = short(method.input_type());
+                let output = short(method.output_type());
+                let from = stream(method.client_streaming());
+                let to = stream(method.server_streaming());
+                let name = service.name();
+                let method = method.name();
                 let row =
                     format!("{file_name}\trpc\t{name}\t{method}\t\t{from}{input} -> {to}{output}");
                 rows.insert(row);
@@ -54,7 +56,9 @@ fn compiled() -> Rows {
 
 fn enumeration(rows: &mut Rows, file: &str, within: &str, each: &EnumDescriptorProto) {
     for value in &each.value {
-        let (name, value, number) = (each.name(), value.name(), value.number());
+        let number = value.number();
+        let value = value.name();
+        let name = each.name();
         rows.insert(format!("{file}\tenum\t{within}{name}\t{value}\t{number}"));
     }
 }
@@ -65,7 +69,8 @@ fn message(rows: &mut Rows, file: &str, within: &str, each: &DescriptorProto) {
         rows.insert(format!("{file}\tmessage\t{path}\t-\t-\t-\t-"));
     }
     for field in &each.field {
-        let (kind, label) = (kind(each, field), label(each, field));
+        let kind = kind(each, field);
+        let label = label(each, field);
         let row = format!(
             "{file}\tmessage\t{path}\t{}\t{}\t{kind}\t{label}",
             field.name(),

@@ -262,14 +262,16 @@ mod tests {
     }
 
     fn page(metrics: &Arc<ClientMetrics>, now: Instant) -> String {
-        let (registry, metrics) = (Registry::new(SERIES_MAX), metrics.clone());
+        let registry = Registry::new(SERIES_MAX);
+        let metrics = metrics.clone();
         registry.add([], move |page| metrics.write(page, now));
         registry.text(|| Duration::ZERO)
     }
 
     #[test]
     fn cumulative_values_replace_and_deltas_add() {
-        let (metrics, now) = (Arc::<ClientMetrics>::default(), remoting::clock::instant());
+        let metrics = Arc::<ClientMetrics>::default();
+        let now = remoting::clock::instant();
         for _ in 0..2 {
             assert_eq!(metrics.record(sends(AggregationTemporality::Cumulative), "c", now), 0);
             assert_eq!(metrics.record(sends(AggregationTemporality::Delta), "d", now), 0);
@@ -292,7 +294,8 @@ mod tests {
 
     #[test]
     fn unknown_and_malformed_points_are_rejected_and_counted() {
-        let (metrics, now) = (Arc::<ClientMetrics>::default(), remoting::clock::instant());
+        let metrics = Arc::<ClientMetrics>::default();
+        let now = remoting::clock::instant();
         let cumulative = AggregationTemporality::Cumulative;
         for (export, client_id) in [
             (export("other", cumulative, &[], &[1]), "c"),
@@ -309,7 +312,8 @@ mod tests {
 
     #[test]
     fn at_the_limit_new_series_are_rejected_until_others_expire() {
-        let (metrics, now) = (ClientMetrics::default(), remoting::clock::instant());
+        let metrics = ClientMetrics::default();
+        let now = remoting::clock::instant();
         let record =
             |id: &str, now| metrics.record(sends(AggregationTemporality::Cumulative), id, now);
         assert_eq!((0..SERIES_MAX).map(|id| record(&id.to_string(), now)).sum::<i64>(), 0);

@@ -32,7 +32,8 @@ impl FromStr for ConsoleLinks {
         let mut links = Vec::<ConsoleLink>::new();
         for entry in text.split(',').filter(|it| !it.trim().is_empty()) {
             let (name, url) = entry.split_once('=').ok_or("write each link as NAME=URL")?;
-            let (name, url) = (name.trim().to_owned(), url.trim().to_owned());
+            let name = name.trim().to_owned();
+            let url = url.trim().to_owned();
             if !(1..=NAME_CHARS_MAX).contains(&name.chars().count())
                 || links.iter().any(|it| it.name == name)
             {

@@ -162,7 +162,8 @@ impl ClientRoutes {
     pub(crate) fn router(&self) -> &Arc<Router> {
         let ClientPort { routes, listener, routers } = &*self.port;
         routers[usize::from(self.is_forwarded)][usize::from(self.is_encrypted)].get_or_init(|| {
-            let (config, listener) = (&routes.proxy.config, *listener);
+            let config = &routes.proxy.config;
+            let listener = *listener;
             // Unless the load balancers are listed, any client can send a PROXY protocol header.
             let is_peer_verified =
                 !self.is_forwarded || config.tls.admission.trusted_proxies.is_some();

@@ -13,7 +13,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Asks the brokers only after a group has registered or gone.
 pub(crate) async fn record(admin: Admin, shutdown: Shutdown) {
     let recording = async {
-        let (cluster, mut recorded) = (admin.cluster(), BTreeMap::new());
+        let cluster = admin.cluster();
+        let mut recorded = BTreeMap::new();
         loop {
             if let Ok(info) = cluster.info().await
                 && info.broker_addr_table != recorded

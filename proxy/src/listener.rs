@@ -72,8 +72,8 @@ impl Listener {
         routes: ClientRoutes,
         shutdown: Shutdown,
     ) {
-        let (reading, address) =
-            (Reading::new(proxy.gateway.config.request_bytes_max), self.address.ip());
+        let reading = Reading::new(proxy.gateway.config.request_bytes_max);
+        let address = self.address.ip();
         let port = Port { proxy: proxy.clone(), reading, address, routes, kafka: self.kafka };
         let tasks = TaskTracker::new();
         loop {
@@ -101,7 +101,8 @@ impl Listener {
             let advertise = self.advertise.clone();
             let connection = Connection::new(remote, local, advertise);
             let port = port.clone();
-            let (remoting_service, acceptor) = (remoting_service.clone(), acceptor.clone());
+            let remoting_service = remoting_service.clone();
+            let acceptor = acceptor.clone();
             let shutdown = shutdown.child_token();
             let open = Open::one_more(&proxy);
             workers.spawn(&tasks, async move {
@@ -182,7 +183,8 @@ async fn serve_one(
     }
     let drain_max = port.proxy.gateway.config.drain_max;
     if opened.protocol == Protocol::Http1 {
-        let (between, routes) = ((connection.remote, connection.local), port.routes.router());
+        let between = (connection.remote, connection.local);
+        let routes = port.routes.router();
         let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
         let serving = web::serve_connection(stream, between, routes, shutdown, drain_max);
         Box::pin(serving).await;
@@ -219,7 +221,8 @@ async fn serve_frames(
     if let Some(user) = &opened.certified {
         peer.credentials = access::credentials_of(&proxy.gateway, user).await;
     }
-    let (stream, share) = (Watched::new(opened.into_io(), |io| io.stream.tcp()), reading.share());
+    let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
+    let share = reading.share();
     let reserve = Box::new(move |bytes| share.set(bytes).is_ok());
     kafka::serve(server, stream, peer, reserve, shutdown).await;
 }

@@ -168,7 +168,8 @@ fn serve(
     let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
     let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
     let routes = Routes::new(&proxy, cluster, events.as_ref(), &catalogs)?;
-    let (mut addresses, mut urls) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut urls = Vec::new();
     for (index, listener) in proxy.config.listeners.iter().enumerate() {
         let advertise = listener.advertise.as_deref().map(advertised).transpose()?;
         let remoting_service = RemotingService {
@@ -177,7 +178,8 @@ fn serve(
             tls: brokers.clone(),
             calls: calls.clone(),
         };
-        let (remoting_service, named) = (Arc::new(remoting_service), listener.advertise.clone());
+        let remoting_service = Arc::new(remoting_service);
+        let named = listener.advertise.clone();
         let listener = match Listener::bind(listener.bind, advertise) {
             Err(error) if listener.optional => {
                 warn!(%error, "remoting clients are served only on the gRPC port");
@@ -187,9 +189,11 @@ fn serve(
         };
         addresses.push(listener.address);
         urls.push(url_of(&proxy.config, &named.unwrap_or_else(|| listener.address.to_string())));
-        let (workers, acceptor) = (workers.clone(), acceptor.clone());
+        let workers = workers.clone();
+        let acceptor = acceptor.clone();
         let routes = routes.for_clients(listener.address);
-        let (proxy, shutdown) = (proxy.clone(), shutdown.clone());
+        let proxy = proxy.clone();
+        let shutdown = shutdown.clone();
         serving.spawn(
             listener.serve(workers, proxy, remoting_service, acceptor, routes, shutdown).boxed(),
         );

@@ -169,8 +169,8 @@ impl Reporter {
     async fn send_to_all(&mut self, is_last: bool) {
         let update =
             ProxyUpdate { report: Some(self.report.clone()), is_last, ..ProxyUpdate::default() };
-        let (brokers, body) =
-            (self.brokers().await, serde_json::to_vec(&update).unwrap_or_default());
+        let brokers = self.brokers().await;
+        let body = serde_json::to_vec(&update).unwrap_or_default();
         // The command line finds a proxy by its report, so the report stays due until there is a broker.
         self.reported = (!brokers.is_empty() || !self.unsupported.is_empty()).then(clock::instant);
         let sends: Vec<_> =

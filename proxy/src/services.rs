@@ -110,7 +110,8 @@ impl Services {
             return Ok(tonic::Status::unauthenticated(failure.to_string()).into_http());
         }
         let is_opencensus = request.uri().path() == opencensus::PATH;
-        let (proxy, share) = (self.proxy.clone(), self.reading.share());
+        let proxy = self.proxy.clone();
+        let share = self.reading.share();
         let request = request.map(|body| Counted::new(body, share.clone(), is_opencensus));
         if is_opencensus {
             let service = tower::service_fn(move |request| {

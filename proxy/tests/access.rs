@@ -31,7 +31,8 @@ both_ways! {
 
 /// Makes a user who may do this with the resources.
 async fn user(stage: &Stage, name: &str, resources: &str, actions: &str) {
-    let (username, subject) = (Some(name.to_owned()), Some(format!("User:{name}")));
+    let username = Some(name.to_owned());
+    let subject = Some(format!("User:{name}"));
     let body = format!(r#"{{"password":"{SECRET}"}}"#);
     stage.admin(Command::request(3001, &CreateUser { username }).with_body(body)).await;
     if resources.is_empty() {
@@ -120,7 +121,8 @@ async fn every_rpc_is_served_to_those_alone_who_may(stage: Stage) {
             assert_eq!(served, expected(rpc), "{rpc} by {who:?}");
         }
         let telemetry = caller.try_describe(consumer("g", ClientType::SimpleConsumer)).await;
-        let (topic, group) = (named("t"), named("gone"));
+        let topic = named("t");
+        let group = named("gone");
         let delete = DeleteSubscriptionRequest { topic, group, ..Default::default() };
         let delete = caller.request(delete, None);
         let deleted = caller.try_ask("Admin/DeleteSubscription", delete).await;
@@ -140,7 +142,8 @@ async fn the_dead_letters_of_a_denied_topic_are_refused(stage: Stage) {
     let deny = r#"{"policies":[{"entries":[{"resource":"Topic:closed","actions":["All"],"decision":"Deny"}]}]}"#;
     let subject = Some("User:ann".to_owned());
     stage.admin(Command::request(3007, &CreateAcl { subject }).with_body(deny.to_owned())).await;
-    let (mut admin, mut ann) = (stage.caller("admin").await, stage.caller("ann").await);
+    let mut admin = stage.caller("admin").await;
+    let mut ann = stage.caller("ann").await;
     admin.user = Some(Credentials::new("admin", SECRET));
     ann.user = Some(Credentials::new("ann", SECRET));
     stage.group("reader", false, 16).await;
@@ -153,7 +156,8 @@ async fn the_dead_letters_of_a_denied_topic_are_refused(stage: Stage) {
         }
         admin.send(vec![message(name, "x")]).await;
         let receipt_handle = handle(&admin.gather(name, name, 1).await[0]);
-        let (topic, group) = (named(name), named(name));
+        let topic = named(name);
+        let group = named(name);
         let forward = ForwardMessageToDeadLetterQueueRequest {
             topic,
             group,

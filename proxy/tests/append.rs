@@ -30,7 +30,8 @@ struct Server {
 
 impl Server {
     async fn start(more: &[(&str, &str)]) -> Self {
-        let (folder, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+        let folder = tempfile::tempdir().unwrap();
+        let shutdown = Shutdown::new();
         let config = nameserver::config::Config::new(&folder.path().join("nameserver"));
         let starting = nameserver::start(config, ([127, 0, 0, 1], 0).into(), shutdown.clone());
         let nameserver = starting.await.unwrap().address.to_string();
@@ -119,7 +120,8 @@ async fn value(backend: &Backend, key: &str) -> Option<(i64, String)> {
 #[tokio::test]
 async fn a_group_is_stored_only_if_its_key_is_as_expected() {
     let server = Server::start(&[]).await;
-    let (local, cluster) = (&*server.local, &*server.cluster);
+    let local = &*server.local;
+    let cluster = &*server.cluster;
     let other = |body| GroupEntry { properties: b"KEYS\x01other\x02", ..state(body) };
     assert_eq!(value(cluster, "k").await, None);
     let first = [out(1, b"a"), state(b"0"), other(b"x"), state(b"1"), out(0, b"b"), out(1, b"c")];
@@ -231,7 +233,8 @@ async fn competing_writers_store_each_step_once() {
             if step == STEPS {
                 return;
             }
-            let (step, condition) = (step.to_string(), expecting(known.map(|(offset, _)| offset)));
+            let step = step.to_string();
+            let condition = expecting(known.map(|(offset, _)| offset));
             let messages = [out(0, step.as_bytes()), state(step.as_bytes())];
             let appended = backend.append_group(BROKER, condition, &messages).await;
             assert!(matches!(appended, Ok(_) | Err(AppendError::Conflict(_))), "{appended:?}");

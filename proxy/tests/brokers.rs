@@ -281,7 +281,8 @@ async fn a_proxy_goes_on_with_what_it_knows_when_no_nameserver_answers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_nameserver_has_forgotten_the_others_are_asked_for() {
     let broker = Fake::broker(|_, request, out| store(&request, out));
-    let (blank, name_server) = (Fake::map(&[]), Fake::map(&[("b", broker.address)]));
+    let blank = Fake::map(&[]);
+    let name_server = Fake::map(&[("b", broker.address)]);
     let (proxy, shutdown) = fake::proxy_of(&[&blank, &name_server], Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     assert_eq!(codes([caller.send(vec![message("t", "x")]).await.status]), [OK]);
@@ -391,7 +392,8 @@ async fn however_many_wait_nobody_who_acknowledges_is_behind_them() {
     let handle = Handle::parse(&handle).unwrap();
     let acked = proxy.gateway.backend.ack("b", "g", "t", &[handle]).await;
     assert_eq!(acked, [Ok(())]);
-    let (pops, acks) = (log.peers(RequestCode::PopMessage), log.peers(RequestCode::AckMessage));
+    let pops = log.peers(RequestCode::PopMessage);
+    let acks = log.peers(RequestCode::AckMessage);
     assert_eq!((pops.len(), acks.len()), (2, 1));
     assert!(!pops.contains(&acks[0]), "an acknowledgement goes over a connection of its own");
     drop(waiting);

@@ -65,7 +65,8 @@ async fn export(stage: &Stage, caller: &Caller) -> Result<(), tonic::Code> {
 }
 
 fn page(stage: &Stage) -> String {
-    let (registry, metrics) = (telemetry::Registry::new(100), stage.proxy.metrics.clone());
+    let registry = telemetry::Registry::new(100);
+    let metrics = stage.proxy.metrics.clone();
     registry.add(metrics.labels(), move |page| metrics.write(page));
     registry.text(|| Duration::ZERO)
 }

@@ -65,7 +65,8 @@ impl Sink for PickySink {
                 BATCHES.lock().push((batch.len(), Vec::new()));
                 return Err(SinkError::refused("poisoned"));
             }
-            let (mut receipt, mut accepted) = (Receipt::default(), Vec::new());
+            let mut receipt = Receipt::default();
+            let mut accepted = Vec::new();
             for (index, delivery) in batch.iter().enumerate() {
                 match (delivery.event.id.as_str(), delivery.attempt) {
                     ("bad", _) => receipt.failures.push((index, SinkError::refused("bad"))),
@@ -123,7 +124,8 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_connector_is_validated_documented_and_receives_events() {
-    let (folder, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+    let folder = tempfile::tempdir().unwrap();
+    let shutdown = Shutdown::new();
     let _stop = shutdown.clone().drop_guard();
     let api = Box::pin(start(&[MEMORY], folder.path(), shutdown)).await;
     let (_, list) = call(&api, "GET", "/v1/connectors", Value::Null).await;
@@ -153,7 +155,8 @@ async fn a_new_connector_is_validated_documented_and_receives_events() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_bad_events_of_a_default_batch_become_dead_letters() {
-    let (folder, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+    let folder = tempfile::tempdir().unwrap();
+    let shutdown = Shutdown::new();
     let _stop = shutdown.clone().drop_guard();
     let api = Box::pin(start(&[PICKY], folder.path(), shutdown)).await;
     let rule = json!({"targets": [{"name": "t", "type": "picky"}]});

@@ -65,7 +65,8 @@ async fn a_request_is_stored_in_any_pieces_but_only_if_it_is_whole() {
     use tonic::Code::{Internal, OutOfRange, Unimplemented};
     let stage = Stage::new(Way::Inside).await;
     stage.topic("t", "NORMAL", 1).await;
-    let (client, request) = (connect(&stage).await, send_request());
+    let client = connect(&stage).await;
+    let request = send_request();
     let twice = request.repeat(2);
     for (method, bytes, ends, code) in [
         ("SendMessage", &request[..0], true, Internal),

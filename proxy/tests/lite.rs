@@ -117,7 +117,8 @@ fn broker(own_name: &'static str, log: &Log) -> Fake {
                 out.now.reply(to, &header, &[record()]);
             }
             RequestCode::ChangeInvisibleTime => {
-                let (pop_time, invisible_time) = (clock::now_ms(), 30_000);
+                let pop_time = clock::now_ms();
+                let invisible_time = 30_000;
                 let hidden = ChangeInvisibleTimeReply { pop_time, invisible_time, revive_qid: 999 };
                 out.now.reply(to, &hidden, &[]);
             }
@@ -225,7 +226,8 @@ fn to_lite_topic(lite_topic: &str, body: &str) -> Message {
 }
 
 async fn a_lite_topic_is_read_by_whoever_asked_for_it_last(stage: Stage) {
-    let (first, second) = (stage.caller("first").await, stage.caller("second").await);
+    let first = stage.caller("first").await;
+    let second = stage.caller("second").await;
     let mut told = first.telemetry(lite_consumer()).await;
     let _described = second.telemetry(lite_consumer()).await;
     assert_eq!(subscribed(&first, "chats", "g", &["red"]).await, OK);
@@ -281,7 +283,8 @@ async fn lost(telemetry: &mut Telemetry) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_gets_and_acknowledges_messages_of_the_lite_topics_it_wants() {
     let setting = Setting::new().await;
-    let (caller, log) = (setting.caller().await, &setting.log);
+    let caller = setting.caller().await;
+    let log = &setting.log;
     let told = caller.describe(lite_consumer()).await;
     let Some(settings::PubSub::Subscription(told)) = told.pub_sub else { panic!("a consumer") };
     assert_eq!((told.lite_subscription_quota, told.max_lite_topic_size), (Some(5), Some(64)));

@@ -367,7 +367,8 @@ async fn in_order_only_who_pushes_keeps_to_one_queue(stage: Stage) {
         let queue = MessageQueue { topic: named(topic), id: 2, broker, ..MessageQueue::default() };
         let mut request = receive(topic, group, 5_000);
         request.message_queue = Some(queue);
-        let (mut seen, mut got) = (std::collections::BTreeSet::new(), 0);
+        let mut seen = std::collections::BTreeSet::new();
+        let mut got = 0;
         while let (status, messages) = caller.receive(request.clone(), None).await
             && status.code() == Code::Ok
         {
@@ -446,7 +447,6 @@ async fn a_queue_is_read_from_an_offset_and_a_group_keeps_its_place(stage: Stage
     stage.end().await;
 }
 
-#[expect(clippy::too_many_lines, reason = "a table of cases")]
 async fn what_may_not_be_asked_is_refused_with_its_code(stage: Stage) {
     stage.topic("t", "NORMAL", 1).await;
     let with = |change: &dyn Fn(&mut Message)| {

@@ -68,7 +68,9 @@ fn append(store: &Store, queues: &[QueueRef], group: usize) {
     };
     let mut batch = Batch::new();
     let allocations = ALLOCATIONS.load(Ordering::Relaxed);
-    let (started, cpu, mut encoding) = (Instant::now(), cpu_ns(), 0);
+    let started = Instant::now();
+    let cpu = cpu_ns();
+    let mut encoding = 0;
     for group_number in 0..MESSAGES / group {
         let encode_started = Instant::now();
         batch.clear();
@@ -79,7 +81,8 @@ fn append(store: &Store, queues: &[QueueRef], group: usize) {
         encoding += encode_started.elapsed().as_nanos();
         store.append(&mut batch, 1_700_000_000_000).expect("room");
     }
-    let (total, count) = (started.elapsed().as_nanos(), (MESSAGES / group * group) as u128);
+    let total = started.elapsed().as_nanos();
+    let count = (MESSAGES / group * group) as u128;
     let cpu = u128::from(cpu_ns() - cpu);
     let allocations = ALLOCATIONS.load(Ordering::Relaxed) - allocations;
     println!(
@@ -104,7 +107,10 @@ fn cpu_ns() -> u64 {
 
 fn read(store: &Store, queue: QueueRef) {
     let limits = Limits { messages: 32, bytes: 256 * 1024, scan: 1000 };
-    let (started, mut offset, mut messages, mut reads) = (Instant::now(), 0, 0, 0);
+    let started = Instant::now();
+    let mut offset = 0;
+    let mut messages = 0;
+    let mut reads = 0;
     let allocations = ALLOCATIONS.load(Ordering::Relaxed);
     loop {
         let read = store.read(queue, offset, limits, Access::Blocking, All).expect("a read");

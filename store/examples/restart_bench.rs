@@ -32,7 +32,8 @@ fn main() {
             }
             let started = Instant::now();
             let store = open(dir.path());
-            let (took, stats) = (started.elapsed(), store.stats());
+            let took = started.elapsed();
+            let stats = store.stats();
             println!(
                 "{topics:5} topics, {:4} MiB, after {how}: open in {took:?}, {} queues, state at {} MiB, {} MiB RSS",
                 stats.appended_position >> 20,

@@ -97,7 +97,8 @@ fn move_away(store: &Store) {
 fn read(store: &Store, topic: &str, queue_id: i32) -> u64 {
     let queue = store.queue(topic, queue_id).expect("a queue");
     let limits = Limits { messages: 32, bytes: 256 << 10, scan: 4096 };
-    let (mut offset, mut bytes) = (0, 0);
+    let mut offset = 0;
+    let mut bytes = 0;
     loop {
         let mut read = store.read(queue, offset, limits, Access::Cached, All).expect("a read");
         if read.status == Status::Cold {
@@ -116,7 +117,8 @@ fn one_topic(root: &Path, mib: usize, tiered: bool) -> f64 {
     let store = open(root, tiered);
     fill(&store, mib, |_| "one".into(), QUEUES);
     if tiered {
-        let (before, started) = (cpu(), Instant::now());
+        let before = cpu();
+        let started = Instant::now();
         move_away(&store);
         let moved =
             store.tier_stats().expect("it has one").uploaded_bytes as f64 / f64::from(1 << 30);
@@ -218,7 +220,8 @@ fn sends(root: &Path, mib: usize, busy: bool) -> f64 {
     let mut took = Vec::with_capacity(SENDS);
     std::thread::scope(|scope| {
         for queue_id in (0..READERS).filter(|_| busy) {
-            let (store, stop) = (&store, &stop);
+            let store = &store;
+            let stop = &stop;
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     read(store, "old", queue_id);

@@ -175,7 +175,8 @@ impl Core {
             let covered = self.load(&mut state).map_err(OpenError::io("read", state.path()))?;
             let known_end = self.segments.end();
             if let Some(covered) = covered.filter(|covered| covered.position > known_end) {
-                let (end, durable) = (known_end, covered.position);
+                let end = known_end;
+                let durable = covered.position;
                 return Err(OpenError::LogTooShort { end, durable, state: state.path() });
             }
             match cut {

@@ -86,7 +86,8 @@ impl Store {
             return self.core.kept_message(queue, offset, access);
         }
 
-        let (queue, mut bytes) = (self.core.queues.queue(queue), Vec::new());
+        let queue = self.core.queues.queue(queue);
+        let mut bytes = Vec::new();
         let first = self.core.units_before(queue, &queue.next, offset, 1, access, &mut bytes)?;
         let unit = units(&bytes).next().filter(|unit| first == Some(offset) && !unit.is_hole());
         let Some(Unit { position, .. }) = unit else { return Ok(None) };
@@ -290,7 +291,8 @@ impl Core {
         runs: &mut SmallVec<[Run; 4]>,
     ) -> Result<(), ReadError> {
         let min_position = self.segments.min_position();
-        let (mut messages, mut scanned) = (0, 0);
+        let mut messages = 0;
+        let mut scanned = 0;
         let mut bytes = Vec::new();
         let mut last_position = None;
         loop {
@@ -388,7 +390,8 @@ impl Core {
                         waits = Err(ReadError::Io(error));
                         continue;
                     }
-                    let (topic, queue_id) = (&self.queues.topic(queue).name, queue.queue_id);
+                    let topic = &self.queues.topic(queue).name;
+                    let queue_id = queue.queue_id;
                     error!(%topic, queue_id, queue_offset, position, size, %error, "skipping a message that cannot be read");
                 }
                 Err(error) => return Err(error),

@@ -393,7 +393,8 @@ impl Core {
     /// Asks the holders to leave these files, so that the cleanup can continue with more than one. They may have to copy
     /// every record, so the files after the first are included only while the disk has twice the room for that.
     fn ask_holders(&self, segments: &[Arc<Segment>]) {
-        let (first, full_ratio) = (&segments[0], self.retention.lock().full_ratio);
+        let first = &segments[0];
+        let full_ratio = self.retention.lock().full_ratio;
         let spare = |room: DiskSpace| (full_ratio - room.used_ratio()) * room.total_bytes as f64;
         let limit = first.base + self.disk_monitor.room().map_or(0.0, spare) as u64 / 2;
         let last = segments.iter().rfind(|it| it.end() <= limit).unwrap_or(first);
@@ -420,7 +421,8 @@ impl Core {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    let (topic, queue_id) = (&self.queues.topic(queue).name, queue.queue_id);
+                    let topic = &self.queues.topic(queue).name;
+                    let queue_id = queue.queue_id;
                     warn!(%topic, queue_id, %error, "cannot determine the first offset of a queue");
                 }
             }
@@ -458,7 +460,8 @@ impl Core {
     }
 
     fn first_live(&self, extent: &Extent, position: u64) -> io::Result<u32> {
-        let (mut low, mut high) = (0, extent.count);
+        let mut low = 0;
+        let mut high = extent.count;
         let mut unit = Vec::with_capacity(UNIT);
         while low < high {
             let middle = low + (high - low) / 2;
@@ -484,7 +487,8 @@ impl Core {
 
     /// Checks the disk space and the memory used by unwritten queue entries and keys.
     pub(crate) fn observe(&self) -> Option<DiskSpace> {
-        let (tail_bytes, keys) = (self.tails.bytes(), self.keys.buffer.lock().len());
+        let tail_bytes = self.tails.bytes();
+        let keys = self.keys.buffer.lock().len();
         let too_much = tail_bytes / TAILS_FACTOR_MAX > self.config.queue_tail_bytes_max
             || keys / KEYS_FACTOR_MAX > self.config.key_items_max;
         let bytes = tail_bytes + keys * size_of::<KeyItem>();
@@ -637,7 +641,8 @@ mod tests {
             (130, 130, [10, 0, 0, 0, 0]),
             (101, 900, [0; 5]),
         ] {
-            let (dir, free_files) = (tempfile::tempdir().unwrap(), Arc::new(free_before.into()));
+            let dir = tempfile::tempdir().unwrap();
+            let free_files = Arc::new(free_before.into());
             let store = filled(dir.path(), &free_files, false);
             let hold = store.hold(0);
             assert_eq!(store.delete_expired(Cleaning::Scheduled, NOW).unwrap().files, 0);
@@ -658,7 +663,8 @@ mod tests {
         for (is_confirmed, expected_second) in [(true, 12), (false, 30)] {
             let dir = tempfile::tempdir().unwrap();
             let store = filled(dir.path(), &Arc::new(101.into()), false);
-            let (hold, mut cleaner) = (store.hold(0), Cleaner::new(NOW));
+            let hold = store.hold(0);
+            let mut cleaner = Cleaner::new(NOW);
             let mut clean =
                 |second: i64| cleaner.step(&store.core, NOW + second * 1000).unwrap().files;
             store.wait_for_confirmation();

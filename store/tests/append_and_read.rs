@@ -358,7 +358,8 @@ fn what_the_kernel_has_dropped_is_not_read_through_the_mapping() {
     let first = dir.path().join("commitlog").join(format!("{:020}", 0));
     let file = std::fs::File::open(&first).unwrap();
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
-    let (queue, one) = (store.queue("t", 0).unwrap(), Limits { messages: 1, ..common::PLENTY });
+    let queue = store.queue("t", 0).unwrap();
+    let one = Limits { messages: 1, ..common::PLENTY };
     let read =
         |offset| store.read(queue, offset, one, Access::Blocking, All).unwrap().slices.remove(0);
     // Slices of a mapping have one address.

@@ -116,7 +116,8 @@ fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
 fn dies_in_the_second_message_of_a_group() {
     let Ok(root) = std::env::var("STORE_ROOT").map(PathBuf::from) else { return };
     let store = Store::open(config(&root)).unwrap();
-    let (mut batch, queue) = (Batch::new(), store.queue("t", 0).unwrap());
+    let mut batch = Batch::new();
+    let queue = store.queue("t", 0).unwrap();
     for _ in 0..2 {
         store.push(&mut batch, queue, &message(&[b'x'; 3000], &[])).unwrap();
     }

@@ -198,7 +198,8 @@ fn stock_s_index_holds_the_keys_we_find() {
 /// What stock writes for these records: `maxIndexNum=170` items behind a header and the slots.
 fn index_of(records: &[Record<'_>]) -> Vec<u8> {
     let mut bytes = vec![0; 40 + 4 * INDEX_SLOTS as usize + 20 * 170];
-    let (mut used, mut number) = (0u32, 1u32);
+    let mut used = 0u32;
+    let mut number = 1u32;
     let mut begin = None;
     let rolled_back = |record: &&Record<'_>| {
         sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK
@@ -211,7 +212,8 @@ fn index_of(records: &[Record<'_>]) -> Vec<u8> {
         let hashes = keys.map(|key| prefix.with(key));
         for hash in hashes.chain(get(name::TAGS).map(|tags| prefix.with(b"T#").with(tags))) {
             let hash = hash.for_index();
-            let (at, stored) = (record.physical_offset, record.store_timestamp);
+            let at = record.physical_offset;
+            let stored = record.store_timestamp;
             let (first_at, first_stored) = *begin.get_or_insert((at, stored));
             let slot = 40 + 4 * (hash % INDEX_SLOTS) as usize;
             let before: [u8; 4] = bytes[slot..slot + 4].try_into().unwrap();

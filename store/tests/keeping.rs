@@ -78,7 +78,8 @@ fn what_is_held_stays_and_it_is_said_that_it_is_in_the_way() {
     checkpoint(&store);
     let queue = store.queue("t", 0).unwrap();
     let now = NOW + 600 * 60_000;
-    let (one, other) = (store.hold(starts[200]), store.hold(starts[300]));
+    let one = store.hold(starts[200]);
+    let other = store.hold(starts[300]);
     assert_eq!(store.position_from(queue, 200).unwrap(), Some(starts[200]));
     let clean = || store.delete_expired(Cleaning::Manual, now).unwrap().files;
     assert!(clean() > 0);
@@ -115,11 +116,14 @@ fn a_reader_keeps_what_it_holds_while_files_are_deleted() {
     let store = Store::open(keeping_one_hour(dir.path())).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let reader = std::thread::spawn({
-        let (store, stop) = (store.clone(), stop.clone());
+        let store = store.clone();
+        let stop = stop.clone();
         move || {
             let queue = store.queue("t", 0).unwrap();
             let limits = Limits { messages: 32, bytes: 1 << 20, scan: 100 };
-            let (mut held, mut found, mut offset) = (Vec::new(), 0, 0);
+            let mut held = Vec::new();
+            let mut found = 0;
+            let mut offset = 0;
             while !stop.load(Ordering::SeqCst) {
                 let access = if found % 2 == 0 { Access::Cached } else { Access::Blocking };
                 let read = store.read(queue, offset, limits, access, All).unwrap();

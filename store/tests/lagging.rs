@@ -20,8 +20,8 @@ fn open(root: &Path) -> Arc<Store> {
 
 /// Reads as a broker does: without blocking, and again if that needs the disk.
 fn pull(store: &Store, topic: &str, offset: i64, messages: usize) -> Read {
-    let (queue, limits) =
-        (store.queue(topic, 0).unwrap(), Limits { messages, bytes: 1 << 20, scan: 1000 });
+    let queue = store.queue(topic, 0).unwrap();
+    let limits = Limits { messages, bytes: 1 << 20, scan: 1000 };
     match store.read(queue, offset, limits, Access::Cached, All).unwrap() {
         read if read.status == Status::Cold => {
             store.read(queue, offset, limits, Access::Blocking, All).unwrap()
@@ -38,7 +38,8 @@ fn bodies(read: &Read) -> Vec<Vec<u8>> {
 fn old_messages_are_the_same_whichever_pages_are_cached() {
     let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
-    let (mut random, dir) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
+    let mut random = StdRng::seed_from_u64(seed);
+    let dir = tempfile::tempdir().unwrap();
     let mut sent = [("dense", Vec::new()), ("medium", Vec::new()), ("sparse", Vec::new())];
     let mut store = open(dir.path());
     for number in 0..3000u32 {
@@ -65,7 +66,8 @@ fn old_messages_are_the_same_whichever_pages_are_cached() {
             from..from + 200_000,
         );
         let (topic, all) = &sent[random.random_range(0..sent.len())];
-        let (offset, count) = (random.random_range(0..all.len()), random.random_range(1..64));
+        let offset = random.random_range(0..all.len());
+        let count = random.random_range(1..64);
         let read = pull(&store, topic, offset as i64, count);
         assert!(
             bodies(&read) == all[offset..all.len().min(offset + count)],

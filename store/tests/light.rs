@@ -118,7 +118,9 @@ fn joined_batches_are_stored_as_if_they_were_appended_one_after_the_other() {
             batches.iter_mut().for_each(|batch| assert!(store.append(batch, NOW).is_ok()));
         }
         let by_key = |key| {
-            let (begin_ms, end_ms, kind) = (0, i64::MAX, KeyKind::Any);
+            let begin_ms = 0;
+            let end_ms = i64::MAX;
+            let kind = KeyKind::Any;
             let query = KeyQuery { topic: "u", key, begin_ms, end_ms, max: 10, kind };
             store.query(&query).unwrap().len()
         };

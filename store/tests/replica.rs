@@ -78,7 +78,8 @@ fn seen_anew(dir: &Path, scratch: &Path) -> BTreeMap<(String, i32), (i64, Vec<Un
 #[test]
 fn a_log_that_was_replaced_is_recognised() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (dir.path().join("a"), dir.path().join("b"));
+    let a = dir.path().join("a");
+    let b = dir.path().join("b");
     let many = |store: &Store, topic, body: &[u8]| {
         for _ in 0..50 {
             put(store, topic, 0, body);
@@ -132,7 +133,8 @@ fn a_cut_log_that_goes_on_otherwise_is_like_a_new_one() {
     let seeds = std::env::var("FERROMQ_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(6);
     for seed in 0..seeds {
         let dir = tempfile::tempdir().unwrap();
-        let (root, scratch) = (dir.path().join("root"), dir.path().join("scratch"));
+        let root = dir.path().join("root");
+        let scratch = dir.path().join("scratch");
         let mut random = StdRng::seed_from_u64(seed);
         let store = open(&root);
         let starts = write_some(&store, &mut random, 600, "old");
@@ -155,7 +157,8 @@ fn a_cut_log_that_goes_on_otherwise_is_like_a_new_one() {
             assert_eq!(store.appended_position(), cut, "seed {seed}");
             assert_eq!(seen(&store), seen_anew(root, &scratch), "seed {seed}, cut at {cut}");
             let query = |key: &str| {
-                let (topic, kind) = ("t2", KeyKind::Any);
+                let topic = "t2";
+                let kind = KeyKind::Any;
                 let query = KeyQuery { topic, key, kind, begin_ms: 0, end_ms: i64::MAX, max: 9 };
                 store.query(&query).unwrap().len()
             };
@@ -197,7 +200,8 @@ fn copy_log(from: &Store, to: &Store, random: &mut StdRng) {
 fn a_copy_has_the_same_files_and_finds_the_same() {
     for seed in 0..4 {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (dir.path().join("a"), dir.path().join("b"));
+        let a = dir.path().join("a");
+        let b = dir.path().join("b");
         let mut random = StdRng::seed_from_u64(seed);
         let leader = open(&a);
         // Another size of files: a copy takes that of the log it is made of.
@@ -234,7 +238,8 @@ fn a_copy_has_the_same_files_and_finds_the_same() {
 #[test]
 fn what_does_not_fit_is_not_appended_to_a_copy() {
     let dir = tempfile::tempdir().unwrap();
-    let (leader, copy) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+    let leader = open(&dir.path().join("a"));
+    let copy = open(&dir.path().join("b"));
     let second = {
         put(&leader, "t", 0, b"one");
         put(&leader, "t", 0, b"two")

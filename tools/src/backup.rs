@@ -191,7 +191,8 @@ fn verify(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {
     let repository = args.location.open()?;
     let found = observed(|observer| ::backup::verify(&repository, args.id.as_deref(), observer))?;
     if found.problems.is_empty() && output.is_for_people() {
-        let (backups, objects) = (count(found.backups.len(), "backup"), found.objects);
+        let backups = count(found.backups.len(), "backup");
+        let objects = found.objects;
         return Ok(writeln!(
             out,
             "verified {backups}: all {objects} objects ({}) are intact",

@@ -16,7 +16,8 @@ const TIME_FLAGS: [&str; 5] = ["since", "until", "at", "to", "timestamp"];
 fn commands() -> Vec<(String, Command)> {
     let mut root = Cli::command();
     root.build();
-    let (mut all, mut open) = (Vec::new(), vec![("ferromq".to_owned(), root)]);
+    let mut all = Vec::new();
+    let mut open = vec![("ferromq".to_owned(), root)];
     while let Some((path, command)) = open.pop() {
         for below in command.get_subcommands() {
             if !["help", "admin"].contains(&below.get_name()) && !below.is_hide_set() {
@@ -66,7 +67,8 @@ fn faults(arg: &Arg) -> Vec<&'static str> {
 
 #[test]
 fn every_command_follows_the_conventions() {
-    let (commands, mut all) = (commands(), Vec::new());
+    let commands = commands();
+    let mut all = Vec::new();
     assert!(commands.len() > 100);
     for (path, command) in commands {
         let has = |long| command.get_arguments().any(|it| it.get_long() == Some(long));
@@ -88,7 +90,8 @@ fn every_command_follows_the_conventions() {
 
 #[test]
 fn released_commands_and_flags_keep_working() {
-    let (mut root, mut missing) = (Cli::command(), Vec::new());
+    let mut root = Cli::command();
+    let mut missing = Vec::new();
     root.build();
     for line in include_str!("conventions/released.txt").lines().skip(1) {
         let (path, flags) = line.split_once(':').unwrap();

@@ -106,7 +106,8 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 }
 
 async fn run_standalone(server: Standalone, orders_per_second: u32) -> Result<()> {
-    let (shutdown, data) = (process::shutdown_on_signal()?, server.data.clone());
+    let shutdown = process::shutdown_on_signal()?;
+    let data = server.data.clone();
     let (ready, addresses) = oneshot::channel();
     let serving = roles::standalone_then(server, |nameserver, proxy| {
         let _ = ready.send((nameserver.to_string(), proxy.to_string()));
@@ -276,8 +277,10 @@ async fn produce(per_second: u32, ports: &Ports, begun: Instant) -> Infallible {
         return std::future::pending().await;
     }
     let pool = Pool::new(Shutdown::new());
-    let (mut master, mut asked) = (None, begun);
-    let (mut sent, mut failed) = (0u64, None);
+    let mut master = None;
+    let mut asked = begun;
+    let mut sent = 0u64;
+    let mut failed = None;
     loop {
         tokio::time::sleep(Duration::from_secs(1) / per_second).await;
         if master.is_none() || asked.elapsed() >= ROUTES_EVERY {
@@ -287,7 +290,8 @@ async fn produce(per_second: u32, ports: &Ports, begun: Instant) -> Infallible {
         let Some(to) = &master else { continue };
         let send = Send::plain("demo", TOPIC, 0);
         let send = Request::request(RequestCode::SendMessage.to_wire(), &send);
-        let (tried, body) = (clock::instant(), format!("message {sent}"));
+        let tried = clock::instant();
+        let body = format!("message {sent}");
         let reply = pool.call(to, send.with_body(body.into_bytes()), ANSWER).await;
         let is_taken = reply.is_ok_and(|reply| reply.code == ReplyCode::Success.to_wire());
         match failed {
@@ -295,7 +299,8 @@ async fn produce(per_second: u32, ports: &Ports, begun: Instant) -> Infallible {
             None if !is_taken && sent > 0 => failed = Some((tried, 1)),
             Some((since, count)) if !is_taken => failed = Some((since, count + 1)),
             Some((first, count)) => {
-                let (at, gap) = (since(begun), first.elapsed().as_secs_f64());
+                let at = since(begun);
+                let gap = first.elapsed().as_secs_f64();
                 println!("{at}  the producer could not send for {gap:.2} s; {count} sends failed");
                 failed = None;
             }

@@ -24,13 +24,15 @@ const GROUPS: [(&str, &[&str]); 8] = [
 /// Replaces the list of subcommands in the help of the program with a grouped list.
 pub(crate) fn with_headings(program: Command) -> Command {
     let styles = program.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in GROUPS {
         let _ = writeln!(template, "{header}{heading}:{header:#}");
         for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().cloned());
+            let name = command.get_name();
+            let about = command.get_about().cloned();
             let about = about.unwrap_or_default();
             let _ = writeln!(template, "  {literal}{name:width$}{literal:#}  {about}");
         }
@@ -53,7 +55,8 @@ mod tests {
         let help = with_headings(Cli::command()).render_long_help().to_string();
         let program = Cli::command();
         for command in program.get_subcommands() {
-            let (name, about) = (command.get_name(), command.get_about().unwrap().to_string());
+            let name = command.get_name();
+            let about = command.get_about().unwrap().to_string();
             let rows = help.lines().filter(|it| it.starts_with(&format!("  {name} ")));
             assert_eq!(rows.map(|it| it.ends_with(&about)).collect::<Vec<_>>(), [true], "{name}");
         }

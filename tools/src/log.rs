@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn what_is_left_out_is_told_with_the_next_line() {
-        let (mut lines, start) = (Lines::default(), clock::instant());
+        let mut lines = Lines::default();
+        let start = clock::instant();
         let written = (0..250).filter(|_| lines.pass(start).is_some()).count();
         assert_eq!(written as u64, LINES_MAX);
         assert_eq!(lines.pass(start + SPAN / 2), None);

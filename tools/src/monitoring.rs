@@ -55,7 +55,8 @@ pub(crate) fn take(pairs: &mut Vec<(String, String)>, default_port: u16) -> Resu
 /// Like [`take`], for a broker. `httpPort` and `httpAddress` override the keys of RocketMQ's Prometheus exporter.
 pub(crate) fn take_of_broker(pairs: &mut Vec<(String, String)>) -> Result<Binding> {
     let said = |key: &str| pairs.iter().any(|(known, _)| known == key);
-    let (has_port, has_address) = (said(PORT_KEY), said(ADDRESS_KEY));
+    let has_port = said(PORT_KEY);
+    let has_address = said(ADDRESS_KEY);
     if stock(pairs, "metricsExporterType").is_some_and(|kind| kind.eq_ignore_ascii_case("PROM")) {
         let value = |key| stock(pairs, key).map(str::to_owned);
         let port = value("metricsPromExporterPort").filter(|_| !has_port);
@@ -151,7 +152,8 @@ impl Monitoring {
         broker: Arc<CurrentBroker>,
         replica: Option<Replica>,
     ) {
-        let (asked, its_role) = (broker.clone(), replica.clone());
+        let asked = broker.clone();
+        let its_role = replica.clone();
         self.health.ask("broker", move || readiness::check(&asked, its_role.as_ref()));
         let metrics = Metrics::new(broker, replica);
         self.registry.add(labels, move |page| metrics.write(page));

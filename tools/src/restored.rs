@@ -44,7 +44,8 @@ impl RestoredBroker {
         {
             settings.push(format!("storePathRootDir={}", data.join("store").display()));
         }
-        let (config, namesrv) = (config.clone(), namesrv.clone());
+        let config = config.clone();
+        let namesrv = namesrv.clone();
         crate::roles::broker_config(&BrokerSettings { config, namesrv, settings })
     }
 }

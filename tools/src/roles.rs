@@ -62,7 +62,8 @@ pub(crate) async fn standalone_then(
     mut args: Standalone,
     ready: impl FnOnce(SocketAddr, SocketAddr),
 ) -> Result<()> {
-    let (started, proxy_flags) = (clock::instant(), take_proxy_flags(&mut args.settings)?);
+    let started = clock::instant();
+    let proxy_flags = take_proxy_flags(&mut args.settings)?;
     let reloads = Reloads::expect(args.config.as_deref(), &args.settings)?;
     let shutdown = process::shutdown_on_signal()?;
     let (file, java) = standalone_file(&args)?;
@@ -136,7 +137,8 @@ pub(crate) async fn standalone_then(
 
 /// The broker's settings from the file, the environment and the JVM options, and those options.
 fn standalone_file(args: &Standalone) -> Result<(Given, JavaOptions)> {
-    let (mut file, java) = (Given::load(args.config.as_deref(), "broker")?, JavaOptions::load()?);
+    let mut file = Given::load(args.config.as_deref(), "broker")?;
+    let java = JavaOptions::load()?;
     java.apply(&mut file, "broker")?;
     // The options apply to the nameserver too, so the broker needs TLS to register.
     if java.enforces_tls() {
@@ -465,7 +467,8 @@ pub(crate) async fn serve_broker(
     let monitoring = Monitoring::start(binding, &monitoring::collector(&given), &shutdown)?;
     let config = Config::new(given).map_err(|error| file.blame(error))?;
     monitoring.limit(Metrics::series_max(&config));
-    let (store, labels) = (config.store_root.clone(), Metrics::labels(&config));
+    let store = config.store_root.clone();
+    let labels = Metrics::labels(&config);
     warn_if_open(
         config.bind_ip,
         &auth::Settings {

@@ -133,7 +133,8 @@ fn export(config: Config) -> Result<Vec<String>> {
 /// Compares a stock broker's consume queues with the queues that FerroMQ builds from the log.
 fn verify(config: &Config) -> Result<Comparison> {
     let root = &config.store_root;
-    let (current, aside) = (root.join("consumequeue"), root.join(::store::STOCK_QUEUES));
+    let current = root.join("consumequeue");
+    let aside = root.join(::store::STOCK_QUEUES);
     let compare = |store: Arc<Store>, queues: &Path| {
         let comparison = store.verify_against_stock_queues(queues)?;
         store.close()?;

@@ -152,7 +152,8 @@ impl Group {
     /// Removes silent members, and ends a phase of a rebalance that is due.
     pub fn tick(&mut self, now_ms: i64) {
         self.offered.retain(|_, expiry_ms| now_ms < *expiry_ms);
-        let (count, is_late) = (self.members.len(), now_ms >= self.deadline_ms);
+        let count = self.members.len();
+        let is_late = now_ms >= self.deadline_ms;
         self.members.retain(|id, it| {
             let is_awaited = match self.state {
                 // A static member keeps its place until its session ends.
@@ -202,14 +203,16 @@ impl Group {
     }
 
     fn join(&mut self, join: &Join, now_ms: i64) -> Result<Reply, Error> {
-        let (profile, is_new) = (&join.profile, join.member.is_empty());
+        let profile = &join.profile;
+        let is_new = join.member.is_empty();
         let id = if is_new { &join.new_id } else { &join.member };
         if !is_new && (profile.instance.is_some() || self.offered.remove(id).is_none()) {
             self.member(id, profile.instance.as_deref())?;
         }
         // A static member that has restarted takes the place of its earlier id.
         let replaced = self.holder(profile.instance.as_deref().filter(|_| is_new)).cloned();
-        let (old_id, bytes) = (replaced.as_ref().unwrap_or(id), stored_bytes(id, profile));
+        let old_id = replaced.as_ref().unwrap_or(id);
+        let bytes = stored_bytes(id, profile);
         let old = self.members.get(old_id).map(|it| &it.profile);
         if is_new || old != Some(profile) || join.protocol_type != self.protocol_type {
             self.admit(join, old_id, bytes)?;

@@ -20,7 +20,8 @@ impl Notes {
     /// Sets a note, or removes it if its text is empty.
     pub fn set(&mut self, note: &Note) -> Result<(), Error> {
         let key = format!("{}/{}", note.topic, note.partition);
-        let (old, new) = (self.all.get(&key), Some(note).filter(|it| !it.text.is_empty()));
+        let old = self.all.get(&key);
+        let new = Some(note).filter(|it| !it.text.is_empty());
         if old == new {
             return Ok(());
         }

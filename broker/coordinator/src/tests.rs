@@ -219,18 +219,22 @@ fn assign(members: &[MemberDescription]) -> Vec<(String, Blob)> {
 }
 
 fn simulate(seed: u64) {
-    let (mut random, mut group, mut stored) =
-        (StdRng::seed_from_u64(seed), Group::new("g".into()), Vec::new());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut group = Group::new("g".into());
+    let mut stored = Vec::new();
     let client = |at: u64| Client {
         sender: sender("", (at < seed % 5).then(|| at.to_string()).as_deref(), 0),
         is_cooperative: seed.is_multiple_of(2),
         ..Client::default()
     };
-    let (mut clients, mut now_ms, mut settled) = ([0, 1, 2, 3].map(client), 0, None);
+    let mut clients = [0, 1, 2, 3].map(client);
+    let mut now_ms = 0;
+    let mut settled = None;
     while now_ms < 150_000 {
         now_ms += random.random_range(1..100);
         group.tick(now_ms);
-        let (client, is_faulty) = (&mut clients[random.random_range(0..4)], now_ms < 90_000);
+        let client = &mut clients[random.random_range(0..4)];
+        let is_faulty = now_ms < 90_000;
         match random.random_range(0..200) {
             0 if is_faulty => client.forget(),
             1 if is_faulty => client.silent_until_ms = now_ms + random.random_range(0..12_000),

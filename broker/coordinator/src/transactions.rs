@@ -155,7 +155,8 @@ impl Transactions {
             return Err(Error::Busy);
         }
         let (reply, stores) = self.update(id, |entry| {
-            let (before, reply) = (entry.stored.state, entry.handle(request, now));
+            let before = entry.stored.state;
+            let reply = entry.handle(request, now);
             // The other changes only explain failures, so they are stored with the next one. A renewal is stored,
             // because only a confirmed write shows that this broker is still the coordinator.
             let stores = match (&reply, request) {
@@ -230,7 +231,8 @@ impl Transactions {
         let id =
             known.map_or_else(|| format!("unknown-producer-{producer}"), |it| it.stored.id.clone());
         if !self.all.contains_key(&id) {
-            let (id, producer) = (id.clone(), (producer, i16::MAX));
+            let id = id.clone();
+            let producer = (producer, i16::MAX);
             self.restore(Transaction { id, producer, number: 1, ..Transaction::default() }, now);
         }
         // The proxy deletes batches after this reply, so a confirmed write must show that this is the coordinator.
@@ -241,7 +243,8 @@ impl Transactions {
     /// Changes or creates an entry, and keeps the indexes current.
     fn update<T>(&mut self, id: &str, change: impl FnOnce(&mut Entry) -> T) -> T {
         let mut entry = self.remove(id).unwrap_or_default();
-        let (before, result) = (entry.stored.loss.clone(), change(&mut entry));
+        let before = entry.stored.loss.clone();
+        let result = change(&mut entry);
         if entry.stored.loss != before {
             self.unreported.extend(entry.stored.loss.clone().map(|it| (id.to_owned(), it)));
         }

@@ -118,7 +118,9 @@ fn announce_after(
     out: &mut Outbox,
     work: impl Future<Output = Outcome> + Send + 'static,
 ) {
-    let (broker, counts, flushes) = (context.broker.clone(), context.needs_copies, context.flushes);
+    let broker = context.broker.clone();
+    let counts = context.needs_copies;
+    let flushes = context.flushes;
     later(context, out, async move {
         let reply = work.await?;
         if let Some(committed) = committed(&broker, broker.store.appended_position(), flushes) {
@@ -170,15 +172,23 @@ pub(crate) fn on_thread(
     context: &Context<'_>,
     handler: impl FnOnce(&Context<'_>) -> Outcome + Send + 'static,
 ) -> impl Future<Output = Outcome> + Send + 'static {
-    let (broker, peer, to) = (context.broker.clone(), context.peer.clone(), context.to);
-    let (request, threads) = (context.request.clone().into_owned(), context.threads.clone());
-    let (principal, needs) = (context.principal.cloned(), context.needs);
-    let (needs_copies, flushes) = (context.needs_copies, context.flushes);
+    let broker = context.broker.clone();
+    let peer = context.peer.clone();
+    let to = context.to;
+    let request = context.request.clone().into_owned();
+    let threads = context.threads.clone();
+    let principal = context.principal.cloned();
+    let needs = context.needs;
+    let needs_copies = context.needs_copies;
+    let flushes = context.flushes;
     async move {
         let _permit = threads.acquire().await.expect("it is never closed");
         let shared = threads.clone();
         let work = spawn_blocking(move || {
-            let (broker, peer, request, threads) = (&broker, &peer, &request, &shared);
+            let broker = &broker;
+            let peer = &peer;
+            let request = &request;
+            let threads = &shared;
             let principal = principal.as_ref();
             let context = Context {
                 broker,
@@ -203,7 +213,9 @@ pub fn blocking_durably(
     out: &mut Outbox,
     handler: impl FnOnce(&Context<'_>) -> Outcome + Send + 'static,
 ) {
-    let (broker, counts, flushes) = (context.broker.clone(), context.needs_copies, context.flushes);
+    let broker = context.broker.clone();
+    let counts = context.needs_copies;
+    let flushes = context.flushes;
     let before = broker.store.appended_position();
     let work = on_thread(context, handler);
     later(context, out, async move {

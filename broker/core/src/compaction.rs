@@ -36,7 +36,8 @@ pub async fn run(broker: Arc<Broker>) {
             _ = period.tick() => {}
             () = broker.shutdown.cancelled() => return,
         }
-        let (store, hold) = (&broker.store, &broker.state.compaction.hold);
+        let store = &broker.store;
+        let hold = &broker.state.compaction.hold;
         let generation = broker.state.topics.generation();
         if generation == known && !store.is_wanted(hold) {
             continue;
@@ -53,7 +54,8 @@ pub async fn run(broker: Arc<Broker>) {
 
 /// Reads the keys that are not known yet, and makes room for the log.
 pub fn step(broker: &Broker) -> Result<(), Refusal> {
-    let (store, compaction) = (&broker.store, &broker.state.compaction);
+    let store = &broker.store;
+    let compaction = &broker.state.compaction;
     // Before the topics are looked at: what is written to a new one lies behind this.
     let end = store.appended_position();
     let mut queues = Vec::new();
@@ -90,7 +92,8 @@ pub(crate) fn keep(
     queue: QueueRef,
     to: u64,
 ) -> Result<(), Refusal> {
-    let (store, compaction) = (&broker.store, &broker.state.compaction);
+    let store = &broker.store;
+    let compaction = &broker.state.compaction;
     let keys = compaction.keys(queue);
     catch_up(store, queue, &keys, || true).map_err(unreadable)?;
     let kept: Vec<_> = keys.lock().kept(0).filter(|(_, location)| location.position < to).collect();

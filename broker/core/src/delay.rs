@@ -71,7 +71,8 @@ pub struct Pending {
 impl Timers {
     pub fn open(store: &Store, config: &Config, progress: &Progress) -> io::Result<Self> {
         let queue = store.queue(name::TIMER_TOPIC, 0).map_err(io::Error::other)?;
-        let (min, max) = (store.min_offset(queue), store.max_offset(queue));
+        let min = store.min_offset(queue);
+        let max = store.max_offset(queue);
         let (files, mut manifest) = Files::open(&config.store_root.join("ferromq/timers"))?;
         let end = manifest.runs.iter().map(|run| run.end).max().unwrap_or(0);
         if manifest.followed > max || end > store.appended_position() {
@@ -195,7 +196,9 @@ fn first_released(store: &Store) -> io::Result<Option<u64>> {
 /// Builds the index entry for a record of the timer queue. Returns `None` if the record has no due
 /// time.
 pub fn entry(record: &Record<'_>, position: u64, size: u32) -> Option<Entry> {
-    let (mut due_ms, mut topic, mut is_recall) = (None, "", false);
+    let mut due_ms = None;
+    let mut topic = "";
+    let mut is_recall = false;
     for (name, value) in properties::pairs(record.properties) {
         let text = || std::str::from_utf8(value).unwrap_or_default();
         match name {

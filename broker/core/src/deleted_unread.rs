@@ -28,7 +28,9 @@ const REST_FACTOR: u32 = 50;
 
 /// Scans after each deletion, until the role of this master ends.
 pub async fn run(broker: Arc<Broker>) {
-    let (mut seen, mut scanned, mut rest) = (None, clock::instant(), PERIOD);
+    let mut seen = None;
+    let mut scanned = clock::instant();
+    let mut rest = PERIOD;
     loop {
         if broker.shutdown.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
             return;
@@ -67,7 +69,8 @@ fn scan(broker: &Broker) {
     for subscription in broker.state.pops.all() {
         for pop_queue in subscription.pop_queues().iter().filter(|it| it.kind == Kind::Topic) {
             let Some(min) = mins.get(&pop_queue.queue) else { continue };
-            let (group, ledger) = (&subscription.group, pop_queue.ledger.lock());
+            let group = &subscription.group;
+            let ledger = pop_queue.ledger.lock();
             add(group, &subscription.topic, unacked(broker, group, pop_queue.queue, &ledger, *min));
         }
     }
@@ -193,7 +196,8 @@ mod tests {
 
     fn commit(broker: &Broker, group: &str, offset: i64) {
         let config = SubscriptionGroupConfig { group_name: group.to_owned(), ..Default::default() };
-        let (group, topic) = (group.to_owned(), "t".to_owned());
+        let group = group.to_owned();
+        let topic = "t".to_owned();
         let offset = Event::Offset { group, topic, queue_id: 0, offset };
         broker.record(&[Event::Group(config), offset]).unwrap();
     }

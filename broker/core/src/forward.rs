@@ -53,7 +53,8 @@ pub fn to_master(
     if is_forwarded(request) {
         return out.now.refuse(to, &for_master(BOTH_SLAVES));
     }
-    let (broker, request) = (broker.clone(), request.clone().into_owned());
+    let broker = broker.clone();
+    let request = request.clone().into_owned();
     let unserved = carry_over.unserved.clone();
     out.later(async move {
         let in_flight = broker.forwarding.begin();

@@ -125,7 +125,8 @@ impl<'g> Rules<'g> {
         if self.parent() == Some(topic) {
             return Ok(());
         }
-        let (group, is) = (&self.0.group_name, self.parent().unwrap_or("nothing"));
+        let group = &self.0.group_name;
+        let is = self.parent().unwrap_or("nothing");
         Err(invalid(format_args!(
             "subscription bind topic not match, {group}: its lite.bind.topic is {is}, not {topic}"
         )))

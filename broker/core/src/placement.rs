@@ -179,7 +179,8 @@ async fn claims_at(broker: &Broker, nameserver: &str) -> Result<Claims, Failed> 
 
 /// The claims of these nameservers together, or the last known ones if none answers, and the nameservers that answered.
 async fn read_claims(broker: &Broker, nameservers: Vec<String>) -> (Claims, Vec<String>) {
-    let (mut all, mut responsive) = (None::<Claims>, Vec::new());
+    let mut all = None::<Claims>;
+    let mut responsive = Vec::new();
     for nameserver in nameservers {
         if let Ok(claims) = claims_at(broker, &nameserver).await {
             all.get_or_insert_default().0.extend(claims.0);
@@ -195,7 +196,8 @@ async fn read_claims(broker: &Broker, nameservers: Vec<String>) -> (Claims, Vec<
 
 async fn claim(broker: &Broker, nameserver: &str, topic: &str) -> Result<(), Failed> {
     let config = broker.config.load_full();
-    let (namespace, key) = (NAMESPACE.to_owned(), claims::key(topic, &config.name));
+    let namespace = NAMESPACE.to_owned();
+    let key = claims::key(topic, &config.name);
     let request = PutKvConfig { namespace, key, value: config.cluster.clone() };
     broker.pool.ask(nameserver, &request, Vec::new(), WRITE_TIMEOUT).await.map(drop)
 }

@@ -170,8 +170,11 @@ impl connection::Session for Session {
 
 impl Session {
     fn admit(&self, request: &Command<'_>, row: &Request) -> Result<Option<Principal>, Refusal> {
-        let (broker, peer) = (&self.broker, &self.peer);
-        let (config, users, source) = (broker.config.load(), &broker.state.users, peer.remote.ip());
+        let broker = &self.broker;
+        let peer = &self.peer;
+        let config = broker.config.load();
+        let users = &broker.state.users;
+        let source = peer.remote.ip();
         if self.guard.serves_unsigned(&config, users, request, row) {
             broker.unsigned.served_remoting(source, request);
             return Ok(None);
@@ -423,7 +426,8 @@ impl Session {
             self.carry_over.note(row.code, request);
         }
         let Self { broker, peer, threads, .. } = self;
-        let (needs, needs_copies) = (row.needs, row.needs_copies);
+        let needs = row.needs;
+        let needs_copies = row.needs_copies;
         let flushes = row.flushes(request);
         let context =
             Context { broker, peer, request, to, needs, needs_copies, flushes, principal, threads };

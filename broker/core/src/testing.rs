@@ -42,8 +42,10 @@ pub(crate) fn open(root: &Path, load: Load) -> Arc<Broker> {
     let given = given.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let config = Config::new(given).unwrap();
     let settings = store::Config { maintenance: false, ..config.store_settings() };
-    let (store, shutdown) = (Store::open(settings).unwrap(), Shutdown::new());
-    let (pool, host) = (Pool::new(shutdown.clone()), ([127, 0, 0, 1], 10911).into());
+    let store = Store::open(settings).unwrap();
+    let shutdown = Shutdown::new();
+    let pool = Pool::new(shutdown.clone());
+    let host = ([127, 0, 0, 1], 10911).into();
     load(config, store, pool, host, shutdown, None).unwrap()
 }
 

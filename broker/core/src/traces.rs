@@ -39,7 +39,8 @@ pub fn sent(broker: &Broker, start_ns: Option<u64>, batch: &Batch) -> Option<Ste
 /// Records the delivery of `records` to a group.
 pub fn received(group: &str, records: &[Bytes]) {
     if let Some(start_ns) = begin() {
-        let (group, records) = (Some(group.to_owned()), records.to_vec());
+        let group = Some(group.to_owned());
+        let records = records.to_vec();
         Steps { operation: Operation::Receive, group, records, start_ns }.finish();
     }
 }

@@ -241,8 +241,9 @@ impl Task {
                 command.fields = command.fields.with(REPORTED_IN, epoch.to_string());
             }
             let command = self.links.marked(command);
-            let (pool, address, answers) =
-                (self.links.pool.clone(), address.clone(), answers.clone());
+            let pool = self.links.pool.clone();
+            let address = address.clone();
+            let answers = answers.clone();
             tokio::spawn(async move {
                 let reply = pool.call(&address, command, ANSWER).await.ok()?;
                 answers.send((address, of_the_leader(reply)?)).ok()
@@ -268,7 +269,8 @@ impl Task {
             }
         };
         *self.heard.lock() = Some(now);
-        let (epoch, in_sync_epoch) = (known.master_epoch.unwrap_or(0), known.sync_state_set_epoch);
+        let epoch = known.master_epoch.unwrap_or(0);
+        let in_sync_epoch = known.sync_state_set_epoch;
         let is_new = epoch > self.epoch || in_sync_epoch.unwrap_or(0) > self.in_sync_epoch;
         if known.master_broker_id.is_none()
             && let Err(error) = self.links.elect(self.id, ANSWER).await
@@ -361,7 +363,8 @@ impl Task {
             }
             return;
         }
-        let (replica, epoch) = (self.replica.clone(), group.master_epoch);
+        let replica = self.replica.clone();
+        let epoch = group.master_epoch;
         let leads = master == self.id;
         info!(epoch, master, address, leads, "the group has a new master");
         if std::mem::take(&mut self.is_ahead)

@@ -16,7 +16,8 @@ const ENTRIES_MAX: usize = 256;
 pub(crate) fn collect(store: &Store) -> Result<Evidence, CopyError> {
     // Another master may have acknowledged the records that still wait for a confirmation.
     store.confirm_always();
-    let (mut last_record, mut last_message) = (None, None);
+    let mut last_record = None;
+    let mut last_message = None;
     for topic in store.topics() {
         let is_state = topic.strip_prefix(OWN_PREFIX).is_some_and(|it| STATE_TOPICS.contains(&it));
         for (_, queue) in store.queues_of(&topic) {

@@ -120,10 +120,13 @@ async fn of_ours(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<WantsEvidence, Ended> {
     let epochs = Epochs::read(store.root())?;
-    let (min, end) = (store.min_position(), store.appended_position());
+    let min = store.min_position();
+    let end = store.appended_position();
     let master_epoch = target.master_epoch.unwrap_or(0);
-    let (group, proves) = (target.group.clone(), target.credentials.is_some());
-    let (id, address) = (target.id, target.own_address.clone());
+    let group = target.group.clone();
+    let proves = target.credentials.is_some();
+    let id = target.id;
+    let address = target.own_address.clone();
     let hello = Hello { group, id, master_epoch, min, end, epochs, proves, address, offer };
     let mut input = BytesMut::new();
     let answer = introduce(target, &Frame::Hello(hello.clone()), &mut stream, &mut input).await?;
@@ -402,8 +405,9 @@ impl<T: FnMut(News)> Copy<'_, T> {
             debug!(epochs = ?known.all(), "the replicated log has entered a new master epoch");
             let ack = self.ack(self.store.durable_position());
             let pending = PendingWrite::default();
-            let (is_cancelled, store, epochs) =
-                (pending.0.clone(), self.store.clone(), known.clone());
+            let is_cancelled = pending.0.clone();
+            let store = self.store.clone();
+            let epochs = known.clone();
             let write = move || {
                 let is_cancelled = is_cancelled.lock();
                 if *is_cancelled { Ok(()) } else { epochs.write(store.root()) }

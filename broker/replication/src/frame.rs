@@ -249,7 +249,8 @@ impl Frame {
         Ok(match kind {
             1 => Self::Hello(hello(input)?),
             2 => {
-                let (kind, position) = (input.try_get_u8().map_err(short)?, next(input)?);
+                let kind = input.try_get_u8().map_err(short)?;
+                let position = next(input)?;
                 let start = match kind {
                     0 => Start::GoOn,
                     1 => Start::Cut(position),
@@ -275,7 +276,8 @@ impl Frame {
                 Self::QueueEnds((0..count).map(end).collect::<Result<_, _>>()?)
             }
             5 => {
-                let (confirmed, held_from) = (next(input)?, next(input)?);
+                let confirmed = next(input)?;
+                let held_from = next(input)?;
                 let position = next(input)?;
                 let file = LogFile { base: next(input)?, bytes: next(input)? };
                 let crc = input.try_get_u32().map_err(short)?;
@@ -378,8 +380,8 @@ fn offer(input: &mut Bytes) -> Result<Offer, FrameError> {
 fn mark(input: &mut Bytes) -> Result<Option<Mark>, FrameError> {
     let short = |_| FrameError::Short;
     let position = input.try_get_u64().map_err(short)?;
-    let (size, checksum) =
-        (input.try_get_u32().map_err(short)?, input.try_get_u32().map_err(short)?);
+    let size = input.try_get_u32().map_err(short)?;
+    let checksum = input.try_get_u32().map_err(short)?;
     Ok((size > 0).then_some(Mark { position, size, checksum }))
 }
 
@@ -490,7 +492,8 @@ mod tests {
             wire.extend_from_slice(&tail);
         }
         for piece in [1, 7, 1000] {
-            let (mut input, mut found) = (BytesMut::new(), Vec::new());
+            let mut input = BytesMut::new();
+            let mut found = Vec::new();
             for bytes in wire.chunks(piece) {
                 input.extend_from_slice(bytes);
                 while let Some(frame) = Frame::decode(&mut input).unwrap() {

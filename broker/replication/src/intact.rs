@@ -29,7 +29,8 @@ enum Reason {
 pub fn holds(root: &Path, end: u64) -> bool {
     let check = || {
         let path = root.join(FILE);
-        let (text, metadata) = (fs::read_to_string(&path).ok()?, fs::metadata(&path).ok()?);
+        let text = fs::read_to_string(&path).ok()?;
+        let metadata = fs::metadata(&path).ok()?;
         let (reason, position) = text.strip_suffix(&identity(&metadata))?.split_once(' ')?;
         let position: u64 = position.parse().ok()?;
         Some(reason == "Closed" && end == position || reason == "Flushed" && end >= position)
@@ -64,7 +65,8 @@ pub(crate) fn revoke(root: &Path) -> io::Result<()> {
 
 /// Writes the file, and returns the function that makes it durable. A failure only makes the next start wait.
 fn write(root: &Path, reason: Reason, end: u64) -> Option<impl FnOnce() + Send + use<>> {
-    let (path, folder) = (root.join(FILE), root.join(FOLDER));
+    let path = root.join(FILE);
+    let folder = root.join(FOLDER);
     let create = || -> io::Result<File> {
         let _ = fs::remove_file(&path);
         let mut file = File::create_new(&path)?;
@@ -93,8 +95,10 @@ mod tests {
 
     #[test]
     fn the_file_holds_only_for_its_own_log_and_not_in_a_copy() {
-        let (own, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (own, copy) = (own.path(), copy.path());
+        let own = tempfile::tempdir().unwrap();
+        let copy = tempfile::tempdir().unwrap();
+        let own = own.path();
+        let copy = copy.path();
         for root in [own, copy] {
             fs::create_dir(root.join(FOLDER)).unwrap();
         }

@@ -538,7 +538,8 @@ impl Leader {
                             warn!(%remote, limit = FOLLOWERS_MAX, "too many connections on the replication port");
                         }
                         Ok((stream, remote)) => {
-                            let (leader, tls) = (self.clone(), tls.clone());
+                            let leader = self.clone();
+                            let tls = tls.clone();
                             followers.spawn(async move { leader.serve_one(stream, remote, &tls).await });
                         }
                         Err(error) => {
@@ -729,7 +730,8 @@ impl Leader {
         // The follower may have disconnected because of a checksum from before a repair of the log.
         self.checksums.clear();
         let mut held_from = |sent: u64| {
-            let (held, end) = (self.store.held_from(), self.store.appended_position());
+            let held = self.store.held_from();
+            let end = self.store.appended_position();
             hold.follow(held, end, sent.min(self.confirmed()))
         };
         loop {
@@ -749,7 +751,8 @@ impl Leader {
                     return Err(LeaderError::Closed);
                 },
                 () = tokio::time::sleep(BEAT) => {
-                    let (confirmed, held_from) = (self.confirmed(), held_from(from));
+                    let confirmed = self.confirmed();
+                    let held_from = held_from(from);
                     send(writer, &Frame::Beat { confirmed, held_from, end: from }).await?;
                 }
             }

@@ -194,7 +194,8 @@ impl Replica {
         let store = now.store.upgrade();
         let mut is_current = false;
         if let Some(store) = store {
-            let (end, mut has_run_alone) = (store.appended_position(), false);
+            let end = store.appended_position();
+            let mut has_run_alone = false;
             // After a failed read, the last position that was read remains, and no election takes it as final.
             match Epochs::read(store.root()) {
                 Ok(epochs) => {

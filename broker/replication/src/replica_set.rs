@@ -212,7 +212,8 @@ impl ReplicaSet {
 
     /// A follower says what it has. Returns whether more is safe; nothing for what it cannot have.
     pub fn acked(&mut self, id: i64, progress: Progress, now_ms: u64) -> Option<bool> {
-        let (own, has) = (self.own, self.counted(progress));
+        let own = self.own;
+        let has = self.counted(progress);
         if progress.received > own.received || progress.synced > progress.received {
             return None;
         }
@@ -333,7 +334,8 @@ impl ReplicaSet {
     pub fn lacks(&self) -> Option<(usize, usize)> {
         match self.rule {
             Rule::InSync { min } => {
-                let (members, min) = (self.in_sync.members.len(), min.unwrap_or(self.min));
+                let members = self.in_sync.members.len();
+                let min = min.unwrap_or(self.min);
                 (members < min).then_some((members, min))
             }
             Rule::Available { min, gap_max, .. } => {
@@ -370,9 +372,11 @@ impl ReplicaSet {
 
     /// The members that stay and the followers that may join, with this master.
     fn wanted(&self, now_ms: u64) -> BTreeSet<i64> {
-        let (members, promised) = (&self.in_sync.members, self.safe.max(self.begun_at));
+        let members = &self.in_sync.members;
+        let promised = self.safe.max(self.begun_at);
         let mut wanted = BTreeSet::from([self.me]);
-        let (mut slow, mut refused) = (Vec::new(), Vec::new());
+        let mut slow = Vec::new();
+        let mut refused = Vec::new();
         for (id, follower) in self.followers.range(0..) {
             let max = match follower {
                 Follower { connected: true, .. } => self.limits.behind_max_ms,

@@ -41,7 +41,8 @@ impl StockLog {
     /// Why the log of this store cannot be continued with the master's.
     pub(crate) fn mismatch(&self, store: &Store) -> Option<String> {
         let Self { min, max, file_bytes, .. } = *self;
-        let (end, last) = (store.appended_position(), store.last_file());
+        let end = store.appended_position();
+        let last = store.last_file();
         let reason = if store.min_position() == end {
             return None;
         } else if last.bytes != file_bytes {
@@ -73,7 +74,8 @@ pub(crate) async fn serve_slave(
     let give = async {
         let mut from = from;
         loop {
-            let (for_read, at) = (store.clone(), from);
+            let for_read = store.clone();
+            let at = from;
             let read = spawn_blocking(move || for_read.log_bytes(at, PIECE_BYTES));
             let bytes = read.await.map_err(std::io::Error::other)??;
             if bytes.is_empty() {
@@ -118,8 +120,8 @@ pub(crate) async fn follow(
     if let Err(error) = master.has_state.wait_for(|has_state| *has_state).await {
         return error.into();
     }
-    let (is_empty, end) =
-        (store.min_position() == store.appended_position(), store.appended_position());
+    let is_empty = store.min_position() == store.appended_position();
+    let end = store.appended_position();
     let from = if is_empty { master.min } else { end };
     let mut pieces = Pieces::new(from, master.file_bytes);
     let asked = if from == 0 {
@@ -269,7 +271,8 @@ impl Pieces {
                 }
             };
             if length > 0 {
-                let (position, bytes) = (self.at, self.log.split_to(length).freeze());
+                let position = self.at;
+                let bytes = self.log.split_to(length).freeze();
                 self.at += length as u64;
                 return Ok(Some(LogRange { position, file, bytes }));
             }
@@ -277,7 +280,8 @@ impl Pieces {
                 RecordError::Truncated { .. } => return Ok(None),
                 RecordError::Blank { size } if u64::from(size) == left => self.skip = left,
                 RecordError::Blank { size } => {
-                    let (end, bytes) = (self.at + u64::from(size), self.file_bytes);
+                    let end = self.at + u64::from(size);
+                    let bytes = self.file_bytes;
                     return Err(Ended::Refused(format!(
                         "one of the master's log files ends at {end}, which is inconsistent with the master's file \
                          size of {bytes} bytes (mappedFileSizeCommitLog)"
@@ -324,7 +328,8 @@ mod tests {
             maintenance: false,
             ..Config::new(dir.path().join(name), Clock::new(|| 0, || 0))
         };
-        let (master, copy) = (Store::open(config("a")).unwrap(), Store::open(config("b")).unwrap());
+        let master = Store::open(config("a")).unwrap();
+        let copy = Store::open(config("b")).unwrap();
         let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
         for size in 0..600 {
             let body = vec![7; size * 3 % 1000];
@@ -335,7 +340,8 @@ mod tests {
         }
         copy.follow();
         let mut pieces = Pieces::new(0, 64 * 1024);
-        let (mut at, mut size) = (0, 1);
+        let mut at = 0;
+        let mut size = 1;
         loop {
             let bytes: Bytes = master.log_bytes(at, size).unwrap();
             if bytes.is_empty() {

@@ -116,7 +116,8 @@ async fn follow_until(store: &Arc<Store>, master: &Master, target: &Target, end:
 #[tokio::test]
 async fn a_follower_has_what_was_called_safe_and_becomes_master() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+    let a = open(&dir.path().join("a"));
+    let b = open(&dir.path().join("b"));
     put(&a, 2000, "before anybody followed");
     let master = Master::start(&a, 1, Rule::Copies(2), None).await;
     let target = master.target(2, None);
@@ -151,7 +152,8 @@ async fn a_follower_has_what_was_called_safe_and_becomes_master() {
 #[tokio::test]
 async fn with_a_controller_only_followers_of_the_same_epoch_are_taken() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+    let a = open(&dir.path().join("a"));
+    let b = open(&dir.path().join("b"));
     let master = Master::start(&a, 1, Rule::InSync { min: Some(2) }, Some(7)).await;
     let hold = b.hold(0);
     for (target, why) in [
@@ -175,12 +177,14 @@ async fn with_a_controller_only_followers_of_the_same_epoch_are_taken() {
 async fn a_master_that_began_with_an_empty_disk_does_not_empty_its_follower() {
     for epoch in [None, Some(1), Some(7)] {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+        let a = open(&dir.path().join("a"));
+        let b = open(&dir.path().join("b"));
         put(&b, 100, "the only copy");
         Epochs::new([store::Epoch { number: 1, start: 0 }]).write(b.root()).unwrap();
         let master = Master::start(&a, 1, Rule::Copies(2), epoch).await;
         put(&a, 1, "new");
-        let (target, hold) = (master.target(2, epoch), b.hold(0));
+        let target = master.target(2, epoch);
+        let hold = b.hold(0);
         let ended = within(follow(&b, &target, &hold, |_| (), &Shutdown::new())).await;
         assert!(matches!(ended, Ended::Refused(_)), "{epoch:?}: {ended:?}");
         if epoch == Some(1) {
@@ -195,7 +199,8 @@ async fn a_master_that_began_with_an_empty_disk_does_not_empty_its_follower() {
 #[tokio::test]
 async fn replicas_understand_each_other_while_credentials_are_handed_out() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+    let a = open(&dir.path().join("a"));
+    let b = open(&dir.path().join("b"));
     let master = Master::start(&a, 1, Rule::Copies(2), None).await;
     let ours = || Credentials::new("cluster", "ours");
     let states = [None, Some((ours(), false)), Some((ours(), true))];
@@ -247,7 +252,8 @@ async fn strangers_on_the_port_change_nothing() {
 #[tokio::test]
 async fn a_follower_speaks_the_protocol_of_stock_brokers_too() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+    let a = open(&dir.path().join("a"));
+    let b = open(&dir.path().join("b"));
     let end = put(&a, 3000, "some of which are in another file");
     // Our own master serves stock slaves; what it does with a probe is put aside here.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -267,7 +273,8 @@ async fn a_follower_speaks_the_protocol_of_stock_brokers_too() {
         replication::StockLog { min: 0, max: u64::MAX, file_bytes: a.file_bytes(), has_state };
     let target = Target { address, stock_from: Some(log), ..master.target(2, None) };
     let mut told = Vec::new();
-    let (stop, hold) = (Shutdown::new(), b.hold(0));
+    let stop = Shutdown::new();
+    let hold = b.hold(0);
     let tell = |news| {
         assert!(told.len() >= 2 || hold.position() == 0, "silence has released the hold");
         told.push(news);
@@ -288,7 +295,8 @@ async fn a_follower_speaks_the_protocol_of_stock_brokers_too() {
 /// Appends a group of `count` messages, and returns its end.
 fn put_group(store: &Store, count: usize, body: &[u8]) -> u64 {
     let message = NewMessage::plain(SocketAddr::from(([127, 0, 0, 1], 1)), 0, body);
-    let (mut batch, queue) = (Batch::with_limit(usize::MAX), store.queue("t", 0).unwrap());
+    let mut batch = Batch::with_limit(usize::MAX);
+    let queue = store.queue("t", 0).unwrap();
     for _ in 0..count {
         store.push(&mut batch, queue, &message).unwrap();
     }
@@ -304,8 +312,8 @@ async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: 
     let relay = async {
         let (mut follower, _) = listener.accept().await.unwrap();
         let mut upstream = TcpStream::connect(&master.address).await.unwrap();
-        let ((mut from_follower, mut to_follower), (from_master, mut to_master)) =
-            (follower.split(), upstream.split());
+        let (mut from_follower, mut to_follower) = follower.split();
+        let (from_master, mut to_master) = upstream.split();
         let mut from_master = tokio::io::AsyncReadExt::take(from_master, limit);
         tokio::select! {
             _ = tokio::io::copy(&mut from_master, &mut to_follower) => {}
@@ -313,8 +321,9 @@ async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: 
             () = store.appended_beyond(end - 1) => {}
         }
     };
-    let (target, hold, stop) =
-        (Target { address, ..master.target(2, None) }, store.hold(0), Shutdown::new());
+    let target = Target { address, ..master.target(2, None) };
+    let hold = store.hold(0);
+    let stop = Shutdown::new();
     let mut held = 0;
     let note_hold = |news| {
         if matches!(news, News::Heard) {
@@ -331,9 +340,11 @@ async fn follow_until_cut(store: &Arc<Store>, master: &Master, limit: u64, end: 
 async fn a_follower_holds_the_originals_until_it_has_their_copies() {
     for (limit, has_copies) in [(400_000, false), (1_500_000, true)] {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+        let a = open(&dir.path().join("a"));
+        let b = open(&dir.path().join("b"));
         let master = Master::start(&a, 1, Rule::Copies(2), None).await;
-        let (hold, originals_end) = (a.hold(0), put(&a, 1, "original"));
+        let hold = a.hold(0);
+        let originals_end = put(&a, 1, "original");
         let copy = async {
             master.leader.until_safe(originals_end).await.unwrap();
             let end = put(&a, 100, &"copy".repeat(2500));
@@ -355,7 +366,8 @@ async fn a_follower_holds_the_originals_until_it_has_their_copies() {
 #[tokio::test]
 async fn a_group_that_is_cut_at_any_byte_on_its_way_to_a_follower_is_absent() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+    let a = open(&dir.path().join("a"));
+    let b = open(&dir.path().join("b"));
     let master = Master::start(&a, 1, Rule::Copies(2), None).await;
     let start = put(&a, 1, "before");
     follow_until(&b, &master, &master.target(2, None), start).await;
@@ -390,7 +402,8 @@ async fn a_group_that_needs_several_frames_is_appended_only_after_the_last() {
 /// A master and a follower with four log files each, of which the follower's retention waits to delete three. Also
 /// returns the master's hold and the follower's.
 async fn short_of_space(dir: &Path, epoch: Option<i32>) -> ([Arc<Store>; 2], Master, [Hold; 2]) {
-    let (a, b) = (open(&dir.join("a")), open(&dir.join("b")));
+    let a = open(&dir.join("a"));
+    let b = open(&dir.join("b"));
     let holds = [a.hold(0), b.hold(0)];
     let rule = if epoch.is_some() { Rule::InSync { min: Some(1) } } else { Rule::Copies(2) };
     let master = Master::start(&a, 1, rule, epoch).await;
@@ -418,7 +431,8 @@ async fn a_follower_asks_its_master_to_release_the_files_that_it_has_to_delete()
     for epoch in [None, Some(7)] {
         let dir = tempfile::tempdir().unwrap();
         let ([a, b], master, [masters, hold]) = short_of_space(dir.path(), epoch).await;
-        let (target, stop) = (master.target(2, epoch), Shutdown::new());
+        let target = master.target(2, epoch);
+        let stop = Shutdown::new();
 
         let holder = async {
             until(|| a.is_wanted(&masters)).await;
@@ -467,7 +481,8 @@ async fn a_frame_that_takes_longer_than_the_timeout_arrives_over_one_connection(
 
     let check = async |rule, epoch| {
         let dir = tempfile::tempdir().unwrap();
-        let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
+        let a = open(&dir.path().join("a"));
+        let b = open(&dir.path().join("b"));
         let master = Master::start(&a, 1, rule, epoch).await;
         let end = put(&a, 1, &"x".repeat(200_000));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

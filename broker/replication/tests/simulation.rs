@@ -83,7 +83,8 @@ impl World {
         let in_sync =
             InSync { members: nodes.keys().copied().collect(), epoch: 0, replicas: nodes.len() };
         let random = StdRng::seed_from_u64(seed);
-        let (cut, acknowledged) = (BTreeSet::new(), Vec::new());
+        let cut = BTreeSet::new();
+        let acknowledged = Vec::new();
         let mut world = Self {
             random,
             defect,
@@ -110,7 +111,8 @@ impl World {
 
     fn step(&mut self) {
         self.now_ms += self.random.random_range(0..300);
-        let (a, b) = (self.any(), self.any());
+        let a = self.any();
+        let b = self.any();
         match self.random.random_range(0..1000) {
             0..300 => self.write(a),
             300..450 => self.flush(a),
@@ -129,7 +131,9 @@ impl World {
     /// The master takes messages, and answers those that are safe.
     fn write(&mut self, id: i64) {
         let node = self.nodes.get_mut(&id).unwrap();
-        let (end, synced, up) = (end(node), node.synced, node.up);
+        let end = end(node);
+        let synced = node.synced;
+        let up = node.up;
         let Role::Master { epoch, set, sent } = &mut node.role else { return };
         if !up {
             return;
@@ -166,7 +170,8 @@ impl World {
             return;
         }
         let count = self.random.random_range(1..5);
-        let (log, epochs) = (self.nodes[&master].log.clone(), self.nodes[&master].epochs.clone());
+        let log = self.nodes[&master].log.clone();
+        let epochs = self.nodes[&master].epochs.clone();
         let node = self.nodes.get_mut(&follower).unwrap();
         let from = node.log.len();
         node.log.extend(log.iter().skip(from).take(count));
@@ -191,9 +196,11 @@ impl World {
 
     /// The master asks for another in-sync set; question and answer may be lost.
     fn change_set(&mut self, id: i64) {
-        let (now_ms, defect) = (self.now_ms, self.defect);
-        let (asked, arrives, answered): (bool, bool, bool) =
-            (self.random.random(), self.random.random(), self.random.random());
+        let now_ms = self.now_ms;
+        let defect = self.defect;
+        let asked: bool = self.random.random();
+        let arrives: bool = self.random.random();
+        let answered: bool = self.random.random();
         let node = self.nodes.get_mut(&id).unwrap();
         let Role::Master { epoch, set, .. } = &mut node.role else { return };
         let Some(wanted) = set.ask(now_ms).filter(|_: &BTreeSet<i64>| node.up && asked) else {
@@ -305,7 +312,9 @@ impl World {
         self.master = chosen;
         self.in_sync.members = reached.into_iter().collect();
         self.in_sync.epoch += 1;
-        let (epoch, defect, now_ms) = (self.epoch, self.defect, self.now_ms);
+        let epoch = self.epoch;
+        let defect = self.defect;
+        let now_ms = self.now_ms;
         let node = self.nodes.get_mut(&chosen).unwrap();
         let start = end(node);
         let begun = Epoch { number: epoch, start };
@@ -328,7 +337,8 @@ impl World {
 
     /// Whoever the controller reaches learns whom to follow.
     fn tell(&mut self) {
-        let (epoch, master) = (self.epoch, self.master);
+        let epoch = self.epoch;
+        let master = self.master;
         let id = self.any();
         if !self.nodes[&id].up || id == master || self.random.random() {
             return;

@@ -143,8 +143,10 @@ pub fn all_producers(context: &Context<'_>) -> Outcome {
 pub fn list(context: &Context<'_>) -> Outcome {
     /// A reply ends after the connection that takes it beyond this size.
     const REPLY_BYTES: usize = 1 << 20;
-    let (clients, query) = (&context.broker.clients, context.body::<ClientQuery>()?);
-    let (mut list, mut bytes) = (ClientList::default(), 0);
+    let clients = &context.broker.clients;
+    let query = context.body::<ClientQuery>()?;
+    let mut list = ClientList::default();
+    let mut bytes = 0;
     for id in clients.connections().into_iter().filter(|id| Some(*id) > query.after) {
         for client in clients.on_connection(id) {
             bytes += json::write(&client, Dialect::Standard).len();
@@ -200,7 +202,8 @@ pub fn subscription(context: &Context<'_>) -> Outcome {
 /// Code 307, which the client answers.
 pub fn running_info(context: &Context<'_>) -> impl Future<Output = Outcome> + use<> {
     let prepared = context.header::<GetConsumerRunningInfo>().and_then(|request| {
-        let (group, client) = (request.consumer_group, request.client_id);
+        let group = request.consumer_group;
+        let client = request.client_id;
         let member = member(context.broker, &group, &client)?;
         let code = RequestCode::GetConsumerRunningInfo;
         let fields = context.request.fields.clone().into_owned();
@@ -216,12 +219,14 @@ pub fn running_info(context: &Context<'_>) -> impl Future<Output = Outcome> + us
 ///
 /// The message may have to be read from the disk first.
 pub fn consume_directly(context: &Context<'_>) -> impl Future<Output = Outcome> + use<> {
-    let (broker, permit) = (context.broker.clone(), Permit::of(context));
+    let broker = context.broker.clone();
+    let permit = Permit::of(context);
     let fields = context.request.fields.clone().into_owned();
     let request: Result<ConsumeMessageDirectly, _> = context.header();
     async move {
         let request = request?;
-        let (group, client) = (request.consumer_group, request.client_id.unwrap_or_default());
+        let group = request.consumer_group;
+        let client = request.client_id.unwrap_or_default();
         let member = member(&broker, &group, &client)?;
         let id = request.msg_id.unwrap_or_default();
         let (_, position) = id::decode_offset_id(&id).map_err(|error| {

@@ -159,7 +159,8 @@ pub fn forbid(context: &Context<'_>) -> Outcome {
         let before = broker.state.groups.forbidden(&group, &topic);
         let bits = if readable { before & !FORBIDDEN_READ } else { before | FORBIDDEN_READ };
         if bits != before {
-            let (group, topic) = (group.clone(), topic.clone());
+            let group = group.clone();
+            let topic = topic.clone();
             broker.record(&[Event::Forbidden { group, topic, bits }])?;
         }
     }

@@ -12,7 +12,8 @@ const NAMED_MAX: usize = 10;
 
 /// A warning if a topic that changed from `old` to `new` has unread messages in queues that consumers no longer read.
 pub(super) fn warning(broker: &Broker, old: &TopicConfig, new: &TopicConfig) -> Option<String> {
-    let (store, topic) = (&broker.store, &new.topic_name);
+    let store = &broker.store;
+    let topic = &new.topic_name;
     let mut hidden = Vec::new();
     let stops_reading = perm::may_read(old.perm) && !perm::may_read(new.perm);
     let remaining = if stops_reading { 0 } else { new.read_queue_nums };

@@ -44,7 +44,8 @@ pub fn topics(context: &Context<'_>) -> Outcome {
     let GetAllTopicConfig { topic_seq, data_version, max_topic_num } = context.header()?;
     let request = Numbered { first: topic_seq, size: max_topic_num, version: data_version };
     let topics = &context.broker.state.topics;
-    let (version, total_field) = (topics.version(), TopicConfigSerializeWrapper::TOTAL);
+    let version = topics.version();
+    let total_field = TopicConfigSerializeWrapper::TOTAL;
     let source = Source { names: &topics.names, total: topics.len(), version, total_field };
     list(context, &request, &source, |names| {
         let found = names.iter().filter_map(|name| topics.made(name));
@@ -63,7 +64,8 @@ pub fn groups(context: &Context<'_>) -> Outcome {
     let GetAllSubscriptionGroup { group_seq, data_version, max_group_num } = context.header()?;
     let request = Numbered { first: group_seq, size: max_group_num, version: data_version };
     let groups = &context.broker.state.groups;
-    let (version, total_field) = (groups.version(), SubscriptionGroupWrapper::TOTAL);
+    let version = groups.version();
+    let total_field = SubscriptionGroupWrapper::TOTAL;
     let source = Source { names: &groups.names, total: groups.len(), version, total_field };
     let wants_kafka_names = context.request.fields.get(KAFKA_NAME).is_some();
     let config_of = |stored: &SubscriptionGroupConfig| {
@@ -98,7 +100,8 @@ fn list<B: Serialize>(
     source: &Source<'_>,
     body_of: impl Fn(&[Arc<str>]) -> B,
 ) -> Outcome {
-    let (from, total) = (context.request.fields.get(paging::FROM), source.total);
+    let from = context.request.fields.get(paging::FROM);
+    let total = source.total;
     let mut head = done();
     head.fields.put(source.total_field, total.to_string().as_bytes());
     if from.is_none() && request.is_whole() {

@@ -88,7 +88,8 @@ pub fn parent_topic(context: &Context<'_>) -> Outcome {
 
 /// Code 200076.
 pub fn lite_topic(context: &Context<'_>, out: &mut Outbox) {
-    let (broker, threads) = (context.broker.clone(), context.threads.clone());
+    let broker = context.broker.clone();
+    let threads = context.threads.clone();
     let asked = context.header().and_then(|asked: GetLiteTopicInfo| {
         let parent_topic = asked.parent_topic.unwrap_or_default();
         parent(&broker, &parent_topic)?;

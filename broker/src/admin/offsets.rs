@@ -60,7 +60,8 @@ fn unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
 /// Code 208.
 pub fn stats(context: &Context<'_>) -> Outcome {
     let request: GetConsumeStats = context.header()?;
-    let (broker, group) = (context.broker, &request.consumer_group);
+    let broker = context.broker;
+    let group = &request.consumer_group;
     let listed = request.topic_list.unwrap_or_default();
     let listed: BTreeSet<String> =
         listed.split(';').filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
@@ -168,7 +169,9 @@ pub fn stats_of_all(context: &Context<'_>) -> Outcome {
     };
     let from = context.request.fields.get(paging::FROM);
     let first = from.and_then(|from| from.split_once('@')).unwrap_or_default();
-    let (limit, mut size, mut next) = (from.map_or(usize::MAX, |_| PAGE_QUEUES), 0, None);
+    let limit = from.map_or(usize::MAX, |_| PAGE_QUEUES);
+    let mut size = 0;
+    let mut next = None;
     for group in broker.state.groups.names.page(Start::Name(first.0), limit.saturating_add(1)) {
         if size >= limit {
             next.get_or_insert_with(|| format!("{group}@"));
@@ -221,7 +224,8 @@ pub fn time_span(context: &Context<'_>) -> Outcome {
         // Stock says −1 where there is no message.
         (span.min_time_stamp, span.max_time_stamp, span.consume_time_stamp) = (-1, -1, -1);
         if let Some(queue) = broker.store.find_queue(&topic, queue_id) {
-            let (min, max) = (broker.store.min_offset(queue), broker.store.max_offset(queue));
+            let min = broker.store.min_offset(queue);
+            let max = broker.store.max_offset(queue);
             let time = |offset: i64| {
                 if offset < min || offset >= max {
                     Ok(-1)
@@ -296,11 +300,13 @@ pub fn clone(context: &Context<'_>) -> Outcome {
 
 /// Puts a group where another one is in a topic, and nowhere else there.
 fn copy(broker: &Broker, from: &str, to: &str, topic: &str) -> Result<(), Refusal> {
-    let (known, offsets) = (broker.topic(topic)?, broker.state.offsets.of_topic(from, topic));
+    let known = broker.topic(topic)?;
+    let offsets = broker.state.offsets.of_topic(from, topic);
     let before = broker.state.offsets.of_topic(to, topic);
     let mut events = Vec::new();
     if !offsets.is_empty() && before.keys().any(|queue_id| !offsets.contains_key(queue_id)) {
-        let (group, topic) = (to.to_owned(), Some(topic.to_owned()));
+        let group = to.to_owned();
+        let topic = Some(topic.to_owned());
         events.push(Event::OffsetsRemoved { group, topic });
     }
     if let Some(subject) = subscribed::subject(to, topic) {
@@ -330,7 +336,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let broker = blank(dir.path());
         let offset = |group: &str, topic: &str, queue_id, offset| {
-            let (group, topic) = (group.to_owned(), topic.to_owned());
+            let group = group.to_owned();
+            let topic = topic.to_owned();
             Event::Offset { group, topic, queue_id, offset }
         };
         let events = [

@@ -21,7 +21,8 @@ pub fn delete_once(
 }
 
 fn unless_made(context: &Context<'_>, asked: Asked, change: impl FnOnce() -> Outcome) -> Outcome {
-    let (broker, forwarded) = (context.broker, is_forwarded(context.request));
+    let broker = context.broker;
+    let forwarded = is_forwarded(context.request);
     if broker.repeats.lock().is_one(&asked, forwarded, broker.running()) {
         return Ok(done());
     }

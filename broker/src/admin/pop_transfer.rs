@@ -23,7 +23,8 @@ const PAGE_MESSAGES: usize = IN_FLIGHT_MAX / 4;
 
 /// Code 300056.
 pub fn get(context: &Context<'_>) -> Outcome {
-    let (state, request) = (&context.broker.state, context.header::<GetPopState>()?);
+    let state = &context.broker.state;
+    let request = context.header::<GetPopState>()?;
     let GetPopState { consumer_group: group, topic, skip, known_version } = request;
     let skip = usize::try_from(skip).map_err(|_| invalid("`skip` must not be negative"))?;
     let queues = state.pops.find(&group, &topic).map(|it| it.pop_queues()).unwrap_or_default();
@@ -37,13 +38,15 @@ pub fn get(context: &Context<'_>) -> Outcome {
     if known_version == Some(version) {
         return body(&page);
     }
-    let (topic, mut messages) = (state.topics.get(&topic), 0);
+    let topic = state.topics.get(&topic);
+    let mut messages = 0;
     for pop_queue in queues.iter().skip(skip) {
         if messages >= PAGE_MESSAGES {
             page.has_more = true;
             break;
         }
-        let (queue_id, is_retry) = (pop_queue.queue_id, pop_queue.kind == Kind::Retry);
+        let queue_id = pop_queue.queue_id;
+        let is_retry = pop_queue.kind == Kind::Retry;
         let ledger = pop_queue.ledger.lock().clone();
         messages += ledger.in_flight();
         page.ledgers.push(PopLedger {
@@ -60,15 +63,19 @@ pub fn get(context: &Context<'_>) -> Outcome {
 
 /// Code 300057.
 pub fn merge(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.header::<MergePopState>()?);
-    let (state, other) = (&broker.state, context.body::<PopLedger>()?);
-    let (group, now_ms) = (&request.consumer_group, clock::now_ms());
+    let broker = context.broker;
+    let request = context.header::<MergePopState>()?;
+    let state = &broker.state;
+    let other = context.body::<PopLedger>()?;
+    let group = &request.consumer_group;
+    let now_ms = clock::now_ms();
     let (subscription, pop_queue) = open(broker, &request, &other)?;
     if request.redriven && !state.dead_letters.was_redriven(group) {
         broker.record(&[StateEvent::DeadLettersRedriven(group.clone())])?;
     }
     let mut ledger = pop_queue.ledger.lock();
-    let (mut own, mut changed) = (ledger.clone(), false);
+    let mut own = ledger.clone();
+    let mut changed = false;
     if other.is_retry {
         // The ledger of a retry queue follows the committed offset only at the next pop.
         let committed = state.offsets.committed(group, &name::retry_topic(group), other.queue_id);
@@ -93,7 +100,8 @@ pub fn merge(context: &Context<'_>) -> Outcome {
     drop(ledger);
     state.pops.journal.flush(&broker.store, now_ms).map_err(unwritten)?;
     subscription.wait_queues.wake(pop_queue.kind, pop_queue.queue_id);
-    let (committed, ahead) = (own.committed(), merge::ahead(&own, &other));
+    let committed = own.committed();
+    let ahead = merge::ahead(&own, &other);
     Ok(Command::reply(&MergePopStateReply { committed, ledger_version, changed, ahead }))
 }
 
@@ -103,7 +111,9 @@ fn open(
     request: &MergePopState,
     other: &PopLedger,
 ) -> Result<(Arc<PopSubscription>, Arc<PopQueue>), Refusal> {
-    let (state, group, queue_id) = (&broker.state, &request.consumer_group, other.queue_id);
+    let state = &broker.state;
+    let group = &request.consumer_group;
+    let queue_id = other.queue_id;
     name::check_group(group).map_err(invalid)?;
     if broker.known_group(group).is_none() {
         let remark = format!("the group `{group}` does not exist");
@@ -129,7 +139,8 @@ fn open(
     let from = state.offsets.committed(group, &topic.name, queue_id).unwrap_or(0).min(end);
     let is_gone =
         || state.topics.get(&topic.name).is_none_or(|it| !Arc::ptr_eq(&it.life, &topic.life));
-    let (subscription, key) = (state.pops.subscription(group, &request.topic), (kind, queue_id));
+    let subscription = state.pops.subscription(group, &request.topic);
+    let key = (kind, queue_id);
     let pop_queue =
         state.pops.pop_queue(&subscription, key, queue, clock::now_ms(), from, is_gone)?;
     Ok((subscription, pop_queue))

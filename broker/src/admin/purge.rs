@@ -15,8 +15,10 @@ use protocol::reply::{Refusal, ReplyCode};
 use tracing::info;
 
 pub fn purge(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.header::<PurgeTopic>()?);
-    let (ends, topic) = (context.body::<BTreeMap<i32, i64>>()?, &request.topic);
+    let broker = context.broker;
+    let request = context.header::<PurgeTopic>()?;
+    let ends = context.body::<BTreeMap<i32, i64>>()?;
+    let topic = &request.topic;
     let keeps_offsets = context.request.fields.get(KEEP_OFFSETS) == Some("true");
     if keeps_offsets && !reads::is_forwarded(context.request) {
         purge_earlier_segments(broker, &request, &ends)?;
@@ -24,8 +26,10 @@ pub fn purge(context: &Context<'_>) -> Outcome {
     let _deciding = broker.deciding.lock();
     let known = broker.topic(topic)?;
     check(broker, &known)?;
-    let (store, groups) = (&broker.store, broker.state.offsets.groups_of(topic));
-    let (mut events, mut messages) = (Vec::new(), 0);
+    let store = &broker.store;
+    let groups = broker.state.offsets.groups_of(topic);
+    let mut events = Vec::new();
+    let mut messages = 0;
     for (queue_id, queue) in store.queues_of(topic) {
         let Some(end) = ends.get(&queue_id) else { continue };
         let offset = store.max_offset(queue).min(*end);

@@ -50,7 +50,8 @@ pub fn replace(context: &Context<'_>) -> Outcome {
 pub fn redacted(context: &Context<'_>, mut targets: Vec<FailingTarget>) -> Vec<FailingTarget> {
     let config = context.broker.config.load();
     let Some(principal) = context.principal.filter(|_| config.authorizes) else { return targets };
-    let (access, source) = (context.broker.state.users.access(), context.peer.remote.ip());
+    let access = context.broker.state.users.access();
+    let source = context.peer.remote.ip();
     let reads = |kind, name: &str| {
         access
             .authorize(principal, Named { kind, name }, &[Action::Sub, Action::Get], source)

@@ -70,7 +70,10 @@ fn put(table: &mut Table, name: &str, value: impl ToString) {
 fn about(broker: &Broker, table: &mut Table, now_ms: i64) {
     put(table, "bootTimestamp", broker.started_ms);
     let up = (now_ms - broker.started_ms).max(0) / 1000;
-    let (days, hours, minutes, seconds) = (up / 86_400, up / 3600 % 24, up / 60 % 60, up % 60);
+    let days = up / 86_400;
+    let hours = up / 3600 % 24;
+    let minutes = up / 60 % 60;
+    let seconds = up % 60;
     let runtime = format!("[ {days} days, {hours} hours, {minutes} minutes, {seconds} seconds ]");
     put(table, "runtime", runtime);
     put(table, "brokerActive", !broker.shutdown.is_cancelled());
@@ -254,7 +257,8 @@ fn disk(broker: &Broker, table: &mut Table, figures: &Stats) {
     put(table, &format!("commitLogDiskRatio_{}", log.display()), &ratio);
     put(table, "commitLogDiskRatio", &ratio);
     put(table, "consumeQueueDiskRatio", &ratio);
-    let (total, free) = (readable_bytes(room.total_bytes), readable_bytes(room.available_bytes));
+    let total = readable_bytes(room.total_bytes);
+    let free = readable_bytes(room.available_bytes);
     put(table, "commitLogDirCapacity", format!("Total : {total}, Free : {free}."));
 }
 

@@ -16,7 +16,8 @@ const PLACES: i64 = 16;
 pub fn size(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let request = context.header::<GetWorkSize>()?;
-    let (topic, store) = (broker.topic(&request.topic)?, &broker.store);
+    let topic = broker.topic(&request.topic)?;
+    let store = &broker.store;
     if request.work {
         let bytes = crate::work::bytes(broker, &topic).map_err(unreadable)?;
         return Ok(Command::reply(&GetWorkSizeReply { work_bytes: Some(bytes.cast_signed()) }));
@@ -53,12 +54,14 @@ pub fn scaled(bytes: i64, messages: i64, sampled: i64) -> i64 {
 
 /// Reads about `wanted` entries of a queue. Returns their number and the size of their messages.
 fn sample(store: &Store, queue: QueueRef, wanted: i64) -> io::Result<(i64, i64)> {
-    let (min, max) = (store.min_offset(queue), store.max_offset(queue));
+    let min = store.min_offset(queue);
+    let max = store.max_offset(queue);
     let local = store.disk_min_offset(queue).max(min);
     // A read from the object store is slow, so it is made only for a queue without local messages, and only once.
     let (start, places) = if local < max { (local, PLACES) } else { (min, 1) };
     let places = if wanted >= max - start { 1 } else { places.min(wanted) };
-    let (mut entries, mut bytes) = (0, 0);
+    let mut entries = 0;
+    let mut bytes = 0;
     for place in 0..places {
         let from = start + (max - start) / places * place;
         let (_, units) = store.units(queue, from, (wanted / places).min(max - from) as usize)?;

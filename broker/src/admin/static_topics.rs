@@ -37,7 +37,8 @@ struct Update {
 pub fn update(context: &Context<'_>, out: &mut Outbox) {
     let read = || {
         let request: CreateTopic = context.header()?;
-        let (given, force) = (context.body()?, request.force.unwrap_or(false));
+        let given = context.body()?;
+        let force = request.force.unwrap_or(false);
         let is_copy = topics::is_copy(context.request);
         Ok::<_, Refusal>(Update { wanted: topics::wanted(request)?, given, force, is_copy })
     };
@@ -49,7 +50,8 @@ pub fn update(context: &Context<'_>, out: &mut Outbox) {
 
 impl Update {
     async fn run(self, broker: Arc<Broker>) -> Outcome {
-        let (topic, own) = (&self.wanted.topic_name, broker.config.load().name.clone());
+        let topic = &self.wanted.topic_name;
+        let own = broker.config.load().name.clone();
         check(&self.given, topic, &own).map_err(failed)?;
         let known = broker.state.topics.made(topic);
         let merged = self.merged(known.as_deref())?;

@@ -113,7 +113,8 @@ impl Subscription<'_> {
     }
 
     fn unread(self) -> i64 {
-        let (store, state) = (&self.broker.store, &self.broker.state);
+        let store = &self.broker.store;
+        let state = &self.broker.state;
         let mut unread = 0;
         for topic in self.topics_with_offsets() {
             let offsets = state.offsets.of_topic(self.group, &topic);
@@ -127,7 +128,8 @@ impl Subscription<'_> {
                 let pop_queue = pops.as_ref().and_then(|it| it.pop_queue((Kind::Topic, queue_id)));
                 unread += pop_queue.map_or(uncommitted, |pop_queue| {
                     let ledger = pop_queue.ledger.lock();
-                    let (next, held) = (ledger.next(), ledger.in_flight() as i64);
+                    let next = ledger.next();
+                    let held = ledger.in_flight() as i64;
                     drop(ledger);
                     uncommitted.min(after(next) + held)
                 });
@@ -161,7 +163,8 @@ impl Subscription<'_> {
     /// Cancels the retries that are not due yet, and returns their number.
     fn drop_delayed_retries(self, dry_run: bool) -> Result<i64, Refusal> {
         let retry_topic = name::retry_topic(self.group);
-        let (mut own, mut others) = (HashSet::<Sent>::new(), HashSet::new());
+        let mut own = HashSet::<Sent>::new();
+        let mut others = HashSet::new();
         timers::each_pending(self.broker, &retry_topic, |sent, record| {
             let set = if self.is_own_retry(record) { &mut own } else { &mut others };
             set.insert(sent);
@@ -190,7 +193,8 @@ impl Subscription<'_> {
             let offset = self.count_stored_retries(queue_id, queue, from, reply)?;
             // Consumers of the group's other topics may have committed meanwhile.
             if !dry_run && offset > from.max(committed()) {
-                let (group, topic) = (group.to_owned(), topic.clone());
+                let group = group.to_owned();
+                let topic = topic.clone();
                 broker.record(&[Event::Offset { group, topic, queue_id, offset }])?;
             }
         }

@@ -88,9 +88,12 @@ pub fn level_offsets(context: &Context<'_>) -> Outcome {
 
 /// FerroMQ extension: cancels the pending messages that have a given key or message id.
 pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
-    let (broker, CancelTimers { topic, key }) = (context.broker, context.header()?);
-    let (mut cancelled, mut rest) = (0, Some(u64::MAX));
-    let (mut ids, mut recalls) = (HashSet::new(), HashSet::new());
+    let broker = context.broker;
+    let CancelTimers { topic, key } = context.header()?;
+    let mut cancelled = 0;
+    let mut rest = Some(u64::MAX);
+    let mut ids = HashSet::new();
+    let mut recalls = HashSet::new();
     while let Some(before) = rest {
         let page = waiting(broker, &topic, &key, KeyKind::Any, before)?;
         rest = page.rest;
@@ -132,7 +135,8 @@ struct Page {
 }
 
 fn recalls_of(broker: &Broker, topic: &str, id: &str) -> Result<HashSet<Sent>, Refusal> {
-    let (mut recalls, mut rest) = (HashSet::new(), Some(u64::MAX));
+    let mut recalls = HashSet::new();
+    let mut rest = Some(u64::MAX);
     while let Some(before) = rest {
         let page = waiting(broker, topic, id, KeyKind::Unique, before)?;
         recalls.extend(page.recalls);
@@ -188,7 +192,8 @@ fn waiting(
 /// Appends a recall record to the timer queue. The record has the message's due time, so the index
 /// returns it before the message.
 fn cancel(broker: &Broker, topic: &str, sent: &Sent, producer_group: &str) -> Result<(), Refusal> {
-    let (id, due_ms) = (sent.id.as_str(), sent.due_ms);
+    let id = sent.id.as_str();
+    let due_ms = sent.due_ms;
     let timers = &broker.timers;
     let now_ms = clock::now_ms();
     let key = format!("{topic}+{id}");
@@ -286,7 +291,8 @@ fn totals(broker: &Broker) -> Result<(u64, Option<i64>), Refusal> {
     }
 
     // A recall precedes the messages of its millisecond, and affects no others.
-    let (mut affected, mut due_times) = (Vec::<Entry>::new(), Vec::new());
+    let mut affected = Vec::<Entry>::new();
+    let mut due_times = Vec::new();
     let see = |entry: Entry| {
         if entry.is_recall() || affected.last().is_some_and(|it| it.due_ms == entry.due_ms) {
             affected.push(entry);
@@ -345,7 +351,10 @@ fn scan(
     let wanted = request.topic.as_deref().map(timer::topic_hash);
     let is_wanted = |entry: &Entry| wanted.is_none_or(|topic| topic == entry.topic);
     let progress = broker.state.timers.lock().clone();
-    let (mut found, mut messages, mut scanned, mut last) = (Vec::new(), 0, 0, None);
+    let mut found = Vec::new();
+    let mut messages = 0;
+    let mut scanned = 0;
+    let mut last = None;
     let pending = broker.timers.pending.lock();
     // Recalls precede all messages of their millisecond, so a page that begins within it needs them again.
     let earlier_recall = |entry: Entry| {
@@ -377,8 +386,10 @@ fn scan(
 /// The pending messages with a message id or key, and their recalls, in the order of the index. Returns `None` if the key
 /// has so many messages that the index must be scanned.
 fn with_key(broker: &Broker, key: &str) -> Result<Option<Vec<Entry>>, Refusal> {
-    let (progress, max) = (broker.state.timers.lock().clone(), LISTED_MAX as usize);
-    let (mut found, mut ids) = (BTreeSet::new(), BTreeSet::new());
+    let progress = broker.state.timers.lock().clone();
+    let max = LISTED_MAX as usize;
+    let mut found = BTreeSet::new();
+    let mut ids = BTreeSet::new();
     let mut keys = vec![(key.to_owned(), KeyKind::Any)];
     while let Some((key, kind)) = keys.pop() {
         let topic = name::TIMER_TOPIC;

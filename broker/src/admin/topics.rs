@@ -143,7 +143,8 @@ pub(super) fn changes(
 
 /// The number of write queues decides which queue has a key, so it is fixed by the first message of a compacted topic.
 fn check_keys_stay(broker: &Broker, old: &TopicConfig, new: &TopicConfig) -> Result<(), Refusal> {
-    let (topic, queues) = (&old.topic_name, old.write_queue_nums);
+    let topic = &old.topic_name;
+    let queues = old.write_queue_nums;
     let is_same =
         new.write_queue_nums == queues && new.read_queue_nums >= old.read_queue_nums.min(queues);
     let is_unused = |queue: &(i32, store::QueueRef)| broker.store.max_offset(queue.1) == 0;

@@ -22,11 +22,12 @@ const SCANNED_MAX: usize = 16 * 1024;
 
 /// Code 300044.
 pub fn list(context: &Context<'_>) -> Outcome {
-    let (broker, query) = (context.broker, context.body::<TransactionQuery>()?);
+    let broker = context.broker;
+    let query = context.body::<TransactionQuery>()?;
     let mut firsts = broker.transactions.ledger.lock().firsts();
     let mut list = TransactionList { open: firsts.len() as u64, ..TransactionList::default() };
-    let (mut kafka, max) =
-        (kafka_groups::transactions::rows(broker), query.max.clamp(1, LISTED_MAX));
+    let mut kafka = kafka_groups::transactions::rows(broker);
+    let max = query.max.clamp(1, LISTED_MAX);
     list.open += kafka.len() as u64;
     kafka.retain(|it| Some(it.offset) > query.after && matches(&query, it));
     if kafka.len() >= max {
@@ -55,7 +56,8 @@ pub fn list(context: &Context<'_>) -> Outcome {
 
 /// Code 300045. The check does not count towards `transactionCheckMax`, so an operator cannot discard a transaction with it.
 pub fn check_now(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.body::<TransactionCheck>()?);
+    let broker = context.broker;
+    let request = context.body::<TransactionCheck>()?;
     let checked = with_half(broker, request.offset, |half, record| {
         let transaction = describe(broker, half, record);
         (transaction.topic == request.topic).then(|| {

@@ -31,13 +31,15 @@ pub fn list(context: &Context<'_>) -> Outcome {
 
 /// Code 300054.
 pub fn mark(context: &Context<'_>) -> Outcome {
-    let (broker, MarkSettled { topic, queue_id, dry_run }) = (context.broker, context.header()?);
+    let broker = context.broker;
+    let MarkSettled { topic, queue_id, dry_run } = context.header()?;
     let selected: Offsets = serde_json::from_slice(&context.request.body).map_err(invalid)?;
     if !topic.starts_with(EVENT_DEAD_PREFIX) {
         return Err(invalid(format_args!("`{topic}` is not the dead-letter topic of a bus")));
     }
     let _deciding = broker.deciding.lock();
-    let (store, mut added) = (&broker.store, Offsets::default());
+    let store = &broker.store;
+    let mut added = Offsets::default();
     for (id, queue) in store.queues_of(&broker.topic(&topic)?.name) {
         let index = |offset: i64| dead_letter_index(id, offset.min(store.max_offset(queue)));
         // This merges the ranges of dead letters that retention has deleted.

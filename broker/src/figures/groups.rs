@@ -87,7 +87,8 @@ pub(super) fn figures(
     let config = broker.state.groups.get(name)?;
     let members = members(broker, name);
     let memory = broker.figures.progress.lock().get(name).cloned().unwrap_or_default();
-    let (paused, subscriptions_differ) = (!config.consume_enable, members.differ);
+    let paused = !config.consume_enable;
+    let subscriptions_differ = members.differ;
     let ordered =
         config.consume_message_orderly || broker.state.locks.any_held(name, selection.now_ms);
     let mut group =
@@ -130,7 +131,8 @@ pub(super) fn figures(
 }
 
 pub(super) fn members(broker: &Broker, group: &str) -> Members {
-    let (mut all, mut ids) = (Members::default(), BTreeSet::new());
+    let mut all = Members::default();
+    let mut ids = BTreeSet::new();
     if let Some(direct) = broker.clients.consumer_group(group) {
         // A lite pull consumer that assigns its own queues has no subscriptions.
         let digests = direct.members.values().map(|it| it.subscriptions).filter(|it| *it != 0);
@@ -172,7 +174,8 @@ fn dead_letters(broker: &Broker, group: &str, budget: &Budget) -> (i64, Option<i
 impl Group<'_> {
     /// The topics and lite topics that the group consumes.
     fn sources(&self, lite_parent: Option<&str>) -> BTreeMap<String, Source> {
-        let (state, members) = (&self.broker.state, &self.members);
+        let state = &self.broker.state;
+        let members = &self.members;
         let mut sources = BTreeMap::<String, Source>::new();
         for (topic, offsets) in state.offsets.of_group(self.name) {
             // Like `mqadmin`, omit the topics that the connected members no longer subscribe to.
@@ -190,7 +193,8 @@ impl Group<'_> {
         for topic in members.subscriptions.keys().map(String::as_str).chain(lite_parent) {
             sources.entry(topic.to_owned()).or_default();
         }
-        let (store, retry_topic) = (&self.broker.store, name::retry_topic(self.name));
+        let store = &self.broker.store;
+        let retry_topic = name::retry_topic(self.name);
         if store.queues_of(&retry_topic).iter().any(|(_, queue)| store.max_offset(*queue) > 0) {
             sources.entry(retry_topic).or_default().pops = pops;
         } else {
@@ -201,7 +205,8 @@ impl Group<'_> {
 
     /// Adds the queues of a topic or lite topic to its subscription.
     fn add(&mut self, figures: &mut SubscriptionFigures, topic: &Topic, source: &Source) {
-        let (broker, now_ms) = (self.broker, self.selection.now_ms);
+        let broker = self.broker;
+        let now_ms = self.selection.now_ms;
         let is_retry = name::retry_group(&topic.name) == Some(self.name);
         let lite = light::lite_topic(&topic.name);
         let requests = source.pops.iter().map(|it| it.last_request.lock().clone());
@@ -318,11 +323,13 @@ impl Group<'_> {
 
     /// Adds the rates to a subscription.
     fn finish(&self, topic: String, mut figures: SubscriptionFigures) -> SubscriptionFigures {
-        let (broker, now_ms) = (self.broker, self.selection.now_ms);
+        let broker = self.broker;
+        let now_ms = self.selection.now_ms;
         let delivered = broker.stats.find(kind::GROUP_GET_NUMS, &format!("{topic}@{}", self.name));
         figures.out_per_minute = delivered.map_or(0, |it| per_minute(&it, now_ms));
         let stored = broker.state.topics.get(&topic).map_or(0, |it| per_minute(&it.put, now_ms));
-        let (lag, all) = (figures.progress.lag, figures.progress.offset_lag);
+        let lag = figures.progress.lag;
+        let all = figures.progress.offset_lag;
         figures.in_per_minute = match figures.filter {
             None => stored,
             Some(_) if lag == 0 => figures.out_per_minute.min(stored),

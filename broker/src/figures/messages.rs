@@ -22,9 +22,11 @@ use store::{Access, Limits};
 const TEXT_CHARS_MAX: usize = 64;
 
 pub fn in_flight(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.body::<InFlightRequest>()?);
+    let broker = context.broker;
+    let request = context.body::<InFlightRequest>()?;
     let limit = (request.limit as usize).min(LISTED_MAX);
-    let (retry_topic, mut list) = (name::retry_topic(&request.group), InFlightList::default());
+    let retry_topic = name::retry_topic(&request.group);
+    let mut list = InFlightList::default();
     let mut holds = Vec::new();
     for subscription in broker.state.pops.of_group(&request.group) {
         for pop_queue in subscription.pop_queues() {
@@ -61,7 +63,8 @@ pub fn in_flight(context: &Context<'_>) -> Outcome {
     if let (Some(topic), Some(queue_id), Some(offset)) =
         (&request.topic, request.queue_id, request.offset)
     {
-        let (offsets, group) = (&broker.state.offsets, &request.group);
+        let offsets = &broker.state.offsets;
+        let group = &request.group;
         // A reset is in both records, so a read in either of them is newer.
         let both = list.passage.into_iter().chain(offsets.passage(group, topic, queue_id, offset));
         list.passage = both.min_by_key(|it| *it == Passage::Reset);
@@ -107,7 +110,9 @@ pub(super) fn describe<'m>(
     context: &Context<'_>,
     messages: impl Iterator<Item = &'m mut PendingMessage>,
 ) {
-    let (broker, budget, permit) = (context.broker, Budget::start(), Permit::of(context));
+    let broker = context.broker;
+    let budget = Budget::start();
+    let permit = Permit::of(context);
     for message in messages.take_while(|_| budget.allows(false)) {
         let Some(queue) = broker.store.find_queue(&message.topic, message.queue_id) else {
             continue;

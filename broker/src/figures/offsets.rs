@@ -18,7 +18,8 @@ const PAGE_OFFSETS: usize = 100_000;
 const MEASURED_MAX: i64 = 1 << 16;
 
 pub fn search_offsets(context: &Context<'_>) -> Outcome {
-    let (broker, request) = (context.broker, context.body::<SearchOffsetsRequest>()?);
+    let broker = context.broker;
+    let request = context.body::<SearchOffsetsRequest>()?;
     let times = &request.times_ms;
     if times.len() > SEARCH_TIMES_MAX {
         return Err(invalid(format_args!(
@@ -27,7 +28,8 @@ pub fn search_offsets(context: &Context<'_>) -> Outcome {
         )));
     }
     let topic = broker.topic(&request.topic)?;
-    let (mut page, budget) = (SearchOffsetsPage::default(), Budget::start());
+    let mut page = SearchOffsetsPage::default();
+    let budget = Budget::start();
     for (queue_id, _) in topic.queues_here(topic.config.read_queue_nums) {
         if queue_id < request.from_queue {
             continue;

@@ -93,7 +93,8 @@ impl Consumers<'_> {
         let pulls = position.holds.is_none();
         let first = if pulls { committed.max(position.excluded_to) } else { committed };
         let [unread, new] = store.backlog(queue, [first, position.delivered.max(first)]);
-        let (start, end) = (store.min_offset(queue), store.max_offset(queue));
+        let start = store.min_offset(queue);
+        let end = store.max_offset(queue);
         // A ledger knows its unacknowledged messages, so only the messages after them need the filter.
         let filtered = if pulls { unread } else { new };
         let counter = TagCounter { broker: self.broker, budget: self.budget, tags: &self.tags };
@@ -119,7 +120,8 @@ impl Consumers<'_> {
             ..Progress::default()
         };
         let (topic, queue_id) = store.queue_name(queue);
-        let (mut head, mut stuck_since_ms) = (None, None);
+        let mut head = None;
+        let mut stuck_since_ms = None;
         if progress.lag > 0 {
             let offset = if held > 0 { unread.first } else { matches.first };
             progress.oldest_ms = self.stored_ms(queue, offset, memory);
@@ -129,7 +131,8 @@ impl Consumers<'_> {
             let hold = holds.first.filter(|it| it.run.first == offset);
             head = Some(pending(topic, queue_id, offset, hold.as_ref()));
         }
-        let (lite_topic, client) = (None, None);
+        let lite_topic = None;
+        let client = None;
         QueueFigures {
             queue_id,
             lite_topic,
@@ -191,7 +194,8 @@ impl TagCounter<'_> {
         new: Backlog,
         memory: &mut QueueMemory,
     ) -> (TagSample, bool) {
-        let (first, delivered) = (range.first, range.messages - new.messages);
+        let first = range.first;
+        let delivered = range.messages - new.messages;
         let all = TagSample { matched: range.messages, delivered, first, ..TagSample::default() };
         let Tags::Any(codes) = self.tags else { return (all, false) };
         if range.messages == 0 {
@@ -208,7 +212,8 @@ impl TagCounter<'_> {
         }
         let scale =
             |count| (count as f64 * sample.matched as f64 / sample.scanned as f64).round() as i64;
-        let (matched, delivered) = (scale(range.messages), scale(delivered));
+        let matched = scale(range.messages);
+        let delivered = scale(delivered);
         let first =
             if is_current(memory) && !self.is_remote(queue, first) { sample.first } else { first };
         (TagSample { matched, delivered, first, ..sample }, true)

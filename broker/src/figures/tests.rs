@@ -21,7 +21,8 @@ fn start() -> (TempDir, Arc<Broker>) {
 }
 
 fn commit(broker: &Broker, offset: i64) {
-    let (group, topic) = ("g".to_owned(), "t".to_owned());
+    let group = "g".to_owned();
+    let topic = "t".to_owned();
     broker.record(&[Event::Offset { group, topic, queue_id: 0, offset }]).unwrap();
 }
 
@@ -36,7 +37,8 @@ fn request() -> PopMessage {
 
 /// The figures of the queue at a later time. The group's last pop request is moved to `idle_ms` before that time.
 fn queue_after(broker: &Broker, later_ms: i64, idle_ms: i64) -> QueueFigures {
-    let (now_ms, budget) = (clock::now_ms() + later_ms, Budget::start());
+    let now_ms = clock::now_ms() + later_ms;
+    let budget = Budget::start();
     if let Some(subscription) = broker.state.pops.find("g", "t") {
         subscription.last_request.lock().at_ms = now_ms - idle_ms;
     }

@@ -92,13 +92,15 @@ pub(super) fn add_lite_topics(
     selection: &LiteTopicSelection,
     page: &mut FiguresPage<TopicFigures>,
 ) {
-    let (queues, text) = (expiry::queues_of(broker, parent), selection.contains.to_lowercase());
+    let queues = expiry::queues_of(broker, parent);
+    let text = selection.contains.to_lowercase();
     let named = queues.iter().filter_map(|(name, it)| Some((light::lite_topic(name)?.1, *it)));
     let mut named: Vec<_> = named.filter(|(name, _)| name.to_lowercase().contains(&text)).collect();
     page.total = Some(named.len() as i64);
     named.retain(|(name, _)| *name >= from);
     named.sort_unstable_by_key(|(name, _)| *name);
-    let (limit, budget) = ((selection.limit as usize).min(LISTED_MAX), Budget::start());
+    let limit = (selection.limit as usize).min(LISTED_MAX);
+    let budget = Budget::start();
     page.next = named.get(limit).map(|(name, _)| (*name).to_owned());
     for (name, queue) in named.into_iter().take(limit) {
         let time_ms = budget.allows(true).then(|| broker.store.latest_store_time(queue).ok()?);

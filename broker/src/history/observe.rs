@@ -37,7 +37,8 @@ impl Observer {
 
     /// Adds the backlog of each subscription. It is measured again only if it can have changed.
     pub(super) fn add_lags(&mut self, broker: &Broker, rows: &mut Rows) {
-        let (started, store) = (clock::instant(), &broker.store);
+        let started = clock::instant();
+        let store = &broker.store;
         let log = Some((store.min_position(), store.appended_position()));
         if (log != self.log || !rows.is_empty()) && started >= self.next {
             self.log = log;
@@ -60,7 +61,8 @@ impl Observer {
                 if progress.in_flight > 0 || progress.oldest_ms.is_none() {
                     self.log = None;
                 }
-                let (kind, topic) = (SeriesKind::Subscription, &subscription.topic);
+                let kind = SeriesKind::Subscription;
+                let topic = &subscription.topic;
                 let oldest_ms = progress.oldest_ms.unwrap_or(0);
                 let key = SeriesKey::new(kind, &group.name, topic, "");
                 self.backlogs.push((key, Backlog { lag: progress.lag, oldest_ms }));
@@ -78,7 +80,8 @@ impl Observer {
 
 /// The messages and bytes of each topic and subscription since the last call.
 pub(super) fn counts(broker: &Broker) -> Rows {
-    let (mut rows, config) = (Rows::new(), broker.config.load());
+    let mut rows = Rows::new();
+    let config = broker.config.load();
     let figures = |index: usize, count| {
         let mut figures = Figures::default();
         figures.counts[index] = count;

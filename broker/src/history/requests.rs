@@ -50,7 +50,8 @@ pub(super) fn history(broker: &Broker, request: &HistoryRequest) -> Result<Histo
             "fromMs and stepMs must be positive and below {TIME_MAX_MS}"
         )));
     }
-    let (mut plot, tail) = (Plot::new(request), broker.history.recorder.lock().tail());
+    let mut plot = Plot::new(request);
+    let tail = broker.history.recorder.lock().tail();
     topic::read(&broker.store, &mut plot, [from_ms, from_ms + step_ms * points as i64, step_ms])?;
     let is_recording = broker.config.load().history;
     if is_recording {
@@ -61,7 +62,8 @@ pub(super) fn history(broker: &Broker, request: &HistoryRequest) -> Result<Histo
 
 /// Code 300061.
 pub fn read_changes(context: &Context<'_>) -> Outcome {
-    let (broker, mut request) = (context.broker, context.body::<ChangesRequest>()?);
+    let broker = context.broker;
+    let mut request = context.body::<ChangesRequest>()?;
     request.limit = request.limit.min(CHANGES_MAX);
     let mut changes = {
         // With this lock, no change is between the pending list and the log.
@@ -114,12 +116,16 @@ fn summary(report: &ProxyReport) -> ProxyReport {
 
 /// A redrive records its progress as a consumer offset, so the dead letters after the highest offset are new.
 fn bus_dead_letters(broker: &Broker) -> Vec<UnhandledDeadLetters> {
-    let (store, offsets, now_ms) = (&broker.store, &broker.state.offsets, clock::now_ms());
+    let store = &broker.store;
+    let offsets = &broker.state.offsets;
+    let now_ms = clock::now_ms();
     let start = broker_state::names::Start::Name(BUS_DEAD_LETTER_PREFIX);
     let mut found = Vec::new();
     for topic in broker.state.topics.names.page(start, FINDINGS_MAX) {
         let Some(bus) = topic.strip_prefix(BUS_DEAD_LETTER_PREFIX) else { break };
-        let (groups, mut count, mut newest_ms) = (offsets.groups_of(&topic), 0, 0);
+        let groups = offsets.groups_of(&topic);
+        let mut count = 0;
+        let mut newest_ms = 0;
         for (queue_id, queue) in store.queues_of(&topic) {
             let handled =
                 groups.iter().filter_map(|it| offsets.committed(it, &topic, queue_id)).max();
@@ -188,7 +194,8 @@ fn with_host(context: &Context<'_>, mut report: ProxyReport) -> ProxyReport {
 
 /// Code 300064. The clients of a proxy are left out if the reply has no room for them.
 pub fn list_proxies(context: &Context<'_>) -> Outcome {
-    let (mut reports, mut room) = (Vec::new(), LIST_BYTES_MAX);
+    let mut reports = Vec::new();
+    let mut room = LIST_BYTES_MAX;
     for (report, bytes) in context.broker.history.proxies.all(clock::instant()) {
         let mut report = ProxyReport::clone(&report);
         match room.checked_sub(bytes) {

@@ -48,7 +48,8 @@ fn counts(line: &[Option<Point>]) -> Vec<Option<f64>> {
 
 #[test]
 fn idle_time_is_zero_without_a_write_and_an_outage_is_a_gap() {
-    let (idle, mut first) = (Rows::new, Recorder::new(T));
+    let idle = Rows::new;
+    let mut first = Recorder::new(T);
     let mut records = record(&mut first, [idle(), sent("t", 5), idle(), sent("t", 7)]);
     let mut second = Recorder::new(T + 6 * SAMPLE_MS);
     records.extend(record(&mut second, [idle(), sent("t", 1), idle()]));
@@ -60,7 +61,8 @@ fn idle_time_is_zero_without_a_write_and_an_outage_is_a_gap() {
 
 #[test]
 fn a_stuck_group_is_written_once_and_its_wait_still_grows() {
-    let (stuck, mut recorder) = (|| lagging("g", 3, T), Recorder::new(T));
+    let stuck = || lagging("g", 3, T);
+    let mut recorder = Recorder::new(T);
     let busy = stuck().into_iter().chain(sent("other", 1)).collect();
     let records =
         record(&mut recorder, [stuck(), stuck(), busy, stuck(), Rows::new(), Rows::new()]);
@@ -122,7 +124,8 @@ fn a_broker_writes_after_traffic_and_not_while_it_is_idle() {
     let dir = tempfile::tempdir().unwrap();
     let broker = blank(dir.path());
     note_start(&broker, false);
-    let (mut observer, mut end_ms) = (Observer::new(&broker), broker.started_ms);
+    let mut observer = Observer::new(&broker);
+    let mut end_ms = broker.started_ms;
     let mut writes = |counted_topic: &str| {
         broker.stats.counter(broker_state::stats::kind::TOPIC_PUT_NUMS, counted_topic).add(1);
         let before = broker.store.appended_position();

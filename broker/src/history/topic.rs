@@ -28,7 +28,8 @@ pub(super) fn append(
     records: &Records,
     changes: Vec<ChangeRecord>,
 ) -> Result<Option<Appended>, Refusal> {
-    let (mut batch, now_ms) = (Batch::new(), clock::now_ms());
+    let mut batch = Batch::new();
+    let now_ms = clock::now_ms();
     let mut push = |queue_id, body: &[u8]| {
         let message = NewMessage::plain(broker.store_host, now_ms, body);
         broker.store.push(&mut batch, broker.queue(TOPIC, queue_id)?, &message).map_err(not_pushed)

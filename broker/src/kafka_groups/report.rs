@@ -22,7 +22,8 @@ use super::stored::now_ms;
 const REPEAT_MS: i64 = 5000;
 
 pub(super) async fn round(broker: &Broker) {
-    let (now_ms, mut due) = (now_ms(broker), Vec::new());
+    let now_ms = now_ms(broker);
+    let mut due = Vec::new();
     for (name, it) in broker.kafka_groups.lock().iter_mut().flat_map(|it| &mut it.groups) {
         if it.reported != it.group.version || !it.group.is_empty() && now_ms >= it.report_due_ms {
             (it.reported, it.report_due_ms) = (it.group.version, now_ms + REPEAT_MS);
@@ -31,8 +32,8 @@ pub(super) async fn round(broker: &Broker) {
     }
     let mut requests = Vec::new();
     for (name, group) in due {
-        let (members, header) =
-            (members(broker, group), ReportGrpcConsumers { consumer_group: name.clone() });
+        let members = members(broker, group);
+        let header = ReportGrpcConsumers { consumer_group: name.clone() };
         let body = json::write(&members, Dialect::Standard);
         let report = Report { members, bytes: body.len(), received_ms: clock::now_ms() };
         broker.grpc_consumers.replace(COORDINATOR, name, report);
@@ -41,8 +42,8 @@ pub(super) async fn round(broker: &Broker) {
         request.fields = request.fields.with(FROM_COORDINATOR, "true");
         requests.push(request);
     }
-    let (config, mut others) =
-        (broker.config.load_full(), broker.state.scaling.known_groups().groups);
+    let config = broker.config.load_full();
+    let mut others = broker.state.scaling.known_groups().groups;
     others
         .retain(|name, it| *name != config.name && it.cluster == config.cluster && !it.has_left());
     join_all(others.into_keys().map(|other| send(broker, other, &requests))).await;
@@ -59,7 +60,8 @@ async fn send(broker: &Broker, other: String, requests: &[Command<'static>]) {
 
 fn members(broker: &Broker, group: Description) -> ConsumerConnection {
     let stored = |name: &str| {
-        let (usual, of_bus) = (kafka::stored_topic(name), name.replace('.', "|"));
+        let usual = kafka::stored_topic(name);
+        let of_bus = name.replace('.', "|");
         let exists = |topic: &str| broker.state.topics.made(topic).is_some();
         if exists(&of_bus) && !exists(&usual) { of_bus } else { usual }
     };

@@ -23,7 +23,9 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
     if broker.store.max_offset(queue) < broker.store.next_offset(queue) {
         return Ok(None);
     }
-    let (mut table, mut notes, mut next) = (Table::default(), Vec::new(), 0);
+    let mut table = Table::default();
+    let mut notes = Vec::new();
+    let mut next = 0;
     loop {
         let read = Readable::new(broker, queue).read(next, LIMITS, Access::Blocking, store::All);
         let read = read.map_err(unreadable)?;
@@ -31,7 +33,8 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
         for (record, _) in read.records().filter_map(|it| Record::decode(it.1).ok()) {
             let mut key =
                 properties::get_str(record.properties, KEYS).unwrap_or_default().split('/');
-            let (kind, name) = (key.next(), key.next().unwrap_or_default().to_owned());
+            let kind = key.next();
+            let name = key.next().unwrap_or_default().to_owned();
             if kind == Some("group")
                 && let Ok(group) = Group::restore(record.body, now_ms(broker))
             {
@@ -114,13 +117,11 @@ fn append(
 }
 
 fn append_values(broker: &Broker, values: Vec<(String, Vec<u8>)>) -> Result<u64, Refusal> {
-    let (queue, mut batch) =
-        (broker.queue(COORDINATOR_TOPIC, 0)?, Batch::with_limit(BATCH_BYTES_MAX));
+    let queue = broker.queue(COORDINATOR_TOPIC, 0)?;
+    let mut batch = Batch::with_limit(BATCH_BYTES_MAX);
     for (key, body) in values {
-        let (keys, plain) = (
-            properties::encode([(KEYS, &*key)]),
-            NewMessage::plain(broker.store_host, clock::now_ms(), &body),
-        );
+        let keys = properties::encode([(KEYS, &*key)]);
+        let plain = NewMessage::plain(broker.store_host, clock::now_ms(), &body);
         broker
             .store
             .push(&mut batch, queue, &NewMessage { properties: &[&keys], ..plain })

@@ -31,7 +31,8 @@ pub(super) fn step(
             .filter(|it| Some(it.number) == *number && it.state.is_decided());
         match (&**request, leased) {
             (Request::Offsets { group, sender, .. }, _) => {
-                let (key, new) = (stored_group(group), || Entry::new(Group::new(group.clone())));
+                let key = stored_group(group);
+                let new = || Entry::new(Group::new(group.clone()));
                 broker.group(&key)?;
                 let group = &mut table.groups.entry(key).or_insert_with(new).group;
                 if let Err(error) = group.admit_transaction(sender, now.running_ms) {
@@ -69,7 +70,8 @@ pub(super) fn step(
 
 /// The keys of the staged pieces, without their indexes. It blocks.
 pub(super) fn staged(broker: &Broker) -> Result<Vec<String>, Refusal> {
-    let (topic, mut all) = (staged_topic(&broker.config.load().name), HashSet::<Vec<u8>>::new());
+    let topic = staged_topic(&broker.config.load().name);
+    let mut all = HashSet::<Vec<u8>>::new();
     for (_, queue) in broker.store.queues_of(&topic) {
         let keys = broker.state.compaction.keys(queue);
         catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled())

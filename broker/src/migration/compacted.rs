@@ -80,11 +80,13 @@ pub(super) fn import(
     host: SocketAddr,
     is_compacted: impl Fn(&str) -> bool,
 ) -> Result<()> {
-    let (root, logs) = (store.root(), logs(store.root())?);
+    let root = store.root();
+    let logs = logs(store.root())?;
     if logs.is_empty() || std::fs::metadata(root.join(IMPORTED)).is_ok_and(|mark| mark.len() == 0) {
         return Ok(());
     }
-    let (mut ends, mut messages) = (Vec::new(), 0);
+    let mut ends = Vec::new();
+    let mut messages = 0;
     // A stock broker leaves the compaction log of a deleted topic in place.
     for (topic, queue_id, folder) in logs.iter().filter(|(topic, ..)| is_compacted(topic)) {
         let (kept, end) = import_queue(store, host, folder)?;
@@ -102,7 +104,8 @@ pub(super) fn import(
 fn import_queue(store: &Store, host: SocketAddr, folder: &Path) -> Result<(u64, i64)> {
     let begin = store.min_position();
     let has_expired = |record: &Record<'_>| record.physical_offset.cast_unsigned() < begin;
-    let (mut last, mut end) = (HashMap::<Vec<u8>, i64>::new(), 0);
+    let mut last = HashMap::<Vec<u8>, i64>::new();
+    let mut end = 0;
     // Messages that are still in the commit log replace these when the broker reads the queue.
     each_record(folder, |record, _| {
         if has_expired(record) {
@@ -112,7 +115,9 @@ fn import_queue(store: &Store, host: SocketAddr, folder: &Path) -> Result<(u64, 
         }
         Ok(())
     })?;
-    let (queue, mut batch, mut kept) = (store.queue(TOPIC, 0)?, Batch::new(), 0);
+    let queue = store.queue(TOPIC, 0)?;
+    let mut batch = Batch::new();
+    let mut kept = 0;
     each_record(folder, |record, bytes| {
         let is_last = last.get(key_of(record)) == Some(&record.queue_offset);
         if has_expired(record) && is_last && !record.is_tombstone() {

@@ -27,11 +27,13 @@ pub fn export(
     store: &Arc<Store>,
     not_returned: BTreeSet<String>,
 ) -> Result<Vec<String>> {
-    let (root, queue_files) = (config.store_root.clone(), stock_files(&config));
+    let root = config.store_root.clone();
+    let queue_files = stock_files(&config);
     let listed = files::read(&root).topics.value.topic_config_table;
     let mut added = topics::system_topics(&config);
     added.retain(|topic| !listed.contains_key(&topic.topic_name));
-    let (shutdown, host) = (Shutdown::new(), SocketAddr::new(config.advertised_ip, config.port));
+    let shutdown = Shutdown::new();
+    let host = SocketAddr::new(config.advertised_ip, config.port);
     let pool = Pool::new(shutdown.clone());
     let broker = process::load::load(config, store.clone(), pool, host, shutdown, None)?;
     super::timers::hand_back(&broker)?;

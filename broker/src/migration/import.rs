@@ -73,7 +73,8 @@ fn sources(source: &Layout) -> Result<Sources> {
     });
     let refused: Vec<String> = refused.iter().map(ToString::to_string).collect();
     ensure!(refused.is_empty(), "nothing was imported. {}", refused.join(" "));
-    let (root, mut members) = (source.root.display(), source.dledger()?);
+    let root = source.root.display();
+    let mut members = source.dledger()?;
     ensure!(
         members.len() < 2,
         "{root} contains several dledger-* folders; keep the one that matches dLegerSelfId and move the others out"

@@ -113,12 +113,15 @@ pub fn inspect(layout: &Layout) -> Result<Vec<Finding>> {
 }
 
 fn messages(layout: &Layout) -> io::Result<Vec<Finding>> {
-    let (root, mut parts) = (&layout.root, Vec::new());
+    let root = &layout.root;
+    let mut parts = Vec::new();
     let mut add = |item, path: &Path, detail| {
         parts.push(Finding::new(Status::Imported, item, path, detail));
     };
     if let files @ [first, ..] = layout.log_files()?.as_slice() {
-        let (count, bytes, base) = (files.len(), first.bytes, first.base);
+        let count = files.len();
+        let bytes = first.bytes;
+        let base = first.base;
         let detail = format!(
             "The log has {count} file(s) of {bytes} bytes each and starts at position {base}."
         );

@@ -26,8 +26,8 @@ impl Layout {
             let names = list.split(',').map(str::trim).filter(|name| !matches!(*name, "" | "null"));
             names.map(PathBuf::from).collect()
         };
-        let (mut logs, mut dledger_data) =
-            (folders("storePathCommitLog"), folders("storePathDLedgerCommitLog"));
+        let mut logs = folders("storePathCommitLog");
+        let mut dledger_data = folders("storePathDLedgerCommitLog");
         if logs.is_empty() {
             logs.push(root.join("commitlog"));
         }

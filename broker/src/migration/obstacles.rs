@@ -65,7 +65,8 @@ fn dledger(layout: &Layout) -> io::Result<Vec<Finding>> {
 
 /// Finds log files that are in a folder that the configuration does not name.
 fn log(layout: &Layout) -> io::Result<Option<Finding>> {
-    let (files, folder) = (layout.log_files()?, &layout.logs[0]);
+    let files = layout.log_files()?;
+    let folder = &layout.logs[0];
     let steps = "Move all log files into one folder and set storePathCommitLog to it, or copy the store with `ferromq store \
      import STORE NEW -c broker.conf`, using the RocketMQ broker's broker.conf.";
     let end = files.last().map_or(0, |last| last.end());

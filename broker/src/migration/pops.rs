@@ -76,7 +76,8 @@ impl Retries<'_> {
             let Some((group, topic)) = group_and_topic(broker, &retries.name) else { continue };
             for (queue_id, queue) in broker.store.queues_of(&retries.name) {
                 let from = broker.state.offsets.committed(group, &retries.name, queue_id);
-                let (from, end) = (from.unwrap_or(0), broker.store.max_offset(queue));
+                let from = from.unwrap_or(0);
+                let end = broker.store.max_offset(queue);
                 if from >= end {
                     continue;
                 }
@@ -142,12 +143,15 @@ impl Retries<'_> {
 
 /// What lacks an acknowledgement, and the offsets that say that it was taken over.
 fn unacknowledged(broker: &Broker) -> Result<(Unacknowledged, Vec<Event>), Refusal> {
-    let (store, offsets, config) =
-        (&broker.store, &broker.state.offsets, broker.config.load_full());
+    let store = &broker.store;
+    let offsets = &broker.state.offsets;
+    let config = broker.config.load_full();
     let revive = format!("{REVIVE_TOPIC_PREFIX}{}", config.cluster);
     let is_checkpoint = |code| code == tags_code(CHECKPOINT_TAG.as_bytes());
-    let (mut found, mut done) = (Unacknowledged::default(), Vec::new());
-    let (mut with_acks, mut revived_ms) = (Vec::new(), HashMap::new());
+    let mut found = Unacknowledged::default();
+    let mut done = Vec::new();
+    let mut with_acks = Vec::new();
+    let mut revived_ms = HashMap::new();
     let unread = super::timers::unread_by_stock(&config.store_root).map_err(unreadable)?;
     let mut stock_ran = unread.is_some();
     for (queue_id, queue) in store.queues_of(&revive) {

@@ -52,7 +52,8 @@ pub(crate) fn retire_when_replaced(broker: Arc<Broker>) -> impl Future<Output = 
 }
 
 fn retire(root: &Path) -> io::Result<()> {
-    let (folder, aside) = (root.join("config"), root.join(REPLACED));
+    let folder = root.join("config");
+    let aside = root.join(REPLACED);
     std::fs::create_dir_all(&aside)?;
     // The checksums go first: without them, files that a crash leaves do not override the log.
     for name in [files::OURS.to_owned()].into_iter().chain(files::with_backups()) {

@@ -21,8 +21,8 @@ const TOPICS: &str = r#"{"topicConfigTable":{"t":{"topicName":"t","readQueueNums
     "c":{"topicName":"c","readQueueNums":1,"writeQueueNums":1,"perm":6,"attributes":{"cleanup.policy":"COMPACTION"}}}}"#;
 
 fn record(topic: &str, queue_offset: i64, position: usize, key: &str, body: &str) -> Vec<u8> {
-    let (host, properties) =
-        (SocketAddr::from(([127, 0, 0, 1], 1)), format!("KEYS\u{1}{key}\u{2}"));
+    let host = SocketAddr::from(([127, 0, 0, 1], 1));
+    let properties = format!("KEYS\u{1}{key}\u{2}");
     let record = Record {
         body_crc: body_crc(body.as_bytes()),
         queue_id: 0,
@@ -149,10 +149,12 @@ fn unused_databases_and_controller_mode_do_not_prevent_a_start() {
 }
 
 fn compacted_messages(broker: &Broker) -> Vec<(i64, String)> {
-    let (queue, mut next, mut all) = (broker.queue("c", 0).unwrap(), 0, Vec::new());
+    let queue = broker.queue("c", 0).unwrap();
+    let mut next = 0;
+    let mut all = Vec::new();
     loop {
-        let (compaction, limits) =
-            (&broker.state.compaction, Limits { messages: 9, bytes: 1 << 20, scan: 99 });
+        let compaction = &broker.state.compaction;
+        let limits = Limits { messages: 9, bytes: 1 << 20, scan: 99 };
         let read = compaction
             .read(&broker.store, (queue, View::NEWEST), next, limits, Access::Blocking, store::All)
             .unwrap();
@@ -237,8 +239,10 @@ fn a_static_topic_with_unchanged_queue_ids_is_imported() {
 
 #[test]
 fn a_log_in_several_folders_is_imported_also_after_an_interrupted_attempt() {
-    let (dir, new) = (stock_store(), tempfile::tempdir().unwrap());
-    let (root, new) = (dir.path(), new.path());
+    let dir = stock_store();
+    let new = tempfile::tempdir().unwrap();
+    let root = dir.path();
+    let new = new.path();
     write_log(root, "second", 2, ("c", 6, "z"));
     write_compaction_log(root);
     let unit = store::Unit { position: 100, size: 100, tags_code: 0 }.encode();

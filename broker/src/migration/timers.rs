@@ -68,7 +68,8 @@ pub(crate) fn unread_by_stock(root: &Path) -> io::Result<Option<i64>> {
 /// Marks as delivered the messages that a stock broker has delivered since FerroMQ last ran on this
 /// store. Reads the disk.
 pub fn take_over(broker: &Broker) -> Result<(), Refusal> {
-    let (store, queue) = (&broker.store, broker.timers.queue);
+    let store = &broker.store;
+    let queue = broker.timers.queue;
     let root = &broker.config.load().store_root;
     let Some(check) = Check::read(root).map_err(unreadable)? else {
         return drop_torn_copies(broker);
@@ -97,7 +98,8 @@ pub fn take_over(broker: &Broker) -> Result<(), Refusal> {
 /// power failure could leave copies without the event at the end of the log, while the originals
 /// are still pending.
 fn drop_torn_copies(broker: &Broker) -> Result<(), Refusal> {
-    let (store, queue) = (&broker.store, broker.timers.queue);
+    let store = &broker.store;
+    let queue = broker.timers.queue;
     let Some(journal) = store.find_queue(journal::TOPIC, 0) else { return Ok(()) };
     let last = store.position_from(journal, store.max_offset(journal) - 1).map_err(unreadable)?;
     let from = (store.max_offset(queue) - GROUP_MESSAGES as i64).max(store.min_offset(queue));
@@ -192,8 +194,10 @@ fn each(
     broker: &Broker,
     mut see: impl FnMut(&Record<'_>, Entry) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
-    let (store, queue) = (&broker.store, broker.timers.queue);
-    let (mut next, end) = (store.min_offset(queue), store.max_offset(queue));
+    let store = &broker.store;
+    let queue = broker.timers.queue;
+    let mut next = store.min_offset(queue);
+    let end = store.max_offset(queue);
     while next < end {
         let read = store.read(queue, next, LIMITS, Access::Blocking, store::All);
         let read = read.map_err(unreadable)?;

@@ -66,7 +66,8 @@ impl Metrics {
     pub fn write(&self, page: &mut Page) {
         // Dashboards and alerts must also find the metrics that have no series yet.
         page.declare(broker_state::metrics::names::METRICS);
-        let (broker, now_ms) = (self.broker.broker(), clock::now_ms());
+        let broker = self.broker.broker();
+        let now_ms = clock::now_ms();
         replicas::write(self.replica.as_ref(), broker.as_deref(), page);
         let Some(broker) = broker.as_deref() else { return };
         page.one(&broker_state::metrics::names::PERMISSION, broker.config.load().permission.into());
@@ -150,7 +151,8 @@ fn dead_letters(broker: &Broker, page: &mut Page) {
     groups.sort_unstable_by(|one, other| one.group_name.cmp(&other.group_name));
     let mut series = page.metric(&broker_state::metrics::names::DEAD_LETTERS);
     for config in groups {
-        let (group, topic) = (&config.group_name, name::dead_letter_topic(&config.group_name));
+        let group = &config.group_name;
+        let topic = name::dead_letter_topic(&config.group_name);
         let ends = broker.store.queues_of(&topic);
         let sum: i64 = ends.iter().map(|(_, queue)| broker.store.max_offset(*queue)).sum();
         let is_system = flag(name::is_system_group(group));

@@ -81,7 +81,8 @@ const FIRST: &str = "admin";
 /// Creates the first user of a store whose requests have to be signed: the one in the configuration, unless it exists or
 /// was deleted. Otherwise a store without a super user gets one with a random secret, which is written to a file.
 fn first_user(broker: &Broker, root: &Path) -> Result<(), JournalError> {
-    let (config, users) = (broker.config.load(), &broker.state.users);
+    let config = broker.config.load();
+    let users = &broker.state.users;
     if !config.authenticates {
         return Ok(());
     }

@@ -134,7 +134,8 @@ async fn until_master_serves(broker: &Broker) {
 async fn keep_registered(broker: Arc<Broker>, address: String) {
     let mut changes = broker.state.topic_changes.subscribe();
     let mut registered = Registered::default();
-    let (mut known, mut again) = (false, AGAIN);
+    let mut known = false;
+    let mut again = AGAIN;
     // Changes of topics must not postpone this time, or the nameserver would drop a broker that keeps deleting topics.
     let mut heartbeat_at = None;
     // Whether any attempt has succeeded, once there has been one.
@@ -281,8 +282,10 @@ async fn register_all(
     version: DataVersion,
     registered: &mut Registered,
 ) -> Result<(), Failed> {
-    let (config, table) = (broker.config.load_full(), broker.state.topics.clone());
-    let (permission, own) = (shown_permission(broker), broker.clone());
+    let config = broker.config.load_full();
+    let table = broker.state.topics.clone();
+    let permission = shown_permission(broker);
+    let own = broker.clone();
     let copy = move || {
         let topics =
             table.all().iter().map(|topic| shown(&own, permission, &topic.config)).collect();

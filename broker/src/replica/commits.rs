@@ -53,7 +53,8 @@ pub(crate) fn merge(context: &Context<'_>) -> Outcome {
 
 /// Applies the commits that move their group forward. An offset never passes the end of its queue in this log.
 fn take_over(broker: &Broker, commits: Vec<Commit>) -> Result<(), Refusal> {
-    let (offsets, mut events) = (&broker.state.offsets, Vec::new());
+    let offsets = &broker.state.offsets;
+    let mut events = Vec::new();
     for Commit { group, topic, queue_id, offset } in commits {
         let queue = broker.store.find_queue(&topic, queue_id);
         let offset = offset.min(queue.map_or(0, |queue| broker.store.max_offset(queue)));
@@ -114,7 +115,8 @@ pub(crate) async fn keep_saved(broker: Arc<Broker>) {
     let mut saved = None;
     loop {
         let is_last = broker.shutdown.run_until_cancelled(sleep(SAVE_PERIOD)).await.is_none();
-        let (broker, before) = (broker.clone(), saved.take());
+        let broker = broker.clone();
+        let before = saved.take();
         let step = spawn_blocking(move || {
             let mut commits = broker.state.offsets.unwritten(usize::MAX);
             commits.sort_unstable();

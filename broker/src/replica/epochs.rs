@@ -19,7 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Code 1007.
 pub(crate) fn tell(context: &Context<'_>) -> Outcome {
-    let (config, store) = (context.broker.config.load(), &context.broker.store);
+    let config = context.broker.config.load();
+    let store = &context.broker.store;
     // The end first: an epoch that begins meanwhile must not pass for a part of the one before.
     let max_offset = store.appended_position().cast_signed();
     let epochs = Epochs::read(store.root()).map_err(unreadable)?;
@@ -57,8 +58,8 @@ pub(super) async fn ask(pool: &Pool, address: &str) -> Result<Option<EpochEntryC
 pub(super) fn extent(log: &EpochEntryCache) -> (Epochs, u64) {
     let epoch =
         |it: &EpochEntry| Epoch { number: it.epoch, start: it.start_offset.cast_unsigned() };
-    let (mut epochs, end) =
-        (Epochs::new(log.epoch_list.iter().map(epoch)), log.max_offset.cast_unsigned());
+    let mut epochs = Epochs::new(log.epoch_list.iter().map(epoch));
+    let end = log.max_offset.cast_unsigned();
     epochs.truncate(end);
     (epochs, end)
 }

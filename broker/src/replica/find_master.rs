@@ -46,7 +46,8 @@ pub(super) struct MasterFinder {
 impl MasterFinder {
     /// Returns when the log has to be cut: where, or nothing if all of it goes. The master moves `hold`.
     pub(super) async fn run(&self, hold: &Hold, life: &Shutdown) -> Option<u64> {
-        let (mut again, mut stock) = (AGAIN, StockMaster::default());
+        let mut again = AGAIN;
+        let mut stock = StockMaster::default();
         loop {
             let Master { clients, replicas: address } = self.until_found().await;
             let ended = Box::pin(self.follow(&address, clients, &mut stock, hold, life)).await;
@@ -109,7 +110,8 @@ impl MasterFinder {
             credentials: config.members.clone().filter(|_| config.authenticates),
             wants_proof: config.mode == Mode::Enforcing,
         };
-        let (is_stocks, has_caught_up) = (Notify::new(), Notify::new());
+        let is_stocks = Notify::new();
+        let has_caught_up = Notify::new();
         let is_accepted = || {
             *broker.rejection.lock() = None;
             self.replica.is_connected(true);

@@ -56,7 +56,8 @@ pub(super) async fn ask(pool: &Pool, slave: &str, from: u64) -> Result<Option<Lo
     let request = GetLogRange { position: from.cast_signed() };
     let request = Command::request(GetLogRange::CODE.to_wire(), &request);
     let (header, reply) = read_reply::<GetLogRange>(pool.download(slave, request, TIMEOUT).await?)?;
-    let (base, bytes) = (header.file_base.cast_unsigned(), header.file_bytes.cast_unsigned());
+    let base = header.file_base.cast_unsigned();
+    let bytes = header.file_bytes.cast_unsigned();
     Ok((!reply.body.is_empty()).then(|| LogRange {
         position: header.position.cast_unsigned(),
         file: LogFile { base, bytes },

@@ -98,7 +98,8 @@ impl Session for NoRole {
             });
             return out.now.refuse(to, &Refusal::new(ReplyCode::ServiceNotAvailable, remark));
         };
-        let (pool, request) = (self.pool.clone(), request.into_owned());
+        let pool = self.pool.clone();
+        let request = request.into_owned();
         out.later(async move {
             let mut chunk = Chunk::default();
             match forward::ask(&pool, &master, request, to.oneway).await {

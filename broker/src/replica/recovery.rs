@@ -83,7 +83,8 @@ pub(crate) async fn run(
     let mut roster = Roster::read(store.root());
     let awaited =
         roster.addresses().into_iter().map(|(id, address)| (id, (address, String::new())));
-    let (awaited, reported) = (awaited.collect(), BTreeSet::new());
+    let awaited = awaited.collect();
+    let reported = BTreeSet::new();
     let mut recovery = Recovery {
         config,
         ports,
@@ -149,7 +150,8 @@ impl Recovery<'_> {
         mut registered: BTreeMap<i64, String>,
         replica: &Replica,
     ) -> Result<()> {
-        let (begun, timeout) = (clock::instant(), self.config.replicas.recovery_timeout);
+        let begun = clock::instant();
+        let timeout = self.config.replicas.recovery_timeout;
         let mut next_log = Duration::ZERO;
         loop {
             self.ask_all(registered).await?;
@@ -240,7 +242,8 @@ impl Recovery<'_> {
             Err(error) => return Ok(Err(error.to_string())),
         };
         let store = self.store()?;
-        let (own, own_end) = (Epochs::read(store.root())?, store.appended_position());
+        let own = Epochs::read(store.root())?;
+        let own_end = store.appended_position();
         match compare((&own, own_end), (&theirs, their_end)) {
             Comparison::Obsolete => return Ok(Ok(())),
             Comparison::Contained => {}
@@ -270,7 +273,8 @@ impl Recovery<'_> {
             }
         }
         // A slave can be ahead of an intact log only by messages of the same epoch that the master had not flushed.
-        let (its_epoch, own_epoch) = (newest(&theirs), newest(&own));
+        let its_epoch = newest(&theirs);
+        let own_epoch = newest(&own);
         let end = self.store()?.appended_position();
         self.is_intact &= its_epoch <= own_epoch && intact::holds(&self.config.store_root, end);
         self.has_witness |= its_epoch == own_epoch;

@@ -47,7 +47,8 @@ fn has_replicas(broker: &Broker) -> bool {
 /// What a reader has met cannot wait for a pass.
 async fn repair_for_readers(broker: &Broker) {
     let repairs = broker.store.repairs();
-    let (mut since, mut found_sound) = (clock::instant(), BTreeSet::new());
+    let mut since = clock::instant();
+    let mut found_sound = BTreeSet::new();
     repairs.try_again();
     loop {
         if since.elapsed() > GIVEN_UP_FOR {
@@ -83,7 +84,8 @@ async fn check_all(broker: &Broker) {
         if !has_replicas(broker) {
             continue;
         }
-        let (begun, end) = (clock::instant(), broker.store.appended_position());
+        let begun = clock::instant();
+        let end = broker.store.appended_position();
         let mut position = 0;
         while position < end {
             position = step(broker, position).await;
@@ -115,7 +117,8 @@ async fn check_for_followers(broker: &Broker) {
 /// Checks and repairs one part of the log; returns where the next begins.
 async fn step(broker: &Broker, from: u64) -> u64 {
     let mut from = from.max(broker.store.min_position());
-    let (until, mut repaired) = (from + STEP_BYTES as u64, None);
+    let until = from + STEP_BYTES as u64;
+    let mut repaired = None;
     while from < until {
         let store = broker.store.clone();
         let Ok(Checked { damaged, next }) = spawn_blocking(move || check(&store, from)).await

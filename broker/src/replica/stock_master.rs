@@ -221,11 +221,13 @@ impl StockMaster {
         let mut topics = broker.state.topics.all();
         topics.retain(|topic| !self.topics.contains(&*topic.name));
         for topics in topics.chunks(TOPICS_PER_CHECKPOINT) {
-            let (mut expired, mut others) = (Vec::new(), Vec::new());
+            let mut expired = Vec::new();
+            let mut others = Vec::new();
             for topic in topics {
                 let context = || format!("topic {}", topic.name);
                 for (queue, offsets) in queues(broker, master, topic).await.with_context(context)? {
-                    let (queue_id, end) = (queue.queue_id, offsets.max_offset);
+                    let queue_id = queue.queue_id;
+                    let end = offsets.max_offset;
                     // Brokers of 4.x do not raise the minimum of such a queue, but find no time for its last message.
                     let has_expired =
                         offsets.min_offset >= end || offsets.last_update_timestamp < 0;
@@ -321,7 +323,8 @@ async fn copy_tables(broker: &Arc<Broker>, master: &str, pages: bool) -> Result<
 /// Reads a table that may exceed a frame, and returns it as the content of its file.
 async fn in_pages<T: Table + Serialize>(broker: &Broker, master: &str) -> Result<Vec<u8>, Failed> {
     let mut pager = Pager::<T>::default();
-    let (mut pages, mut last_body) = (0, Vec::new());
+    let mut pages = 0;
+    let mut last_body = Vec::new();
     while let Some(fields) = pager.request() {
         let mut request = Command::request(T::CODE.to_wire(), &Empty {});
         request.fields = fields;

@@ -43,7 +43,8 @@ impl Stage {
 
     /// A user who may do this with these resources.
     fn user(&self, name: &str, kind: UserType, resources: &[&str], actions: &[Action]) {
-        let (secret, status) = (Secret::new(SECRET), UserStatus::Enable);
+        let secret = Secret::new(SECRET);
+        let status = UserStatus::Enable;
         let user = User { name: name.to_owned(), secret, kind, status };
         self.users.put(&self.users.stored(&user).unwrap());
         let entry = |resource: &&str| Entry {
@@ -64,7 +65,6 @@ impl Stage {
 }
 
 /// A request about this topic and this group, as clients send it.
-#[expect(clippy::too_many_lines, reason = "one arm for each kind of request")]
 fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
     let fields = |pairs: &[(&str, &str)]| {
         pairs.iter().fold(Fields::default(), |fields, (name, value)| fields.with(name, value))
@@ -160,7 +160,8 @@ fn is_checked_later(code: Code) -> bool {
 
 /// What a request needs, in the words of policies.
 fn resources(row: &Request, topic: &str, group: &str) -> Vec<String> {
-    let (topic, group) = (format!("Topic:{topic}"), format!("Group:{group}"));
+    let topic = format!("Topic:{topic}");
+    let group = format!("Group:{group}");
     match row.needs.kind {
         Kind::Cluster => vec![format!("Cluster:{CLUSTER}")],
         Kind::Topic => vec![topic],
@@ -181,7 +182,8 @@ fn a_viewer_gets_no_messages_and_a_reader_changes_nothing() {
     let stage = Stage::new();
     for name in ["viewer", "reader"] {
         stage.user(name, UserType::Normal, &[], &[]);
-        let (name, users) = (name.to_owned(), [name.to_owned()].into());
+        let users = [name.to_owned()].into();
+        let name = name.to_owned();
         stage.users.put_role(&auth::role::Role { name, users, ..Default::default() });
     }
     for topic in ["orders", "%RETRY%billing", "%DLQ%billing"] {

@@ -21,8 +21,10 @@ use super::import::BATCH_BYTES_MAX;
 /// Code 300115. A request without records asks for the progress.
 pub fn records(context: &Context<'_>) -> Outcome {
     takes_super(context, SUPER_ONLY)?;
-    let (AdoptRecords { topic, queue_id }, broker) = (context.header()?, context.broker);
-    let (store, mut rest) = (&broker.store, &context.request.body[..]);
+    let AdoptRecords { topic, queue_id } = context.header()?;
+    let broker = context.broker;
+    let store = &broker.store;
+    let mut rest = &context.request.body[..];
     if rest.is_empty() {
         let appended = Some(store.appended_position().cast_signed());
         let readable = Some(store.unwrap_adopted().map_err(unwritten)?.cast_signed());
@@ -38,7 +40,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
     }
     let queue = known.queue(store, queue_id)?;
     let kept = broker.queue(PRESERVED_TOPIC, 0)?;
-    let (source, position) = (ADOPTION.to_owned(), store.appended_position().cast_signed());
+    let source = ADOPTION.to_owned();
+    let position = store.appended_position().cast_signed();
     let first = ImportCursor { source, topic, queue_id, position, ..ImportCursor::default() };
     let mut cursor = broker.state.scaling.cursor(first);
     let mut batch = Batch::with_limit(BATCH_BYTES_MAX);
@@ -46,7 +49,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
         let (record, size) = Record::decode(rest).map_err(invalid)?;
         record.check_body().map_err(invalid)?;
         rest = &rest[size..];
-        let (offset, topic) = (record.queue_offset, &*known.name);
+        let offset = record.queue_offset;
+        let topic = &*known.name;
         if !known.retention.is_named() || !(0..store.max_offset(queue)).contains(&offset) {
             return Err(invalid(format_args!(
                 "the topic `{topic}` needs its own retention on this broker, and its queue {queue_id} must have \
@@ -57,7 +61,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
             continue;
         }
         // The position is unique, and shows to which life of the topic the message belongs.
-        let (physical_offset, mut bytes) = (position + batch.bytes() as i64, Vec::new());
+        let physical_offset = position + batch.bytes() as i64;
+        let mut bytes = Vec::new();
         let own = Record { queue_id, physical_offset, topic, ..record };
         own.encode_into(&mut bytes).map_err(invalid)?;
         let plain = NewMessage::plain(broker.store_host, clock::now_ms(), &bytes);

@@ -20,7 +20,8 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// Code 300111.
 pub fn list(context: &Context<'_>) -> Outcome {
-    let (broker, now_ms) = (context.broker, clock::now_ms());
+    let broker = context.broker;
+    let now_ms = clock::now_ms();
     // Transactions and timers turn into unread messages, which turn into dead letters, so they are counted in this order.
     let mut all = Dependents {
         status: broker.state.scaling.status(),
@@ -76,7 +77,8 @@ fn add_contents(broker: &Broker, groups: &[GroupFigures], all: &mut Dependents) 
     for topic in broker.state.topics.all().iter().filter(|it| !it.is_compacted) {
         let own_ms = topic.retention.time_ms(0).filter(|ms| *ms > 0 && ms % HOUR_MS == 0);
         let reserved_hours = own_ms.map(|ms| ms / HOUR_MS);
-        let (topic, messages) = (topic.name.to_string(), messages(broker, topic));
+        let messages = messages(broker, topic);
+        let topic = topic.name.to_string();
         all.stored.push(StoredTopic { topic, messages, reserved_hours });
     }
     let mut queues = Vec::new();
@@ -101,7 +103,8 @@ fn add_contents(broker: &Broker, groups: &[GroupFigures], all: &mut Dependents) 
     for group in groups.iter().filter(|it| it.broadcasting) {
         for topic in group.subscriptions.iter().filter_map(|it| broker.state.topics.made(&it.topic))
         {
-            let (group, messages) = (group.name.clone(), messages(broker, &topic));
+            let group = group.name.clone();
+            let messages = messages(broker, &topic);
             all.broadcasting.push(Unread {
                 group,
                 topic: topic.name.to_string(),
@@ -157,10 +160,12 @@ fn unread(broker: &Broker, group: &GroupFigures) -> Vec<Unread> {
 
 /// The messages of the lite topics that no group has begun to read.
 fn unsubscribed(broker: &Broker, parent: &str) -> Option<Unread> {
-    let (store, mut queues) = (&broker.store, broker_core::lite::expiry::queues_of(broker, parent));
+    let store = &broker.store;
+    let mut queues = broker_core::lite::expiry::queues_of(broker, parent);
     queues.retain(|(name, _)| broker.state.offsets.groups_of(name).is_empty());
     let messages = queues.iter().map(|it| store.max_offset(it.1) - store.min_offset(it.1)).sum();
-    let (group, topic) = ("lite topics without a subscriber".to_owned(), parent.to_owned());
+    let group = "lite topics without a subscriber".to_owned();
+    let topic = parent.to_owned();
     (messages > 0).then_some(Unread { group, topic, messages, active: false })
 }
 
@@ -216,7 +221,8 @@ fn stored(broker: &Broker, topic: &Topic) -> Vec<StoredRange> {
 
 /// The stored messages, without those that every former consumer has read.
 fn unconsumed(broker: &Broker, topic: &Topic) -> Vec<StoredRange> {
-    let (mut ranges, offsets) = (stored(broker, topic), &broker.state.offsets);
+    let mut ranges = stored(broker, topic);
+    let offsets = &broker.state.offsets;
     let groups = if ranges.is_empty() { Vec::new() } else { offsets.groups_of(&topic.name) };
     for range in &mut ranges {
         let of_users = groups.iter().filter(|it| !name::is_system_group(it));

@@ -29,7 +29,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
     let queue = destination(broker, &topic, queue_id)?;
     let first = ImportCursor { source, retirement, topic, queue_id, ..ImportCursor::default() };
     let mut cursor = broker.state.scaling.cursor(first);
-    let (mut batch, mut rest) = (Batch::with_limit(BATCH_BYTES_MAX), &context.request.body[..]);
+    let mut batch = Batch::with_limit(BATCH_BYTES_MAX);
+    let mut rest = &context.request.body[..];
     let keeps_offsets = context.request.fields.get(KEEP_OFFSETS) == Some("true");
     while !rest.is_empty() {
         let (record, bytes) = Record::decode(rest).map_err(invalid)?;

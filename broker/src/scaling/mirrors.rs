@@ -14,8 +14,10 @@ const READER_BYTES_MAX: usize = 1 << 20;
 
 /// Code 300117. A change without an effect writes nothing.
 pub fn register(context: &Context<'_>) -> Outcome {
-    let (broker, header) = (context.broker, context.header::<RegisterMirror>()?);
-    let (state, mut change) = (&broker.state, context.body::<Registration>()?);
+    let broker = context.broker;
+    let header = context.header::<RegisterMirror>()?;
+    let state = &broker.state;
+    let mut change = context.body::<Registration>()?;
     check(&change)?;
     change.positions.retain(|topic, queues| {
         queues.retain(|id, _| (0..QUEUES_MAX).contains(id));
@@ -25,7 +27,8 @@ pub fn register(context: &Context<'_>) -> Outcome {
     let _deciding = broker.deciding.lock();
     let retirement = state.scaling.status().retirement.unwrap_or_default();
     let is_copying = retirement.is_copying || !retirement.mirrored.is_empty();
-    let (retirement, settled_ms) = (retirement.id, retirement.settled_ms);
+    let settled_ms = retirement.settled_ms;
+    let retirement = retirement.id;
     let mut answer = Registered { retirement, settled_ms, is_copying, ..Registered::default() };
     for topic in change.positions.keys().filter(|_| header.with_offsets == Some(true)) {
         for group in state.offsets.groups_of(topic) {

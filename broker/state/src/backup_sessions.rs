@@ -83,7 +83,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config =
             Config { maintenance: false, ..Config::new(dir.path(), Clock::new(|| 0, || 0)) };
-        let (store, sessions) = (Store::open(config).unwrap(), Sessions::default());
+        let store = Store::open(config).unwrap();
+        let sessions = Sessions::default();
         let session = || Session {
             hold: store.hold(0),
             end: 0,

@@ -121,7 +121,8 @@ impl Checkpoint {
     ) -> Result<i64, JournalError> {
         let pointed = std::fs::read_to_string(&self.pointer).ok();
         let pointed: Option<i64> = pointed.and_then(|text| text.trim().parse().ok());
-        let (min, max) = (store.min_offset(self.queue), store.max_offset(self.queue));
+        let min = store.min_offset(self.queue);
+        let max = store.max_offset(self.queue);
         let from = match pointed.filter(|at| (min..max).contains(at)) {
             Some(from) if from == min || is_whole(from)? => from,
             // The pointer outlived what it points to: everything counts again.

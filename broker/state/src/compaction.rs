@@ -367,7 +367,8 @@ fn read_kept(
         let wanted =
             filter.by_tags(tags) && (!filter.wants_records() || filter.by_record(outer.body));
         if wanted {
-            let (position, size) = (location.position, outer.body.len() as u32);
+            let position = location.position;
+            let size = outer.body.len() as u32;
             read.bytes += outer.body.len();
             read.slices.push(bytes.slice_ref(outer.body));
             read.entries.push(Entry { queue_offset: offset, position, size, tags_code: tags });

@@ -213,8 +213,11 @@ impl Config {
             given.into_iter().partition(|(key, _)| tls::is_key(key));
         let tls = tls::Settings::read(tls)?;
         let (old, given): (Vec<_>, Vec<_>) = given.into_iter().partition(|(key, _)| is_old(key));
-        let (mut bound, mut for_replicas, mut has_replica_port) = (false, false, false);
-        let (mut access_is_decided, mut one_switch) = (false, None);
+        let mut bound = false;
+        let mut for_replicas = false;
+        let mut has_replica_port = false;
+        let mut access_is_decided = false;
+        let mut one_switch = None;
         for (key, value) in given {
             access_is_decided |= key == ONE_SWITCH || key == "authenticationEnabled";
             if key == ONE_SWITCH {
@@ -239,7 +242,8 @@ impl Config {
             values.insert("haListenPort".to_owned(), next.to_string());
         }
         let read = Reader { values: &values };
-        let (advertised, host) = (read.resolved("brokerIP1")?, read.host("brokerIP1"));
+        let advertised = read.resolved("brokerIP1")?;
+        let host = read.host("brokerIP1");
         if !bound {
             // Whoever is told an address has to reach the broker there. Many a machine maps its own name to a
             // loopback address, and is known by it to others all the same.

@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn the_newest_range_counts_and_gaps_and_old_ranges_are_unknown() {
-        let (mut all, tags) = (Deliveries::default(), read_with("TAG", "a"));
+        let mut all = Deliveries::default();
+        let tags = read_with("TAG", "a");
         (0..100).for_each(|at| all.record(at..at + 1, &Passage::All));
         all.record(90..110, &Passage::Reset);
         all.record(111..120, &tags);

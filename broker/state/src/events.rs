@@ -259,7 +259,8 @@ mod tests {
 
     #[test]
     fn every_event_reads_back_as_itself() {
-        let (group, topic) = ("g|1".to_owned(), "t%a".to_owned());
+        let group = "g|1".to_owned();
+        let topic = "t%a".to_owned();
         let mut config = TopicConfig { topic_name: "ünicode\n".into(), ..TopicConfig::default() };
         config.attributes.insert("message.type".into(), "FIFO".into());
         for event in [
@@ -310,7 +311,8 @@ mod tests {
     #[test]
     fn earlier_releases_do_not_see_a_queue_that_has_moved() {
         let line = r#"moved-topic {"bname":"b","hostedQueues":{"0":[{"bname":"a"},{"bname":"b","gen":1,"logicOffset":7}]}}"#;
-        let (event, mut text) = (Event::read(line).unwrap(), Vec::new());
+        let event = Event::read(line).unwrap();
+        let mut text = Vec::new();
         event.write(&mut text);
         let text = String::from_utf8(text).unwrap();
         let (old, new) = text.trim_end().split_once('\n').unwrap();

@@ -181,7 +181,8 @@ impl MappingFile {
     pub fn refusal(&self) -> Option<String> {
         let mut refused =
             self.topic_queue_mapping_info_map.values().filter(|it| !is_importable(it));
-        let (topic, more) = (&refused.next()?.topic, refused.count());
+        let topic = &refused.next()?.topic;
+        let more = refused.count();
         Some(format!(
             "The queues of the static topic {topic:?}, and of {more} more, have been moved or are stored under \
              different ids. Let the groups consume these topics, delete them on the RocketMQ broker, and create \

@@ -277,7 +277,8 @@ impl Journal {
         now_ms: i64,
         state: impl FnOnce() -> Vec<Event>,
     ) -> Result<Stored, JournalError> {
-        let (mut batch, mut text) = (Batch::new(), Vec::new());
+        let mut batch = Batch::new();
+        let mut text = Vec::new();
         let (begin, state) = {
             let _writer = self.writer.lock();
             let state = state();
@@ -348,7 +349,8 @@ impl Journal {
         reading: &mut Reading,
         mut apply: impl FnMut(&Event, i64),
     ) -> Result<(), JournalError> {
-        let (min, max) = (store.min_offset(self.queue), store.max_offset(self.queue));
+        let min = store.min_offset(self.queue);
+        let max = store.max_offset(self.queue);
         if max <= reading.next {
             return Ok(());
         }
@@ -389,7 +391,8 @@ impl Journal {
 
     /// Whether a snapshot begins at `from` and its end is there too.
     fn whole_snapshot_at(&self, store: &Store, from: i64) -> Result<bool, JournalError> {
-        let (mut first, mut whole) = (true, false);
+        let mut first = true;
+        let mut whole = false;
         let mut open = false;
         self.each_record(store, from, &mut |tag, _, _| {
             match tag {
@@ -506,7 +509,8 @@ pub(crate) fn each_record(
             match whole_record(bytes, *position) {
                 Ok(record) => see(Some(&record)),
                 Err(error) => {
-                    let (topic, offset) = (store.queue_name(queue).0, queue_offset);
+                    let topic = store.queue_name(queue).0;
+                    let offset = queue_offset;
                     error!(topic, offset, %error, "skipping a damaged record of the broker's state");
                     see(None);
                 }
@@ -556,7 +560,8 @@ mod tests {
     }
 
     fn append(store: &Store, journal: &Journal, tag: &str, events: &[Event]) {
-        let (mut batch, mut text) = (Batch::new(), Vec::new());
+        let mut batch = Batch::new();
+        let mut text = Vec::new();
         events.iter().for_each(|event| event.write(&mut text));
         journal.push(store, &mut batch, tag, &text, 0).unwrap();
         store.append(&mut batch, 0).unwrap();
@@ -620,7 +625,8 @@ mod tests {
         let (store, journal) = open(dir.path());
         let pointer = || std::fs::read_to_string(&journal.checkpoint.pointer).unwrap();
         journal.snapshot(&store, 0, || vec![delayed(1, 1)]).unwrap();
-        let (old, mut seen) = (pointer(), None);
+        let old = pointer();
+        let mut seen = None;
         let update_files = || seen = Some((pointer(), store.appended_position()));
         journal.snapshot_then(&store, 0, || vec![delayed(1, 2)], update_files).unwrap();
         assert_ne!(pointer(), old);

@@ -216,7 +216,8 @@ impl State {
     /// is newer than the log, and replaces what that says.
     fn restore(&self, found: Found) -> Result<(), JournalError> {
         let now_ms = clock::now_ms();
-        let (topics, groups) = (found.topics.value.data_version, found.groups.value.data_version);
+        let topics = found.topics.value.data_version;
+        let groups = found.groups.value.data_version;
         self.take_files(&found, now_ms, |_, _| true);
         let mut count = 0usize;
         self.journal.load(&self.store, |told, time| {
@@ -341,7 +342,8 @@ impl State {
         // A loss of power may leave the file ahead of the log, whose next messages are not read yet.
         let queue = self.store.find_queue(topic, queue_id);
         let offset = queue.map_or(offset, |queue| offset.min(self.store.max_offset(queue)));
-        let (group, topic) = (group.to_owned(), topic.to_owned());
+        let group = group.to_owned();
+        let topic = topic.to_owned();
         self.offsets.apply(&Event::Offset { group, topic, queue_id, offset });
     }
 
@@ -364,7 +366,8 @@ impl State {
             self.floors.clear();
             for key in self.offsets.all().keys() {
                 if let Some((topic, group)) = key.split_once('@') {
-                    let (group, topic) = (group.to_owned(), Some(topic.to_owned()));
+                    let group = group.to_owned();
+                    let topic = Some(topic.to_owned());
                     self.offsets.apply(&Event::OffsetsRemoved { group, topic });
                 }
             }
@@ -542,7 +545,8 @@ impl State {
         let offsets = self.offsets.all().into_iter().flat_map(|(key, queues)| {
             queues.into_iter().filter_map(move |(queue_id, offset)| {
                 let (topic, group) = key.split_once('@')?;
-                let (group, topic) = (group.to_owned(), topic.to_owned());
+                let group = group.to_owned();
+                let topic = topic.to_owned();
                 Some(Event::Offset { group, topic, queue_id, offset })
             })
         });

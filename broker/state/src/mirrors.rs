@@ -77,7 +77,8 @@ impl Mirrors {
         for known in self.0.read().values() {
             events.push(Event::Mirror(Box::new(without_positions(known))));
             events.extend(known.positions.iter().map(|(topic, queues)| {
-                let (id, positions) = (known.id.clone(), [(topic.clone(), queues.clone())].into());
+                let id = known.id.clone();
+                let positions = [(topic.clone(), queues.clone())].into();
                 Event::Mirror(Box::new(Registration { id, positions, ..Registration::default() }))
             }));
         }
@@ -86,6 +87,7 @@ impl Mirrors {
 }
 
 fn without_positions(known: &Registration) -> Registration {
-    let (id, reader) = (known.id.clone(), known.reader.clone());
+    let id = known.id.clone();
+    let reader = known.reader.clone();
     Registration { id, reader, released_ms: known.released_ms, ..Registration::default() }
 }

@@ -491,7 +491,8 @@ fn nonce(random: u32) -> i32 {
 
 impl PopQueue {
     fn new(id: u32, (kind, queue_id): (Kind, i32), queue: QueueRef, ledger: Ledger) -> Self {
-        let (ledger, gone) = (Mutex::new(ledger), AtomicBool::new(false));
+        let ledger = Mutex::new(ledger);
+        let gone = AtomicBool::new(false);
         let (deliveries, pulled) = Default::default();
         Self { id, kind, queue_id, queue, ledger, deliveries, pulled, gone }
     }
@@ -601,7 +602,8 @@ mod tests {
             let pop_queue = pops.pop_queue(&subscription, key, queue, 0, 0, || false).unwrap();
             (subscription, pop_queue)
         };
-        let ((here, queue_here), (gone, queue_gone)) = (take("here"), take("gone"));
+        let (here, queue_here) = take("here");
+        let (gone, queue_gone) = take("gone");
         assert_eq!(known(&store, &pops), ["gone", "here"]);
         assert!(pops.forget(Some("gone"), None, 0));
         // As a sweep that has seen the queues before, and a request that found them.

@@ -79,7 +79,8 @@ mod tests {
     fn a_deletion_removes_the_modes_of_its_topic_or_group_only() {
         let modes = RequestModes::default();
         for (topic, group) in [("a", "g"), ("a", "h"), ("b", "g"), ("c", "h")] {
-            let (topic, consumer_group) = (topic.to_owned(), group.to_owned());
+            let topic = topic.to_owned();
+            let consumer_group = group.to_owned();
             modes.set(SetMessageRequestModeRequestBody {
                 topic,
                 consumer_group,

@@ -255,7 +255,8 @@ impl Topic {
     pub fn queue(&self, store: &Store, queue_id: i32) -> Result<QueueRef, Refusal> {
         let slot = usize::try_from(queue_id).ok().and_then(|at| self.queues.get(at));
         let Some(slot) = slot else {
-            let (topic, count) = (&self.name, self.queue_count());
+            let topic = &self.name;
+            let count = self.queue_count();
             let remark =
                 format!("queueId[{queue_id}] is illegal, topic:[{topic}] has {count} queues");
             return Err(Refusal::new(ReplyCode::InvalidParameter, remark));
@@ -570,7 +571,8 @@ mod tests {
 
     #[test]
     fn the_list_of_special_topics_follows_every_change() {
-        let (topics, stats) = (Topics::default(), Stats::new("c"));
+        let topics = Topics::default();
+        let stats = Stats::new("c");
         let set = |name, attribute: &str, value: &str| {
             let attributes = [(attribute.to_owned(), value.to_owned())].into();
             topics.insert(TopicConfig { attributes, ..plain(name, 1, 6) }, &stats, 1);
@@ -592,7 +594,8 @@ mod tests {
 
     #[test]
     fn news_name_each_changed_topic_once_as_far_back_as_they_are_remembered() {
-        let (topics, stats) = (Topics::default(), Stats::new("c"));
+        let topics = Topics::default();
+        let stats = Stats::new("c");
         let set = |name: &str| topics.insert(plain(name, 1, 6), &stats, 1);
         let names = |since| topics.news(since).topics.map(|it| it.join(" "));
         assert_eq!(names(None), None);

@@ -116,8 +116,10 @@ impl Users {
         };
         let key = Key(*key.first_chunk().ok_or_else(wrong)?).into();
         let access = Access::new(members.clone()).with_clock(remoting::clock::now_ms).into();
-        let (is_shared, sealed) = (AtomicBool::new(false), Mutex::default());
-        let (deleted, unread_key) = (Mutex::default(), Mutex::default());
+        let is_shared = AtomicBool::new(false);
+        let sealed = Mutex::default();
+        let deleted = Mutex::default();
+        let unread_key = Mutex::default();
         Ok(Self { path, key, members, is_shared, access, sealed, deleted, unread_key })
     }
 
@@ -258,7 +260,8 @@ mod tests {
     use super::*;
 
     fn user(name: &str) -> User {
-        let (kind, status) = (UserType::Super, UserStatus::Enable);
+        let kind = UserType::Super;
+        let status = UserStatus::Enable;
         User { name: name.to_owned(), secret: Secret::new("hunter2"), kind, status }
     }
 

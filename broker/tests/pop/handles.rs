@@ -105,7 +105,8 @@ async fn a_client_with_any_clock_gets_messages_that_have_not_expired_by_that_clo
         let reply = stage.pop_raw(&PopMessage { born_time, ..pop_request() }).await;
         assert_eq!(reply.code, 0, "{ahead_ms} ms");
         let number = |name| reply.fields.get(name).unwrap().parse::<i64>().unwrap();
-        let (pop_ms, invisible_ms) = (number("popTime"), number("invisibleTime"));
+        let pop_ms = number("popTime");
+        let invisible_ms = number("invisibleTime");
         assert!(
             invisible_ms >= 60_000 && pop_ms + invisible_ms >= born_time + 60_000,
             "{ahead_ms} ms"

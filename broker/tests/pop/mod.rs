@@ -194,7 +194,8 @@ async fn as_many_wait_for_each_queue_as_the_configuration_says() {
     let few = [("popPollingSize".to_owned(), "1".to_owned())];
     broker.config.store(broker.config.load().updated(few).unwrap().into());
     let poll = |queue_id| PopMessage { queue_id, poll_time: 20_000, ..pop_request() };
-    let (first, second) = (poll(0), poll(1));
+    let first = poll(0);
+    let second = poll(1);
     let (one, other, ()) = tokio::join!(stage.pop(&first), stage.pop(&second), async {
         while broker.state.pops.find(GROUP, TOPIC).is_none_or(|pop| pop.wait_queues.waiting() < 2) {
             tokio::task::yield_now().await;
@@ -564,7 +565,9 @@ fn batch(got: &[Got]) -> Vec<u8> {
     for got in got {
         let words: Vec<&str> = got.handle.split(' ').collect();
         let number = |at: usize| words[at].parse::<i64>().unwrap();
-        let (start, pop_time, queue_id) = (number(0), number(1), number(6) as i32);
+        let start = number(0);
+        let pop_time = number(1);
+        let queue_id = number(6) as i32;
         let same = |ack: &BatchAckEntry| ack.start_offset == start && ack.queue_id == queue_id;
         let at = acks.iter().position(same).unwrap_or_else(|| {
             acks.push(BatchAckEntry {
@@ -761,7 +764,8 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
         let stage = Stage::new().await;
         stage.topic(1).await;
         stage.send_all(0, (0..COUNT).map(|at| at.to_string())).await;
-        let (store, started) = (&stage.broker.store, remoting::clock::instant());
+        let store = &stage.broker.store;
+        let started = remoting::clock::instant();
         let journal = store.queue(broker_state::pops::journal::TOPIC, 0).unwrap();
         let before = store.max_offset(journal);
         let pop = PopMessage { max_msg_nums: batch_size, ..pop_request() };

@@ -51,8 +51,10 @@ impl Stage {
     pub(crate) fn without_tasks(folder: TempDir, disk: Disk) -> Self {
         let config = config(&folder, &[("mappedFileSizeCommitLog", "1048576")]);
         let settings = store::Config { disk, maintenance: false, ..config.store_settings() };
-        let (store, shutdown) = (Store::open(settings).unwrap(), Shutdown::new());
-        let (pool, host) = (Pool::new(shutdown.clone()), ([127, 0, 0, 1], 10911).into());
+        let store = Store::open(settings).unwrap();
+        let shutdown = Shutdown::new();
+        let pool = Pool::new(shutdown.clone());
+        let host = ([127, 0, 0, 1], 10911).into();
         let broker =
             process::load::load(config, store, pool, host, shutdown.clone(), None).unwrap();
         let link =

@@ -230,7 +230,8 @@ mod tests {
         drop(index);
         let (files, manifest) = Files::open(dir.path()).unwrap();
         let mut index = Index::open(files, &manifest.runs, &progress).unwrap();
-        let (left, in_memory) = (index.len(), index.entries_in_memory());
+        let left = index.len();
+        let in_memory = index.entries_in_memory();
         println!(
             "{left} pending in {} runs, {in_memory} in memory, {} MiB",
             manifest.runs.len(),

@@ -437,7 +437,8 @@ impl Merge {
 
 /// The place of the first entry of a run that is not before this one.
 fn seek(storage: &impl Runs, run: &RunInfo, entry: &Entry) -> io::Result<u64> {
-    let (mut low, mut high) = (0, run.entries);
+    let mut low = 0;
+    let mut high = run.entries;
     let mut found = VecDeque::with_capacity(1);
     while low < high {
         let middle = low + (high - low) / 2;

@@ -142,7 +142,8 @@ impl World {
     fn deliver(&mut self) {
         self.follow();
         for _ in 0..self.roll(4) + 1 {
-            let (mut taken, mut names) = (Vec::new(), Vec::new());
+            let mut taken = Vec::new();
+            let mut names = Vec::new();
             let mut last = None;
             while names.len() < 5
                 && let Some(entry) = self.index.take(self.now_ms, &self.progress).unwrap()
@@ -175,7 +176,8 @@ impl World {
                 _ => {}
             }
             let Some(last) = last else { continue };
-            let (due_ms, position) = (last.due_ms, last.position());
+            let due_ms = last.due_ms;
+            let position = last.position();
             let change = Change::Delivered { due_ms, position, end: self.followed as u64 };
             self.record(change);
             for name in names {

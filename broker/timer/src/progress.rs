@@ -33,7 +33,8 @@ impl Progress {
                 self.steps.push((due_ms, position, end));
             }
             Change::Rolled { from, to } => {
-                let (mut from, mut to) = (from, to);
+                let mut from = from;
+                let mut to = to;
                 self.rolled.retain(|range| {
                     let touches = range.0 <= to && from <= range.1;
                     if touches {

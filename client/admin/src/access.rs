@@ -96,7 +96,8 @@ impl Cluster {
 
     /// Creates a user if `new` is set. Otherwise updates the fields that are not `None`.
     pub async fn put_user(&self, address: &str, user: &User, new: bool) -> Result<(), Error> {
-        let (username, text) = (Some(user.username.clone()), json::write(user, Dialect::Fastjson));
+        let username = Some(user.username.clone());
+        let text = json::write(user, Dialect::Fastjson);
         if new {
             self.ask_with(address, &CreateUser { username }, text).await.map(drop)
         } else {
@@ -142,7 +143,8 @@ impl Cluster {
     }
 
     pub async fn put_acl(&self, address: &str, acl: &Acl, new: bool) -> Result<(), Error> {
-        let (subject, text) = (Some(acl.subject.clone()), json::write(acl, Dialect::Fastjson));
+        let subject = Some(acl.subject.clone());
+        let text = json::write(acl, Dialect::Fastjson);
         if new {
             self.ask_with(address, &CreateAcl { subject }, text).await.map(drop)
         } else {

@@ -83,7 +83,8 @@ impl Archive {
         topic: &str,
         now_ms: i64,
     ) -> Result<Vec<QueueRange>, Error> {
-        let (cluster, mut found) = (&group.cluster, Vec::new());
+        let cluster = &group.cluster;
+        let mut found = Vec::new();
         for mut queue in queues(group, topic).await? {
             if !archives::is_moved(topic) {
                 queue = queue.without_moved(cluster, &self.moved).await?;
@@ -100,7 +101,8 @@ impl Archive {
         now_ms: i64,
     ) -> Result<Vec<QueueRange>, Error> {
         let Some(topic) = &self.copy_topic else { return Ok(Vec::new()) };
-        let (checkpoints, mut found) = (archives::checkpoint_topic(topic, &group.name), Vec::new());
+        let checkpoints = archives::checkpoint_topic(topic, &group.name);
+        let mut found = Vec::new();
         for mut queue in queues(group, &self.bus_topic).await? {
             let stored = group.get(&checkpoints, &queue.place.queue.queue_id.to_string()).await?;
             let checkpoint = stored.and_then(|it| serde_json::from_slice::<Value>(&it.1).ok());

@@ -124,7 +124,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn delete_one(&self, name: &str) -> Result<(), Error> {
-        let (cluster, address) = (self.cluster, self.address);
+        let cluster = self.cluster;
+        let address = self.address;
         match self.kind {
             Kind::Topic => {
                 cluster.ask(address, &DeleteTopic { topic: name.to_owned() }).await.map(drop)
@@ -146,7 +147,8 @@ impl<'a> Writer<'a> {
         (code, fields, list): (RequestCode, &Fields<'static>, impl Fn(Vec<C>) -> L),
         one: impl Fn(C) -> F,
     ) -> Result<Vec<String>, Error> {
-        let (config, one) = (&config, &one);
+        let config = &config;
+        let one = &one;
         if !self.takes_batches {
             let warnings = self.each(names, |at| one(config(names[at]))).await?;
             return Ok(warnings.into_iter().flatten().collect());
@@ -192,7 +194,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn change_user(&self, name: &str, it: &Account) -> Result<(), Error> {
-        let (cluster, address) = (self.cluster, self.address);
+        let cluster = self.cluster;
+        let address = self.address;
         let user = User {
             username: name.to_owned(),
             password: None,
@@ -214,8 +217,8 @@ impl<'a> Writer<'a> {
             for PolicyEntry { resource, .. } in policy.entries {
                 if it.permissions.iter().all(|kept| !auth::same_resource(&kept.resource, &resource))
                 {
-                    let (subject, policy_type) =
-                        (Some(subject.clone()), policy.policy_type.clone());
+                    let subject = Some(subject.clone());
+                    let policy_type = policy.policy_type.clone();
                     let request = DeleteAcl { subject, policy_type, resource: Some(resource) };
                     match cluster.ask(address, &request).await {
                         // The last entry has gone with another spelling of its resource.

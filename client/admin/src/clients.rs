@@ -62,7 +62,8 @@ impl Admin {
     pub async fn clients(&self) -> Result<(Vec<ClientRow>, Vec<MissingBroker>), Error> {
         let (brokers, proxies) =
             join(self.ask_masters(remoting_clients), self.proxy_reports()).await;
-        let (Answers { found, missing }, mut all) = (brokers?, BTreeMap::new());
+        let Answers { found, missing } = brokers?;
+        let mut all = BTreeMap::new();
         for (master, clients) in found {
             clients.into_iter().for_each(|it| add(&mut all, it.into(), &master.name));
         }
@@ -74,7 +75,8 @@ impl Admin {
 }
 
 async fn remoting_clients(cluster: Cluster, master: Master) -> Result<Vec<ConnectedClient>, Error> {
-    let (mut all, mut query) = (Vec::new(), ClientQuery::default());
+    let mut all = Vec::new();
+    let mut query = ClientQuery::default();
     loop {
         let request = json::write(&query, Dialect::Standard);
         let reply = cluster.plain(&master.address, RequestCode::ListClients, request).await;

@@ -121,7 +121,9 @@ impl Cluster {
             )));
         }
         let pool = Arc::new(Pool::new(Shutdown::new()).with_tls(tls.clone()));
-        let (expanded, timeout, scope) = (Vec::new(), TIMEOUT, Scope::All);
+        let expanded = Vec::new();
+        let timeout = TIMEOUT;
+        let scope = Scope::All;
         Ok(Self {
             nameservers,
             expanded,
@@ -209,7 +211,8 @@ impl Cluster {
 
     /// Sends a change to every nameserver, even if some of them fail. Also returns the last successful reply.
     pub async fn broadcast<R: Request>(&self, request: &R) -> (Outcome, Option<R::Reply>) {
-        let (mut outcome, mut last) = (Outcome::default(), None);
+        let mut outcome = Outcome::default();
+        let mut last = None;
         for nameserver in self.all_nameservers().await {
             let reply = self.ask(&nameserver, request).await.map(|(reply, _)| reply);
             last = outcome.record(&nameserver, reply).or(last);

@@ -168,7 +168,8 @@ impl Consumer {
             order: Some(self.is_ordered()),
             ..PopMessage::plain(&*self.group.group_name, &*self.topic)
         };
-        let (address, code) = (&broker.address, RequestCode::PopMessage);
+        let address = &broker.address;
+        let code = RequestCode::PopMessage;
         let reply = self.cluster.call(address, Command::request(code.to_wire(), &request)).await?;
         let is_empty = matches!(
             ReplyCode::from_wire(reply.code),
@@ -182,7 +183,8 @@ impl Consumer {
             .map_err(|failed| Error::of(address, code.to_wire(), failed))?;
         let header: PopMessageReply =
             reply.fields.read().map_err(|error| Error::unreadable(address, error))?;
-        let (mut deliveries, mut bytes) = (Vec::new(), &reply.body[..]);
+        let mut deliveries = Vec::new();
+        let mut bytes = &reply.body[..];
         while !bytes.is_empty() {
             let (record, length) =
                 Record::decode(bytes).map_err(|error| Error::unreadable(address, error))?;
@@ -198,7 +200,8 @@ impl Consumer {
         // A stock broker gives a retry the name of its original topic, and puts the handle into a property.
         let given = properties::get_str(record.properties, property::POP_CK);
         let given = given.filter(|it| it.split(' ').nth(1) == Some(&pop_time.to_string()));
-        let (group, topic) = (&self.group.group_name, &self.topic);
+        let group = &self.group.group_name;
+        let topic = &self.topic;
         let (retry_flag, stored_in) = match given.and_then(|it| it.split(' ').nth(4)) {
             None if record.topic == topic => ("0", topic.clone()),
             Some("0") => ("0", topic.clone()),
@@ -207,7 +210,8 @@ impl Consumer {
             }
             _ => ("1", format!("{}_{topic}", name::retry_topic(group))),
         };
-        let (queue, offset) = (record.queue_id, record.queue_offset);
+        let queue = record.queue_id;
+        let offset = record.queue_offset;
         let start = entry(&header.start_offset_info, &format!("{retry_flag} {queue} "));
         let handle = format!(
             "{} {pop_time} {invisible_time} {revive_qid} {retry_flag} {} {queue} {offset}",
@@ -283,7 +287,8 @@ impl Consumer {
         // RocketMQ ignores this field, and counts one attempt.
         let attempts = delivery.attempt.to_string();
         let fields = Fields::of(&request).with("deliveryAttempts", &attempts);
-        let (address, code) = (&delivery.broker.address, RequestCode::ConsumerSendMsgBack);
+        let address = &delivery.broker.address;
+        let code = RequestCode::ConsumerSendMsgBack;
         self.cluster.with_fields(address, code, fields, Vec::new()).await?;
         self.acknowledge(delivery).await.map(|()| Failed::DeadLetter)
     }

@@ -82,7 +82,8 @@ impl Admin {
             designate_elect: true,
             invoke_time: None,
         };
-        let (master, epoch) = (state.master_address, state.master_epoch);
+        let master = state.master_address;
+        let epoch = state.master_epoch;
         Ok(ElectionPlan { master, epoch, request, controllers, admin: self.clone() })
     }
 }
@@ -157,8 +158,8 @@ pub(crate) async fn sync_states(
     controllers: &[String],
     groups: &[&str],
 ) -> Result<BTreeMap<String, ReplicasInfo>, Error> {
-    let (leader, names) =
-        (leader(cluster, controllers).await?, json::write(&groups, Dialect::Fastjson));
+    let leader = leader(cluster, controllers).await?;
+    let names = json::write(&groups, Dialect::Fastjson);
     let reply = cluster.plain(&leader, RequestCode::ControllerGetSyncStateData, names).await?;
     Ok(body::<BrokerReplicasInfo>(&reply)?.replicas_info_table)
 }

@@ -123,10 +123,11 @@ impl Admin {
     pub async fn dead_letter_counts_by_broker(
         &self,
     ) -> Result<(BTreeMap<String, Count>, Missing), Error> {
-        let (masters, cluster) =
-            (self.cluster.masters().await?, self.cluster.with_timeout(PATIENCE));
+        let masters = self.cluster.masters().await?;
+        let cluster = self.cluster.with_timeout(PATIENCE);
         let answers = join_all(masters.iter().map(|it| of_all_groups(&cluster, it))).await;
-        let (mut counts, mut missing) = (BTreeMap::<String, Count>::new(), Missing::new());
+        let mut counts = BTreeMap::<String, Count>::new();
+        let mut missing = Missing::new();
         for (master, answer) in masters.into_iter().zip(answers) {
             for found in
                 answer.map_err(|error| missing.push((master.name, error))).unwrap_or_default()
@@ -157,7 +158,8 @@ impl Admin {
         })?;
         let (mut shares, missing) = self.shares(group, selection).await?;
         let total = shares.iter().map(|it| count(&it.selected)).sum();
-        let (mut letters, mut complete_ms) = (Vec::new(), i64::MAX);
+        let mut letters = Vec::new();
+        let mut complete_ms = i64::MAX;
         for Share { broker, queue, selected, .. } in &mut shares {
             let start = starts.iter().find(|it| it.broker == broker.name && it.queue == *queue);
             clamp(selected, start.map_or(0, |it| it.offset), i64::MAX);
@@ -230,7 +232,8 @@ impl Admin {
         let mut hazards = Vec::from_iter((!redrive && selected > 0).then(discarded));
         let silent = missing.into_iter().map(|(name, _)| name);
         hazards.extend(Hazard::if_any(silent, |brokers| Hazard::SkippedBrokers { brokers }));
-        let (admin, pending) = (self.clone(), brokers.iter().map(|it| it.pending).sum());
+        let admin = self.clone();
+        let pending = brokers.iter().map(|it| it.pending).sum();
         Ok(DeadLetterPlan { admin, group, brokers, redrive, selected, pending, warnings, hazards })
     }
 
@@ -259,10 +262,13 @@ impl Admin {
             };
             route
         };
-        let (brokers, cluster) = (brokers_of(&route), self.cluster.with_timeout(PATIENCE));
+        let brokers = brokers_of(&route);
+        let cluster = self.cluster.with_timeout(PATIENCE);
         let answers =
             join_all(brokers.iter().map(|it| shares_at(&cluster, it, group, selection))).await;
-        let (mut shares, mut missing, asked) = (Vec::new(), Missing::new(), brokers.len());
+        let mut shares = Vec::new();
+        let mut missing = Missing::new();
+        let asked = brokers.len();
         for (broker, answer) in brokers.into_iter().zip(answers) {
             let found = answer.map_err(|error| missing.push((broker.name, error)));
             shares.extend(found.unwrap_or_default());
@@ -291,7 +297,9 @@ impl DeadLetterPlan {
     /// ones after each request.
     pub async fn apply(self, progress: &(dyn Fn(i64) + Sync)) -> (i64, Outcome) {
         let request = SettleDeadLetters { consumer_group: self.group, redrive: self.redrive };
-        let (mut settled, mut skipped, mut outcome) = (0, 0, Outcome::default());
+        let mut settled = 0;
+        let mut skipped = 0;
+        let mut outcome = Outcome::default();
         for Share { broker: Master { address, .. }, queue, selected, .. } in self.brokers {
             let index = |offset| dead_letter_index(queue, offset);
             let mut selected: Ranges =
@@ -380,7 +388,8 @@ async fn shares_at(
     group: &str,
     selection: &Selection,
 ) -> Result<Vec<Share>, Error> {
-    let (address, topic) = (&broker.address, name::dead_letter_topic(group));
+    let address = &broker.address;
+    let topic = name::dead_letter_topic(group);
     let (all, is_stock) = pending(cluster, address, group).await?;
     let mut queues = BTreeMap::<i32, Ranges>::new();
     for (queue, offsets) in all.ranges.iter().map(dead_letter_offsets) {
@@ -447,7 +456,8 @@ async fn read(
     limit: usize,
 ) -> Result<Vec<Located>, Error> {
     let source = source(cluster, group, broker, queue);
-    let (mut letters, mut bytes) = (Vec::new(), 0);
+    let mut letters = Vec::new();
+    let mut bytes = 0;
     for range in ranges {
         let mut messages =
             Reader::new(source.clone(), range.clone(), Direction::Forward.into()).messages();

@@ -193,7 +193,8 @@ async fn brokers(
     info: &ClusterInfo,
     findings: &mut Vec<Finding>,
 ) -> (Vec<BrokerReport>, certificates::Used) {
-    let (cluster, mut calls) = (reader.cluster, Vec::new());
+    let cluster = reader.cluster;
+    let mut calls = Vec::new();
     for broker in info.broker_addr_table.values() {
         calls.extend(broker.broker_addrs.keys().map(|id| dial(cluster, broker, *id)));
     }
@@ -239,7 +240,8 @@ fn conditions(
         let found = |code| {
             findings.iter().filter(move |it| it.code == code && it.name("broker") == Some(name))
         };
-        let (mut members, mut lagging) = (Vec::from_iter(group.broker_addrs.clone()), Vec::new());
+        let mut members = Vec::from_iter(group.broker_addrs.clone());
+        let mut lagging = Vec::new();
         for finding in found(Code::ReplicaOutOfSync) {
             let id = finding.values.get("replica").and_then(serde_json::Value::as_i64);
             let Some(id) = id.filter(|id| *id > 0) else { continue };
@@ -375,7 +377,8 @@ fn is_waiting(error: &Error) -> bool {
 
 /// Queries a broker at the address that it advertises to clients.
 async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Option<BrokerReport>) {
-    let (name, address) = (broker.broker_name.clone(), broker.broker_addrs[&id].clone());
+    let name = broker.broker_name.clone();
+    let address = broker.broker_addrs[&id].clone();
     let is_remote = cluster.nameservers.iter().all(|address| !is_local(host_of(address)));
     let subject = format!("broker {name} ({})", if id == 0 { "master" } else { "replica" });
     let mut values = json!({"broker": name, "address": address});
@@ -392,7 +395,8 @@ async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Opti
     let started = clock::instant();
     match cluster.runtime(&address).await {
         Ok(runtime) => {
-            let (round_trip, received_ms) = (started.elapsed(), clock::now_ms());
+            let round_trip = started.elapsed();
+            let received_ms = clock::now_ms();
             let message =
                 format!("the broker answers at {address} in {} ms", round_trip.as_millis());
             let (finding, settings) =

@@ -116,7 +116,8 @@ impl Error {
 
     /// Builds a rejection locally, with the reply code that RocketMQ's client uses for the same case.
     pub fn refusal(code: ReplyCode, remark: impl Into<String>) -> Self {
-        let (code, remark) = (code.to_wire(), remark.into());
+        let code = code.to_wire();
+        let remark = remark.into();
         Self::Refused { address: String::new(), request: 0, code, remark }
     }
 

@@ -297,7 +297,8 @@ pub struct GroupDeletion {
 impl GroupDeletion {
     /// Deletes the group on each master, and stops at the first error.
     pub async fn apply(self) -> Outcome {
-        let (cluster, mut outcome) = (&self.admin.cluster, Outcome::default());
+        let cluster = &self.admin.cluster;
+        let mut outcome = Outcome::default();
         let request = DeleteSubscriptionGroup { group_name: self.group, clean_offset: true };
         let masters = cluster.masters().await.map_err(|error| outcome.errors.push(error));
         for Master { address, .. } in &masters.unwrap_or_default() {

@@ -68,7 +68,8 @@ mod tests {
     use crate::users::UserChange;
 
     async fn every_operation(admin: Admin) -> Result<(), Error> {
-        let (topic, group) = (TopicSpec::default(), GroupSpec::default());
+        let topic = TopicSpec::default();
+        let group = GroupSpec::default();
         let _ = (admin.topics().await?, admin.topic("t").await?, admin.topic_consumers("t").await?);
         let _ = (
             admin.groups().await?,

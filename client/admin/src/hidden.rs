@@ -27,7 +27,8 @@ pub(crate) async fn messages(
     old: &TopicConfig,
     remaining: i32,
 ) -> Result<Option<String>, Error> {
-    let (topic, queues) = (&old.topic_name, remaining..old.read_queue_nums);
+    let topic = &old.topic_name;
+    let queues = remaining..old.read_queue_nums;
     if queues.is_empty() {
         return Ok(None);
     }
@@ -58,7 +59,8 @@ async fn unread(
     }
     let (_, reply) =
         cluster.ask(address, &QueryTopicConsumeByWho { topic: topic.to_owned() }).await?;
-    let (mut found, mut has_readers) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut has_readers = false;
     for group in body::<GroupList>(&reply)?.group_list {
         let progress = cluster.consume_stats_at(address, &group, Some(topic)).await?.offset_table;
         has_readers |= !progress.is_empty();

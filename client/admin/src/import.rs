@@ -190,7 +190,8 @@ impl ImportPlan {
             _ if it.masters.is_empty() => masters as u64,
             _ => it.masters.len() as u64,
         };
-        let (total, done) = (self.changes.iter().map(requests).sum(), AtomicU64::new(0));
+        let total = self.changes.iter().map(requests).sum();
+        let done = AtomicU64::new(0);
         let count = |more: usize| {
             report(done.fetch_add(more as u64, Ordering::Relaxed) + more as u64, total)
         };
@@ -219,13 +220,15 @@ impl ImportPlan {
         count: &(dyn Fn(usize) + Sync),
         outcome: &mut Outcome,
     ) -> Result<(), Error> {
-        let (kind, action) = (changes[0].kind, changes[0].action);
+        let kind = changes[0].kind;
+        let action = changes[0].action;
         let masters = self.cluster.masters().await?;
         let is_static = |it: &Change| {
             kind == Kind::Topic && action != Action::Delete && self.is_static(&it.name)
         };
         for Change { name, .. } in changes.iter().filter(|it| is_static(it)) {
-            let (new, old) = (&self.desired.topics[name], self.current.topics.get(name));
+            let new = &self.desired.topics[name];
+            let old = self.current.topics.get(name);
             let edits = |broker: &str| self.retention.of(name, broker);
             let is_copy = self.retention.copies.contains(name);
             Box::pin(static_topics::put(&self.cluster, name, new, old, &edits, is_copy)).await?;
@@ -297,7 +300,8 @@ impl ImportPlan {
                 if self.current.roles.get(name) == Some(role)
                     && stored.get(name).map(Into::into).as_ref() != Some(role)
                 {
-                    let (name, masters) = (name.clone(), vec![master.clone()]);
+                    let name = name.clone();
+                    let masters = vec![master.clone()];
                     self.changes.push(Change {
                         kind: Kind::Role,
                         name,
@@ -380,8 +384,10 @@ impl ImportPlan {
 
     /// Makes the brokers' checks on all topics, groups and permissions. The error names the first invalid entry.
     async fn validate(&self, masters: &[Master]) -> Result<(), Error> {
-        let (mut problems, mut topics) = (Vec::new(), Vec::new());
-        let (desired, current) = (&self.desired, &self.current);
+        let mut problems = Vec::new();
+        let mut topics = Vec::new();
+        let desired = &self.desired;
+        let current = &self.current;
         for Change { kind, name, action, .. } in &self.changes {
             let exists = *action == Action::Change;
             let checked = match (kind, action) {
@@ -446,7 +452,8 @@ impl ImportPlan {
         masters: &[Master],
         every_broker: bool,
     ) -> Result<Review, Error> {
-        let (mut existing, mut review) = (Vec::new(), Review::default());
+        let mut existing = Vec::new();
+        let mut review = Review::default();
         for change in self.changes.iter_mut().filter(|it| it.kind == Kind::Topic) {
             match (change.action, self.current.topics.get(&change.name)) {
                 (Action::Delete, _) => {}
@@ -466,7 +473,8 @@ impl ImportPlan {
             // The number of queues may differ between brokers.
             let configs = self.cluster.topic_configs(&master.address).await?.topic_config_table;
             for (change, current) in &mut existing {
-                let (old, new) = (configs.get(&change.name), &self.desired.topics[&change.name]);
+                let old = configs.get(&change.name);
+                let new = &self.desired.topics[&change.name];
                 let is_static = !new.static_queues.is_empty();
                 let is_spread = every_broker || has_dead_letters(&change.name);
                 let spreads = is_spread && !is_compacted(&current.attributes) && !is_static;

@@ -19,8 +19,8 @@ const PAGE_ROWS: usize = 1000;
 /// One row for each topic of each open transaction and of each recent loss.
 pub(crate) async fn rows(cluster: &Cluster) -> Result<Vec<OpenTransaction>, Error> {
     let route = cluster.route_if_any(COORDINATOR_TOPIC).await?.unwrap_or_default();
-    let (masters, mut all) =
-        (Vec::from_iter(route.broker_datas.iter().filter_map(Master::of)), Vec::new());
+    let masters = Vec::from_iter(route.broker_datas.iter().filter_map(Master::of));
+    let mut all = Vec::new();
     for Master { address, .. } in masters {
         let mut query = TransactionQuery { max: PAGE_ROWS, ..TransactionQuery::default() };
         loop {

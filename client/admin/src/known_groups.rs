@@ -42,7 +42,8 @@ impl Lists {
         let mut absent = Vec::new();
         for (name, entry) in &self.known.groups {
             if !entry.has_left() && !info.broker_addr_table.contains_key(name) {
-                let (broker_name, cluster) = (name.clone(), entry.cluster.clone());
+                let broker_name = name.clone();
+                let cluster = entry.cluster.clone();
                 absent.push(BrokerData { broker_name, cluster, ..BrokerData::default() });
             }
         }
@@ -105,12 +106,14 @@ impl Cluster {
 
     /// Tells all masters that a group has left or has returned. A master that misses this learns it from the others.
     pub(crate) async fn set_left(&self, name: &str, has_left: bool) -> Result<Outcome, Error> {
-        let (info, mut outcome) = (self.info().await?, Outcome::default());
+        let info = self.info().await?;
+        let mut outcome = Outcome::default();
         let Lists { mut known, is_from_brokers, .. } = self.lists(&info).await;
         known.add_registered(&info);
         known.set_left(name, has_left);
         let masters = Vec::from_iter(info.broker_addr_table.values().filter_map(Master::of));
-        let (code, list) = (RequestCode::UpdateKnownGroups, json::write(&known, Dialect::Standard));
+        let code = RequestCode::UpdateKnownGroups;
+        let list = json::write(&known, Dialect::Standard);
         let updates = masters.iter().map(|it| self.plain(&it.address, code, list.clone()));
         for (master, result) in masters.iter().zip(join_all(Vec::from_iter(updates)).await) {
             if !result.as_ref().is_err_and(|it| it.is(ReplyCode::RequestCodeNotSupported)) {
@@ -136,7 +139,8 @@ impl Cluster {
 
     async fn lists(&self, info: &ClusterInfo) -> Lists {
         // The caller's own requests must still have time, if all brokers hang.
-        let (cluster, mut lists) = (self.with_timeout(self.timeout / 2), Lists::default());
+        let cluster = self.with_timeout(self.timeout / 2);
+        let mut lists = Lists::default();
         let mut answers = FuturesUnordered::new();
         for group in info.broker_addr_table.values() {
             answers.extend(address_of(group).map(|it| cluster.list_at(&group.broker_name, it)));
@@ -203,7 +207,8 @@ impl Cluster {
                 continue;
             }
             for (key, entry) in KnownGroups::of_table(table).news_in(known).groups {
-                let (namespace, value) = (NAMESPACE.to_owned(), entry.to_value());
+                let namespace = NAMESPACE.to_owned();
+                let value = entry.to_value();
                 let reply = self.ask(&nameserver, &PutKvConfig { namespace, key, value }).await;
                 let Some(_) = outcome.record(&nameserver, reply) else { break };
             }
@@ -226,7 +231,8 @@ pub struct ForgetBrokerPlan {
 impl Admin {
     /// Plans to forget a broker group that is lost, or was removed without a retirement.
     pub async fn plan_forget_broker(&self, broker: &str) -> Result<ForgetBrokerPlan, Error> {
-        let (cluster, info) = (self.cluster(), self.cluster.info().await?);
+        let cluster = self.cluster();
+        let info = self.cluster.info().await?;
         for nameserver in cluster.all_nameservers().await {
             let registered = cluster.only(&nameserver).info().await;
             if registered.is_ok_and(|it| it.broker_addr_table.contains_key(broker)) {
@@ -246,12 +252,14 @@ impl Admin {
             let silent = lists.silent.first().cloned();
             return Err(silent.map_or(Error::NotFound(unknown), Error::from));
         };
-        let (mut compacted, suffix) = (BTreeSet::new(), format!("@{broker}"));
+        let mut compacted = BTreeSet::new();
+        let suffix = format!("@{broker}");
         for (_, table) in cluster.tables(CLAIMS_NAMESPACE).await {
             let keys = table.unwrap_or_default().table.into_keys();
             compacted.extend(keys.filter_map(|it| it.strip_suffix(&suffix).map(str::to_owned)));
         }
-        let (broker, compacted) = (broker.to_owned(), Vec::from_iter(compacted));
+        let broker = broker.to_owned();
+        let compacted = Vec::from_iter(compacted);
         let hazard = Hazard::ForgottenBroker { broker: broker.clone(), compacted };
         let hazards = Vec::from_iter((!entry.has_left()).then_some(hazard));
         Ok(ForgetBrokerPlan { broker, hazards, admin: self.clone() })

@@ -19,7 +19,8 @@ use crate::error::{Error, ErrorKind};
 impl Cluster {
     /// The names of all topics, from the first nameserver that is reachable.
     pub async fn topic_names(&self) -> Result<BTreeSet<String>, Error> {
-        let (mut topics, mut outcome) = (BTreeSet::new(), Ok(()));
+        let mut topics = BTreeSet::new();
+        let mut outcome = Ok(());
         for nameserver in &self.nameservers {
             topics.clear();
             let add = |page: Command<'static>| {

@@ -84,7 +84,8 @@ impl Admin {
     /// this returns the newest. A message that is still delayed or uncommitted is also found.
     pub async fn locate_message(&self, topic: &str, id: &str) -> Result<Located, Error> {
         let route = self.cluster.route(topic).await.map_err(Error::without_route_remark)?;
-        let (brokers, id) = (brokers_of(&route), id.trim());
+        let brokers = brokers_of(&route);
+        let id = id.trim();
         let missing = || {
             Error::NotFound(format!(
                 "the topic `{topic}` has no message with the id `{id}`; it may have expired"

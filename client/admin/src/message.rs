@@ -172,7 +172,8 @@ pub(crate) fn decode_some(bytes: &[u8]) -> Result<Vec<Message>> {
 
 /// Decodes whole records until their bodies reach the limit. Also returns whether all records were decoded.
 pub(crate) fn decode(mut bytes: &[u8]) -> Result<(Vec<Message>, bool)> {
-    let (mut messages, mut body_bytes) = (Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut body_bytes = 0;
     while !bytes.is_empty() && body_bytes < BODY_BYTES_MAX {
         let (_, length) = Record::decode(bytes).context("cannot read a message")?;
         each_message(&bytes[..length], &mut |record, stored_bytes| {

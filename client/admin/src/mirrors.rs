@@ -37,8 +37,8 @@ impl Admin {
         site: Option<&str>,
     ) -> Result<MirrorRemoval, Error> {
         self.cluster.require_one_cluster(None).await?;
-        let (cluster, mut found) =
-            (Cluster::clone(&self.cluster), BTreeMap::<String, Vec<_>>::new());
+        let cluster = Cluster::clone(&self.cluster);
+        let mut found = BTreeMap::<String, Vec<_>>::new();
         let mut known = BTreeSet::new();
         for Master { address, .. } in cluster.masters().await? {
             for mirror in registered(&cluster, &address, None).await?.unwrap_or_default() {

@@ -57,9 +57,11 @@ impl Admin {
         }
         table.retain(|queue, _| topic.is_none_or(|topic| topic == queue.topic));
         let mut clients = assigned_clients(&self.cluster, group).await;
-        let (now, mut lags) = (clock::now_ms(), Vec::new());
+        let now = clock::now_ms();
+        let mut lags = Vec::new();
         for (queue, offsets) in table {
-            let (lag, deleted_unread) = (backlog(&offsets), offsets.deleted_unread.unwrap_or(0));
+            let lag = backlog(&offsets);
+            let deleted_unread = offsets.deleted_unread.unwrap_or(0);
             let oldest_unread_ms = match lag {
                 0 => Some(now),
                 // If the next message cannot be read, the last consumed message gives an upper bound for its age.

@@ -112,7 +112,8 @@ impl Admin {
             // A user who may change a topic need not have the permission to list groups.
             false => self.consumed_in_order().await.unwrap_or_default(),
         };
-        let (mut ordered, mut others) = (Vec::new(), Vec::new());
+        let mut ordered = Vec::new();
+        let mut others = Vec::new();
         for (topic, change) in changes {
             let is_ordered = change.is_declared_ordered || consumed.contains(&topic);
             if is_ordered && self.may_have_messages(&topic).await {

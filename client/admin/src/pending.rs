@@ -178,8 +178,8 @@ impl Admin {
                 after: after.map(|it| it.parse()).transpose().map_err(|_| invalid_cursor())?,
                 max: selection.limit,
             };
-            let (code, query) =
-                (RequestCode::ListTransactions, json::write(&query, Dialect::Standard));
+            let code = RequestCode::ListTransactions;
+            let query = json::write(&query, Dialect::Standard);
             let reply = cluster.plain(&master.address, code, query).await;
             let list: TransactionList =
                 body(&reply.map_err(|it| it.with_upgrade_advice("list its transactions"))?)?;
@@ -371,7 +371,8 @@ impl CancelPlan {
     /// Cancels the messages, and returns their number. A message that became due in the meantime is not counted.
     pub async fn apply(self) -> Result<usize, Error> {
         // The request has the key itself, because a message with another key can share the id of a selected one.
-        let (request, mut cancelled) = (CancelTimers { topic: self.topic, key: self.key }, 0);
+        let request = CancelTimers { topic: self.topic, key: self.key };
+        let mut cancelled = 0;
         for (Master { address, .. }, max) in self.masters {
             let (reply, _) = self.admin.cluster.ask(&address, &request).await?;
             cancelled += max.min(reply.cancelled.unsigned_abs() as usize);

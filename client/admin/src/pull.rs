@@ -113,8 +113,8 @@ impl Cluster {
             Some(ReplyCode::PullRetryImmediately) => Status::NoneMatched,
             Some(ReplyCode::PullOffsetMoved) => Status::NoSuchOffset,
             _ => {
-                let (address, remark) =
-                    (broker_queue.address.clone(), reply.remark.unwrap_or_default().into_owned());
+                let address = broker_queue.address.clone();
+                let remark = reply.remark.unwrap_or_default().into_owned();
                 let request = RequestCode::PullMessage.to_wire();
                 return Err(Error::Refused { address, request, code: reply.code, remark });
             }

@@ -305,7 +305,8 @@ impl Cluster {
         queue: &MessageQueue,
         timestamp: i64,
     ) -> Result<i64, Error> {
-        let (topic, queue_id) = (queue.topic.clone(), queue.queue_id);
+        let topic = queue.topic.clone();
+        let queue_id = queue.queue_id;
         if timestamp == -1 {
             let request = GetMaxOffset { topic, queue_id, committed: true };
             return Ok(self.ask(address, &request).await?.0.offset);

@@ -104,7 +104,8 @@ impl Admin {
         let states = sync_states(cluster, &controllers, &names).await;
         let error = states.as_ref().err().filter(|_| !controllers.is_empty());
         let unknown = error.map(|it| format!("stopped replicas were not checked: {it}"));
-        let (states, mut differences) = (states.unwrap_or_default(), differing_keys(&settings));
+        let states = states.unwrap_or_default();
+        let mut differences = differing_keys(&settings);
         for group in &mut groups {
             if let Some(state) = states.get(&group.name) {
                 group.add_sync_state(state);
@@ -138,7 +139,8 @@ async fn read_group(cluster: &Cluster, data: &BrokerData) -> (BrokerGroup, Vec<B
         add_out_of_sync(&mut replicas, data, slaves);
     }
     let master = replicas.iter().find(|it| it.master);
-    let (has_master, end) = (master.is_some(), master.and_then(|it| it.log_end));
+    let has_master = master.is_some();
+    let end = master.and_then(|it| it.log_end);
     for replica in replicas.iter_mut().filter(|it| !it.master) {
         replica.behind_bytes = end.zip(replica.log_end).map(|(end, own)| (end - own).max(0));
     }

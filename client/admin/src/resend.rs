@@ -34,7 +34,8 @@ pub struct Resend {
 impl Admin {
     /// Checks that the group would receive the message. A retry or a dead letter stands for its original.
     pub async fn plan_resend(&self, group: &str, located: Located) -> Result<Resend, Error> {
-        let (cluster, Located { broker, message }) = (&self.cluster, &located);
+        let cluster = &self.cluster;
+        let Located { broker, message } = &located;
         let refuse = |reason: &str| {
             Err(Error::Invalid(format!("cannot send the message to the group `{group}`: {reason}")))
         };
@@ -69,7 +70,8 @@ impl Admin {
             );
             return Err(Error::refusal(ReplyCode::RequestCodeNotSupported, remark));
         }
-        let (admin, is_ordered) = (self.clone(), config.consume_message_orderly);
+        let admin = self.clone();
+        let is_ordered = config.consume_message_orderly;
         Ok(Resend { admin, group: group.to_owned(), located, is_ordered, topic })
     }
 }
@@ -77,7 +79,8 @@ impl Admin {
 impl Resend {
     /// Stores the copy. Returns whether the disk and the replicas have confirmed it in time.
     pub async fn apply(self) -> Result<bool, Error> {
-        let (properties, cluster) = (self.properties(), &self.admin.cluster);
+        let properties = self.properties();
+        let cluster = &self.admin.cluster;
         let Located { broker, message } = &self.located;
         let queue = MessageQueue::new(name::retry_topic(&self.group), broker.name.as_str(), 0);
         let to = BrokerQueue { queue, address: broker.address.clone() };
@@ -117,7 +120,8 @@ impl Resend {
             is_record && crate::record::is_header(name)
                 || !is_managed(name) && ![property::LITE_TOPIC, property::PRIORITY].contains(&name)
         };
-        let (id, offset_id) = (message.id(), message.offset_id());
+        let id = message.id();
+        let offset_id = message.offset_id();
         // The order of the properties is that of a record's headers.
         let mut pairs =
             Vec::from_iter(message.properties.iter().map(|(name, value)| (&**name, &**value)));

@@ -149,8 +149,9 @@ impl Admin {
         target: &Target,
         time_ms: Option<i64>,
     ) -> Result<MovePlan, Error> {
-        let (cluster, group, topic) =
-            (&*self.cluster, &effect.group.clone(), &effect.topic.clone());
+        let cluster = &*self.cluster;
+        let group = &effect.group.clone();
+        let topic = &effect.topic.clone();
         let times = Vec::from_iter(time_ms.filter(|_| matches!(target, Target::Time(_))));
         let Answers { found, mut missing } = self.offsets_at(topic, &times).await?;
         let mut chosen = None;
@@ -169,7 +170,8 @@ impl Admin {
         effect
             .hazards
             .extend((!missing.is_empty()).then_some(Hazard::AbsentMasters { brokers: missing }));
-        let (mut brokers, mut skipped) = (Vec::new(), Vec::new());
+        let mut brokers = Vec::new();
+        let mut skipped = Vec::new();
         for (master, queues) in found {
             let after = |queue: &QueueOffsets| match (target, &chosen) {
                 (_, Some(chosen)) => chosen.get(&(master.name.clone(), queue.queue_id)).copied(),
@@ -244,7 +246,8 @@ fn check_offsets(
     let queues = brokers.iter().flat_map(|(master, queues)| {
         queues.iter().map(move |it| ((master.name.as_str(), it.queue_id), it.start..=it.end))
     });
-    let (ranges, mut chosen) = (BTreeMap::from_iter(queues), BTreeMap::new());
+    let ranges = BTreeMap::from_iter(queues);
+    let mut chosen = BTreeMap::new();
     for (index, QueueOffset { broker, queue, offset }) in offsets.iter().enumerate() {
         let problem = match ranges.get(&(broker.as_str(), *queue)) {
             None => format!("the topic has no readable queue {queue} on the broker `{broker}`"),
@@ -279,7 +282,8 @@ async fn committed(
         return Ok(BTreeMap::new());
     }
     // With `topicList`, a broker also reports a topic that the connected members do not subscribe to.
-    let (topic, topic_list) = (Some(topic.to_owned()), Some(topic.to_owned()));
+    let topic_list = Some(topic.to_owned());
+    let topic = Some(topic.to_owned());
     let request = GetConsumeStats { consumer_group: group.to_owned(), topic, topic_list };
     let fields = protocol::fields::Fields::of(&request).with("lo", "true");
     let reply = cluster.with_fields(address, RequestCode::GetConsumeStats, fields, Vec::new());
@@ -351,9 +355,11 @@ impl MovePlan {
 
     /// Returns the queues that the preview lacks.
     async fn apply_at(&self, master: &Master, method: Method) -> Result<Vec<QueueMove>, Error> {
-        let (cluster, OffsetMove { group, topic, .. }) = (&*self.admin.cluster, &self.effect);
+        let cluster = &*self.admin.cluster;
+        let OffsetMove { group, topic, .. } = &self.effect;
         let reset = |queue_id, offset, timestamp| {
-            let (group, topic) = (group.clone(), topic.clone());
+            let group = group.clone();
+            let topic = topic.clone();
             ResetOffset { group, topic, queue_id, offset, timestamp, is_force: true }
         };
         if let Method::Notify(timestamp) = method {

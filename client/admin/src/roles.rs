@@ -237,7 +237,8 @@ impl Admin {
         if let Some(update) = &update {
             Box::pin(update.check_members(self, &stored)).await?;
         }
-        let (after, hazards) = (changed(None), Vec::from_iter(Hazard::of_missing(&copies.missing)));
+        let after = changed(None);
+        let hazards = Vec::from_iter(Hazard::of_missing(&copies.missing));
         Ok(RolePlan {
             before,
             after,

@@ -115,7 +115,8 @@ impl Admin {
                 select: select.clone(),
             };
             let lanes = lanes(&shared, &queues, scan.after.as_ref());
-            let (items, missing) = (Vec::new(), missing.clone());
+            let items = Vec::new();
+            let missing = missing.clone();
             let mut search = Search { shared: Arc::new(shared), lanes, items, missing };
             let stop = tokio::time::timeout_at(deadline, search.run(scan.bytes_max)).await;
             if !search.lanes.iter().any(|lane| lane.is_incomplete) {
@@ -250,7 +251,8 @@ impl<T: Send + 'static> Search<T> {
         let mut open: Vec<_> = lanes.iter_mut().filter(|it| is_open(it, missing)).collect();
         open.sort_by_key(|lane| Reverse(lane.frontier));
         open.truncate(LANES_IN_FLIGHT);
-        let (mut reads, mut brokers) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut brokers = Vec::new();
         for (rank, lane) in open.into_iter().enumerate() {
             if rank == 0 || lane.matches.len() < shared.limit {
                 brokers.push(lane.queue.queue.broker_name.clone());

@@ -112,7 +112,8 @@ async fn read_from(
     max: i32,
 ) -> Result<Vec<Message>, Error> {
     let route = cluster.route(topic).await.map_err(Error::without_route_remark)?;
-    let (options, mut found) = (Pull { messages: max, ..Pull::default() }, Vec::new());
+    let options = Pull { messages: max, ..Pull::default() };
+    let mut found = Vec::new();
     for source in queues(topic, &route, perm::READ) {
         if source.queue.queue_id == queue {
             found.extend(cluster.pull(&source, offset, options).await?.messages);

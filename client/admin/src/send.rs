@@ -239,8 +239,8 @@ impl Admin {
             delay_ms_max: limit("timerMaxDelaySec").map_or(i64::MAX, |it| i64::from(it) * 1000),
             ignored: BTreeSet::new(),
         };
-        let (now_ms, takes_batches) =
-            (clock::now_ms(), !compacted && name::retry_group(topic).is_none());
+        let now_ms = clock::now_ms();
+        let takes_batches = !compacted && name::retry_group(topic).is_none();
         let mut ids = ids(now_ms);
         for (index, mut draft) in drafts.into_iter().enumerate() {
             // The counter in an id has 16 bits, so the time in it must advance too.
@@ -336,7 +336,8 @@ impl MessageImport {
 
     /// Sends the messages in their order, and stops at the first error.
     pub async fn apply(self) -> Imported {
-        let (mut imported, mut rest) = (Imported::default(), &self.messages[..]);
+        let mut imported = Imported::default();
+        let mut rest = &self.messages[..];
         let mut turn = usize::try_from(clock::now_ms()).unwrap_or_default();
         while let Some(first) = rest.first() {
             let mut bytes = 0;

@@ -97,7 +97,8 @@ impl Admin {
 
     /// Lists all brokers, including replicas, and the members that only a controller or their master still knows.
     pub async fn brokers(&self) -> Result<Vec<BrokerStatus>, Error> {
-        let (groups, (cluster, info)) = (self.broker_groups().await?, self.for_query().await?);
+        let groups = self.broker_groups().await?;
+        let (cluster, info) = self.for_query().await?;
         let status =
             async |name: &str| Group::of(&cluster, &info, name).ok()?.status().await.ok()?;
         let statuses = join_all(Vec::from_iter(groups.iter().map(|it| status(&it.name)))).await;
@@ -264,7 +265,8 @@ impl SettingPlan {
 
     /// Sends the change to each broker, and stops at the first error.
     pub async fn apply(self) -> Outcome {
-        let (code, mut outcome) = (RequestCode::UpdateBrokerConfig, Outcome::default());
+        let code = RequestCode::UpdateBrokerConfig;
+        let mut outcome = Outcome::default();
         for address in &self.addresses {
             let result = self.admin.cluster.set(address, code, &self.key, &self.value).await;
             let Some(()) = outcome.record(address, result) else { break };
@@ -292,7 +294,8 @@ impl WritablePlan {
     /// Changes the routes on every nameserver, even if some fail, and stores the change in the group's log. Also returns
     /// the number of affected topics.
     pub async fn apply(self) -> (Outcome, i32) {
-        let (master, broker_name) = (&self.master, self.broker.clone());
+        let master = &self.master;
+        let broker_name = self.broker.clone();
         let (mut outcome, topics) = if self.writable {
             let (outcome, reply) =
                 master.cluster.broadcast(&AddWritePermOfBroker { broker_name }).await;

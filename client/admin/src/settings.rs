@@ -51,7 +51,8 @@ pub(crate) struct BrokerSettings {
 impl BrokerSettings {
     pub(crate) fn new(data: &BrokerData, address: &str, values: BTreeMap<String, String>) -> Self {
         let values = values.into_iter().filter(|(key, _)| !is_secret(key)).collect();
-        let (cluster, broker) = (data.cluster.clone(), data.broker_name.clone());
+        let cluster = data.cluster.clone();
+        let broker = data.broker_name.clone();
         Self { cluster, broker, address: address.to_owned(), values }
     }
 
@@ -143,7 +144,8 @@ pub(crate) async fn read(
     cluster: &Cluster,
     groups: Vec<&BrokerData>,
 ) -> (Vec<BrokerSettings>, Vec<MissingBroker>) {
-    let (mut requests, mut missing) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut missing = Vec::new();
     for group in groups {
         missing.extend(group.broker_addrs.is_empty().then(|| MissingBroker::without_master(group)));
         for address in group.broker_addrs.values() {

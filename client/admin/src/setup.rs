@@ -257,7 +257,8 @@ impl Admin {
 
 pub(crate) async fn read(cluster: &Cluster) -> Result<Partial<Setup>, Error> {
     let info = cluster.info().await?;
-    let (mut export, mut mappings) = (Partial::<Setup>::default(), BTreeMap::<_, Vec<_>>::new());
+    let mut export = Partial::<Setup>::default();
+    let mut mappings = BTreeMap::<_, Vec<_>>::new();
     for Master { name: broker, address } in cluster.masters().await? {
         let table: TopicConfigAndMappingSerializeWrapper = cluster.table(&address).await?;
         for (name, mapping) in table.topic_queue_mapping_detail_map {

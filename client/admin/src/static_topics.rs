@@ -124,7 +124,8 @@ impl Admin {
     /// Plans to move queues of a static topic. The plan also completes moves that were interrupted.
     pub async fn plan_move(&self, topic: &str, selection: &Selection) -> Result<MovePlan, Error> {
         let mappings = self.existing_mappings(topic).await?;
-        let (layout, Selection { queues, from, to }) = (&mappings.layout, selection);
+        let layout = &mappings.layout;
+        let Selection { queues, from, to } = selection;
         let last = i64::try_from(layout.queues.len()).unwrap_or(i64::MAX) - 1;
         queues.iter().try_for_each(|queue| Error::check_range("queue", Some(*queue), 0..=last))?;
         to.iter().chain(from).try_for_each(|group| mappings.address(group).map(drop))?;
@@ -164,8 +165,10 @@ impl Admin {
         group: &str,
         targets: &[String],
     ) -> Result<Vec<MovePlan>, Error> {
-        let (from, to) = (Some(group.to_owned()), targets.to_vec());
-        let (selection, mut plans) = (Selection { queues: Vec::new(), from, to }, Vec::new());
+        let from = Some(group.to_owned());
+        let to = targets.to_vec();
+        let selection = Selection { queues: Vec::new(), from, to };
+        let mut plans = Vec::new();
         for topic in self.static_topics().await? {
             plans.push(self.plan_move(&topic, &selection).await?);
         }
@@ -185,7 +188,8 @@ impl Admin {
             let mappings = self.existing_mappings(&topic).await?;
             unread.extend(self.unread_segments(&mappings, group).await?);
         }
-        let (topic, consumer_group) = (OUTBOX.0.to_owned(), OUTBOX.1.to_owned());
+        let topic = OUTBOX.0.to_owned();
+        let consumer_group = OUTBOX.1.to_owned();
         let end = GetMaxOffset { topic: topic.clone(), queue_id: 0, committed: true };
         let end = self.cluster.ask(address, &end).await?.0.offset;
         let query =
@@ -200,12 +204,14 @@ impl Admin {
     /// Plans [`Self::forget_segments`] for one topic.
     pub async fn plan_forget(&self, topic: &str, group: &str) -> Result<ForgetPlan, Error> {
         let segments = self.forget_segments_of(topic, group, true).await?;
-        let (mappings, mut unread) = (self.existing_mappings(topic).await?, None);
+        let mappings = self.existing_mappings(topic).await?;
+        let mut unread = None;
         if mappings.masters.contains_key(group) {
             let groups = self.unread_segments(&mappings, group).await?;
             unread = Some(groups.iter().map(|it| it.messages).sum::<i64>());
         }
-        let (topic, group) = (topic.to_owned(), group.to_owned());
+        let topic = topic.to_owned();
+        let group = group.to_owned();
         let hidden = (segments > 0 && unread != Some(0)).then(|| Hazard::HiddenMessages {
             topics: vec![topic.clone()],
             places: vec![format!("the unread messages of {topic} on {group}")],
@@ -226,8 +232,10 @@ impl Admin {
         mappings: &Mappings,
         broker: &str,
     ) -> Result<Vec<Unread>, Error> {
-        let (layout, mut unread) = (&mappings.layout, Vec::new());
-        let (topic, address) = (&layout.template.topic_name, mappings.address(broker)?);
+        let layout = &mappings.layout;
+        let mut unread = Vec::new();
+        let topic = &layout.template.topic_name;
+        let address = mappings.address(broker)?;
         let has_left = |queue: &i32| match layout.queues.get(queue).map(Vec::as_slice) {
             Some([earlier @ .., last]) => {
                 last.bname != broker && earlier.iter().any(|it| it.bname == broker)
@@ -268,7 +276,8 @@ impl Admin {
         dry_run: bool,
     ) -> Result<usize, Error> {
         let mut mappings = self.existing_mappings(topic).await?;
-        let (layout, mut count) = (&mut mappings.layout, 0);
+        let layout = &mut mappings.layout;
+        let mut count = 0;
         let leads = layout.homes().any(|(_, home)| home == group);
         if leads || !layout.moving().is_empty() {
             return Err(Error::Invalid(format!(

@@ -47,12 +47,14 @@ pub struct LaggingGroup {
 
 impl Admin {
     pub async fn status(&self) -> Result<ClusterStatus, Error> {
-        let (checkup, brokers) = (Box::pin(self.checkup()), Box::pin(self.brokers()));
+        let checkup = Box::pin(self.checkup());
+        let brokers = Box::pin(self.brokers());
         let all = join5(self.figures(), checkup, brokers, self.nameservers(), self.proxy_reports());
         let (figures, checkup, brokers, nameservers, proxies) = Box::pin(all).await;
         let is_complete = figures.as_ref().is_ok_and(|it| it.limited.is_empty());
         // A cluster without a master has no figures, and its findings say so.
-        let (brokers, figures) = (brokers?, figures.unwrap_or_default());
+        let brokers = brokers?;
+        let figures = figures.unwrap_or_default();
         let topics = || figures.topics.iter().filter(|it| !it.system);
         let groups = || figures.groups.iter().filter(|it| !it.system);
         let total = |rates: Vec<f64>| {

@@ -184,7 +184,8 @@ impl Admin {
         }
 
         let hazards = self.topic_hazards(&spec).await?;
-        let (mut masters, config) = (self.cluster.masters().await?, spec.applied_to(None));
+        let mut masters = self.cluster.masters().await?;
+        let config = spec.applied_to(None);
         if config.is_compacted() {
             masters = self.in_service(masters).await;
             masters.truncate(1);
@@ -234,7 +235,8 @@ impl Admin {
             open = self.in_service(current.iter().map(|(_, it)| it.clone()).collect()).await;
         }
         current.retain(|(old, master)| old.is_some() || open.contains(master));
-        let (mut brokers, mut review) = (Vec::new(), Review::default());
+        let mut brokers = Vec::new();
+        let mut review = Review::default();
         for (old, master) in current {
             let config = match &old {
                 Some(old) => spec.applied_to(Some(old.clone())),
@@ -278,7 +280,8 @@ impl Admin {
         self.cluster.require_one_cluster(Some(topic)).await?;
         let route = self.cluster.route_if_any(topic).await?;
         let route = route.ok_or_else(|| Error::no_such("topic", topic))?;
-        let (info, object) = (self.cluster.known_info().await?, Object::Topic(topic));
+        let info = self.cluster.known_info().await?;
+        let object = Object::Topic(topic);
         let absent = object.absent_masters(&self.cluster, &info, Some(&route)).await?;
         let stats = self.cluster.topic_stats(topic).await.unwrap_or_default();
         let groups = self.cluster.groups_of(topic).await.unwrap_or_default();
@@ -463,7 +466,8 @@ impl TopicDeletion {
     /// Deletes the topic on its masters, and so on their replicas. If all succeed, removes its route from the
     /// nameservers.
     pub async fn apply(self) -> Outcome {
-        let (cluster, mut outcome) = (&self.admin.cluster, Outcome::default());
+        let cluster = &self.admin.cluster;
+        let mut outcome = Outcome::default();
         for Master { address, .. } in &self.masters {
             let result =
                 match cluster.ask(address, &DeleteTopic { topic: self.topic.clone() }).await {

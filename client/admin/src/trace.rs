@@ -149,8 +149,10 @@ impl Admin {
         located: &Located,
         wanted: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Partial<Vec<GroupTrace>>, Error> {
-        let (Located { broker, message }, mut result) = (located, Partial::<Vec<_>>::default());
-        let (topic, cluster) = (&message.topic, self.cluster.with_timeout(PATIENCE));
+        let Located { broker, message } = located;
+        let mut result = Partial::<Vec<_>>::default();
+        let topic = &message.topic;
+        let cluster = self.cluster.with_timeout(PATIENCE);
         let mut groups = match owner(topic) {
             Some(group) => BTreeSet::from([group.to_owned()]),
             None => {
@@ -261,7 +263,8 @@ impl Tracer<'_> {
 
     /// The failures, retries and dead letters of the message in a group, oldest first.
     async fn copies(&self, group: &str) -> Result<Vec<Located>, Error> {
-        let (message, retries) = (&self.located.message, name::retry_topic(group));
+        let message = &self.located.message;
+        let retries = name::retry_topic(group);
         let is_retry = |it: &&Located| it.message.property(property::REAL_TOPIC) == Some(&retries);
         let mut copies: Vec<Located> = self.timers.iter().filter(is_retry).cloned().collect();
         let Some(id) = message.unique_id() else { return Ok(copies) };
@@ -356,7 +359,8 @@ impl Tracer<'_> {
     /// The figures of a group in the message's topic, if the broker reports them.
     async fn figures(&self, group: &str) -> Result<Option<GroupFigures>, Error> {
         let Located { broker, message } = self.located;
-        let (group, topic) = (Some(group.to_owned()), Some(message.topic.clone()));
+        let group = Some(group.to_owned());
+        let topic = Some(message.topic.clone());
         let request = FiguresRequest { group, topic, ..FiguresRequest::default() };
         let request = json::write(&request, Dialect::Standard);
         match self.cluster.plain(&broker.address, RequestCode::GetGroupFigures, request).await {

@@ -154,7 +154,8 @@ pub fn header_of(config: &TopicConfig) -> CreateTopic {
 /// Removes a topic's route from every nameserver, for the named cluster or else for those in the scope.
 pub async fn delete_route(cluster: &Cluster, topic: &str, cluster_name: Option<&str>) -> Outcome {
     let cluster_name = cluster_name.or_else(|| cluster.scope.name());
-    let (topic, cluster_name) = (topic.to_owned(), cluster_name.map(str::to_owned));
+    let topic = topic.to_owned();
+    let cluster_name = cluster_name.map(str::to_owned);
     cluster.broadcast(&DeleteTopicFromNamesrv { topic, cluster_name }).await.0
 }
 

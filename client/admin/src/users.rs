@@ -89,7 +89,8 @@ impl Admin {
         let read = |cluster: Cluster, master: Master| async move {
             let mut users = BTreeMap::new();
             for it in cluster.users(&master.address, None).await? {
-                let (admin, enabled) = (it.is_admin(), it.is_enabled());
+                let admin = it.is_admin();
+                let enabled = it.is_enabled();
                 let roles = it.roles.into_iter().map(|role| role.name).collect();
                 users.insert(
                     it.username.clone(),
@@ -178,7 +179,9 @@ impl Admin {
 
 impl<T> Copies<T> {
     fn new(answers: Answers<Result<T, Error>>) -> Self {
-        let (mut found, mut missing, mut failed) = (Vec::new(), answers.missing, Vec::new());
+        let mut found = Vec::new();
+        let mut missing = answers.missing;
+        let mut failed = Vec::new();
         for (master, reply) in answers.found {
             match reply {
                 Ok(copy) => found.push((master, copy)),
@@ -222,7 +225,8 @@ async fn read_account(
     for auth::Policy { policy_type, entries } in acl.unwrap_or_default().policies {
         policies.extend(entries.iter().map(|entry| UserPolicyEntry::new(policy_type, entry)));
     }
-    let (super_user, enabled) = (user.is_admin(), user.is_enabled());
+    let super_user = user.is_admin();
+    let enabled = user.is_enabled();
     Ok(Some(UserAccount { name: user.username, super_user, enabled, policies, roles: user.roles }))
 }
 
@@ -313,7 +317,8 @@ impl StoredUser {
 
     /// Like [`Admin::plan_user_change`], for a user that has been read.
     pub fn plan(self, change: UserChange) -> Result<UserPlan, Error> {
-        let (name, found) = (&self.name, &self.copies.found);
+        let name = &self.name;
+        let found = &self.copies.found;
         let before = match &change {
             UserChange::Create(UserSpec { password: None, .. }) => {
                 return Err(Error::Invalid(format!("the new user `{name}` needs a `password`")));
@@ -374,7 +379,8 @@ impl UserPlan {
     /// lacks the user does not block the others.
     pub async fn apply(self) -> Outcome {
         let StoredUser { name, copies, admin } = &self.user;
-        let (cluster, mut outcome) = (&*admin.cluster, Outcome::default());
+        let cluster = &*admin.cluster;
+        let mut outcome = Outcome::default();
         for (Master { address, .. }, copy) in &copies.found {
             let (spec, before, base) = match (&self.change, copy.as_ref()) {
                 (UserChange::Delete, None) => continue,

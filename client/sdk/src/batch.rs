@@ -120,7 +120,8 @@ mod tests {
     async fn who_comes_before_the_first_leaves_comes_along_while_there_is_room() {
         let [a, b] = ["a", "b"].map(|name| Topic::new(name).unwrap());
         let gathering = Gathering::default();
-        let (of_a, of_b) = (first(&gathering, &a, 1), first(&gathering, &b, 1));
+        let of_a = first(&gathering, &a, 1);
+        let of_b = first(&gathering, &b, 1);
         let outcomes: Vec<_> = (1..MESSAGES_MAX).map(|_| among(&gathering, &a)).collect();
         let next = first(&gathering, &a, BYTES_MAX);
         let after_next = first(&gathering, &a, 1);

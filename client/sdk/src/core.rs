@@ -120,7 +120,8 @@ impl Core {
     ) -> Result<(Arc<Self>, mpsc::Receiver<Heard>), Error> {
         static CLIENTS: AtomicUsize = AtomicUsize::new(0);
         options.request_timeout = options.request_timeout.min(REQUEST_TIMEOUT_MAX);
-        let (process, random) = (std::process::id(), rand::random::<[u8; 6]>());
+        let process = std::process::id();
+        let random = rand::random::<[u8; 6]>();
         let number = CLIENTS.fetch_add(1, Ordering::Relaxed);
         let hostname = hostname();
         let client_id = format!("{hostname}@{process}@{number}@{}", hex::upper(&random));

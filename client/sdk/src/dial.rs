@@ -70,9 +70,11 @@ impl Dialler {
         let origin = format!("{}://{address}", self.scheme).parse();
         let endpoint = endpoint
             .origin(origin.map_err(|_| Error::invalid("the endpoint", address.to_string()))?);
-        let (dialler, address) = (self.clone(), address.clone());
+        let dialler = self.clone();
+        let address = address.clone();
         Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (dialler, address) = (dialler.clone(), address.clone());
+            let dialler = dialler.clone();
+            let address = address.clone();
             async move { dialler.dial(&address).await.map(TokioIo::new) }
         })))
     }

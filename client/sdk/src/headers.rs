@@ -31,7 +31,8 @@ impl Signer {
         if !options.namespace.is_empty() {
             fixed.insert("x-mq-namespace", value("the namespace", &options.namespace)?);
         }
-        let (credentials, provider) = (options.credentials.clone(), options.provider.clone());
+        let credentials = options.credentials.clone();
+        let provider = options.provider.clone();
         let signer = Self { fixed, credentials, provider, access_key: Mutex::default() };
         signer.user_changed();
         signer.headers()?;

@@ -60,7 +60,8 @@ impl Lite {
         asked: mpsc::Receiver<Heard>,
     ) -> Self {
         let (sender, changes) = mpsc::channel(CHANGES_MAX);
-        let (group, names) = (group.clone(), BTreeSet::new());
+        let group = group.clone();
+        let names = BTreeSet::new();
         let subscriptions = Subscriptions { core: core.clone(), group, parent, names };
         core.tasks.spawn(subscriptions.keep(changes, asked));
         Self(Some(sender))

@@ -118,7 +118,8 @@ impl Builder {
     /// Adds a user property. The names of system properties are reserved.
     pub fn property(self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.with(|message| {
-            let (key, value) = (key.into(), value.into());
+            let key = key.into();
+            let value = value.into();
             check_text("the property", &key)?;
             if value.chars().any(char::is_control) {
                 let why = format!("the value of `{key}` contains control characters");
@@ -377,8 +378,12 @@ mod tests {
     #[test]
     fn a_long_body_is_packed_if_wanted() {
         let message = Message::builder("orders", vec![0; 8192]).build().unwrap();
-        let (namespace, hostname, id) = ("", "", String::new());
-        let (kind, now_ms, compress_from) = (message.kind(), 0, Some(4096));
+        let namespace = "";
+        let hostname = "";
+        let id = String::new();
+        let kind = message.kind();
+        let now_ms = 0;
+        let compress_from = Some(4096);
         let encoded =
             Envelope { namespace, hostname, id, kind, now_ms, compress_from }.encode(&message);
         let encoding = encoded.system_properties.unwrap().body_encoding;

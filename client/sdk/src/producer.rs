@@ -112,7 +112,9 @@ impl Producer {
     ) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let invalid = |why: &str| Error::invalid("the batch", why);
         let Some(first) = messages.first() else { return Err(invalid("it is empty")) };
-        let (topic, kind, group) = (&first.topic, first.kind(), &first.message_group);
+        let topic = &first.topic;
+        let kind = first.kind();
+        let group = &first.message_group;
         if messages.iter().any(|message| message.topic != *topic) {
             return Err(invalid("all messages must have the same topic"));
         }
@@ -145,7 +147,8 @@ impl Producer {
         let receipt = receipts
             .pop()
             .ok_or_else(|| Error::Answer("the response has no entries".to_owned()))?;
-        let (core, topic) = (self.core.clone(), message.topic.clone());
+        let core = self.core.clone();
+        let topic = message.topic.clone();
         Ok(Transaction { core, proxy, topic, receipt: receipt? })
     }
 
@@ -294,7 +297,8 @@ impl Producer {
             Joined::First(first) => first,
             Joined::Among(outcome) => return outcome.await.ok().flatten(),
         };
-        let (mut messages, mut told) = (vec![message.clone()], Vec::new());
+        let mut messages = vec![message.clone()];
+        let mut told = Vec::new();
         for (mut message, outcome) in first.others().await {
             if let Some(system) = &mut message.system_properties {
                 system.queue_id = queue.id;
@@ -496,7 +500,8 @@ async fn recover_one(
         recall_handle: None,
         transaction_id: command.transaction_id,
     };
-    let (topic, id) = (delivery.topic.clone(), delivery.message_id.clone());
+    let topic = delivery.topic.clone();
+    let id = delivery.message_id.clone();
     let resolution = check_transaction(&checker, delivery).await;
     debug!(message_id = id, ?resolution, "checked the outcome of an unfinished transaction");
     let transaction = Transaction { core, proxy, topic, receipt };

@@ -219,13 +219,15 @@ impl Builder {
         self,
         handler: impl FnOnce(CancellationToken, Arc<DropGuard>) -> (Handler, T),
     ) -> Result<(PushConsumer, T), Error> {
-        let (group, subscriptions) = (self.group?, self.subscriptions?);
+        let group = self.group?;
+        let subscriptions = self.subscriptions?;
         let (role, parent) = consumer_role(true, self.lite, &group, &subscriptions)?;
         let before = Agreed::before(ATTEMPTS).with_lite(self.lite);
         let (core, asked, end) = Core::start(self.options, role, before, None).await?;
         core.learn(subscriptions.keys()).await?;
         let (acks, done) = mpsc::channel(self.limits.messages.min(CACHED_MESSAGES));
-        let (receiving, end) = (core.closing.child_token(), Arc::new(end));
+        let receiving = core.closing.child_token();
+        let end = Arc::new(end);
         let (handler, output) = handler(receiving.clone(), end.clone());
         let service = ConsumeService {
             core: core.clone(),

@@ -29,7 +29,8 @@ pub(crate) struct Agreed {
 
 impl Agreed {
     pub(crate) fn before(attempts_max: u32) -> Self {
-        let (initial, max) = (Duration::from_millis(10), Duration::from_secs(1));
+        let initial = Duration::from_millis(10);
+        let max = Duration::from_secs(1);
         let backoff = Backoff::Exponential { initial, max, multiplier: 2.0 };
         Self {
             retry: Policy { attempts_max, backoff },

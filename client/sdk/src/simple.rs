@@ -108,7 +108,8 @@ impl SimpleConsumer {
             let why = format!("topic {topic} has no readable queue");
             return Err(Error::invalid("the subscription", why));
         };
-        let (queue, operation) = (brokers.swap_remove(at), self.core.instruments.receive(&topic));
+        let queue = brokers.swap_remove(at);
+        let operation = self.core.instruments.receive(&topic);
         let (offers, mut result) =
             crate::stream::channel(self.core.closing.child_token(), self.end.clone());
         let consumer = self.clone();
@@ -310,7 +311,8 @@ impl Builder {
 
     /// Connects, and waits until a server has answered.
     pub async fn start(self) -> Result<SimpleConsumer, Error> {
-        let (group, subscriptions) = (self.group?, self.subscriptions?);
+        let group = self.group?;
+        let subscriptions = self.subscriptions?;
         let (role, parent) = consumer_role(false, self.lite, &group, &subscriptions)?;
         let before = Agreed::before(1).with_lite(self.lite);
         let await_duration = self.await_duration.min(LONG_POLLING_MAX);

@@ -94,7 +94,8 @@ mod tests {
         for drop_stream in [false, true] {
             let client = Arc::new(CancellationToken::new().drop_guard());
             let (offers, mut messages) = channel(CancellationToken::new(), client);
-            let (first, second) = (offers.offer(1), offers.offer(2));
+            let first = offers.offer(1);
+            let second = offers.offer(2);
             assert_eq!(messages.next().await, Some(1));
             if drop_stream {
                 drop(messages);

@@ -114,8 +114,10 @@ impl Proxy {
             given_up: Arc::default(),
             life: CancellationToken::new(),
         });
-        let (calls, settings) = (shared.calls.clone(), shared.settings.clone());
-        let (left, given_up) = (shared.left.clone(), shared.given_up.clone());
+        let calls = shared.calls.clone();
+        let settings = shared.settings.clone();
+        let left = shared.left.clone();
+        let given_up = shared.given_up.clone();
         let life = shared.life.clone();
         tokio::spawn(async move {
             loop {

@@ -238,7 +238,8 @@ fn a_new_group_skips_older_messages_in_every_queue_and_no_later_ones() {
 #[test]
 fn a_group_reads_its_retry_topic_from_the_start() {
     let stage = Stage::new(&["a"]);
-    let (mut wire, topic) = (stage.wire("a"), "%RETRY%g");
+    let mut wire = stage.wire("a");
+    let topic = "%RETRY%g";
     ask::make_group(&mut wire, "g").unwrap();
     ask::send_one(&mut wire, topic, 0).unwrap();
     for (group, offset) in [("g", Some(0)), ("other", None)] {

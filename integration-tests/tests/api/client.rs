@@ -76,7 +76,8 @@ impl Api {
         body: impl Into<Vec<u8>>,
     ) -> Answer {
         let response = self.open(method, path, media_type, body.into());
-        let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        let status = response.status().as_u16();
+        let headers = response.headers().clone();
         let answer = Answer { status, headers, bytes: response.bytes().unwrap().into() };
         document::check(method, path, status, answer.header("content-type"), &answer.bytes);
         answer
@@ -85,7 +86,8 @@ impl Api {
     /// Opens a stream of JSON lines. If the stream fails, its last line is the error.
     #[track_caller]
     pub(crate) fn lines(&self, path: &str) -> impl Iterator<Item = Value> + Send + use<> {
-        let (response, path) = (self.open("GET", path, "", Vec::new()), path.to_owned());
+        let response = self.open("GET", path, "", Vec::new());
+        let path = path.to_owned();
         assert_eq!(response.status(), 200, "{path}: {:?}", response.text());
         BufReader::new(response).lines().map_while(Result::ok).map(move |line| {
             document::check("GET", &path, 200, document::LINES, line.as_bytes());

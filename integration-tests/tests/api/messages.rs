@@ -68,7 +68,8 @@ fn column(items: &Value, field: &str) -> String {
 /// The items of all pages. `path` must have a query.
 #[track_caller]
 fn all_pages(api: &Api, path: &str) -> Value {
-    let (mut items, mut after) = (Vec::new(), String::new());
+    let mut items = Vec::new();
+    let mut after = String::new();
     loop {
         let page = api.get(&format!("{path}&after={after}")).ok();
         items.extend_from_slice(page["items"].as_array().unwrap());
@@ -121,11 +122,14 @@ impl Consumer {
     /// The messages that are available at present.
     fn pop(&mut self) -> Vec<Popped> {
         let Ok((reply, records)) = self.wire.ask(&self.request) else { return Vec::new() };
-        let (mut rest, mut popped) = (&records[..], Vec::new());
+        let mut rest = &records[..];
+        let mut popped = Vec::new();
         while let Ok((record, bytes)) = Record::decode(rest) {
             rest = &rest[bytes..];
             let Record { queue_id, queue_offset: offset, .. } = record;
-            let (at, invisible, revive) = (reply.pop_time, reply.invisible_time, reply.revive_qid);
+            let at = reply.pop_time;
+            let invisible = reply.invisible_time;
+            let revive = reply.revive_qid;
             let retry = u8::from(record.topic != self.request.topic);
             let ack = AckMessage {
                 consumer_group: self.request.consumer_group.clone(),

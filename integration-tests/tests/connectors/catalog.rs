@@ -21,7 +21,8 @@ pub(crate) fn roles(cluster: &Cluster, type_name: &str) -> Vec<Role> {
 }
 
 fn rows(cluster: &Cluster) -> Vec<(Role, String)> {
-    let (catalog, mut rows) = (cluster.get("/v1/connectors"), Vec::new());
+    let catalog = cluster.get("/v1/connectors");
+    let mut rows = Vec::new();
     for (role, built_in) in BUILT_IN {
         let list = if role == Role::Source { "sources" } else { "targets" };
         let names =
@@ -50,7 +51,8 @@ fn unused_connectors_start_no_thread() {
         let settings = [("httpPort", "off"), ("enableEventBridge", bridge)];
         cluster::proxy(server.nameserver, &settings).unwrap()
     };
-    let ((without, _), (with, address)) = (proxy("false"), proxy("true"));
+    let (without, _) = proxy("false");
+    let (with, address) = proxy("true");
     assert!(scrape::get(address, "/v1/connectors").unwrap().contains("\"postgres\""));
     // The runtime's threads for blocking work come and go, so only the names are compared.
     let names = |process: &cluster::Process| -> BTreeSet<String> {

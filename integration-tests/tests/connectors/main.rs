@@ -10,7 +10,8 @@
 //! struct Redis { daemon: Daemon, port: u16, … }
 //!
 //! fn start() -> Redis {
-//!     let (folder, port) = (Folder::new(), free_port());
+//!     let folder = Folder::new();
+//!     let port = free_port();
 //!     let tls = certificates().write(&folder);
 //!     let mut command = folder.command("redis-server");
 //!     command.args(["--port", &port.to_string()]).arg("--tls-cert-file").arg(&tls.server_certificate);

@@ -23,7 +23,9 @@ fn python() -> PathBuf {
 }
 
 fn azurite(is_tls: bool) -> Node {
-    let (folder, port, key) = (Folder::new(), free_port(), BASE64_STANDARD.encode(PASSWORD));
+    let folder = Folder::new();
+    let port = free_port();
+    let key = BASE64_STANDARD.encode(PASSWORD);
     let tls = certificates().write(&folder);
     let mut command = folder.command(installed("azurite/node_modules/.bin/azurite-blob"));
     command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.to_string(), "--location", "."]);
@@ -32,8 +34,8 @@ fn azurite(is_tls: bool) -> Node {
     if is_tls {
         command.arg("--cert").arg(&tls.server_certificate).arg("--key").arg(&tls.server_key);
     }
-    let (daemon, url) =
-        (Daemon::start(folder, command, port), local_url(port, is_tls) + ACCOUNT_PATH);
+    let daemon = Daemon::start(folder, command, port);
+    let url = local_url(port, is_tls) + ACCOUNT_PATH;
     let reader =
         Reader::start(&python(), &["az", &url, tls.authority.to_str().unwrap(), USER, &key]);
     Node { reader, daemon, port }
@@ -44,8 +46,10 @@ fn azure_auth(password: &str) -> Value {
 }
 
 fn google(is_tls: bool) -> Node {
-    let (folder, port) = (Folder::new(), free_port());
-    let (tls, key) = (certificates().write(&folder), folder.write("account.pem", &*GOOGLE_KEY));
+    let folder = Folder::new();
+    let port = free_port();
+    let tls = certificates().write(&folder);
+    let key = folder.write("account.pem", &*GOOGLE_KEY);
     let mut command = folder.command(python());
     command.arg(script("google_server.py")).arg(port.to_string()).arg(key).arg(PASSWORD);
     if is_tls {
@@ -83,8 +87,10 @@ fn a_mock_of_google_fulfils_the_contract() {
 #[test]
 #[ignore = "needs Azurite and DuckDB"]
 fn a_signature_that_only_allows_writing_is_enough_and_stays_secret() {
-    let (server, cluster) = (azurite(false), Cluster::start());
-    let (mut command, key) = (Command::new(python()), BASE64_STANDARD.encode(PASSWORD));
+    let server = azurite(false);
+    let cluster = Cluster::start();
+    let mut command = Command::new(python());
+    let key = BASE64_STANDARD.encode(PASSWORD);
     let signature = run(command.arg(script("reader.py")).args(["signature", USER, &key]), "");
     let auth = json!({"type": "azure", "account": USER, "signature": signature.trim()});
     let endpoint = local_url(server.port, false) + ACCOUNT_PATH;

@@ -33,7 +33,8 @@ fn check(cluster: &Cluster, kind: &str, config: &Value, authority: &str, problem
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn postgres_has_the_modes_of_libpq() {
-    let (server, cluster) = (Postgres::start(&["secure", "plain"], &[]), Cluster::standalone(&[]));
+    let server = Postgres::start(&["secure", "plain"], &[]);
+    let cluster = Cluster::standalone(&[]);
     cluster.ok("topic create rows", "");
     for database in ["secure", "plain"] {
         server.sql(database, "CREATE TABLE t (id int)");
@@ -104,9 +105,11 @@ fn postgres_has_the_modes_of_libpq() {
 #[test]
 #[ignore = "needs MySQL"]
 fn mysql_has_the_modes_of_its_own_client() {
-    let (folder, port, cluster) = (Folder::new(), free_port(), Cluster::standalone(&[]));
-    let (data, socket) =
-        (folder.join("data"), format!("--socket={}", folder.join("socket").display()));
+    let folder = Folder::new();
+    let port = free_port();
+    let cluster = Cluster::standalone(&[]);
+    let data = folder.join("data");
+    let socket = format!("--socket={}", folder.join("socket").display());
     let mysqld = || {
         let mut command = folder.command(installed("mysql/bin/mysqld"));
         command.args(["--no-defaults", "--user=root", &format!("--datadir={}", data.display())]);
@@ -129,8 +132,8 @@ fn mysql_has_the_modes_of_its_own_client() {
         let config = json!({"url": format!("mysql://127.0.0.1:{port}/shop{options}"), "table": "t", "tls": tls});
         check(&cluster, "mysql", &config, authority, problem);
     };
-    let (own, other) =
-        (&*read_to_string(data.join("ca.pem")).unwrap(), &*certificates().other_authority);
+    let own = &*read_to_string(data.join("ca.pem")).unwrap();
+    let other = &*certificates().other_authority;
     for (options, tls, authority, problem) in [
         ("", false, "", "requires TLS"),
         ("?ssl-mode=DISABLED", false, own, "has TLS settings"),

@@ -210,7 +210,8 @@ fn scram_checks_the_password_also_in_the_frames_of_the_first_handshake() {
     let site = secured(&[]);
     for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
         for (user, password) in [("root", "secret"), ("root", "wrong"), ("nobody", "wrong")] {
-            let (mut client, scram) = (site.client(), Scram::new(mechanism, user, "n").unwrap());
+            let mut client = site.client();
+            let scram = Scram::new(mechanism, user, "n").unwrap();
             client.call(0, &SaslHandshakeRequest::default().with_mechanism(text(mechanism.name())));
             client.write_frame(scram.first_message().as_bytes()).unwrap();
             let challenge = String::from_utf8(client.read_frame().unwrap().into()).unwrap();

@@ -19,7 +19,8 @@ pub(crate) const RETIRE: &str = "broker retire broker-0 --grace 0s --wait --time
 #[test]
 fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
     let mut site = Site::cluster(1, 1);
-    let (mut client, is_done) = (site.client(), AtomicBool::new(false));
+    let mut client = site.client();
+    let is_done = AtomicBool::new(false);
     retry(|| client.create("a.t", 2, &[]));
     retry(|| client.create("table", 2, COMPACT));
     for value in [Some("1"), Some("2"), None] {
@@ -27,13 +28,15 @@ fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
         retry(|| client.produce("table", 0, plain(&change)));
     }
     retry(|| client.produce("a.t", 0, plain(&[record("before")])));
-    let (member, changes) = (retry(|| client.join("")), retry(|| client.read("table", 0, 0)));
+    let member = retry(|| client.join(""));
+    let changes = retry(|| client.read("table", 0, 0));
     assert_eq!(changes.len(), 3);
     retry(|| client.commit(&member, "a.t", 0, 1));
     retry(|| client.commit(&member, "table", 0, 2));
     site.brokers.push(site.start_broker(1));
     site.shell.ok("broker add broker-1", "");
-    let (id, mut sent) = (retry(|| client.producer_id()), 0);
+    let id = retry(|| client.producer_id());
+    let mut sent = 0;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
@@ -64,8 +67,8 @@ fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
 pub(crate) fn with_short_log(site: &Site, name: &str) -> Process {
     let settings =
         [("brokerName", name), ("mappedFileSizeCommitLog", "1048576"), ("fileReservedTime", "0")];
-    let (data, nameserver) =
-        (site.data.path().join(format!("short-{name}")), site.shell.nameserver);
+    let data = site.data.path().join(format!("short-{name}"));
+    let nameserver = site.shell.nameserver;
     let (process, at) = cluster::broker(&data, &nameserver.to_string(), &settings).unwrap();
     wait_until("the registration", || {
         master_address_of(nameserver, name).is_ok_and(|it| it.port() == at.port())
@@ -75,8 +78,8 @@ pub(crate) fn with_short_log(site: &Site, name: &str) -> Process {
 
 /// Deletes the current log files of the only broker.
 pub(crate) fn delete_log(site: &Site, name: &str) {
-    let (mut client, large) =
-        (site.client(), [Record { value: Some(vec![0; 300_000].into()), ..record(0) }]);
+    let mut client = site.client();
+    let large = [Record { value: Some(vec![0; 300_000].into()), ..record(0) }];
     let port = master_address_of(site.shell.nameserver, name).unwrap().port();
     retry(|| client.create("filler", 1, &[]));
     wait_until("the deletion of the log files", || {
@@ -126,8 +129,10 @@ fn records_outlive_their_log_files_and_keep_their_gaps_in_a_retirement() {
 
 #[test]
 fn a_mirror_keeps_the_partition_numbers_and_the_position_of_a_group() {
-    let (source, target) = (Site::standalone(&[]), Site::cluster(2, 1));
-    let (mut from, mut to) = (source.client(), target.client());
+    let source = Site::standalone(&[]);
+    let target = Site::cluster(2, 1);
+    let mut from = source.client();
+    let mut to = target.client();
     for (topic, settings) in [("t", &[][..]), ("table", COMPACT)] {
         retry(|| from.create(topic, 3, settings));
         for partition in 0..3 {
@@ -141,7 +146,8 @@ fn a_mirror_keeps_the_partition_numbers_and_the_position_of_a_group() {
         }
     }
     retry(|| from.commit(OUTSIDER, "t", 1, 1));
-    let (nameserver, proxy) = (source.shell.nameserver, target.shell.proxy);
+    let nameserver = source.shell.nameserver;
+    let proxy = target.shell.proxy;
     let sites = format!("--from-site a --from-nameserver {nameserver} --to-site b");
     target
         .shell
@@ -219,7 +225,8 @@ fn an_import_changes_a_topic_and_keeps_its_kafka_id() {
     let site = Site::standalone(&[]);
     retry(|| site.client().create("table", 1, COMPACT));
     let describe = || site.shell.json("topic describe table")[0].take();
-    let (before, file) = (describe(), site.data.path().join("export.toml"));
+    let before = describe();
+    let file = site.data.path().join("export.toml");
     std::fs::write(&file, site.shell.ok("export", "").replace("perm = 6", "perm = 4")).unwrap();
     site.shell.ok(&format!("import {} --yes", file.display()), "");
     assert_ne!(describe()["access"], before["access"]);
@@ -229,7 +236,8 @@ fn an_import_changes_a_topic_and_keeps_its_kafka_id() {
 #[test]
 fn a_rocketmq_message_and_a_null_value_reach_the_same_key() {
     let site = Site::standalone(&[]);
-    let (mut client, partition) = (site.client(), protocol::kafka::partition_of(b"foobar", 7));
+    let mut client = site.client();
+    let partition = protocol::kafka::partition_of(b"foobar", 7);
     retry(|| client.create("table", 7, COMPACT));
     site.shell.ok("pub table --key foobar", "first\n");
     assert_eq!(client.values("table", partition), ["first"]);

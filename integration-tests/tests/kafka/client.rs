@@ -89,7 +89,9 @@ pub(crate) fn offset_request(topic: &str, partition: i32, time_ms: i64) -> ListO
 
 /// The records of a partition in a response, and the offset at which its last batch ends.
 pub(crate) fn decode(data: &fetch_response::PartitionData) -> (Vec<Record>, Option<i64>) {
-    let (mut bytes, mut all, mut next) = (data.records.clone().unwrap(), Vec::new(), None);
+    let mut bytes = data.records.clone().unwrap();
+    let mut all = Vec::new();
+    let mut next = None;
     while let Some(batch) = Batch::split(&mut bytes).unwrap() {
         next = Some(batch.next_offset);
         all.extend(batch.records().unwrap().map(Result::unwrap));

@@ -58,7 +58,8 @@ fn kcat(site: &Site, arguments: &str, input: &str) -> String {
 #[test]
 #[ignore = "needs kcat"]
 fn kcat_writes_with_every_codec_and_reads_alone_and_in_a_group() {
-    let (site, line) = (Site::standalone(&[]), "hello".repeat(100) + "\n");
+    let site = Site::standalone(&[]);
+    let line = "hello".repeat(100) + "\n";
     for codec in kafka_wire::codec::Codec::NAMES {
         kcat(&site, &format!("-P -t demo -X compression.codec={codec}"), &line);
     }
@@ -137,7 +138,8 @@ fn eager_cooperative_and_static_members_lose_only_the_expected_partitions() {
 #[test]
 #[ignore = "needs confluent-kafka"]
 fn librdkafka_with_the_setting_of_the_manual_adds_offsets_after_its_only_proxy_has_restarted() {
-    let (site, (port, _claim)) = (Site::cluster(1, 1), free_ports().unwrap());
+    let site = Site::cluster(1, 1);
+    let (port, _claim) = free_ports().unwrap();
     retry(|| site.client().create("t", 1, &[]));
     let start =
         || cluster::proxy(site.shell.nameserver, &[("kafka.port", &port.to_string())]).unwrap();
@@ -167,7 +169,8 @@ fn check_tool(server: SocketAddr, home: &Path, line: &str, expected: &str) {
 /// Leaves the group `tools` with a lag of 25 in the topic `tools`.
 fn check_tools(server: SocketAddr, home: &Path) {
     run(program("kcat"), &format!("-b {server} -P -t tools -p 3"), &"x\n".repeat(125));
-    let (topics, configs) = ("TopicCommand --topic a.b", "ConfigCommand --topic a.b");
+    let topics = "TopicCommand --topic a.b";
+    let configs = "ConfigCommand --topic a.b";
     for (tool, arguments, expected) in [
         (topics, "--create --partitions 2", "Created topic a.b"),
         (configs, "--alter --add-config retention.ms=-1", "Completed"),
@@ -196,7 +199,8 @@ fn each_library_produces_consumes_commits_aborts_and_administers() {
 #[ignore = "needs Java and Kafka's libraries"]
 fn the_tools_and_the_calls_of_kafbat_ui_work_and_agree_with_the_console() {
     let site = spread("tools");
-    let (server, home) = (site.shell.proxy, site.data.path());
+    let server = site.shell.proxy;
+    let home = site.data.path();
     check_tools(server, home);
     wait_until("the lag in the console", || {
         scrape::get(server, "/v1/groups/tools").unwrap().contains(r#""offsetLag":25,"#)
@@ -209,7 +213,8 @@ fn the_tools_and_the_calls_of_kafbat_ui_work_and_agree_with_the_console() {
 #[test]
 #[ignore = "needs Kafka and its clients"]
 fn apache_kafka_passes_the_same_checks() {
-    let (data, libraries) = (tempfile::tempdir().unwrap(), path("connectors/target/kafka/*"));
+    let data = tempfile::tempdir().unwrap();
+    let libraries = path("connectors/target/kafka/*");
     let broker = kafka::Broker::start(libraries.to_str().unwrap(), data.path()).unwrap();
     let server: SocketAddr = broker.address.parse().unwrap();
     let mut client = Client::connect(server);
@@ -230,7 +235,8 @@ fn apache_kafka_passes_the_same_checks() {
 #[ignore = "needs Confluent's serializers"]
 fn the_serializers_of_confluent_use_the_registry_and_obey_an_enforced_schema() {
     let site = secured(&[]);
-    let (shell, proxy) = (site.shell, site.shell.proxy);
+    let shell = site.shell;
+    let proxy = site.shell.proxy;
     shell.ok("user create shop", "secret");
     shell.ok("user allow shop Topic:shop%* Group:shop%* -a Pub,Sub,Update", "");
     for format in ["avro", "json", "protobuf"] {
@@ -268,7 +274,8 @@ fn the_official_rocketmq_clients_exchange_records_with_kafka() {
     let mut client = site.client();
     let headers = [("TAGS", "paid"), ("region", "eu")].map(|it| (it.0.into(), Some(it.1.into())));
     let of = |key: &'static [u8], value: Option<&'static str>, time_ms| {
-        let (key, value) = (Some(key.into()), value.map(Bytes::from));
+        let key = Some(key.into());
+        let value = value.map(Bytes::from);
         Record { key, value, time_ms, headers: headers.to_vec(), ..record("") }
     };
     let mut records = [

@@ -71,7 +71,8 @@ fn the_transactions_tool_shows_and_ends_a_transaction() {
 
 /// Runs a script against two broker groups. Its main input and output have a partition on each of them.
 fn run(script: &str, case: &str) {
-    let (mut site, folder) = (Site::cluster(2, 1), tempfile::tempdir().unwrap());
+    let mut site = Site::cluster(2, 1);
+    let folder = tempfile::tempdir().unwrap();
     for topic in ["orders", "spending"] {
         site.shell.ok(&format!("topic create {topic} --queues 1"), "");
     }

@@ -31,7 +31,8 @@ fn batches_that_are_repeated_after_the_death_of_a_proxy_are_stored_once() {
     assert_eq!(client.produce("t", 0, numbered(id, 1)), Err(OutOfOrderSequenceNumber));
     for round in 0..6 {
         let (mut proxy, address) = cluster::proxy(site.shell.nameserver, &[]).unwrap();
-        let (mut doomed, batches) = (Client::connect(address), 5 * round..5 * round + 5);
+        let mut doomed = Client::connect(address);
+        let batches = 5 * round..5 * round + 5;
         assert_ne!(retry(|| doomed.producer_id()), id);
         batches.clone().for_each(|it| doomed.send(9, &produce_request("t", 0, numbered(id, it))));
         (0..round).for_each(|_| drop(doomed.read_frame().unwrap()));
@@ -138,7 +139,8 @@ fn the_late_answer_of_a_group_serves_the_next_fetch_in_any_order_of_partitions()
 #[test]
 fn the_partitions_of_a_group_that_is_down_stay_listed_and_the_others_work() {
     let mut site = Site::cluster(2, 1);
-    let (mut client, mut reader) = (site.client(), site.client());
+    let mut client = site.client();
+    let mut reader = site.client();
     site.shell.ok("topic create t --queues 1", "");
     wait_until("two partitions", || client.leaders("t") == Ok(vec![true; 2]));
     for name in ["on-0", "on-1"] {
@@ -171,7 +173,9 @@ fn the_partitions_of_a_group_that_is_down_stay_listed_and_the_others_work() {
 #[test]
 fn a_fetch_returns_the_records_of_one_group_while_it_still_waits_for_another() {
     let site = Site::cluster(2, 1);
-    let (mut writer, mut reader, mut positions) = (site.client(), site.client(), [(0, 0), (1, 0)]);
+    let mut writer = site.client();
+    let mut reader = site.client();
+    let mut positions = [(0, 0), (1, 0)];
     site.shell.ok("topic create t --queues 1", "");
     wait_until("two partitions", || writer.leaders("t") == Ok(vec![true; 2]));
     for partition in [0, 0, 1, 0, 1, 1] {

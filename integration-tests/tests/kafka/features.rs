@@ -66,7 +66,8 @@ fn people_see_binary_keys_and_headers_decoded_and_programs_see_the_stored_form()
 #[test]
 fn sql_the_catalogue_and_the_metrics_see_records_and_groups() {
     let (site, mut client) = with_orders();
-    let (shell, member) = (site.shell, retry(|| client.join("")));
+    let shell = site.shell;
+    let member = retry(|| client.join(""));
     retry(|| client.commit(&member, "a.t", 0, 1));
     let query =
         "SELECT tag, body ->> '$.total', properties ->> '$.region' FROM topic('a%t') ORDER BY 2";
@@ -126,8 +127,8 @@ fn a_flow_filters_records_into_another_topic_of_kafka_clients() {
         "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "large"}}],
     });
     site.shell.apply(&json!({"flows": [flow]}).to_string());
-    let (found, sent) =
-        (wait_until("the result", || retry(|| client.read("large", 0, 0)).pop()), order(200));
+    let found = wait_until("the result", || retry(|| client.read("large", 0, 0)).pop());
+    let sent = order(200);
     assert_eq!((found.offset, &found.key, &found.value), (0, &sent.key, &sent.value));
     assert!(sent.headers.iter().all(|it| found.headers.contains(it)), "{found:?}");
 }
@@ -169,8 +170,10 @@ fn a_proxy_header_gives_the_address_for_permissions() {
 
 #[test]
 fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_after_a_switch() {
-    let ((source, mut from), target) = (with_orders(), Site::standalone(&[]));
-    let (mut to, id) = (target.client(), retry(|| from.producer_id()));
+    let (source, mut from) = with_orders();
+    let target = Site::standalone(&[]);
+    let mut to = target.client();
+    let id = retry(|| from.producer_id());
     let mut producer = Producer::start(source.client(), "p");
     producer.send("a.t", 0, "aborted");
     producer.end(false).unwrap();
@@ -197,7 +200,8 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_transactions_of_it
     let mut client = site.client();
     retry(|| client.create("a.t", 2, &[("max.message.bytes", "5000")]));
     site.shell.ok("topic move a%t --queue 0 --to broker-1 --yes", "");
-    let (id, member) = (retry(|| client.producer_id()), retry(|| client.join("")));
+    let id = retry(|| client.producer_id());
+    let member = retry(|| client.join(""));
     retry(|| client.produce("a.t", 0, numbered(id, 0)));
     retry(|| client.commit(&member, "a.t", 0, 1));
     let mut open = ["committed", "aborted"].map(|name| {
@@ -228,7 +232,8 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_transactions_of_it
 fn a_restore_to_the_moment_of_a_commit_warns_that_it_may_be_incomplete() {
     let site = Site::cluster(2, 1);
     retry(|| site.client().create("t", 1, &[("message.timestamp.type", "LogAppendTime")]));
-    let (mut producer, folder) = (Producer::start(site.client(), "p"), site.data.path().display());
+    let mut producer = Producer::start(site.client(), "p");
+    let folder = site.data.path().display();
     producer.send("t", 0, "x");
     producer.end(true).unwrap();
     let time_ms = retry(|| producer.client.read("t", 0, 0))[0].time_ms;
@@ -245,7 +250,8 @@ fn a_restore_to_the_moment_of_a_commit_warns_that_it_may_be_incomplete() {
 #[test]
 fn sql_reads_a_compacted_topic_while_its_former_group_still_runs() {
     let mut site = Site::cluster(1, 1);
-    let (mut client, shell) = (site.client(), site.shell);
+    let mut client = site.client();
+    let shell = site.shell;
     retry(|| client.create("keys", 1, &[("cleanup.policy", "compact")]));
     retry(|| client.produce("keys", 0, plain(&[record("kept")])));
     site.brokers.push(site.start_broker(1));

@@ -13,8 +13,8 @@ use crate::setup::Site;
 #[ignore = "needs Kafka, an optimized program and an idle machine"]
 fn figures() {
     use_default_log_files();
-    let (folder, data) =
-        (workspace().join("integration-tests/connectors"), tempfile::tempdir().unwrap());
+    let folder = workspace().join("integration-tests/connectors");
+    let data = tempfile::tempdir().unwrap();
     let libraries = format!("{}/target/kafka/*", folder.display());
     let given = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let mut client = java(&libraries, &["-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]);
@@ -36,7 +36,8 @@ fn figures() {
             }
             "separate" => {
                 let site = Site::cluster(1, 1);
-                let (broker, proxy) = (site.brokers[0].id(), site.proxies[0].0.id());
+                let broker = site.brokers[0].id();
+                let proxy = site.proxies[0].0.id();
                 client.arg(format!(
                     "{name},{},{broker},{proxy},{}",
                     site.shell.proxy,

@@ -75,8 +75,8 @@ impl Client {
     }
 
     fn leave(&mut self, member: &Member) -> Answer<()> {
-        let (request, id) =
-            (LeaveGroupRequest::default().with_group_id(text("g")), text(&member.0));
+        let request = LeaveGroupRequest::default().with_group_id(text("g"));
+        let id = text(&member.0);
         let request = match self.version {
             ..3 => request.with_member_id(id),
             _ => request.with_members(vec![
@@ -323,7 +323,8 @@ fn no_other_broker_group_replaces_a_coordinator_that_is_down() {
 #[test]
 fn operators_see_pause_and_reset_a_group_on_every_broker() {
     let mut site = Site::cluster(2, 1);
-    let (mut client, shell) = (site.client(), &site.shell);
+    let mut client = site.client();
+    let shell = &site.shell;
     shell.ok("topic create a%t --queues 1", "");
     retry(|| client.produce("a.t", 1, plain(&[record(1)])));
     let row = &shell.json("topic show a%t")[1];

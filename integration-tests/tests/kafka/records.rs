@@ -39,7 +39,9 @@ fn field(random: &mut StdRng) -> Option<Bytes> {
 
 fn random_record(random: &mut StdRng, offset: i64) -> Record {
     let time_ms = *[-1, 0, 1, 1_790_000_000_000, 1 << 60].choose(random).unwrap();
-    let (key, value, count) = (field(random), field(random), random.random_range(0..6));
+    let key = field(random);
+    let value = field(random);
+    let count = random.random_range(0..6);
     let headers = (0..count).map(|_| (field(random).unwrap_or_default(), field(random))).collect();
     Record { offset, time_ms, key, value, headers }
 }
@@ -49,7 +51,8 @@ fn random_records_return_byte_for_byte_with_every_codec() {
     let seed =
         std::env::var("FERROMQ_SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
     println!("FERROMQ_SEED={seed}");
-    let (site, mut random) = (Site::standalone(&[]), StdRng::seed_from_u64(seed));
+    let site = Site::standalone(&[]);
+    let mut random = StdRng::seed_from_u64(seed);
     let mut client = site.client();
     retry(|| client.create("plain", 1, &[]));
     client.create("packed", 1, &[("compression.type", "lz4")]).unwrap();
@@ -73,7 +76,8 @@ fn random_records_return_byte_for_byte_with_every_codec() {
 #[test]
 fn each_protocol_reads_the_messages_of_the_other() {
     let site = Site::standalone(&[]);
-    let (mut client, shell) = (site.client(), site.shell);
+    let mut client = site.client();
+    let shell = site.shell;
     retry(|| client.create("shop.orders", 1, &[]));
     let tag = (Bytes::from("TAGS"), Some(Bytes::from("paid")));
     let tagged = Record { headers: vec![tag.clone()], ..record("hat") };
@@ -131,7 +135,8 @@ fn a_flow_reads_records_and_its_output_and_delayed_messages_are_records() {
 #[test]
 fn a_fetch_waits_for_the_first_record_and_keeps_to_its_limit() {
     let site = Site::standalone(&[]);
-    let (mut reader, mut writer) = (site.client(), site.client());
+    let mut reader = site.client();
+    let mut writer = site.client();
     retry(|| writer.create("t", 2, &[]));
     let request = fetch_request("t", &[(0, 0), (1, 0)]).with_max_wait_ms(30_000).with_max_bytes(1);
     reader.send(12, &request);
@@ -149,7 +154,8 @@ fn every_version_of_fetch_returns_small_and_large_batches_and_errors() {
     let site = Site::standalone(&[]);
     let mut client = site.client();
     retry(|| client.create("t", 3, &[]));
-    let (small, large) = (record(1), record("x".repeat(300_000)));
+    let small = record(1);
+    let large = record("x".repeat(300_000));
     client.produce("t", 0, plain(std::slice::from_ref(&small))).unwrap();
     // Another queue's record separates those of the first queue in the log.
     for partition in [1, 0] {
@@ -171,7 +177,8 @@ fn every_version_of_fetch_returns_small_and_large_batches_and_errors() {
 #[test]
 fn a_fetch_begins_and_ends_inside_a_batch_that_is_stored_as_one_message() {
     let ((server, _data), _) = shell::start(&[]);
-    let (mut wire, mut batch) = (Wire::connect(server.broker).unwrap(), Vec::new());
+    let mut wire = Wire::connect(server.broker).unwrap();
+    let mut batch = Vec::new();
     let attributes = Some("+queue.type=BatchCQ".to_owned());
     wire.ask(&CreateTopic { attributes, ..ask::topic("t", 1) }).unwrap();
     for body in [b"a", b"b", b"c"] {
@@ -193,7 +200,8 @@ fn a_fetch_begins_and_ends_inside_a_batch_that_is_stored_as_one_message() {
 
 #[test]
 fn a_time_finds_the_first_record_that_is_not_earlier() {
-    let (site, now_ms) = (Site::standalone(&[]), clock::now_ms());
+    let site = Site::standalone(&[]);
+    let now_ms = clock::now_ms();
     let mut client = site.client();
     retry(|| client.create("own", 1, &[]));
     client.create("server", 1, &[("message.timestamp.type", "LogAppendTime")]).unwrap();
@@ -261,7 +269,8 @@ fn an_enforced_schema_refuses_the_whole_batch() {
 #[test]
 fn a_fetch_waits_for_its_minimum_of_bytes() {
     let site = Site::standalone(&[]);
-    let (mut writer, mut reader) = (site.client(), site.client());
+    let mut writer = site.client();
+    let mut reader = site.client();
     retry(|| writer.create("slow", 2, &[]));
     let mut write = |partition, bytes| {
         writer.produce("slow", partition, plain(&[record("x".repeat(bytes))])).unwrap()

@@ -109,7 +109,8 @@ fn keep_last(site: &mut Site) {
 
 /// Sends each batch through both proxies, and reads it from the committed offset. Returns the number of records.
 fn load(proxies: [SocketAddr; 2], topic: &str, id: i64, is_done: &AtomicBool) -> i32 {
-    let (mut clients, mut next) = (proxies.map(Client::connect), 3);
+    let mut clients = proxies.map(Client::connect);
+    let mut next = 3;
     while !is_done.load(Ordering::Relaxed) {
         clients.reverse();
         let [one, other] = &mut clients;
@@ -134,7 +135,8 @@ fn load(proxies: [SocketAddr; 2], topic: &str, id: i64, is_done: &AtomicBool) ->
 fn partitions_offsets_and_order_survive_every_change_under_load() {
     let mut site = start(2, 2);
     site.brokers.push(site.start_broker(2));
-    let (mut client, is_done) = (site.client(), &AtomicBool::new(false));
+    let mut client = site.client();
+    let is_done = &AtomicBool::new(false);
     let id = fill(&mut client, 3);
     let ends = std::thread::scope(|scope| {
         let proxies = [0, 1].map(|it| site.proxies[it].1);
@@ -168,7 +170,8 @@ fn partitions_offsets_and_order_survive_every_change_under_load() {
 fn a_queue_that_has_returned_counts_each_offset_once_and_can_be_retired() {
     let mut site = start(2, 1);
     let mut client = site.client();
-    let (id, moved) = (fill(&mut client, 3), ["static", "history"]);
+    let id = fill(&mut client, 3);
+    let moved = ["static", "history"];
     for topic in moved {
         site.shell.ok(&format!("topic move {topic} --queue 0 --to broker-1 --yes"), "");
         (3..7).for_each(|it| send(&mut client, topic, id, it));
@@ -196,7 +199,8 @@ fn a_queue_that_has_returned_counts_each_offset_once_and_can_be_retired() {
 fn a_retirement_resumes_after_kills_and_keeps_the_state_of_idle_producers() {
     let mut site = start(2, 1);
     let mut client = site.client();
-    let (id, before) = (fill(&mut client, 3), counts(&mut client));
+    let id = fill(&mut client, 3);
+    let before = counts(&mut client);
     let link = Link::new(site.shell.nameserver, Duration::from_millis(2)).unwrap();
     let connect =
         |name| Wire::connect(master_address_of(site.shell.nameserver, name).unwrap()).unwrap();
@@ -238,7 +242,8 @@ fn a_retirement_resumes_after_kills_and_keeps_the_state_of_idle_producers() {
 fn a_slow_group_reads_across_both_queues_also_after_a_cancellation() {
     let mut site = start(2, 1);
     let mut client = site.client();
-    let (id, before) = (fill(&mut client, 1), counts(&mut client));
+    let id = fill(&mut client, 1);
+    let before = counts(&mut client);
     site.shell.fails(ONE_ROUND, "", &["g in single", "g in shared"]);
     site.shell.ok("broker retire broker-0 --cancel --yes", "");
     site.shell.fails("broker retire broker-1 --yes", "", &["a cancelled retirement has closed it"]);
@@ -281,8 +286,10 @@ fn a_slow_group_reads_across_both_queues_also_after_a_cancellation() {
 #[test]
 #[ignore = "needs two minutes"]
 fn flows_mirrors_and_rocketmq_consumers_get_each_record_once() {
-    let (mut site, standby) = (start(2, 1), Site::standalone(&[]));
-    let (mut client, topics) = (site.client(), ["shared", "single", "kept"]);
+    let mut site = start(2, 1);
+    let standby = Site::standalone(&[]);
+    let mut client = site.client();
+    let topics = ["shared", "single", "kept"];
     let from = format!("--from-site a --from-nameserver {} --to-site b", site.shell.nameserver);
     standby.shell.ok(
         &format!("mirror create m {from} --topics s*,kept --proxy {}", standby.shell.proxy),
@@ -298,7 +305,9 @@ fn flows_mirrors_and_rocketmq_consumers_get_each_record_once() {
             &json!({"flows": [{"name": topic, "source": source, "targets": [target]}]}).to_string(),
         );
     }
-    let (id, mut next, mut popped) = (fill(&mut client, 3), 3, topics.map(|_| String::new()));
+    let id = fill(&mut client, 3);
+    let mut next = 3;
+    let mut popped = topics.map(|_| String::new());
     let mut round = |site: &Site| {
         for (topic, popped) in topics.into_iter().zip(&mut popped) {
             // The new queue of `kept` stays empty, so its readers have no message by which to know their position.
@@ -335,7 +344,8 @@ fn flows_mirrors_and_rocketmq_consumers_get_each_record_once() {
 #[test]
 #[ignore = "needs a minute"]
 fn a_mirror_continues_in_the_partitions_of_its_copies() {
-    let (source, mut site) = (Site::standalone(&[]), Site::cluster(1, 1));
+    let source = Site::standalone(&[]);
+    let mut site = Site::cluster(1, 1);
     source.shell.ok("topic create t --queues 1", "");
     source.shell.publish("t", 0..3);
     let from = format!("--from-site a --from-nameserver {} --to-site b", source.shell.nameserver);
@@ -418,8 +428,8 @@ fn producers_offsets_and_a_transaction_survive_failovers_of_both_groups_during_a
     let demo = Demo::start(&[]).unwrap();
     let masters = ["broker-a", "broker-b"].map(|it| demo.master_of(it, "").unwrap());
     let shell = Shell { nameserver: demo.nameserver, proxy: demo.proxy, user: None };
-    let (mut client, topics) =
-        (Client::connect(demo.proxy), ["shared", "static", "table", "history"]);
+    let mut client = Client::connect(demo.proxy);
+    let topics = ["shared", "static", "table", "history"];
     shell.ok("broker drain broker-b --yes", "");
     for (topic, settings) in [("static", &[][..]), ("table", COMPACT), ("history", UNLIMITED)] {
         retry(|| client.create(topic, 2, settings));

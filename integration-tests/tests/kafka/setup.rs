@@ -38,9 +38,10 @@ impl Site {
 
     /// Starts a broker, or starts it again on its data.
     pub(crate) fn start_broker(&self, number: usize) -> Process {
-        let (name, nameserver) = (format!("broker-{number}"), self.shell.nameserver);
-        let (data, settings) =
-            (self.data.path().join(&name), [("brokerName", name.as_str()), ("httpPort", "0")]);
+        let name = format!("broker-{number}");
+        let nameserver = self.shell.nameserver;
+        let data = self.data.path().join(&name);
+        let settings = [("brokerName", name.as_str()), ("httpPort", "0")];
         let (process, at) = cluster::broker(&data, &nameserver.to_string(), &settings).unwrap();
         let is_listed =
             || master_address_of(nameserver, &name).is_ok_and(|it| it.port() == at.port());

@@ -47,7 +47,8 @@ fn every_version_serves_the_whole_life_of_a_topic() {
 #[test]
 fn only_the_topics_of_users_are_visible_and_a_listing_stores_nothing() {
     let site = Site::standalone(&[("kafka.partitions", "3")]);
-    let (mut client, long) = (site.client(), "x".repeat(249));
+    let mut client = site.client();
+    let long = "x".repeat(249);
     for line in ["bus|one", "shop%two", "chats --kind lite", "%DLQ%billing --yes --queues 1"] {
         site.shell.ok(&format!("topic create {line}"), "");
     }
@@ -105,8 +106,8 @@ fn a_setting_that_cannot_be_honoured_is_refused() {
 #[test]
 fn partitions_keep_their_numbers_when_queues_are_added_and_removed() {
     let site = Site::cluster(2, 2);
-    let ([mut one, mut two], shell) =
-        ([0, 1].map(|it| Client::connect(site.proxies[it].1)), site.shell);
+    let [mut one, mut two] = [0, 1].map(|it| Client::connect(site.proxies[it].1));
+    let shell = site.shell;
     shell.ok("topic create t --queues 1", "");
     wait_until("two partitions", || one.leaders("t") == Ok(vec![true; 2]));
     one.produce("t", 1, plain(&[record("second")])).unwrap();

@@ -34,8 +34,8 @@ fn staged(site: &Site, producer: &Producer) -> usize {
         let mut wire =
             Wire::connect(master_address_of(site.shell.nameserver, &group).unwrap()).unwrap();
         let exists = |index: &i32| {
-            let (topic, key) =
-                (format!("KAFKA_STAGED_{group}"), format!("{}/t/0/{index}", producer.id.0));
+            let topic = format!("KAFKA_STAGED_{group}");
+            let key = format!("{}/t/0/{index}", producer.id.0);
             let request = Command::request(
                 ReadKey::CODE.to_wire(),
                 &ReadKey { broker_name: None, topic, key },
@@ -50,11 +50,13 @@ fn staged(site: &Site, producer: &Producer) -> usize {
 #[test]
 fn only_committed_records_and_offsets_appear_in_every_version_and_for_both_protocols() {
     let site = Site::standalone(&[]);
-    let (mut reader, mut expected) = (begin(&site).client, Vec::<String>::new());
+    let mut reader = begin(&site).client;
+    let mut expected = Vec::<String>::new();
     for version in 0..5 {
         let mut client = site.client();
         client.version = version;
-        let (mut producer, at) = (Producer::start(client, "p"), i64::from(version));
+        let mut producer = Producer::start(client, "p");
+        let at = i64::from(version);
         for commits in [false, true] {
             let value = format!("{commits}{version}");
             assert_eq!([0, 1].map(|it| producer.send("t", it, &value)), [at; 2]);
@@ -78,14 +80,15 @@ fn only_committed_records_and_offsets_appear_in_every_version_and_for_both_proto
 #[test]
 fn batches_of_any_size_and_number_are_committed_once_and_unchanged() {
     let site = Site::standalone(&[]);
-    let (mut producer, mut expected) = (begin(&site), Vec::new());
+    let mut producer = begin(&site);
+    let mut expected = Vec::new();
     let small = Vec::from_iter((0..300).map(|it| (vec![record(it)], Codec::None)));
     let large = Codec::ALL.map(|it| (vec![sized(0, 4 << 20), sized(1, 1 << 20)], it));
     for batches in [&small[..], &large[..], &small[..2]] {
         producer.add("t", 0).unwrap();
         for (records, codec) in batches {
-            let (batch, before) =
-                (batch::encode(records, *codec).unwrap(), producer.sequences.clone());
+            let batch = batch::encode(records, *codec).unwrap();
+            let before = producer.sequences.clone();
             for _ in 0..2 {
                 producer.sequences.clone_from(&before);
                 assert_eq!(producer.produce("t", 0, &batch), Ok(expected.len() as i64));
@@ -101,7 +104,8 @@ fn batches_of_any_size_and_number_are_committed_once_and_unchanged() {
 
 #[test]
 fn a_new_producer_and_a_timeout_abort_the_transaction_and_fence_its_producer() {
-    let (site, batch) = (Site::standalone(&[]), plain(&[record("late")]));
+    let site = Site::standalone(&[]);
+    let batch = plain(&[record("late")]);
     let mut old = begin(&site);
     assert_eq!((old.id.1, old.produce("t", 0, &batch)), (0, Err(InvalidTxnState)));
     old.send("t", 0, "fenced");
@@ -131,7 +135,8 @@ fn a_new_producer_and_a_timeout_abort_the_transaction_and_fence_its_producer() {
 #[test]
 fn a_stale_member_cannot_add_offsets_and_the_end_of_a_changelog_waits_for_those_added() {
     let site = Site::standalone(&[]);
-    let (mut producer, mut reader) = (begin(&site), site.client());
+    let mut producer = begin(&site);
+    let mut reader = site.client();
     reader.create("log", 1, &[("cleanup.policy", "compact")]).unwrap();
     let member = retry(|| reader.join(""));
     producer.send("log", 0, 1);

@@ -30,7 +30,8 @@ fn nothing_is_lost_repeated_or_rebalanced_with_several_addresses() {
 }
 
 fn check(advertise: fn([SocketAddr; 2]) -> [SocketAddr; 2]) {
-    let (demo, (port, _claim)) = (Demo::start(&[]).unwrap(), free_ports().unwrap());
+    let demo = Demo::start(&[]).unwrap();
+    let (port, _claim) = free_ports().unwrap();
     let addresses = [port, port + 1].map(|it| SocketAddr::new(demo.proxy.ip(), it));
     let advertised = advertise(addresses).map(|it| it.to_string());
     let start = |at: usize| {
@@ -41,7 +42,8 @@ fn check(advertise: fn([SocketAddr; 2]) -> [SocketAddr; 2]) {
     };
     let master = |at: usize| demo.master_of(GROUPS[at], "").unwrap();
     let shell = Shell { nameserver: demo.nameserver, proxy: demo.proxy, user: None };
-    let (mut proxies, _) = ([0, 1].map(start), [0, 1].map(master));
+    let mut proxies = [0, 1].map(start);
+    let _ = [0, 1].map(master);
     for topic in TOPICS {
         wait_until("a partition on each group", || {
             shell.run(&format!("topic create {topic} --queues 1"), "");
@@ -54,7 +56,8 @@ fn check(advertise: fn([SocketAddr; 2]) -> [SocketAddr; 2]) {
     let mut clients = Process::start(command).unwrap();
     progress(&mut clients, "the start");
     for number in 0..20 {
-        let (at, fault) = (number / 4 % 2, format!("fault {number}"));
+        let at = number / 4 % 2;
+        let fault = format!("fault {number}");
         match number % 4 {
             0 => {
                 proxies[at].kill();
@@ -98,7 +101,8 @@ impl Drop for Pause {
 #[allow(clippy::print_stdout, reason = "a share prints what its tests have done")]
 fn progress(clients: &mut Process, after: &str) {
     let count = |it: &Process| it.said().lines().filter(|it| *it == "progress").count();
-    let (goal, started) = (count(clients) + 2, remoting::clock::instant());
+    let goal = count(clients) + 2;
+    let started = remoting::clock::instant();
     while count(clients) < goal {
         let is_alive = clients.exit_status().unwrap().is_none();
         assert!(is_alive && started.elapsed() < 2 * PATIENCE, "after {after}: {}", clients.said());

@@ -61,7 +61,8 @@ fn write_during(
     connect: impl Fn() -> Result<Wire> + Sync,
     disturb: impl FnOnce(&dyn Fn()) + Send,
 ) -> BTreeSet<u64> {
-    let (count, mut acknowledged) = (AtomicUsize::new(0), BTreeSet::new());
+    let count = AtomicUsize::new(0);
+    let mut acknowledged = BTreeSet::new();
     let mut write = || -> Result<()> {
         let mut wire = connect()?;
         let mut counter = Counter::read(&mut wire, TOPIC)?;
@@ -148,7 +149,8 @@ fn rocketmq_reads_a_store_with_groups_and_refuses_the_request() {
         process.ended().unwrap();
     };
     let (process, address) = ours();
-    let (mut wire, mut counter) = (Wire::connect(address).unwrap(), Counter::default());
+    let mut wire = Wire::connect(address).unwrap();
+    let mut counter = Counter::default();
     groups::create_topics(&mut wire, TOPIC).unwrap();
     counter.append(&mut wire, TOPIC, 1).unwrap();
     groups::send_batch(&mut wire, TOPIC, 2).unwrap();

@@ -40,7 +40,9 @@ fn java_clients_are_told_to_reset_their_offsets_and_say_where_they_stand() {
     let data = tempfile::tempdir().expect("a folder for the server");
     let settings = [("useServerSideResetOffset", "false")];
     let server = Standalone::start(data.path(), &settings).expect("the server starts");
-    let (name_server, topic, group) = (server.nameserver.to_string(), "reset-topic", "reset-group");
+    let name_server = server.nameserver.to_string();
+    let topic = "reset-topic";
+    let group = "reset-group";
     let mut wire = Wire::connect(server.broker).expect("a connection");
     wire.ask(&ask::topic(topic, 1)).expect("a topic");
     for _ in 0..10 {
@@ -97,8 +99,8 @@ fn every_client_reads_every_special_record() {
     let mut wire = Wire::connect(server.broker).expect("a connection");
     records::store_bodies(&mut wire, records::BODIES).expect("the bodies are stored");
     records::store_batch(&mut wire, records::BATCH).expect("the batch is stored");
-    let (address, only) =
-        (server.nameserver.to_string(), [records::BODIES, records::BATCH].join(","));
+    let address = server.nameserver.to_string();
+    let only = [records::BODIES, records::BATCH].join(",");
     let read = |client: &[&str]| {
         let said = stock::suite(&[client, &[address.as_str(), "--only", &only]].concat(), &[]);
         println!("{}", said.expect("all cases pass").lines().last().unwrap_or_default());

@@ -35,7 +35,8 @@ const MASKED_AFTER: [&str; 7] = [
 fn our_tool_prints_of_our_controller_what_the_stock_tool_prints_of_a_stock_one() {
     let data = tempfile::tempdir().unwrap();
     let controller = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let (address, peers) = (controller.to_string(), format!("n0-{controller}"));
+    let address = controller.to_string();
+    let peers = format!("n0-{controller}");
     let settings = [
         ("enableControllerInNamesrv", "true"),
         ("controllerDLegerGroup", "group1"),
@@ -123,7 +124,8 @@ fn free_address() -> SocketAddr {
 
 /// Starts `role` with a controller whose files cannot grow beyond a few KiB, and has it write until that fails.
 fn with_full_disk(role: &str, data: &Path) -> Process {
-    let (address, mut command) = (free_address(), Command::new("sh"));
+    let address = free_address();
+    let mut command = Command::new("sh");
     command.args(["-c", r#"trap "" XFSZ && ulimit -f 16 && exec "$@""#, "sh"]);
     command.arg(cluster::ferromq().get_program()).args([role, "--data"]).arg(data);
     let peers = format!("controllerDLegerPeers=n0-{address}");
@@ -196,7 +198,8 @@ fn the_leader_logs_one_line_when_a_controller_goes_and_one_when_it_returns() {
     let at = reporting(&all, 1.0).unwrap();
     // Ten more heartbeats fail.
     std::thread::sleep(Duration::from_secs(2));
-    let (said, address) = (all[at].said(), addresses[gone].to_string());
+    let said = all[at].said();
+    let address = addresses[gone].to_string();
     let lines: Vec<&str> = said.lines().filter(|line| line.contains("is not responding")).collect();
     assert_eq!(lines.iter().filter(|line| line.contains(&address)).count(), 1, "{said}");
     assert!(!said.contains("ERROR"), "{said}");

@@ -36,7 +36,9 @@ fn send(
     next: &mut usize,
     count: usize,
 ) -> Duration {
-    let (mut wire, mut last, mut gap) = (None, clock::instant(), Duration::ZERO);
+    let mut wire = None;
+    let mut last = clock::instant();
+    let mut gap = Duration::ZERO;
     let enough = acknowledged.len() + count;
     while acknowledged.len() < enough {
         *next += 1;
@@ -204,7 +206,8 @@ fn switch_under_a_client(demo: &Demo) {
 #[test]
 fn killed_masters_are_replaced_and_nothing_is_forgotten() {
     let demo = Demo::start(&[]).unwrap();
-    let (mut acknowledged, mut next) = (BTreeSet::new(), 0);
+    let mut acknowledged = BTreeSet::new();
+    let mut next = 0;
     let mut master = demo.master().unwrap();
     let remembered = Remembered::tell(&mut demo.connect().unwrap());
     send(&demo, None, &mut acknowledged, &mut next, 100);

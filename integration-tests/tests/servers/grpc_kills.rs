@@ -123,7 +123,8 @@ fn clients_go_on_at_once_with_another_proxy_when_theirs_is_killed() {
     first.kill();
     goes_on(&load, 500);
     let history = done(&load);
-    let (sending, receiving) = (longest_gap(&history.sent), longest_gap(&history.acked));
+    let sending = longest_gap(&history.sent);
+    let receiving = longest_gap(&history.acked);
     println!("no message was sent for {sending} ms, none acknowledged for {receiving} ms");
     history.whole(1);
     assert!(sending < 1000 && receiving < 1000, "{sending} and {receiving} ms");

@@ -207,7 +207,8 @@ async fn work_and_stop(variables: &str) -> String {
 /// all other requests itself.
 async fn recording_proxy(target: Option<SocketAddr>) -> (SocketAddr, Arc<Mutex<String>>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, record) = (listener.local_addr().unwrap(), Arc::<Mutex<String>>::default());
+    let address = listener.local_addr().unwrap();
+    let record = Arc::<Mutex<String>>::default();
     let shared = record.clone();
     let serve = move |mut stream: tokio::io::BufReader<TcpStream>, record: Arc<Mutex<String>>| async move {
         let mut head = String::new();

@@ -61,7 +61,8 @@ fn administrative_changes_survive_a_power_cut() {
 
     let mut before = state(&server);
     for (line, input, effect) in CHANGES {
-        let (text, is_added) = (&effect[1..], effect.starts_with('+'));
+        let text = &effect[1..];
+        let is_added = effect.starts_with('+');
         assert_ne!(before.contains(text), is_added, "`{line}` has nothing to change:\n{before}");
         run(&server, line, input).unwrap();
         server = cut_power(server, &disk);
@@ -122,8 +123,8 @@ fn state(server: &Standalone) -> String {
         for line in ["export", "connection list", "schema list"] {
             text += &run(server, line, "")?;
         }
-        let (mut broker, mut names) =
-            (Wire::connect(server.broker)?, Wire::connect(server.nameserver)?);
+        let mut broker = Wire::connect(server.broker)?;
+        let mut names = Wire::connect(server.nameserver)?;
         for code in [RequestCode::GetAllMessageRequestMode, RequestCode::GetBrokerConfig] {
             text += &String::from_utf8(broker.ask_plain(code, Vec::new())?)?;
         }

@@ -43,7 +43,8 @@ fn a_listing_by_name_is_complete_while_topics_are_created() {
     let server = Standalone::start(data.path(), &[]).unwrap();
     make(server.broker, 0, 5000);
     let mut wire = Wire::connect(server.broker).unwrap();
-    let (mut pager, mut pages) = (Pager::<TopicConfigSerializeWrapper>::default(), 0);
+    let mut pager = Pager::<TopicConfigSerializeWrapper>::default();
+    let mut pages = 0;
     while let Some(fields) = pager.request() {
         let mut request = ask::request(&WHOLE_TABLE);
         request.fields = fields;
@@ -62,7 +63,8 @@ fn a_client_that_pages_by_number_and_stops_one_entry_early_gets_every_topic() {
     let mut wire = Wire::connect(server.broker).unwrap();
     let own = wire.ask(&WHOLE_TABLE).unwrap().0.total_topic_num.unwrap();
     make(server.broker, 0, 4001 - own as usize);
-    let (mut table, mut version) = (std::collections::BTreeMap::new(), String::new());
+    let mut table = std::collections::BTreeMap::new();
+    let mut version = String::new();
     // The loop of RocketMQ's Java client.
     while table.len() < 4001 - 1 {
         let request = GetAllTopicConfig {
@@ -128,7 +130,8 @@ fn a_broker_that_keeps_deleting_topics_still_sends_its_periodic_heartbeat() {
     let (_broker_process, broker) =
         cluster::broker(&data.path().join("broker"), &namesrv.to_string(), &period).unwrap();
     make(broker, 0, 3000);
-    let (mut names, mut wire) = (Wire::connect(namesrv).unwrap(), Wire::connect(broker).unwrap());
+    let mut names = Wire::connect(namesrv).unwrap();
+    let mut wire = Wire::connect(broker).unwrap();
     found(&mut names, &name(0), 4);
     // With a large table, only the heartbeat reveals deletions to the nameserver.
     let has_noticed = (0..600).any(|topic| {

@@ -343,7 +343,8 @@ fn tools_get_the_queues_of_all_brokers_without_a_broker_name() {
     }
     let mut wire = Wire::connect(cluster.proxy).unwrap();
     wait_until("both brokers have the topic", || route(&mut wire, "t").broker_datas.len() == 2);
-    let (group, topic) = ("group".to_owned(), "t".to_owned());
+    let group = "group".to_owned();
+    let topic = "t".to_owned();
     let reset =
         ResetOffset { group, topic, queue_id: -1, offset: None, timestamp: 0, is_force: true };
     let moved: ResetOffsetBody =

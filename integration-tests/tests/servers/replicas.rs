@@ -75,7 +75,8 @@ fn assert_same_logs(a: &Path, b: &Path) {
 #[test]
 fn a_slave_has_all_that_was_acknowledged_and_goes_on_as_the_master() {
     let data = tempfile::tempdir().unwrap();
-    let (a, b) = (data.path().join("a"), data.path().join("b"));
+    let a = data.path().join("a");
+    let b = data.path().join("b");
     let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let (mut first, address) = master(&a, namesrv);
     let (mut second, copy) = slave(&b, namesrv);
@@ -125,8 +126,10 @@ fn a_slave_reads_its_file_again_and_leaves_the_figures_of_groups_to_its_master()
         let file = data.path().join(format!("{role}.conf"));
         std::fs::write(&file, "fileReservedTime=48\n").unwrap();
         let root = format!("storePathRootDir={}", data.path().join(role).display());
-        let (role, id) = (format!("brokerRole={role}"), i32::from(role == "SLAVE"));
-        let (id, namesrv) = (format!("brokerId={id}"), namesrv.to_string());
+        let id = i32::from(role == "SLAVE");
+        let role = format!("brokerRole={role}");
+        let id = format!("brokerId={id}");
+        let namesrv = namesrv.to_string();
         let mut command = cluster::ferromq();
         command.args(["broker", "-n", &namesrv, "-c"]).arg(&file);
         let settings = [&*root, &role, &id, "brokerName=broker-a", "listenPort=0", "httpPort=0"];
@@ -193,8 +196,8 @@ fn a_master_that_shuts_down_reports_whether_its_slave_has_the_whole_log() {
         };
         let (mut master, address) = start("a", &[NAME]);
         let (slave, copy) = start("b", &[NAME, ("brokerRole", "SLAVE"), ("brokerId", "1")]);
-        let (mut wire, mut at_copy) =
-            (Wire::connect(address).unwrap(), Wire::connect(copy).unwrap());
+        let mut wire = Wire::connect(address).unwrap();
+        let mut at_copy = Wire::connect(copy).unwrap();
         send(&mut wire, "t", 0, 1);
         let end = |wire: &mut Wire| -> u64 { ask::status(wire, "commitLogMaxOffset").unwrap() };
         wait_until("the copy", || end(&mut at_copy) == end(&mut wire));
@@ -211,7 +214,8 @@ fn a_master_that_shuts_down_reports_whether_its_slave_has_the_whole_log() {
 #[test]
 fn a_slave_whose_disk_was_lost_becomes_whole_again() {
     let data = tempfile::tempdir().unwrap();
-    let (a, b) = (data.path().join("a"), data.path().join("b"));
+    let a = data.path().join("a");
+    let b = data.path().join("b");
     let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let (_master, address) = master(&a, namesrv);
     let (mut second, _) = slave(&b, namesrv);

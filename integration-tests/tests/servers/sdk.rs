@@ -43,7 +43,8 @@ async fn push(
     let consumer = PushConsumer::builder(ground.options()?, group)
         .subscribe(topic, filter)
         .start(move |delivery| {
-            let (show, decide) = (show.clone(), decide.clone());
+            let show = show.clone();
+            let decide = decide.clone();
             async move {
                 let outcome = decide(&delivery);
                 let _ = show.send(delivery);
@@ -75,7 +76,8 @@ async fn receive(consumer: &SimpleConsumer, invisible: Duration) -> Result<Vec<D
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_sent_arrives_as_it_was_sent() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("plain", Kind::Normal)?, ground.group("plain", false, 16)?);
+    let topic = ground.topic("plain", Kind::Normal)?;
+    let group = ground.group("plain", false, 16)?;
     let (consumer, mut seen) =
         push(&ground, &group, &topic, Filter::All, |_| Outcome::Success).await?;
     let producer =
@@ -117,7 +119,8 @@ async fn what_is_sent_arrives_as_it_was_sent() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_wanted_tags_arrive() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("tags", Kind::Normal)?, ground.group("tags", false, 16)?);
+    let topic = ground.topic("tags", Kind::Normal)?;
+    let group = ground.group("tags", false, 16)?;
     let filter = Filter::Tag("a||c".to_owned());
     let (consumer, mut seen) = push(&ground, &group, &topic, filter, |_| Outcome::Success).await?;
     let producer = Producer::builder(ground.options()?).topic(&topic).start().await?;
@@ -137,8 +140,8 @@ async fn only_the_wanted_tags_arrive() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_comes_again_until_it_is_acknowledged() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) =
-        (ground.topic("simple", Kind::Normal)?, ground.group("simple", false, 16)?);
+    let topic = ground.topic("simple", Kind::Normal)?;
+    let group = ground.group("simple", false, 16)?;
     let consumer = simple(&ground, &group, &topic).await?;
     let producer = Producer::builder(ground.options()?).topic(&topic).start().await?;
     producer.send(&Message::builder(&topic, "once more").build()?).await?;
@@ -160,7 +163,8 @@ async fn a_message_comes_again_until_it_is_acknowledged() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_fails_comes_again_later() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("again", Kind::Normal)?, ground.group("again", false, 16)?);
+    let topic = ground.topic("again", Kind::Normal)?;
+    let group = ground.group("again", false, 16)?;
     let decide = |delivery: &Delivery| match delivery.attempt {
         1 => Outcome::Failure,
         _ => Outcome::Success,
@@ -180,7 +184,8 @@ async fn message_groups_keep_their_order_beside_one_that_fails() -> Result<()> {
     const GROUPS: usize = 4;
     const EACH: usize = 5;
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("fifo", Kind::Fifo)?, ground.group("fifo", true, 3)?);
+    let topic = ground.topic("fifo", Kind::Fifo)?;
+    let group = ground.group("fifo", true, 3)?;
     let producer = Producer::builder(ground.options()?).topic(&topic).start().await?;
     for number in 0..EACH {
         for of in 0..GROUPS {
@@ -211,7 +216,8 @@ async fn message_groups_keep_their_order_beside_one_that_fails() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_message_that_fails_too_often_makes_way() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("dead", Kind::Fifo)?, ground.group("dead", true, 1)?);
+    let topic = ground.topic("dead", Kind::Fifo)?;
+    let group = ground.group("dead", true, 1)?;
     let producer = Producer::builder(ground.options()?).topic(&topic).start().await?;
     for body in ["bad", "good"] {
         let message = Message::builder(&topic, body).message_group("one");
@@ -235,7 +241,8 @@ async fn an_ordered_message_that_fails_too_often_makes_way() -> Result<()> {
 async fn a_delayed_message_is_never_early() -> Result<()> {
     const DELAY: Duration = Duration::from_secs(3);
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("delay", Kind::Delay)?, ground.group("delay", false, 16)?);
+    let topic = ground.topic("delay", Kind::Delay)?;
+    let group = ground.group("delay", false, 16)?;
     let (consumer, mut seen) =
         push(&ground, &group, &topic, Filter::All, |_| Outcome::Success).await?;
     let producer = Producer::builder(ground.options()?).topic(&topic).start().await?;
@@ -251,7 +258,8 @@ async fn a_delayed_message_is_never_early() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_counts_when_it_is_committed() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("tx", Kind::Transaction)?, ground.group("tx", false, 16)?);
+    let topic = ground.topic("tx", Kind::Transaction)?;
+    let group = ground.group("tx", false, 16)?;
     let (consumer, mut seen) =
         push(&ground, &group, &topic, Filter::All, |_| Outcome::Success).await?;
     let (show, mut checked) = mpsc::unbounded_channel();
@@ -317,14 +325,16 @@ async fn a_certificate_is_looked_at_only_if_wanted() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_lets_listeners_finish() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("end", Kind::Normal)?, ground.group("end", false, 16)?);
+    let topic = ground.topic("end", Kind::Normal)?;
+    let group = ground.group("end", false, 16)?;
     let producer = Producer::builder(ground.options()?).topic(&topic).start().await?;
     let (started, mut begun) = mpsc::unbounded_channel();
     let (finished, mut done) = mpsc::unbounded_channel();
     let consumer = PushConsumer::builder(ground.options()?, &group)
         .subscribe(&topic, Filter::All)
         .start(move |_| {
-            let (started, finished) = (started.clone(), finished.clone());
+            let started = started.clone();
+            let finished = finished.clone();
             async move {
                 let _ = started.send(());
                 tokio::time::sleep(Duration::from_millis(500)).await;
@@ -347,7 +357,8 @@ async fn a_shutdown_lets_listeners_finish() -> Result<()> {
 async fn a_killed_proxy_is_not_missed() -> Result<()> {
     const GAP_MAX: Duration = Duration::from_secs(3);
     let ground = Ground::start(2)?;
-    let (topic, group) = (ground.topic("kill", Kind::Normal)?, ground.group("kill", false, 16)?);
+    let topic = ground.topic("kill", Kind::Normal)?;
+    let group = ground.group("kill", false, 16)?;
     // Clients choose their proxy at random: among several, some are at the one that is killed.
     let (show, mut seen) = mpsc::unbounded_channel();
     let mut consumers = Vec::new();

@@ -268,7 +268,8 @@ fn a_killed_store_with_gaps_moves_to_a_stock_broker_with_light_queues_and_back()
 /// The bodies in the first queue of a topic, as a consumer gets them from offset 0, without direct repetitions.
 fn read_over_gaps(wire: &mut Wire, topic: &str) -> Vec<String> {
     let consumed = ("late-readers".to_owned(), topic.to_owned(), 0);
-    let (mut bodies, mut offset) = (Vec::new(), 0);
+    let mut bodies = Vec::new();
+    let mut offset = 0;
     loop {
         let reply = wire.call(ask::request(&ask::pull(&consumed, offset))).unwrap();
         let mut rest = reply.body.as_ref();
@@ -312,7 +313,8 @@ fn pop_at_stock(wire: &mut Wire) {
         let (popped, records) = wire.ask(&pop).unwrap();
         assert_eq!(Record::decode(&records).unwrap().0.body, body.as_bytes());
         if body == "acknowledged" {
-            let (time, revive) = (popped.pop_time, popped.revive_qid);
+            let time = popped.pop_time;
+            let revive = popped.revive_qid;
             let ack = AckMessage {
                 consumer_group: POPPERS.to_owned(),
                 topic: POPPED.to_owned(),
@@ -328,7 +330,8 @@ fn pop_at_stock(wire: &mut Wire) {
 
 /// What stock had no acknowledgement for comes as a second delivery.
 fn pop_again(wire: &mut Wire) {
-    let (started, mut bodies) = (clock::instant(), Vec::new());
+    let started = clock::instant();
+    let mut bodies = Vec::new();
     while bodies.len() < 2 {
         assert!(started.elapsed() < PATIENCE * 2, "only {bodies:?} came again");
         let reply = wire.call(ask::request(&PopMessage::plain(POPPERS, POPPED))).unwrap();
@@ -505,7 +508,8 @@ fn send_batch(wire: &mut Wire) -> i64 {
 fn batches(wire: &mut Wire) -> Vec<i64> {
     let consumed = ("both-readers".to_owned(), WHOLE.to_owned(), 0);
     let reply = wire.call(ask::request(&ask::pull(&consumed, 0))).unwrap();
-    let (mut found, mut rest) = (Vec::new(), reply.body.as_ref());
+    let mut found = Vec::new();
+    let mut rest = reply.body.as_ref();
     while !rest.is_empty() {
         let (record, size) = Record::decode(rest).unwrap();
         assert_eq!(batch_entries(record.body).count(), BATCH.len());

@@ -78,7 +78,9 @@ fn kills_lose_nothing_that_waits_and_bring_nothing_early() {
     println!("seed {seed}, {rounds} rounds");
     let mut random = StdRng::seed_from_u64(seed);
     let data = tempfile::tempdir().unwrap();
-    let (mut all, mut next, mut seen) = (Sent::default(), 0, [0; QUEUES as usize]);
+    let mut all = Sent::default();
+    let mut next = 0;
+    let mut seen = [0; QUEUES as usize];
     for round in 0..rounds {
         let mut server = start(&data);
         let mut wire = Wire::connect(server.broker).unwrap();
@@ -123,7 +125,8 @@ fn send(
     let now_ms = clock::now_ms();
     let mut sent = HashMap::new();
     for _ in 0..MANY {
-        let (number, due_ms) = (*next, now_ms + random.random_range(1..DELAY_MS_MAX));
+        let number = *next;
+        let due_ms = now_ms + random.random_range(1..DELAY_MS_MAX);
         *next += 1;
         let mut request = ask::plain_send(TOPIC, (number % 3) as i32, &number.to_be_bytes());
         request.fields.put("i", format!("TIMER_DELIVER_MS\u{1}{due_ms}\u{2}").as_bytes());
@@ -239,7 +242,8 @@ fn a_message_that_was_taken_back_does_not_come_and_the_others_do() {
             &format!("TIMER_DELIVER_MS\u{1}{due_ms}\u{2}KEYS\u{1}{number}\u{2}"),
         );
         if number % 3 == 1 {
-            let (topic, recall_handle) = (TOPIC.to_owned(), sent.recall_handle.unwrap());
+            let topic = TOPIC.to_owned();
+            let recall_handle = sent.recall_handle.unwrap();
             wire.ask(&RecallMessage { producer_group: None, topic, recall_handle }).unwrap();
         }
     }

@@ -28,7 +28,8 @@ fn schema(shell: &Shell, arguments: &str) -> String {
 
 #[test]
 fn generating_again_replaces_only_files_that_the_user_has_not_changed() {
-    let ((_server, boss, _), root) = (start(), tempfile::tempdir().unwrap());
+    let (_server, boss, _) = start();
+    let root = tempfile::tempdir().unwrap();
     let out = root.path().join("out");
     let save = |fields| {
         let text = json!({ "properties": fields }).to_string();
@@ -65,7 +66,8 @@ fn generating_again_replaces_only_files_that_the_user_has_not_changed() {
 
 #[test]
 fn a_request_needs_permission_and_existing_schemas() {
-    let ((_server, boss, ada), out) = (start(), tempfile::tempdir().unwrap());
+    let (_server, boss, ada) = start();
+    let out = tempfile::tempdir().unwrap();
     boss.ok(&schema(&boss, "create a --file -"), "{}");
     let command = |arguments: &str| {
         schema(&boss, &format!("code {arguments} --language go --out {}", out.path().display()))

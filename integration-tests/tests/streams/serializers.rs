@@ -40,7 +40,8 @@ fn run(shell: &Shell, language: &str, action: &str, jobs: &[Value]) -> Vec<Value
         "go" => (folder().join("target/client-go"), None),
         _ => ("node".into(), Some("client.js")),
     };
-    let ((user, password), mut jobs) = (shell.user.unwrap(), jobs.to_vec());
+    let (user, password) = shell.user.unwrap();
+    let mut jobs = jobs.to_vec();
     jobs.iter_mut().for_each(|job| job["action"] = action.into());
     let url = format!("http://{}/v1/schema-registry", shell.proxy);
     let arguments = [url, format!("{user}:{password}"), json!(jobs).to_string()];
@@ -156,7 +157,8 @@ fn read_everywhere(api: &Api, topic: &str, jobs: &[Value]) {
 fn bodies_with_schemas_that_serializers_register_are_read_everywhere_also_after_a_soft_delete() {
     // The first client decides which text of a Protobuf file is stored: Python sends a descriptor, and Go prints a text.
     for languages in [LANGUAGES, ["go", "javascript", "python"]] {
-        let ((_server, api), mut jobs) = (start(), Vec::new());
+        let (_server, api) = start();
+        let mut jobs = Vec::new();
         for name in ["shop.Price", "price.json"] {
             register(&api, name, &schema(name));
         }
@@ -189,7 +191,8 @@ fn bodies_with_schemas_that_serializers_register_are_read_everywhere_also_after_
 #[test]
 #[ignore = "needs Python, Go and Node.js"]
 fn serializers_find_the_schemas_that_were_registered_as_text() {
-    let ((_server, api), mut written) = (start(), Vec::new());
+    let (_server, api) = start();
+    let mut written = Vec::new();
     for name in ["shop.Price", "price.json", "shop/currency.proto", "shop/price.proto"] {
         register(&api, name, &schema(name));
     }

@@ -133,7 +133,8 @@ fn flows_and_rules_continue_after_the_origin_of_their_queues_is_retired() {
 #[test]
 #[ignore = "needs a minute"]
 fn a_standby_takes_over_flows_and_rules_whose_queues_have_moved_at_both_sites() {
-    let (a, b) = (start("a", 2, 1), start("b", 2, 1));
+    let a = start("a", 2, 1);
+    let b = start("b", 2, 1);
     let move_all = |site: &Site, from: &str, to: &str| {
         site.ok(&format!("topic move in --from broker-{from} --to broker-{to} --yes"), "");
     };
@@ -202,7 +203,8 @@ fn an_appender_keeps_a_message_group_in_its_queue() {
 
 #[test]
 fn an_export_creates_a_static_topic_again_on_other_broker_groups() {
-    let (old, new) = (Site::separate("a", 3, 1, &[]), Site::separate("b", 2, 1, &[]));
+    let old = Site::separate("a", 3, 1, &[]);
+    let new = Site::separate("b", 2, 1, &[]);
     old.ok("topic create in --static --queues 3 --kind fifo", "");
     old.ok("topic move in --queue 0 --to broker-b", "");
     let queues = |site: &Site| site.json("export")["topics"]["in"]["staticQueues"].take();

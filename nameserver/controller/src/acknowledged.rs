@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn the_position_goes_back_only_with_the_masters_log_and_survives_a_restart() {
-        let (folder, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let copy = tempfile::tempdir().unwrap();
         let group = Group { epoch: 3, ..Group::default() };
         let mut known = Acknowledged::read(folder.path());
         let beats = [(3, 90, 70), (3, 95, 0), (2, 10, 10), (3, 60, 0)];

@@ -38,7 +38,8 @@ pub(crate) fn prepare(own: &Path, default_lone: &Path, members: &Members) -> Res
     if members.is_jraft && others.is_empty() && default_lone.exists() {
         others.push(default_lone.to_owned());
     }
-    let (mut lone, mut changes) = (None, None);
+    let mut lone = None;
+    let mut changes = None;
     for other in others {
         let shown = other.display();
         let contents = match raft::contents(&other) {

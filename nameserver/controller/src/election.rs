@@ -194,7 +194,8 @@ mod tests {
         ];
         for (living, expected, stay) in cases {
             let living: BTreeMap<_, _> = living.into_iter().collect();
-            let (group, alive) = (group(Some(1), &[1, 2, 3]), |id: BrokerId| living.get(&id));
+            let group = group(Some(1), &[1, 2, 3]);
+            let alive = |id: BrokerId| living.get(&id);
             assert_eq!(choose(&group, alive, Goal::Anybody, true), expected, "{living:?}");
             let left = match dismissal("g", &group, alive) {
                 Some(Change::AlterInSync { in_sync, .. }) => Some(in_sync),

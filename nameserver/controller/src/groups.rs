@@ -219,7 +219,9 @@ impl Group {
     /// Whoever comes without an id to where another replica was has lost its disk: that one does not come back, and is
     /// forgotten once nobody relies on it.
     fn forget_replaced(&mut self) {
-        let (replicas, in_sync, master) = (&self.replicas, &self.in_sync, self.master);
+        let replicas = &self.replicas;
+        let in_sync = &self.in_sync;
+        let master = self.master;
         let is_replaced = |id: BrokerId, address: &str| {
             let mut younger = replicas.range(id + 1..);
             younger.any(|(_, other)| other.address == address)

@@ -25,7 +25,8 @@ pub(crate) struct Journal {
 /// Reads the whole records of a journal and leaves the file as it is.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     let bytes = std::fs::read(path)?;
-    let (mut rest, mut records) = (bytes.get(MAGIC.len()..).unwrap_or_default(), Vec::new());
+    let mut rest = bytes.get(MAGIC.len()..).unwrap_or_default();
+    let mut records = Vec::new();
     while let Some((record, behind)) = next(rest) {
         records.push(record.to_vec());
         rest = behind;

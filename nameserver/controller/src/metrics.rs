@@ -164,7 +164,8 @@ const fn kind(code: Code) -> Option<&'static str> {
 }
 
 fn groups(controller: &Controller, page: &mut Page) {
-    let (living, now) = (controller.living.lock(), controller.agreement.now());
+    let living = controller.living.lock();
+    let now = controller.agreement.now();
     controller.agreement.read(|groups| {
         for (name, group) in groups.iter() {
             let alive = |id: &i64| living.beats.alive(name, *id, now).is_some();

@@ -316,10 +316,12 @@ impl Agreement {
     /// Lets the log of a lone controller become that of a jRaft group. Earlier releases ran each controller of such a group
     /// alone, so others may hold a log too. This one leads only when all others are known to be empty.
     async fn continue_lone_log(&self) {
-        let (members, mut logged) = (self.members(), None);
+        let members = self.members();
+        let mut logged = None;
         while self.is_held.load(Ordering::Relaxed) {
             let known = self.raft.metrics().borrow().membership_config.clone();
-            let (mut absent, mut with_log) = (Vec::new(), Vec::new());
+            let mut absent = Vec::new();
+            let mut with_log = Vec::new();
             for (name, answer) in self.greet_others().await {
                 match answer {
                     Some(Hello { last: None | Some(0), .. }) => {}

@@ -108,7 +108,8 @@ mod tests {
     const EPOCH: i32 = 6;
 
     fn restarted(end: i64) -> Heartbeat {
-        let (incarnation, reported_in) = (Some(1), Some(EPOCH));
+        let incarnation = Some(1);
+        let reported_in = Some(EPOCH);
         Heartbeat {
             epoch: 5,
             end,
@@ -121,8 +122,8 @@ mod tests {
 
     fn group(in_sync: &[BrokerId]) -> Group {
         let replica = |id| (id, Replica { address: format!("a{id}"), check_code: String::new() });
-        let (replicas, in_sync) =
-            ((1..=3).map(replica).collect(), in_sync.iter().copied().collect());
+        let replicas = (1..=3).map(replica).collect();
+        let in_sync = in_sync.iter().copied().collect();
         Group { replicas, epoch: EPOCH, in_sync, ..Group::default() }
     }
 

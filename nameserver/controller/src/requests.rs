@@ -77,7 +77,8 @@ impl Session for Connection {
             put(&mut out.now, to, heartbeat(&self.controller, &self.peer, &request));
             return;
         }
-        let (controller, request) = (self.controller.clone(), request.into_owned());
+        let controller = self.controller.clone();
+        let request = request.into_owned();
         out.later(async move {
             let mut chunk = Chunk::default();
             put(&mut chunk, to, audited(answer(&controller, &request).await));
@@ -251,7 +252,8 @@ fn note_heartbeat(
 ) -> Beat {
     let led = group.filter(|group| group.is_master(id, beat.incarnation));
     let keeps_in_sync = beat.keeps_in_sync;
-    let (mut living, now) = (controller.living.lock(), controller.agreement.now());
+    let mut living = controller.living.lock();
+    let now = controller.agreement.now();
     let effect = living.beats.beat(name, id, beat.clone(), now);
     match effect {
         Beat::Duplicate => return effect,
@@ -288,7 +290,8 @@ fn incarnation(request: &Command<'_>) -> Option<u64> {
 }
 
 fn metadata(controller: &Controller) -> Command<'static> {
-    let (agreement, members) = (&controller.agreement, controller.agreement.members());
+    let agreement = &controller.agreement;
+    let members = controller.agreement.members();
     let leader = agreement.leader();
     let peers = members.all.iter().map(|(name, address)| format!("{name}:{address};")).collect();
     Command::reply(&GetMetaDataReply {
@@ -365,7 +368,8 @@ async fn elect_master(controller: &Controller, request: &Command<'_>) -> Answer 
             (ReplyCode::ControllerElectMasterFailed, "Failed to elect a new master")
         };
         let no_member = || {
-            let (name, members) = (&header.broker_name, waits::list(&group, &group.in_sync));
+            let name = &header.broker_name;
+            let members = waits::list(&group, &group.in_sync);
             format!(
                 "group {name} has no master: no member of its in-sync set is running; start {members}"
             )
@@ -471,7 +475,8 @@ fn replica_info(controller: &Controller, request: &Command<'_>) -> Answer {
 
 fn in_sync_data(controller: &Controller, request: &Command<'_>) -> Answer {
     let names: BTreeSet<String> = json::read(&request.body).map_err(unreadable)?;
-    let (mut info, mut reply) = (BrokerReplicasInfo::default(), Command::reply(&Empty {}));
+    let mut info = BrokerReplicasInfo::default();
+    let mut reply = Command::reply(&Empty {});
     let is_single = names.len() == 1;
     for name in names.into_iter().take(NAMES_MAX) {
         let group = controller.agreement.read(|groups| groups.get(&name).cloned());
@@ -571,7 +576,8 @@ async fn apply_id(controller: &Controller, request: &Command<'_>) -> Answer {
 
 /// The first broker of a group becomes its master, and would displace the master that earlier controllers have elected.
 fn refuse_if_lost(controller: &Controller, name: &str) -> Result<(), Refusal> {
-    let (living, now) = (controller.living.lock(), controller.agreement.now());
+    let living = controller.living.lock();
+    let now = controller.agreement.now();
     let is_unknown = controller.agreement.read(|groups| groups.get(name).is_none());
     let Some(running) = living.beats.any_with_history(name, now).filter(|_| is_unknown) else {
         return Ok(());

@@ -141,8 +141,10 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
     let watching = controller.clone().watch(waiting, shutdown.clone());
     let saving = controller.clone().save_acknowledged(shutdown.clone());
     let serving = server.serve(controller, shutdown.clone());
-    let (of_task, left) = (agreement.clone(), Shutdown::new());
-    let (ending, leaves) = (shutdown.clone(), left.clone().drop_guard());
+    let of_task = agreement.clone();
+    let left = Shutdown::new();
+    let ending = shutdown.clone();
+    let leaves = left.clone().drop_guard();
     let agreeing = async move {
         of_task.run(ending).await;
         drop(leaves);
@@ -194,7 +196,8 @@ impl Controller {
 
     /// Whether the broker may enter an in-sync set.
     pub(crate) fn may_join(&self, group: &str, id: BrokerId) -> bool {
-        let (living, now) = (self.living.lock(), self.agreement.now());
+        let living = self.living.lock();
+        let now = self.agreement.now();
         living.beats.alive(group, id, now).is_some_and(|beat| !beat.leaves)
     }
 
@@ -256,7 +259,8 @@ impl Controller {
 
     /// Groups whose master is gone while somebody else is there.
     fn without_master(&self, since: i64) -> Vec<String> {
-        let (living, now) = (self.living.lock(), self.agreement.now());
+        let living = self.living.lock();
+        let now = self.agreement.now();
         let stands = |name: &str, group: &Group| {
             let alive = |id: &BrokerId| living.beats.alive(name, *id, now).is_some();
             group.epoch == 0
@@ -271,7 +275,8 @@ impl Controller {
 
     async fn replace(&self, name: &str, since: i64) {
         let gone = {
-            let (living, now) = (self.living.lock(), self.agreement.now());
+            let living = self.living.lock();
+            let now = self.agreement.now();
             self.agreement.read(|groups| {
                 let group = groups.get(name)?;
                 Some(group.epoch > 0 && living.beats.lacks_master(name, group, since, now))
@@ -336,7 +341,8 @@ impl Controller {
         let mut elected = self.elect(name, Goal::Anybody).await?;
         for _ in 0..ATTEMPTS {
             let change = {
-                let (living, now) = (self.living.lock(), self.agreement.now());
+                let living = self.living.lock();
+                let now = self.agreement.now();
                 let alive = |id| living.beats.alive(name, id, now);
                 election::dismissal(name, &elected.group, alive)
             };
@@ -389,7 +395,8 @@ impl Controller {
     fn decide(&self, name: &str, wish: Goal) -> Result<(Group, Choice, Option<String>), Refused> {
         let group = self.agreement.read(|groups| groups.get(name).cloned());
         let group = group.ok_or_else(|| Refused::UnknownGroup(name.to_owned()))?;
-        let (config, now) = (self.config.load(), self.agreement.now());
+        let config = self.config.load();
+        let now = self.agreement.now();
         let Living { beats, acknowledged, waits, .. } = &mut *self.living.lock();
         let alive = |id| beats.alive(name, id, now);
         let choice = election::choose(&group, alive, wish, config.elect_unclean);
@@ -461,7 +468,8 @@ impl Controller {
             let code = RequestCode::NotifyBrokerRoleChanged.to_wire();
             Command::request(code, &header).with_body(body.clone())
         };
-        let (living, now) = (self.living.lock(), self.agreement.now());
+        let living = self.living.lock();
+        let now = self.agreement.now();
         for id in group.replicas.keys() {
             let Some(beat) = living.beats.alive(name, *id, now) else { continue };
             let known = living.peers.get(&(name.to_owned(), *id)).filter(|peer| !peer.is_closed());
@@ -470,7 +478,9 @@ impl Controller {
             {
                 continue;
             }
-            let (pool, address, command) = (self.pool.clone(), beat.address.clone(), command());
+            let pool = self.pool.clone();
+            let address = beat.address.clone();
+            let command = command();
             tokio::spawn(async move {
                 let told = match pool.peer(&address).await {
                     Ok(peer) => peer.push(pool.signed(command)),

@@ -60,7 +60,9 @@ pub(crate) fn explanation(
     best: Option<BrokerId>,
     left_ms: i64,
 ) -> String {
-    let (awaited, cluster, seconds) = (list(group, awaited), &group.cluster, left_ms.max(0) / 1000);
+    let awaited = list(group, awaited);
+    let cluster = &group.cluster;
+    let seconds = left_ms.max(0) / 1000;
     let best = best.map_or_else(|| "ID".to_owned(), |id| id.to_string());
     format!(
         "group {name} has no master: its running replicas have restarted and may have lost messages. The election \

@@ -113,7 +113,8 @@ impl Controllers {
 
     /// Waits until all vote, stops the leader, and returns the id that the next leader has for a new broker.
     async fn next_id_after_failover(&mut self) -> Option<i64> {
-        let (pool, begun) = (Pool::new(Shutdown::new()), clock::instant());
+        let pool = Pool::new(Shutdown::new());
+        let begun = clock::instant();
         let has_three_voters = |at: usize| {
             let log = self.path(at).join(format!("ferromq-jraft-controller-{at}_9888/log"));
             let log = String::from_utf8_lossy(&std::fs::read(log).unwrap()).into_owned();
@@ -226,7 +227,6 @@ fn named(name: &str) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::too_many_lines, reason = "one story, from the first election to the last")]
 async fn a_group_always_has_a_master_that_has_everything() {
     let mut controllers = Controllers::start(3).await;
     let shutdown = Shutdown::new();

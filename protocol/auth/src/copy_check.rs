@@ -71,7 +71,8 @@ impl CopyCheck {
             return Err(Refusal::new(ReplyCode::NoPermission, remark));
         }
         Ok(Self(denials.any_topic().map(|_| {
-            let (user, topic) = (user.to_owned(), topic.to_owned());
+            let user = user.to_owned();
+            let topic = topic.to_owned();
             Box::new(Reader { user, permissions: permissions.clone(), source, topic, any })
         })))
     }

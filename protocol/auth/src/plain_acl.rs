@@ -91,7 +91,8 @@ pub fn read(text: &str) -> Result<Imported, Unreadable> {
         } else {
             UserType::Normal
         };
-        let (secret, status) = (Secret::new(secret), UserStatus::Enable);
+        let secret = Secret::new(secret);
+        let status = UserStatus::Enable;
         imported.users.push((User { name, secret, kind, status }, acl));
     }
     Ok(imported)
@@ -152,7 +153,8 @@ impl Account {
 
     /// A sentence about a permission that denies everything without saying so.
     fn misread(&self, perm: &str) -> Option<String> {
-        let (perm, name) = (perm.trim(), &self.access_key);
+        let perm = perm.trim();
+        let name = &self.access_key;
         let says_so = perm.is_empty() || perm.eq_ignore_ascii_case("DENY");
         (!says_so && allowed(perm).is_none()).then(|| {
             format!(
@@ -237,7 +239,8 @@ accounts:
         }
         let log_in = |name: &str| access.log_in(name, &Secret::new("12345678")).unwrap();
         let may = |kind, name, action| {
-            let (who, named) = (log_in("RocketMQ"), Named { kind, name });
+            let who = log_in("RocketMQ");
+            let named = Named { kind, name };
             access.authorize(&who, named, &[action], [10, 0, 0, 1].into()).is_ok()
         };
         for (kind, name, may_pub, may_sub) in [

@@ -250,7 +250,8 @@ mod tests {
 
     fn entry(resource: &str, actions: &str, sources: &str, decision: Decision) -> Entry {
         let list = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-        let (actions, source_ips) = (list(actions), list(sources));
+        let actions = list(actions);
+        let source_ips = list(sources);
         Entry { resource: resource.to_owned(), actions, source_ips, decision }
     }
 

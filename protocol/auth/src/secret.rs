@@ -104,7 +104,8 @@ impl Seal {
         let bytes = STANDARD.decode(sealed).map_err(|_| SealError)?;
         let (nonce, rest) = bytes.split_first_chunk::<NONCE_LEN>().ok_or(SealError)?;
         let mut rest = rest.to_vec();
-        let (nonce, about) = (Nonce::assume_unique_for_key(*nonce), Aad::from(user.as_bytes()));
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let about = Aad::from(user.as_bytes());
         let text = self.0.open_in_place(nonce, about, &mut rest).map_err(|_| SealError)?;
         String::from_utf8(text.to_vec()).map(Secret::new).map_err(|_| SealError)
     }
@@ -123,7 +124,8 @@ mod tests {
     #[test]
     fn a_code_is_that_of_every_other_program() {
         for length in [0, 1, 63, 64, 65, 200] {
-            let (key, text) = ("k".repeat(length), "what is asked".repeat(length));
+            let key = "k".repeat(length);
+            let text = "what is asked".repeat(length);
             let mut mac = Secret::new(&*key).mac();
             text.as_bytes().chunks(7).for_each(|part| mac.add(part));
             let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key.as_bytes());

@@ -110,7 +110,9 @@ fn of_remoting<'a>(
     body: &'a [u8],
 ) -> Result<Claim<'a>, Wrong> {
     let mut fields = Vec::with_capacity(given.size_hint().1.unwrap_or(0));
-    let (mut user, mut code, mut algorithm) = (None, None, Algorithm::Sha1);
+    let mut user = None;
+    let mut code = None;
+    let mut algorithm = Algorithm::Sha1;
     for (name, value) in given {
         if name == SIGNATURE.as_bytes() {
             code = code.or(Some(value));
@@ -336,7 +338,8 @@ mod tests {
             let header = |name: &str| headers.iter().find(|it| it.0 == name).map(|it| it.1);
             of_amazon(request, header, now_ms).map(|claim| (claim.user.to_owned(), text(&claim)))
         };
-        let (date_time, at_ms) = ("20000229T000000Z", 951_782_400_000);
+        let date_time = "20000229T000000Z";
+        let at_ms = 951_782_400_000;
         let canonical = "POST\n/\n\nhost:a b\nx-amz-date:20000229T000000Z\nx-amz-target:do\n\nhost;x-amz-date;x-amz-target\n44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a";
         let content = format!(
             "AWS4-HMAC-SHA256\n{date_time}\n20000229/r/events/aws4_request\n{}",

@@ -83,7 +83,8 @@ pub(crate) fn issue(cluster: &Secret, person: &str, grant: &Grant) -> Credential
 
 /// The person, the grant and the secret key, if this cluster has issued the access key.
 pub(crate) fn open(cluster: &Secret, access_key: &str) -> Option<(String, Grant, Secret)> {
-    let (person, (content, given)) = (person(access_key)?, access_key.rsplit_once('~')?);
+    let person = person(access_key)?;
+    let (content, given) = access_key.rsplit_once('~')?;
     let (tag, secret) = derive(cluster, content);
     bool::from(tag.as_bytes().ct_eq(given.as_bytes())).then_some(())?;
     let mut parts = content.split('~').skip(2);

@@ -29,8 +29,10 @@ pub fn descriptors_max() -> usize {
 #[expect(unsafe_code, reason = "no library of ours wraps sysctlbyname")]
 fn kernel_limit() -> Option<u64> {
     const OPEN_MAX: u64 = 10_240;
-    let (mut limit, mut length): (libc::c_int, _) = (0, size_of::<libc::c_int>());
-    let (name, value) = (c"kern.maxfilesperproc".as_ptr(), (&raw mut limit).cast());
+    let mut limit: libc::c_int = 0;
+    let mut length = size_of::<libc::c_int>();
+    let name = c"kern.maxfilesperproc".as_ptr();
+    let value = (&raw mut limit).cast();
     // SAFETY: the name ends with a zero, and the kernel writes at most `length` bytes, which is the size of `limit`.
     let failed =
         unsafe { libc::sysctlbyname(name, value, &raw mut length, std::ptr::null_mut(), 0) };

@@ -18,7 +18,8 @@ pub fn release_program_pages() {
 
 /// The read-only mappings of a file, without those that relocations or a debugger have changed.
 fn unchanged_mappings(smaps: &str, path: &str) -> Vec<Range<usize>> {
-    let (mut found, mut current) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut current = None;
     for line in smaps.lines() {
         let mut words = line.split_ascii_whitespace();
         match (words.next(), words.next()) {

@@ -170,7 +170,8 @@ impl Entry {
     /// Calls `serve`, and takes the outcome from its immediate or deferred response to the request with this `code`.
     /// `serve` returns false if it has postponed the request.
     pub fn watch(self, code: i32, out: &mut Outbox, serve: impl FnOnce(&mut Outbox) -> bool) {
-        let (earlier, waiting) = (std::mem::take(&mut out.now.answered), out.later.len());
+        let earlier = std::mem::take(&mut out.now.answered);
+        let waiting = out.later.len();
         if !serve(out) {
             self.outcome.get_or_init(|| Outcome::Postponed);
         }

@@ -140,7 +140,9 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
                 refused(ReplyCode::SystemBusy, "too many lookups are in progress; try again");
             return std::future::ready(Err(busy)).boxed().shared();
         }
-        let (cache, fetch, name) = (self.clone(), fetch(), key.to_owned());
+        let cache = self.clone();
+        let fetch = fetch();
+        let name = key.to_owned();
         let task = tokio::spawn(async move { cache.learn(&name, fetch.await) });
         let asking = async {
             let ended = task.await;
@@ -177,7 +179,8 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
                 entries.remove(&oldest);
             }
         }
-        let (value, fetched) = (Arc::new(value), clock::instant());
+        let value = Arc::new(value);
+        let fetched = clock::instant();
         let entry =
             Entry { value: value.clone(), fetched, wrong: false, in_vain: None, denied: None };
         entries.insert(key.to_owned(), entry);

@@ -173,7 +173,8 @@ impl Future for Weighed {
     type Output = (usize, Instant, Chunk);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (bytes, arrived) = (self.bytes, self.arrived);
+        let bytes = self.bytes;
+        let arrived = self.arrived;
         self.answer.as_mut().poll(cx).map(|chunk| (bytes, arrived, chunk))
     }
 }
@@ -507,7 +508,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
         while self.written < self.out.now.len() {
-            let (stream, mut is_step) = (Pin::new(&mut self.stream), false);
+            let stream = Pin::new(&mut self.stream);
+            let mut is_step = false;
             let count = if let Some(bytes) = self.out.now.in_one_piece() {
                 ready!(stream.poll_write(cx, &bytes[self.written..]))?
             } else {
@@ -650,15 +652,18 @@ mod tests {
     async fn two_ends_that_write_much_at_the_same_time_both_get_it_through() {
         let (ours, theirs) = tokio::io::duplex(16 * 1024);
         let nobody = ([127, 0, 0, 1], 1).into();
-        let (served, shutdown) = (Arc::new(AtomicUsize::new(0)), Shutdown::new());
+        let served = Arc::new(AtomicUsize::new(0));
+        let shutdown = Shutdown::new();
         let end = |stream| {
             let (peer, commands) = Peer::new(nobody, nobody);
-            let (peer, session) = (Arc::new(peer), Answers(1 << 20, served.clone()));
+            let peer = Arc::new(peer);
+            let session = Answers(1 << 20, served.clone());
             let shutdown = shutdown.clone();
             tokio::spawn(run(stream, Vec::new(), session, peer.clone(), commands, shutdown));
             peer
         };
-        let (asking, _answering) = (end(ours), end(theirs));
+        let asking = end(ours);
+        let _answering = end(theirs);
         let ask = || {
             let request = Command::request(1, &Empty {}).with_body(vec![0; 1 << 20]);
             asking.call(request, Duration::from_secs(60))
@@ -681,7 +686,8 @@ mod tests {
         let (ours, theirs) = tokio::io::duplex(64 * 1024);
         let nobody = ([127, 0, 0, 1], 1).into();
         let (peer, commands) = Peer::new(nobody, nobody);
-        let (served, shutdown) = (Arc::new(AtomicUsize::new(0)), Shutdown::new());
+        let served = Arc::new(AtomicUsize::new(0));
+        let shutdown = Shutdown::new();
         let session = Answers(body, served.clone());
         let task = tokio::spawn(run(
             theirs,

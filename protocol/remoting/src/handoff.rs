@@ -101,7 +101,8 @@ pub fn spawn(future: Job) {
         tokio::spawn(future);
         return;
     };
-    let (future, at_home) = (Mutex::new(Some(future)), OnceLock::new());
+    let future = Mutex::new(Some(future));
+    let at_home = OnceLock::new();
     let task = Arc::new(Task { future, home, at_home, is_guest: AtomicBool::new(false) });
     tokio::spawn(AtHome { waker: task.clone().into(), task });
 }

@@ -150,7 +150,8 @@ impl Reply {
 
     /// A JSON error response with the default code for `status`. `message` should state the problem and the remedy.
     pub fn error(status: StatusCode, message: impl Into<String>) -> Self {
-        let (message, code) = (message.into(), error_code(status));
+        let message = message.into();
+        let code = error_code(status);
         Self::json(status, &serde_json::json!({"error": message, "code": code, "values": {}}))
     }
 
@@ -292,9 +293,11 @@ impl Router {
     {
         let guard = Arc::new(guard);
         for route in &mut self.routes {
-            let (handler, guard) = (route.handler.clone(), guard.clone());
+            let handler = route.handler.clone();
+            let guard = guard.clone();
             route.handler = Arc::new(move |request| {
-                let ((asked, entry), handler) = (guard(&request), handler.clone());
+                let (asked, entry) = guard(&request);
+                let handler = handler.clone();
                 Box::pin(async move {
                     let reply = match asked.await {
                         Some(reply) => reply,

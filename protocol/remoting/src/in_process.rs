@@ -188,7 +188,8 @@ mod tests {
 
     impl Session for Echo {
         fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
-            let (to, body) = (ReplyTo::new(&request), Bytes::from(request.body.into_owned()));
+            let to = ReplyTo::new(&request);
+            let body = Bytes::from(request.body.into_owned());
             if request.code % 2 == 0 {
                 return out.now.reply(to, &Empty {}, &[body]);
             }

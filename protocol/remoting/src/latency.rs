@@ -230,7 +230,8 @@ mod tests {
     #[test]
     fn answers_are_counted_by_kind_with_the_time_since_their_request() {
         let answer = |request, reply| Answer { request, reply, polled: false, fate: Fate::Written };
-        let (all, begun) = (Arc::new(Latencies::default()), clock::instant());
+        let all = Arc::new(Latencies::default());
+        let begun = clock::instant();
         let mut meter = Meter::new(Some(all.clone()));
         let mut tally = Tally::default();
         for kind in [answer(310, 0), answer(310, 0), answer(310, 14), answer(310, 0)] {

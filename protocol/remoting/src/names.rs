@@ -83,7 +83,8 @@ impl Names {
 
     /// The cached servers of `names`, in order and without duplicates.
     fn known(&self, names: &[String]) -> Vec<String> {
-        let (all, mut seen) = (self.0.lock(), BTreeSet::new());
+        let all = self.0.lock();
+        let mut seen = BTreeSet::new();
         let servers = names.iter().flat_map(|name| match all.get(name) {
             Some(resolved) => &resolved.servers,
             None => std::slice::from_ref(name),
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn a_name_stands_for_each_address_of_one_family() {
-        let (names, given) = (Names::default(), ["all:1".to_owned(), "127.0.0.2:1".to_owned()]);
+        let names = Names::default();
+        let given = ["all:1".to_owned(), "127.0.0.2:1".to_owned()];
         for (found, servers) in [
             ("", "all:1 127.0.0.2:1"),
             ("[::1]:1 127.0.0.1:1", "all:1 127.0.0.2:1"),

@@ -273,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_large_command_is_written_like_a_small_one() {
-        let (mut chunk, mut expected) = (Chunk::default(), Vec::new());
+        let mut chunk = Chunk::default();
+        let mut expected = Vec::new();
         for bytes in [0, COMMAND_COPY_BYTES_MAX + 1, COMMAND_COPY_BYTES_MAX, 3 << 20] {
             let command =
                 Command::reply(&protocol::header::Empty {}).with_body(vec![bytes as u8; bytes]);

@@ -167,7 +167,8 @@ impl Peer {
         request.opaque = opaque;
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().insert(opaque, answer);
-        let (now, reads) = (clock::instant(), self.reads.load(Ordering::Relaxed));
+        let now = clock::instant();
+        let reads = self.reads.load(Ordering::Relaxed);
         let due = now + timeout.clamp(SILENCE_MAX, HUNG_AFTER_MAX);
         let _waiting = Waiting { peer: self, opaque, unanswered: Unanswered { reads, due } };
         if self.is_closed() {

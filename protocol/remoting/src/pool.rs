@@ -204,8 +204,10 @@ impl Pool {
 
     fn connect(&self, address: String) -> Attempt {
         let session = Answering(self.incoming.clone());
-        let (tls, shutdown) = (self.tls.clone(), self.shutdown.clone());
-        let (mut to, finds) = (address.clone(), self.finds.clone());
+        let tls = self.tls.clone();
+        let shutdown = self.shutdown.clone();
+        let mut to = address.clone();
+        let finds = self.finds.clone();
         // The TLS handshake uses the requested host name, not the address that `finds` returns.
         let name = self.names.name_of(&address).unwrap_or_else(|| address.clone());
         let connecting = tokio::spawn(async move {
@@ -307,11 +309,13 @@ mod tests {
     async fn a_server_that_accepts_data_and_never_answers_is_dialled_again() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (pool, begun) = (Pool::new(Shutdown::new()), crate::clock::instant());
+        let pool = Pool::new(Shutdown::new());
+        let begun = crate::clock::instant();
         let first = pool.peer(&address).await.unwrap();
         while pool.peer(&address).await.unwrap().id == first.id {
             assert!(begun.elapsed() < Duration::from_secs(60), "the connection is still used");
-            let (code, timeout) = (RequestCode::GetBrokerClusterInfo, Duration::from_millis(100));
+            let code = RequestCode::GetBrokerClusterInfo;
+            let timeout = Duration::from_millis(100);
             pool.ask_plain(&address, code, Vec::new(), timeout).await.unwrap_err();
         }
         assert!(first.is_closed() && begun.elapsed() >= socket::SILENCE_MAX);

@@ -20,8 +20,8 @@ pub fn host_name() -> String {
 /// Returns a token that is cancelled by SIGTERM or SIGINT. A second signal ends the process immediately.
 pub fn shutdown_on_signal() -> std::io::Result<Shutdown> {
     let token = Shutdown::new();
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let cancel = token.clone();
     tokio::spawn(async move {
         let mut told = async || {

@@ -42,7 +42,8 @@ pub fn reject(stream: TcpStream, remote: SocketAddr, limit: usize, tls: Arc<Acce
         let Ok(Ok(Opened { stream, head, protocol: Protocol::Remoting, .. })) = opened else {
             return;
         };
-        let ((peer, commands), end) = (Peer::new(remote, local), Shutdown::new());
+        let (peer, commands) = Peer::new(remote, local);
+        let end = Shutdown::new();
         let busy = Busy(Refusal::new(ReplyCode::SystemBusy, remark));
         let serving = connection::run(stream, head, busy, Arc::new(peer), commands, end.clone());
         tokio::join!(serving, async {
@@ -84,7 +85,8 @@ mod tests {
     async fn one_too_many_is_told_the_limit_and_closed() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (mut request, mut answer) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut answer = Vec::new();
         Command::request(11, &Empty {}).encode(&mut request);
         client.write_all(&request).await.unwrap();
         let (stream, remote) = listener.accept().await.unwrap();

@@ -160,7 +160,8 @@ impl Server {
                     let Ok(stream) = stream.into_std() else { continue };
                     // Connections take the lock of their token, so a shared token would be contended.
                     let shutdown = shutdown.child_token();
-                    let (service, tls) = (service.clone(), self.tls.clone());
+                    let service = service.clone();
+                    let tls = self.tls.clone();
                     let handed_over = self.handed_over.clone();
                     workers.spawn(&tasks, async move {
                         // This registers the socket with the worker's runtime.
@@ -190,8 +191,10 @@ impl Server {
     fn take_over<S: Service>(&self, tasks: &TaskTracker, service: &Arc<S>, shutdown: &Shutdown) {
         let all = std::mem::take(&mut *self.handed_over.connections.lock());
         for HandedOver { stream, unserved, addresses, certified, runtime } in all {
-            let (service, shutdown) = (service.clone(), shutdown.child_token());
-            let (handed_over, tls) = (self.handed_over.clone(), self.tls.clone());
+            let service = service.clone();
+            let shutdown = shutdown.child_token();
+            let handed_over = self.handed_over.clone();
+            let tls = self.tls.clone();
             let serving = async move {
                 // Count the connection again, but do not reject it: it was already admitted.
                 let _counted = stream.tcp().peer_addr().map(|from| tls.admission.admit(from.ip()));
@@ -346,7 +349,8 @@ mod tests {
     #[test]
     fn a_burst_of_clients_connects_before_any_is_accepted() {
         let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
-        let (address, timeout) = (listener.local_addr().unwrap(), Duration::from_secs(10));
+        let address = listener.local_addr().unwrap();
+        let timeout = Duration::from_secs(10);
         let connect = |_| std::net::TcpStream::connect_timeout(&address, timeout);
         assert_eq!((0..300).map(connect).take_while(Result::is_ok).count(), 300);
     }

@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn each_caller_is_named_now_and_then_and_those_beyond_the_limit_are_counted_together() {
-        let (mut callers, start) = (Callers::default(), clock::instant());
+        let mut callers = Callers::default();
+        let start = clock::instant();
         let one: IpAddr = [10, 0, 0, 1].into();
         assert!(callers.count(one, "shop", start));
         assert!(!callers.count(one, "shop", start + NAMED_AGAIN / 2));

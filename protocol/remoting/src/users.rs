@@ -45,8 +45,10 @@ impl Users {
     /// Queries brokers through `pool` and signs with `own`. The brokers must have the same credentials, because they
     /// share the secrets of users only with such callers, encrypted with these credentials.
     pub fn new(own: Credentials, pool: Pool) -> Arc<Self> {
-        let (pool, members) = (pool.signing_as(Some(own.clone())), Access::new(Some(own.clone())));
-        let (members, nobody) = (members.into(), Arc::default());
+        let pool = pool.signing_as(Some(own.clone()));
+        let members = Access::new(Some(own.clone()));
+        let members = members.into();
+        let nobody = Arc::default();
         Arc::new(Self { own, pool, members, nobody, known: Cache::new(RULES) })
     }
 
@@ -65,7 +67,9 @@ impl Users {
             return Ok(self.nobody.clone());
         }
         let ask = || {
-            let (users, name, brokers) = (self.clone(), name.to_owned(), brokers());
+            let users = self.clone();
+            let name = name.to_owned();
+            let brokers = brokers();
             Box::pin(async move { users.ask(&name, brokers.await?).await.map(Some) })
                 as Fetch<Access>
         };

@@ -109,7 +109,8 @@ impl Workers {
     /// Neither cost is justified for many short tasks.
     pub fn start() -> std::io::Result<Self> {
         let count = thread::available_parallelism().map_or(1, usize::from);
-        let (stop, team) = (Shutdown::new(), Team::default());
+        let stop = Shutdown::new();
+        let team = Team::default();
         let claimed = Arc::new(AtomicUsize::new(NONE));
         let mut list = Vec::with_capacity(count);
         for number in 0..count {
@@ -126,7 +127,8 @@ impl Workers {
                     tokio::time::sleep(PULSE).await;
                 }
             });
-            let (stopped, team) = (stop.clone(), team.clone());
+            let stopped = stop.clone();
+            let team = team.clone();
             thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
                 if count > 1 {
                     HERE.with(|cell| cell.set(here).ok());
@@ -190,7 +192,8 @@ mod tests {
     fn connections_go_where_there_are_the_fewest() {
         let workers = Workers::start().unwrap();
         let tasks = TaskTracker::new();
-        let (count, end) = (workers.list.len(), Shutdown::new());
+        let count = workers.list.len();
+        let end = Shutdown::new();
         for _ in 0..3 * count {
             let end = end.clone();
             workers.spawn(&tasks, async move { end.cancelled().await });
@@ -208,25 +211,29 @@ mod tests {
     #[test]
     fn only_bulk_work_outside_the_workers_gives_way() {
         let decide = || [machine::STEP_BYTES - 1, machine::STEP_BYTES].map(is_bulk_beside_workers);
-        let (workers, (tell, told)) = (Workers::start().unwrap(), std::sync::mpsc::channel());
+        let workers = Workers::start().unwrap();
+        let (tell, told) = std::sync::mpsc::channel();
         workers.spawn(&TaskTracker::new(), async move { tell.send(decide()).unwrap() });
         assert_eq!((decide(), told.recv().unwrap()), ([false, true], [false, false]));
     }
 
     #[test]
     fn a_thread_is_claimed_only_by_its_only_connection_and_gets_no_other_meanwhile() {
-        let (workers, tasks, end) =
-            (Workers::start().unwrap(), TaskTracker::new(), Shutdown::new());
+        let workers = Workers::start().unwrap();
+        let tasks = TaskTracker::new();
+        let end = Shutdown::new();
         let (tell, told) = std::sync::mpsc::channel();
         let connect = || {
-            let (tell, end) = (tell.clone(), end.clone());
+            let tell = tell.clone();
+            let end = end.clone();
             workers.spawn(&tasks, async move {
                 tell.send((thread::current().id(), claim_thread())).unwrap();
                 end.cancelled().await;
             });
             told.recv().unwrap()
         };
-        let (count, (first, claim)) = (workers.list.len(), connect());
+        let count = workers.list.len();
+        let (first, claim) = connect();
         assert_eq!(claim.is_some(), count > 1);
         for _ in 0..2 * (count - 1) {
             let (thread, other) = connect();

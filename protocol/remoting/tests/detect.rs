@@ -46,8 +46,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn serve(tls: Arc<Acceptor>) -> (SocketAddr, Arc<Answers>, Shutdown) {
     let server = Server::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap().with_tls(tls);
-    let (address, service, shutdown) =
-        (server.address, Arc::new(Answers::default()), Shutdown::new());
+    let address = server.address;
+    let service = Arc::new(Answers::default());
+    let shutdown = Shutdown::new();
     tokio::spawn(server.serve(service.clone(), shutdown.clone()));
     (address, service, shutdown)
 }

@@ -92,7 +92,8 @@ async fn requests_reach_their_routes_and_are_bounded() {
 fn probes_are_answered_while_the_roles_are_busy() {
     let roles = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (server, health) = roles.block_on(async { start() });
-    let (address, done) = (server.address, std::sync::mpsc::channel());
+    let address = server.address;
+    let done = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let probing = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         probing.block_on(async {

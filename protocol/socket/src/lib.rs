@@ -193,8 +193,8 @@ mod tests {
             ("probes are ignored", 9, 100, 0, 3, true),
             ("a full receiver drops data and answers", 10, 10, 6, 0, false),
         ] {
-            let (since_received, since_sent) =
-                (Duration::from_secs(received), Duration::from_secs(sent));
+            let since_received = Duration::from_secs(received);
+            let since_sent = Duration::from_secs(sent);
             let delivery = Delivery {
                 is_pending: true,
                 since_received,

@@ -35,7 +35,8 @@ pub(crate) fn delivery(socket: BorrowedFd<'_>) -> Option<Delivery> {
 
     let mut info = [0_u8; NOTSENT_BYTES + 4];
     let mut length = info.len() as libc::socklen_t;
-    let (fd, buffer) = (socket.as_raw_fd(), info.as_mut_ptr().cast());
+    let fd = socket.as_raw_fd();
+    let buffer = info.as_mut_ptr().cast();
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `info`.
     let failed =
         unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, buffer, &raw mut length) };

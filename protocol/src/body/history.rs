@@ -121,7 +121,8 @@ impl ChangeRecord {
 
     pub fn of_proxy(operation: &str, report: &ProxyReport, time_ms: i64) -> Self {
         let object = format!("proxy={} address={}", report.id, report.addresses.join(","));
-        let (operation, outcome) = (operation.to_owned(), Self::DONE.to_owned());
+        let operation = operation.to_owned();
+        let outcome = Self::DONE.to_owned();
         Self {
             time_ms,
             operation,

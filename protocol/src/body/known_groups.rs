@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn copies_merge_to_the_same_list_in_any_order() {
-        let (stale, mut retired) = (list(&[("a", 0), ("b", 0)]), list(&[("b", 0), ("c", 0)]));
+        let stale = list(&[("a", 0), ("b", 0)]);
+        let mut retired = list(&[("b", 0), ("c", 0)]);
         retired.set_left("b", true);
         let mut returned = retired.clone();
         returned.set_left("b", false);

@@ -76,7 +76,8 @@ mod bits {
 
         fn visit_str<E: Error>(self, text: &str) -> Result<Vec<u8>, E> {
             let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-            let (mut word, mut held) = (0u32, 0);
+            let mut word = 0u32;
+            let mut held = 0;
             for digit in text.bytes().filter(|digit| *digit != b'=') {
                 let value = ALPHABET.iter().position(|known| *known == digit);
                 let value = value.ok_or_else(|| E::custom("invalid Base64"))?;

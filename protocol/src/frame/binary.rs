@@ -29,7 +29,8 @@ pub(super) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
         let narrow = |(at, len): (usize, usize)| (at as u32, len as u32);
         pairs.push(Pair { key: narrow(key), value: narrow(value) });
     }
-    let (fields, body) = (Fields::from_parts(header, pairs, true), Cow::Borrowed(body));
+    let fields = Fields::from_parts(header, pairs, true);
+    let body = Cow::Borrowed(body);
     let encoding = Encoding::Binary;
     Ok(Command { code, language, version, opaque, flag, remark, fields, body, encoding })
 }

@@ -353,7 +353,8 @@ fn put_escaped(out: &mut Vec<u8>, text: &[u8]) {
         out.extend_from_slice(&[b'\\', escape]);
         if escape == b'u' {
             const HEX: &[u8; 16] = b"0123456789ABCDEF";
-            let (high, low) = (HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]);
+            let high = HEX[usize::from(byte >> 4)];
+            let low = HEX[usize::from(byte & 15)];
             out.extend_from_slice(&[b'0', b'0', high, low]);
         }
         plain = at + 1;

@@ -64,7 +64,8 @@ pub struct Message {
 /// Appends the properties to `out`. In an ordered topic, the key is also the message group.
 pub fn to_message(record: Record, is_ordered: bool, out: &mut Vec<u8>) -> Message {
     let Record { time_ms, key, value, headers, .. } = record;
-    let (start, end) = (out.len(), out.len() + PROPERTIES_BYTES_MAX);
+    let start = out.len();
+    let end = out.len() + PROPERTIES_BYTES_MAX;
     if let Some(text) = key.as_deref().map(key_text) {
         properties::append(out, name::KEYS, text.as_bytes());
         if is_ordered {
@@ -187,7 +188,8 @@ pub fn to_record<'a>(
     is_compacted: bool,
 ) -> Result<RecordOf<Cow<'a, [u8]>>, DecompressError> {
     let [mut mark, mut keys, mut group, mut id, mut others] = [None; 5];
-    let (slice, mut headers) = (Cow::<[u8]>::Borrowed, Vec::new());
+    let slice = Cow::<[u8]>::Borrowed;
+    let mut headers = Vec::new();
     for (key, value) in properties::pairs(stored.properties) {
         match key {
             _ if key == PROPERTY.as_bytes() => mark = Some(value),

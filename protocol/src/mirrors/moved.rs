@@ -48,6 +48,7 @@ impl<'a> Moved<'a> {
 }
 
 fn seal(text: &str, record: &Record<'_>, holder: &str) -> u64 {
-    let (born, times) = (record.born_timestamp.to_be_bytes(), record.reconsume_times.to_be_bytes());
+    let born = record.born_timestamp.to_be_bytes();
+    let times = record.reconsume_times.to_be_bytes();
     hash(&[text.as_bytes(), holder.as_bytes(), record.topic.as_bytes(), &born, &times]) >> 16
 }

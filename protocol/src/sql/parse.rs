@@ -234,7 +234,8 @@ impl Parser {
     }
 
     fn equality(&mut self) -> Result<Expr, SqlError> {
-        let (mut left, mut chain) = (self.comparison()?, 0);
+        let mut left = self.comparison()?;
+        let mut chain = 0;
         loop {
             let not = self.peek() == &Token::Sign("<>");
             if not || self.peek() == &Token::Sign("=") {
@@ -275,7 +276,8 @@ impl Parser {
     }
 
     fn comparison(&mut self) -> Result<Expr, SqlError> {
-        let (mut left, mut chain) = (self.unary()?, 0);
+        let mut left = self.unary()?;
+        let mut chain = 0;
         loop {
             let order = match self.peek() {
                 Token::Sign("<") => Order::Less,

@@ -118,7 +118,8 @@ fn of_answer(code: i32) -> Option<Body> {
 }
 
 fn records_again(body: &[u8]) -> Vec<u8> {
-    let (mut rest, mut out) = (body, Vec::new());
+    let mut rest = body;
+    let mut out = Vec::new();
     while !rest.is_empty() {
         let (record, size) = Record::decode(rest).unwrap();
         record.check_body().unwrap();
@@ -153,7 +154,8 @@ fn inflated(body: &[u8]) -> Vec<u8> {
 fn every_body_is_what_its_code_says_and_is_written_again() {
     let mut sorted = BTreeSet::new();
     each(|golden, command, code| {
-        let (name, body) = (&golden.name, &*command.body);
+        let name = &golden.name;
+        let body = &*command.body;
         if body.is_empty() || REFUSED_UNREAD.contains(&name.as_str()) {
             return;
         }

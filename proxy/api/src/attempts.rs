@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn the_delay_doubles_for_one_user_and_address() {
-        let (mut attempts, here) = (Attempts::default(), IpAddr::from([10, 0, 0, 1]));
+        let mut attempts = Attempts::default();
+        let here = IpAddr::from([10, 0, 0, 1]);
         let mut now_ms = 0;
         (0..FREE_FOR_USER).for_each(|_| attempts.begin(here, "ann", now_ms).unwrap());
         for delay_ms in [1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000] {
@@ -104,7 +105,8 @@ mod tests {
 
     #[test]
     fn many_names_delay_their_address_and_memory_is_bounded() {
-        let (mut attempts, here) = (Attempts::default(), IpAddr::from([10, 0, 0, 1]));
+        let mut attempts = Attempts::default();
+        let here = IpAddr::from([10, 0, 0, 1]);
         (0..FREE_FOR_ADDRESS).for_each(|at| attempts.begin(here, &at.to_string(), 0).unwrap());
         assert_eq!(attempts.begin(here, "new", 0), Err(1000));
         attempts.begin(here, "new", MEMORY_MS).unwrap();

@@ -41,7 +41,8 @@ fn field_at(text: &[u8]) -> String {
         Key(Option<&'a [u8]>),
         Index(usize),
     }
-    let (mut steps, mut at) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut at = 0;
     while let Some(byte) = text.get(at) {
         at += 1;
         match (byte, steps.last_mut()) {

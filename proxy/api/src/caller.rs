@@ -166,12 +166,14 @@ impl Caller {
     }
 
     fn denials<'a>(&'a self, holder: Named<'a>, any: &'a [Action]) -> Option<Denials<'a>> {
-        let (source, lineage) = (self.source, self.lineage.as_deref());
+        let source = self.source;
+        let lineage = self.lineage.as_deref();
         Some(Denials { permissions: self.permissions()?, source, lineage, holder, any })
     }
 
     fn copy_refusal(&self, topic: &str, any: &[Action]) -> Error {
-        let (user, resource) = (self.name().unwrap_or_default(), format!("Topic:{topic}"));
+        let user = self.name().unwrap_or_default();
+        let resource = format!("Topic:{topic}");
         let message = format!(
             "user {user} may not read {resource}, and this request could show copies of its messages"
         );

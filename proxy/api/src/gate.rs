@@ -281,8 +281,8 @@ impl<'a> Proof<'a> {
             Self::Amazon(Ok(claim)) => Some(claim.user.to_owned()),
             Self::Cookie(cookie) => Some(cookie.user),
             Self::Bearer(token) => {
-                let (settings, token) =
-                    (settings.single_sign_on.as_ref()?, Token::parse(token).ok()?);
+                let settings = settings.single_sign_on.as_ref()?;
+                let token = Token::parse(token).ok()?;
                 Some(format!("{PERSON_PREFIX}{}", token.name(settings)?))
             }
             Self::Missing | Self::Amazon(Err(_)) => None,

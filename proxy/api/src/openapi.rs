@@ -105,7 +105,8 @@ fn operation(route: &Route, method: &Method, generators: &mut Generators) -> Val
 
 /// `GET /v1/topics/{topic}/lite-topics` becomes `getTopicsTopicLiteTopics`.
 fn operation_id(route: &Route, method: &Method) -> String {
-    let (method, is_one) = (method.as_str().to_lowercase(), route.method.is_some());
+    let method = method.as_str().to_lowercase();
+    let is_one = route.method.is_some();
     let named = match route.id {
         Some(id) if is_one => return id.to_owned(),
         Some(id) => id,

@@ -20,7 +20,8 @@ pub(crate) fn is_own_navigation(request: &Request) -> bool {
 /// Refuses a request from a page of another origin. Webhook senders put a plain host name into `Origin`.
 pub(crate) fn check(request: &Request, is_for_senders: bool) -> Result<()> {
     let Some(origin) = request.headers.get("origin") else { return Ok(()) };
-    let (origin, host) = (origin.to_str().unwrap_or("null"), request.header("host"));
+    let origin = origin.to_str().unwrap_or("null");
+    let host = request.header("host");
     // A reverse proxy often passes the host name without its port. The browser's own verdict then decides.
     let lost_port = request.header("sec-fetch-site") == Some("same-origin")
         && origin.rsplit_once(':').is_some_and(|(name, _)| !is_cross_origin(Some(name), host));

@@ -279,7 +279,8 @@ mod tests {
             ("äB", "", "Äb"),
             ("longer", "", ""),
         ] {
-            let (mut query, mut names) = (query(q, sort), Vec::new());
+            let mut query = query(q, sort);
+            let mut names = Vec::new();
             loop {
                 let page = page(&ROWS, &query).unwrap();
                 assert_eq!(page.total, expected.split_whitespace().count());

@@ -121,7 +121,8 @@ fn integer(schema: &Value, text: &str) -> (Option<Value>, String) {
         Some("uint32") => (Some(0), Some(u32::MAX.into())),
         _ => (None, None),
     };
-    let (min, max) = (schema["minimum"].as_i64().or(min), schema["maximum"].as_i64().or(max));
+    let min = schema["minimum"].as_i64().or(min);
+    let max = schema["maximum"].as_i64().or(max);
     let range = min.unwrap_or(i64::MIN)..=max.unwrap_or(i64::MAX);
     let expected = match (min, max) {
         (Some(min), Some(max)) => format!("an integer from {min} to {max}"),
@@ -187,7 +188,8 @@ mod tests {
     #[test]
     fn parameters_get_the_types_of_their_fields() {
         let list = ListQuery { q: Some("12".into()), limit: Some(7), ..ListQuery::default() };
-        let (topic, color) = ("true".to_owned(), Some(Color::Red));
+        let topic = "true".to_owned();
+        let color = Some(Color::Red);
         assert_eq!(
             parse("q=12&limit=7&topic=true&all=true&color=red&queue=1&queue=-2").unwrap(),
             Query { list, topic, all: Some(true), color, queue: vec![1, -2] }

@@ -56,7 +56,8 @@ impl Resource {
         P: Future<Output = Result<Plan>> + Send + 'static,
         W: Future<Output = Result<()>> + Send + 'static,
     {
-        let (planner, saver) = (state.clone(), state.clone());
+        let planner = state.clone();
+        let saver = state.clone();
         Self {
             lists: lists.to_vec(),
             plan: Box::new(move |manifest| plan(planner.clone(), manifest).boxed()),
@@ -139,7 +140,8 @@ pub fn apply_route<S: Send + Sync + 'static>(
     state: &Arc<S>,
     catch_up: fn(Arc<S>) -> BoxFuture<'static, ()>,
 ) -> Table {
-    let (lists, counts) = (all_lists(&table), counts_schema(&table));
+    let lists = all_lists(&table);
+    let counts = counts_schema(&table);
     let table = Arc::new(table);
     let mut routes = Routes::new(state.clone()).each(MANIFEST_BYTES_MAX, catch_up);
     let summary = "Create or update all resources in a manifest";
@@ -153,7 +155,9 @@ pub fn apply_route<S: Send + Sync + 'static>(
 
 async fn apply(table: Arc<Vec<Resource>>, call: Call) -> Result<Json<AppliedManifest>> {
     let manifest = Arc::new(Manifest::read(&call.request.body, &all_lists(&table))?);
-    let (mut counts, mut whole, mut planned) = (BTreeMap::new(), Plan::default(), Vec::new());
+    let mut counts = BTreeMap::new();
+    let mut whole = Plan::default();
+    let mut planned = Vec::new();
     let neighbours = &call.caller.neighbours;
     manifest.names("flows").iter().try_for_each(|name| neighbours.check("flow", name))?;
     for kind in table.iter() {

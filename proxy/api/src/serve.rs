@@ -66,7 +66,8 @@ impl Service {
     /// If two routes have the same method and path.
     pub fn new(mut table: Table, gate: Gate) -> Self {
         let amendments = std::mem::take(&mut table.amendments);
-        let (gate, mut routes) = (Arc::new(gate), shared(table));
+        let gate = Arc::new(gate);
+        let mut routes = shared(table);
         let described = [routes.clone(), sign_in_routes(&gate, Port::Plain)].concat();
         let mut names: Vec<String> = described.iter().map(|route| format!("{route:?}")).collect();
         names.sort();

@@ -100,12 +100,14 @@ async fn show(state: Arc<State>, call: Call) -> Result<Json<Session>> {
 }
 
 async fn sign_in(state: Arc<State>, call: Call<(), SignIn>) -> Result<Reply> {
-    let (gate, source) = (&state.gate, call.request.peer.ip());
+    let gate = &state.gate;
+    let source = call.request.peer.ip();
     if gate.users.asks() == Asks::Nothing {
         let message = "access control is disabled, so there is no sign-in; set auth.enabled=true";
         return Err(Error::conflict(message).code("noAccessControl"));
     }
-    let (user, secret) = (call.body.user.as_str(), Secret::new(call.body.password.as_str()));
+    let user = call.body.user.as_str();
+    let secret = Secret::new(call.body.password.as_str());
     let begun = gate.attempts.lock().begin(source, user, clock::now_ms());
     if let Err(wait_ms) = begun {
         return Ok(too_many_attempts((wait_ms + 999) / 1000));

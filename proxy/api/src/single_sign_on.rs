@@ -103,7 +103,8 @@ async fn start(
 }
 
 async fn finish(state: Arc<State>, call: Call<(), BrowserSignInCode>) -> Result<Reply> {
-    let (gate, it) = (&state.gate, &call.body);
+    let gate = &state.gate;
+    let it = &call.body;
     let person =
         gate.provider()?.redeem_code(&it.code, &it.state, &it.redirect_uri, &it.verifier).await;
     let (keys, caller) = admit(gate, person, call.caller.source(), "console").await?;
@@ -155,7 +156,8 @@ async fn admit(
     let result = async { gate.issue(&person?, source).await }.await;
     match &result {
         Ok((_, caller)) => {
-            let (user, roles) = (caller.name(), caller.roles().join(","));
+            let user = caller.name();
+            let roles = caller.roles().join(",");
             tracing::info!(target: audit::TARGET, user, %source, roles, purpose, "a user signed in");
         }
         Err(error) if error.code == "signInPending" => {}

@@ -116,7 +116,8 @@ impl<S: Send + Sync + 'static> Routes<S> {
         A: Answer,
         F: Future<Output = Result<A>> + Send + 'static,
     {
-        let (state, each) = (self.state.clone(), self.each);
+        let state = self.state.clone();
+        let each = self.each;
         let erased: Handler = Box::new(move |mut input| {
             let revoked = input.revoked.take();
             match call(input) {

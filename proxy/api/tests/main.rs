@@ -37,7 +37,8 @@ fn items(manifest: &Manifest, list: &str) -> Vec<Item> {
 }
 
 async fn plan(kind: Arc<Kind>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (stored, new_shelves) = (kind.1.lock(), manifest.names("shelves"));
+    let stored = kind.1.lock();
+    let new_shelves = manifest.names("shelves");
     let exists = |it: &String| {
         new_shelves.contains(it) || stored.items.contains_key(&("shelves", it.clone()))
     };

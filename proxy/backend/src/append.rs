@@ -127,7 +127,8 @@ pub(crate) fn value(reply: Command<'static>) -> Result<Option<KeyValue>, AppendE
         return Ok(None);
     }
     let (record, _) = Record::decode(&bytes).map_err(|it| Failed::Unreadable(it.to_string()))?;
-    let (body, properties) = (bytes.slice_ref(record.body), record.properties.to_vec());
+    let body = bytes.slice_ref(record.body);
+    let properties = record.properties.to_vec();
     Ok(Some(KeyValue { offset: record.queue_offset, body, properties }))
 }
 
@@ -152,10 +153,12 @@ mod tests {
 
     #[test]
     fn new_and_old_brokers_name_an_invalid_message() {
-        let (code, remark) = (ReplyCode::MessageIllegal, "message 2 of the group: too: large");
+        let code = ReplyCode::MessageIllegal;
+        let remark = "message 2 of the group: too: large";
         let new = protocol::append::refusal(2, Refusal::new(code, "too: large"));
         let invalid = |remark| {
-            let (reason, refusal) = ("too: large".to_owned(), refused(code, remark));
+            let reason = "too: large".to_owned();
+            let refusal = refused(code, remark);
             Err(AppendError::Invalid { index: 2, reason, refusal })
         };
         assert_eq!(appended(new.clone(), 3), invalid(remark));

@@ -38,7 +38,8 @@ impl<'a> Cancellation<'a> {
     ) -> T {
         let cancel = async {
             self.gone.cancelled().await;
-            let (consumer_group, topic) = (self.group.to_owned(), self.topic.to_owned());
+            let consumer_group = self.group.to_owned();
+            let topic = self.topic.to_owned();
             let request = CancelPop { consumer_group, topic, poll_id: self.poll_id };
             Box::pin(send(Command::request(CancelPop::CODE.to_wire(), &request))).await;
             std::future::pending().await

@@ -27,7 +27,8 @@ impl MasterChanges {
             let running = checks.get(address).and_then(Weak::upgrade);
             running.filter(|ended| !ended.is_cancelled()).unwrap_or_else(|| {
                 let ended = Arc::new(Shutdown::new());
-                let (callers, guard) = (Arc::downgrade(&ended), (*ended).clone().drop_guard());
+                let callers = Arc::downgrade(&ended);
+                let guard = (*ended).clone().drop_guard();
                 checks.retain(|_, callers| callers.strong_count() > 0);
                 checks.insert(address.to_owned(), callers.clone());
                 tokio::spawn(async move {
@@ -51,7 +52,8 @@ mod tests {
 
     #[tokio::test]
     async fn many_callers_share_one_check_and_a_later_caller_starts_a_new_one() {
-        let (changes, checks) = (MasterChanges::default(), Arc::new(AtomicUsize::new(0)));
+        let changes = MasterChanges::default();
+        let checks = Arc::new(AtomicUsize::new(0));
         let wait = || {
             let checks = checks.clone();
             let has_changed =

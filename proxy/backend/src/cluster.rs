@@ -285,7 +285,8 @@ impl Cluster {
                 self.invalidate_masters();
             }
         }
-        let (route, mut static_topics) = (Route::new(&data), self.static_topics.lock());
+        let route = Route::new(&data);
+        let mut static_topics = self.static_topics.lock();
         if route.leaders.is_empty() {
             static_topics.remove(&topic);
         } else {
@@ -432,7 +433,8 @@ impl Cluster {
 
     async fn routed_brokers(&self) -> Result<Brokers, Failed> {
         let topics: BTreeSet<String> = self.broker_topics.lock().values().cloned().collect();
-        let (mut table, mut failure) = (Brokers::new(), None);
+        let mut table = Brokers::new();
+        let mut failure = None;
         for topic in topics {
             match self.route_data(topic).await {
                 Ok(data) => {
@@ -546,8 +548,9 @@ impl Cluster {
         outgoing: SendRequest<'_>,
         client: &str,
     ) -> Result<Vec<SendResult>, Failed> {
-        let (count, connections, started) =
-            (outgoing.messages.len(), self.connections(), clock::instant());
+        let count = outgoing.messages.len();
+        let connections = self.connections();
+        let started = clock::instant();
         loop {
             let address = self.address(broker).await?;
             let mut command = self.addressed(broker, send_command(&outgoing, client)?);
@@ -588,7 +591,8 @@ impl Cluster {
         broker: &str,
         command: impl Fn() -> Result<Command<'static>, Failed>,
     ) -> Result<Command<'static>, AppendError> {
-        let (connections, started) = (self.connections(), clock::instant());
+        let connections = self.connections();
+        let started = clock::instant();
         loop {
             let address = self.address(broker).await?;
             let call = connections.pool.call(
@@ -654,7 +658,8 @@ impl Cluster {
         timeout: Duration,
         cancellation: Option<&Cancellation<'_>>,
     ) -> Result<Option<Command<'static>>, Failed> {
-        let (address, command) = (self.address(broker).await?, self.addressed(broker, command));
+        let address = self.address(broker).await?;
+        let command = self.addressed(broker, command);
         let connections = self.connections();
         let called = tokio::select! {
             biased;
@@ -674,10 +679,11 @@ impl Cluster {
     ) -> CallError {
         loop {
             tokio::time::sleep(MASTER_REFRESH_PERIOD).await;
-            let (cluster, names) =
-                (self.clone(), Arc::new((broker.to_owned(), address.to_owned())));
+            let cluster = self.clone();
+            let names = Arc::new((broker.to_owned(), address.to_owned()));
             let has_changed = move || {
-                let (cluster, names) = (cluster.clone(), names.clone());
+                let cluster = cluster.clone();
+                let names = names.clone();
                 async move { cluster.has_other_address(&names.0, &names.1).await }
             };
             self.master_changes.wait(address, MASTER_REFRESH_PERIOD, has_changed).await;

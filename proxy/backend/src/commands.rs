@@ -105,7 +105,8 @@ pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<SendR
         let remark = reply.remark.as_deref().unwrap_or_default().to_owned();
         return Err(Failed::Refused { code, remark });
     }
-    let (ids, first): (&str, i64) = (field(reply, "msgId")?, field(reply, "queueOffset")?);
+    let ids: &str = field(reply, "msgId")?;
+    let first: i64 = field(reply, "queueOffset")?;
     let mut listed = reply.fields.get(QUEUE_OFFSETS).map(|offsets| offsets.split(','));
     let recall_handle = reply.fields.get("recallHandle").filter(|_| count == 1);
     let mut results = Vec::with_capacity(count);

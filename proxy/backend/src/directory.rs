@@ -48,7 +48,8 @@ mod tests {
         let table = |names: &[&str]| -> Brokers {
             names.iter().map(|name| ((*name).to_owned(), BrokerData::default())).collect()
         };
-        let (mut known, start) = (BrokerDirectory::default(), clock::instant());
+        let mut known = BrokerDirectory::default();
+        let start = clock::instant();
         assert_eq!(known.merge(table(&[]), start), None);
         let later = start + Duration::from_secs(3600);
         for (now, said, expected) in [

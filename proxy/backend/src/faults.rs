@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_broker_that_fails_is_avoided_until_it_answers_or_time_has_passed() {
-        let (faults, now) = (FaultTracker::default(), remoting::clock::instant());
+        let faults = FaultTracker::default();
+        let now = remoting::clock::instant();
         let quick = Duration::from_millis(1);
         assert!(!faults.avoids("a", now));
         faults.record("a", quick, false, now);
@@ -70,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_slow_broker_is_avoided_the_longer_the_slower_it_is() {
-        let (faults, now) = (FaultTracker::default(), remoting::clock::instant());
+        let faults = FaultTracker::default();
+        let now = remoting::clock::instant();
         faults.record("a", Duration::from_millis(600), true, now);
         assert!(faults.avoids("a", now + Duration::from_millis(1_900)));
         assert!(!faults.avoids("a", now + Duration::from_secs(2)));

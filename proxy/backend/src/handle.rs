@@ -110,7 +110,8 @@ impl<'a> Handle<'a> {
         }
         let queue_id = number(word()?)?;
         let (end, offset) = words.next().ok_or(MalformedHandle)?;
-        let (extra_info, offset) = (&text[..end], number(offset)?);
+        let extra_info = &text[..end];
+        let offset = number(offset)?;
         let position = words.next().map(|(_, word)| number(word)).transpose()?;
         let lite_topic = words.next().map(|(_, name)| name).filter(|name| !name.is_empty());
         Ok(Self {
@@ -174,7 +175,8 @@ impl<'a> Handle<'a> {
 impl HandleFields<'_> {
     /// Formats the handle of the message at `position` in the commit log.
     pub fn handle(&self, position: i64) -> String {
-        let (mut text, mut digits) = (String::with_capacity(96), itoa::Buffer::new());
+        let mut text = String::with_capacity(96);
+        let mut digits = itoa::Buffer::new();
         for number in
             [self.start_offset, self.pop_time_ms, self.invisible_ms, self.revive_queue_id.into()]
         {

@@ -104,7 +104,8 @@ async fn fetch_origins(
     route: Arc<Route>,
 ) -> Result<Option<Origins>, Failed> {
     let ask = |broker: String| {
-        let (cluster, request) = (cluster.clone(), GetTopicConfig { topic: topic.clone() });
+        let cluster = cluster.clone();
+        let request = GetTopicConfig { topic: topic.clone() };
         async move {
             let mut command = Command::request(GetTopicConfig::CODE.to_wire(), &request);
             // A broker returns the mapping only if the request asks for logical queues.
@@ -115,7 +116,8 @@ async fn fetch_origins(
         }
     };
     let asking: Vec<_> = route.brokers.iter().map(|it| ask(it.broker.clone())).collect();
-    let (mut origins, mut failure) = (BTreeMap::new(), None);
+    let mut origins = BTreeMap::new();
+    let mut failure = None;
     for answer in join_all(asking).await {
         match answer {
             Ok(mapping) => mapping.iter().for_each(|it| add_origins(it, &mut origins)),

@@ -298,7 +298,8 @@ impl ChannelEntry {
 
     fn observe(&mut self, broker: &str, observed: &Observed) {
         for sent @ Sent { type_name, producer: name, queue_id, last_ms, .. } in &observed.sent {
-            let (traffic, kind) = (Traffic::of(sent), ProducerKind::from(sent.kind));
+            let traffic = Traffic::of(sent);
+            let kind = ProducerKind::from(sent.kind);
             let Some(type_name) = type_name else {
                 self.other = Some(traffic.plus(self.other));
                 continue;

@@ -250,8 +250,10 @@ impl Flow {
         is_paused: bool,
         url_of: &dyn Fn(&str) -> Option<String>,
     ) -> Self {
-        let (source, steps) = (&definition["source"], items(&definition["steps"]));
-        let (config, connector) = (&source["config"], source["type"].as_str().unwrap_or_default());
+        let source = &definition["source"];
+        let steps = items(&definition["steps"]);
+        let config = &source["config"];
+        let connector = source["type"].as_str().unwrap_or_default();
         let named = |field: &str, channel: fn(String) -> Channel| {
             let names = std::iter::once(&config[field]).chain(items(&config[field]));
             names.filter_map(Value::as_str).map(|it| channel(it.to_owned())).collect()
@@ -340,7 +342,8 @@ fn constant(parameter: &Value) -> Option<&str> {
 
 impl Output {
     fn of(target: &Value, writes: Writes, url_of: &dyn Fn(&str) -> Option<String>) -> Self {
-        let (config, connector) = (&target["config"], target["type"].as_str().unwrap_or_default());
+        let config = &target["config"];
+        let connector = target["type"].as_str().unwrap_or_default();
         let channel = match connector {
             "bus" => constant(&config["bus"]).map(|it| Channel::Bus(it.to_owned())),
             "rocketmq" if config["nameserver"].is_null() => {

@@ -128,7 +128,8 @@ fn of_loop(catalog: &Catalog, it: &Loop) -> Finding {
     let of_members = it.members.iter().map(|(channel, name)| of_type(channel, name));
     let owners: Vec<String> = of_steps.chain(of_members).flatten().cloned().collect();
     let (channel, name) = it.steps.first().map(|it| (it.channel.clone(), it.name.clone())).unzip();
-    let (owner, message) = (owners.first().cloned(), format!("messages {words}: {it}"));
+    let owner = owners.first().cloned();
+    let message = format!("messages {words}: {it}");
     Finding { kind, channel, name, owner, message, others: Some(owners) }
 }
 
@@ -141,7 +142,8 @@ fn listed(items: impl IntoIterator<Item = String>) -> Option<String> {
 }
 
 fn describe(Difference { kind, path, share, types }: &Difference) -> String {
-    let (percent, types) = ((share * 100.0).round(), types.join(" or "));
+    let percent = (share * 100.0).round();
+    let types = types.join(" or ");
     match kind {
         DifferenceKind::NewField => format!("`{path}` is new in {percent} %"),
         DifferenceKind::ChangedType => format!("`{path}` has the type {types} in {percent} %"),
@@ -223,7 +225,8 @@ impl Checks<'_> {
     }
 
     fn of_type(&self, it: &TypeEntry) -> [(Kind, Option<String>); 7] {
-        let (is_sent, is_declared) = (it.traffic.is_some(), it.is_declared());
+        let is_sent = it.traffic.is_some();
+        let is_declared = it.is_declared();
         let state = it.declaration.as_ref().map(|it| it.state).unwrap_or_default();
         let when = |holds: bool, message: &str| holds.then(|| message.to_owned());
         let is_silent =
@@ -320,7 +323,8 @@ fn own_producers(it: &TypeEntry) -> impl Iterator<Item = &Producer> {
 }
 
 fn mismatch(it: &TypeEntry) -> Option<String> {
-    let (shape, version) = (it.shape.as_ref()?, it.schema_version()?);
+    let shape = it.shape.as_ref()?;
+    let version = it.schema_version()?;
     let mut parts: Vec<String> = it.differences().iter().map(describe).collect();
     if shape.misfits > 0 && shape.schema_version == Some(version) {
         parts.insert(0, format!("{} are invalid", shape.misfits));

@@ -178,8 +178,9 @@ impl<'c> Walk<'c> {
         };
         let taken: Vec<usize> =
             (0..self.links.len()).filter(|at| is_taken(&self.links[*at])).collect();
-        let (mut new, mut distinct, mut of_kind) =
-            (Vec::new(), HashSet::new(), HashMap::<NodeKind, usize>::new());
+        let mut new = Vec::new();
+        let mut distinct = HashSet::new();
+        let mut of_kind = HashMap::<NodeKind, usize>::new();
         for key in taken
             .iter()
             .map(|at| ends(&self.links[*at]).1)
@@ -212,7 +213,8 @@ impl<'c> Walk<'c> {
         let mut reached = HashSet::new();
         for at in taken {
             let (near, far) = ends(&self.links[at]);
-            let (near, placed) = (self.placed[&near], self.placed.get(&far).copied());
+            let near = self.placed[&near];
+            let placed = self.placed.get(&far).copied();
             let other = placed.unwrap_or_else(|| folds[&far.kind]);
             let edge = self
                 .edges

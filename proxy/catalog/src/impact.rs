@@ -88,7 +88,8 @@ impl<'a> SchemaChange<'a> {
         let roots = text.match_indices("data").chain(text.match_indices("detail"));
         roots.filter(move |(at, _)| !text[..*at].ends_with(is_in_name)).filter_map(
             move |(at, root)| {
-                let (mut path, mut rest) = ("data".to_owned(), &text[at + root.len()..]);
+                let mut path = "data".to_owned();
+                let mut rest = &text[at + root.len()..];
                 for _ in 0..KEYS_MAX {
                     let (key, after) = next_key(rest)?;
                     rest = after;

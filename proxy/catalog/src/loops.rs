@@ -117,10 +117,11 @@ impl<'p, 'c> Layer<'p, 'c> {
                 });
             }
         }
-        let (mut steps, mut at) = (Vec::new(), start);
+        let mut steps = Vec::new();
+        let mut at = start;
         while let Some((from, Edge { consumer, service, .. })) = reached_by.remove(&at) {
-            let (channel, name) =
-                (self.paths.nodes[from].channel.clone(), self.paths.nodes[from].name().to_owned());
+            let channel = self.paths.nodes[from].channel.clone();
+            let name = self.paths.nodes[from].name().to_owned();
             steps.push(Step {
                 channel,
                 name,
@@ -149,7 +150,8 @@ impl<'p, 'c> Layer<'p, 'c> {
 /// The loops whose channels and consumers the viewer may all see. Types that take the same way form one loop.
 pub fn find(catalog: &Catalog, viewer: &dyn Viewer) -> Loops {
     let paths = Paths::of(catalog, viewer);
-    let (mut by_way, mut reported) = (BTreeMap::<_, Loop>::new(), vec![false; paths.nodes.len()]);
+    let mut by_way = BTreeMap::<_, Loop>::new();
+    let mut reported = vec![false; paths.nodes.len()];
     for layer in [Certainty::Certain, Certainty::Possible].map(|it| Layer::new(&paths, it)) {
         for mut nodes in layer.groups() {
             nodes.retain(|it| !std::mem::replace(&mut reported[*it], true));
@@ -183,7 +185,8 @@ pub fn find(catalog: &Catalog, viewer: &dyn Viewer) -> Loops {
 /// For the first 20 of these rules that are part of a certain loop, one such loop. It begins with the rule.
 pub fn closed_by(catalog: &Catalog, is_wanted: impl Fn(&Channel, &str) -> bool) -> Vec<Loop> {
     let paths = Paths::of(catalog, &Unrestricted);
-    let (layer, mut found) = (Layer::new(&paths, Certainty::Certain), BTreeMap::new());
+    let layer = Layer::new(&paths, Certainty::Certain);
+    let mut found = BTreeMap::new();
     for (at, node) in paths.nodes.iter().enumerate() {
         for edge in layer.cyclic(at).filter(|it| {
             it.consumer.kind == ConsumerKind::Rule && is_wanted(node.channel, &it.consumer.name)

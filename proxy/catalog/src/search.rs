@@ -97,7 +97,8 @@ pub fn search(
     limit: usize,
     viewer: &dyn Viewer,
 ) -> (Vec<Hit>, usize) {
-    let (words, mut found) = (Words::new(query), Vec::new());
+    let words = Words::new(query);
+    let mut found = Vec::new();
     for (channel, entry) in catalog.channels.iter().filter(|(name, _)| viewer.may_read(name)) {
         let (owner, description) = entry
             .declaration

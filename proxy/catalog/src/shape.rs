@@ -148,8 +148,9 @@ impl Shape {
             types,
             partial,
         });
-        let (mut members, mut items, mut any) =
-            (BTreeMap::<&str, Column<'_>>::new(), Vec::new(), Vec::new());
+        let mut members = BTreeMap::<&str, Column<'_>>::new();
+        let mut items = Vec::new();
+        let mut any = Vec::new();
         for &(message, value) in &column {
             items.extend(value.as_array().into_iter().flatten().map(|it| (message, it)));
             for (name, value) in value.as_object().into_iter().flatten() {

@@ -17,7 +17,8 @@ use crate::{Catalog, Channel, Inputs, graph};
 const NOW_MS: i64 = 100 * 86_400_000;
 
 fn sent(name: &str, source: &str) -> Sent {
-    let (type_name, producer) = (Some(name.to_owned()), source.to_owned());
+    let type_name = Some(name.to_owned());
+    let producer = source.to_owned();
     Sent {
         type_name,
         kind: ProducerKind::Source,
@@ -99,10 +100,8 @@ fn declare(inputs: &mut Inputs, name: &str, state: &str) {
 fn assemble(inputs: Inputs) -> Catalog {
     let schema = json!({"properties": {"id": {"type": "number"}, "note": {}}});
     let stored = json!({"bus": "shop", "type": "paid", "versions": [{"version": 1, "id": "", "schema": schema}]});
-    let (schema, typed) = (
-        TypeSchema::new(serde_json::from_str(&stored.to_string()).unwrap()),
-        inputs.with_schema.clone(),
-    );
+    let schema = TypeSchema::new(serde_json::from_str(&stored.to_string()).unwrap());
+    let typed = inputs.with_schema.clone();
     Catalog::assemble_with(inputs, &mut |channel, _, name| {
         typed.contains(&(channel.clone(), name.to_owned())).then(|| schema.clone())
     })
@@ -231,10 +230,14 @@ fn loops_of_random_rules_equal_those_of_a_brute_force_search() {
                 .wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % limit
         };
-        let (mut rules, mut edges) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut edges = Vec::new();
         for name in 0..below(12) {
-            let (from, to, selected, written, is_exact) =
-                (below(4), below(4), below(4), below(6), below(4) > 0);
+            let from = below(4);
+            let to = below(4);
+            let selected = below(4);
+            let written = below(6);
+            let is_exact = below(4) > 0;
             let mut pattern =
                 TYPES.get(selected).map_or_else(|| json!({}), |it| json!({"type": [it]}));
             if !is_exact {
@@ -382,7 +385,8 @@ fn a_declared_type_that_no_group_of_the_service_selects_has_its_own_edge() {
 
 #[test]
 fn a_mirror_connects_the_topics_of_its_patterns_with_other_sites() {
-    let (here, spaced) = (json!({"site": "here"}), json!({"site": "here", "namespace": "n"}));
+    let here = json!({"site": "here"});
+    let spaced = json!({"site": "here", "namespace": "n"});
     let [east, west] =
         ["east", "west"].map(|site| json!({"site": site, "nameserver": "host:9876"}));
     #[rustfmt::skip]

@@ -166,7 +166,8 @@ impl HttpClient {
         }
         let now = clock::instant();
         let keeps_idle = self.servers.lock().insert(server.clone(), (), now);
-        let (is_https, is_proxied) = (url.scheme() == "https", proxy.is_some());
+        let is_https = url.scheme() == "https";
+        let is_proxied = proxy.is_some();
         let key = PoolKey { timeout, tls, is_https, is_proxied, keeps_idle };
         let pool = self.pool(key, proxy.as_ref(), now)?;
         if let Some(user) = user {

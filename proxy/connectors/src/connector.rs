@@ -106,7 +106,8 @@ impl Connector {
 
     /// Checks that a target has all required fields of this type, and no others. Values are not checked here.
     pub(crate) fn validate(&self, target: &Target) -> Result<(), Invalid> {
-        let (name, has_destination) = (self.name, target.destination.is_some());
+        let name = self.name;
+        let has_destination = target.destination.is_some();
         row::check_keys(self.parameters, &target.config, name, |parameter| parameter.is_constant)?;
         target.batch.map_or(Ok(()), |batch| batch.check(self.batch_max()))?;
         if has_destination && !self.accepts_destination {
@@ -154,7 +155,8 @@ pub fn check_credentials(
     target: &Target,
     connection: &Connection,
 ) -> Result<(), Invalid> {
-    let (name, kind) = (&connection.name, connection.auth.kind());
+    let name = &connection.name;
+    let kind = connection.auth.kind();
     Connector::find(table, &target.kind)?
         .accepts(connection)
         .map_err(|why| Invalid::new("connection", why))?;

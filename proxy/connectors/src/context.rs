@@ -100,7 +100,8 @@ impl Context {
         services: Box<dyn Services>,
         shutdown: Shutdown,
     ) -> Self {
-        let (http, tokens) = (Arc::new(HttpClient::new(policy.clone())), TokenCache::default());
+        let http = Arc::new(HttpClient::new(policy.clone()));
+        let tokens = TokenCache::default();
         let clusters = Arc::new(RemoteClusters::new(policy.clone(), shutdown));
         Self { backend, policy, file_directory, services, http, tokens, clusters }
     }

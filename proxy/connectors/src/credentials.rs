@@ -27,8 +27,8 @@ fn check_auth(auth: &Auth) -> Result<(), String> {
             Err("`certificate` must contain certificates in PEM format".to_owned())
         }
         Auth::Certificate(client) => {
-            let (certificate, private_key) =
-                (client.certificate.clone(), client.private_key.clone());
+            let certificate = client.certificate.clone();
+            let private_key = client.private_key.clone();
             let settings = Tls { certificate, private_key, ..Tls::default() };
             tls::config(&settings, RootCertStore::empty).map(drop)
         }
@@ -177,7 +177,8 @@ mod tests {
             let made = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
             (made.cert.pem(), made.signing_key.serialize_pem())
         };
-        let ((certificate, key), (other, _)) = (pair(), pair());
+        let (certificate, key) = pair();
+        let (other, _) = pair();
         let joined = format!("\u{feff}{}{}", certificate.replace('\n', "\r\n").trim_end(), other);
         let none = json!({"type": "none"});
         for (auth, tls, expected) in [

@@ -68,7 +68,9 @@ impl TokenCache {
         connection: &Connection,
         timeout: Duration,
     ) -> Result<String, String> {
-        let (connection, auth, tls) = (connection.name.as_str(), &connection.auth, &connection.tls);
+        let tls = &connection.tls;
+        let auth = &connection.auth;
+        let connection = connection.name.as_str();
         if let Some(token) = self.find(connection, auth) {
             return Ok(token);
         }

@@ -16,7 +16,8 @@ pub fn markdown(table: &[Connector]) -> String {
     let mut types = "| `type` | meaning | types of connection |\n| --- | --- | --- |\n".to_owned();
     let mut parameters = "| `type` | key in `config` | meaning |\n| --- | --- | --- |\n".to_owned();
     for (connector, info) in table.iter().zip(Catalog::new(table, &[]).targets) {
-        let (name, kinds) = (connector.name, credentials(connector.credentials));
+        let name = connector.name;
+        let kinds = credentials(connector.credentials);
         types += &format!("| `{name}` | {} | {kinds} |\n", connector.help);
         for parameter in &info.parameters {
             let help = describe(&info, parameter);
@@ -64,7 +65,8 @@ fn section(info: &TypeInfo) -> String {
         kinds => format!("Types of connection: `{}`.", kinds.join("`, `")),
     };
     if let Some(Batch { count, bytes, window_ms }) = info.batch {
-        let (bytes, window) = (size_text(bytes), duration_text(window_ms));
+        let bytes = size_text(bytes);
+        let window = duration_text(window_ms);
         let _ = write!(
             text,
             " The default `batch` ends at {count} events, at {bytes} or after {window}."
@@ -84,7 +86,8 @@ fn section(info: &TypeInfo) -> String {
             (false, None | Some("")) => String::new(),
             (false, Some(default)) => format!("`{}`", cell(default)),
         };
-        let (name, help) = (parameter.name, cell(parameter.description));
+        let name = parameter.name;
+        let help = cell(parameter.description);
         let _ = writeln!(text, "| `{name}` | {value} | {default} | {help} |");
     }
     text
@@ -120,7 +123,8 @@ fn complete(rows: &[TypeInfo], value: &Value, schema: &mut Value) {
             };
             // Several types can have a parameter of the same name.
             let others = entry["description"].as_str().map(|text| format!("{text}\n\n"));
-            let (others, help) = (others.unwrap_or_default(), describe(info, parameter));
+            let others = others.unwrap_or_default();
+            let help = describe(info, parameter);
             *entry = value.clone();
             entry["description"] = format!("{others}Type `{}`: {help}", info.name).into();
         }
@@ -172,7 +176,8 @@ mod tests {
     fn the_manual_lists_the_connectors_of_the_table() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/events.md");
         let page = std::fs::read_to_string(path).unwrap();
-        let (before, after) = (page.split_once(BEGIN).unwrap().0, page.split_once(END).unwrap().1);
+        let before = page.split_once(BEGIN).unwrap().0;
+        let after = page.split_once(END).unwrap().1;
         let expected = format!("{before}{BEGIN}\n{}\n{END}{after}", markdown(CONNECTORS));
         if std::env::var_os("UPDATE_DOCS").is_some() {
             return std::fs::write(path, expected).unwrap();

@@ -44,7 +44,8 @@ impl ServerCertVerifier for Verifier {
         if self.verification == Verification::Nothing {
             return Ok(ServerCertVerified::assertion());
         }
-        let (parsed, all) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        let all = self.algorithms.all;
         let is_trusted = self.authorities.iter().any(|it| it[..] == certificate[..]);
         match verify_server_cert_signed_by_trust_anchor(
             &parsed,

@@ -33,7 +33,8 @@ impl Random {
 /// A parcel of land with its outline, some 800 bytes. The fields that rules ask for stand before the outline,
 /// or behind it.
 fn parcel(random: &mut Random, behind: bool) -> Bytes {
-    let (street, lot) = (random.below(2_000), random.below(1_000));
+    let street = random.below(2_000);
+    let lot = random.below(1_000);
     let fields = format!(
         r#""properties":{{"block":"{:04}","from":"{}","to":"{}","street":"STREET {street}","kind":null,"side":"E","lot":"{lot:03}","area":{}.5}}"#,
         random.below(10_000),
@@ -52,12 +53,14 @@ fn parcel(random: &mut Random, behind: bool) -> Bytes {
 }
 
 fn exact(random: &mut Random, _: usize) -> String {
-    let (street, lot) = (random.below(2_000), random.below(1_000));
+    let street = random.below(2_000);
+    let lot = random.below(1_000);
     format!(r#"{{"data":{{"properties":{{"street":["STREET {street}"],"lot":["{lot:03}"]}}}}}}"#)
 }
 
 fn mixed(random: &mut Random, number: usize) -> String {
-    let (street, lot) = (random.below(2_000), random.below(1_000));
+    let street = random.below(2_000);
+    let lot = random.below(1_000);
     let fields = match number % 20 {
         0..14 => return exact(random, number),
         14 | 15 => format!(r#""street":[{{"prefix":"STREET {street}"}}],"lot":["{lot:03}"]"#),
@@ -153,11 +156,13 @@ fn write(folder: &Path, rules: usize) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
     let kinds: [(&str, Rule); 2] = [("exact", exact), ("mixed", mixed)];
     for (name, rule) in kinds {
-        let (mut random, mut text) = (Random(42), String::new());
+        let mut random = Random(42);
+        let mut text = String::new();
         (0..rules).for_each(|number| text += &(rule(&mut random, number) + "\n"));
         std::fs::write(folder.join(name), text)?;
     }
-    let (mut random, mut text) = (Random(7), String::new());
+    let mut random = Random(7);
+    let mut text = String::new();
     for _ in 0..EVENTS {
         let data = String::from_utf8_lossy(&parcel(&mut random, false)).into_owned();
         text +=

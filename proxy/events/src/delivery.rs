@@ -392,7 +392,8 @@ mod tests {
     use super::*;
 
     fn pauses(retry: Retry) -> (Vec<i64>, DeadReason) {
-        let (mut now_ms, mut pauses) = (0, Vec::new());
+        let mut now_ms = 0;
+        let mut pauses = Vec::new();
         for failures in 1.. {
             match retry.next(failures, 0, now_ms, None, 0.5) {
                 NextStep::Retry { at_ms } => {

@@ -106,7 +106,8 @@ impl Draft {
     }
 
     pub fn encode(&self, place: Place<'_>) -> Result<String, UnfitValue> {
-        let (mut pieces, mut start) = (Vec::with_capacity(self.ends.len()), 0);
+        let mut pieces = Vec::with_capacity(self.ends.len());
+        let mut start = 0;
         for &(kind, end) in &self.ends {
             pieces.push(Piece { kind, text: &self.text[start..end] });
             start = end;

@@ -208,7 +208,8 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
             })
             .collect();
         let body = Texts::of(&terms).map_or(Body::Terms(terms), Body::Texts);
-        let (at, ways) = (self.combinations.next(), body.ways());
+        let at = self.combinations.next();
+        let ways = body.ways();
         let access = self.index.best(&ways);
         match access {
             Some(by) => self.index.insert(&ways, by, at),

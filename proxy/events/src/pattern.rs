@@ -74,7 +74,8 @@ impl Pattern {
 
     /// The pattern that every event matches.
     pub fn everything() -> Self {
-        let (text, trees) = ("null".into(), [Tree::default()].into());
+        let text = "null".into();
+        let trees = [Tree::default()].into();
         Self { dialect: Dialect::Ferro, text, expr: None, trees }
     }
 

@@ -79,7 +79,9 @@ pub struct Bus {
 
 impl Bus {
     pub fn named(name: &str) -> Self {
-        let (topic, description, labels) = (None, String::new(), BTreeMap::new());
+        let topic = None;
+        let description = String::new();
+        let labels = BTreeMap::new();
         Self { name: name.to_owned(), topic, description, labels, created_ms: 0 }
     }
 

@@ -264,7 +264,8 @@ impl Transform {
             _ => self.apply_in(event, context)?,
         };
         let literal = |text: &str| (!text.is_empty()).then(|| Segment::Literal(text.to_owned()));
-        let (mut segments, mut end) = (Vec::new(), 0);
+        let mut segments = Vec::new();
+        let mut end = 0;
         for range in values {
             segments.extend(literal(&text[end..range.start]));
             end = range.end;

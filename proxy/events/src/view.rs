@@ -115,9 +115,11 @@ fn group_by_first_segment(members: Vec<Member<'_>>) -> Vec<Member<'_>> {
     let mut objects: HashMap<String, usize> = HashMap::new();
     for mut member in members {
         if let Some((first, rest)) = member.key.split_once('.') {
-            let (first, rest) = (first.to_owned(), rest.to_owned());
+            let first = first.to_owned();
+            let rest = rest.to_owned();
             let inner = Member { key: rest.into(), ..member };
-            let (at, value) = (inner.at, here(Value::Object(vec![inner])));
+            let at = inner.at;
+            let value = here(Value::Object(vec![inner]));
             member = Member { at, key: first.into(), value };
         }
         if let Value::Object(added) = &mut member.value.value {

@@ -301,7 +301,8 @@ fn seed() -> u64 {
 
 /// An event and what patterns see of it.
 fn event(random: &mut Random) -> (Event, Value) {
-    let (kind, data) = (random.one(&["a", "ab"]), object(random, 3));
+    let kind = random.one(&["a", "ab"]);
+    let data = object(random, 3);
     let mut event = Event::new("1", "s", kind);
     event.data = Some(data.to_string().into());
     let seen = json!({"specversion": "1.0", "id": "1", "source": "s", "type": kind, "data": data});
@@ -319,7 +320,8 @@ fn rule(random: &mut Random) -> Value {
 fn the_matcher_agrees_on_a_million_pairs() {
     println!("FERROMQ_SEED={}", seed());
     let mut random = Random(seed());
-    let (mut pairs, mut matching) = (0_usize, 0);
+    let mut pairs = 0_usize;
+    let mut matching = 0;
     while pairs < 1_000_000 {
         let mut matcher = Matcher::new();
         let mut rules = Vec::new();

@@ -30,7 +30,8 @@ fn text(value: &Value) -> Option<String> {
 fn expressions_have_the_values_of_the_conformance_tests() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/cesql-tck.tsv");
     let cases = std::fs::read_to_string(path).unwrap();
-    let (mut wrong, mut tried) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut tried = 0;
     for line in cases.lines().filter(|line| !line.starts_with('#')) {
         let fields: Vec<Value> =
             line.split('\t').map(|field| serde_json::from_str(field).expect(line)).collect();

@@ -9,7 +9,8 @@ const PAGE: &str = include_str!("../../../docs/event-patterns.md");
 
 /// The rows of the tables whose first column has this name.
 fn rows(column: &str) -> Vec<Vec<&'static str>> {
-    let (mut rows, mut within) = (Vec::new(), false);
+    let mut rows = Vec::new();
+    let mut within = false;
     for line in PAGE.lines() {
         let cells: Vec<_> = line.trim_matches('|').split(" | ").map(str::trim).collect();
         if !line.starts_with('|') {

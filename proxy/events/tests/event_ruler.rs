@@ -42,11 +42,14 @@ fn patterns_are_judged_as_by_event_ruler() {
         if dialect == Dialect::Ferro {
             meant.extend(FERRO);
         }
-        let (mut wrong, mut pairs) = (Vec::new(), 0);
+        let mut wrong = Vec::new();
+        let mut pairs = 0;
         for line in PAIRS.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
             let mut fields = line.split('\t');
             let mut field = || fields.next().expect("three fields");
-            let (pattern, event, theirs) = (field(), field(), field());
+            let pattern = field();
+            let event = field();
+            let theirs = field();
             let ours = match Pattern::parse(pattern, dialect) {
                 Err(_) => "rejected-pattern",
                 Ok(pattern) => match pattern.matches_document(event.as_bytes()) {

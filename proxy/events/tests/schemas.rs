@@ -120,7 +120,8 @@ impl Random {
 #[test]
 fn data_of_the_old_version_fits_a_new_one_that_is_compatible() {
     let (mut random, seed) = Random::new();
-    let (mut compatible, mut tried) = (0, 0);
+    let mut compatible = 0;
+    let mut tried = 0;
     for _ in 0..6000 {
         let old = random.schema(2);
         // Often a small change, seldom another schema.
@@ -153,7 +154,8 @@ fn data_of_the_old_version_fits_a_new_one_that_is_compatible() {
 #[test]
 fn a_rule_that_is_said_to_be_broken_matches_no_data_that_fits() {
     let (mut random, seed) = Random::new();
-    let (mut broke, mut fitting) = (0, 0);
+    let mut broke = 0;
+    let mut fitting = 0;
     for _ in 0..6000 {
         let schema = random.schema(2);
         let names = (random.one(&NAMES), random.one(&NAMES));

@@ -334,7 +334,8 @@ pub struct Failure {
 impl Failure {
     /// An error of a part of the flow that is not a step.
     pub fn of(kind: &str, reason: impl ToString) -> Self {
-        let (kind, cause) = (kind.to_owned(), "error".to_owned());
+        let kind = kind.to_owned();
+        let cause = "error".to_owned();
         Self { kind, cause, reason: reason.to_string(), ..Self::default() }
     }
 

@@ -145,7 +145,8 @@ pub fn read_file(text: &str) -> Result<Vec<Definition>, DefinitionError> {
         }
         Err(_) => yaml::read(text, Dialect::Strict)?,
     };
-    let (mut definitions, mut names) = (Vec::new(), HashSet::new());
+    let mut definitions = Vec::new();
+    let mut names = HashSet::new();
     for document in documents.iter().filter(|document| document.value != Value::Null) {
         let root = Field::root(document);
         if !matches!(document.value, Value::Map(_)) {

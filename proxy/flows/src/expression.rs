@@ -225,7 +225,8 @@ pub(crate) fn escaped_constant(node: &Node) -> Option<&Node> {
 }
 
 pub(crate) fn parse_template(text: &str) -> Result<Vec<Part>, String> {
-    let (mut parts, mut rest) = (Vec::new(), text);
+    let mut parts = Vec::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {
         parts.extend((!before.is_empty()).then(|| Part::Text(before.to_owned())));
         if let Some(after) = after.strip_prefix('{') {

@@ -253,7 +253,8 @@ impl Path {
 
 /// The first `bracket` that is not inside a quoted key of a path.
 pub(crate) fn closing(text: &str, bracket: u8) -> Option<usize> {
-    let (mut quote, mut bytes) = (None, text.bytes().enumerate());
+    let mut quote = None;
+    let mut bytes = text.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match (quote, byte) {
             (None, _) if byte == bracket => return Some(at),

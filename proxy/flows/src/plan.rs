@@ -319,8 +319,9 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     let mut source = Source::compile(&flow.required("source")?)?;
     spelling::apply_to_source(&mut source, &definition.bus_topics);
     let time = flow.optional("time", EventTime::compile)?.flatten();
-    let (mut steps, mut stateful, mut outline) =
-        (Vec::<Step>::new(), Vec::new(), Outline::default());
+    let mut steps = Vec::<Step>::new();
+    let mut stateful = Vec::new();
+    let mut outline = Outline::default();
     let fields = flow.optional("steps", |steps| steps.items_up_to(STEPS_MAX))?.unwrap_or_default();
     for field in &fields {
         let added = definition.added.iter().filter(|(step, _)| *step == stateful.len());

@@ -41,7 +41,8 @@ pub(crate) fn check_replacement(regex: &Regex, text: &str) -> Result<(), String>
 }
 
 pub(crate) fn replace(regex: &Regex, with: &str, text: &str) -> Result<String, String> {
-    let (mut out, mut done) = (String::with_capacity(text.len()), 0);
+    let mut out = String::with_capacity(text.len());
+    let mut done = 0;
     let references = with.matches('$').count();
     for captures in regex.captures_iter(text) {
         let Some(whole) = captures.get(0) else { continue };

@@ -208,7 +208,8 @@ impl Stage {
         // The input, once a step has replaced it.
         let mut original = None;
         // The events that wait for their turn, the next one last.
-        let (mut pending, mut has_siblings) = (Vec::new(), false);
+        let mut pending = Vec::new();
+        let mut has_siblings = false;
         let mut next = Some((first_step, input));
         while let Some((index, event)) = next.take().or_else(|| pending.pop()) {
             if self.turn.is_over(self.plan.steps().get(index)) {
@@ -299,9 +300,11 @@ impl Stage {
         run: &mut Run,
         outputs: &mut Outputs,
     ) -> Result<Option<usize>, Failure> {
-        let (is_unmatched, budget) = (run.is_unmatched_deletion(event), &mut run.budget);
+        let is_unmatched = run.is_unmatched_deletion(event);
+        let budget = &mut run.budget;
         let targets = self.plan.targets().iter().enumerate();
-        let (view, mut matched) = (View::new(event), 0_u32);
+        let view = View::new(event);
+        let mut matched = 0_u32;
         for (index, target) in targets.clone() {
             if let When::Matches(condition) = &target.when {
                 matched |= u32::from(condition.matches(&view)?) << index;
@@ -360,7 +363,8 @@ impl Stage {
         let stamp =
             Stamp { time_ms: run.event_time(&self.plan, &view, &mut selection)?, ..run.stamp };
         if step.is_late(&stamp) {
-            let (time, watermark) = (time::format(stamp.time_ms), time::format(stamp.watermark_ms));
+            let time = time::format(stamp.time_ms);
+            let watermark = time::format(stamp.watermark_ms);
             let reason = format!(
                 "the event is late: its time is {time}, and the watermark is {watermark}; to accept such events, \
                  increase `time.lateness`"
@@ -401,7 +405,8 @@ impl Stage {
         rejection: Rejection,
         stamp: &Stamp,
     ) -> Output {
-        let (step, (failure, cause)) = (self.plan.steps().get(index), rejection);
+        let step = self.plan.steps().get(index);
+        let (failure, cause) = rejection;
         Output::Dead(Box::new(Dead {
             event,
             resume,
@@ -463,7 +468,8 @@ impl Run {
             };
 
         if time_ms > stored_ms.saturating_add(FUTURE_MS_MAX) {
-            let (time, stored) = (time::format(time_ms), time::format(stored_ms));
+            let time = time::format(time_ms);
+            let stored = time::format(stored_ms);
             let reason =
                 format!("the event time {time} is more than an hour after the store time {stored}");
             return Err((Failure::new(reason), Cause::Future));

@@ -94,7 +94,8 @@ pub(crate) fn compile_all(
     source: &Source,
     bus_topics: &[String],
 ) -> Checked<Vec<Target>> {
-    let (items, mut targets) = (field.items_up_to(TARGETS_MAX)?, Vec::<Target>::new());
+    let items = field.items_up_to(TARGETS_MAX)?;
+    let mut targets = Vec::<Target>::new();
     if items.is_empty() {
         return Err(field.error("a flow needs at least one target"));
     }
@@ -138,7 +139,8 @@ impl Target {
 
     fn compile(field: &Field<'_>) -> Checked<Self> {
         field.only(&[&["name", "type", "config", "when", "edits"][..], &SETTINGS].concat())?;
-        let (mut target, mut data_parameters) = (settings(field)?, Vec::new());
+        let mut target = settings(field)?;
+        let mut data_parameters = Vec::new();
         for (key, value) in field.optional("config", Field::entries)?.unwrap_or_default() {
             if value.node.value != Value::Null {
                 target.config.insert(key.to_owned(), parameter(&value)?);
@@ -179,7 +181,8 @@ impl Target {
 /// Reads the fields that a flow's target shares with a rule's target. It adds them one by one, so that an error
 /// names the right field.
 fn settings(field: &Field<'_>) -> Checked<rule::Target> {
-    let (name, kind) = (field.required("name")?.text()?, field.required("type")?.text()?);
+    let name = field.required("name")?.text()?;
+    let kind = field.required("type")?.text()?;
     let mut json = serde_json::json!({"name": name, "type": kind});
     for key in SETTINGS {
         let Some(value) = field.get(key) else { continue };
@@ -215,7 +218,8 @@ fn parameter(field: &Field<'_>) -> Checked<Parameter> {
     let parameter = if has_form && escaped_constant(field.node).is_none() {
         Parameter::from(field.node.to_serde())
     } else {
-        let (mut template, refuse) = (Template::default(), |reason| field.error(reason));
+        let mut template = Template::default();
+        let refuse = |reason| field.error(reason);
         match Expression::compile(field)? {
             Expression::Path(path) => Parameter::Made(transform::Parameter {
                 form: Form::JsonPath,

@@ -48,7 +48,8 @@ fn run(plan: &Plan, case: &TestCase) -> Vec<String> {
     events.iter_mut().for_each(|event| plan.mark_sample(event));
 
     let first_ms = events.iter().find_map(|event| plan.event_time(event, topic_mark::get(event)));
-    let (mut stored_ms, has_table) = (first_ms.unwrap_or(START_MS), plan.has_table());
+    let mut stored_ms = first_ms.unwrap_or(START_MS);
+    let has_table = plan.has_table();
     let inputs = events.iter().map(|event| {
         let topic = topic_mark::get(event);
         let time_ms = plan.event_time(event, topic);
@@ -143,7 +144,9 @@ fn compare_events(list: &str, expected: &[Node], actual: &[Event], failures: &mu
         let extra = actual.get(expected.len());
         let extra =
             extra.map(|event| format!("; the first extra event is {}", quote(&event.to_json())));
-        let (wanted, found, extra) = (expected.len(), actual.len(), extra.unwrap_or_default());
+        let wanted = expected.len();
+        let found = actual.len();
+        let extra = extra.unwrap_or_default();
         failures.push(format!(
             "{list}: the number of events should be {wanted}, but is {found}{extra}"
         ));
@@ -159,14 +162,17 @@ fn compare_dead(expected: &[ExpectedDead], actual: &[Dead], failures: &mut Vec<S
         if !is_expected {
             let step = dead.step.map(|step| format!("step {step}, ")).unwrap_or_default();
             let line = dead.line.map(|line| format!(", line {line}")).unwrap_or_default();
-            let (id, kind, reason) = (&dead.event.id, dead.kind, &dead.reason);
+            let id = &dead.event.id;
+            let kind = dead.kind;
+            let reason = &dead.reason;
             failures.push(format!(
                 "unexpected dead letter for event {id} ({step}`{kind}`{line}): {reason}"
             ));
         }
     }
     if actual.len() < expected.len() {
-        let (wanted, found) = (expected.len(), actual.len());
+        let wanted = expected.len();
+        let found = actual.len();
         failures
             .push(format!("dead: the number of dead letters should be {wanted}, but is {found}"));
     }

@@ -9,7 +9,8 @@ use crate::steps::Step;
 
 /// `fields` are the definitions of the steps.
 pub(crate) fn of(source: &Source, steps: &[Step], fields: &[Field<'_>]) -> Vec<String> {
-    let (mut warnings, mut filters_rows) = (Vec::new(), false);
+    let mut warnings = Vec::new();
+    let mut filters_rows = false;
     let mut is_first = true;
     for ((number, step), field) in (1..).zip(steps).zip(fields) {
         let reads = |word: &str| field.node.to_json().contains(word);

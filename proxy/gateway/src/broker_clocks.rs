@@ -30,7 +30,8 @@ struct Entry {
 impl BrokerClocks {
     /// Records a time from the response to a call that began at `started`, and logs if the clocks differ.
     pub fn observe(&self, broker: &str, broker_ms: i64, started: Instant) {
-        let (now, local_ms) = (clock::instant(), clock::now_ms());
+        let now = clock::instant();
+        let local_ms = clock::now_ms();
         let reading = Reading { server_ms: broker_ms, local_ms, round_trip: now - started };
         if let Some(ahead_ms) = self.record(broker, reading, now) {
             warn!(
@@ -89,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_brokers_time_advances_by_elapsed_time_and_a_difference_is_logged_once() {
-        let (clocks, start) = (BrokerClocks::default(), clock::instant());
+        let clocks = BrokerClocks::default();
+        let start = clock::instant();
         let reading = Reading { server_ms: 5_000, local_ms: 20_000, round_trip: Duration::ZERO };
         assert_eq!([0, 1].map(|_| clocks.record("b", reading, start)), [Some(15_000), None]);
         assert_eq!(clocks.reached_ms("b", start + Duration::from_secs(2)), Some(7_000));

@@ -130,7 +130,8 @@ fn tell_lost(gateway: &Gateway, lost: NotifyUnsubscribeLite) {
     let command = NotifyUnsubscribeLiteCommand { lite_topic: lost.lite_topic };
     let command = Some(Told::NotifyUnsubscribeLiteCommand(command));
     if !gateway.clients.tell(&lost.client_id, TelemetryCommand { status: None, command }) {
-        let (client_id, group) = (lost.client_id, lost.consumer_group);
+        let client_id = lost.client_id;
+        let group = lost.consumer_group;
         debug!(
             client_id,
             group, "cannot notify a client that it was unsubscribed from a lite topic"

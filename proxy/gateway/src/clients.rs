@@ -405,7 +405,8 @@ mod tests {
 
     #[test]
     fn who_ends_a_stream_and_goes_on_with_heartbeats_stays() {
-        let (mut now, first) = (remoting::clock::instant(), context());
+        let mut now = remoting::clock::instant();
+        let first = context();
         let clients = heard(&first, now);
         let stream = clients.attach(&first, None, mpsc::channel(1).0, now).unwrap();
         now += 2 * SILENT_MAX;
@@ -423,7 +424,8 @@ mod tests {
 
     #[test]
     fn the_end_of_a_stream_says_nothing_of_the_one_that_replaced_it() {
-        let (now, context) = (remoting::clock::instant(), context());
+        let now = remoting::clock::instant();
+        let context = context();
         let clients = heard(&context, now);
         let first = clients.attach(&context, None, mpsc::channel(1).0, now).unwrap();
         let (commands, mut told) = mpsc::channel(1);

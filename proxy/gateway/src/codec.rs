@@ -162,7 +162,8 @@ fn check(bytes: &[u8], parts: &Parts, own_max: usize) -> Result<(), Refused> {
     if bytes.len() <= own_max {
         return Ok(());
     }
-    let (mut own, mut within) = (0, 0);
+    let mut own = 0;
+    let mut within = 0;
     count(
         bytes,
         parts,

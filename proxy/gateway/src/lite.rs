@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn consumers_and_groups_have_to_be_for_the_same() {
         use ClientType::*;
-        let (plain, lite) = (rules(&[]), rules(&[(BOUND_TO, "chats")]));
+        let plain = rules(&[]);
+        let lite = rules(&[(BOUND_TO, "chats")]);
         for (kind, in_plain, in_lite) in [
             (PushConsumer, Some(false), None),
             (SimpleConsumer, Some(false), None),
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_second_has_room_for_so_many() {
-        let (mut pace, now) = (RateLimit::default(), remoting::clock::instant());
+        let mut pace = RateLimit::default();
+        let now = remoting::clock::instant();
         assert_eq!([(); 3].map(|()| pace.admits(2, now)), [true, true, false]);
         assert!(pace.admits(2, now + Duration::from_secs(1)));
     }

@@ -163,7 +163,8 @@ pub fn from_record(record: &Record<'_>, records: &Bytes, delivery: Delivery) -> 
         if UNUSED.iter().any(|unused| unused.as_bytes() == name) {
             continue;
         }
-        let (name, value) = (String::from_utf8_lossy(name), String::from_utf8_lossy(value));
+        let name = String::from_utf8_lossy(name);
+        let value = String::from_utf8_lossy(value);
         seen.property(&name, &value, &mut system);
         if !properties::is_reserved(&name) && !INTERNAL.contains(&name.as_ref()) {
             message.user_properties.insert(name.into_owned(), value.into_owned());
@@ -340,7 +341,8 @@ mod tests {
         let record = Record::decode(&records).unwrap().0;
         let got = from_record(&record, &records, Delivery { attempt: 1, ..Delivery::default() });
         assert_eq!(got.user_properties, sent().user_properties);
-        let (got, sent) = (got.system_properties.unwrap(), sent().system_properties.unwrap());
+        let got = got.system_properties.unwrap();
+        let sent = sent().system_properties.unwrap();
         assert_eq!((got.tag, got.keys, got.message_id), (sent.tag, sent.keys, sent.message_id));
         assert_eq!(
             (got.message_group, got.trace_context),

@@ -139,7 +139,8 @@ fn message(
     counts: &BTreeMap<(&str, i32, Option<i64>), i32>,
 ) -> Option<Taken> {
     let header = &popped.header;
-    let (queue, offset) = (record.queue_id, record.queue_offset);
+    let queue = record.queue_id;
+    let offset = record.queue_offset;
     let retry = Retry::of(record.topic, &topic.name);
     // A message that comes again may carry what its broker made for it: stock brokers write it into retries
     // when they give them the name of their topic back; others leave them the name they are stored under.
@@ -190,7 +191,9 @@ fn starts(info: &str) -> BTreeMap<(&str, i32), i64> {
 fn counts<'i>(info: &'i str) -> BTreeMap<(&'i str, i32, Option<i64>), i32> {
     let read = |entry: &'i str| {
         let mut words = entry.split(' ');
-        let (retry, position, times) = (words.next()?, words.next()?, words.next()?.parse().ok()?);
+        let retry = words.next()?;
+        let position = words.next()?;
+        let times = words.next()?.parse().ok()?;
         let position = match position.strip_prefix("qo") {
             Some(position) => {
                 let (queue, offset) = position.split_once('%')?;

@@ -193,7 +193,8 @@ mod tests {
     fn messages_are_told_apart_however_they_are_cut() {
         let stream = [&[0, 0, 0, 0, 3, 1, 2, 3][..], &[0; 5], &[0, 0, 0, 0, 1, 9]].concat();
         for cut in 1..stream.len() {
-            let (mut message, mut ends) = (Progress::default(), Vec::new());
+            let mut message = Progress::default();
+            let mut ends = Vec::new();
             for mut piece in stream.chunks(cut) {
                 while !piece.is_empty() {
                     message.advance(&mut piece);
@@ -207,7 +208,8 @@ mod tests {
     #[test]
     fn what_all_requests_have_is_bounded_and_given_back() {
         let reading = Reading::new(0);
-        let (one, other) = (reading.share(), reading.share());
+        let one = reading.share();
+        let other = reading.share();
         one.set(READING_BYTES_MAX - 10).unwrap();
         assert_eq!(other.set(11).unwrap_err().code(), tonic::Code::ResourceExhausted);
         other.set(10).unwrap();

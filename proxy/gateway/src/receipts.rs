@@ -174,7 +174,8 @@ impl Receipts {
         passed_over: impl Fn(&str) -> bool,
     ) -> HashMap<String, Vec<Renewal>> {
         let mut due: HashMap<String, Vec<Renewal>> = HashMap::new();
-        let (mut found, mut dropped) = (0, 0);
+        let mut found = 0;
+        let mut dropped = 0;
         self.former.expire(now_ms);
         self.attempts.expire();
         self.by_client.retain(|client, receipts| {
@@ -347,7 +348,8 @@ mod tests {
     fn a_receipt_is_renewed_shortly_before_its_time_for_three_hours() {
         let mut receipts = taken();
         assert!(due(&mut receipts, 49_999).is_empty());
-        let (mut renewals, mut now_ms) = (0, 50_000);
+        let mut renewals = 0;
+        let mut now_ms = 50_000;
         while let Some(renewal) = due(&mut receipts, now_ms).pop() {
             assert!(receipts.begin(&renewal, now_ms));
             assert!(due(&mut receipts, now_ms).is_empty(), "one renewal at a time");

@@ -54,7 +54,8 @@ impl Service for RemotingService {
 impl connection::Session for Session {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
-        let (client, request) = (self.0.clone(), request.into_owned());
+        let client = self.0.clone();
+        let request = request.into_owned();
         out.later(async move {
             let mut chunk = Chunk::default();
             match client.serve(request).await {

@@ -98,11 +98,13 @@ async fn renew_all(gateway: Arc<Gateway>, renewals: Vec<Renewal>) {
 }
 
 async fn renew(gateway: &Gateway, renewal: Renewal) {
-    let (asked_ms, invisible_ms) = (gateway.running_ms(), gateway.config.invisible_default_ms);
+    let asked_ms = gateway.running_ms();
+    let invisible_ms = gateway.config.invisible_default_ms;
     if !gateway.receipts.lock().begin(&renewal, asked_ms) {
         return;
     }
-    let (group, topic) = (&renewal.group, &renewal.topic);
+    let group = &renewal.group;
+    let topic = &renewal.topic;
     let outcome = match Handle::parse(&renewal.newest) {
         // Never for long: if this proxy is killed, the message comes back only after that.
         Ok(handle) => {

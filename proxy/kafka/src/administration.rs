@@ -58,7 +58,8 @@ impl Decode for CreateTopics {
                 settings: Settings::from_iter(settings),
             })
         })?;
-        let (_timeout_ms, dry_run) = (reader.i32()?, version >= 1 && reader.bool()?);
+        let _timeout_ms = reader.i32()?;
+        let dry_run = version >= 1 && reader.bool()?;
         Ok(Self { topics: limited(topics)?, dry_run })
     }
 }
@@ -67,7 +68,8 @@ pub(crate) async fn create_topics(
     context: &Context,
     request: CreateTopics,
 ) -> CreateTopicsResponse {
-    let (server, mut response) = (&context.server, CreateTopicsResponse::default());
+    let server = &context.server;
+    let mut response = CreateTopicsResponse::default();
     let brokers = Brokers::read(server).await;
     for mut definition in request.topics {
         if definition.partitions == -1 {
@@ -186,7 +188,8 @@ impl Decode for CreatePartitions {
             let topic = (it.string()?, it.i32()?);
             it.structs(|assignment| assignment.array(Reader::i32)).map(|_| topic)
         })?;
-        let (_timeout_ms, dry_run) = (reader.i32()?, reader.bool()?);
+        let _timeout_ms = reader.i32()?;
+        let dry_run = reader.bool()?;
         Ok(Self { topics: limited(topics)?, dry_run })
     }
 }
@@ -226,7 +229,8 @@ pub(crate) async fn delete_records(
 ) -> DeleteRecordsResponse {
     let mut response = DeleteRecordsResponse::default();
     for (name, partitions) in request.0 {
-        let (topic, mut outcome) = (Box::pin(purgeable(context, &name)).await, Ok(0));
+        let topic = Box::pin(purgeable(context, &name)).await;
+        let mut outcome = Ok(0);
         let mut result = DeleteRecordsTopicResult::default().with_name(text(&name).into());
         for (partition, offset) in partitions {
             let start = match &topic {
@@ -262,7 +266,8 @@ async fn purge(
     partition: i32,
     offset: i64,
 ) -> Result<i64, Refusal> {
-    let (server, queue) = (&context.server, topic.queue(partition)?);
+    let server = &context.server;
+    let queue = topic.queue(partition)?;
     let end = list_offsets::read(server, queue, i64::MAX, 0).await?.end;
     let offset = if offset == -1 { end } else { offset };
     if !(0..=end).contains(&offset) {

@@ -23,7 +23,8 @@ pub fn batch(bytes: &[u8]) -> bool {
 }
 
 fn round_trip(record: Record) {
-    let (mut buffer, host) = (Vec::new(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+    let mut buffer = Vec::new();
+    let host = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let message = to_message(record.clone(), true, &mut buffer);
     let stored = Stored {
         body_crc: 0,
@@ -42,8 +43,8 @@ fn round_trip(record: Record) {
         topic: "",
         properties: &buffer,
     };
-    let (Record { offset, time_ms, key, value, headers }, field) =
-        (record, |it: Bytes| Cow::<[u8]>::Owned(it.to_vec()));
+    let Record { offset, time_ms, key, value, headers } = record;
+    let field = |it: Bytes| Cow::<[u8]>::Owned(it.to_vec());
     let headers =
         headers.into_iter().map(|(name, value)| (field(name), value.map(field))).collect();
     let expected =

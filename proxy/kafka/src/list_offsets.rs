@@ -41,7 +41,8 @@ impl Decode for ListOffsets {
         reader.skip(4)?;
         let is_uncommitted = version < 2 || reader.i8()? == 0;
         let topics = by_topic(reader, |it| {
-            let (partition, ()) = (it.i32()?, it.skip(if version >= 4 { 4 } else { 0 })?);
+            let partition = it.i32()?;
+            let () = it.skip(if version >= 4 { 4 } else { 0 })?;
             let time_ms = it.i64()?;
             if version == 0 {
                 let _offsets_max = it.i32()?;
@@ -54,7 +55,8 @@ impl Decode for ListOffsets {
 
 pub(crate) async fn list(context: &Context, request: ListOffsets) -> ListOffsetsResponse {
     let started = clock::instant();
-    let (server, mut parts) = (&context.server, with_topics(context, &request.0, DESCRIBE).await);
+    let server = &context.server;
+    let mut parts = with_topics(context, &request.0, DESCRIBE).await;
     if request.1 {
         let is_same = |a: &Part<'_>, b: &Part<'_>| matches!((&a.0, &b.0), (Ok(a), Ok(b)) if Arc::ptr_eq(a, b));
         let topics = Vec::from_iter(parts.chunk_by_mut(is_same));

@@ -72,7 +72,8 @@ impl Decode for Metadata {
 }
 
 pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataResponse {
-    let (nodes, cluster) = (context.nodes(), &context.server.config.cluster);
+    let nodes = context.nodes();
+    let cluster = &context.server.config.cluster;
     let mut response = MetadataResponse::default();
     let found = match request.topics {
         Some(topics) => named(context, topics, request.may_create).await,
@@ -141,7 +142,8 @@ async fn named(
 }
 
 async fn find(context: &Context, name: &str, may_create: bool) -> Found {
-    let (server, found) = (&context.server, context.current_topic(name, DESCRIBE).await);
+    let server = &context.server;
+    let found = context.current_topic(name, DESCRIBE).await;
     let is_missing = matches!(&found, Err(it) if it.code == ResponseError::UnknownTopicOrPartition);
     if !is_missing || !may_create || names::is_read_only(name) || NEVER_AUTOMATIC.contains(&name) {
         return found;
@@ -232,7 +234,8 @@ pub(crate) async fn describe_cluster(
     context: &Context,
     request: DescribeCluster,
 ) -> DescribeClusterResponse {
-    let (nodes, cluster) = (context.nodes(), &context.server.config.cluster);
+    let nodes = context.nodes();
+    let cluster = &context.server.config.cluster;
     let mut response = DescribeClusterResponse::default();
     if !request.is_for_brokers {
         return response.with_error_code(ResponseError::MismatchedEndpointType.code());

@@ -88,7 +88,8 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
         warn!(remote = %context.remote, reason = refusal.message, "cannot authenticate a Kafka client");
         tokio::time::sleep(FAILURE_DELAY).await;
     }
-    let ((credentials, answer), mut login) = (outcome?, context.session.login.lock());
+    let (credentials, answer) = outcome?;
+    let mut login = context.session.login.lock();
     (login.stage, login.is_bare, login.credentials) = (Stage::Complete, false, credentials);
     Ok(answer)
 }
@@ -97,7 +98,8 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
 async fn plain(context: &Context, token: &str) -> Result<Option<Credentials>, Refusal> {
     let parts: Vec<_> = token.splitn(3, '\0').collect();
     let [acting_as, user, password] = parts[..] else { return Err(malformed()) };
-    let (backend, given) = (&context.server.backend, Credentials::new(user, password));
+    let backend = &context.server.backend;
+    let given = Credentials::new(user, password);
     if backend.asks() == Asks::Nothing {
         return Ok(None);
     }
@@ -128,7 +130,8 @@ async fn verify(
     state: &Challenge,
     token: &str,
 ) -> Result<(Option<Credentials>, String), Refusal> {
-    let (server, user) = (&context.server, &state.user);
+    let server = &context.server;
+    let user = &state.user;
     let (last, proof) = token.rsplit_once(",p=").ok_or_else(malformed)?;
     // Before version 2.6.1, librdkafka repeats its own part of the nonce.
     field(last, "r=").filter(|it| it.ends_with(&state.nonce)).ok_or_else(malformed)?;

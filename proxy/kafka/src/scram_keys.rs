@@ -34,11 +34,13 @@ impl KeyCache {
     }
 
     pub(crate) async fn get(&self, of: &Challenge, secret: &Secret) -> Option<ScramKeys> {
-        let (mechanism, key) = (of.mechanism, (of.mechanism.name(), of.user.clone()));
+        let mechanism = of.mechanism;
+        let key = (of.mechanism.name(), of.user.clone());
         if let Some((_, keys)) = self.keys.lock().get(&key).filter(|it| it.0 == *secret) {
             return Some(keys.clone());
         }
-        let (salt, password) = (self.salt(&of.user), secret.clone());
+        let salt = self.salt(&of.user);
+        let password = secret.clone();
         let derive =
             move || ScramKeys::derive(mechanism, password.reveal(), salt.as_ref(), SCRAM_ROUNDS);
         let derived = spawn_blocking(derive).await.ok()?;

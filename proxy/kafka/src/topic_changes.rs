@@ -54,7 +54,8 @@ pub(crate) async fn create(
     names::check_writable(name)?;
     check_count(*partitions)?;
     settings.iter().try_for_each(|(key, value)| settings::check(key, value))?;
-    let (stored, loader) = (&names::stored(name)?.0, &server.topics.loader);
+    let stored = &names::stored(name)?.0;
+    let loader = &server.topics.loader;
 
     let change = async move {
         // This answer comes first, because applications repeat their definitions at each start.
@@ -154,7 +155,8 @@ fn first_fit(
 
 /// The masters, beginning with the one in service that has the fewest queues. Fails if any has a topic with this name.
 async fn by_load(server: &Server, stored: &str) -> Result<Vec<Master>, Refusal> {
-    let (cluster, mut ranked) = (server.admin.cluster(), Vec::new());
+    let cluster = server.admin.cluster();
+    let mut ranked = Vec::new();
     for master in cluster.masters().await? {
         let topics = cluster.topic_configs(&master.address).await?.topic_config_table;
         if topics.contains_key(stored) {
@@ -299,7 +301,8 @@ async fn check_archives(server: &Server, change: &TopicConfig) -> Result<(), Ref
 }
 
 pub(crate) async fn delete(server: &Server, topic: &Topic) -> Result<(), Refusal> {
-    let (stored, loader) = (&topic.name, &server.topics.loader);
+    let stored = &topic.name;
+    let loader = &server.topics.loader;
     let change = async move {
         require_masters(&loader.groups().await?)?;
         let plan = server.admin.plan_delete_topic(stored).await?;
@@ -330,10 +333,13 @@ async fn exclusively<T>(
     if dry_run {
         return change.await;
     }
-    let (store, key, started) = (&server.store, format!("lease/{stored}"), clock::instant());
+    let store = &server.store;
+    let key = format!("lease/{stored}");
+    let started = clock::instant();
     let revision = loop {
         server.topics.loader.catch_up().await?;
-        let (held, now_ms) = (store.get(&key), clock::now_ms());
+        let held = store.get(&key);
+        let now_ms = clock::now_ms();
         if held.as_ref().and_then(|it| it.value.as_i64()).is_none_or(|end_ms| end_ms < now_ms) {
             let end = serde_json::Value::from(now_ms + LEASE.as_millis() as i64).into();
             match Box::pin(store.put(&key, Some(end), held.map(|it| it.revision))).await {

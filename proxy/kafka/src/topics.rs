@@ -78,8 +78,8 @@ impl Topics {
 
     /// A topic as it would be after its first use. This stores nothing.
     pub(crate) async fn preview(&self, config: TopicConfig) -> Result<Arc<Topic>, Refusal> {
-        let (route, mut record) =
-            (self.loader.route(&config.topic_name).await?, TopicRecord::default());
+        let route = self.loader.route(&config.topic_name).await?;
+        let mut record = TopicRecord::default();
         table::follow(&mut record, &route, config.is_compacted(), 0);
         Ok(Arc::new(Topic::new(record, config, &route, &BTreeMap::new())))
     }

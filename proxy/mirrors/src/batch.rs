@@ -90,7 +90,8 @@ impl<'a> Batch<'a> {
         }
         self.end.next = record.queue_offset + 1;
         let before = self.end.last.replace(LastRead::of(&record));
-        let (route, mark) = (self.route, Mark::of(&record));
+        let route = self.route;
+        let mark = Mark::of(&record);
         let is_copied = Moved::of(&record, route.source_broker).is_some_and(|moved| {
             moved.mirrors.split(',').any(|id| Some(id) == self.mirror_id)
                 && moves::note(&mut self.end.moved, &moved, record.queue_offset)

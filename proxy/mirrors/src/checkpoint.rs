@@ -133,7 +133,10 @@ impl Checkpoint {
     #[must_use]
     pub fn restarted_at(&self, offset: i64) -> Self {
         let generation = self.generation + 1;
-        let (next, first, source_end, filtered_before) = (offset, offset, offset, offset);
+        let next = offset;
+        let first = offset;
+        let source_end = offset;
+        let filtered_before = offset;
         Self {
             next,
             filtered_before,
@@ -150,7 +153,8 @@ impl Checkpoint {
 
     /// Describes the block for an operator, or returns `None` if there is none.
     pub fn problem(&self, topic: &str, broker: &str, queue: i32) -> Option<String> {
-        let (next, place) = (self.next, format!("queue {broker}/{queue} of topic `{topic}`"));
+        let next = self.next;
+        let place = format!("queue {broker}/{queue} of topic `{topic}`");
         Some(match self.blocked.as_ref()? {
             Block::Gap { until } => format!(
                 "the source deleted the offsets {next} to {} of {place} before they were copied, so the topic is \

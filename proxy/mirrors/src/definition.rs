@@ -223,7 +223,8 @@ impl Definition {
             .collect();
         let mut warnings = Vec::new();
         for other in &others {
-            let (name, site) = (&other.name, &self.to.site);
+            let name = &other.name;
+            let site = &self.to.site;
             if let Some((own, theirs)) =
                 self.local_site().zip(other.local_site()).filter(|(own, theirs)| own != theirs)
             {

@@ -150,7 +150,8 @@ pub fn target_name(
     full: &str,
     is_taken: impl Fn(&str) -> bool,
 ) -> String {
-    let (from, to) = (definition.from.namespace.as_deref(), definition.to.namespace.as_deref());
+    let from = definition.from.namespace.as_deref();
+    let to = definition.to.namespace.as_deref();
     let is_pop = |(group, separator, topic): &(&str, char, &str)| {
         full == namespace::pop_retry_topic(from, group, *separator, topic)
             // Without a namespace, `%RETRY%a_b` can also be the retry topic of the group `a_b`.
@@ -185,8 +186,8 @@ mod tests {
     }
 
     fn definition(groups: &str, from: Option<&str>, to: Option<&str>) -> Definition {
-        let (from, to) =
-            (json!({"site": "a", "namespace": from}), json!({"site": "b", "namespace": to}));
+        let from = json!({"site": "a", "namespace": from});
+        let to = json!({"site": "b", "namespace": to});
         let all =
             json!({"name": "m", "from": from, "to": to, "topics": ["t*"], "groups": [groups]});
         serde_json::from_value(all).unwrap()

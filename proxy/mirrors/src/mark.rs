@@ -132,7 +132,8 @@ pub fn source_ms(record: &Record<'_>, mark: &Mark<'_>) -> Option<i64> {
 
 /// Returns a hash of 48 bits.
 fn seal(from: &[u8], path: &str, origin: &[u8], subject: Subject<'_>) -> u64 {
-    let (born, times) = (subject.born_ms.to_be_bytes(), subject.reconsume_times.to_be_bytes());
+    let born = subject.born_ms.to_be_bytes();
+    let times = subject.reconsume_times.to_be_bytes();
     hash(&[from, path.as_bytes(), origin, subject.topic.as_bytes(), &born, &times]) >> 16
 }
 

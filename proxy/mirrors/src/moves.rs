@@ -26,7 +26,8 @@ pub struct Run {
 /// dead letter does that was redriven and has failed again.
 pub fn note(runs: &mut Vec<Run>, moved: &Moved<'_>, offset: i64) -> bool {
     let Moved { retirement, broker, queue, .. } = *moved;
-    let (next, until) = (moved.offset + 1, offset + 1);
+    let next = moved.offset + 1;
+    let until = offset + 1;
     let is_same =
         |it: &&mut Run| (it.retirement, &*it.broker, it.queue) == (retirement, broker, queue);
     match runs.iter_mut().find(is_same) {
@@ -35,7 +36,8 @@ pub fn note(runs: &mut Vec<Run>, moved: &Moved<'_>, offset: i64) -> bool {
         Some(run) => (run.next, run.until) = (next, until),
         None => {
             runs.drain(..runs.len().saturating_sub(RUNS_MAX - 1));
-            let (broker, first) = (broker.to_owned(), moved.offset);
+            let broker = broker.to_owned();
+            let first = moved.offset;
             runs.push(Run { retirement, broker, queue, first, next, until });
         }
     }

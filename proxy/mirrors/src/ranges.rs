@@ -12,7 +12,8 @@ pub fn push(ranges: &mut Vec<Range<i64>>, offset: i64) {
 
 /// The parts of `ranges` that are not in `removed`, whose ranges are sorted by their start and may overlap.
 pub fn without(ranges: &[Range<i64>], removed: &[Range<i64>]) -> Vec<Range<i64>> {
-    let (mut rest, mut removed) = (Vec::new(), removed.iter().peekable());
+    let mut rest = Vec::new();
+    let mut removed = removed.iter().peekable();
     for &Range { mut start, end } in ranges {
         while start < end {
             while removed.next_if(|it| it.end <= start).is_some() {}

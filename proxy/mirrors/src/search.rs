@@ -93,7 +93,8 @@ impl Search {
 
 /// Takes pairs until they need `reads_max` requests.
 fn take(pairs: &mut impl Iterator<Item = Pair>, sizes: &Sizes<'_>, reads_max: usize) -> Vec<Pair> {
-    let (mut taken, mut reads) = (Vec::new(), 0);
+    let mut taken = Vec::new();
+    let mut reads = 0;
     while reads < reads_max
         && let Some(pair) = pairs.next()
     {
@@ -112,7 +113,8 @@ mod tests {
         let groups: BTreeSet<String> = (0..7).map(|it| format!("g{it}")).collect();
         let topics: Vec<String> = (0..50).map(|it| format!("t{it}")).collect();
         let sizes: Sizes<'_> = topics.iter().map(|it| (it.as_str(), 8)).collect();
-        let (mut search, mut seen) = (Search::default(), BTreeSet::new());
+        let mut search = Search::default();
+        let mut seen = BTreeSet::new();
         while let Some(slice) = search.slice(&groups, &sizes, |_, topic| topic != "t3", 1) {
             assert!(!search.is_complete && slice.pairs.len() * 8 <= SEARCH_READS_MAX);
             assert!(slice.pairs.iter().all(|pair| seen.insert(pair.clone())));
@@ -127,7 +129,8 @@ mod tests {
     fn pairs_take_turns_and_idle_ones_are_read_less_often() {
         let [one, two] = ["a", "b"].map(|group| (group.to_owned(), "t".to_owned()));
         let known = BTreeSet::from([one.clone(), two.clone()]);
-        let (mut search, sizes) = (Search::default(), Sizes::from([("t", KNOWN_READS_MAX)]));
+        let mut search = Search::default();
+        let sizes = Sizes::from([("t", KNOWN_READS_MAX)]);
         for (now_ms, pair) in [(1, &one), (2, &two), (3, &one)] {
             assert_eq!(search.due(&known, &sizes, now_ms), std::slice::from_ref(pair));
             search.record(pair.clone(), true, now_ms);

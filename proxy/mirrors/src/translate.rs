@@ -161,7 +161,8 @@ impl<R: Reader> Translator<R> {
             return Ok(false);
         }
         for start in [scheduled.offset + 1, scheduled.offset - ORIGINAL_DISTANCE] {
-            let (mut next, reads) = (start.max(0), self.pages.reads_left());
+            let mut next = start.max(0);
+            let reads = self.pages.reads_left();
             while next < start + ORIGINAL_DISTANCE
                 && reads - self.pages.reads_left() < ORIGINAL_READS_MAX
             {
@@ -179,7 +180,8 @@ impl<R: Reader> Translator<R> {
 
     /// Moves `offset` to within one page of the end of a run, by doubling and then halving the distance.
     async fn search(&mut self, run: Run, offset: &mut i64) -> Result<(), Interrupt<R::Error>> {
-        let (mut inside, mut outside) = (0, PAGE);
+        let mut inside = 0;
+        let mut outside = PAGE;
         while self.jump(run, outside, 1, offset).await? {
             (inside, outside) = (outside, outside.saturating_mul(2));
         }

@@ -136,7 +136,8 @@ impl<P> Window<P> {
         if until > self.next.max(pull.from) {
             self.waiting.insert((pull.from, until), content);
         }
-        let (mut from, mut rest) = (until.max(pull.from).max(self.next), Vec::new());
+        let mut from = until.max(pull.from).max(self.next);
+        let mut rest = Vec::new();
         while from < pull.until {
             let part = self.range(from, pull.until, bytes_max);
             from = part.until;
@@ -181,7 +182,10 @@ mod tests {
     /// Reads `total` messages of 1 KiB with 32 MiB in flight. Returns the round trips and the transferred messages.
     fn read(total: i64, per_response: i64) -> (u32, i64) {
         let mut window = Window::new(0, total, Sizes::default());
-        let (mut next, mut trips, mut transferred, mut pulls) = (0, 0, 0, Vec::<Pull>::new());
+        let mut next = 0;
+        let mut trips = 0;
+        let mut transferred = 0;
+        let mut pulls = Vec::<Pull>::new();
         while next < total {
             let mut bytes: usize = pulls.iter().map(|it| it.bytes).sum();
             while let Some(pull) = window.next_range(BYTES_MAX).filter(|_| bytes < 32 << 20) {

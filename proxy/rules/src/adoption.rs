@@ -20,7 +20,8 @@ impl Adopter for Bridge {
     fn adopt<'a>(&'a self, key: &'a str, record: Option<Exact>) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.catch_up().await;
-            let (control, replace) = (&self.control, IfExists::Replace);
+            let control = &self.control;
+            let replace = IfExists::Replace;
             match (&key.split('/').collect::<Vec<_>>()[..], record) {
                 (["bus", _], Some(it)) => control.save_bus(read(&it)?, replace).await.map(drop),
                 (["connection", name], Some(it)) => {

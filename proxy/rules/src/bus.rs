@@ -152,7 +152,8 @@ impl Buses {
             }
         };
         let mut outcomes: Vec<Result<Placement, PublishError>> = Vec::with_capacity(events.len());
-        let (mut indexes, mut messages) = (Vec::new(), Vec::with_capacity(events.len()));
+        let mut indexes = Vec::new();
+        let mut messages = Vec::with_capacity(events.len());
         let mut check = SendCheck::new(configuration, false);
         for event in &events {
             let valid = validated.next().unwrap_or(Ok(())).map_err(PublishError::Schema);

@@ -120,7 +120,8 @@ impl Control {
             if count == 0 {
                 return Ok(());
             }
-            let (found, them) = (counted(count, noun), if count == 1 { "it" } else { "them" });
+            let found = counted(count, noun);
+            let them = if count == 1 { "it" } else { "them" };
             Err(Error::conflict(format!("the bus `{name}` has {found}: delete {them} first")))
         };
         refuse(self.configuration.plan().rules(name).len(), "rule")?;

@@ -55,8 +55,8 @@ pub async fn encode_body(
     };
     let (schema, registry) = bridge.configuration.find_current(find).await?.ok_or_else(missing)?;
     let encoded = compiling(move || {
-        let (codec, text) =
-            (registry.codec(&schema)?, std::str::from_utf8(&json).map_err(|it| it.to_string()));
+        let codec = registry.codec(&schema)?;
+        let text = std::str::from_utf8(&json).map_err(|it| it.to_string());
         let body = text.and_then(|it| codec.encode(id, it, message.as_deref()));
         let body =
             Bytes::from(body.map_err(|it| {

@@ -47,7 +47,8 @@ impl Deliveries {
         context: Context,
         retry_bytes_max: u64,
     ) -> Self {
-        let (store, history) = (DeliveryStore::new(buses.clone()), History::default());
+        let store = DeliveryStore::new(buses.clone());
+        let history = History::default();
         let backlog = Backlog::new(retry_bytes_max);
         Self { queues, buses, context: Arc::new(context), backlog, store, history }
     }
@@ -63,7 +64,8 @@ impl Deliveries {
         if state == State::Enabled {
             return queue.submit(self, job);
         }
-        let (deliveries, target) = (self.clone(), target.clone());
+        let deliveries = self.clone();
+        let target = target.clone();
         tokio::spawn(async move {
             let at_ms = clock::now_ms() + INACTIVE_RULE_DELAY_MS;
             let reason = "the rule is paused or disabled";

@@ -60,7 +60,8 @@ impl Workload for Dispatcher {
         queue: Queue,
         stop: Shutdown,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let (buses, deliveries) = (self.buses.clone(), self.deliveries.clone());
+        let buses = self.buses.clone();
+        let deliveries = self.deliveries.clone();
         async move {
             match reader {
                 Reader::Schedules => schedules::run(&buses, &stop).await,

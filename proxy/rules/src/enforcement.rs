@@ -164,7 +164,8 @@ async fn load(configuration: &Configuration) -> Result<(), Failed> {
 /// none, because its only broker is in the same process.
 pub(crate) async fn maintain_marker(configuration: &Configuration, cluster: Option<&Cluster>) {
     let Some(cluster) = cluster else { return };
-    let (backend, mut marked) = (&configuration.backend, BTreeSet::new());
+    let backend = &configuration.backend;
+    let mut marked = BTreeSet::new();
     let create = CreateTopic::plain(ENFORCEMENT_MARKER, 1);
     let delete = DeleteTopic { topic: ENFORCEMENT_MARKER.to_owned() };
     let unlist = DeleteTopicFromNamesrv { topic: delete.topic.clone(), cluster_name: None };

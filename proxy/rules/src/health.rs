@@ -20,7 +20,8 @@ impl Bridge {
     pub fn target_counts(&self) -> Vec<(SeriesKey, [u64; 3])> {
         let mut all = Vec::new();
         for queue in self.deliveries.queues.all() {
-            let (it, counts) = (&queue.target_state().target, &queue.counts);
+            let it = &queue.target_state().target;
+            let counts = &queue.counts;
             let key = SeriesKey::new(SeriesKind::Target, &it.bus, &it.rule, &it.target.name);
             let counts = [&counts.delivered, &counts.failed, &counts.dead];
             all.push((key, counts.map(|count| count.load(Ordering::Relaxed))));
@@ -30,13 +31,17 @@ impl Bridge {
 
     /// The targets whose latest attempts in this proxy have all failed, sorted by name.
     pub fn failing_targets(&self) -> Vec<FailingTarget> {
-        let (mut failing, now_ms) = (Vec::new(), clock::now_ms());
+        let mut failing = Vec::new();
+        let now_ms = clock::now_ms();
         for state in self.deliveries.queues.all().iter().map(|queue| queue.target_state()) {
-            let (it, error) = (&state.target, state.failures.lock().lasting_error(now_ms));
+            let it = &state.target;
+            let error = state.failures.lock().lasting_error(now_ms);
             failing.extend(error.map(|error| {
                 let is_full = self.deliveries.backlog.is_full();
                 let error = if is_full { format!("{error}; {}", backlog::FULL) } else { error };
-                let (bus, rule, target) = (it.bus.clone(), it.rule.clone(), it.target.name.clone());
+                let bus = it.bus.clone();
+                let rule = it.rule.clone();
+                let target = it.target.name.clone();
                 FailingTarget { bus, rule, target, error }
             }));
         }

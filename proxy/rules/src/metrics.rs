@@ -120,7 +120,9 @@ impl Bridge {
         let mut series = page.metric(&DEAD);
         for idle in rules.iter().flat_map(|rule| &rule.targets) {
             if !reported.contains(&idle.path) {
-                let (bus, rule, target) = (&idle.bus, &idle.rule, &idle.target.name);
+                let bus = &idle.bus;
+                let rule = &idle.rule;
+                let target = &idle.target.name;
                 series.add(&[("bus", bus), ("rule", rule), ("target", target)], 0);
             }
         }

@@ -571,7 +571,8 @@ mod tests {
             rule: long.clone(),
             target: format!("{}{end}", &long[1..]),
         };
-        let (one, other) = (reader("1").group(), reader("2").group());
+        let one = reader("1").group();
+        let other = reader("2").group();
         assert_eq!((one.len(), one == other), (protocol::name::GROUP_BYTES_MAX, false));
     }
 

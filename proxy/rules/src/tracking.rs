@@ -85,19 +85,23 @@ impl Bridge {
         if rules.is_empty() {
             return Ok(Vec::new());
         }
-        let (backend, event) = (&self.buses.backend, self.valid_event(bus, record, body));
+        let backend = &self.buses.backend;
+        let event = self.valid_event(bus, record, body);
         let history = match &event {
             Ok(event) => history::of(backend, bus, event).await.map_err(|it| it.to_string())?,
             Err(_) => Vec::new(),
         };
-        let (topic, broker) = (record.topic.to_owned(), broker.to_owned());
-        let (queue, mut traces) = (Queue { topic, broker, id: record.queue_id }, Vec::new());
+        let topic = record.topic.to_owned();
+        let broker = broker.to_owned();
+        let queue = Queue { topic, broker, id: record.queue_id };
+        let mut traces = Vec::new();
         let mut positions = std::collections::BTreeMap::new();
         for compiled in rules {
             let attempts = history.iter().filter(|it| it.rule == compiled.rule.name);
             // A rule that has delivered the event matched it at that time, even if it was changed later.
             let mismatch = mismatch(&compiled, &event).filter(|_| attempts.clone().count() == 0);
-            let (bus, rule) = (bus.to_owned(), compiled.rule.name.clone());
+            let bus = bus.to_owned();
+            let rule = compiled.rule.name.clone();
             let trace = RuleTrace {
                 bus,
                 rule,

@@ -40,7 +40,8 @@ impl Error {
 
     /// Adds the position of a byte of the SQL text.
     pub(crate) fn at(self, sql: &str, offset: usize) -> Self {
-        let (kind, message) = (sqlite::ErrorKind::Sql, String::new());
+        let kind = sqlite::ErrorKind::Sql;
+        let message = String::new();
         let located = sqlite::Error { kind, message, line: None, column: None }.at(sql, offset);
         Self { position: located.line.zip(located.column), ..self }
     }

@@ -73,7 +73,8 @@ impl Term {
 
     fn narrow_range(self, range: &mut RangeInclusive<i64>, values: &[Value]) {
         // Without a value other than NULL, the range is empty.
-        let (mut low, mut high) = (i64::MAX, i64::MIN);
+        let mut low = i64::MAX;
+        let mut high = i64::MIN;
         for value in values {
             // The conversion from a float saturates.
             let (floor, ceiling) = match value {
@@ -111,7 +112,8 @@ impl Plan {
 /// Refuses to compare a time with text, because SQLite considers every number to be less than any text.
 pub(crate) fn check_comparison(column: &Column, value: ValueRef<'_>) -> Result<(), Error> {
     let (Type::Timestamp, ValueRef::Text(text)) = (column.kind, value) else { return Ok(()) };
-    let (name, text) = (column.name, String::from_utf8_lossy(text));
+    let name = column.name;
+    let text = String::from_utf8_lossy(text);
     if text.trim().parse::<f64>().is_ok_and(f64::is_finite) {
         return Ok(());
     }

@@ -46,7 +46,8 @@ pub(crate) fn column_name(field: usize) -> String {
 
 impl Rewrite {
     pub(crate) fn find(sql: &str) -> Self {
-        let (tokens, mut rewrite) = (tokens(sql), Self::default());
+        let tokens = tokens(sql);
+        let mut rewrite = Self::default();
         for (at, window) in tokens.windows(3).enumerate() {
             let [name, arrow, path] = window else { continue };
             if arrow.text != "->>" || path.kind != Kind::String || name.kind == Kind::String {
@@ -81,10 +82,12 @@ impl Rewrite {
 
 /// The text with these sites replaced. They must be in the order of the text.
 pub(crate) fn apply(sql: &str, sites: &[&Site]) -> String {
-    let (mut text, mut copied) = (String::new(), 0);
+    let mut text = String::new();
+    let mut copied = 0;
     for Site { range, column_start, field } in sites {
         // The plus removes the column's affinity, which the result of `->>` does not have.
-        let (before, qualifier) = (&sql[copied..range.start], &sql[range.start..*column_start]);
+        let before = &sql[copied..range.start];
+        let qualifier = &sql[range.start..*column_start];
         text += &format!("{before}(+{qualifier}{})", column_name(*field));
         copied = range.end;
     }
@@ -92,7 +95,8 @@ pub(crate) fn apply(sql: &str, sites: &[&Site]) -> String {
 }
 
 fn json_column(token: &Token<'_>) -> Option<&'static str> {
-    let (name, mut columns) = (token.unquoted(), TABLES.iter().flat_map(|table| table.columns()));
+    let name = token.unquoted();
+    let mut columns = TABLES.iter().flat_map(|table| table.columns());
     Some(columns.find(|it| it.kind == Type::Json && it.name.eq_ignore_ascii_case(&name))?.name)
 }
 

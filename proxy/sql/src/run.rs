@@ -71,7 +71,8 @@ pub fn run(
     let sql = sql.trim_start_matches('\u{feff}');
     let checked = times::rewrite(sql);
     let rewrite = if options.has_pushdown { Rewrite::find(&checked) } else { Rewrite::default() };
-    let (fields, has_pushdown) = (rewrite.fields.clone().into(), options.has_pushdown);
+    let fields = rewrite.fields.clone().into();
+    let has_pushdown = options.has_pushdown;
     let omitted = optional_columns_in(sql);
     let environment = Environment { source, meter: meter.clone(), fields, has_pushdown, omitted };
     let watched = meter.clone();
@@ -192,7 +193,8 @@ impl Database {
         columns: &[ResultColumn],
         output: &mut dyn Output,
     ) -> Result<(), Error> {
-        let (mut rows, mut json) = (statement.raw_query(), String::new());
+        let mut rows = statement.raw_query();
+        let mut json = String::new();
         while let Some(row) = rows.next().map_err(failure)? {
             json.clear();
             for (index, column) in columns.iter().enumerate() {
@@ -307,7 +309,8 @@ fn refusal(error: rusqlite::Error, sql: &str) -> Error {
 
 /// Lists the columns of the tables that the text mentions.
 fn columns_advice(sql: &str) -> String {
-    let (sql, mut advice) = (sql.to_ascii_lowercase(), String::new());
+    let sql = sql.to_ascii_lowercase();
+    let mut advice = String::new();
     for table in TABLES.iter().filter(|table| sql.contains(table.name)) {
         let names: Vec<_> = table.columns().map(|column| column.name).collect();
         advice += &format!("; {}() has the columns {}", table.name, names.join(", "));

@@ -59,7 +59,8 @@ fn time(text: &str) -> Option<jiff::Timestamp> {
 }
 
 pub(crate) fn rewrite(sql: &str) -> String {
-    let (tokens, mut edits) = (tokens(sql), Vec::new());
+    let tokens = tokens(sql);
+    let mut edits = Vec::new();
     let bytes = |it: &Range<usize>| tokens[it.start].start..tokens[it.end - 1].end();
     let mut wrap = |range: Range<usize>, before: String| {
         edits.extend([(range.start, range.start, before), (range.end, range.end, ") ".to_owned())]);

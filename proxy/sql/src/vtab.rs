@@ -105,7 +105,8 @@ unsafe impl VTab for VirtualTable {
             slots.push(Slot::Extracted(column.field, field.path.clone()));
         }
         let schema = CString::new(schema + ", PRIMARY KEY(_row)) WITHOUT ROWID")?;
-        let (base, plans) = (ffi::sqlite3_vtab::default(), Mutex::default());
+        let base = ffi::sqlite3_vtab::default();
+        let plans = Mutex::default();
         Ok((schema.into(), Self { base, table, environment, slots, plans }))
     }
 
@@ -310,7 +311,8 @@ struct CurrentRow {
 unsafe impl VTabCursor for Cursor<'_> {
     fn filter(&mut self, plan: c_int, _: Option<&CStr>, arguments: &Filters<'_>) -> Result<()> {
         (self.scan, self.row) = (None, None);
-        let (table, source) = (self.table, &self.table.environment.source);
+        let table = self.table;
+        let source = &self.table.environment.source;
         let plan = table.plans.lock()[plan as usize].clone();
         let scan = table.scan(&plan, arguments)?;
         if scan.is_empty() {
@@ -343,12 +345,14 @@ unsafe impl VTabCursor for Cursor<'_> {
 
     fn column(&self, context: &mut Context, index: c_int) -> Result<()> {
         let (Some(scan), Some(current)) = (&self.scan, &self.row) else { return Ok(()) };
-        let (row, json) = (&current.row, || self.json(scan, current));
+        let row = &current.row;
+        let json = || self.json(scan, current);
         match &self.table.slots[index as usize] {
             Slot::Name => context.set_result(&scan.name),
             Slot::Identity => {
                 let Row { broker, queue, offset, part, .. } = row;
-                let (name, key) = (&scan.name, current.keys.len());
+                let name = &scan.name;
+                let key = current.keys.len();
                 context.set_result(format!("{name}:{broker}:{queue}:{offset}:{part}:{key}"))
             }
             Slot::Column(column) => match column.field {

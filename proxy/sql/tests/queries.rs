@@ -126,7 +126,9 @@ fn orders() -> Arc<Memory> {
 }
 
 fn run(source: &Arc<Memory>, sql: &str, has_pushdown: bool) -> Result<Collected, Error> {
-    let (_turn, meter, mut output) = (TURN.lock(), Arc::<Meter>::default(), Collected::default());
+    let _turn = TURN.lock();
+    let meter = Arc::<Meter>::default();
+    let mut output = Collected::default();
     *source.meter.lock() = meter.clone();
     source.scans.lock().clear();
     let options = Options { now_ms: NOW_MS, has_pushdown };
@@ -254,7 +256,8 @@ fn random_json(random: &mut StdRng, depth: u32) -> String {
         r#""q\"\\ \n""#, r#""\ud83d\ude00 é""#, "{bad",
     ];
     let kind = if depth == 0 { 0 } else { random.random_range(0..4) };
-    let (count, gap) = (random.random_range(0..5), *["", " ", "\n\t"].choose(random).unwrap());
+    let count = random.random_range(0..5);
+    let gap = *["", " ", "\n\t"].choose(random).unwrap();
     let mut item = |_| match kind {
         1 => random_json(random, depth - 1),
         _ => format!(

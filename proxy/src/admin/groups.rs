@@ -45,7 +45,8 @@ pub(super) async fn accumulation(
     request: DescribeGroupAccumulationRequest,
 ) -> Result<DescribeGroupAccumulationResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
-    let (mut all, mut by_topic) = (GroupAccumulation::default(), BTreeMap::new());
+    let mut all = GroupAccumulation::default();
+    let mut by_topic = BTreeMap::new();
     for topic in topics(&request.topics)? {
         let route = gateway.route(topic).await?;
         let mut sum = GroupAccumulation::default();

@@ -100,7 +100,8 @@ pub(crate) fn export(
         while let Some(received) = proxy.gateway.ending.run_until_cancelled(exports.message()).await
         {
             let Some(export) = received? else { break };
-            let (series, client_id) = (&proxy.client_metrics, client_id.unwrap_or_default());
+            let series = &proxy.client_metrics;
+            let client_id = client_id.unwrap_or_default();
             series.record(to_otlp(export), client_id, clock::instant());
         }
         Ok(())

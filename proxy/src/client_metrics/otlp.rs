@@ -27,7 +27,8 @@ impl MetricsService for MetricsReceiver {
     ) -> Result<Response<ExportMetricsServiceResponse>, Status> {
         let (metadata, _, export) = request.into_parts();
         let client_id = metadata.get("x-mq-client-id").and_then(|id| id.to_str().ok());
-        let (series, client_id) = (&self.0.client_metrics, client_id.unwrap_or_default());
+        let series = &self.0.client_metrics;
+        let client_id = client_id.unwrap_or_default();
         let rejected = series.record(export.resource_metrics, client_id, clock::instant());
         let partial_success = (rejected > 0).then(|| ExportMetricsPartialSuccess {
             rejected_data_points: rejected,

@@ -12,7 +12,8 @@ use super::*;
 fn is_current(page: &str, name: &str, expected: &str) -> bool {
     let path = format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).unwrap_or_default();
-    let (begin, end) = (format!("<!-- {name} -->"), format!("<!-- end of {name} -->"));
+    let begin = format!("<!-- {name} -->");
+    let end = format!("<!-- end of {name} -->");
     let (Some((before, _)), Some((_, after))) = (text.split_once(&begin), text.rsplit_once(&end))
     else {
         return false;

@@ -55,7 +55,8 @@ impl Session for Connected {
 impl Fake {
     pub fn serving(serve: impl Fn(u64, Command<'_>, &mut Outbox) + Send + Sync + 'static) -> Self {
         let server = Server::bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let (address, shutdown) = (server.address, Shutdown::new());
+        let address = server.address;
+        let shutdown = Shutdown::new();
         tokio::spawn(server.serve(Arc::new(Serving(Box::new(serve))), shutdown.clone()));
         Self { address, _ended: shutdown.drop_guard() }
     }

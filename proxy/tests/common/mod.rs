@@ -397,7 +397,8 @@ impl Caller {
     ) -> (Status, Vec<Message>) {
         let request = self.request(request, timeout);
         let mut answers = self.stream::<_, ReceiveMessageResponse>("ReceiveMessage", request).await;
-        let (mut status, mut messages) = (None, Vec::new());
+        let mut status = None;
+        let mut messages = Vec::new();
         while let Some(answer) = answers.message().await.unwrap() {
             match answer.content.unwrap() {
                 receive_message_response::Content::Status(is) => status = Some(is),

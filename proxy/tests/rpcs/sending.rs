@@ -233,7 +233,8 @@ pub(crate) async fn a_mistake_of_a_client_gets_a_client_code(stage: Stage) {
     stage.topic("t", "TRANSACTION", 1).await;
     let half = || to_grpc("t", &("a", &[("TRAN_MSG", "true")]));
     let delayed = to_grpc("t", &("a", &[("TRAN_MSG", "true"), ("TIMER_DELIVER_MS", "1000")]));
-    let (mut separator, mut long) = (half(), half());
+    let mut separator = half();
+    let mut long = half();
     separator.system_properties.as_mut().unwrap().message_id = "a\u{2}DELAY\u{1}3".to_owned();
     long.system_properties.as_mut().unwrap().trace_context = Some("x".repeat(40_000));
     for (message, code) in [
@@ -433,13 +434,15 @@ async fn publish(stage: &Stage, topic: &str, draft: &Draft) -> i32 {
     };
     let query: Vec<_> = own(topic, draft).into_iter().map(parameter).collect();
     let target = format!("/v1/topics/{topic}/publish?{}", query.join("&")).replace('%', "%25");
-    let (address, body) = (stage.proxy.addresses[0], draft.0);
+    let address = stage.proxy.addresses[0];
+    let body = draft.0;
     let request = format!(
         "POST {target} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
     let exchange = move || {
-        let (mut stream, mut response) = (std::net::TcpStream::connect(address)?, String::new());
+        let mut stream = std::net::TcpStream::connect(address)?;
+        let mut response = String::new();
         stream.set_read_timeout(Some(WAIT))?;
         stream.write_all(request.as_bytes())?;
         stream.read_to_string(&mut response).map(|_| response)

@@ -80,7 +80,8 @@ impl<W: Workload> Assignment<W> {
         shutdown: Shutdown,
     ) -> Self {
         let membership = Membership::new(backend.clone(), group, proxy_id, shutdown.clone());
-        let (running, instances) = (BTreeMap::new(), JoinSet::new());
+        let running = BTreeMap::new();
+        let instances = JoinSet::new();
         Self { backend, workload, membership, running, instances, shutdown }
     }
 
@@ -178,7 +179,8 @@ impl<W: Workload> Assignment<W> {
         let work = self.workload.run(instance.0.clone(), instance.1.clone(), stop);
         self.instances.spawn(async move {
             if AssertUnwindSafe(work).catch_unwind().await.is_err() {
-                let (topic, queue) = (&instance.1.topic, instance.1.text());
+                let topic = &instance.1.topic;
+                let queue = instance.1.text();
                 error!(topic, queue, "a background task panicked and will be restarted");
             }
             instance

@@ -217,7 +217,8 @@ mod tests {
     fn each_failure_says_whether_the_commit_may_have_been_stored() {
         use AppendError::{Failed as Refused, Invalid, Unknown};
         use ReplyCode::*;
-        let (with, garbled) = (|code| refused(code, "why"), || Failed::Unreadable("why".into()));
+        let with = |code| refused(code, "why");
+        let garbled = || Failed::Unreadable("why".into());
         let invalid = Invalid { index: 0, reason: "why".into(), refusal: with(MessageIllegal) };
         for (cause, outcome, refusal) in [
             (AppendError::Conflict("why".into()), Outcome::Conflict, None),

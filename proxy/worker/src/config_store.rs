@@ -275,7 +275,8 @@ impl ConfigStore {
         change: &Change,
         compacted: bool,
     ) -> Result<i64, Failed> {
-        let (messages, born_ms) = (&[change.encode(compacted)], clock::now_ms());
+        let messages = &[change.encode(compacted)];
+        let born_ms = clock::now_ms();
         let outgoing = SendRequest { topic, queue_id: 0, sys_flag: 0, born_ms, messages };
         let stored = self.backend.send(broker, outgoing).await?;
         Ok(stored.first().map_or(-1, |stored| stored.queue_offset))
@@ -323,7 +324,8 @@ impl ConfigStore {
         change: &Change,
         newest: Option<(i64, i64)>,
     ) -> Result<(), Failed> {
-        let (topic, key) = (self.names.topic, &change.key);
+        let topic = self.names.topic;
+        let key = &change.key;
         let is_unexplained = || {
             let table = self.table.lock();
             table.newest == newest && table.entries.get(key).map(|it| it.revision) == change.after
@@ -356,7 +358,8 @@ impl ConfigStore {
     /// Creates the topic on the own cluster's first broker by name that is not drained. The topic is compacted if that broker compares
     /// revisions.
     async fn create_topic(&self) -> Result<Arc<Route>, Failed> {
-        let (backend, ConfigNames { topic, marker_topic, .. }) = (&self.backend, self.names);
+        let backend = &self.backend;
+        let ConfigNames { topic, marker_topic, .. } = self.names;
         let holder = self.table.lock().holder.clone();
         let brokers = backend.brokers().await?;
         // Only one broker's copy of the topic is read, so creating a second copy would hide the records of one of the

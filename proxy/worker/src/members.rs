@@ -71,7 +71,8 @@ impl Members {
     }
 
     async fn attend(self: Arc<Self>, broker: String, seat: Arc<Seat>) {
-        let (backend, shutdown) = (self.backend.clone(), self.shutdown.clone());
+        let backend = self.backend.clone();
+        let shutdown = self.shutdown.clone();
         let mut membership = Membership::new(backend, self.group, &self.proxy_id, shutdown);
         while !self.release_if_unused(&broker, &seat) {
             // While the broker does not answer, the last view stays valid. Its tasks cannot commit anyway.

@@ -111,7 +111,8 @@ pub async fn count(backend: &Backend, queue: &Queue, offsets: Range<i64>) -> Res
     if offsets.is_empty() {
         return Ok(0);
     }
-    let (count_from, count_to) = (Some(offsets.start), Some(offsets.end));
+    let count_from = Some(offsets.start);
+    let count_to = Some(offsets.end);
     let header =
         CountMessages { topic: queue.topic.clone(), queue_id: queue.id, count_from, count_to };
     let request = Command::request(RequestCode::GetMaxOffset.to_wire(), &header);

@@ -129,7 +129,8 @@ impl QueueReader {
     /// caller can use this for backpressure.
     pub async fn next_after(&mut self, ready: impl Future<Output = ()>) -> Option<Batch<'_>> {
         let progress = self.progress.clone();
-        let (mut backoff, mut may_pull) = (BACKOFF_MIN, false);
+        let mut backoff = BACKOFF_MIN;
+        let mut may_pull = false;
         let mut pulling = Box::pin(self.pull(Some(ready)));
         loop {
             if self.end_offset < i64::MAX && progress.next_offset() >= self.end_offset {
@@ -161,7 +162,8 @@ impl QueueReader {
                             backoff = BACKOFF_MIN;
                         }
                         Err(failed) => {
-                            let (group, queue) = (&self.options.group, progress.queue.text());
+                            let group = &self.options.group;
+                            let queue = progress.queue.text();
                             debug!(group, queue, %failed, "cannot pull from a queue");
                             self.detector.answered_ms = None;
                             tokio::time::sleep(backoff).await;
@@ -201,8 +203,11 @@ impl QueueReader {
         &self,
         ready: Option<R>,
     ) -> impl Future<Output = Result<(PullResult, i64), Failed>> + use<R> {
-        let (backend, progress) = (self.backend.clone(), self.progress.clone());
-        let (detector, polling, next) = (self.detector, self.polling(), progress.next_offset());
+        let backend = self.backend.clone();
+        let progress = self.progress.clone();
+        let detector = self.detector;
+        let polling = self.polling();
+        let next = progress.next_offset();
         let Queue { topic, id, .. } = &progress.queue;
         let request = PullMessage::everything(&self.options.group, topic, *id, next, PULL_BATCH);
         let request = request.with_replaced();
@@ -210,7 +215,8 @@ impl QueueReader {
             if let Some(ready) = ready {
                 ready.await;
             }
-            let (queue, asked_ms) = (&progress.queue, clock::now_ms());
+            let queue = &progress.queue;
+            let asked_ms = clock::now_ms();
             let pulled = match detector.check(&backend, queue, next).await? {
                 Some(next_offset) => PullResult::Moved { next_offset },
                 None => topics::pull(&backend, &queue.broker, request, polling).await?,
@@ -232,7 +238,8 @@ impl QueueReader {
             PullResult::Nothing { next_offset } | PullResult::Moved { next_offset }
                 if *next_offset > self.progress.next_offset() =>
             {
-                let (group, queue) = (self.options.probe_group, &self.progress.queue);
+                let group = self.options.probe_group;
+                let queue = &self.progress.queue;
                 self.detector =
                     TruncationDetector::at(&self.backend, group, queue, *next_offset).await;
                 return;
@@ -256,7 +263,8 @@ impl QueueReader {
                 // The offset moves back if the topic was created again, or if a new master has fewer records.
                 let skipped = next_offset - self.progress.seek(next_offset);
                 if skipped >= 0 {
-                    let (group, queue) = (&self.options.group, self.progress.queue.text());
+                    let group = &self.options.group;
+                    let queue = self.progress.queue.text();
                     warn!(group, queue, skipped, "messages were deleted before they were read");
                 }
             }
@@ -269,7 +277,9 @@ impl QueueReader {
         if offset == self.committed {
             return;
         }
-        let (backend, group, queue) = (&self.backend, &self.options.group, &self.progress.queue);
+        let backend = &self.backend;
+        let group = &self.options.group;
+        let queue = &self.progress.queue;
         let committing = async {
             let offset = self.detector.check(backend, queue, offset).await?.unwrap_or(offset);
             offsets::commit(backend, group, queue, offset).await.map(|()| offset)

@@ -101,7 +101,9 @@ impl<S: Clone + PartialEq> Supervisor<S> {
 
     /// Waits until the proxies change, a task must start again, or `event` happens.
     pub async fn wait(&mut self, event: impl Future) {
-        let (mut event, mut is_needed, mut has_panicked) = (std::pin::pin!(event), false, false);
+        let mut event = std::pin::pin!(event);
+        let mut is_needed = false;
+        let mut has_panicked = false;
         while !is_needed {
             let members = OptionFuture::from(self.members_changed.as_mut().map(|it| it.changed()));
             let mut next = tokio::select! {
@@ -166,7 +168,8 @@ mod tests {
         ] {
             let (sender, mut receiver) = unbounded_channel();
             let run = |revision: &u32, token: Shutdown| -> BoxFuture<'static, ()> {
-                let (sender, revision) = (sender.clone(), *revision);
+                let sender = sender.clone();
+                let revision = *revision;
                 sender.send(("start", revision)).unwrap();
                 Box::pin(async move {
                     token.cancelled().await;

@@ -15,7 +15,8 @@ pub fn unpack(records: Bytes, from: i64) -> Result<Bytes, String> {
     if topics::decode(&records).all(|record| record.sys_flag & sys_flag::INNER_BATCH == 0) {
         return Ok(records);
     }
-    let (mut rest, mut unpacked) = (&records[..], Vec::with_capacity(records.len()));
+    let mut rest = &records[..];
+    let mut unpacked = Vec::with_capacity(records.len());
     let whole_batch = sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP;
     while !rest.is_empty() {
         let (record, bytes) = Record::decode(rest).map_err(|error| error.to_string())?;
@@ -78,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_batch_becomes_its_messages_from_the_requested_offset_on() {
-        let (mut body, mut stored) = (Vec::new(), Vec::new());
+        let mut body = Vec::new();
+        let mut stored = Vec::new();
         for text in [b"a", b"b", b"c"] {
             BatchEntry { flag: 0, body: text, properties: b"" }.encode_into(&mut body).unwrap();
         }

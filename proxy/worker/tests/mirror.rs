@@ -32,7 +32,8 @@ const CONFIG: ConfigNames = ConfigNames {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_loses_nothing_when_a_worker_is_killed() {
     let (source, target) = tokio::join!(TestCluster::start(), TestCluster::start());
-    let (survivor, victim) = (Worker::start(&source, &target), Worker::start(&source, &target));
+    let survivor = Worker::start(&source, &target);
+    let victim = Worker::start(&source, &target);
     let config = ConfigStore::new(source.backend.clone(), CONFIG);
     config.put(MIRROR, Some(json!(TOPIC).into()), None).await.unwrap();
     let second = config.put(MIRROR, Some(json!("other").into()), None).await;
@@ -40,8 +41,8 @@ async fn a_mirror_loses_nothing_when_a_worker_is_killed() {
 
     let mut sent = source.send(0..200).await;
     wait_until("each worker has two queues", async || {
-        let (one, other) =
-            (survivor.state.lock().queues.clone(), victim.state.lock().queues.clone());
+        let one = survivor.state.lock().queues.clone();
+        let other = victim.state.lock().queues.clone();
         (one.len(), other.len()) == (2, 2) && one.is_disjoint(&other)
     })
     .await;
@@ -120,8 +121,9 @@ impl Workload for Mirrors {
         queue: Queue,
         stop: Shutdown,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let (source, target, state) =
-            (self.source.clone(), self.target.clone(), self.state.clone());
+        let source = self.source.clone();
+        let target = self.target.clone();
+        let state = self.state.clone();
         async move {
             let options = ReaderOptions { group, probe_group: WORKERS.name, until_ms: None };
             let opening = QueueReader::open(source, queue.clone(), options, || None, stop);
@@ -138,7 +140,8 @@ impl Workload for Mirrors {
 async fn copy(reader: &mut QueueReader, target: &Backend, state: &Mutex<State>) {
     let progress = reader.progress().clone();
     while let Some(batch) = reader.next().await {
-        let (mut held, mut messages) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut messages = Vec::new();
         batch.for_each(|record, records| {
             progress.hold(record.queue_offset, 1, record.body.len());
             let mut state = state.lock();
@@ -167,9 +170,11 @@ impl Worker {
             .enable_all()
             .build()
             .unwrap();
-        let (source, target) = (connect(&source.nameserver), connect(&target.nameserver));
+        let source = connect(&source.nameserver);
+        let target = connect(&target.nameserver);
         let config = Arc::new(ConfigStore::new(source.clone(), CONFIG));
-        let (config_changed, state) = (Arc::<Notify>::default(), Arc::<Mutex<State>>::default());
+        let config_changed = Arc::<Notify>::default();
+        let state = Arc::<Mutex<State>>::default();
         let mirrors = Mirrors {
             source: source.clone(),
             target,
@@ -208,7 +213,8 @@ struct TestCluster {
 
 impl TestCluster {
     async fn start() -> Self {
-        let (folder, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+        let folder = tempfile::tempdir().unwrap();
+        let shutdown = Shutdown::new();
         let config = nameserver::config::Config::new(&folder.path().join("nameserver"));
         let starting = nameserver::start(config, ([127, 0, 0, 1], 0).into(), shutdown.clone());
         let nameserver = starting.await.unwrap().address.to_string();

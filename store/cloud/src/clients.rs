@@ -129,7 +129,8 @@ fn check_role(kind: Kind, environment: Environment<'_>) -> Result<(), OpenError>
     if has("AWS_ACCESS_KEY_ID") || has("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
         return Ok(());
     }
-    let (web, pod) = ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI");
+    let web = "AWS_WEB_IDENTITY_TOKEN_FILE";
+    let pod = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
     if has(web) {
         return has("AWS_ROLE_ARN").then_some(()).ok_or(OpenError::Key(web, "needs AWS_ROLE_ARN"));
     }
@@ -178,7 +179,8 @@ mod tests {
 
     // These tests inspect builders. No client is built, so no request can be sent.
     fn by_role(kind: Kind) -> Location {
-        let (endpoint, access_key) = ("https://ours.store.invalid".into(), "instance".into());
+        let endpoint = "https://ours.store.invalid".into();
+        let access_key = "instance".into();
         Location { kind, endpoint, access_key, bucket: "logs".into(), ..Location::default() }
     }
 

@@ -158,8 +158,10 @@ fn remote_error(error: &object_store::Error) -> RemoteError {
 
 impl Remote for Cloud {
     fn create(&self, name: &str, bytes: &[u8]) -> Result<(), RemoteError> {
-        let (store, path) = (self.0.writes.clone(), self.0.path(name));
-        let (bytes, mode) = (Bytes::copy_from_slice(bytes), self.0.put_mode());
+        let store = self.0.writes.clone();
+        let path = self.0.path(name);
+        let bytes = Bytes::copy_from_slice(bytes);
+        let mode = self.0.put_mode();
         let put = async move { store.put_opts(&path, bytes.into(), mode.into()).await };
         self.0.ask(WRITE_LIMIT, put).map(drop)
     }
@@ -173,7 +175,8 @@ impl Remote for Cloud {
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, RemoteError> {
-        let (store, path) = (self.0.reads.clone(), self.0.path(name));
+        let store = self.0.reads.clone();
+        let path = self.0.path(name);
         let length = range.as_ref().map(|range| range.end - range.start);
         let options = GetOptions { range: range.map(GetRange::Bounded), ..GetOptions::default() };
         let get = async move { store.get_opts(&path, options).await?.bytes().await };
@@ -185,7 +188,8 @@ impl Remote for Cloud {
     }
 
     fn list(&self, folder: &str) -> Result<Vec<ObjectInfo>, RemoteError> {
-        let (store, path) = (self.0.reads.clone(), self.0.path(folder));
+        let store = self.0.reads.clone();
+        let path = self.0.path(folder);
         let list = async move { store.list(Some(&path)).try_collect::<Vec<_>>().await };
         let found = self.0.ask(WRITE_LIMIT, list)?;
         let listed = found.into_iter().filter_map(|object| {
@@ -200,7 +204,8 @@ impl Remote for Cloud {
     }
 
     fn delete(&self, name: &str) -> Result<(), RemoteError> {
-        let (store, path) = (self.0.reads.clone(), self.0.path(name));
+        let store = self.0.reads.clone();
+        let path = self.0.path(name);
         match self.0.ask(READ_LIMIT, async move { store.delete(&path).await }) {
             Err(RemoteError::Missing) => Ok(()),
             other => other,

@@ -60,7 +60,8 @@ impl Upload for Parts {
                 self.first = Some(part);
                 return Ok(());
             };
-            let (store, path) = (self.cloud.writes.clone(), self.path.clone());
+            let store = self.cloud.writes.clone();
+            let path = self.path.clone();
             let attributes = self.cloud.attributes.clone();
             let options = PutMultipartOptions { attributes, ..PutMultipartOptions::default() };
             let begun =
@@ -87,9 +88,11 @@ impl Upload for Parts {
             });
             return stored(&done);
         }
-        let (store, path) = (self.cloud.writes.clone(), self.path.clone());
+        let store = self.cloud.writes.clone();
+        let path = self.path.clone();
         let bytes = self.first.take().unwrap_or_default();
-        let (mode, attributes) = (self.cloud.put_mode(), self.cloud.attributes.clone());
+        let mode = self.cloud.put_mode();
+        let attributes = self.cloud.attributes.clone();
         let options = PutOptions { mode, attributes, ..PutOptions::default() };
         stored(&self.cloud.begin(async move { store.put_opts(&path, bytes.into(), options).await }))
     }

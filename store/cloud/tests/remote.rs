@@ -61,8 +61,10 @@ fn server(kind: Kind) -> Server {
         _ => panic!("no server is known for {kind:?}"),
     };
     let program = std::env::var_os(variable).map_or_else(|| program.into(), PathBuf::from);
-    let (folder, port_text) = (dir.path().display().to_string(), port.to_string());
-    let (address, [access, secret]) = (format!("127.0.0.1:{port}"), CREDENTIALS);
+    let folder = dir.path().display().to_string();
+    let port_text = port.to_string();
+    let address = format!("127.0.0.1:{port}");
+    let [access, secret] = CREDENTIALS;
     let args = match kind {
         Kind::S3 => {
             vec!["--port", &address, "--access", access, "--secret", secret, "posix", &folder]
@@ -140,7 +142,8 @@ fn check(remote: &Arc<dyn Remote>) {
         let name = format!("epochs/{round}");
         let winners = std::thread::scope(|scope| {
             let create = |writer: u8| {
-                let (remote, name) = (remote.clone(), &name);
+                let remote = remote.clone();
+                let name = &name;
                 scope.spawn(move || (writer, remote.create(name, &[writer; 1000])))
             };
             let writers: Vec<_> = (0..8).map(create).collect();

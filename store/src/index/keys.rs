@@ -325,14 +325,16 @@ impl Run {
         // same hash.
         let items = u64::from(self.info.items);
         let guess = ((u128::from(last.0) * u128::from(items)) >> 32) as u64;
-        let (from, to) = (guess.saturating_sub(WINDOW / 2), (guess + WINDOW / 2).min(items));
+        let from = guess.saturating_sub(WINDOW / 2);
+        let to = (guess + WINDOW / 2).min(items);
         let window = self.read(from, to)?;
         let starts_before = from == 0 || window.first().is_some_and(not_behind);
         let ends_behind = to == items || window.last().is_some_and(|item| !not_behind(item));
         if starts_before && ends_behind {
             return Ok(from + window.partition_point(not_behind) as u64);
         }
-        let (mut low, mut high) = (0, items);
+        let mut low = 0;
+        let mut high = items;
         while low < high {
             let middle = low + (high - low) / 2;
             if self.read(middle, middle + 1)?.iter().all(not_behind) {

@@ -36,14 +36,16 @@ fn indexed_word(key: &[u8]) -> &[u8] {
 
 impl Core {
     fn query(&self, query: &KeyQuery<'_>, before: u64) -> io::Result<KeyPage> {
-        let (prefix, key) = (key_prefix(query.topic), query.key.as_bytes());
+        let prefix = key_prefix(query.topic);
+        let key = query.key.as_bytes();
         let hash = match query.kind {
             KeyKind::Tags => tag_key(prefix, key),
             KeyKind::Any => prefix.with(indexed_word(key)),
             KeyKind::Unique => prefix.with(key),
         };
         let hash = mix(hash.for_index());
-        let (from, to) = (seconds(query.begin_ms), seconds(query.end_ms));
+        let from = seconds(query.begin_ms);
+        let to = seconds(query.end_ms);
         let candidates = query.candidates_max();
         let mut found = Vec::new();
         let positions = self.keys.find(hash, (from, to), before, candidates)?;

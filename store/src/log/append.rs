@@ -199,7 +199,8 @@ impl Core {
     /// one unit and would flush the whole unit each time.
     fn write_blocks(&self, log: &mut Log, batch: &mut Batch) -> io::Result<()> {
         let Log { segment, position, zeroed, .. } = log;
-        let (start, bytes) = (*position - segment.base, batch.bytes.len());
+        let start = *position - segment.base;
+        let bytes = batch.bytes.len();
         if !self.durable.is_sync() || bytes >= LARGE_GROUP_BYTES {
             return segment.file.write_all_at(&batch.bytes, start);
         }
@@ -419,7 +420,8 @@ impl Core {
             }
             entered += usize::from(offsets);
             let end = unit.position + u64::from(unit.size);
-            let (generation, max) = (state.generation, offset + i64::from(offsets));
+            let generation = state.generation;
+            let max = offset + i64::from(offsets);
             if batch.has_groups {
                 PendingOffset { end, queue: queue_ref, generation, max }.add_to(&mut together);
             } else {

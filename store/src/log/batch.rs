@@ -135,7 +135,8 @@ impl Batch {
         let end = self.bytes.len();
         let mut lights = first.checked_sub(1).map_or(0, |before| self.items[before].lights_end);
         for item in &mut self.items[first..] {
-            let (at, size) = (item.at as usize, item.size as usize);
+            let at = item.at as usize;
+            let size = item.size as usize;
             Mark::write(&mut self.bytes[at..at + size], end - at - size);
             item.marks_again = item.inner_base_at > 0 || item.lights_end > lights;
             lights = item.lights_end;

@@ -177,7 +177,8 @@ mod tests {
     #[test]
     fn two_logs_are_the_same_up_to_the_end_of_their_newest_common_epoch() {
         let check = |ours: &[(i32, u64)], end, theirs: &[(i32, u64)], their_end, expected| {
-            let (ours, theirs) = (epochs(ours), epochs(theirs));
+            let ours = epochs(ours);
+            let theirs = epochs(theirs);
             assert_eq!(ours.common(end, &theirs, their_end), expected, "{ours:?} {theirs:?}");
             assert_eq!(theirs.common(their_end, &ours, end), expected, "{theirs:?} {ours:?}");
         };

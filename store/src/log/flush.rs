@@ -150,7 +150,8 @@ fn is_full(error: &std::io::Error) -> bool {
 
 /// Rewrites a range of the log from the page cache. Fails if one of its messages is no longer intact there.
 fn write_again(segment: &Segment, from: u64, to: u64) -> std::io::Result<()> {
-    let (mut position, end) = (from.max(segment.base), to.min(segment.end()));
+    let mut position = from.max(segment.base);
+    let end = to.min(segment.end());
     while position < end {
         let mut head = [0; BLANK_BYTES];
         segment.read(position, &mut head)?;

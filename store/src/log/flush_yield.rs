@@ -52,7 +52,8 @@ mod tests {
     /// Simulates 1,000 flushes of 200 µs with `appends` appends each, and counts the yields. Each yield takes `took_ns` and
     /// lets `gained` more appends arrive.
     fn times(appends: u64, (took_ns, gained): (u64, u64)) -> usize {
-        let (mut flush_yield, mut times) = (FlushYield::default(), 0);
+        let mut flush_yield = FlushYield::default();
+        let mut times = 0;
         let count = Cell::new(Count { appends: 0, ticks_ns: 0 });
         let pass = |ns, more| {
             count.update(|it| Count { appends: it.appends + more, ticks_ns: it.ticks_ns + ns });

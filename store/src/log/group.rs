@@ -80,7 +80,9 @@ impl Collector {
             }
             records = self.take();
         }
-        let (mut length, mut whole, mut end) = (0, 0, 0);
+        let mut length = 0;
+        let mut whole = 0;
+        let mut end = 0;
         while let Ok(size) = record::peek(&records[length..]) {
             let rest = rest_of(&records[length..length + size]);
             length += size;

@@ -75,7 +75,8 @@ pub struct Damaged {
 
 /// Finds the damaged records in a log range that starts at `base`. Stops at the first whose end is unknown.
 pub fn damaged_in(log: &[u8], base: u64) -> Vec<Damaged> {
-    let (mut damaged, mut from) = (Vec::new(), 0);
+    let mut damaged = Vec::new();
+    let mut from = 0;
     while log.len() - from >= BLANK_BYTES {
         let position = base + from as u64;
         match Record::decode(&log[from..]) {

@@ -207,7 +207,8 @@ impl Store {
     /// The end offsets of queues whose messages have all expired. A replica cannot derive these from the log.
     pub fn queue_ends(&self) -> Vec<QueueEnd> {
         let ended = self.core.queues.all().filter_map(|(_, queue)| {
-            let (state, next) = (queue.state.lock(), queue.next.load(Ordering::Relaxed));
+            let state = queue.state.lock();
+            let next = queue.next.load(Ordering::Relaxed);
             (next > 0 && state.min >= next).then(|| QueueEnd {
                 topic: self.core.queues.topic(queue).name.clone(),
                 queue_id: queue.queue_id,
@@ -428,7 +429,8 @@ fn with_group(record: &[u8]) -> usize {
 /// The size of the leading whole records and groups that fit into `bytes_max`, but at least of one. 0 at the
 /// end-of-file marker.
 fn whole_records(bytes: &[u8], mut bytes_max: usize) -> Result<usize, RecordError> {
-    let (mut length, mut whole) = (0, 0);
+    let mut length = 0;
+    let mut whole = 0;
     while length < bytes.len() {
         match record::peek(&bytes[length..]) {
             Ok(size) if length == 0 || length + size <= bytes_max => {

@@ -69,7 +69,8 @@ impl Segment {
 
     /// Creates a log file without blocks, and does not wait for the disk. The first [`Segment::sync`] makes it durable.
     pub(crate) fn create_sparse(dir: &Path, base: u64, bytes: u64) -> io::Result<Segment> {
-        let (path, unsynced_dir) = (dir.join(file_name(base)), Mutex::new(Some(File::open(dir)?)));
+        let path = dir.join(file_name(base));
+        let unsynced_dir = Mutex::new(Some(File::open(dir)?));
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
         if let Err(error) = file.set_len(bytes) {
@@ -144,7 +145,8 @@ impl Segment {
 
     fn new(base: u64, bytes: u64, path: PathBuf, file: File) -> Segment {
         let first_time = AtomicI64::new(UNKNOWN);
-        let (map, is_map_used) = (Mutex::new(None), AtomicBool::new(false));
+        let map = Mutex::new(None);
+        let is_map_used = AtomicBool::new(false);
         let unsynced_dir = Mutex::new(None);
         let allocated = AtomicU64::new(bytes);
         Segment { base, bytes, path, file, allocated, map, is_map_used, first_time, unsynced_dir }
@@ -174,8 +176,8 @@ impl Segment {
 
     /// Maps the whole file for a sequential scan by a thread that may block. Fails if a page was unreadable.
     pub(crate) fn with_whole<T>(&self, read: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
-        let (map, failures) =
-            (mapped::map(&self.file, memmap2::Advice::Normal)?, mapped::failures());
+        let map = mapped::map(&self.file, memmap2::Advice::Normal)?;
+        let failures = mapped::failures();
         let outcome = read(&map)?;
         if mapped::failures() != failures {
             return Err(io::Error::other(format!(

@@ -55,7 +55,8 @@ impl Store {
 
     /// Counts the offsets from the queue's minimum to its end that lie in gaps.
     pub fn gap_offsets(&self, queue: QueueRef) -> i64 {
-        let (min, max) = (self.min_offset(queue), self.max_offset(queue));
+        let min = self.min_offset(queue);
+        let max = self.max_offset(queue);
         // The difference leaves out the messages that arrive meanwhile.
         let [all, new] = self.backlog(queue, [min, max]);
         (max - min - (all.messages - new.messages)).max(0)
@@ -71,7 +72,8 @@ impl State {
         let pieces = extents.chain([(self.tail_base, max)]);
         let mut backlog = Backlog { first: max, messages: 0 };
         for (first, end) in pieces {
-            let (first, end) = (first.max(offset), end.min(max));
+            let first = first.max(offset);
+            let end = end.min(max);
             if first < end {
                 backlog.first = backlog.first.min(first);
                 backlog.messages += end - first;

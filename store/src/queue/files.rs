@@ -197,7 +197,9 @@ impl Files {
 
     /// The numbers and the total size of the closed queue files that have no used entries.
     pub(crate) fn unused(&self) -> (Vec<u32>, u64) {
-        let (current, mut numbers, mut bytes) = (self.writer.lock().current, Vec::new(), 0);
+        let current = self.writer.lock().current;
+        let mut numbers = Vec::new();
+        let mut bytes = 0;
         for (number, file) in self.open.read().iter() {
             if *number < current && file.live_units.load(Ordering::Relaxed) == 0 {
                 numbers.push(*number);

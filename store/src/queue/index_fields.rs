@@ -43,9 +43,13 @@ impl Core {
         stored_properties: &'p [u8],
         keys: &mut Vec<u32>,
     ) -> IndexFields<'p> {
-        let (mut tags, mut key_words, mut unique_key, mut delay_level, mut inner) =
-            (None, None, None, None, None);
-        let (mut light_names, mut light_offsets) = (None, None);
+        let mut tags = None;
+        let mut key_words = None;
+        let mut unique_key = None;
+        let mut delay_level = None;
+        let mut inner = None;
+        let mut light_names = None;
+        let mut light_offsets = None;
         for (key, value) in properties::pairs(stored_properties) {
             match key {
                 _ if key == name::TAGS.as_bytes() => tags = Some(value),

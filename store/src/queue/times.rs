@@ -51,7 +51,8 @@ impl Store {
     pub fn latest_store_time(&self, queue_ref: QueueRef) -> io::Result<Option<i64>> {
         let queue = self.core.queues.queue(queue_ref);
         let end = {
-            let (state, max) = (queue.state.lock(), queue.max.load(Ordering::Acquire));
+            let state = queue.state.lock();
+            let max = queue.max.load(Ordering::Acquire);
             // The last offsets of the queue may have no messages, so look for the last entry that has one.
             let last = state.extents.last().filter(|_| max <= state.tail_base);
             last.map_or(max, |extent| extent.end().min(max))
@@ -125,7 +126,8 @@ impl Core {
         let max = queue.max.load(Ordering::Acquire);
         let now_ms = self.config.clock.now_ms().saturating_add(STORE_TIME_LEAD_MAX_MS);
         // Binary search for the first message at or after the time (`Lower`), or strictly after it (`Upper`).
-        let (mut low, mut high) = (min, max);
+        let mut low = min;
+        let mut high = max;
         while low < high {
             let middle = low + (high - low) / 2;
             let Some((offset, unit)) = self.unit_from(queue, middle)? else {
@@ -172,7 +174,8 @@ impl Core {
             Ok(time.filter(|_| at < high).map(|time| (at, time)))
         };
         let mut found = sane(high - 1)?;
-        let (mut low, mut high) = (offset + 1, high - 1);
+        let mut low = offset + 1;
+        let mut high = high - 1;
         while found.is_some() && low < high {
             let middle = low + (high - low) / 2;
             match sane(middle)? {

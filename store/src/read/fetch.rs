@@ -66,7 +66,8 @@ impl Core {
         access: Access,
         slices: &mut Slices,
     ) -> Result<(), ReadError> {
-        let (hot_from, appended) = (self.mapped_from(runs)?, self.durable.appended());
+        let hot_from = self.mapped_from(runs)?;
+        let appended = self.durable.appended();
         let is_hot = |run: &Run| run.position >= hot_from;
         let has_mappings = hot_from != u64::MAX;
         // After an unreadable page, mappings contain zeros. The caller's retry uses system calls.
@@ -138,7 +139,8 @@ fn span(runs: &[Run]) -> Range<u64> {
 }
 
 fn is_dense(runs: &[Run]) -> bool {
-    let (span, wanted) = (span(runs), runs.iter().map(|run| run.bytes as u64).sum::<u64>());
+    let span = span(runs);
+    let wanted = runs.iter().map(|run| run.bytes as u64).sum::<u64>();
     (span.end - span.start).saturating_sub(wanted) <= DENSE_GAP_BYTES_MAX * runs.len() as u64
 }
 
@@ -175,7 +177,8 @@ fn push_gathered(gathered: &mut Vec<u8>, slices: &mut Slices) {
 /// once, so that the disk reads them in parallel.
 fn from_file(segment: &Segment, runs: &[Run], access: Access) -> Result<Bytes, ReadError> {
     let mut buffer = vec![0; runs.iter().map(|run| run.bytes).sum()];
-    let (mut rest, mut is_requested) = (buffer.as_mut_slice(), false);
+    let mut rest = buffer.as_mut_slice();
+    let mut is_requested = false;
     for (index, run) in runs.iter().enumerate() {
         let part;
         (part, rest) = rest.split_at_mut(run.bytes);
@@ -203,7 +206,8 @@ fn request_from_disk(segment: &Segment, runs: &[Run]) {
 
 /// Verifies that the slices contain the records that the queue points to.
 fn check_runs(runs: &[Run], slices: &[Bytes]) -> Result<(), ReadError> {
-    let (mut slices, mut rest) = (slices.iter(), &[][..]);
+    let mut slices = slices.iter();
+    let mut rest = &[][..];
     for run in runs {
         if rest.is_empty() {
             rest = slices.next().map(AsRef::as_ref).unwrap_or_default();

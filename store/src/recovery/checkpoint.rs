@@ -154,7 +154,8 @@ impl Core {
             state.file_id = *next_id;
             *next_id += 1;
             let topic = &self.queues.topic(queue).name;
-            let (id, base) = (state.file_id, state.first());
+            let id = state.file_id;
+            let base = state.first();
             frame.add(&StateEntry::Queue { id, queue_id: queue.queue_id, base, topic });
             state.saved_min = base;
         } else if state.reset_at.is_some() {
@@ -177,7 +178,8 @@ impl Core {
         frame: &mut Frame,
     ) -> io::Result<Change> {
         let count = covered_units(&state.tail, covered);
-        let (id, base) = (state.file_id, state.tail_base);
+        let id = state.file_id;
+        let base = state.tail_base;
         let end = base + count as i64;
         let saved = end.max(state.saved);
         let marker = marker_in(&state.tail, count);
@@ -278,7 +280,8 @@ impl Core {
             for extent in &state.extents {
                 snapshot.add(&StateEntry::Extent { id, extent: *extent })?;
             }
-            let (base, count) = (state.tail_base, covered_units(&state.tail, covered));
+            let base = state.tail_base;
+            let count = covered_units(&state.tail, covered);
             // If the queue's offsets have a gap after the entries in files, record the gap even if no entry follows yet.
             if state.extents.last().is_some_and(|last| last.end() < base) {
                 snapshot.add(&StateEntry::Units { id, base, units: &[] })?;
@@ -427,7 +430,8 @@ mod tests {
             |store: &Store| store.core.keys.buffer.lock().iter().copied().collect::<Vec<_>>();
         let store = Store::open(config(dir.path(), 16 << 20)).unwrap();
         let tagged = NewMessage { properties: &[b"KEYS\x01a b c\x02"], ..message() };
-        let (queue, mut batch) = (store.queue("t", 0).unwrap(), Batch::new());
+        let queue = store.queue("t", 0).unwrap();
+        let mut batch = Batch::new();
         (0..5000).for_each(|_| store.push(&mut batch, queue, &tagged).unwrap());
         // One snapshot, then two frames of changes.
         store.core.state.lock().give_up();

@@ -34,7 +34,8 @@ pub(super) fn check(
     let left = usize::try_from(segment.end() - start).unwrap_or(usize::MAX);
     buffer.resize(bytes.min(left), 0);
     segment.read(start, buffer)?;
-    let (mut at, mut found) = (0, Found::Whole);
+    let mut at = 0;
+    let mut found = Found::Whole;
     while at < bytes {
         let position = start + at as u64;
         let (record, size) = match Record::decode(&buffer[at..]) {

@@ -164,7 +164,8 @@ impl Frame {
 /// Writes all parts to the state file as one checksummed block, and returns the file offset after the block.
 fn write_frame(file: &File, at: u64, parts: impl IntoIterator<Item = Frame>) -> io::Result<u64> {
     let start = at + FRAME_HEAD as u64;
-    let (mut end, mut crc) = (start, crc32fast::Hasher::new());
+    let mut end = start;
+    let mut crc = crc32fast::Hasher::new();
     for part in parts {
         file.write_all_at(&part.bytes, end)?;
         crc.update(&part.bytes);
@@ -182,15 +183,17 @@ fn decode_entries(mut bytes: &[u8], mut each: impl FnMut(StateEntry<'_>)) -> Opt
         let mut rest = rest;
         let entry = match kind {
             1 => {
-                let (id, queue_id, base) =
-                    (u32_of(&mut rest)?, u32_of(&mut rest)?, i64_of(&mut rest)?);
+                let id = u32_of(&mut rest)?;
+                let queue_id = u32_of(&mut rest)?;
+                let base = i64_of(&mut rest)?;
                 let length = u16::from_be_bytes(*take(&mut rest, 2)?.first_chunk()?);
                 let topic = std::str::from_utf8(take(&mut rest, usize::from(length))?).ok()?;
                 StateEntry::Queue { id, queue_id: queue_id.cast_signed(), base, topic }
             }
             2 => {
-                let (id, base, count) =
-                    (u32_of(&mut rest)?, i64_of(&mut rest)?, u32_of(&mut rest)?);
+                let id = u32_of(&mut rest)?;
+                let base = i64_of(&mut rest)?;
+                let count = u32_of(&mut rest)?;
                 let units = take(&mut rest, (count as usize).checked_mul(UNIT)?)?;
                 StateEntry::Units { id, base, units }
             }

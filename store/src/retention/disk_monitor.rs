@@ -32,8 +32,9 @@ struct Measurement {
 
 impl DiskMonitor {
     pub(crate) fn new(config: &Config) -> DiskMonitor {
-        let (disk, log, root) =
-            (config.disk.clone(), config.commit_log.clone(), config.root.clone());
+        let disk = config.disk.clone();
+        let log = config.commit_log.clone();
+        let root = config.root.clone();
         DiskMonitor { disk, log, root, full: AtomicBool::new(false), last: Mutex::default() }
     }
 

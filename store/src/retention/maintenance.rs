@@ -120,7 +120,8 @@ impl Cleaner {
     }
 
     fn clean(&mut self, core: &Core, now_ms: i64) -> io::Result<CleanupResult> {
-        let (held, end) = (core.holds.first(), core.durable.appended());
+        let held = core.holds.first();
+        let end = core.durable.appended();
         let confirmed = core.visible_end();
         if now_ms.abs_diff(self.last_ms) < CLEANING_PERIOD_MS {
             let held = self.hold.follow(held, end, confirmed);

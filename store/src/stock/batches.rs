@@ -34,7 +34,8 @@ pub(super) fn export(
     offsets: Range<i64>,
     mut write: impl FnMut(&[u8; UNIT]) -> io::Result<()>,
 ) -> io::Result<i64> {
-    let (mut previous, mut repeated) = (None::<Entry>, 0);
+    let mut previous = None::<Entry>;
+    let mut repeated = 0;
     let mut enter = |next: Option<Entry>| {
         let until = next.map_or(offsets.end, |next| next.offset);
         // A queue can begin at any offset, but only an entry can tell where it ends.
@@ -71,7 +72,8 @@ impl Entry {
         let damaged = || io::Error::other("a queue entry does not point to a message");
         let bytes = bytes.ok_or_else(damaged)?;
         let (record, _) = Record::decode(&bytes).map_err(|_| damaged())?;
-        let (store_timestamp, offset) = (record.store_timestamp, record.queue_offset);
+        let store_timestamp = record.store_timestamp;
+        let offset = record.queue_offset;
         Ok(Entry { unit, store_timestamp, offset, messages: messages(&record) })
     }
 

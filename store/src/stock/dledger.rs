@@ -53,7 +53,8 @@ pub fn committed_index(folder: &Path) -> Option<i64> {
 /// The last complete DLedger entry. Reads only the last file that contains an entry.
 pub fn last_entry(files: &[NumberedFile]) -> io::Result<Option<EntryId>> {
     for file in files.iter().rev() {
-        let (mut entries, mut last) = (Entries::open(file)?, None);
+        let mut entries = Entries::open(file)?;
+        let mut last = None;
         while let Next::Entry(id) = entries.read()? {
             last = Some(id);
         }
@@ -117,7 +118,9 @@ fn convert_file(
     let segment = Segment::create(folder, file.base, file.bytes)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, &segment.file);
     let mut entries = Entries::open(file)?;
-    let (mut position, mut bytes, mut padding) = (file.base, Vec::new(), Vec::new());
+    let mut position = file.base;
+    let mut bytes = Vec::new();
+    let mut padding = Vec::new();
     let stop = loop {
         let entry_at = entries.position;
         let id = match entries.read()? {
@@ -184,7 +187,8 @@ impl Entries {
         self.reader.read_exact(&mut header[..left.min(HEADER_BYTES as u64) as usize])?;
         let word = |at: usize| u32::from_be_bytes(*header[at..].first_chunk().expect("inside"));
         let long = |at: usize| i64::from_be_bytes(*header[at..].first_chunk().expect("inside"));
-        let (size, body_bytes) = (u64::from(word(4)), word(44));
+        let size = u64::from(word(4));
+        let body_bytes = word(44);
         match word(0) {
             MAGIC_BLANK if size == left => return Ok(Next::Blank),
             0 if size == 0 => return Ok(Next::End),

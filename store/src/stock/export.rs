@@ -35,9 +35,11 @@ impl Store {
         files: StockFiles,
         whole: impl Fn(&str) -> bool,
     ) -> io::Result<Exported> {
-        let (core, mut exported) = (&*self.core, Exported::default());
+        let core = &*self.core;
+        let mut exported = Exported::default();
         for (queue_ref, queue) in core.queues.all() {
-            let (topic, end) = (&core.queues.topic(queue).name, self.max_offset(queue_ref));
+            let topic = &core.queues.topic(queue).name;
+            let end = self.max_offset(queue_ref);
             if end == 0 {
                 continue;
             }
@@ -125,7 +127,8 @@ fn export_queue(
     let first = gaps::first_message(core, queue, from)?.map_or(end - 1, |(offset, _)| offset);
     let mut at = first - first % i64::from(units_per_file.max(1));
     let mut files = Files::<UNIT>::new(dir, units_per_file, at.unsigned_abs());
-    let (mut previous, mut repeated) = (None, 0);
+    let mut previous = None;
+    let mut repeated = 0;
     let mut write = |offset: i64, message: Option<Unit>| {
         if at < offset {
             let filler = gaps::required_filler(core, previous, message)?;

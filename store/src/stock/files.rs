@@ -82,7 +82,8 @@ impl Records {
 
     /// The next record and its bytes, or `None` at the unused rest of the file. Damage is an error.
     pub fn read(&mut self) -> io::Result<Option<(Record<'_>, &[u8])>> {
-        let (path, at) = (&self.file.path, self.file.bytes - self.left);
+        let path = &self.file.path;
+        let at = self.file.bytes - self.left;
         let damaged = |error: RecordError| {
             let text = format!("{} is damaged at byte {at}: {error}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, text)

@@ -25,7 +25,8 @@ pub(super) fn is_blank(unit: &Unit) -> bool {
 /// is no such message either.
 pub(super) fn filler(core: &Core, previous: Option<Unit>, next: Option<Unit>) -> Option<Unit> {
     let before = |file: u64| Unit { position: file - 1, size: UNREADABLE_BYTES, tags_code: 0 };
-    let (oldest, file) = (core.segments.min_position(), file_of(core, next));
+    let oldest = core.segments.min_position();
+    let file = file_of(core, next);
     match (previous, next) {
         (None, Some(_)) if file > 0 => Some(Unit::HOLE),
         (None, None) if file > 0 => Some(before(if oldest > 0 { oldest } else { file })),
@@ -84,7 +85,9 @@ pub(super) fn each_message(
     from: i64,
     mut each: impl FnMut(i64, Unit) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (oldest, mut at, mut bytes) = (core.segments.min_position(), from, Vec::new());
+    let oldest = core.segments.min_position();
+    let mut at = from;
+    let mut bytes = Vec::new();
     while let Some(first) = core.units(queue, at, STEP, Access::Blocking, &mut bytes)? {
         for (unit, offset) in units(&bytes).zip(first..) {
             if !unit.is_hole() && unit.position >= oldest {

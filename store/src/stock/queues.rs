@@ -110,7 +110,8 @@ impl Store {
                 comparison.differences.push(Difference { topic, queue_id, offset, stock, ours });
             }
         };
-        let (mut units, mut only_holes) = (0, None);
+        let mut units = 0;
+        let mut only_holes = None;
         each_unit_once(dir, |offset, stock| {
             only_holes = Some(gaps::is_blank(&stock) && only_holes != Some(false));
             // Skip the entries of messages that retention has deleted, which a stock broker keeps.
@@ -328,7 +329,8 @@ pub(super) fn written_units<const BYTES: usize>(
     file: &File,
     is_written: impl Fn(&[u8; BYTES]) -> bool,
 ) -> io::Result<i64> {
-    let (mut low, mut high) = (0, file.metadata()?.len() / BYTES as u64);
+    let mut low = 0;
+    let mut high = file.metadata()?.len() / BYTES as u64;
     while low < high {
         let middle = low + (high - low) / 2;
         let mut unit = [0; BYTES];

@@ -135,7 +135,8 @@ impl Chunks {
         if key.0 != queue || cached.chunk.end <= offset {
             return None;
         }
-        let (key, chunk) = (*key, cached.chunk.clone());
+        let key = *key;
+        let chunk = cached.chunk.clone();
         // Also refresh the next chunk, so that data prefetched for a slow reader does not expire unread.
         for key in [key, (queue, chunk.end)] {
             self.rank(key, Rank::Wanted, now_ms);

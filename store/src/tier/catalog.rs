@@ -191,7 +191,8 @@ impl Catalog {
     pub(crate) fn expire(&mut self, now_ms: i64, reserved_ms: impl Fn(&str) -> i64) -> usize {
         let mut gone = 0;
         self.topics.retain(|topic, queues| {
-            let (by_ms, gone_before) = (reserved_ms(topic), gone);
+            let by_ms = reserved_ms(topic);
+            let gone_before = gone;
             let before_ms = now_ms.saturating_sub(by_ms);
             queues.retain(|_, spans| {
                 let old = spans.iter().take_while(|span| span.newest_ms < before_ms).count();

@@ -39,10 +39,13 @@ impl Core {
             (purge.before, purge.begun_ms) = (new.end, now_ms);
         }
         purge.needed_end = None;
-        let (mut gone, mut to_rewrite) = (Vec::new(), Vec::new());
+        let mut gone = Vec::new();
+        let mut to_rewrite = Vec::new();
         for entry in &manifest.entries {
             let index = tier.index(entry)?;
-            let (mut dead, mut living, mut is_purged) = (0, 0, false);
+            let mut dead = 0;
+            let mut living = 0;
+            let mut is_purged = false;
             for run in index.runs.iter().filter(|run| !run.is_light()) {
                 if self.is_dead(tier, manifest, &index, run, now_ms) {
                     dead += run.bytes();

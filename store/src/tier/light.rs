@@ -33,8 +33,10 @@ impl Core {
         // Key index entries hold only the low 32 bits of a light queue offset, so stop where those bits wrap around.
         let mut end = run.end.min(first + OFFSETS_MAX).min((first | i64::from(u32::MAX)) + 1);
         let mut keys = Table::keys(tier, entry, index);
-        let (mut found, mut blocks) = (Vec::new(), BTreeMap::new());
-        let (mut block_bytes, mut last) = (0, first);
+        let mut found = Vec::new();
+        let mut blocks = BTreeMap::new();
+        let mut block_bytes = 0;
+        let mut last = first;
         for number in keys.first_key(wanted)?..keys.items {
             let item = keys.key(number)?;
             let offset = first + i64::from(item.store_seconds) - i64::from(wanted.store_seconds);
@@ -58,7 +60,8 @@ impl Core {
                 Ok((*from, tier.block(entry, *from, block)?))
             })?);
         }
-        let (mut data, mut records) = (Vec::new(), Vec::<CachedRecord>::new());
+        let mut data = Vec::new();
+        let mut records = Vec::<CachedRecord>::new();
         for (offset, from, at) in found {
             let bytes = &read[&from][at..];
             let (record, size) = Record::decode(bytes).map_err(|_| {

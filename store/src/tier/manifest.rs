@@ -183,7 +183,8 @@ impl Manifest {
                 return None;
             }
             let log = u128::from_be_bytes(*take(&mut rest, 16)?.first_chunk()?);
-            let (end, needed_from) = (i64_of(&mut rest)?, i64_of(&mut rest)?);
+            let end = i64_of(&mut rest)?;
+            let needed_from = i64_of(&mut rest)?;
             let mut deleted = BTreeMap::new();
             for _ in 0..u32_of(&mut rest)? {
                 let length = u32_of(&mut rest)? as usize;
@@ -194,7 +195,8 @@ impl Manifest {
             for _ in 0..u32_of(&mut rest)? {
                 entries.push(Entry::decode(&mut rest)?);
             }
-            let (end, needed_from) = (end.cast_unsigned(), needed_from.cast_unsigned());
+            let end = end.cast_unsigned();
+            let needed_from = needed_from.cast_unsigned();
             rest.is_empty().then_some(Manifest { log, end, needed_from, deleted, entries })
         };
         read().ok_or(Damaged("the manifest (the list of uploaded log files) is malformed"))
@@ -216,11 +218,15 @@ impl Entry {
     fn decode(rest: &mut &[u8]) -> Option<Entry> {
         let mut rest = take(rest, Entry::BYTES)?;
         let mut long = || i64_of(&mut rest).map(i64::cast_unsigned);
-        let (position, epoch, number) = (long()?, long()?, long()?);
-        let (bytes, index_at) = (long()?, long()?);
+        let position = long()?;
+        let epoch = long()?;
+        let number = long()?;
+        let bytes = long()?;
+        let index_at = long()?;
         let newest_ms = i64_of(&mut rest)?;
-        let (file_bytes, file_crc, crc) =
-            (u32_of(&mut rest)?, u32_of(&mut rest)?, u32_of(&mut rest)?);
+        let file_bytes = u32_of(&mut rest)?;
+        let file_crc = u32_of(&mut rest)?;
+        let crc = u32_of(&mut rest)?;
         Some(Entry {
             position,
             file_bytes,

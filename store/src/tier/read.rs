@@ -161,7 +161,8 @@ impl Core {
         };
         let from = offset.max(span.first);
         let cached = {
-            let (mut chunks, now_ms) = (tier.chunks.lock(), self.config.clock.now_ms());
+            let mut chunks = tier.chunks.lock();
+            let now_ms = self.config.clock.now_ms();
             chunks.cursors.note_read(queue_ref, from, now_ms);
             chunks.get(queue_ref, from, now_ms)
         };
@@ -323,7 +324,8 @@ impl Core {
             let is_cached = chunks.contains(queue, part.offsets().start);
             Share { queue, offsets: part.offsets(), bytes: part.bytes(), is_cached }
         });
-        let (shares, now_ms) = (Vec::from_iter(shares), self.config.clock.now_ms());
+        let shares = Vec::from_iter(shares);
+        let now_ms = self.config.clock.now_ms();
         let chosen = chunks.cursors.reserve(&shares, own, &tier.settings, now_ms)?;
         Some(Piece { parts: piece.parts.drain(chosen).collect() })
     }
@@ -342,7 +344,8 @@ impl Core {
         let mut rest = fetched?;
         let mut chunks = Vec::new();
         for part in &piece.parts {
-            let (mut data, offsets) = (rest.split_to(part.bytes() as usize), part.offsets());
+            let mut data = rest.split_to(part.bytes() as usize);
+            let offsets = part.offsets();
             if piece.parts.len() > 1 {
                 // Copy this queue's bytes: the cache evicts chunks separately, and a slice would keep the whole response
                 // in memory.
@@ -397,7 +400,8 @@ impl Drop for LoadGuard<'_> {
 
 /// Selects the messages of a chunk to return, with the same rules as a read of the local log.
 fn choose(chunk: &Chunk, from: i64, limits: Limits, filter: &mut dyn Filter, read: &mut Read) {
-    let (mut messages, mut scanned) = (0, 0);
+    let mut messages = 0;
+    let mut scanned = 0;
     let mut open: Option<Range<usize>> = None;
     read.next_offset = from;
     for cached in chunk.from(from) {

@@ -235,7 +235,8 @@ impl Core {
         span: &Span,
         is_new: impl Fn(i64) -> bool,
     ) -> io::Result<i64> {
-        let (mut low, mut high) = (span.first, span.end);
+        let mut low = span.first;
+        let mut high = span.end;
         while low < high {
             let middle = low + (high - low) / 2;
             let chunk = self.load_chunk(tier, queue_ref, span, middle, Purpose::Search)?;
@@ -341,7 +342,9 @@ fn query_object(
     let run_of = |at: u64| index.runs.partition_point(|run| u64::from(run.start) <= at);
     let mut heads = BinaryHeap::new();
     for run in starts.chunk_by(|a, b| run_of(*a) == run_of(*b)) {
-        let (mut low, mut high, mut head) = (0, run.len(), None);
+        let mut low = 0;
+        let mut high = run.len();
+        let mut head = None;
         // Most runs lie before the position as a whole, so the search looks at the last record first.
         let mut middle = high - 1;
         while low < high {
@@ -355,7 +358,8 @@ fn query_object(
         }
         heads.extend(head);
     }
-    let (mut found, mut candidates) = (Vec::new(), query.candidates_max());
+    let mut found = Vec::new();
+    let mut candidates = query.candidates_max();
     while let Some(((position, bytes), older)) = heads.pop() {
         let is_wanted = |record: &Record<'_>| query.is_answered_by(record) && tier.is_kept(record);
         if Record::decode(&bytes).is_ok_and(|(record, _)| is_wanted(&record)) {

@@ -88,12 +88,14 @@ impl Store {
         let catalog = tier.catalog.read();
         let queues = catalog.queues().filter(|(topic, ..)| !light::is_light(topic));
         let stats = queues.filter_map(|(topic, queue_id, spans)| {
-            let (first, last) = (spans.first()?, spans.last()?);
+            let first = spans.first()?;
+            let last = spans.last()?;
             let topic = topic.clone();
             Some(QueueStats { topic, queue_id, end: last.end, first_ms: Some(first.first_ms) })
         });
         let waiting = self.core.queues.all().filter_map(|(_, queue)| {
-            let (topic, queue_id) = (&self.core.queues.topic(queue).name, queue.queue_id);
+            let topic = &self.core.queues.topic(queue).name;
+            let queue_id = queue.queue_id;
             if light::is_light(topic) || !catalog.spans(topic, queue_id).is_empty() {
                 return None;
             }

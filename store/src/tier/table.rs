@@ -67,7 +67,8 @@ impl<'a> Table<'a> {
 
     /// The index of the first entry for which `before` is false. Starting near `guess` saves requests.
     pub(crate) fn first(&mut self, guess: u64, before: impl Fn(&[u8]) -> bool) -> io::Result<u64> {
-        let (mut low, mut high) = (0, self.items);
+        let mut low = 0;
+        let mut high = self.items;
         for probe in [guess.saturating_sub(AROUND), guess + AROUND] {
             if (low..high).contains(&probe) {
                 if before(&self.item(probe)?) {

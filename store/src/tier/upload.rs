@@ -60,7 +60,8 @@ impl Core {
             segment.with_whole(|log| object::pack(log, segment.base, &mut index_fields, out))
         })?;
         tier.counts.uploaded_files.fetch_add(1, Ordering::Relaxed);
-        let (object, bytes) = (entry.name(), entry.bytes);
+        let object = entry.name();
+        let bytes = entry.bytes;
         let waiting =
             self.segments.all().iter().filter(|next| next.base > segment.base).count() - 1;
         info!(object, bytes, waiting, "moved a log file to the object store");
@@ -107,7 +108,8 @@ impl Core {
             return Err(StepError::EpochMissing);
         }
         let started = self.config.clock.now_ms();
-        let (epoch, number) = (uploader.fence.version.epoch, uploader.objects);
+        let epoch = uploader.fence.version.epoch;
+        let number = uploader.objects;
         let entry = Entry { position, epoch, number, ..Entry::default() };
         let name = format!("{prefix}{}", entry.name());
         uploader.objects += 1;

@@ -354,7 +354,8 @@ impl Core {
             if uploader.garbage.len() > garbage {
                 warn_if_copy_failed(tier.copies.delete_others(&manifest.entries));
             }
-            let (version, safe_end) = (uploader.fence.version, manifest.end);
+            let version = uploader.fence.version;
+            let safe_end = manifest.end;
             warn_if_copy_failed(tier.copies.save_manifest(&LocalManifest {
                 version,
                 safe_end,

@@ -30,7 +30,8 @@ impl Hands {
     }
 
     pub(crate) fn clock(&self) -> Clock {
-        let (now, ticks) = (self.0.clone(), AtomicU64::new(0));
+        let now = self.0.clone();
+        let ticks = AtomicU64::new(0);
         Clock::new(
             move || now.load(Ordering::SeqCst),
             move || ticks.fetch_add(1_000, Ordering::SeqCst),
@@ -154,7 +155,8 @@ pub(crate) fn queues(store: &Store) -> Vec<(String, i32, i64, i64, Vec<store::Un
     let mut all = Vec::new();
     for topic in store.topics() {
         for (queue_id, queue) in store.queues_of(&topic) {
-            let (min, max) = (store.min_offset(queue), store.max_offset(queue));
+            let min = store.min_offset(queue);
+            let max = store.max_offset(queue);
             let (first, units) = store.units(queue, min, 10_000_000).unwrap();
             assert_eq!(units.len() as i64, max - min, "{topic} {queue_id} from {first}");
             if max > 0 {

@@ -11,7 +11,8 @@ fn a_state_of_another_log_is_not_believed() {
 }
 
 fn check_state_of_another_log(count: usize) {
-    let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let one = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     for (dir, length) in [(&one, 10), (&other, 20)] {
         let store = open(dir.path());
         common::checkpoint(&store);

@@ -93,7 +93,8 @@ fn stores_of_formats_1_and_2_open_and_accept_groups() {
             let [path, size, hex] = line.split(' ').collect::<Vec<_>>()[..] else {
                 panic!("{line}")
             };
-            let (path, mut bytes) = (dir.path().join(path), protocol::hex::read(hex).unwrap());
+            let path = dir.path().join(path);
+            let mut bytes = protocol::hex::read(hex).unwrap();
             bytes.resize(size.parse().unwrap(), 0);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, bytes).unwrap();
@@ -109,12 +110,14 @@ fn stores_of_formats_1_and_2_open_and_accept_groups() {
 fn a_group_that_is_cut_at_any_byte_is_absent() {
     for (checkpoint, filler) in [(true, 0), (false, 0xEE)] {
         let (dir, last) = crashed(checkpoint, b"second", b"K\x01v\x02");
-        let (root, whole) = (dir.path(), std::fs::read(log_file(dir.path(), 0)).unwrap());
+        let root = dir.path();
+        let whole = std::fs::read(log_file(dir.path(), 0)).unwrap();
         for kept in last.start..=last.end {
             let mut torn = whole.clone();
             torn[kept as usize..last.end as usize].fill(filler);
             overwrite(&log_file(root, 0), 0, &torn);
-            let (store, is_whole) = (open_small(root), kept == last.end);
+            let store = open_small(root);
+            let is_whole = kept == last.end;
             assert_eq!(groups(&store), 1 + i64::from(is_whole), "{kept} of {last:?}");
             assert_eq!(store.appended_position(), if is_whole { last.end } else { last.start });
         }
@@ -164,7 +167,8 @@ fn messages_that_other_software_appended_to_a_part_of_a_group_are_kept() {
         let (dir, last) = crashed(checkpoint, b"second", b"");
         let mut log = std::fs::read(log_file(dir.path(), 0)).unwrap();
         let (first, size) = Record::decode(&log[last.start as usize..]).unwrap();
-        let (position, body) = (last.start as usize + size, vec![b'x'; bytes]);
+        let position = last.start as usize + size;
+        let body = vec![b'x'; bytes];
         let mut foreign = Vec::new();
         let record = Record {
             body_crc: protocol::record::body_crc(&body),
@@ -183,7 +187,8 @@ fn messages_that_other_software_appended_to_a_part_of_a_group_are_kept() {
 
         // A replica gets the same log, even if the master's log ends in the part.
         let copy = tempfile::tempdir().unwrap();
-        let (replica, mut receiver) = (open_small(copy.path()), Receiver::default());
+        let replica = open_small(copy.path());
+        let mut receiver = Receiver::default();
         replica.follow();
         receiver.append(&replica, range(&store, 0, position as u64)).unwrap();
         assert_eq!(replica.appended_position(), last.start);
@@ -241,7 +246,8 @@ fn a_replica_appends_only_whole_groups_wherever_a_transfer_ends() {
         assert_eq!((groups(&replica), replica.appended_position()), (1, last.start), "{end}");
     }
     assert_eq!(record_ends.len(), 2, "only a range of whole records is valid");
-    let (mut receiver, mut position) = (Receiver::default(), last.start);
+    let mut receiver = Receiver::default();
+    let mut position = last.start;
     for end in record_ends.into_iter().chain([last.end]) {
         assert_eq!(groups(&replica), 1);
         receiver.append(&replica, range(&master, position, end)).unwrap();
@@ -252,8 +258,10 @@ fn a_replica_appends_only_whole_groups_wherever_a_transfer_ends() {
 
 #[test]
 fn a_confirmation_inside_a_group_shows_nothing_of_it() {
-    let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (master, replica) = (open_small(a.path()), open_small(b.path()));
+    let a = tempfile::tempdir().unwrap();
+    let b = tempfile::tempdir().unwrap();
+    let master = open_small(a.path());
+    let replica = open_small(b.path());
     master.wait_for_confirmation();
     replica.wait_for_confirmation();
     replica.follow();
@@ -300,10 +308,13 @@ fn a_group_with_light_queues_and_inner_batches_survives_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let config = |root: &Path| Config { light_queues: true, ..small(root) };
     let store = Store::open(config(dir.path())).unwrap();
-    let (queue, light) = (store.queue("t", 0).unwrap(), b"INNER_MULTI_DISPATCH\x01%LMQ%a\x02");
+    let queue = store.queue("t", 0).unwrap();
+    let light = b"INNER_MULTI_DISPATCH\x01%LMQ%a\x02";
     let inner = format!("INNER_NUM\u{1}2\u{2}INNER_BASE\u{1}{}\u{2}", store::INNER_BASE_BLANK);
-    let (inner, sys_flag) = ([inner.as_bytes()], protocol::record::sys_flag::INNER_BATCH);
-    let (mut joint, mut batch) = (Batch::new(), Batch::new());
+    let inner = [inner.as_bytes()];
+    let sys_flag = protocol::record::sys_flag::INNER_BATCH;
+    let mut joint = Batch::new();
+    let mut batch = Batch::new();
     store.push(&mut batch, queue, &message(b"a", &[light])).unwrap();
     store.push(&mut batch, queue, &NewMessage { sys_flag, ..message(b"b", &inner) }).unwrap();
     batch.make_group(0);

@@ -25,7 +25,8 @@ fn a_torn_tail_is_cut_at_the_last_whole_message() {
 }
 
 fn send_with(store: &Store, body: &[u8], properties: &[u8]) -> store::Appended {
-    let (mut batch, queue) = (Batch::new(), store.queue("topic", 0).unwrap());
+    let mut batch = Batch::new();
+    let queue = store.queue("topic", 0).unwrap();
     store.push(&mut batch, queue, &message(body, &[properties])).unwrap();
     store.append(&mut batch, NOW).unwrap()
 }

@@ -62,7 +62,8 @@ fn the_log_ends_before_a_lost_sector_although_later_files_survive() {
         let is_written = |at: &u64| ends.iter().any(|end| (end - 2900..*end).contains(at));
         let sectors = (ends[0].next_multiple_of(512)..2 * FILE_BYTES).step_by(3 * 512);
         for sector in sectors.filter(is_written) {
-            let (base, at) = (sector - sector % FILE_BYTES, sector % FILE_BYTES);
+            let base = sector - sector % FILE_BYTES;
+            let at = sector % FILE_BYTES;
             let (store, copy) =
                 after(dir.path(), |it| overwrite(&log_file(it, base), at, &[0; 512]));
             let whole = ends.partition_point(|end| *end <= sector) as i64;
@@ -112,7 +113,8 @@ fn the_abort_file_of_other_software_leaves_earlier_files_trusted() {
 
 #[test]
 fn a_replica_begins_the_next_file_without_a_flush() {
-    let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let a = tempfile::tempdir().unwrap();
+    let b = tempfile::tempdir().unwrap();
     let (master, ends) = unflushed(a.path(), 1, false);
     let replica = Store::open(Config { flush: NEVER, ..small(b.path()) }).unwrap();
     replica.follow();
@@ -137,7 +139,8 @@ fn the_copies_that_release_a_file_are_durable_before_it_is_deleted() {
 fn internal_state_is_accepted_up_to_twice_the_limit_of_unflushed_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let config = Config { flush: NEVER, unsynced_bytes_max: 2500, ..small(dir.path()) };
-    let (store, mut batch) = (Store::open(config).unwrap(), Batch::new());
+    let store = Store::open(config).unwrap();
+    let mut batch = Batch::new();
     store.push(&mut batch, store.queue("t", 0).unwrap(), &message(&[0; 950], &[])).unwrap();
     let messages = (0..9).filter(|_| store.append(&mut batch, NOW).is_ok()).count();
     let own = (0..9).filter(|_| store.append_own(&mut batch, NOW).is_ok()).count();

@@ -86,7 +86,8 @@ fn several_files(root: &Path) -> Vec<String> {
 fn files_behind_a_damaged_message_are_put_aside_whole() {
     let dir = tempfile::tempdir().unwrap();
     several_files(dir.path());
-    let (log, cut) = (dir.path().join("commitlog"), dir.path().join("commitlog.cut"));
+    let log = dir.path().join("commitlog");
+    let cut = dir.path().join("commitlog.cut");
     let before = list(&log);
     // None of them begins with a whole message.
     for name in &before {
@@ -107,7 +108,8 @@ fn files_behind_a_damaged_message_are_put_aside_whole() {
 #[test]
 fn an_old_damaged_message_takes_no_other_with_it() {
     // The second record of the second file; its size is known.
-    let (base, size) = (64 * 1024, 91 + 1 + 7_002);
+    let base = 64 * 1024;
+    let size = 91 + 1 + 7_002;
     for (what, at, bytes, lost) in [
         ("body", 91, &b"X"[..], None),
         ("size", 0, &[0x7F, 0xFF, 0xFF, 0xFF], Some(1)),

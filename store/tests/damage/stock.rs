@@ -166,7 +166,8 @@ fn exported_units(root: &Path, topic: &str) -> Vec<(i64, Unit)> {
 
 /// The positions that a stock broker reads for these entries. After an unreadable one, it skips the rest of that log file.
 fn read_as_stock(units: &[(i64, Unit)]) -> Vec<u64> {
-    let (mut found, mut skip_until) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut skip_until = 0;
     for (_, Unit { position, size, .. }) in units {
         let file_end = (position / FILE_BYTES + 1) * FILE_BYTES;
         if *position < skip_until {
@@ -202,7 +203,8 @@ fn a_stock_broker_skips_no_message_after_a_gap() {
     ] {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
-        let (queue, mut messages) = (store.queue("t", 0).unwrap(), Vec::new());
+        let queue = store.queue("t", 0).unwrap();
+        let mut messages = Vec::new();
         for step in steps.chars() {
             match step {
                 'm' => {
@@ -222,7 +224,8 @@ fn a_stock_broker_skips_no_message_after_a_gap() {
         assert_eq!(exported.repeated.get("t").copied().unwrap_or(0), repeated, "{steps}");
         assert_eq!(exported.purged.contains("t"), is_purged_visible, "{steps}");
         let mut units = exported_units(dir.path(), "t");
-        let (last, next) = (units[units.len() - 1], store.appended_position());
+        let last = units[units.len() - 1];
+        let next = store.appended_position();
         assert_eq!(last.0 + 1, end, "{steps}");
         // The stock broker appends a message, unless its queue seems to be built further.
         assert!(last.1.position + u64::from(last.1.size) < next + 100, "{steps}");

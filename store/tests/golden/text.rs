@@ -47,10 +47,12 @@ fn write_record(text: &mut String, record: &Record<'_>, bytes: &[u8]) {
     let Record { physical_offset, body_crc, topic, queue_id, queue_offset, .. } = record;
     let Record { flag, sys_flag, reconsume_times, prepared_transaction_offset, .. } = record;
     let Record { born_timestamp, store_timestamp, body, .. } = record;
-    let (born, stored) = (record.born_host, record.store_host);
+    let born = record.born_host;
+    let stored = record.store_host;
     let properties = one_line(std::str::from_utf8(record.properties).unwrap());
     let words = words(body).unwrap_or_default();
-    let (size, length) = (bytes.len(), body.len());
+    let size = bytes.len();
+    let length = body.len();
     writeln!(
         text,
         "record {physical_offset} size {size} magic {magic:08x} crc {body_crc}\n  \
@@ -91,7 +93,8 @@ fn index(path: &Path, bytes: &[u8], slots: u32) -> String {
     }
     for number in 0..item_count {
         let (key, previous) = index.item(number).unwrap();
-        let (hash, position) = (key.hash, key.position);
+        let hash = key.hash;
+        let position = key.position;
         let seconds = (key.store_timestamp - begin_timestamp) / 1000;
         writeln!(
             text,

@@ -4,7 +4,8 @@ use super::*;
 
 fn enter(store: &Store, topic: &str, names: &str, body: &str, now_ms: i64) {
     let named = format!("INNER_MULTI_DISPATCH\u{1}{names}\u{2}");
-    let (mut batch, queue) = (store::Batch::new(), store.queue(topic, 0).unwrap());
+    let mut batch = store::Batch::new();
+    let queue = store.queue(topic, 0).unwrap();
     store.push(&mut batch, queue, &message(body.as_bytes(), &[named.as_bytes()])).unwrap();
     store.append(&mut batch, now_ms).unwrap();
 }
@@ -20,7 +21,8 @@ fn light_queues_are_read_from_the_object_store_also_after_a_restore() {
     }
     let mut sent: BTreeMap<(String, i32), Vec<String>> = BTreeMap::new();
     for number in 0..900 {
-        let (body, time) = (number.to_string(), start + number * 1000);
+        let body = number.to_string();
+        let time = start + number * 1000;
         sent.entry(("%LMQ%all".into(), 0)).or_default().push(body.clone());
         if number % 7 == 3 {
             send_at(&store, "%LMQ%all", 0, body.as_bytes(), time);
@@ -49,14 +51,16 @@ fn light_queues_are_read_from_the_object_store_also_after_a_restore() {
     };
     check(store);
     check(open_with(dir.path(), settings(remote.path())));
-    let (root, archive) = (restored.path(), Directory::new(remote.path()));
+    let root = restored.path();
+    let archive = Directory::new(remote.path());
     restore(root, &root.join("commitlog"), &archive, None, |_| ()).unwrap();
     check(open_with(root, settings(remote.path())));
 }
 
 #[test]
 fn messages_leave_a_light_queue_when_they_expire_in_their_topic() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let hands = Hands::new();
     let tier = Some(Settings { owner: Arc::new(ShortPears), ..settings(remote.path()) });
     let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });

@@ -133,7 +133,8 @@ fn assert_all_there(store: &Store, sent: &BTreeMap<(String, i32), Vec<String>>) 
 
 #[test]
 fn old_messages_are_read_as_if_they_were_local() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), settings(remote.path()));
     let start = NOW - HOUR_MS;
     let sent = fill(&store, 600, start);
@@ -184,7 +185,8 @@ fn old_messages_are_read_as_if_they_were_local() {
 
 #[test]
 fn a_start_without_the_object_store_still_knows_what_is_there() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let archive = remote.path().join("objects");
     let store = open_with(dir.path(), settings(&archive));
     let sent = fill(&store, 300, NOW);
@@ -216,7 +218,8 @@ fn a_start_without_the_object_store_still_knows_what_is_there() {
 
 #[test]
 fn switched_off_and_on_again_it_has_lost_nothing_and_a_gap_stays_a_gap() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), settings(remote.path()));
     let first = fill(&store, 300, NOW);
     upload(&store);
@@ -246,7 +249,8 @@ fn switched_off_and_on_again_it_has_lost_nothing_and_a_gap_stays_a_gap() {
 
 #[test]
 fn a_deleted_topic_is_gone_there_too() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), settings(remote.path()));
     let sent = fill(&store, 300, NOW);
     upload(&store);
@@ -270,7 +274,8 @@ fn a_deleted_topic_is_gone_there_too() {
 
 #[test]
 fn what_is_mostly_deleted_is_written_anew_without_it() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let hands = Hands::new();
     let settings = Settings { delete_interval_ms: 1, ..settings(remote.path()) };
     let tier = Some(settings);
@@ -319,7 +324,8 @@ impl Owner for ShortPears {
 
 #[test]
 fn each_topic_expires_by_its_own_time() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let hands = Hands::new();
     let settings = Settings {
         owner: Arc::new(ShortPears),
@@ -335,7 +341,8 @@ fn each_topic_expires_by_its_own_time() {
     let sent = fill(&store, 300, NOW);
     upload(&store);
     delete_local(&store);
-    let (pears, apples) = (store.queue("pears", 0).unwrap(), store.queue("apples", 0).unwrap());
+    let pears = store.queue("pears", 0).unwrap();
+    let apples = store.queue("apples", 0).unwrap();
     assert_eq!(store.min_offset(pears), 0);
     let objects = store.tier_stats().unwrap().objects;
     hands.set(NOW + 2 * HOUR_MS);
@@ -353,7 +360,8 @@ fn each_topic_expires_by_its_own_time() {
 #[test]
 fn who_was_replaced_stops_and_deletes_nothing() {
     let remote = tempfile::tempdir().unwrap();
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
     let store = open_with(one.path(), settings(remote.path()));
     fill(&store, 200, NOW);
     upload(&store);
@@ -395,7 +403,8 @@ fn copy(from: &Path, to: &Path) {
 #[test]
 fn another_log_does_not_write_into_the_place_of_this_one() {
     let remote = tempfile::tempdir().unwrap();
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
     let store = open_with(one.path(), settings(remote.path()));
     fill(&store, 200, NOW);
     upload(&store);
@@ -412,7 +421,8 @@ fn another_log_does_not_write_into_the_place_of_this_one() {
 
 #[test]
 fn nothing_is_uploaded_while_the_object_store_ignores_the_condition() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let faulty = Arc::new(Faulty::new(remote.path(), 0, 0));
     faulty.overwrites.store(true, Ordering::SeqCst);
     let store = open_with(dir.path(), Settings::new(faulty.clone(), Arc::new(SingleBroker)));
@@ -495,7 +505,8 @@ struct FaultyUpload {
 impl Upload for FaultyUpload {
     fn write(&mut self, bytes: &[u8]) -> Result<(), RemoteError> {
         let Some(at) = self.flip.take() else { return self.inner.write(bytes) };
-        let (at, mut bytes) = (at as usize % bytes.len(), bytes.to_vec());
+        let at = at as usize % bytes.len();
+        let mut bytes = bytes.to_vec();
         bytes[at] ^= 1;
         self.inner.write(&bytes)
     }
@@ -520,7 +531,8 @@ impl Remote for Faulty {
 
     fn upload(&self, name: &str) -> Result<Box<dyn Upload>, RemoteError> {
         self.before()?;
-        let (flip, fails) = (self.fails("flip"), self.fails("finish"));
+        let flip = self.fails("flip");
+        let fails = self.fails("finish");
         let is_first = self.uploads.fetch_add(1, Ordering::SeqCst).is_multiple_of(2);
         let flip = (flip || self.flips_first && is_first).then(|| self.random.lock().random());
         Ok(Box::new(FaultyUpload { inner: self.inner.upload(name)?, flip, fails }))
@@ -564,7 +576,8 @@ fn faults_lose_and_double_nothing() {
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| rand::rng().random());
     println!("SEED={seed}");
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let faulty = Arc::new(Faulty::new(remote.path(), seed, 60));
     let settings = Settings::new(faulty.clone(), Arc::new(SingleBroker));
     let store = open_with(dir.path(), settings);
@@ -595,7 +608,8 @@ fn nothing_is_lost_whenever_it_breaks_off() {
 
     println!("SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let mut sent: BTreeMap<(String, i32), Vec<String>> = BTreeMap::new();
     for round in 0..rounds(12) as i64 {
         let faulty = Arc::new(Faulty::new(remote.path(), random.random(), 30));
@@ -624,7 +638,8 @@ fn nothing_is_lost_whenever_it_breaks_off() {
 #[test]
 fn a_full_disk_says_that_it_waits_for_the_object_store() {
     for drop_when_full in [false, true] {
-        let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let remote = tempfile::tempdir().unwrap();
         let faulty = Arc::new(Faulty::new(remote.path(), 1, 0));
         faulty.away.store(true, Ordering::SeqCst);
         let tier =
@@ -667,7 +682,8 @@ fn a_full_disk_says_that_it_waits_for_the_object_store() {
 
 #[test]
 fn everything_is_read_from_there_when_it_is_told_to() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let settings = Settings { level: Level::Force, ..settings(remote.path()) };
     let store = open_with(dir.path(), settings);
     let sent = fill(&store, 300, NOW);

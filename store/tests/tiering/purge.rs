@@ -18,7 +18,8 @@ fn holds(remote: &Path, text: &str) -> bool {
 
 /// Lets hours pass until no object holds the text, but no more than a day.
 fn within_a_day(store: &Store, hands: &Hands, remote: &Path, text: &str, mut owner: impl FnMut()) {
-    let (end_ms, mut turns) = (hands.0.load(Ordering::SeqCst) + 24 * HOUR_MS, 0);
+    let end_ms = hands.0.load(Ordering::SeqCst) + 24 * HOUR_MS;
+    let mut turns = 0;
     let is_gone = || {
         owner();
         turns += 1;
@@ -62,7 +63,8 @@ fn a_small_deleted_topic_is_gone_within_a_day_also_from_a_quiet_broker() {
 
 #[test]
 fn deletions_that_follow_a_purge_are_collected_for_the_next() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let hands = Hands::new();
     let store = open_hourly(dir.path(), remote.path(), &hands);
     for topic in ["first", "second"] {
@@ -87,7 +89,8 @@ fn deletions_that_follow_a_purge_are_collected_for_the_next() {
 
 #[test]
 fn a_light_queue_that_was_made_again_within_one_object_keeps_its_new_messages() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let hands = Hands::new();
     let store = open_hourly(dir.path(), remote.path(), &hands);
     for topic in ["%LMQ%again", "small"] {
@@ -104,11 +107,12 @@ fn a_light_queue_that_was_made_again_within_one_object_keeps_its_new_messages() 
 
 #[test]
 fn uploads_go_on_where_nothing_may_be_deleted() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let faulty =
         Faulty { refuses_deletes: true, flips_first: true, ..Faulty::new(remote.path(), 0, 0) };
-    let (hands, tier) =
-        (Hands::new(), Some(Settings::new(Arc::new(faulty), Arc::new(SingleBroker))));
+    let hands = Hands::new();
+    let tier = Some(Settings::new(Arc::new(faulty), Arc::new(SingleBroker)));
     let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     for round in 0..3 {
         // The spoilt upload of the round before is due for deletion.
@@ -122,11 +126,13 @@ fn uploads_go_on_where_nothing_may_be_deleted() {
 
 #[test]
 fn an_object_that_is_locked_keeps_no_other_from_being_deleted() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let locked = Some(OnceLock::new());
     let faulty = Faulty { locked, flips_first: true, ..Faulty::new(remote.path(), 0, 0) };
     let settings = Settings::new(Arc::new(faulty), Arc::new(SingleBroker));
-    let (hands, tier) = (Hands::new(), Some(Settings { reserved_ms: i64::MAX, ..settings }));
+    let hands = Hands::new();
+    let tier = Some(Settings { reserved_ms: i64::MAX, ..settings });
     let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     for _ in 0..3 {
         send(&store, "t", 0, &[0; 40_000]);
@@ -145,7 +151,8 @@ fn an_object_that_is_locked_keeps_no_other_from_being_deleted() {
 /// A replica may still be reading it.
 #[test]
 fn an_old_object_stays_for_an_hour_after_it_has_left_the_manifest() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let hands = Hands::new();
     let store = open_hourly(dir.path(), remote.path(), &hands);
     fill(&store, 100, NOW);
@@ -156,7 +163,8 @@ fn an_old_object_stays_for_an_hour_after_it_has_left_the_manifest() {
     let store = open_hourly(dir.path(), remote.path(), &hands);
     let objects = Directory::new(remote.path()).list("segments").unwrap();
     let first = objects.iter().min_by_key(|object| &object.name).unwrap();
-    let (path, expired_ms) = (remote.path().join(&first.name), first.modified_ms + 2000 * HOUR_MS);
+    let path = remote.path().join(&first.name);
+    let expired_ms = first.modified_ms + 2000 * HOUR_MS;
     hands.set(expired_ms);
     wait_for(|| store.tier_stats().unwrap().objects < objects.len() as u64, &store);
     hands.set(expired_ms + HOUR_MS - 60_000);

@@ -14,7 +14,8 @@ fn cost(store: &Store, work: impl FnOnce()) -> (u64, u64) {
 
 #[test]
 fn a_reader_misses_nothing_while_local_files_are_deleted() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), settings(remote.path()));
     // With many queues a round of deleting takes a while.
     for queue_id in 0..20_000 {
@@ -35,7 +36,8 @@ fn a_reader_misses_nothing_while_local_files_are_deleted() {
 
 #[test]
 fn a_search_by_time_is_exact_and_takes_few_requests() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), Settings { cache_bytes: 0, ..settings(remote.path()) });
     let mut random = StdRng::seed_from_u64(11);
     let start = NOW - HOUR_MS;
@@ -61,7 +63,8 @@ fn a_search_by_time_is_exact_and_takes_few_requests() {
 #[test]
 fn a_topic_costs_its_own_bytes_and_a_request_for_each_object() {
     for topics in [1, 100, 10_000] {
-        let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let remote = tempfile::tempdir().unwrap();
         let tier = Some(settings(remote.path()));
         let store = open_when_free(&Config { tier, segment_bytes: 1 << 20, ..config(dir.path()) });
         for number in 0..30_000 {
@@ -83,8 +86,10 @@ fn a_topic_costs_its_own_bytes_and_a_request_for_each_object() {
 
 #[test]
 fn who_reads_on_finds_the_next_piece_in_memory_and_nothing_is_fetched_twice() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (tier, segment_bytes) = (Some(settings(remote.path())), 2 << 20);
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
+    let tier = Some(settings(remote.path()));
+    let segment_bytes = 2 << 20;
     let store = open_when_free(&Config { tier, segment_bytes, ..config(dir.path()) });
     for _ in 0..1100 {
         send(&store, "t", 0, &[b'x'; 4000]);
@@ -93,7 +98,8 @@ fn who_reads_on_finds_the_next_piece_in_memory_and_nothing_is_fetched_twice() {
     assert_eq!(delete_local(&store), 2);
     let queue = store.queue("t", 0).unwrap();
     let pull = |offset, access| store.read(queue, offset, PULL, access, All).unwrap();
-    let (mut offset, mut waits) = (0, 0);
+    let mut offset = 0;
+    let mut waits = 0;
     let (_, bytes) = cost(&store, || {
         assert_eq!(pull(0, Access::Blocking).ahead, None, "one look is no reader");
         while offset < store.local_min_offset(queue) {
@@ -114,9 +120,11 @@ fn who_reads_on_finds_the_next_piece_in_memory_and_nothing_is_fetched_twice() {
 
 #[test]
 fn many_readers_do_not_push_each_other_out_of_the_cache() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let tier = Some(Settings { cache_bytes: 6 << 20, ..settings(remote.path()) });
-    let (hands, segment_bytes) = (Hands::new(), 32 << 20);
+    let hands = Hands::new();
+    let segment_bytes = 32 << 20;
     let config = Config {
         tier,
         segment_bytes,
@@ -134,8 +142,8 @@ fn many_readers_do_not_push_each_other_out_of_the_cache() {
     let (_, bytes) = cost(&store, || {
         for turn in 0..800 {
             hands.set(NOW + i64::from(turn));
-            let (queue, offset) =
-                (store.queue("t", turn % 8).unwrap(), &mut offsets[turn as usize % 8]);
+            let queue = store.queue("t", turn % 8).unwrap();
+            let offset = &mut offsets[turn as usize % 8];
             let read = store.read(queue, *offset, PULL, Access::Blocking, All).unwrap();
             read.ahead.into_iter().for_each(|ahead| store.read_ahead(queue, ahead));
             *offset = read.next_offset;
@@ -147,7 +155,8 @@ fn many_readers_do_not_push_each_other_out_of_the_cache() {
 
 #[test]
 fn a_topic_that_was_made_again_within_one_object_shows_only_its_new_messages() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), settings(remote.path()));
     send(&store, "t", 0, b"old");
     send(&store, "t", 1, b"old");
@@ -163,8 +172,10 @@ fn a_topic_that_was_made_again_within_one_object_shows_only_its_new_messages() {
 
 #[test]
 fn a_read_that_fails_is_trouble_for_a_while_although_nothing_waits_for_an_upload() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (hands, tier) = (Hands::new(), Some(settings(remote.path())));
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
+    let hands = Hands::new();
+    let tier = Some(settings(remote.path()));
     let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     fill(&store, 100, NOW);
     upload(&store);
@@ -182,7 +193,8 @@ fn topic_in_a_cloud(root: &Path, remote: &Path, queues: i32) -> (Arc<Store>, Vec
     let remote = Arc::new(Faulty::new(remote, 0, 0));
     let tier =
         Some(Settings { cache_bytes: 76 << 20, ..Settings::new(remote, Arc::new(SingleBroker)) });
-    let (segment_bytes, unsynced_bytes_max) = (12 << 20, u64::MAX);
+    let segment_bytes = 12 << 20;
+    let unsynced_bytes_max = u64::MAX;
     let store = open_when_free(&Config { tier, segment_bytes, unsynced_bytes_max, ..config(root) });
     for number in 0..9400 {
         send(&store, "t", number % queues, &[b'x'; 4000]);
@@ -196,7 +208,8 @@ fn topic_in_a_cloud(root: &Path, remote: &Path, queues: i32) -> (Arc<Store>, Vec
 
 /// Pulls from the queues in turn, as a consumer does, up to these offsets; the bytes.
 fn consume(store: &Store, ends: &[i64]) -> u64 {
-    let (mut offsets, mut bytes) = (vec![0; ends.len()], 0);
+    let mut offsets = vec![0; ends.len()];
+    let mut bytes = 0;
     while offsets != ends {
         for (id, offset) in offsets.iter_mut().enumerate().filter(|(id, at)| **at < ends[*id]) {
             let queue = store.queue("t", id as i32).unwrap();
@@ -216,7 +229,8 @@ fn consume(store: &Store, ends: &[i64]) -> u64 {
 #[test]
 fn the_queues_of_a_large_topic_share_requests() {
     for queues in [1, 8, 64, 256] {
-        let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let remote = tempfile::tempdir().unwrap();
         let (store, ends) = topic_in_a_cloud(dir.path(), remote.path(), queues);
         let mut read = 0;
         let (requests, bytes) = cost(&store, || read = consume(&store, &ends));
@@ -228,7 +242,8 @@ fn the_queues_of_a_large_topic_share_requests() {
 
 #[test]
 fn consumers_that_are_far_apart_share_requests_among_their_own_queues() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let (store, ends) = topic_in_a_cloud(dir.path(), remote.path(), 64);
     let mut read = 0;
     let (requests, bytes) = cost(&store, || {
@@ -243,7 +258,8 @@ fn consumers_that_are_far_apart_share_requests_among_their_own_queues() {
 
 #[test]
 fn a_reader_of_one_queue_pays_for_its_neighbours_once() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let (store, ends) = topic_in_a_cloud(dir.path(), remote.path(), 8);
     let mut read = 0;
     let (_, bytes) = cost(&store, || read = consume(&store, &ends[..1]));
@@ -252,14 +268,16 @@ fn a_reader_of_one_queue_pays_for_its_neighbours_once() {
 
 #[test]
 fn pages_of_a_key_miss_no_message_of_any_queue() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), settings(remote.path()));
     let mut random = StdRng::seed_from_u64(5);
     let mut sent = Vec::new();
     for number in 0..3000 {
         // Both keys have the same hash, and all messages the same second.
         let key = if number % 400 < 300 && random.random() { "Aa" } else { "BB" };
-        let (body, keys) = (format!("{number:0100}"), format!("KEYS\x01{key}\x02"));
+        let body = format!("{number:0100}");
+        let keys = format!("KEYS\x01{key}\x02");
         let queue = store.queue("plums", random.random_range(0..4)).unwrap();
         let mut batch = store::Batch::new();
         store.push(&mut batch, queue, &message(body.as_bytes(), &[keys.as_bytes()])).unwrap();
@@ -270,9 +288,12 @@ fn pages_of_a_key_miss_no_message_of_any_queue() {
     assert!(delete_local(&store) > 1);
     sent.reverse();
     for max in [1, 3, 64] {
-        let (topic, key, kind) = ("plums", "Aa", KeyKind::Any);
+        let topic = "plums";
+        let key = "Aa";
+        let kind = KeyKind::Any;
         let query = KeyQuery { topic, key, kind, begin_ms: 0, end_ms: i64::MAX, max };
-        let (mut found, mut next) = (Vec::new(), Some(u64::MAX));
+        let mut found = Vec::new();
+        let mut next = Some(u64::MAX);
         while let Some(before) = next {
             let (page, rest) = store.query_before(&query, before).unwrap();
             let page = page.iter().map(|bytes| Record::decode(bytes).unwrap().0);

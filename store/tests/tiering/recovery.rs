@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn every_flipped_bit_is_noticed_and_the_file_is_uploaded_again() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let faulty = Arc::new(Faulty { flips_first: true, ..Faulty::new(remote.path(), 3, 0) });
     let store = open_with(dir.path(), Settings::new(faulty, Arc::new(SingleBroker)));
     let sent: Vec<_> = (0..=rounds(5)).map(|file| format!("{file:40000}")).collect();
@@ -30,7 +31,8 @@ fn a_restore_that_was_interrupted_is_no_store_and_can_be_run_again() {
     }
     upload(&store);
     drop(store);
-    let (root, log) = (restored.path(), restored.path().join("commitlog"));
+    let root = restored.path();
+    let log = restored.path().join("commitlog");
     std::fs::create_dir_all(log.join("lost+found")).unwrap();
     let faulty = Faulty::new(remote.path(), 0, 0);
     let goes_away =
@@ -60,7 +62,8 @@ fn a_directory_loses_what_a_killed_process_left_there() {
 #[test]
 fn after_a_restore_a_queue_whose_messages_had_all_expired_gives_no_offset_twice() {
     let [dir, remote, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let (hands, tier) = (Hands::new(), Some(settings(remote.path())));
+    let hands = Hands::new();
+    let tier = Some(settings(remote.path()));
     let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     send(&store, "quiet", 0, &[0; 40_000]);
     for _ in 0..2 {
@@ -70,15 +73,18 @@ fn after_a_restore_a_queue_whose_messages_had_all_expired_gives_no_offset_twice(
     hands.set(MUCH_LATER);
     wait_for(|| store.tier_stats().unwrap().objects == 1, &store);
     drop(store);
-    let (root, archive) = (restored.path(), Directory::new(remote.path()));
+    let root = restored.path();
+    let archive = Directory::new(remote.path());
     restore(root, &root.join("commitlog"), &archive, None, |_| ()).unwrap();
     assert!(send(&open_with(root, settings(remote.path())), "quiet", 0, b"new") > 1);
 }
 
 #[test]
 fn nothing_is_moved_to_a_directory_while_it_is_unmounted() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (archive, away) = (remote.path().join("objects"), remote.path().join("away"));
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
+    let archive = remote.path().join("objects");
+    let away = remote.path().join("away");
     let store = open_with(dir.path(), settings(&archive));
     let sent: Vec<_> = (0..3).map(|file| format!("{file:40000}")).collect();
     send(&store, "t", 0, sent[0].as_bytes());
@@ -98,7 +104,8 @@ fn nothing_is_moved_to_a_directory_while_it_is_unmounted() {
 #[test]
 fn no_restore_gives_an_offset_again_that_was_only_in_lost_files() {
     let [first, second, third, remote] = [(); 4].map(|()| tempfile::tempdir().unwrap());
-    let (hands, archive) = (Hands::new(), Directory::new(remote.path()));
+    let hands = Hands::new();
+    let archive = Directory::new(remote.path());
     let open = |root: &Path| {
         let tier = Some(settings(remote.path()));
         open_when_free(&Config { clock: hands.clock(), tier, ..config(root) })
@@ -153,7 +160,8 @@ fn a_deletion_that_was_lost_with_the_disk_does_not_hit_new_messages() {
 #[test]
 fn no_restore_gives_an_offset_again_of_a_queue_that_the_object_store_never_heard_of() {
     let [first, second, third, remote] = [(); 4].map(|()| tempfile::tempdir().unwrap());
-    let (hands, archive) = (Hands::new(), Directory::new(remote.path()));
+    let hands = Hands::new();
+    let archive = Directory::new(remote.path());
     let open = |root: &Path| {
         let tier = Some(settings(remote.path()));
         let config = Config { clock: hands.clock(), tier, light_queues: true, ..config(root) };

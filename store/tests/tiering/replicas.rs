@@ -29,7 +29,8 @@ fn replicate(master: &Store, replica: &Store) {
 
 #[test]
 fn what_replicas_have_not_confirmed_is_not_uploaded() {
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let store = open_with(dir.path(), settings(remote.path()));
     store.wait_for_confirmation();
     fill(&store, 300, NOW);
@@ -98,7 +99,8 @@ fn a_log_that_went_another_way_is_not_taken_for_uploaded() {
 #[test]
 fn a_damaged_record_is_repaired_before_its_file_is_uploaded() {
     const BODY: u64 = 88;
-    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
     let (store, role) = member(dir.path(), remote.path(), Role::Starting);
     let sent = fill(&store, 300, NOW);
     store.flush().unwrap();
@@ -160,7 +162,8 @@ fn a_replica_that_learns_the_time_of_a_topic_late_has_its_old_messages_as_the_ma
 #[test]
 fn after_their_start_neither_a_master_nor_a_replica_lists_objects() {
     let [one, two, remote] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let (hands, counted) = (Hands::new(), Arc::new(Faulty::new(remote.path(), 0, 0)));
+    let hands = Hands::new();
+    let counted = Arc::new(Faulty::new(remote.path(), 0, 0));
     let open = |root: &Path, role| {
         let tier = Some(Settings::new(counted.clone(), Arc::new(Told(Mutex::new(role)))));
         open_when_free(&Config { clock: hands.clock(), tier, ..config(root) })

@@ -91,7 +91,8 @@ pub(crate) struct Copier<'a> {
 
 impl Copier<'_> {
     pub(crate) fn run(mut self) -> Result<Group, Error> {
-        let (log, objects) = (self.session.log.clone(), self.objects);
+        let log = self.session.log.clone();
+        let objects = self.objects;
         let start = log.files.first().map_or(log.end, |(position, _)| *position);
         let archive = self.session.read(&BackupPart::Archive, 0, u64::MAX)?;
         let kept = match log.has_kept {
@@ -172,7 +173,8 @@ impl Copier<'_> {
         let equal_end = pieces[..equal].last().map_or(start, Piece::end);
         self.known.pieces.retain(|position, _| (start..equal_end).contains(position));
         let Some((id, parent)) = &self.known.parent else { return Ok(()) };
-        let (broker, first_lost) = (&parent.broker, pieces.get(equal));
+        let broker = &parent.broker;
+        let first_lost = pieces.get(equal);
         if parent.end <= start {
             self.meter.observer.warn(&format!(
                 "{broker} has deleted log files that it wrote after the backup {id}, so some times between the two \
@@ -204,7 +206,9 @@ impl Copier<'_> {
         size: u64,
         upload: Uploader<'_>,
     ) -> Result<LogFile, Error> {
-        let (file_end, mut pieces, mut next) = (position + size, Vec::new(), position);
+        let file_end = position + size;
+        let mut pieces = Vec::new();
+        let mut next = position;
         let end = file_end.min(self.session.log.end);
         self.session.keep_from = position;
         while next < end {
@@ -239,7 +243,8 @@ impl Copier<'_> {
         file_end: u64,
         upload: Uploader<'_>,
     ) -> Result<Piece, Error> {
-        let (mut bytes, mut wanted) = (Vec::<u8>::new(), READ_BYTES_MAX.min(until - position));
+        let mut bytes = Vec::<u8>::new();
+        let mut wanted = READ_BYTES_MAX.min(until - position);
         let readable_end = file_end.min(self.session.log.end);
         let cut = loop {
             let have = bytes.len() as u64;
@@ -249,8 +254,8 @@ impl Copier<'_> {
                 let broker = &self.session.log.broker;
                 return Err(Error::Interrupted(format!("the log of {broker} has become shorter")));
             }
-            let (chunk, fork) =
-                (Chunk { bytes: &bytes, position, file_end, readable_end }, &mut self.known.fork);
+            let chunk = Chunk { bytes: &bytes, position, file_end, readable_end };
+            let fork = &mut self.known.fork;
             match chunk
                 .cut(|_, record| fork.iter_mut().for_each(|it| it.see(record.store_timestamp)))
             {
@@ -259,7 +264,9 @@ impl Copier<'_> {
             }
         };
         bytes.truncate(cut.bytes);
-        let (oldest_ms, closes, damaged) = (cut.oldest_ms, cut.closes, cut.damaged);
+        let oldest_ms = cut.oldest_ms;
+        let closes = cut.closes;
+        let damaged = cut.damaged;
         Ok(Piece { position, object: upload(bytes)?, oldest_ms, closes, damaged })
     }
 
@@ -333,7 +340,8 @@ fn leading_matches<T>(
     items: &[T],
     mut matches: impl FnMut(&T) -> Result<bool, Error>,
 ) -> Result<usize, Error> {
-    let (mut low, mut high) = (0, items.len());
+    let mut low = 0;
+    let mut high = items.len();
     let mut probe = high.saturating_sub(1);
     while low < high {
         if matches(&items[probe])? {

@@ -99,7 +99,8 @@ fn with_retries<T>(
     observer: &dyn Observer,
     mut attempt: impl FnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let (mut failing_since, mut warned) = (None, BTreeSet::new());
+    let mut failing_since = None;
+    let mut warned = BTreeSet::new();
     for _ in 1..ATTEMPTS_MAX {
         let began = clock::instant();
         let error = match attempt() {

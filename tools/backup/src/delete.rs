@@ -108,7 +108,8 @@ fn unused(
     if let Some((id, defect)) = listing.unreadable.iter().find(|(id, _)| remains(id)) {
         return Err(Error::damaged(manifest_name(id), defect));
     }
-    let (objects, mut used) = (Objects::new(repository), HashSet::<Digest>::new());
+    let objects = Objects::new(repository);
+    let mut used = HashSet::<Digest>::new();
     // Backups share most lists, so each is read only once.
     let mut lists = HashSet::new();
     for group in listing.backups.iter().filter(|it| remains(&it.id)).flat_map(|it| &it.groups) {

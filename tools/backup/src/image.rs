@@ -69,7 +69,8 @@ impl<'a> Image<'a> {
             Some(time_ms) => chain_for(backups, point.backup.as_deref(), broker, time_ms)?,
             None => vec![(&backups[0], group_of(&backups[0], broker)?)],
         };
-        let (base, (backup, last)) = (chain[0].1.clone(), chain[chain.len() - 1]);
+        let base = chain[0].1.clone();
+        let (backup, last) = chain[chain.len() - 1];
         let mut files = Vec::<LogFile>::new();
         for (_, group) in &chain {
             files.retain(|file| file.position < group.start);
@@ -84,7 +85,8 @@ impl<'a> Image<'a> {
             true => Archive::default(),
             false => Archive::decode(&objects.read_parts(&base.kept)?)?,
         };
-        let (time_ms, end) = (point.time_ms.unwrap_or(last.time_ms), last.end);
+        let time_ms = point.time_ms.unwrap_or(last.time_ms);
+        let end = last.end;
         let mut image =
             Self { objects, backup: backup.clone(), time_ms, base, files, end, archive, kept };
         if point.time_ms.is_some() {
@@ -250,7 +252,8 @@ impl<'a> Image<'a> {
 
 impl Loaded<'_> {
     fn see<'l>(&'l self, see: impl FnMut(u64, Record<'l>)) {
-        let (position, file_end) = (self.piece.position, self.file.position + self.file.size);
+        let position = self.piece.position;
+        let file_end = self.file.position + self.file.size;
         let readable_end = position + self.bytes.len() as u64;
         // The piece has only whole records, so no more bytes can be needed.
         let _ = Chunk { bytes: &self.bytes, position, file_end, readable_end }.cut(see);
@@ -297,9 +300,11 @@ impl Reader<'_> {
 
     /// A range of a file. The result is shorter if the file ends.
     fn range(&mut self, file: &ArchivedFile, range: Range<u64>) -> Result<Vec<u8>, Error> {
-        let (mut bytes, mut start) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut start = 0;
         for part in &file.parts {
-            let (from, to) = (range.start.max(start), range.end.min(start + part.bytes));
+            let from = range.start.max(start);
+            let to = range.end.min(start + part.bytes);
             if from < to {
                 let within = (from - start) as usize..(to - start) as usize;
                 bytes.extend_from_slice(&self.whole(*part)?[within]);

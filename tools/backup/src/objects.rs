@@ -116,7 +116,8 @@ impl<'a> Objects<'a> {
         work: impl FnOnce(Uploader<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let (sender, receiver) = sync_channel::<(Object, Vec<u8>)>(0);
-        let (receiver, failure) = (Mutex::new(receiver), Mutex::new(None));
+        let receiver = Mutex::new(receiver);
+        let failure = Mutex::new(None);
         let next = || receiver.lock().recv().ok();
         let value = std::thread::scope(|threads| {
             for _ in 0..PARALLEL {
@@ -144,7 +145,8 @@ impl<'a> Objects<'a> {
         if checks && self.has(object) {
             intact(self.read(object))?;
         }
-        let (name, stored) = (name(object.sha256), self.stored.lock().get(&object.sha256).copied());
+        let name = name(object.sha256);
+        let stored = self.stored.lock().get(&object.sha256).copied();
         match stored {
             Some(size) if size == object.bytes => return Ok(()),
             Some(_) => self.repository.delete(&name)?,

@@ -32,7 +32,8 @@ impl<'a> Chunk<'a> {
         let mut cut = Cut::default();
         loop {
             machine::give_way();
-            let (rest, position) = (&self.bytes[cut.bytes..], self.position + cut.bytes as u64);
+            let rest = &self.bytes[cut.bytes..];
+            let position = self.position + cut.bytes as u64;
             cut.closes = self.file_end.saturating_sub(position) < BLANK_BYTES as u64;
             if cut.closes || rest.is_empty() {
                 return Ok(cut);
@@ -66,7 +67,8 @@ impl<'a> Chunk<'a> {
 
     /// Whether the header of a record with the right position, or the end-of-file marker, is at this index.
     fn is_head(&self, index: usize) -> bool {
-        let (rest, position) = (&self.bytes[index..], self.position + index as u64);
+        let rest = &self.bytes[index..];
+        let position = self.position + index as u64;
         let left = u32::try_from(self.file_end.saturating_sub(position));
         let field = rest.get(at::PHYSICAL_OFFSET..).and_then(<[u8]>::first_chunk);
         field == Some(&position.to_be_bytes())
@@ -83,7 +85,8 @@ mod tests {
 
     /// A log file of 1,000 bytes with three records, which were stored at the times 10, 20 and 30.
     fn file() -> Vec<u8> {
-        let (mut bytes, host) = (Vec::new(), ([127, 0, 0, 1], 1).into());
+        let mut bytes = Vec::new();
+        let host = ([127, 0, 0, 1], 1).into();
         for store_timestamp in [10, 20, 30] {
             let record = Record {
                 body_crc: record::body_crc(&[7; 100]),
@@ -110,14 +113,17 @@ mod tests {
     }
 
     fn cut(bytes: &[u8], from: usize) -> (Result<Cut, Need>, Vec<i64>) {
-        let (position, file_end, mut times) = (START + from as u64, START + 1000, Vec::new());
+        let position = START + from as u64;
+        let file_end = START + 1000;
+        let mut times = Vec::new();
         let chunk = Chunk { bytes: &bytes[from..], position, file_end, readable_end: file_end };
         (chunk.cut(|_, record| times.push(record.store_timestamp)), times)
     }
 
     #[test]
     fn a_piece_ends_with_a_whole_record_or_the_end_of_file_marker() {
-        let (file, first) = (file(), Cut { oldest_ms: Some(10), ..Cut::default() });
+        let file = file();
+        let first = Cut { oldest_ms: Some(10), ..Cut::default() };
         let closed = Cut { bytes: 3 * SIZE + BLANK_BYTES, closes: true, ..first };
         assert_eq!(cut(&file, 0), (Ok(closed), vec![10, 20, 30]));
         for length in 2 * SIZE..3 * SIZE {

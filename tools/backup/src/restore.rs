@@ -157,8 +157,8 @@ impl RestorePlan<'_> {
 
     /// Reads the log and finds the effects that [`Self::apply`] would have. Nothing is written.
     pub fn review(&self, observer: &dyn Observer) -> Result<Effects, Error> {
-        let (meter, mut review) =
-            (Meter::start(observer, "reading the log, in MiB"), self.new_review());
+        let meter = Meter::start(observer, "reading the log, in MiB");
+        let mut review = self.new_review();
         meter.expect(self.log_bytes);
         for file in &self.image.files {
             self.image.each_piece(file, |_| true, &mut |loaded| {
@@ -176,10 +176,11 @@ impl RestorePlan<'_> {
 
     /// Writes the store. A broker refuses it until this has succeeded, and an interrupted restore can be repeated.
     pub fn apply(&self, observer: &dyn Observer) -> Result<Effects, Error> {
-        let (root, marker) = (self.root(), self.root().join(UNFINISHED_RESTORE));
+        let root = self.root();
+        let marker = self.root().join(UNFINISHED_RESTORE);
         let _locked = self.begin(&marker)?;
-        let (meter, mut review) =
-            (Meter::start(observer, "restoring the log, in MiB"), self.new_review());
+        let meter = Meter::start(observer, "restoring the log, in MiB");
+        let mut review = self.new_review();
         meter.expect(self.log_bytes + self.kept_bytes + self.archive_bytes);
         self.image.files.iter().try_for_each(|it| self.write_log_file(it, &mut review, &meter))?;
         sync_folder(&self.destination.store.commit_log)?;
@@ -188,8 +189,8 @@ impl RestorePlan<'_> {
             self.write_archive(&**tier, &meter)?;
         }
         if self.has_users_key() {
-            let (path, key) =
-                (root.join(USERS_KEY), self.image.objects.read_parts(self.users_key())?);
+            let path = root.join(USERS_KEY);
+            let key = self.image.objects.read_parts(self.users_key())?;
             write_secret(&path, &key).map_err(Error::file(&path))?;
         }
         observer.step("building the queues and the key index");
@@ -375,7 +376,8 @@ mod tests {
     fn the_golden_backups_of_format_1_are_restored() {
         let repository = golden(1);
         let backups = repository.backups().unwrap().backups;
-        let (first, second) = (&backups[0], &backups[1]);
+        let first = &backups[0];
+        let second = &backups[1];
         for (backup, time_ms, expected) in [
             (None, None, "one two three"),
             (Some(first.id.clone()), None, "one two"),

@@ -117,8 +117,9 @@ mod tests {
 
     /// In these logs, the position of a record equals its store time.
     fn backup(id: &str, parent: Option<&str>, start: u64, complete_ms: i64, end: u64) -> Manifest {
-        let (broker, parent, time_ms) =
-            ("a".to_owned(), parent.map(str::to_owned), end.cast_signed());
+        let broker = "a".to_owned();
+        let parent = parent.map(str::to_owned);
+        let time_ms = end.cast_signed();
         let group = Group { broker, parent, start, complete_ms, end, time_ms, ..Group::default() };
         Manifest { id: id.to_owned(), new_bytes: 0, groups: vec![group] }
     }

@@ -60,7 +60,8 @@ impl Session {
         let refusal = (log.broker != *name).then(|| {
             format!("the address {address} of the group {name} belongs to the group {}", log.broker)
         });
-        let (request_ms, round_trip) = ((sent_ms, clock::now_ms()), Cell::new(TIMEOUT));
+        let request_ms = (sent_ms, clock::now_ms());
+        let round_trip = Cell::new(TIMEOUT);
         let session = Self { log, keep_from: 0, request_ms, round_trip, link };
         refusal.map_or(Ok(session), |refusal| Err(Error::Interrupted(refusal)))
     }
@@ -125,8 +126,8 @@ impl Link {
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<Vec<u8>, Error> {
-        let (cluster, Master { name, address }) =
-            (self.cluster.with_timeout(timeout), &self.master);
+        let cluster = self.cluster.with_timeout(timeout);
+        let Master { name, address } = &self.master;
         let body = serde_json::to_vec(body).expect("a request is plain data");
         match self.runtime.block_on(cluster.plain(address, code, body)) {
             Ok(reply) => Ok(reply.body.into_owned()),

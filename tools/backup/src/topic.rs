@@ -165,7 +165,8 @@ fn sources<'a>(
     options: &TopicOptions,
     observer: &dyn Observer,
 ) -> Result<(Vec<Source<'a>>, Option<RegistryRecords>), Error> {
-    let (backups, mut images) = (candidates(repository, point)?, Vec::new());
+    let backups = candidates(repository, point)?;
+    let mut images = Vec::new();
     let mut groups = groups_at(&backups, point);
     if groups.is_empty() {
         return Err(Error::Invalid(format!(
@@ -199,7 +200,8 @@ fn sources<'a>(
     }
     let meter = Meter::start(observer, "searching the log, in MiB");
     meter.expect(images.iter().map(Image::log_bytes).sum());
-    let (mut sources, mut deleted_ms) = (Vec::<Source<'_>>::new(), Vec::new());
+    let mut sources = Vec::<Source<'_>>::new();
+    let mut deleted_ms = Vec::new();
     let mut registry = None;
     for image in images {
         sources.extend(Source::find(
@@ -221,7 +223,8 @@ fn sources<'a>(
                 rfc3339(*time_ms)
             )
         });
-        let (topic, advice) = (&options.topic, advice.unwrap_or_default());
+        let topic = &options.topic;
+        let advice = advice.unwrap_or_default();
         return Err(Error::NotFound(format!("the backup has no topic `{topic}`{advice}")));
     }
     Ok((sources, registry))
@@ -235,8 +238,8 @@ fn copy(
     observer: &dyn Observer,
 ) -> Result<(), Error> {
     let label = if options.dry_run { "counting" } else { "restoring" };
-    let (meter, segments) =
-        (Meter::start(observer, &format!("{label} messages, in MiB")), segments(sources));
+    let meter = Meter::start(observer, &format!("{label} messages, in MiB"));
+    let segments = segments(sources);
     let segment_of = |record: &Record<'_>| {
         let starts = segments.get(&record.queue_id);
         starts.map_or(0, |starts| starts.range(..=record.queue_offset).count())
@@ -277,7 +280,8 @@ fn copy(
         for group in source.state.offsets.keys() {
             report.consumers.entry(group.clone()).or_default();
         }
-        let (open_transactions, damaged) = (source.open_transactions, source.damaged);
+        let open_transactions = source.open_transactions;
+        let damaged = source.damaged;
         report.groups.push(TopicGroup { open_transactions, damaged, ..importer.counts });
     }
     report.consumers.retain(|group, _| !internal::is_group(group));

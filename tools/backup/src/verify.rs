@@ -135,7 +135,8 @@ impl Verifier<'_> {
                 continue;
             };
             self.damaged.insert(*object, self.result.problems.len());
-            let (contents, backups) = (contents.clone(), Vec::new());
+            let contents = contents.clone();
+            let backups = Vec::new();
             self.result.problems.push(Problem { object: name, defect, contents, backups });
         }
         for index in all.iter().filter_map(|(object, _)| self.damaged.get(object)) {
@@ -148,7 +149,8 @@ impl Verifier<'_> {
     }
 
     fn manifest_problem(&mut self, id: &str, defect: String) {
-        let (object, contents) = (manifest_name(id), "the manifest".to_owned());
+        let object = manifest_name(id);
+        let contents = "the manifest".to_owned();
         self.result.problems.push(Problem {
             object,
             defect,

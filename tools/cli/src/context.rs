@@ -229,7 +229,9 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             let secret_key = access_key.is_some().then(crate::terminal::first_line).transpose()?;
             // Store absolute paths, so that the context works from any working directory.
             let whole = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
-            let (trust, tls_cert, tls_key) = (whole(trust)?, whole(tls_cert)?, whole(tls_key)?);
+            let trust = whole(trust)?;
+            let tls_cert = whole(tls_cert)?;
+            let tls_key = whole(tls_key)?;
             if all.current.is_none() {
                 let text =
                     format!("{name} is now the current context, so commands go to its cluster");

@@ -99,7 +99,8 @@ pub(crate) fn with_advice(error: &Error) -> String {
 
 /// The message of an error with all its causes, and the exit status of the first cause that has one.
 pub(crate) fn describe(error: &anyhow::Error) -> (String, Exit) {
-    let (mut parts, mut exit) = (Vec::new(), None);
+    let mut parts = Vec::new();
+    let mut exit = None;
     for cause in error.chain() {
         let admin = cause.downcast_ref::<Error>();
         parts.push(admin.map_or_else(|| cause.to_string(), with_advice));

@@ -80,7 +80,8 @@ pub async fn login(args: Login, out: &mut dyn Write) -> Result<()> {
         let user = user.filter(|it| !is_of_person(it));
         if args.dry_run {
             let replaced = user.map(|it| format!(", replacing the secret key of the user {it}"));
-            let (name, replaced) = (name.unwrap_or_default(), replaced.unwrap_or_default());
+            let name = name.unwrap_or_default();
+            let replaced = replaced.unwrap_or_default();
             notice(&one_line(&format!(
                 "would save temporary keys in the context {name}{replaced}"
             )));
@@ -136,7 +137,8 @@ fn exchange(server: &Server, proof: &Value) -> Result<Value> {
 }
 
 fn token(path: &Path) -> Result<String> {
-    let (mut text, limit) = (String::new(), TOKEN_BYTES_MAX + 1);
+    let mut text = String::new();
+    let limit = TOKEN_BYTES_MAX + 1;
     let bytes = match path == Path::new("-") {
         true => std::io::stdin().take(limit).read_to_string(&mut text),
         false => std::fs::File::open(path).and_then(|it| it.take(limit).read_to_string(&mut text)),
@@ -156,7 +158,8 @@ async fn with_browser(server: &Server) -> Result<Value> {
         "open {} in a browser, and confirm the code {}",
         device.url, device.user_code
     )));
-    let (mut pause, mut waited) = (device.interval_seconds.clamp(1, 60), 0);
+    let mut pause = device.interval_seconds.clamp(1, 60);
+    let mut waited = 0;
     while waited < device.expires_seconds {
         tokio::time::sleep(Duration::from_secs(pause)).await;
         waited += pause;

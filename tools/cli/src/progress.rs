@@ -204,7 +204,8 @@ impl Board {
 
     /// The line to print at this time, if one is due.
     fn due(&mut self, now: Instant, is_terminal: bool) -> Option<String> {
-        let (step, elapsed) = (self.steps.last()?, now.duration_since(self.since?));
+        let step = self.steps.last()?;
+        let elapsed = now.duration_since(self.since?);
         let is_recent = self.last_report.is_some_and(|at| now.duration_since(at) < LOG_INTERVAL);
         if elapsed < SILENCE || self.suspensions > 0 || (is_recent && !is_terminal) {
             return None;
@@ -232,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_pipe_gets_a_line_after_two_seconds_and_then_every_ten() {
-        let (mut board, start) = (Board::new(), clock::instant());
+        let mut board = Board::new();
+        let start = clock::instant();
         board.start("still working".to_owned(), start);
         let mut at = |seconds| board.due(start + Duration::from_secs(seconds), false);
         assert_eq!(at(1), None);
@@ -243,7 +245,8 @@ mod tests {
 
     #[test]
     fn a_terminal_shows_the_newest_step_except_during_a_prompt() {
-        let (mut board, start) = (Board::new(), clock::instant());
+        let mut board = Board::new();
+        let start = clock::instant();
         let later = start + SILENCE;
         board.start("still working".to_owned(), start);
         board.start("copying\nmessages".to_owned(), later);

@@ -160,7 +160,8 @@ impl Args {
 /// Publishes the messages, and prints the result to `out`.
 pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     protocol::naming::Name::topic(&args.topic)?;
-    let (input, mut template) = (args.input()?, args.template()?);
+    let input = args.input()?;
+    let mut template = args.template()?;
     let cluster = args.target.cluster()?;
     names::resolve(&cluster, &mut args.topic).await?;
     let mut producer = Producer::new(&cluster, &args.topic).await?;
@@ -211,7 +212,8 @@ async fn whole_body(args: &Args) -> Result<Vec<u8>> {
             "the file is sent as one message; `--input lines` or `--input json` sends one for each line",
         );
     }
-    let (mut input, mut body) = (args.open()?.take(BODY_BYTES_MAX as u64 + 1), Vec::new());
+    let mut input = args.open()?.take(BODY_BYTES_MAX as u64 + 1);
+    let mut body = Vec::new();
     let read = spawn_blocking(move || input.read_to_end(&mut body).map(|_| body));
     let body = read.await?.context("cannot read the input")?;
     ensure!(

@@ -106,7 +106,8 @@ mod tests {
 
     async fn said(line: &str) -> (Option<Exit>, String, String) {
         let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let exit = run(&words, &Target::default(), &mut out, &mut err).await.unwrap();
         (exit, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
     }

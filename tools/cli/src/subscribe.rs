@@ -300,7 +300,8 @@ async fn start_of(
     broker_queue: BrokerQueue,
     from: Option<From>,
 ) -> Result<Reading> {
-    let (topic, queue_id) = (broker_queue.queue.topic.clone(), broker_queue.queue.queue_id);
+    let topic = broker_queue.queue.topic.clone();
+    let queue_id = broker_queue.queue.queue_id;
     let max = GetMaxOffset { topic: topic.clone(), queue_id, committed: true };
     let end = cluster.ask(&broker_queue.address, &max).await?.0.offset;
     let next = match from {
@@ -504,7 +505,8 @@ impl Printer<'_> {
     fn print_pulled(&mut self, pulled: &PullResult, from: &Reading) -> Result<()> {
         if pulled.status == Status::NoSuchOffset && pulled.next != from.next {
             let queue = Outages::name(&from.broker_queue.queue);
-            let (lost, next) = (from.next, pulled.next);
+            let lost = from.next;
+            let next = pulled.next;
             notice(&format!("{queue}: offset {lost} no longer exists; continuing at {next}"));
         }
         pulled.messages.iter().try_for_each(|message| self.print(message, from))

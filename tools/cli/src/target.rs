@@ -83,8 +83,8 @@ impl Encryption {
         let file =
             |flag: &Option<PathBuf>, name| flag.clone().or_else(|| set(name).map(PathBuf::from));
         let trust = file(&self.trust, "FERROMQ_TRUST");
-        let (cert, key) =
-            (file(&self.tls_cert, "FERROMQ_TLS_CERT"), file(&self.tls_key, "FERROMQ_TLS_KEY"));
+        let cert = file(&self.tls_cert, "FERROMQ_TLS_CERT");
+        let key = file(&self.tls_key, "FERROMQ_TLS_KEY");
         let encrypts = match set("FERROMQ_TLS").as_deref() {
             _ if self.tls || trust.is_some() || cert.is_some() => true,
             None => context.tls,
@@ -175,7 +175,8 @@ impl Target {
 
     /// The selected context, without the parts that belong to another cluster than the flags and variables name.
     pub(crate) fn context(&self) -> Result<Context, Failure> {
-        let (given, is_named) = (self.given(), self.context.is_some());
+        let given = self.given();
+        let is_named = self.context.is_some();
         if given.is_some() && !is_named {
             return Ok(Context::default());
         }

@@ -95,7 +95,8 @@ pub fn format(ms: i64, form: &str) -> String {
 pub fn text(ms: i64) -> String {
     let minutes = remoting::clock::utc_offset_ms(ms) / 60_000;
     let sign = if minutes < 0 { '-' } else { '+' };
-    let (hours, minutes) = (minutes.abs() / 60, minutes.abs() % 60);
+    let hours = minutes.abs() / 60;
+    let minutes = minutes.abs() % 60;
     format!("{}{sign}{hours:02}:{minutes:02}", format(ms, "%Y-%m-%dT%H:%M:%S%.3f"))
 }
 

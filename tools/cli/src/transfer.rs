@@ -230,7 +230,9 @@ pub async fn import(mut args: Import, out: &mut dyn Write) -> anyhow::Result<()>
     let keeps = |kind: Kind, name: &str| keeps_own_user(own.as_deref(), kind, name);
     let options = ImportOptions { prune, every_broker, is_export: true };
     let plan = names::plan_import(&admin, setup, options, &keeps).await?;
-    let (mut changes, mut losses, mut rows) = (Vec::new(), Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut losses = Vec::new();
+    let mut rows = Vec::new();
     let subjects = Requests::new(&desired, &stored)?;
     if let Some(proxy) = &proxy {
         rows = subject_rows(&subjects.send(proxy, false)?);

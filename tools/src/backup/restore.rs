@@ -118,7 +118,8 @@ fn default_name(args: &Args, repository: &Repository) -> Result<Option<String>> 
 fn advice(plan: &RestorePlan<'_>, config: &Config) -> Vec<String> {
     let mut advice = Vec::new();
     if plan.group.cluster != config.cluster {
-        let (old, new) = (&plan.group.cluster, &config.cluster);
+        let old = &plan.group.cluster;
+        let new = &config.cluster;
         advice.push(format!(
             "the backup is of the cluster {old}, but this broker has brokerClusterName={new}"
         ));

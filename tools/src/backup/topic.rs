@@ -48,8 +48,8 @@ impl Flags {
     pub(super) fn options(&self, dry_run: bool) -> Option<TopicOptions> {
         let topic = self.topic.clone()?;
         let target = self.name.clone().unwrap_or_else(|| topic.clone());
-        let (without, &Self { append, with_delayed, without_schemas, .. }) =
-            (self.without.clone(), self);
+        let without = self.without.clone();
+        let &Self { append, with_delayed, without_schemas, .. } = self;
         Some(TopicOptions {
             topic,
             target,
@@ -62,7 +62,8 @@ impl Flags {
     }
 
     pub(super) fn cluster(&self, namesrv: Option<String>) -> Result<Cluster> {
-        let (context, encryption) = (self.context.clone(), self.encryption.clone());
+        let context = self.context.clone();
+        let encryption = self.encryption.clone();
         let cluster = self.cluster.clone();
         Ok(cli::Target { namesrv, context, cluster, encryption, proxy: None }.cluster()?)
     }
@@ -98,7 +99,8 @@ pub(super) fn run(
         observed(|observer| backup::restore_topic(cluster, repository, point, options, observer))?;
     let sum = |field: fn(&TopicGroup) -> u64| report.groups.iter().map(field).sum::<u64>();
     let delayed = if options.with_delayed { sum(|it| it.delayed) } else { 0 };
-    let (messages, before) = (sum(|it| it.messages), sum(|it| it.stored_before));
+    let messages = sum(|it| it.messages);
+    let before = sum(|it| it.stored_before);
     let mut action = format!(
         "{} ({}) of {} as of {} from the backup {} into {}",
         count(messages as usize, "message"),
@@ -131,7 +133,8 @@ pub(super) fn run(
 }
 
 fn remarks(report: &TopicReport, options: &TopicOptions) -> Vec<String> {
-    let (mut all, topic) = (Vec::new(), &options.target);
+    let mut all = Vec::new();
+    let topic = &options.target;
     for TopicGroup { source, target, messages, delayed, open_transactions, damaged, .. } in
         &report.groups
     {

@@ -286,7 +286,8 @@ impl Comparison {
             self.prepare(row, &server)?;
             self.work(row, &server, 0.0, warmup)?;
             servers.push(server);
-            let (workload, server) = (row.name.to_owned(), kind.name());
+            let workload = row.name.to_owned();
+            let server = kind.name();
             all.push(Runs { workload, server, start_ms, ..Runs::default() });
         }
         self.pairs(&mut all, |index| {
@@ -354,7 +355,8 @@ impl Comparison {
         let mut rounds: Vec<(f64, Vec<Figures>)> = Vec::new();
         let is_quiet = |round: &(f64, Vec<Figures>)| round.0 <= OTHERS_CORES_MAX;
         while rounds.len() < most && rounds.iter().filter(|round| is_quiet(round)).count() < pairs {
-            let (mut disturbed, mut round) = (0.0f64, Vec::new());
+            let mut disturbed = 0.0f64;
+            let mut round = Vec::new();
             for (index, Runs { workload, server, .. }) in all.iter().enumerate() {
                 let (figures, others) = run(index)?;
                 say(&format!(
@@ -416,7 +418,8 @@ impl Comparison {
                 send::run(&send::Args { target, load })
             }
             Work::Pull { batch } => {
-                let (batch, load) = (i32::try_from(batch)?, rows::pulls(target, "bench"));
+                let batch = i32::try_from(batch)?;
+                let load = rows::pulls(target, "bench");
                 pull::run(&pull::Args { batch, warmup, duration, passes: None, ..load })
             }
             Work::EndToEnd => end_to_end(target, 500, 0, warmup, duration),
@@ -431,7 +434,8 @@ impl Comparison {
             Work::Deliver => {
                 // A warm-up is one such load, too.
                 let count = (self.effort.backlog / 5).max(1);
-                let (size, topic) = (1024, "bench-timers".to_owned());
+                let size = 1024;
+                let topic = "bench-timers".to_owned();
                 timers::run(&timers::Args { target, count, size, topic })
             }
         }
@@ -496,7 +500,9 @@ fn end_to_end(
     duration: f64,
 ) -> Result<Figures> {
     let topic = if delay > 0 { "bench-late" } else { "bench-e2e" };
-    let (size, topic, queues) = (1024, topic.to_owned(), 1);
+    let size = 1024;
+    let topic = topic.to_owned();
+    let queues = 1;
     e2e::run(&e2e::Args { target, rate, size, topic, queues, delay, warmup, duration })
 }
 

@@ -92,7 +92,8 @@ pub(super) fn run(args: &Args) -> Result<Figures> {
     let watch = || args.target.server_pid.map(process::of).transpose();
     producer.send_for(args.warmup)?;
     shared.first.store(producer.sequence, Ordering::Release);
-    let (client, server) = (process::own()?, watch()?);
+    let client = process::own()?;
+    let server = watch()?;
     let start = clock::instant();
     producer.send_for(args.duration)?;
     let client = (client, process::own()?);

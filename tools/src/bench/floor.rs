@@ -75,7 +75,8 @@ impl Exchange {
 /// Runs the load for `seconds` or until `messages_max`. Returns the server's CPU time for a message, in microseconds.
 pub(super) fn measure(load: Load, dir: &Path, seconds: f64, messages_max: u64) -> Result<f64> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (mut clients, mut accepted) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut accepted = Vec::new();
     for _ in 0..load.connections {
         clients.push(TcpStream::connect(listener.local_addr()?)?);
         accepted.push(listener.accept()?.0);
@@ -97,8 +98,10 @@ fn request(mut client: End, load: Load, seconds: f64, messages_max: u64) -> Resu
     let request_bytes = load.exchange.request_bytes();
     let requests = vec![b'r'; load.depth * request_bytes];
     (0..load.connections).try_for_each(|number| client.write(number, &requests))?;
-    let (start, mut ready) = (clock::instant(), Vec::new());
-    let (mut in_flight, mut messages) = (load.connections * load.depth, 0);
+    let start = clock::instant();
+    let mut ready = Vec::new();
+    let mut in_flight = load.connections * load.depth;
+    let mut messages = 0;
     while in_flight > 0 {
         client.wait(&mut ready)?;
         let is_over = start.elapsed().as_secs_f64() >= seconds || messages >= messages_max;
@@ -122,8 +125,11 @@ fn serve(streams: Vec<TcpStream>, exchange: Exchange, dir: &Path) -> Result<f64>
     let is_pull = matches!(exchange, Exchange::Pull { .. });
     let backlog = vec![b'r'; if is_pull { BACKLOG_BYTES } else { READ_BYTES * 2 }];
     let mut log = Log { file: Log::create(dir, 0)?, dir, written: 0, flushed: 0 };
-    let (mut ready, mut answers) = (Vec::new(), Vec::new());
-    let (start, mut served, mut cursor) = (thread_cpu_seconds(), 0, 0);
+    let mut ready = Vec::new();
+    let mut answers = Vec::new();
+    let start = thread_cpu_seconds();
+    let mut served = 0;
+    let mut cursor = 0;
     loop {
         server.wait(&mut ready)?;
         for &number in &ready {
@@ -173,7 +179,8 @@ impl End {
             stream.set_nodelay(true)?;
             poll.add(stream, number)?;
         }
-        let (partial, buffer) = (vec![0; streams.len()], vec![0; READ_BYTES + RECORD_BYTES]);
+        let partial = vec![0; streams.len()];
+        let buffer = vec![0; READ_BYTES + RECORD_BYTES];
         Ok(Self { poll, streams, partial, frame_bytes, buffer })
     }
 

@@ -140,7 +140,9 @@ pub(crate) struct Idle {
 
 impl Target {
     fn destination(&self) -> Destination {
-        let (proxy, topic, group) = (self.proxy.clone(), self.topic.clone(), self.group.clone());
+        let proxy = self.proxy.clone();
+        let topic = self.topic.clone();
+        let group = self.group.clone();
         Destination { proxy, topic, group }
     }
 
@@ -163,7 +165,8 @@ impl Target {
     fn measure(&self, engine: &mut Engine, done: fn(&engine::Tally) -> u64) -> Result<Window> {
         engine.run(self.warmup, |_| false)?;
         engine.count_from_now();
-        let (client, server) = (process::own()?, self.used()?);
+        let client = process::own()?;
+        let server = self.used()?;
         let count = self.count.unwrap_or(u64::MAX);
         let seconds = engine.run(self.duration, |tally| done(tally) >= count)?;
         let client = (client, process::own()?);
@@ -225,7 +228,8 @@ pub(super) fn send(args: &SendArgs) -> Result<Figures> {
     let workload =
         format!("gRPC send: {connections} × {depth} in flight, {size} B × {batch}{paced}");
     let tally = &engine.tally;
-    let (sent, latency) = ((tally.sent, size), ("send", &tally.send_ns));
+    let sent = (tally.sent, size);
+    let latency = ("send", &tally.send_ns);
     let figures = window.figures(workload, sent, latency, tally.errors.clone());
     engine.drain()?;
     Ok(Figures { drained: engine.tally.sent - figures.messages, ..figures })
@@ -253,7 +257,8 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<Figures> {
         "gRPC receive + ack: {connections} × {depth} concurrent requests, batches of {batch}"
     );
     let tally = &engine.tally;
-    let (got, latency) = ((tally.acknowledged, size), ("receive+ack", &tally.cycle_ns));
+    let got = (tally.acknowledged, size);
+    let latency = ("receive+ack", &tally.cycle_ns);
     let figures = window.figures(workload, got, latency, tally.errors.clone());
     engine.drain()?;
     Ok(Figures { drained: engine.tally.acknowledged - figures.messages, ..figures })
@@ -273,7 +278,8 @@ pub(super) fn e2e(args: &E2eArgs) -> Result<Figures> {
     let window = target.measure(&mut engine, |tally| tally.arrived)?;
     let workload = format!("gRPC e2e: {rate} messages/s of {size} B, {consumers} push consumers");
     let tally = &engine.tally;
-    let (got, latency) = ((tally.arrived, size), ("end to end", &tally.arrival_ns));
+    let got = (tally.arrived, size);
+    let latency = ("end to end", &tally.arrival_ns);
     let mut figures = window.figures(workload, got, latency, tally.errors.clone());
     // What is on its way at both ends of the window cancels out, but for a rate that is not held.
     let missing = tally.sent.saturating_sub(tally.arrived + rate / 10);

@@ -64,7 +64,8 @@ impl Target {
             anyhow::Ok((tally, start.elapsed().as_secs_f64()))
         };
         repeat(self.warmup, u64::MAX)?;
-        let (client, server) = (process::own()?, process::sum(&self.server_pids)?);
+        let client = process::own()?;
+        let server = process::sum(&self.server_pids)?;
         let (tally, seconds) = repeat(self.duration, self.limit.unwrap_or(u64::MAX))?;
         let server = server.zip(process::sum(&self.server_pids)?);
         let Tally { records: messages, bytes, latency } = tally;

@@ -33,8 +33,10 @@ pub(super) fn run(args: &Args) -> Result<Figures> {
     stream.set_nodelay(true)?;
     let relay = thread::spawn(move || send_back(listener.accept()?.0));
     let period = args.rate.map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate);
-    let (mut record, mut latency) = ([b'r'; RECORD_BYTES], figures::histogram());
-    let (client, start) = (process::own()?, clock::instant());
+    let mut record = [b'r'; RECORD_BYTES];
+    let mut latency = figures::histogram();
+    let client = process::own()?;
+    let start = clock::instant();
     while latency.is_empty() || start.elapsed().as_secs_f64() < args.duration {
         let sent = clock::instant();
         stream.write_all(&record)?;

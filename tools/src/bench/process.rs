@@ -60,7 +60,8 @@ pub(super) fn with_others<T>(known: &[u32], run: impl FnOnce() -> Result<T>) -> 
         let known = sum(known)?.unwrap_or_default().cpu_seconds + own()?.cpu_seconds;
         Ok(machine_busy_seconds()? - known)
     };
-    let (start, before) = (clock::instant(), others()?);
+    let start = clock::instant();
+    let before = others()?;
     let result = run()?;
     Ok((result, ((others()? - before) / start.elapsed().as_secs_f64()).max(0.0)))
 }

@@ -63,7 +63,8 @@ pub(super) fn run(args: &Args) -> Result<Figures> {
     let watch = || args.target.server_pid.map(process::of).transpose();
     reader.until(args.warmup, u64::MAX)?;
     reader.tally = Tally::new();
-    let (client, server) = (process::own()?, watch()?);
+    let client = process::own()?;
+    let server = watch()?;
     let start = clock::instant();
     reader.until(args.duration, args.passes.unwrap_or(u64::MAX))?;
     let seconds = clock::instant().duration_since(start).as_secs_f64();

@@ -195,7 +195,8 @@ impl Generator {
         let id_prefix =
             format!("7F000001{:04X}{:04X}", std::process::id() & 0xFFFF, epoch & 0xFFFF);
         let body = Body::new(load.size, load.batch, &id_prefix)?;
-        let (encoding, broker) = (args.target.header.into(), load.broker_name.as_deref());
+        let encoding = args.target.header.into();
+        let broker = load.broker_name.as_deref();
         let mut templates = Vec::new();
         for topic in topics {
             for due in load.dues() {
@@ -223,7 +224,8 @@ impl Generator {
                 blocked: false,
             });
         }
-        let (origin, tally) = (clock::instant(), Tally::new());
+        let origin = clock::instant();
+        let tally = Tally::new();
         Ok(Self { poll, lanes, templates, body, origin, sequence: 0, tally })
     }
 
@@ -241,7 +243,8 @@ impl Generator {
         });
         self.until(self.now_ns() + nanos(load.warmup), u64::MAX, &mut pace)?;
         self.tally = Tally::new();
-        let (client, server) = (process::own()?, watch()?);
+        let client = process::own()?;
+        let server = watch()?;
         let start_ns = self.now_ns();
         let count = load.count.unwrap_or(u64::MAX);
         self.until(start_ns + nanos(load.duration), count, &mut pace)?;
@@ -483,7 +486,8 @@ mod tests {
                 };
                 let figures = run(&Args { target, load }).unwrap();
                 assert!(figures.messages >= 2000, "{figures}");
-                let (refused, in_flight) = (figures.errors["2"], 15);
+                let refused = figures.errors["2"];
+                let in_flight = 15;
                 assert!(refused.abs_diff(figures.messages / 2) <= in_flight, "{figures}");
             }
         }

@@ -140,7 +140,7 @@ pub(super) fn offsets(wire: &mut Wire, topic: &str, queue_id: i32) -> Result<(i6
     let max = GetMaxOffset { topic, queue_id, committed: true };
     let min = wire.ask(&Command::request(RequestCode::GetMinOffset.to_wire(), &min))?;
     let max = wire.ask(&Command::request(RequestCode::GetMaxOffset.to_wire(), &max))?;
-    let (min, max): (GetMinOffsetReply, GetMaxOffsetReply) =
-        (min.fields.read()?, max.fields.read()?);
+    let min: GetMinOffsetReply = min.fields.read()?;
+    let max: GetMaxOffsetReply = max.fields.read()?;
     Ok((min.offset, max.offset))
 }

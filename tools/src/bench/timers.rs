@@ -67,8 +67,11 @@ pub(super) fn run(args: &Args) -> Result<Figures> {
     ensure!(left_ms > 0, "sending the messages took longer than their delay; reduce --count");
     thread::sleep(Duration::from_millis(left_ms.unsigned_abs()));
     let watch = || args.target.server_pid.map(process::of).transpose();
-    let (client, server, start) = (process::own()?, watch()?, clock::instant());
-    let (mut arrived, mut heard) = (0, start);
+    let client = process::own()?;
+    let server = watch()?;
+    let start = clock::instant();
+    let mut arrived = 0;
+    let mut heard = start;
     while arrived < args.count {
         thread::sleep(LOOK_EVERY);
         let now = delivered(&mut wire)? - before;

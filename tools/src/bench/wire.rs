@@ -175,7 +175,8 @@ fn success(frame: &[u8]) -> Option<Glance> {
     let len = u32::from_be_bytes([0, a, b, c]) as usize;
     let header = frame.get(8..8 + len)?;
     if form == 1 {
-        let (code, opaque) = (header.get(..2)?, header.get(5..)?.first_chunk()?);
+        let code = header.get(..2)?;
+        let opaque = header.get(5..)?.first_chunk()?;
         let success = code == [0, 0];
         return success.then(|| Glance { code: 0, opaque: i32::from_be_bytes(*opaque) });
     }

@@ -188,7 +188,8 @@ pub(super) fn convert(files: &[PathBuf], out: &mut dyn Write) -> Result<()> {
     let mut sections = toml::Table::new();
     let mut notes = String::new();
     for file in files {
-        let (name, text) = (file.display().to_string(), text_of(file)?);
+        let name = file.display().to_string();
+        let text = text_of(file)?;
         for section in roles(file, None)? {
             let given = Given::read(&name, &text, section)?;
             check(&given, section)?;

@@ -11,7 +11,8 @@ use super::Given;
 
 /// Loads the files as the role does when it starts. Returns notes about files that do not prevent the start.
 pub(super) fn check(given: &Given, section: &str) -> Result<Vec<String>> {
-    let (mut pairs, mut notes) = (given.pairs.clone(), Vec::new());
+    let mut pairs = given.pairs.clone();
+    let mut notes = Vec::new();
     if section != "proxy" {
         crate::monitoring::take(&mut pairs, 0)?;
     }

@@ -47,7 +47,8 @@ pub(super) async fn run(site: Site<'_>) -> Result<Infallible> {
 async fn open(site: &Site<'_>, crm: &str) -> Result<JoinSet<()>> {
     setup::create_topics_and_groups(&site.nameserver, site.brokers).await?;
     setup::apply_rule_and_flow(&site.proxies[0], crm, site.data).await?;
-    let (options, mut tasks) = (Options::new(&site.proxies.join(";"))?.plaintext(), JoinSet::new());
+    let options = Options::new(&site.proxies.join(";"))?.plaintext();
+    let mut tasks = JoinSet::new();
     consumers::start(&options, &mut tasks).await?;
     producers::start(&options, site.orders_per_second, &mut tasks).await?;
     Ok(tasks)

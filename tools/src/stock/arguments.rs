@@ -57,7 +57,8 @@ impl Arguments {
             flag if flag.starts_with('-') => flag.split_whitespace().collect(),
             value => vec![value],
         });
-        let (mut words, mut arguments) = (split.peekable(), Self::default());
+        let mut words = split.peekable();
+        let mut arguments = Self::default();
         while let Some(word) = words.next() {
             let (name, attached) =
                 word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));

@@ -157,7 +157,8 @@ async fn serve(
     }
     let flags: Vec<_> = overrides.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let reloads = Reloads::expect(file.as_deref(), &flags)?;
-    let (in_container, has_proxy) = (launch.arguments.has(IN_CONTAINER), proxy.is_some());
+    let in_container = launch.arguments.has(IN_CONTAINER);
+    let has_proxy = proxy.is_some();
     let started = move |current: Arc<CurrentBroker>| {
         tokio::spawn(async move {
             let _ = tokio::time::timeout(REGISTRATION_WAIT_MAX, until_registered(&current)).await;

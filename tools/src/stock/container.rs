@@ -30,7 +30,8 @@ pub(super) async fn run(launch: &Launch) -> Result<()> {
         let of_file = settings.remove(key).filter(|value: &String| !value.trim().is_empty());
         launch.arguments.value(flag).map(str::to_owned).or(of_file)
     };
-    let (files, nameservers) = (take("b", CONTAINER_FILES), take("n", "namesrvAddr"));
+    let files = take("b", CONTAINER_FILES);
+    let nameservers = take("n", "namesrvAddr");
     let files = files.unwrap_or_default();
     let files: Vec<PathBuf> =
         files.split(':').map(str::trim).filter(|it| !it.is_empty()).map(PathBuf::from).collect();
@@ -97,7 +98,8 @@ fn check_brokers(launch: &Launch, files: &[PathBuf]) -> Result<()> {
         let store = format!("storePathRootDir={}", config.store_root.display());
         for setting in port.into_iter().chain([store]) {
             if let Some(other) = owners.insert(setting.clone(), file) {
-                let (other, file) = (other.display(), file.display());
+                let other = other.display();
+                let file = file.display();
                 bail!("{other} and {file} both have {setting}; give each broker its own value");
             }
         }

@@ -38,7 +38,8 @@ fn interface_addresses() -> Vec<IpAddr> {
     if unsafe { libc::getifaddrs(&raw mut first) } != 0 {
         return Vec::new();
     }
-    let (mut addresses, mut next) = (Vec::new(), first);
+    let mut addresses = Vec::new();
+    let mut next = first;
     // SAFETY: `next` is null or an entry of the list, which is freed after the loop.
     while let Some(entry) = unsafe { next.as_ref() } {
         next = entry.ifa_next;

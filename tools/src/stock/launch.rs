@@ -145,7 +145,8 @@ fn shutdown_on_signal() -> Result<Shutdown> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let token = Shutdown::new();
-    let (terminated, interrupted) = (token.clone(), token.clone());
+    let terminated = token.clone();
+    let interrupted = token.clone();
     tokio::spawn(async move {
         terminate.recv().await;
         terminated.cancel();

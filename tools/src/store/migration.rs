@@ -65,7 +65,8 @@ pub(super) fn inspect(source: &Source, output: Format) -> Result<()> {
     if let (Some(path), Err(error)) = (&source.config, check_config(&source.text()?)) {
         findings.push(Finding::new(Status::Refused, "configuration", path, format!("{error}.")));
     }
-    let (mut table, mut out) = (Table::new("status item path detail"), cli::progress::Stdout);
+    let mut table = Table::new("status item path detail");
+    let mut out = cli::progress::Stdout;
     for Finding { status, item, path, detail } in &findings {
         let path = path.strip_prefix(&source.root).unwrap_or(path).display().to_string();
         table.row([json!(status.name()), json!(item), json!(path), json!(detail)]);

@@ -65,8 +65,8 @@ impl Entry {
                 return Ok(Reply::Number(self.stored.number));
             }
             Request::Offsets { producer, group, offsets, .. } => {
-                let (is_open, mut next) =
-                    (self.state_for(*producer)? == State::Ongoing, self.clone());
+                let is_open = self.state_for(*producer)? == State::Ongoing;
+                let mut next = self.clone();
                 let own = next.stored.offsets.get_mut(group).filter(|_| is_open);
                 own.ok_or(Error::InvalidState)?.extend(
                     offsets
@@ -98,7 +98,8 @@ impl Entry {
             let reason = format!("it may be committed only in part, because {loss}");
             self.record_loss(self.stored.number, reason, self.stored.stored_topics(), now);
         }
-        let (commits, it) = (self.stored.state == State::PrepareCommit, &mut self.stored);
+        let commits = self.stored.state == State::PrepareCommit;
+        let it = &mut self.stored;
         it.state = if commits { State::CompleteCommit } else { State::CompleteAbort };
         (it.problem, self.due_ms) = (loss.map(str::to_owned), now.running_ms);
         (it.topics, it.offsets) = Default::default();
@@ -134,7 +135,8 @@ impl Entry {
         now: Now,
     ) -> Result<Reply, Error> {
         let Transaction { producer: (id, epoch), previous, state, number, .. } = self.stored;
-        let (is_new, repeats) = (number == 0, current.is_some() && current == previous);
+        let is_new = number == 0;
+        let repeats = current.is_some() && current == previous;
         if !(1..=TIMEOUT_MAX_MS).contains(&timeout_ms) {
             return Err(Error::InvalidTimeout);
         }

@@ -46,7 +46,8 @@ impl Entry {
 
     /// Returns whether the batches must be committed. Only the outcome of the last transaction is known.
     pub(super) fn settle(&mut self, orphan: &Orphan, now: Now) -> Result<bool, Error> {
-        let (it, Orphan { topic, partition, .. }) = (&self.stored, orphan);
+        let it = &self.stored;
+        let Orphan { topic, partition, .. } = orphan;
         let (commits, outcome) = match Some(it.state).filter(|_| it.number == orphan.number) {
             Some(State::CompleteAbort) => return Ok(false),
             Some(State::CompleteCommit) => {

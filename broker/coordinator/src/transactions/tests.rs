@@ -58,7 +58,8 @@ fn add(producer: Producer, count: i32) -> Request {
 }
 
 fn near_the_last_epoch(left: i16) -> Broker {
-    let (id, producer) = ("p".into(), (0, i16::MAX - left));
+    let id = "p".into();
+    let producer = (0, i16::MAX - left);
     let stored =
         Transaction { id, producer, number: 1, timeout_ms: 5000, ..Transaction::default() };
     let mut broker = Broker { log: Some(encode(&stored)), ..Broker::default() };
@@ -302,13 +303,16 @@ impl History {
 
 fn simulate(seed: u64) {
     println!("SEED={seed}");
-    let (mut random, mut broker) = (StdRng::seed_from_u64(seed), near_the_last_epoch(20));
-    let (mut history, mut clients, mut network) = (History::default(), [(-1, -1); 2], Vec::new());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut broker = near_the_last_epoch(20);
+    let mut history = History::default();
+    let mut clients = [(-1, -1); 2];
+    let mut network = Vec::new();
     for step in 1..3000 {
-        let (client, number) =
-            (usize::from(random.random_ratio(1, 8)), broker.all.get("p").unwrap().number);
-        let (producer, leased) =
-            (clients[client], history.decisions.keys().last().copied().unwrap_or(0));
+        let client = usize::from(random.random_ratio(1, 8));
+        let number = broker.all.get("p").unwrap().number;
+        let producer = clients[client];
+        let leased = history.decisions.keys().last().copied().unwrap_or(0);
         let (number, request) = match random.random_range(0..16) {
             0 => (number, init(Some(producer).filter(|_| random.random()), step)),
             1..=3 => (number, add(producer, 1)),

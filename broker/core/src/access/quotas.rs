@@ -22,7 +22,8 @@ pub fn send_may_pass(
     principal: Option<&Principal>,
     send: &Send<'_>,
 ) -> Result<(), Spent> {
-    let (quotas, now) = (&broker.config.load().quotas, broker.running());
+    let quotas = &broker.config.load().quotas;
+    let now = broker.running();
     if let Some(principal) = principal {
         quotas.check(Of::User, principal.name(), now)?;
     }
@@ -48,7 +49,8 @@ pub fn sent(
     send: &Send<'_>,
     request: &Command<'_>,
 ) {
-    let (quotas, now) = (&broker.config.load().quotas, broker.running());
+    let quotas = &broker.config.load().quotas;
+    let now = broker.running();
     let is_batch = send.batch || request.code == RequestCode::SendBatchMessage.to_wire();
     let messages = if is_batch { message::batch_entries(&request.body).count() as u64 } else { 1 };
     let bytes = request.body.len() as u64;
@@ -64,7 +66,8 @@ pub fn group_may_pass(
     principal: Option<&Principal>,
     messages: &[GroupEntry<'_>],
 ) -> Result<(), Refusal> {
-    let (quotas, now) = (&broker.config.load().quotas, broker.running());
+    let quotas = &broker.config.load().quotas;
+    let now = broker.running();
     if quotas.is_empty() {
         return Ok(());
     }
@@ -75,12 +78,14 @@ pub fn group_may_pass(
 
 /// Counts the messages of a group append.
 pub fn group_sent(broker: &Broker, principal: Option<&Principal>, messages: &[GroupEntry<'_>]) {
-    let (quotas, now) = (&broker.config.load().quotas, broker.running());
+    let quotas = &broker.config.load().quotas;
+    let now = broker.running();
     if quotas.is_empty() {
         return;
     }
     for run in messages.chunk_by(|a, b| a.topic == b.topic) {
-        let (count, bytes) = (run.len() as u64, run.iter().map(|it| it.body.len() as u64).sum());
+        let count = run.len() as u64;
+        let bytes = run.iter().map(|it| it.body.len() as u64).sum();
         if let Some(principal) = principal {
             quotas.take(Of::User, principal.name(), count, bytes, now);
         }

@@ -46,7 +46,8 @@ fn newest(broker: &Broker, queue: QueueRef, key: &str) -> Option<(i64, Vec<u8>)>
 
 /// Offsets and bodies, as who reads from the start gets them.
 fn read(broker: &Broker, queue: QueueRef) -> Vec<(i64, String)> {
-    let (mut next, mut all) = (0, Vec::new());
+    let mut next = 0;
+    let mut all = Vec::new();
     loop {
         let limits = Limits { messages: 2, bytes: 1 << 20, scan: 1000 };
         let read =
@@ -104,7 +105,8 @@ fn who_reads_from_the_start_gets_the_last_message_of_each_key_for_ever() {
 
 /// Deletes all log files that exist now.
 fn roll(broker: &Broker) {
-    let (filler, end) = (broker.queue("filler", 0).unwrap(), broker.store.appended_position());
+    let filler = broker.queue("filler", 0).unwrap();
+    let end = broker.store.appended_position();
     while broker.store.min_position() < end {
         (0..80).for_each(|_| write(broker, filler, "x", &[0; 30_000]));
         delete_expired(broker);
@@ -166,7 +168,8 @@ fn queues_of_a_static_topic_that_are_elsewhere_do_not_stop_compaction() {
 fn a_conditional_write_is_taken_after_a_restart_when_the_queue_has_no_local_message() {
     let dir = tempfile::tempdir().unwrap();
     let broker = blank(dir.path());
-    let (queue, filler) = (topic(&broker), broker.queue("filler", 0).unwrap());
+    let queue = topic(&broker);
+    let filler = broker.queue("filler", 0).unwrap();
     write(&broker, queue, "k", b"1");
     while broker.store.local_min_offset(queue) == 0 {
         (0..80).for_each(|_| write(&broker, filler, "x", &[0; 30_000]));

@@ -92,7 +92,9 @@ fn round(broker: &Broker, topic: &Topic) -> Result<(), Refusal> {
 
 /// Appends a key's value again, or deletes it if it has expired. The copy has its first store time as its born time.
 fn rewrite(broker: &Broker, topic: &Topic, queue: QueueRef, key: Vec<u8>) -> Result<(), Refusal> {
-    let (store, compaction, now_ms) = (&broker.store, &broker.state.compaction, clock::now_ms());
+    let store = &broker.store;
+    let compaction = &broker.state.compaction;
+    let now_ms = clock::now_ms();
     let bytes = compaction.newest(store, queue, &key).map_err(unreadable)?.unwrap_or_default();
     let Ok((old, _)) = Record::decode(&bytes) else { return Ok(()) };
     let first_ms = if old.reconsume_times > 0 { old.born_timestamp } else { old.store_timestamp };
@@ -101,7 +103,8 @@ fn rewrite(broker: &Broker, topic: &Topic, queue: QueueRef, key: Vec<u8>) -> Res
         old.flag != PENDING_FLAG && retention_ms.is_some_and(|it| now_ms - first_ms >= it);
     let plain =
         NewMessage::plain(broker.store_host, first_ms, if has_expired { &[] } else { old.body });
-    let (mut batch, properties) = (Batch::new(), &[old.properties]);
+    let mut batch = Batch::new();
+    let properties = &[old.properties];
     let new = NewMessage { flag: old.flag, reconsume_times: 1, properties, ..plain };
     store.push(&mut batch, queue, &new).map_err(not_pushed)?;
     let condition = Condition { queue, key, expected: Expected::Offset(old.queue_offset) };

@@ -154,7 +154,8 @@ pub(crate) async fn try_route(
     nameservers: &[String],
     topic: &str,
 ) -> Result<Option<TopicRouteData>, Failed> {
-    let (mut is_missing, mut failure) = (false, None);
+    let mut is_missing = false;
+    let mut failure = None;
     for address in nameservers {
         let request =
             GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
@@ -206,7 +207,8 @@ impl Strategy {
             Self::Circle => queues.iter().skip(index).step_by(step).cloned().collect(),
             Self::Average => {
                 // The first members get one more each until nothing is left over.
-                let (each, over) = (queues.len() / step, queues.len() % step);
+                let each = queues.len() / step;
+                let over = queues.len() % step;
                 let from = index * each + index.min(over);
                 let count = each + usize::from(index < over);
                 queues[from..from + count].to_vec()
@@ -258,7 +260,8 @@ mod tests {
     fn every_queue_goes_to_exactly_one_member_and_nobody_gets_two_more_than_another() {
         for strategy in [Strategy::Average, Strategy::Circle] {
             for (queue_count, member_count) in [(8, 3), (3, 8), (4, 4), (0, 2), (7, 1)] {
-                let (queues, members) = (queues(queue_count), members(member_count));
+                let queues = queues(queue_count);
+                let members = members(member_count);
                 let shares: Vec<Vec<i32>> = members
                     .iter()
                     .map(|member| ids(&strategy.share(member, &queues, &members)))

@@ -157,7 +157,9 @@ pub fn lock(context: &Context<'_>) -> Outcome {
     let keeps = broker.has_replicas();
     // What the log says of one queue comes in the order in which it was decided.
     let _deciding = keeps.then(|| broker.deciding.lock());
-    let (group, client, locks) = (&body.consumer_group, &body.client_id, &broker.state.locks);
+    let group = &body.consumer_group;
+    let client = &body.client_id;
+    let locks = &broker.state.locks;
     let granted = locks.lock(group, client, body.mq_set, clock::now_ms());
     if keeps {
         let news = locks.unlogged(group, client, &granted);

@@ -41,7 +41,8 @@ pub fn is_limited(broker: &Broker, group: &str, queue: QueueRef, offset: i64) ->
 
 /// Waits for the turn of a pull, and refuses if that takes longer than `most`.
 pub async fn turn(broker: &Broker, group: &str, most: Duration) -> Result<Turn, Refusal> {
-    let (most, now) = (most.min(WAIT_MAX), broker.running());
+    let most = most.min(WAIT_MAX);
+    let now = broker.running();
     let turn = broker.cold_reads.lock().book(group, thresholds(broker), most, now);
     // Also a refusal waits: some clients ask again at once.
     let wait = turn.map_or(most, |turn| turn.at - now);
@@ -63,7 +64,8 @@ pub fn allowance(broker: &Broker, group: &str, queue: QueueRef, offset: i64) -> 
     if !is_limited(broker, group, queue, offset) {
         return Allowance::Unlimited;
     }
-    let (popped, now) = ((group, queue.index()), broker.running());
+    let popped = (group, queue.index());
+    let now = broker.running();
     let turn = broker.cold_reads.lock().book_queue(popped, thresholds(broker), WAIT_MAX, now);
     let wait = match turn {
         Some(turn) if turn.at <= now => return Allowance::Bytes(turn.bytes_max),
@@ -75,7 +77,8 @@ pub fn allowance(broker: &Broker, group: &str, queue: QueueRef, offset: i64) -> 
 
 /// Counts what a pop took in the turn of a queue.
 pub fn popped(broker: &Broker, group: &str, queue: QueueRef, read: &Read) {
-    let (popped, now) = ((group, queue.index()), broker.running());
+    let popped = (group, queue.index());
+    let now = broker.running();
     broker.cold_reads.lock().count_queue(popped, thresholds(broker), given(read), now);
 }
 

@@ -84,7 +84,8 @@ impl Reader {
     /// The records in a form that the client reads, without the messages of a batch that are before the offset `from`.
     /// It may decompress many megabytes, so it belongs on the blocking pool.
     pub(crate) fn convert(&self, slices: &[Bytes], from: i64) -> Result<Bytes, Refusal> {
-        let (mut out, mut unread) = (Vec::new(), slices.iter().map(Bytes::len).sum::<usize>());
+        let mut out = Vec::new();
+        let mut unread = slices.iter().map(Bytes::len).sum::<usize>();
         for record in records(slices) {
             unread -= record.len();
             let splits = !self.whole_batches;

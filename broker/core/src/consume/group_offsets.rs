@@ -29,8 +29,8 @@ pub fn serve(context: &Context<'_>, out: &mut Outbox) {
 }
 
 fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
-    let (broker, GroupOffsets { group, action, queues, is_transactional, is_earlier }) =
-        (context.broker, request);
+    let broker = context.broker;
+    let GroupOffsets { group, action, queues, is_transactional, is_earlier } = request;
     name::check_group(&group).map_err(invalid)?;
     if queues.len() > GroupOffsets::QUEUES_MAX {
         let max = GroupOffsets::QUEUES_MAX;
@@ -40,8 +40,10 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
         broker.group(&group)?;
         write_pending(broker)?;
     }
-    let (mut events, mut remaining) = (Vec::new(), BTreeMap::new());
-    let (_serial, at_ms) = (broker.kafka_offsets.lock(), broker.running().as_millis() as u64);
+    let mut events = Vec::new();
+    let mut remaining = BTreeMap::new();
+    let _serial = broker.kafka_offsets.lock();
+    let at_ms = broker.running().as_millis() as u64;
     let mut apply = |OffsetEntry { topic: name, queue_id, offset, expected }| {
         let topic = broker.topic(&name)?;
         let progress = Progress { broker, topic: &topic, queue_id, group: &group };

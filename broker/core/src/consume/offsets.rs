@@ -53,7 +53,8 @@ pub fn query(context: &Context<'_>, out: &mut Outbox) {
     match committed(context) {
         Ok(Some(offset)) => out.now.answer(context.to, offset_reply(offset)),
         Ok(None) => {
-            let (work, shutdown) = (on_thread(context, first), context.broker.shutdown.clone());
+            let work = on_thread(context, first);
+            let shutdown = context.broker.shutdown.clone();
             later(context, out, async move {
                 let outcome = work.await;
                 if outcome.as_ref().is_err_and(|it| it.code == ReplyCode::ServiceNotAvailable) {
@@ -92,7 +93,9 @@ fn committed(context: &Context<'_>) -> Result<Option<i64>, Refusal> {
 fn first(context: &Context<'_>) -> Outcome {
     let request: QueryConsumerOffset = context.header()?;
     let QueryConsumerOffset { consumer_group: group, topic, queue_id, .. } = &request;
-    let (broker, queue_id, fields) = (context.broker, *queue_id, &context.request.fields);
+    let broker = context.broker;
+    let queue_id = *queue_id;
+    let fields = &context.request.fields;
     let wants_start = request.set_zero_if_not_found != Some(false);
     let not_found = || {
         let remark = "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first";

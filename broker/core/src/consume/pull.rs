@@ -222,13 +222,15 @@ fn check(context: &Context<'_>) -> Result<Pull, Refused> {
             },
         )
     };
-    let (mut request, mut topic) = (request, topic);
+    let mut request = request;
+    let mut topic = topic;
     if let Some(lite_topic) = request.lite_topic.take().filter(|it| !it.trim().is_empty()) {
         request.topic = light::lite_queue(&request.topic, &lite_topic);
         topic = broker.topic(&request.topic)?;
     }
     let queue = topic.queue(&broker.store, request.queue_id)?;
-    let (broker, threads) = (broker.clone(), context.threads.clone());
+    let broker = broker.clone();
+    let threads = context.threads.clone();
     Ok(Pull {
         broker,
         copies: copy_check(context, &request.topic)?,
@@ -305,7 +307,8 @@ impl Pull {
         if segment.is_some_and(|it| !self.topic.is_own(&it)) {
             return false;
         }
-        let (pops, end) = (&self.broker.state.pops, segment.map_or(i64::MAX, |it| it.end));
+        let pops = &self.broker.state.pops;
+        let end = segment.map_or(i64::MAX, |it| it.end);
         match pops.pull_from(group, topic, *queue_id, *queue_offset, clock::now_ms()) {
             PullFrom::Here => {}
             PullFrom::At(offset) => self.request.queue_offset = offset.min(end),
@@ -352,12 +355,15 @@ impl Pull {
             Ok(pulled) => pulled,
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
         };
-        let (mut messages, mut rest) = (0, pulled.records.as_slice());
+        let mut messages = 0;
+        let mut rest = pulled.records.as_slice();
         while let Ok((_, size)) = Record::decode(rest) {
             (messages, rest) = (messages + 1, &rest[size..]);
         }
-        let (bytes, next) = (pulled.records.len(), pulled.next_offset);
-        let (records, from) = (vec![pulled.records.into()], self.request.queue_offset);
+        let bytes = pulled.records.len();
+        let next = pulled.next_offset;
+        let records = vec![pulled.records.into()];
+        let from = self.request.queue_offset;
         let records = match Reader::converted(self.reader, records, from).await {
             Ok(records) => records,
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
@@ -477,9 +483,11 @@ impl Pull {
     }
 
     async fn take_turn(&mut self) -> Result<(), Refusal> {
-        let (broker, group) = (&self.broker, &self.request.consumer_group);
+        let broker = &self.broker;
+        let group = &self.request.consumer_group;
         let asked = Duration::from_millis(self.request.suspend_timeout_millis.unsigned_abs());
-        let (most, started) = (asked.clamp(quotas::WAIT_MAX, WAIT_MAX), broker.running());
+        let most = asked.clamp(quotas::WAIT_MAX, WAIT_MAX);
+        let started = broker.running();
         quotas::turn_of_group(broker, group, most).await?;
         if self.is_limited() {
             // Java clients name a time also when they do not wait so long. A turn after they gave up would be wasted.
@@ -596,7 +604,8 @@ impl Pull {
         chunk.reply_with_code(self.to, code, &reply, body);
         if code == ReplyCode::Success {
             let PullMessage { consumer_group: group, topic, queue_id, .. } = &self.request;
-            let (state, now_ms) = (&self.broker.state, clock::now_ms());
+            let state = &self.broker.state;
+            let now_ms = clock::now_ms();
             self.record(read.next_offset, Some(now_ms));
             state.pops.given(group, topic, *queue_id, read.next_offset, now_ms);
         } else if read.status == Status::NoMatch {

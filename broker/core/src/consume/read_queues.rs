@@ -40,7 +40,8 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         return out.now.refuse(context.to, &invalid(ReadQueues::MALFORMED));
     };
     let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
-    let (broker, threads) = (context.broker.clone(), context.threads.clone());
+    let broker = context.broker.clone();
+    let threads = context.threads.clone();
     let mut copies = HashMap::new();
     for QueueRead { topic, .. } in &request.queues {
         if CopyCheck::applies_to(topic) && broker.topic(topic).is_ok() {
@@ -105,8 +106,8 @@ impl Reader {
 
     async fn read_or_wait(self: &Arc<Self>) -> Result<Round, Refusal> {
         let is_idle = |round: &Round| round.idle.len() == self.request.queues.len().max(1);
-        let (round, wait) =
-            (self.round().await?, Duration::from_millis(self.request.wait_ms.into()));
+        let round = self.round().await?;
+        let wait = Duration::from_millis(self.request.wait_ms.into());
         if wait.is_zero() || !is_idle(&round) {
             return Ok(round);
         }
@@ -189,7 +190,8 @@ impl Reader {
         access: Access,
         round: &mut Round,
     ) -> Result<Option<Part>, Refusal> {
-        let (broker, QueueRead { queue_id, offset, .. }) = (&*self.broker, wanted);
+        let broker = &*self.broker;
+        let QueueRead { queue_id, offset, .. } = wanted;
         let (topic, queue) = find(broker, wanted)?;
         let readable = Readable::of(broker, &topic, queue).with_replaced(&topic);
         let items = topic.segments(*queue_id);
@@ -204,7 +206,8 @@ impl Reader {
             None if topic.is_compacted => 0,
             None => readable.min_offset(),
         };
-        let (code, max_offset) = (ReplyCode::Success, broker.store.max_offset(queue));
+        let code = ReplyCode::Success;
+        let max_offset = broker.store.max_offset(queue);
         let result =
             QueueResult { code, min_offset, max_offset, next_offset: *offset, records: Vec::new() };
         let mut part = Part { result, messages: 0 };

@@ -63,7 +63,8 @@ impl<'b> Readable<'b> {
         if let Some(offset) = read.ahead
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let (store, queue) = (store.clone(), self.queue);
+            let store = store.clone();
+            let queue = self.queue;
             runtime.spawn_blocking(move || store.read_ahead(queue, offset));
         }
         Ok(read)
@@ -86,7 +87,8 @@ impl<'b> Readable<'b> {
         }
         // Among the messages that outlived their log files.
         let one = Limits { messages: 1, bytes: 1, scan: 1 };
-        let (mut low, mut high) = (self.min_offset().min(offset), offset);
+        let mut low = self.min_offset().min(offset);
+        let mut high = offset;
         while low < high {
             let middle = low + (high - low) / 2;
             let read = self.read(middle, one, Access::Blocking, store::All)?;

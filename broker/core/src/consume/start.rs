@@ -94,7 +94,8 @@ impl Starter<'_> {
     fn start_after(self, time_ms: i64, position: u64) -> Result<Start, Refusal> {
         let store = &self.broker.store;
         let readable = Readable::of(self.broker, self.topic, self.queue);
-        let (min, after_ms) = (readable.min_offset(), time_ms.saturating_add(1));
+        let min = readable.min_offset();
+        let after_ms = time_ms.saturating_add(1);
         let is_all_later = time_ms == 0
             || min == store.local_min_offset(self.queue) && {
                 let first = store.position_from(self.queue, min).map_err(unreadable)?;

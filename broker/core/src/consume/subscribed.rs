@@ -92,7 +92,8 @@ pub(crate) fn note_before_creation(broker: &Broker, group: &str, topic: &str) {
 }
 
 pub fn event(group: &str, topic: &str, since: Since) -> Event {
-    let (group, topic) = (group.to_owned(), topic.to_owned());
+    let group = group.to_owned();
+    let topic = topic.to_owned();
     let Since { time_ms, earliest_ms, position } = since;
     Event::Subscribed { group, topic, time_ms, earliest_ms, position }
 }
@@ -155,7 +156,8 @@ pub(crate) async fn in_cluster(
 }
 
 fn has_failed_for_long(broker: &Broker) -> bool {
-    let (now, mut failures) = (broker.running(), broker.failed_comparisons.lock());
+    let now = broker.running();
+    let mut failures = broker.failed_comparisons.lock();
     let ongoing = failures.take().filter(|it| now.saturating_sub(it.end) < 2 * PATIENCE);
     let first = ongoing.map_or(now, |it| it.start);
     *failures = Some(first..now);

@@ -9,7 +9,9 @@ pub(crate) fn split_read(read: Read, messages_max: usize) -> Read {
     if !read.records().any(|(_, record)| is_whole(record)) {
         return read;
     }
-    let (mut entries, mut slices, mut next_offset) = (Vec::new(), Vec::new(), read.next_offset);
+    let mut entries = Vec::new();
+    let mut slices = Vec::new();
+    let mut next_offset = read.next_offset;
     for (entry, (offset, record)) in read.entries.iter().zip(read.records()) {
         // One message more than fits shows where the next read begins.
         let room = i64::try_from(messages_max + 1 - entries.len()).unwrap_or(i64::MAX);

@@ -184,7 +184,10 @@ impl Pending {
         onward: Outcome,
     ) -> Result<bool, Refusal> {
         let progress = broker.state.timers.lock().clone();
-        let (mut batch, mut taken, mut last, mut stuck) = (Batch::new(), Vec::new(), None, None);
+        let mut batch = Batch::new();
+        let mut taken = Vec::new();
+        let mut last = None;
+        let mut stuck = None;
         while taken.len() < GROUP_MESSAGES && batch.bytes() < GROUP_BYTES {
             let entry = match self.index.take(now_ms, &progress) {
                 Ok(Some(entry)) => entry,
@@ -205,7 +208,8 @@ impl Pending {
             }
         }
         if let Some(last) = last {
-            let (due_ms, position) = (last.due_ms, last.position());
+            let due_ms = last.due_ms;
+            let position = last.position();
             let change = Change::Delivered { due_ms, position, end: self.index.end() };
             if let Err(refusal) = broker.append_with(&mut batch, &[Event::Timers(change)]) {
                 self.index.put_back(taken);
@@ -278,7 +282,8 @@ impl Pending {
         }
         self.rolled = read.next_offset;
         // The queue does not show messages that the replicas have not confirmed, such as the new copies.
-        let (before, end) = (timers.hold.position(), broker.store.confirmed_position());
+        let before = timers.hold.position();
+        let end = broker.store.confirmed_position();
         let first = broker.store.position_from(timers.queue, self.rolled).map_err(unreadable)?;
         timers.hold.move_to(first.unwrap_or(end));
         Ok(timers.hold.position() > before)
@@ -288,7 +293,8 @@ impl Pending {
     /// records of the queue. A relative delay starts again at `now_ms`, and an absolute delivery
     /// time is kept.
     fn correct(&mut self, broker: &Broker, now_ms: i64) -> Result<(), Refusal> {
-        let (store, queue) = (&broker.store, broker.timers.queue);
+        let store = &broker.store;
+        let queue = broker.timers.queue;
         let accepted_ms = |record: &Record<'_>| -> i64 {
             properties::get_number(record.properties, property::TIMER_ENQUEUE_MS).unwrap_or(0)
         };
@@ -296,7 +302,8 @@ impl Pending {
             let record = Record::decode(bytes).ok();
             record.is_some_and(|(record, _)| accepted_ms(&record) > now_ms.saturating_add(AHEAD_MS))
         };
-        let (min, end) = (store.min_offset(queue), store.max_offset(queue));
+        let min = store.min_offset(queue);
+        let end = store.max_offset(queue);
         let mut first = end;
         while first > min {
             let from = (first - GROUP_MESSAGES as i64).max(min);
@@ -375,7 +382,8 @@ impl Pending {
             let queue_id = properties::get_number(record.properties, property::REAL_QUEUE_ID);
             // Limit the wait to the level's delay, in case the clock was wrong.
             let due_ms = at.tags_code.min(now_ms.saturating_add(wait_ms));
-            let (topic, queue_id) = (topic.unwrap_or_default(), queue_id.unwrap_or(0));
+            let topic = topic.unwrap_or_default();
+            let queue_id = queue_id.unwrap_or(0);
             wait_until(&mut properties, topic, queue_id, due_ms, record.store_timestamp);
             let message = NewMessage { properties: &[&properties], ..copy(broker, &record) };
             broker.store.push(&mut batch, broker.timers.queue, &message).map_err(not_pushed)?;

@@ -17,7 +17,10 @@ impl<'a> Due<'a> {
     pub(super) fn new(stored: &'a [u8], now_ms: i64) -> Self {
         const TIMES: [&str; 3] =
             [property::TIMER_DELAY_SEC, property::TIMER_DELAY_MS, property::TIMER_DELIVER_MS];
-        let (mut topic, mut queue_id, mut has_time, mut was_due) = (None, None, false, false);
+        let mut topic = None;
+        let mut queue_id = None;
+        let mut has_time = false;
+        let mut was_due = false;
         let mut kept = Vec::with_capacity(stored.len() + 40);
         for (name, value) in properties::pairs(stored) {
             let is = |other: &str| name == other.as_bytes();

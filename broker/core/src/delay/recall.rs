@@ -147,7 +147,9 @@ mod tests {
             ("stock broker", (201, None), vec![(300, old), (200, old)], (200, old)),
             ("without its number", (200, None), vec![(300, Some(2)), (200, Some(1))], (200, None)),
         ] {
-            let (topic, broker, id) = ("t".into(), "b".into(), "id".into());
+            let topic = "t".into();
+            let broker = "b".into();
+            let id = "id".into();
             let handle = RecallHandle { topic, broker, due_ms, id, send };
             let pending: Vec<_> = pending.into_iter().map(sent).collect();
             assert_eq!(Sent::select(&handle, &pending, true, NOW_MS), sent(expected), "{case}");

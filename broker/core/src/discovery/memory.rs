@@ -92,7 +92,8 @@ mod tests {
     #[test]
     fn sends_to_many_topics_do_not_wait_for_a_pass_over_the_table() {
         let discovery = Discovery::default();
-        let (tally, mut pending) = (discovery.tallies.here(), Pending::new([127, 0, 0, 1].into()));
+        let tally = discovery.tallies.here();
+        let mut pending = Pending::new([127, 0, 0, 1].into());
         let producer = Producer(protocol::body::catalog::ProducerKind::Group, b"g");
         for topic in 0..=TALLY_KEYS_MAX {
             pending.change_topic();

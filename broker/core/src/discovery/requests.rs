@@ -44,7 +44,8 @@ const GROUPS_MAX: usize = 1000;
 
 /// Code 300066.
 pub fn report_shapes(context: &Context<'_>) -> Outcome {
-    let (broker, Observed { topic, sampled, .. }) = (context.broker, context.body()?);
+    let broker = context.broker;
+    let Observed { topic, sampled, .. } = context.body()?;
     check_master(broker)?;
     broker.topic(&topic)?;
     load(broker);

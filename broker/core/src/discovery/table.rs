@@ -394,7 +394,8 @@ impl Table {
 
     /// The topics after a name, up to about `bytes_max`, and whether more follow.
     pub fn page(&self, after: &str, bytes_max: usize, now_ms: i64) -> (Vec<Observed>, bool) {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         for (name, topic) in self.topics.range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
         {
             if bytes > bytes_max {

@@ -140,7 +140,8 @@ impl Pending {
         let name = if is_event { labels.event_type } else { labels.tag };
         let Producer(kind, producer) =
             if is_event { Producer(ProducerKind::Source, labels.source) } else { producer };
-        let (of_name, of_producer) = (Fingerprint::of(name), Fingerprint::of(producer));
+        let of_name = Fingerprint::of(name);
+        let of_producer = Fingerprint::of(producer);
         let slot = of_name.slot();
         let is_stored = |part: &[u8], start: usize, end: usize| {
             part.len() <= Fingerprint::EXACT_BYTES_MAX || self.keys[start..end] == *part
@@ -169,7 +170,8 @@ impl Pending {
             self.keys.extend_from_slice(&part[..part.len().min(NAME_BYTES_MAX + 1)]);
             *end = self.keys.len();
         }
-        let (name, producer) = (Fingerprint::of(parts[1]), Fingerprint::of(parts[2]));
+        let name = Fingerprint::of(parts[1]);
+        let producer = Fingerprint::of(parts[2]);
         self.runs.push(Run { ends, name, producer, kind, counts });
         self.slots[slot] = u16::try_from(self.runs.len()).unwrap_or(0);
     }
@@ -207,7 +209,8 @@ impl Tally {
         use std::io::Write as _;
         for Run { ends, kind, counts, .. } in &pending.runs {
             let [topic, name] = [ends[1] - ends[0], ends[2] - ends[1]].map(|it| it as u16);
-            let ([a, b], [c, d]) = (topic.to_be_bytes(), name.to_be_bytes());
+            let [a, b] = topic.to_be_bytes();
+            let [c, d] = name.to_be_bytes();
             self.key.clear();
             self.key.extend_from_slice(&[*kind as u8, a, b, c, d]);
             self.key.extend_from_slice(&pending.keys[ends[0]..ends[3]]);
@@ -216,8 +219,8 @@ impl Tally {
             }
             let counts = Counts { first_ms: now_ms, last_ms: now_ms, ..*counts };
             if let Some((_, known)) = self.counts.get_mut(self.key.as_slice()) {
-                let (messages, bytes) =
-                    (known.messages + counts.messages, known.bytes + counts.bytes);
+                let messages = known.messages + counts.messages;
+                let bytes = known.bytes + counts.bytes;
                 *known = Counts { messages, bytes, first_ms: known.first_ms, ..counts };
             } else {
                 self.counts.insert(self.key.as_slice().into(), (*kind, counts));

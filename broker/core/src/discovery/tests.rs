@@ -34,16 +34,19 @@ fn forget(broker: &Broker) {
 #[test]
 fn steady_traffic_is_written_once_an_hour_and_expires_after_35_days() {
     let root = tempfile::tempdir().unwrap();
-    let (broker, start_ms) = (with_topic(root.path()), remoting::clock::now_ms());
+    let broker = with_topic(root.path());
+    let start_ms = remoting::clock::now_ms();
     let mut writes = 0;
     for period in 0..=720 {
-        let (now_ms, before) = (start_ms + period * 10_000, broker.store.appended_position());
+        let now_ms = start_ms + period * 10_000;
+        let before = broker.store.appended_position();
         send(&broker, "paid", "shop", now_ms);
         step(&broker, now_ms, false, true);
         writes += usize::from(broker.store.appended_position() != before);
     }
     assert_eq!(writes, 3);
-    let (last_ms, end) = (start_ms + 2 * HOUR_MS, broker.store.appended_position());
+    let last_ms = start_ms + 2 * HOUR_MS;
+    let end = broker.store.appended_position();
     step(&broker, last_ms + 24 * HOUR_MS, true, true);
     assert_eq!(broker.store.appended_position(), end, "an idle broker writes nothing");
     forget(&broker);
@@ -54,7 +57,8 @@ fn steady_traffic_is_written_once_an_hour_and_expires_after_35_days() {
 #[test]
 fn types_and_producers_beyond_the_limits_count_as_other_also_after_a_snapshot() {
     let root = tempfile::tempdir().unwrap();
-    let (broker, now_ms) = (with_topic(root.path()), remoting::clock::now_ms());
+    let broker = with_topic(root.path());
+    let now_ms = remoting::clock::now_ms();
     (0..10_000).for_each(|n| send(&broker, &format!("id-{n}"), &format!("p{}", n % 500), now_ms));
     broker.discovery.log.lock().has_failed = true;
     step(&broker, now_ms, false, true);
@@ -69,12 +73,14 @@ fn types_and_producers_beyond_the_limits_count_as_other_also_after_a_snapshot() 
 #[test]
 fn names_that_differ_in_any_one_byte_are_counted_separately() {
     let root = tempfile::tempdir().unwrap();
-    let (broker, now_ms) = (with_topic(root.path()), remoting::clock::now_ms());
+    let broker = with_topic(root.path());
+    let now_ms = remoting::clock::now_ms();
     let name = |length: usize, at: usize| {
         String::from_iter((0..length).map(|index| if index == at { 'b' } else { 'a' }))
     };
     let names = (0..=20).flat_map(|length| (0..=length).map(move |at| name(length, at)));
-    let (names, mut pending) = (Vec::from_iter(names), Pending::new([127, 0, 0, 1].into()));
+    let names = Vec::from_iter(names);
+    let mut pending = Pending::new([127, 0, 0, 1].into());
     for tag in names.iter().flat_map(|it| [it, it]) {
         let labels = Labels { tag: tag.as_bytes(), ..Labels::default() };
         pending.add("orders", labels, Producer(ProducerKind::Group, b"shop"), 0, 10);
@@ -87,11 +93,13 @@ fn names_that_differ_in_any_one_byte_are_counted_separately() {
 #[test]
 fn observations_outlive_the_log_file_that_held_them() {
     let root = tempfile::tempdir().unwrap();
-    let (broker, now_ms) = (with_topic(root.path()), remoting::clock::now_ms());
+    let broker = with_topic(root.path());
+    let now_ms = remoting::clock::now_ms();
     send(&broker, "monthly", "job", now_ms);
     step(&broker, now_ms, false, true);
     for _ in 0..30 {
-        let (mut batch, body) = (store::Batch::new(), vec![0; 100_000]);
+        let mut batch = store::Batch::new();
+        let body = vec![0; 100_000];
         let message = store::NewMessage::plain(broker.store_host, now_ms, &body);
         broker.store.push(&mut batch, broker.queue("orders", 0).unwrap(), &message).unwrap();
         broker.append(&mut batch).unwrap();

@@ -50,10 +50,13 @@ pub(super) fn append(
             None => texts.push(line),
         }
     }
-    let (queue, now_ms, mut first) = (broker.queue(TOPIC, 0)?, clock::now_ms(), None);
+    let queue = broker.queue(TOPIC, 0)?;
+    let now_ms = clock::now_ms();
+    let mut first = None;
     for (index, text) in texts.iter().enumerate() {
         let snapshot = if is_full && index + 1 == texts.len() { texts.len() } else { 0 };
-        let (mut batch, body) = (Batch::new(), format!("1 {snapshot}{text}"));
+        let mut batch = Batch::new();
+        let body = format!("1 {snapshot}{text}");
         let message = NewMessage::plain(broker.store_host, now_ms, body.as_bytes());
         broker.store.push(&mut batch, queue, &message).map_err(not_pushed)?;
         // `Broker::append` would count these records as traffic.
@@ -74,7 +77,8 @@ pub(super) fn read(store: &Store, log: &mut Log) -> Vec<Observed> {
     let Some(queue) = store.find_queue(TOPIC, 0) else { return Vec::new() };
     let mut rows = Vec::new();
     let mut first = store.disk_min_offset(queue);
-    let (mut offset, mut is_in_snapshot) = (store.next_offset(queue), false);
+    let mut offset = store.next_offset(queue);
+    let mut is_in_snapshot = false;
     while offset > first {
         offset -= 1;
         let Ok(Some(bytes)) = store.appended_message(queue, offset, Access::Blocking) else {

@@ -44,7 +44,8 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     };
     let ahead_ms = client_ahead_ms(&context.request.fields, clock::now_ms());
     let to = if pop.waits() { to.polling() } else { to };
-    let (reader, cancelled) = (Reader::of(context.request), cancelled(context));
+    let reader = Reader::of(context.request);
+    let cancelled = cancelled(context);
     out.later(async move {
         let mut chunk = Chunk::default();
         let served = async {
@@ -83,7 +84,8 @@ pub fn subscribe(context: &Context<'_>) -> Outcome {
 }
 
 fn apply(context: &Context<'_>, change: &LiteSubscription) -> Result<(), Refusal> {
-    let (broker, client_id) = (context.broker, &change.client_id);
+    let broker = context.broker;
+    let client_id = &change.client_id;
     if client_id.trim().is_empty() || client_id.len() > CLIENT_ID_BYTES_MAX {
         return Err(invalid(format_args!(
             "clientId must be 1 to {CLIENT_ID_BYTES_MAX} bytes long"
@@ -125,7 +127,8 @@ fn add(
     queues: &[String],
 ) -> Result<(), Refusal> {
     let LiteSubscription { group: group_name, topic, .. } = change;
-    let (broker, now_ms) = (context.broker, clock::now_ms());
+    let broker = context.broker;
+    let now_ms = clock::now_ms();
     readable_parent(broker, topic)?;
     let config = group(broker, group_name)?;
     let rules = Rules(&config);
@@ -238,7 +241,8 @@ fn go_to(broker: &Broker, group: &str, queue: &str, to: OffsetOption) -> Result<
     };
     let offset = offset.map(|offset| offset.clamp(0, max));
     if let Some(offset) = offset.filter(|offset| committed != Some(*offset)) {
-        let (group, topic) = (group.to_owned(), queue.to_owned());
+        let group = group.to_owned();
+        let topic = queue.to_owned();
         broker.record(&[Event::Offset { group, topic, queue_id: light::QUEUE_ID, offset }])?;
     }
     broker.lite.offer(queue, Some(group));

@@ -134,12 +134,14 @@ impl Subscriptions {
     /// A known client subscribes to a queue; whether it did not before.
     pub fn add(&mut self, id: &str, queue: &str) -> bool {
         let Some((id, _)) = self.clients.get_key_value(id) else { return false };
-        let (id, queue) = (id.clone(), self.name(queue));
+        let id = id.clone();
+        let queue = self.name(queue);
         let client = self.clients.get_mut(&id).expect("just found");
         if !client.queues.insert(queue.clone()) {
             return false;
         }
-        let (group, inbox) = (client.group.clone(), client.inbox.clone());
+        let group = client.group.clone();
+        let inbox = client.inbox.clone();
         self.by_queue.entry(queue).or_default().push(Subscriber { client: id, group, inbox });
         self.count += 1;
         true
@@ -175,7 +177,9 @@ impl Subscriptions {
         if client.wants_all {
             return false;
         }
-        let (id, group, parent) = (id.clone(), client.group.clone(), client.parent.clone());
+        let id = id.clone();
+        let group = client.group.clone();
+        let parent = client.parent.clone();
         let everything = self.of_all.entry(parent).or_default().entry(group).or_default();
         everything.clients.insert(id.clone());
         let client = self.clients.get_mut(&id).expect("just found");

@@ -86,7 +86,8 @@ pub fn check_movable(topic: &Topic) -> Result<(), Refusal> {
 /// Code 300090. It is answered when the log is committed, so a failover cannot change the end offset.
 pub fn give(context: &Context<'_>) -> Outcome {
     takes_super(context, peers::SUPER_ONLY)?;
-    let (broker, Request { topic, claim }) = (context.broker, context.body()?);
+    let broker = context.broker;
+    let Request { topic, claim } = context.body()?;
     let known = broker.state.topics.made(&topic);
     known.as_deref().map_or(Ok(()), check_movable)?;
     let Some(Claim { queue_id, generation, broker: taker }) = claim else {
@@ -142,9 +143,12 @@ impl Handover {
             // If the queue was here before, the ledger knows what the group has popped from those segments.
             let is_popping = state.pops.next(group, topic, queue_id).is_some();
             let has_floor = is_popping || state.floors.get(group, topic, queue_id).is_some();
-            let (group, topic, offset) = (group.clone(), topic.to_owned(), *offset);
+            let group = group.clone();
+            let topic = topic.to_owned();
+            let offset = *offset;
             if has_floor {
-                let (group, topic) = (group.clone(), topic.clone());
+                let group = group.clone();
+                let topic = topic.clone();
                 events.push(Event::Floor { group, topic, queue_id, offset });
             }
             if !(is_popping && has_segments) {

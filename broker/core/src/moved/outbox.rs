@@ -58,7 +58,9 @@ fn destination<'r>(record: &Record<'r>) -> Option<(&'r str, i32)> {
 /// Code 300092, on the leader. The body consists of records from the outbox of an earlier broker.
 pub fn receive(context: &Context<'_>) -> Outcome {
     takes_super(context, peers::SUPER_ONLY)?;
-    let (broker, mut batch, mut rest) = (context.broker, Batch::new(), &*context.request.body);
+    let broker = context.broker;
+    let mut batch = Batch::new();
+    let mut rest = &*context.request.body;
     while !rest.is_empty() {
         let malformed = || illegal("a forwarded message is malformed".to_owned());
         let (record, size) = Record::decode(rest).map_err(|_| malformed())?;
@@ -106,7 +108,8 @@ impl Forwarder {
             warn!(%error, "cannot forward delayed or transactional messages to the leader of their queue; retrying");
         }
         self.is_failing = result.is_err();
-        let (broker, hold) = (broker.clone(), self.hold.clone());
+        let broker = broker.clone();
+        let hold = self.hold.clone();
         let released = spawn_blocking(move || release_log(&broker, &hold)).await;
         if let Err(error) = released.unwrap_or_else(|_| Err(defect())) {
             warn!(%error, "cannot copy messages for moved queues to the end of the log, so their log file is not deleted yet");
@@ -118,7 +121,8 @@ impl Forwarder {
 fn release_log(broker: &Broker, hold: &Hold) -> Result<(), Refusal> {
     let store = &broker.store;
     while !broker.shutdown.is_cancelled() {
-        let (end, queue) = (store.confirmed_position(), store.find_queue(TOPIC, 0));
+        let end = store.confirmed_position();
+        let queue = store.find_queue(TOPIC, 0);
         let from = broker.state.offsets.committed(GROUP, TOPIC, 0).unwrap_or(0);
         let first =
             queue.map(|queue| store.position_from(queue, from.max(store.min_offset(queue))));
@@ -180,7 +184,8 @@ fn runs(read: &store::Read) -> Vec<Run> {
                 run.next_offset = next_offset;
             }
             None => {
-                let (topic, records) = (topic.to_owned(), bytes.to_vec());
+                let topic = topic.to_owned();
+                let records = bytes.to_vec();
                 runs.push(Run { topic, queue_id, records, next_offset });
             }
         }

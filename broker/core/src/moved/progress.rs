@@ -67,13 +67,15 @@ impl Progress<'_> {
     }
 
     pub(crate) fn floor_event(self, offset: i64) -> Event {
-        let (group, topic) = (self.group.to_owned(), self.topic.name.to_string());
+        let group = self.group.to_owned();
+        let topic = self.topic.name.to_string();
         Event::Floor { group, topic, queue_id: self.queue_id, offset }
     }
 
     /// The events that put the group at an offset of the whole queue. Messages in flight after it are delivered again.
     pub fn events(self, offset: i64) -> Vec<Event> {
-        let (group, topic) = (self.group.to_owned(), self.topic.name.to_string());
+        let group = self.group.to_owned();
+        let topic = self.topic.name.to_string();
         let floor = self.floor().map(|_| self.floor_event(offset));
         let commit = Event::Offset { group, topic, queue_id: self.queue_id, offset };
         floor.into_iter().chain([commit]).collect()
@@ -105,7 +107,8 @@ impl Progress<'_> {
 
     /// Acknowledges the messages before `to`, and keeps the later ones in flight.
     pub(crate) fn advance_ledger(self, to: i64) -> Result<(), Refusal> {
-        let (state, topic) = (&self.broker.state, &*self.topic.name);
+        let state = &self.broker.state;
+        let topic = &*self.topic.name;
         let Some(subscription) = state.pops.find(self.group, topic) else { return Ok(()) };
         let Some(pop_queue) = subscription.pop_queue((Kind::Topic, self.queue_id)) else {
             return Ok(());

@@ -143,7 +143,8 @@ impl<'a> WholeQueue<'a> {
             let time = self.broker.store.earliest_store_time(self.local()?);
             return Ok(time.map_err(unreadable)?.unwrap_or(-1));
         }
-        let (topic, queue_id) = (self.topic.name.to_string(), self.queue_id);
+        let topic = self.topic.name.to_string();
+        let queue_id = self.queue_id;
         Ok(self.ask(&segment, &GetEarliestMsgStoretime { topic, queue_id })?.timestamp)
     }
 
@@ -177,7 +178,8 @@ impl<'a> WholeQueue<'a> {
             if self.topic.is_own(segment) {
                 return Ok(Readable::of(self.broker, self.topic, self.local()?).min_offset());
             }
-            let (topic, queue_id) = (self.topic.name.to_string(), self.queue_id);
+            let topic = self.topic.name.to_string();
+            let queue_id = self.queue_id;
             Ok(self.ask(segment, &GetMinOffset { topic, queue_id })?.offset)
         })
     }

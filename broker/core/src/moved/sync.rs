@@ -57,14 +57,16 @@ struct Reply {
 /// Code 300091, on an earlier broker.
 pub fn receive(context: &Context<'_>) -> Outcome {
     takes_super(context, peers::SUPER_ONLY)?;
-    let (broker, report) = (context.broker, context.body::<Report>()?);
+    let broker = context.broker;
+    let report = context.body::<Report>()?;
     let Report { topic, queue_id, .. } = &report;
     let _deciding = broker.deciding.lock();
     stop_leading(broker, &report)?;
     let Some(queue) = broker.store.find_queue(topic, *queue_id) else {
         return body(&Reply::default());
     };
-    let (known, end) = (broker.topic(topic)?, broker.store.max_offset(queue));
+    let known = broker.topic(topic)?;
+    let end = broker.store.max_offset(queue);
     let mut events = Vec::new();
     for (group, offset) in &report.offsets {
         name::check_group(group).map_err(invalid)?;
@@ -199,7 +201,8 @@ impl Reporter {
         end: i64,
     ) -> Result<Option<i64>, Refusal> {
         let _turn = broker.report_turn.acquire().await.expect("it is never closed");
-        let (name, items) = (&*topic.name, topic.segments(queue_id));
+        let name = &*topic.name;
+        let items = topic.segments(queue_id);
         let mut offsets = BTreeMap::new();
         for consumer in broker.state.offsets.groups_of(name) {
             let progress = Progress { broker, topic, queue_id, group: &consumer };
@@ -207,7 +210,8 @@ impl Reporter {
             let Some(offset) = progress.whole() else { continue };
             offsets.insert(consumer, offset.min(end));
         }
-        let (segments, is_reset) = (items.to_vec(), false);
+        let segments = items.to_vec();
+        let is_reset = false;
         let report = Report { topic: name.to_owned(), queue_id, segments, offsets, is_reset };
         let key = (topic.name.clone(), queue_id, group.to_owned());
         // A group that has not finished the segments may be popping them.

@@ -88,7 +88,8 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
     }
     let acked = runs.clone();
     if !runs.is_empty() {
-        let (before, was_full) = (ledger.committed(), ledger.in_flight() >= IN_FLIGHT_MAX);
+        let before = ledger.committed();
+        let was_full = ledger.in_flight() >= IN_FLIGHT_MAX;
         let order = *revive_queue == ORDER_REVIVE_QUEUE;
         let event = if order { Event::AckedInOrder(runs) } else { Event::Acked(runs) };
         broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
@@ -190,7 +191,8 @@ pub fn suspend(
     };
     let found = find(broker, group, topic, (Kind::Topic, handle.queue_id), handle.revive_queue);
     let (_, pop_queue) = found.ok_or_else(gone)?;
-    let (now_ms, popped_ms) = (clock::now_ms(), handle.popped_ms);
+    let now_ms = clock::now_ms();
+    let popped_ms = handle.popped_ms;
     let mut ledger = pop_queue.ledger.lock();
     let held = ledger.holds().filter(|hold| hold.popped_ms == popped_ms && !hold.early);
     let held = held.filter(|hold| !(change.keeps_handle && hold.returned));

@@ -124,7 +124,8 @@ impl PopBatch {
 
     /// Adds the messages that were taken from a queue.
     pub(super) fn put(&mut self, pop_queue: &PopQueue, taken: Taken) {
-        let (retry, queue_id) = (pop_queue.kind == Kind::Retry, pop_queue.queue_id);
+        let retry = pop_queue.kind == Kind::Retry;
+        let queue_id = pop_queue.queue_id;
         let message = |(offset, bytes, times)| Message { retry, queue_id, offset, bytes, times };
         self.messages.extend(taken.messages.into_iter().map(message));
         self.bytes += taken.bytes;

@@ -270,7 +270,8 @@ impl LitePop {
             let attempt = if colds < COLD_MAX {
                 this.try_take(&inbox, Access::Cached)
             } else {
-                let (that, there) = (this.clone(), inbox.clone());
+                let that = this.clone();
+                let there = inbox.clone();
                 let attempt = spawn_blocking(move || that.try_take(&there, Access::Blocking));
                 attempt.await.unwrap_or_else(|_| Err(broker_state::error::defect()))
             };

@@ -139,8 +139,8 @@ fn check_offset(
         Some(pop_queue) => pop_queue.queue,
         None => readable_queue(broker, &topic, queue_id)?,
     };
-    let (min, max) =
-        (Readable::of(broker, &topic, queue).min_offset(), broker.store.max_offset(queue));
+    let min = Readable::of(broker, &topic, queue).min_offset();
+    let max = broker.store.max_offset(queue);
     if !(min..max).contains(&offset) {
         let remark = format!(
             "offset is illegal, key:{}@{queue_id}, commit:{offset}, store:{min}~{max}",
@@ -170,7 +170,8 @@ pub fn ack(context: &Context<'_>) -> Outcome {
         return lite::requests::ack(context, &request, lite_topic);
     }
     let broker = context.broker;
-    let (group, topic) = (&request.consumer_group, &request.topic);
+    let group = &request.consumer_group;
+    let topic = &request.topic;
     let handle = Handle::read(&request.extra_info)?;
     let topic = handle::real_topic(topic, group);
     let ack = Ack { queue_id: request.queue_id, ..Ack::of(&handle, group, topic, request.offset) };
@@ -189,7 +190,8 @@ pub fn batch_ack(context: &Context<'_>) -> Outcome {
     if body.acks.is_empty() {
         return Err(Refusal::new(ReplyCode::NoMessage, "the request contains no acknowledgements"));
     }
-    let (mut asked, mut left) = (0, 0);
+    let mut asked = 0;
+    let mut left = 0;
     for entry in &body.acks {
         let messages = bits(entry);
         asked += messages.iter().map(|run| run.count() as u32).sum::<u32>();
@@ -318,7 +320,8 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
-    let (threads, reader) = (context.threads.clone(), Reader::of(context.request));
+    let threads = context.threads.clone();
+    let reader = Reader::of(context.request);
     out.later(async move {
         let _permit = threads.acquire().await.expect("it is never closed");
         let peek = move || pop.peek().and_then(|it| copies.records(&it.slices).map(|()| it));

@@ -61,7 +61,8 @@ fn commit_queue(
     topic: &Topic,
     queue_id: i32,
 ) -> Result<bool, Refusal> {
-    let (store, offsets) = (&broker.store, &broker.state.offsets);
+    let store = &broker.store;
+    let offsets = &broker.state.offsets;
     let queue = topic.queue(store, queue_id)?;
     let committed = offsets.committed(group, &topic.name, queue_id);
     let from = committed.unwrap_or(0).max(store.min_offset(queue));

@@ -223,7 +223,8 @@ impl Pop {
     /// The queues from the highest priority to the lowest; what is delivered again comes before all that or after it.
     fn by_priority(&self, batch: &mut PopBatch, turn: u32) -> Result<(), Refusal> {
         let config = self.broker.config.load();
-        let (ascending, again) = (config.priority_ascending, config.priority_retry_percent);
+        let ascending = config.priority_ascending;
+        let again = config.priority_retry_percent;
         let parts = match turn % 100 < again {
             true => [Part::Again, Part::Fresh],
             false => [Part::Fresh, Part::Again],
@@ -348,7 +349,8 @@ impl Pop {
         queue: QueueRef,
         access: Access,
     ) -> Result<Option<i64>, Refusal> {
-        let (broker, group) = (&*self.broker, &*self.subscription.group);
+        let broker = &*self.broker;
+        let group = &*self.subscription.group;
         subscribed::note(broker, group, &topic.name);
         if topic.mapping.is_some() {
             // The queue may have moved while this request waited.
@@ -374,7 +376,8 @@ impl Pop {
         queue: QueueRef,
         access: Access,
     ) -> Result<Option<i64>, Refusal> {
-        let (broker, group) = (&*self.broker, &*self.subscription.group);
+        let broker = &*self.broker;
+        let group = &*self.subscription.group;
         // Consumers over gRPC cannot ask for the start, and a part of the keys is of no use.
         let from_start = self.from_start || kind == Kind::Retry || self.topic.is_compacted;
         let offset = match broker.state.offsets.committed(group, &topic.name, queue_id) {
@@ -390,7 +393,8 @@ impl Pop {
             // The message is on another broker, and an ordered group must read that part first.
             return Ok(Some(offset));
         }
-        let (min, max) = (self.readable(kind, queue).min_offset(), broker.store.max_offset(queue));
+        let min = self.readable(kind, queue).min_offset();
+        let max = broker.store.max_offset(queue);
         // Retention must not take an ordered group past the segments of other brokers.
         Ok(Some(offset.max(min.min(self.end_in_order(kind, queue_id, offset))).min(max)))
     }
@@ -627,7 +631,8 @@ impl Pop {
         taken: &mut Taken,
     ) -> Result<i64, Refusal> {
         let bytes = batch.bytes_max - (batch.bytes + taken.bytes).min(batch.bytes_max);
-        let (broker, group) = (&self.broker, &self.subscription.group);
+        let broker = &self.broker;
+        let group = &self.subscription.group;
         // A second and a third time when retention was here.
         for _ in 0..3 {
             let allowance = cold::allowance(broker, group, pop_queue.queue, ledger.next());
@@ -730,7 +735,8 @@ impl Pop {
         if dead.is_empty() {
             return;
         }
-        let (broker, subscription) = (self.broker.clone(), self.subscription.clone());
+        let broker = self.broker.clone();
+        let subscription = self.subscription.clone();
         spawn_blocking(move || {
             dead.iter().for_each(|dead| super::ack::dead_letter(&broker, &subscription, dead));
         });

@@ -77,7 +77,8 @@ pub(super) fn push(
     props: &SendProperties<'_>,
     defaults: Defaults,
 ) -> Result<Added, Refusal> {
-    let (topic, message) = (run.topic, &copy.message);
+    let topic = run.topic;
+    let message = &copy.message;
     check(config, topic, copy)?;
     let by_key =
         if topic.is_compacted { destination::queue_of(topic, props, message.body)? } else { None };
@@ -156,7 +157,8 @@ fn schedule(
     queue_id: i32,
     due_ms: i64,
 ) -> Result<(), Refusal> {
-    let (now_ms, max_ms) = (broker.timers.now_ms(), config.timer_max_ms.max(DELAY_MAX_MS));
+    let now_ms = broker.timers.now_ms();
+    let max_ms = config.timer_max_ms.max(DELAY_MAX_MS);
     let delay_ms = due_ms.saturating_sub(now_ms);
     if delay_ms > max_ms {
         return Err(illegal(format!("the message is due in more than {max_ms} ms")));

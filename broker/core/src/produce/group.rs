@@ -150,7 +150,8 @@ struct Pushed<'a> {
 }
 
 fn store(context: &Context<'_>) -> Result<Stored, Refused> {
-    let (broker, header) = (context.broker, context.header::<AppendGroup>()?);
+    let broker = context.broker;
+    let header = context.header::<AppendGroup>()?;
     let give_way = || give_way_in_bulk(context.request.body.len());
     give_way();
     let config = broker.config.load();
@@ -175,7 +176,8 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         return Err(illegal(remark.to_owned()).into());
     }
     give_way();
-    let (now_ms, begun) = (clock::now_ms(), traces::begin());
+    let now_ms = clock::now_ms();
+    let begun = traces::begin();
     let appended = match &condition {
         Some(it) => broker.state.compaction.append(&broker.store, &mut batch, it, now_ms)?,
         None => broker.store.append(&mut batch, now_ms),
@@ -191,7 +193,8 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     broker.stats.flow.put(batch.len(), batch.bytes());
     broker.stats.flow.sent.add(batch.len() as u64);
     count_traffic(runs, &pushed, &batch);
-    let (mut body, mut key_offset) = (Vec::with_capacity(pushed.len() * PLACEMENT_BYTES), None);
+    let mut body = Vec::with_capacity(pushed.len() * PLACEMENT_BYTES);
+    let mut key_offset = None;
     for (index, (message, stored)) in pushed.iter().zip(batch.entries()).enumerate() {
         let queue_offset =
             if message.kind == MessageType::Delay { -1 } else { stored.queue_offset };
@@ -237,7 +240,9 @@ fn not_appended(context: &Context<'_>, error: AppendError, batch: &Batch) -> Ref
 fn count_traffic(runs: Runs, pushed: &[Pushed<'_>], batch: &Batch) {
     let mut all = pushed.iter().zip(batch.entries().map(|it| u64::from(it.size)));
     for (topic, length) in runs {
-        let (mut uncounted, mut messages, mut bytes) = (Uncounted::default(), 0, 0);
+        let mut uncounted = Uncounted::default();
+        let mut messages = 0;
+        let mut bytes = 0;
         for (message, size) in all.by_ref().take(length) {
             if let Some(timers) = &message.waits_in {
                 count(timers, 1, 1, size);
@@ -270,7 +275,9 @@ fn discover(
         Some(user) if !user.is_member() => Producer(ProducerKind::User, user.name().as_bytes()),
         _ => Producer(ProducerKind::Address, b""),
     };
-    let (mut types, mut topic, mut is_of_users) = (Pending::new(peer.remote.ip()), "", false);
+    let mut types = Pending::new(peer.remote.ip());
+    let mut topic = "";
+    let mut is_of_users = false;
     for (message, it) in messages.iter().zip(pushed) {
         if std::mem::replace(&mut topic, message.topic) != message.topic {
             types.change_topic();
@@ -350,7 +357,8 @@ impl Encoder<'_> {
         let bytes: usize = messages.iter().map(|it| it.encoded_bytes() + RECORD_OVERHEAD).sum();
         batch.reserve(messages.len(), bytes.min(STORED_BYTES_MAX));
         let mut pushed = Vec::with_capacity(messages.len());
-        let (mut runs, mut keys) = (Runs::new(), UniqueKeys::new(messages.len()));
+        let mut runs = Runs::new();
+        let mut keys = UniqueKeys::new(messages.len());
         for run in messages.chunk_by(|a, b| a.topic == b.topic) {
             let topic = self.topic(run[0].topic, !copies.is_empty());
             let topic = topic.map_err(|it| Refused(Some(pushed.len()), it))?;
@@ -419,7 +427,8 @@ impl Encoder<'_> {
         run: &mut copy::Run<'_>,
         message: &GroupEntry<'m>,
     ) -> Result<Pushed<'m>, Refusal> {
-        let (Context { broker, peer, request, .. }, topic) = (*self.context, run.topic);
+        let Context { broker, peer, request, .. } = *self.context;
+        let topic = run.topic;
         let text = std::str::from_utf8(message.properties);
         let text = text.map_err(|_| illegal("the properties are not UTF-8".to_owned()))?;
         let props = SendProperties::of(message.properties);
@@ -464,8 +473,10 @@ impl Encoder<'_> {
         run: &mut copy::Run<'_>,
         entry: &CopyEntry<'m>,
     ) -> Result<Pushed<'m>, Refusal> {
-        let (Context { broker, peer, request, .. }, topic) = (*self.context, run.topic);
-        let (born_ms, opaque) = (self.header.born_timestamp, request.opaque);
+        let Context { broker, peer, request, .. } = *self.context;
+        let topic = run.topic;
+        let born_ms = self.header.born_timestamp;
+        let opaque = request.opaque;
         let defaults = copy::Defaults { born_ms, born_host: peer.remote, opaque };
         let props = SendProperties::of(entry.message.properties);
         let copy::Added { waits_in, queue_id, kind } =

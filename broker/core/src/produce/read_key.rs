@@ -25,12 +25,14 @@ use crate::commit::{self, Committed};
 /// message is committed. Otherwise a failover could give its offset to another message of the same key, and a
 /// condition with that offset would wrongly succeed.
 pub fn read(context: &Context<'_>, out: &mut Outbox) {
-    let (broker, threads) = (context.broker.clone(), context.threads.clone());
+    let broker = context.broker.clone();
+    let threads = context.threads.clone();
     let request = context.header::<ReadKey>();
     let request = request.and_then(|it| Ok((copy_check(context, &it.topic)?, it)));
     let in_any_queue = context.request.fields.get(ANY_QUEUE) == Some("true");
     later(context, out, async move {
-        let ((copies, request), reader) = (request?, broker.clone());
+        let (copies, request) = request?;
+        let reader = broker.clone();
         let found = {
             let _permit = threads.acquire().await.expect("it is never closed");
             let work = spawn_blocking(move || newest(&reader, &request, in_any_queue));

@@ -127,7 +127,8 @@ mod tests {
     }
 
     fn batch(store: &Store, body: &[u8]) -> Batch {
-        let (mut batch, host) = (Batch::new(), ([127, 0, 0, 1], 1).into());
+        let mut batch = Batch::new();
+        let host = ([127, 0, 0, 1], 1).into();
         let queue = store.queue("t", 0).unwrap();
         store.push(&mut batch, queue, &NewMessage::plain(host, 0, body)).unwrap();
         batch
@@ -153,7 +154,9 @@ mod tests {
     #[test]
     fn small_batches_share_one_write_and_each_learns_its_own_place() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, rounds, large) = (open(&dir), Rounds::default(), [0; MEMBER_BYTES_MAX]);
+        let store = open(&dir);
+        let rounds = Rounds::default();
+        let large = [0; MEMBER_BYTES_MAX];
         assert_eq!(round(&rounds, &store, &[b"a", &large, b"b"]), [Some(0), None, Some(1)]);
         assert_eq!(round(&rounds, &store, &[b"c", b"d"]), [Some(2), Some(3)]);
         drop(rounds.join(&store, &batch(&store, b"of a connection that has ended")));
@@ -165,7 +168,8 @@ mod tests {
     #[test]
     fn a_round_that_is_appended_takes_no_more() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, rounds) = (open(&dir), Rounds::default());
+        let store = open(&dir);
+        let rounds = Rounds::default();
         let mut first = batch(&store, b"a");
         rounds.join(&store, &first).unwrap().append(&store, &mut first, 0).unwrap();
         assert_eq!(rounds.0.lock().round.lock().add(&store, &batch(&store, b"b")), None);
@@ -174,7 +178,8 @@ mod tests {
     #[test]
     fn a_round_is_no_larger_than_a_log_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, body) = (open(&dir), [0; MEMBER_BYTES_MAX - 100]);
+        let store = open(&dir);
+        let body = [0; MEMBER_BYTES_MAX - 100];
         let offsets = round(&Rounds::default(), &store, &[&body[..]; 5]);
         assert_eq!(offsets, [Some(0), Some(1), Some(2), Some(3), None]);
     }
@@ -182,7 +187,8 @@ mod tests {
     #[test]
     fn a_single_producer_hardly_ever_waits_for_others() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, rounds) = (open(&dir), Rounds::default());
+        let store = open(&dir);
+        let rounds = Rounds::default();
         let joined = |count, bodies: &[&[u8]]| {
             (0..count).flat_map(|_| round(&rounds, &store, bodies)).flatten().count()
         };

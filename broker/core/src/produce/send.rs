@@ -373,7 +373,8 @@ impl SendBatch {
         let messages = batch::decode(topic, queue_id, &outer, &request.body)?;
         check_enters_queue(send)?;
         let whole = batch::stays_whole(config, topic, send, &outer, &messages)?;
-        let (mark, bytes_before) = (self.batch.len(), self.batch.bytes());
+        let mark = self.batch.len();
+        let bytes_before = self.batch.bytes();
         if whole {
             let queue = topic.queue(&broker.store, queue_id)?;
             self.push_whole(broker, peer, request, send, queue, messages.len())?;
@@ -478,7 +479,8 @@ impl SendBatch {
         if self.pending.is_empty() {
             return;
         }
-        let (now_ms, begun) = (clock::now_ms(), traces::begin());
+        let now_ms = clock::now_ms();
+        let begun = traces::begin();
         let member = self.member.take();
         let joined = member.and_then(|it| it.append(&broker.store, &mut self.batch, now_ms));
         let end = match joined.map_or_else(|| self.append(broker, now_ms, out), |end| Ok(Some(end)))
@@ -600,7 +602,8 @@ impl SendBatch {
             traced.into_iter().for_each(Steps::finish);
             return;
         }
-        let (keys, suffix) = (std::mem::take(&mut self.keys), self.suffix.clone());
+        let keys = std::mem::take(&mut self.keys);
+        let suffix = self.suffix.clone();
         out.later(async move {
             let mut chunk = Chunk::default();
             if let Some(announced) = announced {

@@ -160,7 +160,8 @@ pub fn step(broker: &Broker) -> i64 {
 /// Moves the hold to the oldest open transaction, and copies the half messages of a file that retention wants to delete.
 /// Returns whether more of them remain.
 fn release_log(broker: &Broker) -> Result<bool, Refusal> {
-    let (store, Transactions { ledger, hold }) = (&broker.store, &broker.transactions);
+    let store = &broker.store;
+    let Transactions { ledger, hold } = &broker.transactions;
     for _ in 0..STEP_MESSAGES {
         let log_end = store.appended_position();
         let queue = store.find_queue(name::TRANSACTION_HALF_TOPIC, QUEUE);
@@ -248,8 +249,8 @@ fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<
             properties::set(&mut properties, first, half.first.to_string().as_bytes());
             let times = property::TRANSACTION_CHECK_TIMES;
             properties::set(&mut properties, times, checks.to_string().as_bytes());
-            let (half, message) =
-                (Half { checks, ..*half }, Record { properties: &properties, ..message });
+            let half = Half { checks, ..*half };
+            let message = Record { properties: &properties, ..message };
             if let Some(half) = write_again(broker, &half, &message, Broker::append, renewed)?
                 && !ask(broker, &half, &message, Some(checks))
             {
@@ -291,7 +292,8 @@ fn write_again(
     properties::set(&mut properties, first, half.first.to_string().as_bytes());
     properties::set(&mut properties, super::FIRST_STORE_TIME, half.since_ms.to_string().as_bytes());
     let again = NewMessage { properties: &[&properties], ..copy(broker, message) };
-    let (mut batch, queue) = (Batch::new(), broker.queue(name::TRANSACTION_HALF_TOPIC, QUEUE)?);
+    let mut batch = Batch::new();
+    let queue = broker.queue(name::TRANSACTION_HALF_TOPIC, QUEUE)?;
     broker.store.push(&mut batch, queue, &again).map_err(not_pushed)?;
     push_end(broker, &mut batch, half.offset)?;
     let mut ledger = broker.transactions.ledger.lock();
@@ -315,7 +317,8 @@ fn discard(
     let mut properties = message.properties.to_vec();
     properties::remove(&mut properties, property::TRANSACTION_PREPARED_QUEUE_OFFSET);
     let topic = broker.topic_or_create(name::TRANSACTION_EXPIRED_TOPIC, 1, 0)?;
-    let (mut batch, queue) = (Batch::new(), topic.queue(&broker.store, 0)?);
+    let mut batch = Batch::new();
+    let queue = topic.queue(&broker.store, 0)?;
     let last = NewMessage { properties: &[&properties], ..copy(broker, message) };
     broker.store.push(&mut batch, queue, &last).map_err(not_pushed)?;
     if give_up(broker, half, batch)? {
@@ -348,8 +351,10 @@ fn give_up(broker: &Broker, half: &Half, mut batch: Batch) -> Result<bool, Refus
 /// Returns whether it was sent.
 pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>, number: Option<u32>) -> bool {
     let text = |name| properties::get_str(message.properties, name).unwrap_or_default();
-    let (group, topic) = (text(property::PRODUCER_GROUP), text(property::REAL_TOPIC));
-    let (mut body, mut shown) = (Vec::new(), message.properties.to_vec());
+    let group = text(property::PRODUCER_GROUP);
+    let topic = text(property::REAL_TOPIC);
+    let mut body = Vec::new();
+    let mut shown = message.properties.to_vec();
     properties::remove(&mut shown, super::FIRST_STORE_TIME);
     let asked = Record {
         topic,

@@ -322,7 +322,8 @@ impl Ledger {
 impl Half {
     /// As one that was not stored ahead of now, as a clock that was wrong may say.
     pub fn not_after(self, now_ms: i64) -> Self {
-        let (since_ms, stored_ms) = (self.since_ms.min(now_ms), self.stored_ms.min(now_ms));
+        let since_ms = self.since_ms.min(now_ms);
+        let stored_ms = self.stored_ms.min(now_ms);
         Self { since_ms, stored_ms, ..self }
     }
 

@@ -55,7 +55,8 @@ impl Links {
 
     async fn try_identify(&mut self) -> Result<i64, NoIdentity> {
         let Settings { cluster, group, address, root, .. } = self.settings.clone();
-        let (identity, wanted) = (root.join(IDENTITY), format!("{cluster}#{group}#"));
+        let identity = root.join(IDENTITY);
+        let wanted = format!("{cluster}#{group}#");
         if let Some(text) = read(&identity)? {
             let id = text.trim().strip_prefix(&wanted).and_then(|id| id.parse().ok());
             let given = read_with_code(&root.join(GIVEN), &wanted)?;
@@ -65,7 +66,8 @@ impl Links {
         // What was asked for is written down first: whoever asks again with the same code gets the same id.
         let asked = root.join(ASKED);
         let before = read_with_code(&asked, &wanted)?;
-        let (cluster_name, broker_name) = (Some(cluster), Some(group));
+        let cluster_name = Some(cluster);
+        let broker_name = Some(group);
         let (id, code) = match before {
             Some(before) => before,
             None => {

@@ -97,8 +97,10 @@ impl Links {
         });
         let pool = pool.with_tls(tls).signing_as(settings.credentials.clone());
         let settings = settings.clone();
-        let (pool, incarnation) = (Arc::new(pool), RandomState::new().hash_one(0).to_string());
-        let (leader, check_code) = (None, None);
+        let pool = Arc::new(pool);
+        let incarnation = RandomState::new().hash_one(0).to_string();
+        let leader = None;
+        let check_code = None;
         Self { settings, pool, news, leader, told: false, leaves: false, incarnation, check_code }
     }
 

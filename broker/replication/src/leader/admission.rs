@@ -143,7 +143,8 @@ impl Leader {
         let looks_unrelated = self.looks_unrelated(hello, self.store.appended_position());
         let mut shared = Vec::new();
         if let Offer::Made(made) = hello.offer {
-            let (store, marks) = (self.store.clone(), [made.last_record, made.last_message]);
+            let store = self.store.clone();
+            let marks = [made.last_record, made.last_message];
             let find = move || {
                 marks.into_iter().flatten().filter(|it| evidence::has(&store, it)).collect()
             };
@@ -152,7 +153,8 @@ impl Leader {
         let epochs = in_place(|| self.epochs_for_followers())?;
         // The hold is read first, because a holder moves after it has written its copies.
         let held_from = self.store.held_from();
-        let (min, end) = (self.store.min_position(), self.store.appended_position());
+        let min = self.store.min_position();
+        let end = self.store.appended_position();
         let own = Log { epochs: &epochs, min, end };
         let start = history::start(hello, own, looks_unrelated, |mark| shared.contains(mark));
         let promote = match self.settings.epoch {

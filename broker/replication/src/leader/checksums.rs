@@ -33,7 +33,8 @@ impl Checksums {
             }
             parts.iter().filter(|(it, _)| position <= it.start && it.end <= end).cloned().collect()
         };
-        let (mut whole, mut at) = (Hasher::new(), position);
+        let mut whole = Hasher::new();
+        let mut at = position;
         for (part, checksum) in known {
             whole.update(slice(at, part.start));
             whole.combine(&checksum);
@@ -58,7 +59,8 @@ mod tests {
     fn followers_get_correct_checksums_wherever_their_frames_end() {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         let log: Vec<u8> = (0..20_000).map(|_| random.random()).collect();
-        let (checksums, mut followers) = (Checksums::default(), [0; 3]);
+        let checksums = Checksums::default();
+        let mut followers = [0; 3];
         for _ in 0..1000 {
             let from = &mut followers[random.random_range(0..3)];
             let frame = &log[*from..][..random.random_range(1..20)];

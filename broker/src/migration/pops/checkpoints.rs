@@ -83,7 +83,8 @@ pub(super) struct Unacknowledged(BTreeMap<Pop, (BTreeSet<i64>, i64)>);
 
 impl Unacknowledged {
     pub(super) fn popped(&mut self, checkpoint: Checkpoint) {
-        let (open, visible_ms) = (checkpoint.open_offsets(), checkpoint.visible_ms());
+        let open = checkpoint.open_offsets();
+        let visible_ms = checkpoint.visible_ms();
         self.0
             .entry(checkpoint.pop)
             .or_insert_with(|| (BTreeSet::new(), visible_ms))

@@ -39,7 +39,8 @@ fn what_lacks_an_acknowledgement_becomes_a_retry_once() {
     for key in ["done", "open"] {
         put(&broker, "%RETRY%a_b_t", &format!("KEYS\u{1}{key}\u{2}1ST_POP_TIME\u{1}1\u{2}"));
     }
-    let (delivered, waiting) = (&[TIMER_TOPIC, REVIVE][..], &[TIMER_TOPIC][..]);
+    let delivered = &[TIMER_TOPIC, REVIVE][..];
+    let waiting = &[TIMER_TOPIC][..];
     for (topics, tag, fields) in [
         // The stock broker is done with the first.
         (delivered, "ck", r#""so":0,"pt":1000,"it":5000,"n":1"#),

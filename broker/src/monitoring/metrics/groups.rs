@@ -205,7 +205,8 @@ fn popped(
     let mut found = Vec::new();
     for subscription in broker.state.pops.of_group(group) {
         for kind in [Kind::Topic, Kind::Retry] {
-            let (mut all, mut any) = (Standing::default(), kind == Kind::Topic);
+            let mut all = Standing::default();
+            let mut any = kind == Kind::Topic;
             let tags = if kind == Kind::Topic { tags.of(&subscription.topic) } else { Tags::All };
             for pop_queue in subscription.pop_queues() {
                 if pop_queue.kind != kind {
@@ -220,7 +221,8 @@ fn popped(
                 let [committed, given] = broker.store.backlog(pop_queue.queue, [committed, given]);
                 // The ledger holds only messages that matched.
                 let [given, _] = lag.matching((group, &tags), pop_queue.queue, [given, given]);
-                let (held, again) = (Some(super::count(held)), super::count(again));
+                let held = Some(super::count(held));
+                let again = super::count(again);
                 let reached = Reached { committed, given, held, again };
                 all.add(with_times(broker, times, pop_queue.queue, reached));
             }

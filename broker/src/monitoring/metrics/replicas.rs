@@ -30,7 +30,8 @@ pub(super) fn write(replica: Option<&Replica>, broker: Option<&Broker>, page: &m
     let (followers, members) =
         leader.ask(|set| (set.followers().collect::<Vec<_>>(), set.in_sync().members.clone()));
     for (id, progress, connected) in followers {
-        let (id_text, in_sync) = (id.to_string(), members.contains(&id));
+        let id_text = id.to_string();
+        let in_sync = members.contains(&id);
         let of_replica = [("replica", id_text.as_str())];
         let lag = bytes(end.saturating_sub(progress.received));
         page.metric(&names::REPLICA_LAG).add(&of_replica, lag);

@@ -52,7 +52,9 @@ impl Times {
     /// Begins an answer. Groups have to be asked for in order of their names.
     pub(super) fn read(&mut self) -> Reading<'_> {
         let from = self.from.take();
-        let (fresh, stopped_at, begun) = (HashMap::new(), None, None);
+        let fresh = HashMap::new();
+        let stopped_at = None;
+        let begun = None;
         Reading { times: self, fresh, from, stopped_at, begun, outdated: 0 }
     }
 }

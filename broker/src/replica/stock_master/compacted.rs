@@ -40,8 +40,10 @@ pub(super) async fn copy(
         return Ok(());
     }
     std::fs::create_dir_all(&folder)?;
-    let (partial, path) = (folder.join("partial"), folder.join(format!("{:020}", 0)));
-    let (mut file, mut offset) = (File::create(&partial)?, 0);
+    let partial = folder.join("partial");
+    let path = folder.join(format!("{:020}", 0));
+    let mut file = File::create(&partial)?;
+    let mut offset = 0;
     while offset < end {
         let pull = PullMessage::everything(GROUP, topic, queue_id, offset, PULL_MESSAGES);
         let request = Command::request(RequestCode::PullMessage.to_wire(), &pull);

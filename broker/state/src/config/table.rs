@@ -39,7 +39,9 @@ pub fn keys() -> impl Iterator<Item = Key> {
     KEYS.lines().map(|line| {
         let mut columns = line.split('\t');
         let mut next = || columns.next().unwrap_or_default();
-        let (name, kind, default) = (next(), next(), next());
+        let name = next();
+        let kind = next();
+        let default = next();
         let class = next();
         let effect = match class {
             "start" => Effect::Start,

@@ -76,7 +76,8 @@ fn bad(key: &str, value: &str, expected: &'static str) -> ConfigError {
 /// The object store of a broker, if it has one.
 pub fn remote(config: &Config) -> Result<Option<Arc<dyn Remote>>, TieringError> {
     let given = Given(config);
-    let (path, bucket) = (given.text("tieredStoreFilePath"), given.text("objectStoreBucket"));
+    let path = given.text("tieredStoreFilePath");
+    let bucket = given.text("objectStoreBucket");
     let key = "tieredBackendServiceProvider";
     let provider = given.text(key).map(|name| name.rsplit('.').next().unwrap_or(name));
     let kind = match provider.map(str::to_ascii_lowercase).as_deref() {
@@ -91,7 +92,8 @@ pub fn remote(config: &Config) -> Result<Option<Arc<dyn Remote>>, TieringError> 
             return Err(bad(key, other, "expected directory, s3, oss, cos, azure or gcs").into());
         }
     };
-    let (cluster, name) = (folder_name(&config.cluster), folder_name(&config.name));
+    let cluster = folder_name(&config.cluster);
+    let name = folder_name(&config.name);
     if let Some(kind) = kind {
         let text = |key| given.text(key).unwrap_or_default().to_owned();
         let folder = Location {

@@ -43,7 +43,6 @@ pub(super) fn is_checked(key: &str) -> bool {
     keys().any(|known| known.name == key && known.is_checked)
 }
 
-#[expect(clippy::too_many_lines, reason = "one row for each key")]
 pub(super) fn check(read: &Reader<'_>, replicas: &Replicas) -> Result<(), ConfigError> {
     let value = |key: &str| Some(&*read.values[key]).filter(|it| !matches!(*it, "" | "null"));
     let is = |key, wanted| value(key).is_some_and(|it| it.eq_ignore_ascii_case(wanted));

@@ -18,7 +18,8 @@ pub struct Presence(Mutex<BTreeMap<(String, i64), (Instant, ChangeRecord)>>);
 impl Presence {
     pub fn note(&self, report: &ProxyReport, is_last: bool, now: Instant, now_ms: i64) {
         let loss = ChangeRecord::of_proxy(ChangeRecord::PROXY_LOSS, report, now_ms);
-        let (key, mut proxies) = ((loss.object.clone(), report.started_ms), self.0.lock());
+        let key = (loss.object.clone(), report.started_ms);
+        let mut proxies = self.0.lock();
         proxies.remove(&key);
         if !is_last && proxies.len() < PROXIES_MAX {
             proxies.insert(key, (now, loss));

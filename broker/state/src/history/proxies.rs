@@ -45,7 +45,8 @@ impl Proxies {
         entries.retain(|known, entry| *known != key && entry.is_current(now));
         let fits = entries.values().map(|it| it.bytes).sum::<usize>() + bytes <= REPORT_BYTES_MAX;
         if fits {
-            let (report, peer) = (Arc::new(report), Arc::downgrade(peer));
+            let report = Arc::new(report);
+            let peer = Arc::downgrade(peer);
             entries.insert(key, Entry { report, bytes, received: now, peer });
         }
         fits

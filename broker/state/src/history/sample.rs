@@ -106,7 +106,8 @@ pub fn truncate(rows: &mut Rows) -> u8 {
         }
     }
     by_kind.sort_by_key(Vec::len);
-    let (mut room, mut truncated) = (SERIES_MAX, 0);
+    let mut room = SERIES_MAX;
+    let mut truncated = 0;
     for (done, mut series) in by_kind.into_iter().enumerate() {
         let share = room / (KINDS.len() - done);
         if series.len() > share {
@@ -126,12 +127,14 @@ pub fn truncate(rows: &mut Rows) -> u8 {
 impl Sample {
     pub fn encode(&self) -> String {
         let Header { idle_since_ms, start_ms, end_ms, truncated, disk_permille, .. } = self.header;
-        let (first, full) = (u8::from(self.header.is_first), u8::from(self.header.is_full));
+        let first = u8::from(self.header.is_first);
+        let full = u8::from(self.header.is_full);
         let mut text = format!(
             "{VERSION} {idle_since_ms} {start_ms} {end_ms} {first} {full} {truncated} {disk_permille}\n"
         );
         for (SeriesKey { kind, name, part, detail }, figures) in &self.rows {
-            let ([a, b, c], Backlog { lag, oldest_ms }) = (figures.counts, figures.backlog);
+            let [a, b, c] = figures.counts;
+            let Backlog { lag, oldest_ms } = figures.backlog;
             let kind = index(*kind);
             let _ =
                 writeln!(text, "{a} {b} {c} {lag} {oldest_ms}\t{kind}\t{name}\t{part}\t{detail}");

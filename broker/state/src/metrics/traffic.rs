@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn messages_are_counted_by_type_and_size() {
-        let (traffic, mut uncounted) = (Traffic::default(), Uncounted::default());
+        let traffic = Traffic::default();
+        let mut uncounted = Uncounted::default();
         uncounted.add(&traffic, MessageType::Normal, 1, 100);
         uncounted.add(&traffic, MessageType::Normal, 10, 50_000);
         assert!(traffic.sizes[0].get().is_none(), "nothing is shared yet");

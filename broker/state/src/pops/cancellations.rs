@@ -18,7 +18,8 @@ impl Cancellations {
     /// that is in use: a former master forwards the pops of several proxies over one connection.
     pub fn register(&self, peer: u64, poll: Option<i64>) -> impl Future<Output = ()> + use<> {
         let registration = poll.and_then(|poll| {
-            let (key, mut all) = ((peer, poll), self.0.lock());
+            let key = (peer, poll);
+            let mut all = self.0.lock();
             (!all.contains_key(&key)).then(|| {
                 let (sender, cancelled) = oneshot::channel();
                 all.insert(key, Some(sender));

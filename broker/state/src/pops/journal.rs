@@ -306,8 +306,11 @@ impl Journal {
         mut replay: impl FnMut(Option<&Part>),
     ) -> Result<(), JournalError> {
         let from = self.checkpoint.start(store, |from| self.is_whole_at(store, from))?;
-        let (mut end, mut since, mut first_ms) = (0, 0, None);
-        let (mut before_sweep, mut sweep_bytes) = (0, 0);
+        let mut end = 0;
+        let mut since = 0;
+        let mut first_ms = None;
+        let mut before_sweep = 0;
+        let mut sweep_bytes = 0;
         self.each_part(store, from, |part, time| {
             let Some(part) = part else { return replay(None) };
             end = part.end();
@@ -380,7 +383,9 @@ impl Journal {
 
     /// Whether a sweep begins at `from` and its end is there too.
     fn is_whole_at(&self, store: &Store, from: i64) -> Result<bool, JournalError> {
-        let (mut first, mut begun, mut whole) = (true, false, false);
+        let mut first = true;
+        let mut begun = false;
+        let mut whole = false;
         self.each_part(store, from, |part, _| {
             let marks = part.map_or(0, |part| part.marks);
             begun |= first && marks & BEGIN != 0;
@@ -469,7 +474,9 @@ fn frame(input: &mut &[u8]) -> Option<(Part, u64)> {
         return None;
     }
     let word = |at: usize| whole[at..at + 8].try_into().map(u64::from_be_bytes);
-    let (number, base_ms, log_end) = (word(0).ok()?, word(8).ok()?, word(16).ok()?);
+    let number = word(0).ok()?;
+    let base_ms = word(8).ok()?;
+    let log_end = word(16).ok()?;
     *input = &rest[whole.len()..];
     let events = whole[FRAME_FACTS..].to_vec();
     Some((Part { number, base_ms: base_ms.cast_signed(), events, marks: 0 }, log_end))

@@ -19,7 +19,8 @@ impl LastRequest {
     pub fn record(&mut self, request: &PopMessage, now_ms: i64) {
         let filter = request.exp.as_deref().map(str::trim).filter(|it| *it != "*").unwrap_or("");
         if filter != self.filter {
-            let (old, new) = (digest(&self.filter), digest(filter));
+            let old = digest(&self.filter);
+            let new = digest(filter);
             if self.at_ms > 0 && old != new && self.previous_filter.replace(old) == Some(new) {
                 self.conflict_ms = now_ms;
             }

@@ -517,7 +517,8 @@ impl Ledger {
     #[inline]
     fn take(&mut self, run: Run) -> Option<Hold> {
         let (first, hold) = self.holds.range(..=run.first).next_back()?;
-        let (first, hold) = (*first, *hold);
+        let first = *first;
+        let hold = *hold;
         let bits = run.seen_from(first);
         if bits == 0 || hold.run.bits & bits != bits {
             return None;
@@ -539,7 +540,8 @@ impl Ledger {
     /// No hold spans `offset` after this.
     fn split_at(&mut self, offset: i64) {
         let Some((first, hold)) = self.holds.range(..offset).next_back() else { return };
-        let (first, hold) = (*first, *hold);
+        let first = *first;
+        let hold = *hold;
         if hold.run.last() < offset {
             return;
         }
@@ -608,7 +610,8 @@ mod tests {
     fn a_delivery_by_a_clock_that_was_ahead_is_invisible_only_for_its_duration() {
         for (at_ms, due_ms) in [(900, 1_100), (3_600_000, 1_200)] {
             let mut ledger = Ledger::default();
-            let (again, fresh) = (Runs::new(), runs([0]));
+            let again = Runs::new();
+            let fresh = runs([0]);
             let popped = Popped {
                 at_ms,
                 invisible_ms: 200,

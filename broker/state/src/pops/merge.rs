@@ -38,7 +38,8 @@ pub fn unacknowledged(ledger: &Ledger, now_ms: i64) -> Vec<Unacknowledged> {
 
 /// Checks a description for a queue that ends at `end`.
 pub fn check(other: &PopLedger, end: i64) -> Result<(), String> {
-    let (next, open) = (other.next, &other.unacknowledged);
+    let next = other.next;
+    let open = &other.unacknowledged;
     if !(0..=end).contains(&next) {
         return Err(format!("`next` is {next}, and must be between 0 and the queue's end {end}"));
     }

@@ -115,7 +115,8 @@ impl World {
     /// New messages, of which a filter wants some.
     fn fresh(&mut self, count: usize) -> (Vec<i64>, i64) {
         let wanted_of_8 = self.roll(9);
-        let (mut found, mut next) = (Vec::new(), self.ledger.next());
+        let mut found = Vec::new();
+        let mut next = self.ledger.next();
         while next < self.end && found.len() < count {
             if self.roll(8) < wanted_of_8 {
                 found.push(next);
@@ -285,7 +286,8 @@ impl World {
     fn change_invisible_time(&mut self) {
         let Some((offset, popped_ms)) = self.some_handle() else { return };
         let invisible_ms = 1 + self.roll(100) as i64;
-        let (suspended, keeps_handle) = (self.roll(2) == 0, self.roll(3) == 0);
+        let suspended = self.roll(2) == 0;
+        let keeps_handle = self.roll(3) == 0;
         let held = self.model.held.get(&offset).filter(|held| !held.early);
         let is_current = held.is_some_and(|held| held.popped_ms == popped_ms);
         let is_repeated =

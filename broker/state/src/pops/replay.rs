@@ -81,7 +81,8 @@ impl Replay {
             *input = rest;
             String::from_utf8(text.to_vec()).ok()
         };
-        let (group, topic) = (text()?, text()?);
+        let group = text()?;
+        let topic = text()?;
         let kind = if *retry == 1 { Kind::Retry } else { Kind::Topic };
         let ledger = Ledger::default();
         let known = Known { group, topic, kind, queue_id, nonce, ledger, frozen: false };

@@ -121,7 +121,8 @@ impl Ticket {
         }
         // With the loads of those who put something: one of the two sees what the other has done.
         fence(Ordering::SeqCst);
-        let (wait_queue, subscription) = (wait_queue.clone(), subscription.clone());
+        let wait_queue = wait_queue.clone();
+        let subscription = subscription.clone();
         let ticket = Self { all: all.clone(), subscription, wait_queue, particular, served: false };
         (before < WAITING_MAX && before_here < here_max).then_some(ticket)
     }

@@ -49,7 +49,9 @@ fn a_reader_finds_every_message_once_and_in_order_after_random_moves() {
     const BROKERS: [&str; 3] = ["a", "b", "c"];
     for seed in 0..500 {
         let mut random = StdRng::seed_from_u64(seed);
-        let (mut items, mut leader, mut next) = (vec![item(0, "a", 0)], 0, 0);
+        let mut items = vec![item(0, "a", 0)];
+        let mut leader = 0;
+        let mut next = 0;
         let mut stored: Vec<(i64, &str)> = Vec::new();
         for generation in 1..12 {
             for _ in 0..random.random_range(0..4) {
@@ -57,7 +59,8 @@ fn a_reader_finds_every_message_once_and_in_order_after_random_moves() {
                 next += 1;
             }
             leader = (leader + random.random_range(1..3)) % 3;
-            let (end, broker) = (next, BROKERS[leader]);
+            let end = next;
+            let broker = BROKERS[leader];
             next += random.random_range(0..2) * 10_000;
             let offered = [items.as_slice(), &[item(generation, broker, -1)]].concat();
             let given = [items.as_slice(), &[item(generation, broker, next)]].concat();
@@ -69,7 +72,8 @@ fn a_reader_finds_every_message_once_and_in_order_after_random_moves() {
                 stored.retain(|(_, on)| *on != gone);
             }
             assert!(check(&items).is_ok() && is_accepted_by_mqadmin(&items), "seed {seed}");
-            let (mut read, mut offset) = (Vec::new(), 0);
+            let mut read = Vec::new();
+            let mut offset = 0;
             while let Some(segment) = find(&items, offset).filter(|it| it.end < i64::MAX) {
                 offset = offset.max(segment.start);
                 assert_eq!(before(&items, offset), read.last().map(|(at, _)| *at), "seed {seed}");

@@ -78,7 +78,8 @@ impl Counter {
 
     /// The increase since the last call, if there is one.
     pub(super) fn take_increase(&self) -> Option<u64> {
-        let (sum, taken) = (self.sum(), self.taken.load(Ordering::Relaxed));
+        let sum = self.sum();
+        let taken = self.taken.load(Ordering::Relaxed);
         (sum > taken).then(|| {
             self.taken.store(sum, Ordering::Relaxed);
             sum - taken
@@ -108,15 +109,18 @@ impl Counter {
 
     /// The growth in the last minute, hour and day.
     pub fn rates(&self, at_ms: i64) -> BrokerStatsData {
-        let (samples, unsampled) = (self.samples.lock(), Samples::new(at_ms));
-        let (samples, now) = (samples.as_deref().unwrap_or(&unsampled), self.now(at_ms));
+        let samples = self.samples.lock();
+        let unsampled = Samples::new(at_ms);
+        let samples = samples.as_deref().unwrap_or(&unsampled);
+        let now = self.now(at_ms);
         let [stats_minute, stats_hour, stats_day] = std::array::from_fn(|index| {
             let window = WINDOWS[index];
             let step = samples.steps[index].iter().find(|step| window.overlaps(step, at_ms));
             let start = step.copied().unwrap_or(Sample { at_ms, ..samples.last });
             let from_ms = start.at_ms.min(samples.first_ms.max(at_ms - window.length_ms));
             let seconds = (at_ms - from_ms).max(1) as f64 / 1000.0;
-            let (sum, times) = (now.sum - start.sum, now.times - start.times);
+            let sum = now.sum - start.sum;
+            let times = now.times - start.times;
             Some(BrokerStatsItem {
                 sum: sum as i64,
                 tps: sum as f64 / seconds,

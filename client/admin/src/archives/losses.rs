@@ -41,7 +41,8 @@ impl Reduction {
         let edited = crate::retention::after(&old.attributes, &new.attributes, is_copy);
         let after = edited.map_or(before, |attributes| Retention::of(&attributes));
         let retention = (after != before).then_some((before, after));
-        let (group, topic) = (group(cluster, master), old.topic_name.clone());
+        let group = group(cluster, master);
+        let topic = old.topic_name.clone();
         (hidden_from.is_some() || retention.is_some()).then_some(Self {
             group,
             topic,
@@ -83,7 +84,8 @@ pub(crate) async fn reducing(cluster: &Cluster, changes: &[Reduction]) -> Vec<Ha
 
 async fn count_reduced(cluster: &Cluster, changes: &[Reduction]) -> Result<Vec<Hazard>, Error> {
     let stored = Configuration::read(cluster, &cluster.info().await?).await?;
-    let (mut hidden, mut expiring) = (Vec::new(), Vec::new());
+    let mut hidden = Vec::new();
+    let mut expiring = Vec::new();
     for archive in Archive::all(&stored)? {
         let mut unreadable = Loss::default();
         let mut early = BTreeMap::<String, Loss>::new();
@@ -114,9 +116,11 @@ pub(crate) async fn emptying(
     stored: &Configuration,
     topics: &[&str],
 ) -> Result<Option<Hazard>, Error> {
-    let (mut losses, masters) = (Vec::new(), masters::split(info).0);
+    let mut losses = Vec::new();
+    let masters = masters::split(info).0;
     for archive in Archive::all(stored)? {
-        let (mut loss, mut is_counted) = (Loss::default(), true);
+        let mut loss = Loss::default();
+        let mut is_counted = true;
         for master in &masters {
             let group = group(cluster, master);
             for topic in topics {

@@ -54,7 +54,8 @@ impl LetterFilter {
             let span = near[0].start..near[near.len() - 1].end;
             let mut reader = Reader::new(source.clone(), span, Direction::Forward.into());
             while let Some(chunk) = reader.next_chunk().await? {
-                let (filter, name) = (self.clone(), broker.name.clone());
+                let filter = self.clone();
+                let name = broker.name.clone();
                 let found = spawn_blocking(move || filter.offsets(&name, &chunk)).await;
                 let found = found.map_err(anyhow::Error::from).and_then(|found| found);
                 for offset in found.map_err(|error| Error::unreadable(&broker.address, error))? {

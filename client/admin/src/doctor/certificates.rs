@@ -110,7 +110,8 @@ fn finding(it: &CertificateExpiry, servers: &BTreeSet<String>, now_ms: i64) -> O
     if servers.len() > SERVERS_NAMED_MAX {
         named += &format!(" and {} more", servers.len() - SERVERS_NAMED_MAX);
     }
-    let (days, time) = ((left_ms / DAY_MS).abs(), clock::rfc3339(it.expires_ms));
+    let days = (left_ms / DAY_MS).abs();
+    let time = clock::rfc3339(it.expires_ms);
     let values = json!({"servers": named, "file": it.file, "subject": it.subject, "days": days, "expiresMs": it.expires_ms});
     let kind = if it.is_authority { "CA certificate" } else { "certificate" };
     let subject =

@@ -74,8 +74,8 @@ pub(super) fn of_proxies(health: &[(String, BrokerHealth)]) -> Vec<Finding> {
     for proxy in health.iter().flat_map(|(_, it)| &it.proxies) {
         let largest = proxy.clock_differences.iter().max_by_key(|(_, ms)| ms.unsigned_abs());
         if let Some((broker, ahead_ms)) = largest {
-            let (server, address) =
-                (format!("proxy {}", proxy.name), proxy.urls.first().unwrap_or(&proxy.id));
+            let server = format!("proxy {}", proxy.name);
+            let address = proxy.urls.first().unwrap_or(&proxy.id);
             let found =
                 finding(&server, address, *ahead_ms, &format!("the clock of broker {broker}"));
             findings.insert((&proxy.id, address), found);

@@ -96,7 +96,8 @@ pub(super) fn dead_letters(
 
 /// The most important finding about an item of `GET /v1/flows`, or `None` if the flow runs normally.
 pub fn flow_finding(flow: &Value) -> Option<Finding> {
-    let (name, status) = (flow["name"].as_str()?, &flow["status"]);
+    let name = flow["name"].as_str()?;
+    let status = &flow["status"];
     let subject = format!("flow {name}");
     let lag = status["lagSeconds"].as_f64().unwrap_or_default();
     let dead = status["deadLetters"].as_u64().unwrap_or_default();

@@ -54,8 +54,11 @@ impl Finding {
     }
 
     pub fn warning(subject: impl Into<String>, message: impl Into<String>, advice: &str) -> Self {
-        let (subject, message, advice) = (subject.into(), message.into(), advice.to_owned());
-        let (code, values) = (FindingCode::Other, BTreeMap::new());
+        let subject = subject.into();
+        let message = message.into();
+        let advice = advice.to_owned();
+        let code = FindingCode::Other;
+        let values = BTreeMap::new();
         Self { severity: Severity::Warning, subject, message, advice, remedy: None, code, values }
     }
 

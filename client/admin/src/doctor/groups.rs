@@ -121,7 +121,8 @@ fn without_members(group: &str, lag: i64, topic: Option<&str>) -> Finding {
 }
 
 fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
-    let (name, mut findings) = (&group.name, Vec::new());
+    let name = &group.name;
+    let mut findings = Vec::new();
     let subject = || format!("group {name}");
     let worst = |wanted: &dyn Fn(&SubscriptionRow) -> bool| {
         group.subscriptions.iter().filter(|it| wanted(it)).max_by_key(|it| it.lag.wait_ms)
@@ -191,13 +192,15 @@ fn mixed(group: &str) -> Finding {
 }
 
 fn backlog(subscription: &SubscriptionRow) -> String {
-    let (lag, wait_ms) = (subscription.lag.lag.unwrap_or(0), subscription.lag.wait_ms.unwrap_or(0));
+    let lag = subscription.lag.lag.unwrap_or(0);
+    let wait_ms = subscription.lag.wait_ms.unwrap_or(0);
     format!("its lag is {lag} messages, and the oldest has waited for {} s", wait_ms / 1000)
 }
 
 fn stuck(subject: String, subscription: &SubscriptionRow, cause: Option<&LagCause>) -> Finding {
-    let (topic, stuck, queues) =
-        (&subscription.topic, subscription.lag.stuck_queues, subscription.lag.queues);
+    let topic = &subscription.topic;
+    let stuck = subscription.lag.stuck_queues;
+    let queues = subscription.lag.queues;
     let mut message = format!(
         "the group has stopped in {stuck} of {queues} queues of {topic}; {}",
         backlog(subscription)
@@ -241,8 +244,8 @@ pub(super) async fn dead_letters(
         }
     })
     .await;
-    let (mut groups, since_ms) =
-        (BTreeMap::<String, (u64, bool)>::new(), clock::now_ms() - NEW_DEAD_LETTER_MS);
+    let mut groups = BTreeMap::<String, (u64, bool)>::new();
+    let since_ms = clock::now_ms() - NEW_DEAD_LETTER_MS;
     for pending in answers.found.into_iter().flat_map(|(_, list)| list) {
         let (count, is_new) = groups.entry(pending.group).or_default();
         *count += pending.count.unsigned_abs();

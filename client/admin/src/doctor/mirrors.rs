@@ -9,7 +9,8 @@ const LAG_SECONDS_MAX: u64 = 60;
 
 /// The most important finding about an item of `GET /v1/mirrors`, or `None` if the mirror runs normally or has ended.
 pub fn mirror_finding(mirror: &Value) -> Option<Finding> {
-    let (name, status) = (mirror["name"].as_str()?, &mirror["status"]);
+    let name = mirror["name"].as_str()?;
+    let status = &mirror["status"];
     let subject = format!("mirror {name}");
     let problem = |kinds: &[&str]| {
         let mut problems = status["problems"].as_array().into_iter().flatten();

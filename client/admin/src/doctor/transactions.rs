@@ -30,8 +30,8 @@ pub(super) async fn check(cluster: &Cluster, info: &ClusterInfo) -> Vec<Finding>
         .into_iter()
         .filter_map(|it| Some((it.message_id, it.kafka_state? == LOST_STATE, it.problem?)));
     let finding = |(id, is_lost, error): (String, bool, String)| {
-        let (subject, values) =
-            (format!("Kafka transaction {id}"), json!({"id": id, "error": error}));
+        let subject = format!("Kafka transaction {id}");
+        let values = json!({"id": id, "error": error});
         if is_lost {
             let advice = "check the application's output, and process its input again if records are missing; this warning ends after a day";
             Finding::warning(subject, format!("has lost confirmed writes: {error}"), advice)

@@ -26,7 +26,8 @@ pub(super) fn of_brokers<'a>(
 /// A warning for each side of an item of `GET /v1/mirrors` that uses TLS without `trust`.
 pub fn unverified_sides(mirror: &Value) -> Vec<Finding> {
     let of_side = |field: &str| {
-        let (name, side) = (mirror["name"].as_str()?, &mirror["definition"][field]);
+        let name = mirror["name"].as_str()?;
+        let side = &mirror["definition"][field];
         let site =
             side["site"].as_str().filter(|_| side["tls"] == true && side["trust"].is_null())?;
         let message = format!(

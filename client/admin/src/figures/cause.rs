@@ -123,7 +123,8 @@ fn text(
     subscription: &SubscriptionRow,
     queue: Option<&GroupQueue>,
 ) -> String {
-    let (topic, head) = (&subscription.topic, queue.and_then(|it| it.head.as_ref()));
+    let topic = &subscription.topic;
+    let head = queue.and_then(|it| it.head.as_ref());
     let place = match queue {
         Some(GroupQueue { lite_topic: Some(name), .. }) => {
             format!("the lite topic {name} of {topic}")

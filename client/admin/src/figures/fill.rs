@@ -51,7 +51,9 @@ async fn fill_topic(cluster: &Cluster, info: &ClusterInfo, row: &mut TopicRow) {
 }
 
 async fn fill_group(cluster: &Cluster, info: &ClusterInfo, row: &mut GroupRow) {
-    let (name, paused, ordered) = (row.name.clone(), row.paused, row.ordered);
+    let name = row.name.clone();
+    let paused = row.paused;
+    let ordered = row.ordered;
     let settings = &GroupFigures { name, paused, ordered, ..GroupFigures::default() };
     let answers = ask_each(info, |master| async move {
         group::figures_at(cluster, &master.address, settings.clone()).await

@@ -70,7 +70,9 @@ async fn search(
     topics: &[&str],
     limit: usize,
 ) -> Result<(Vec<MessageMatch>, usize), Error> {
-    let (cluster, master, started) = (&cluster, &master, remoting::clock::instant());
+    let cluster = &cluster;
+    let master = &master;
+    let started = remoting::clock::instant();
     // The address in an offset id is user input, so only the position is used.
     if let Ok((_, offset)) = id::decode_offset_id(text) {
         let reply = cluster.ask(&master.address, &ViewMessage { topic: None, offset }).await;
@@ -81,7 +83,9 @@ async fn search(
             return Ok((found.iter().map(|it| describe(master, it)).collect(), 0));
         }
     }
-    let (mut rest, mut running, mut found) = (topics.iter(), FuturesUnordered::new(), Vec::new());
+    let mut rest = topics.iter();
+    let mut running = FuturesUnordered::new();
+    let mut found = Vec::new();
     while found.len() < limit {
         while running.len() < CONCURRENT_TOPICS
             && started.elapsed() < TIME_MAX

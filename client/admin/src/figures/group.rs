@@ -109,7 +109,8 @@ impl Admin {
         topic: Option<&str>,
         limit: u32,
     ) -> Result<InFlight, Error> {
-        let (group, topic) = (group.to_owned(), topic.map(str::to_owned));
+        let group = group.to_owned();
+        let topic = topic.map(str::to_owned);
         let request = &InFlightRequest { group, topic, limit, ..InFlightRequest::default() };
         let ask = |cluster: Cluster, master: Master| async move {
             match cluster.group_if_any(&master.address, &request.group).await? {
@@ -213,20 +214,20 @@ async fn members(
     is_uniform: bool,
     queues: &mut [GroupQueue],
 ) -> (Vec<GroupMember>, BTreeSet<MessageQueue>) {
-    let (cluster, address) = (
-        &cluster.with_timeout(MEMBER_TIMEOUT),
-        address.filter(|_| all.consume_type != ConsumeType::Pop),
-    );
+    let cluster = &cluster.with_timeout(MEMBER_TIMEOUT);
+    let address = address.filter(|_| all.consume_type != ConsumeType::Pop);
     let mut requests = Vec::new();
     for member in all.connection_set.iter().take(ASKED_MEMBERS_MAX) {
-        let (consumer_group, client_id) = (group.to_owned(), member.client_id.clone());
+        let consumer_group = group.to_owned();
+        let client_id = member.client_id.clone();
         let request = GetConsumerRunningInfo { consumer_group, client_id, jstack_enable: false };
         requests.push(async move {
             body::<ConsumerRunningInfo>(&cluster.ask(address?, &request).await.ok()?.1).ok()
         });
     }
     let mut answers = join_all(requests).await.into_iter();
-    let (mut members, mut owners) = (Vec::new(), BTreeMap::new());
+    let mut members = Vec::new();
+    let mut owners = BTreeMap::new();
     for member in all.connection_set {
         let info = answers.next().flatten();
         let subscriptions = match &info {

@@ -199,8 +199,9 @@ impl Totals {
 pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
     let any = |of: fn(&GroupFigures) -> bool| parts.iter().any(|it| of(it.1));
     let name = parts[0].1.name.clone();
-    let (system, paused, ordered) =
-        (internal::is_group(&name), any(|it| it.paused), any(|it| it.ordered));
+    let system = internal::is_group(&name);
+    let paused = any(|it| it.paused);
+    let ordered = any(|it| it.ordered);
     let mut row = GroupRow { name, system, paused, ordered, ..GroupRow::default() };
     let broadcasting = any(|it| it.broadcasting).then_some(GroupState::Broadcasting);
     let fixed_state = paused.then_some(GroupState::Paused).or(broadcasting);
@@ -208,8 +209,8 @@ pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
         row.lag.state = fixed_state.unwrap_or(GroupState::Unknown);
         return row;
     }
-    let (mut all, mut topics) =
-        (Totals::default(), BTreeMap::<&str, (SubscriptionRow, Totals)>::new());
+    let mut all = Totals::default();
+    let mut topics = BTreeMap::<&str, (SubscriptionRow, Totals)>::new();
     for (source, group) in parts {
         for figures in &group.subscriptions {
             let (subscription, totals) = topics.entry(&figures.topic).or_default();
@@ -330,7 +331,8 @@ mod tests {
 
     #[test]
     fn ages_use_the_clock_of_each_broker() {
-        let (one, mut other) = (part(100, 30_000, [30, 90]), part(200, 0, [30, 90]));
+        let one = part(100, 30_000, [30, 90]);
+        let mut other = part(200, 0, [30, 90]);
         other.subscriptions[0].progress.oldest_ms = Some(5);
         let lag = group(&[(&source(NOW_MS), &one), (&source(1005), &other)]).lag;
         assert_eq!(
@@ -342,7 +344,8 @@ mod tests {
 
     #[test]
     fn figures_are_unknown_if_one_broker_has_not_reported_them() {
-        let (figures, bare) = (part(5, 0, [0, 0]), Source { is_bare: true, ..source(0) });
+        let figures = part(5, 0, [0, 0]);
+        let bare = Source { is_bare: true, ..source(0) };
         let row = group(&[(&source(NOW_MS), &figures), (&bare, &figures)]);
         assert_eq!((row.lag.state, row.lag.lag, row.members), (GroupState::Unknown, None, None));
     }

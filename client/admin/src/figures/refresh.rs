@@ -36,10 +36,12 @@ impl Admin {
     ///
     /// They are at most half a second old in a small cluster, and at most 20 seconds in a large one.
     pub async fn figures(&self) -> Result<Arc<Figures>, Error> {
-        let (asked, mut changes) = (clock::instant(), self.figures.0.subscribe());
+        let asked = clock::instant();
+        let mut changes = self.figures.0.subscribe();
         let generation = changes.borrow().generation;
         loop {
-            let (mut result, mut starts_task) = (None, false);
+            let mut result = None;
+            let mut starts_task = false;
             self.figures.0.send_if_modified(|state| {
                 let latest = state.latest.as_ref().filter(|it| it.generation >= generation);
                 let age = latest.map_or(Duration::MAX, |it| asked.duration_since(it.finished));
@@ -94,14 +96,17 @@ impl Drop for Task {
 }
 
 async fn run(task: Task, cluster: Cluster) {
-    let (state, mut tables) = (&task.0.0, Tables::default());
+    let state = &task.0.0;
+    let mut tables = Tables::default();
     let mut names = NameCache::default();
     let mut changes = state.subscribe();
     while tokio::time::timeout(IDLE_MAX, changes.wait_for(|it| it.is_requested)).await.is_ok() {
-        let (generation, started) = (state.borrow().generation, clock::instant());
+        let generation = state.borrow().generation;
+        let started = clock::instant();
         let (result, work) = match tables.update(&cluster).await {
             Ok((missing, work)) => {
-                let (merging, mut previous) = (clock::instant(), None);
+                let merging = clock::instant();
+                let mut previous = None;
                 // Callers wait for the merge, so that two sets of figures are never in memory together.
                 state.send_modify(|state| previous = state.latest.take());
                 let merge = move || {
@@ -166,7 +171,8 @@ impl Tables {
     }
 
     fn merge(&self, missing: Vec<MissingBroker>) -> Figures {
-        let (info, tables) = (self.info.clone().unwrap_or_default(), self.brokers.values());
+        let info = self.info.clone().unwrap_or_default();
+        let tables = self.brokers.values();
         let topics =
             tables.clone().flat_map(|it| it.topics.rows.iter().map(move |row| (&it.source, row)));
         let groups = tables.flat_map(|it| it.groups.rows.iter().map(move |row| (&it.source, row)));

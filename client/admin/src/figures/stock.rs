@@ -33,7 +33,8 @@ pub(super) fn bare_topic(config: &TopicConfig) -> TopicFigures {
 }
 
 pub(super) fn bare_group(config: &SubscriptionGroupConfig) -> GroupFigures {
-    let (paused, ordered) = (!config.consume_enable, config.consume_message_orderly);
+    let paused = !config.consume_enable;
+    let ordered = config.consume_message_orderly;
     GroupFigures { name: config.group_name.clone(), paused, ordered, ..GroupFigures::default() }
 }
 
@@ -72,7 +73,9 @@ pub(super) async fn group(
         cluster.consumer_connection(&group.name, Some(address)),
         cluster.topic_stats_at(address, &dead_letter_topic),
     );
-    let (stats, members, dead) = (stats?, or_empty(members)?, or_empty(dead)?.offset_table);
+    let stats = stats?;
+    let members = or_empty(members)?;
+    let dead = or_empty(dead)?.offset_table;
     let mut topics = BTreeMap::<String, BTreeMap<i32, OffsetWrapper>>::new();
     for (queue, offsets) in stats.offset_table {
         topics.entry(queue.topic).or_default().insert(queue.queue_id, offsets);
@@ -139,9 +142,11 @@ async fn subscription(
         ..SubscriptionFigures::default()
     };
     for (queue_id, offsets) in queues {
-        let (committed, end) = (offsets.consumer_offset, offsets.broker_offset);
+        let committed = offsets.consumer_offset;
+        let end = offsets.broker_offset;
         let start = starts.get(&queue_id).copied().unwrap_or(0);
-        let (offset, lag) = (committed.max(start), (end - committed.max(start)).max(0));
+        let offset = committed.max(start);
+        let lag = (end - committed.max(start)).max(0);
         let progress = Progress {
             lag,
             estimated: lag > 0 && filter.is_some(),

@@ -115,8 +115,8 @@ pub(super) struct Rows<T> {
 impl BrokerTable {
     /// After an error, the table has a mix of current and previous rows.
     pub(super) async fn update(&mut self, cluster: &Cluster, address: &str) -> Result<(), Error> {
-        let (topics, groups) =
-            (self.topics.update(cluster, address), self.groups.update(cluster, address));
+        let topics = self.topics.update(cluster, address);
+        let groups = self.groups.update(cluster, address);
         if let (Some(_), Some(source)) = tokio::try_join!(topics, groups)? {
             self.source = source;
             return Ok(());
@@ -143,7 +143,8 @@ impl BrokerTable {
 impl<T: Row> Rows<T> {
     /// Returns `None` if the broker does not support the request.
     async fn update(&mut self, cluster: &Cluster, address: &str) -> Result<Option<Source>, Error> {
-        let (mut request, mut versions) = (FiguresRequest::default(), Vec::new());
+        let mut request = FiguresRequest::default();
+        let mut versions = Vec::new();
         request.since = self.version_at("");
         loop {
             let Some(mut page) = page::<T>(cluster, address, &request).await? else {
@@ -174,8 +175,8 @@ impl<T: Row> Rows<T> {
     /// Applies a page, and returns whether its range now has the same names as on the broker.
     fn apply(&mut self, request: &FiguresRequest, page: &mut FiguresPage<T>) -> bool {
         let position = |name: &str| self.rows.partition_point(|row| row.name() < name);
-        let (start, mut end) =
-            (position(&request.from), page.next.as_deref().map_or(self.rows.len(), position));
+        let start = position(&request.from);
+        let mut end = page.next.as_deref().map_or(self.rows.len(), position);
         if request.since.is_none() {
             self.rows.splice(start..end, page.rows.drain(..));
             return true;
@@ -211,7 +212,8 @@ mod tests {
         let mut table = Rows { rows: rows("a c e g", 0), versions: Vec::new() };
         let mut apply = |since, changed: &str, all: &str| {
             let request = FiguresRequest { from: "b".into(), since, ..Default::default() };
-            let (names, next) = (names_digest(all.split(' ')), Some("g".into()));
+            let names = names_digest(all.split(' '));
+            let next = Some("g".into());
             let mut page =
                 FiguresPage { rows: rows(changed, 1), next, names, ..Default::default() };
             let is_complete = table.apply(&request, &mut page);

@@ -91,7 +91,8 @@ impl Admin {
         let Answers { found, missing } = answers.existing("topic", topic)?;
         let mut all = BTreeMap::<_, TopicProducer>::new();
         for producer in found.into_iter().flat_map(|(_, it)| it) {
-            let (messages, stored_ms) = (producer.messages, producer.last_stored_ms);
+            let messages = producer.messages;
+            let stored_ms = producer.last_stored_ms;
             let key = (producer.host.clone(), producer.client.clone(), producer.group.clone());
             let known = all.entry(key).or_insert(TopicProducer { messages: 0, ..producer });
             known.messages += messages;
@@ -109,8 +110,10 @@ impl Admin {
         from: &str,
         selection: LiteTopicSelection,
     ) -> Result<LiteTopics, Error> {
-        let (limit, lite_topics) = (selection.limit as usize, Some(selection));
-        let (from, topic) = (from.to_owned(), Some(parent.to_owned()));
+        let limit = selection.limit as usize;
+        let lite_topics = Some(selection);
+        let from = from.to_owned();
+        let topic = Some(parent.to_owned());
         let request = &FiguresRequest { from, topic, lite_topics, ..FiguresRequest::default() };
         let ask = |cluster: Cluster, master: Master| async move {
             match cluster.topic_config(&master.address, parent).await? {
@@ -121,7 +124,8 @@ impl Admin {
             }
         };
         let Answers { found, missing } = self.ask_masters(ask).await?.existing("topic", parent)?;
-        let (mut all, mut nexts) = (LiteTopics { missing, ..LiteTopics::default() }, Vec::new());
+        let mut all = LiteTopics { missing, ..LiteTopics::default() };
+        let mut nexts = Vec::new();
         for (master, page) in found {
             let Some(page) = page else {
                 all.limited.push(master.name);
@@ -165,7 +169,9 @@ pub(super) async fn detail(
     }
     let retention_ms = found.iter().filter_map(|(_, part)| part.retention_ms()).min();
     let tiered = found.iter().any(|(_, it)| it.tiered_retention_ms.is_some());
-    let (mut brokers, mut queue_list, mut limited) = (Vec::new(), Vec::new(), Vec::new());
+    let mut brokers = Vec::new();
+    let mut queue_list = Vec::new();
+    let mut limited = Vec::new();
     for (master, Part { config, stats, source, figures, .. }) in found {
         queue_list.extend(stats.offset_table.iter().map(|(queue, offsets)| TopicQueue {
             broker: master.name.clone(),
@@ -224,7 +230,8 @@ async fn part(
     let mut request = FiguresRequest { topic: Some(topic.to_owned()), ..Default::default() };
     let Some(mut page) = table::page::<TopicFigures>(cluster, address, &request).await? else {
         let groups = Box::pin(stock_groups(cluster, address, topic, with_settings)).await?;
-        let (source, figures) = (stock::source(), stock::topic(&config, &stats));
+        let source = stock::source();
+        let figures = stock::topic(&config, &stats);
         return Ok(Some(Part {
             config,
             stats,
@@ -237,13 +244,14 @@ async fn part(
     let Some(mut figures) = page.rows.pop() else { return Ok(None) };
     // The figures have no size if it needs a read from the object store.
     if figures.bytes.is_none() && !figures.compacted {
-        let (brief, request) =
-            (cluster.with_timeout(SIZE_TIMEOUT), GetTopicSize { topic: topic.to_owned() });
+        let brief = cluster.with_timeout(SIZE_TIMEOUT);
+        let request = GetTopicSize { topic: topic.to_owned() };
         if let Ok((size, _)) = brief.ask(address, &request).await {
             (figures.bytes, figures.bytes_estimated) = (Some(size.bytes), size.estimated);
         }
     }
-    let (mut source, mut groups) = (table::source(&page), Vec::new());
+    let mut source = table::source(&page);
+    let mut groups = Vec::new();
     while let Some(page) = table::page::<GroupFigures>(cluster, address, &request).await? {
         source = table::source(&page);
         groups.extend(page.rows);
@@ -307,7 +315,8 @@ async fn producers(
     let by_address = groups.values().flatten().filter_map(|it| {
         Some((it.remote_ip.trim_start_matches('/').parse::<SocketAddr>().ok()?, it))
     });
-    let (connected, mut found) = (BTreeMap::from_iter(by_address), Vec::new());
+    let connected = BTreeMap::from_iter(by_address);
+    let mut found = Vec::new();
     for (queue, offsets) in queues.into_iter().take(SAMPLED_QUEUES) {
         let source = cluster.source(&BrokerQueue { queue, address: address.clone() });
         let offsets = offsets.min_offset..offsets.max_offset;

@@ -112,7 +112,8 @@ async fn offsets(
     topic: &str,
     times_ms: &[i64],
 ) -> Result<Vec<QueueOffsets>, Error> {
-    let (topic, times_ms) = (topic.to_owned(), times_ms.to_vec());
+    let topic = topic.to_owned();
+    let times_ms = times_ms.to_vec();
     let request = SearchOffsetsRequest { topic, times_ms, ..SearchOffsetsRequest::default() };
     search_offsets(cluster, address, request).await
 }
@@ -144,9 +145,11 @@ async fn stock_offsets(
     request: &SearchOffsetsRequest,
 ) -> Result<Vec<QueueOffsets>, Error> {
     let stats = cluster.topic_stats_at(address, &request.topic).await?.offset_table;
-    let (mut lookups, mut queues) = (Vec::new(), Vec::new());
+    let mut lookups = Vec::new();
+    let mut queues = Vec::new();
     for (queue, stored) in &stats {
-        let (start, end) = (stored.min_offset, stored.max_offset);
+        let start = stored.min_offset;
+        let end = stored.max_offset;
         let mut offsets = vec![end; request.times_ms.len()];
         for (at, time_ms) in request.times_ms.iter().copied().enumerate() {
             if time_ms <= 0 {

@@ -80,7 +80,8 @@ pub(super) async fn add_rows(
     now_ms: i64,
     rows: &mut Rows,
 ) -> Result<(), Error> {
-    let (source, kind) = (&mover.source, DependentKind::Archive);
+    let source = &mover.source;
+    let kind = DependentKind::Archive;
     if stored.is_unreadable {
         rows.add(kind, "", None, (Handling::Wait, "the definitions of archives are being moved"));
     }
@@ -162,7 +163,8 @@ async fn obstacle(target: &Group, archive: &Archive) -> Result<Option<String>, E
 
 /// The parts that the source holds, and a new one if it has events in the archive's own topic.
 async fn moves(mover: &Mover, archive: &Archive, now_ms: i64) -> Result<Vec<Move>, Error> {
-    let (source, mut all) = (&mover.source, Vec::new());
+    let source = &mover.source;
+    let mut all = Vec::new();
     for (before, mut part) in destinations(mover, archive) {
         let topic = before.map_or_else(|| archive.topic(), |it| it.topic.as_str());
         let queues = archive.events(source, topic, now_ms).await?;
@@ -201,7 +203,8 @@ fn suffix(mover: &Mover) -> String {
 
 /// Copies a queue from where an earlier run has stopped. Returns the latest store time of all its copied messages.
 async fn copy(mover: &Mover, from: &QueueRange, topic: &str) -> Result<i64, Error> {
-    let (queue, offsets) = (&from.place.queue, &from.offsets);
+    let queue = &from.place.queue;
+    let offsets = &from.offsets;
     let mut cursor = mover.import((topic, queue.queue_id), Vec::new()).await?;
     let mut offset = offsets.start.max(cursor.offset);
     while offset < offsets.end {
@@ -210,7 +213,8 @@ async fn copy(mover: &Mover, from: &QueueRange, topic: &str) -> Result<i64, Erro
         else {
             break;
         };
-        let (mut moved, mut outcome) = (Vec::new(), Ok(()));
+        let mut moved = Vec::new();
+        let mut outcome = Ok(());
         let mut add = |record: &Record<'_>| {
             if outcome.is_ok() && offsets.contains(&record.queue_offset) {
                 outcome = archives::encode_moved(record, &mut moved);
@@ -232,7 +236,8 @@ async fn copy(mover: &Mover, from: &QueueRange, topic: &str) -> Result<i64, Erro
         cursor = mover.import((topic, queue.queue_id), moved).await?;
     }
     if offset < offsets.end {
-        let (id, topic) = (queue.queue_id, &queue.topic);
+        let id = queue.queue_id;
+        let topic = &queue.topic;
         let remark = format!("queue {id} of `{topic}` cannot be read from offset {offset}");
         return Err(Error::refusal(ReplyCode::SystemBusy, remark));
     }

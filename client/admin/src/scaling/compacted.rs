@@ -51,7 +51,8 @@ pub(super) async fn move_all(
     }
     for topic in done.into_iter().map(|it| it.topic_name.clone()) {
         // The claim keeps other groups from creating the topic for a producer with an old route.
-        let (key, value) = (format!("{topic}@{}", target.name), String::new());
+        let key = format!("{topic}@{}", target.name);
+        let value = String::new();
         let _ = source
             .cluster
             .broadcast(&PutKvConfig { namespace: CLAIMS.to_owned(), key, value })
@@ -139,7 +140,8 @@ async fn copy(mover: &Mover, topics: &[&TopicConfig]) -> Result<(), Error> {
 async fn offsets_of(group: &Group, topic: &TopicConfig) -> Result<Vec<Vec<i64>>, Error> {
     let mut queues = Vec::new();
     for queue in (0..topic.read_queue_nums).map(|id| (topic.topic_name.as_str(), id)) {
-        let (mut live, mut offset) = (Vec::new(), 0);
+        let mut live = Vec::new();
+        let mut offset = 0;
         while let Some(bytes) = group.read(queue, "*", &mut offset).await? {
             live.extend(records(&bytes)?.iter().map(|(it, _)| it.queue_offset));
         }

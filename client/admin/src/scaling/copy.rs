@@ -31,7 +31,8 @@ impl Mover {
         queue: (&str, i32),
         records: Vec<u8>,
     ) -> Result<ImportCursor, Error> {
-        let (source, topic) = (self.source.name.clone(), queue.0.to_owned());
+        let source = self.source.name.clone();
+        let topic = queue.0.to_owned();
         let request =
             ImportRecords { source, retirement: self.retirement, topic, queue_id: queue.1 };
         body(&self.target.cluster.ask_with(&self.target.address, &request, records).await?.1)
@@ -68,7 +69,8 @@ impl Mover {
     /// Moves the messages of a range, and purges the source's queue up to its end. A range that a mirror has yet to
     /// copy stays.
     pub(super) async fn range(&self, range: &StoredRange) -> Result<(), Error> {
-        let (queue, mut offset) = ((range.topic.as_str(), range.queue_id), range.start);
+        let queue = (range.topic.as_str(), range.queue_id);
+        let mut offset = range.start;
         let mut redriven = BTreeMap::new();
         let readers = Readers::of(&self.source, Some(&range.topic)).await?;
         let mut range = range.clone();
@@ -102,7 +104,8 @@ impl Mover {
     /// The end of the part of a range that an interrupted run has stored on the target. A mirror that still needs this part
     /// is newer than that run, and waits for the purge.
     async fn imported_end(&self, range: &StoredRange) -> Result<i64, Error> {
-        let (queue, mut offset) = ((range.topic.as_str(), range.queue_id), range.start);
+        let queue = (range.topic.as_str(), range.queue_id);
+        let mut offset = range.start;
         let cursor = self.import(queue, Vec::new()).await?;
         if cursor.offset <= range.start {
             return Ok(range.start);

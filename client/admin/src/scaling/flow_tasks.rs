@@ -48,7 +48,8 @@ pub(super) struct FlowMover<'a> {
 impl FlowMover<'_> {
     /// Moves the tasks of a flow and marks the source as retired, unless the flow still has work there.
     pub(super) async fn run(&self, flow: &mut Flow) -> Result<(), Error> {
-        let (source, target) = (&self.mover.source.name, &self.mover.target.name);
+        let source = &self.mover.source.name;
+        let target = &self.mover.target.name;
         let mut stopped = Vec::new();
         let is_idle = self.stop_all(flow, &mut stopped).await?;
         if is_idle {
@@ -64,16 +65,19 @@ impl FlowMover<'_> {
 
     /// Returns false if the flow has not emptied its queues on the source in time.
     async fn stop_all(&self, flow: &Flow, stopped: &mut Vec<Task>) -> Result<bool, Error> {
-        let (source, target) = (&self.mover.source, &self.mover.target);
-        let (id, resets) = (&flow.identity.id, flow.identity.state_resets);
+        let source = &self.mover.source;
+        let target = &self.mover.target;
+        let id = &flow.identity.id;
+        let resets = flow.identity.state_resets;
         let definition: Value =
             serde_json::from_str(flow.record["definition"].as_str().unwrap_or_default())
                 .unwrap_or_default();
-        let (outbox, stateless) = (flows::outbox_topic(id), flows::checkpoint_topic(&source.name));
+        let outbox = flows::outbox_topic(id);
+        let stateless = flows::checkpoint_topic(&source.name);
         let peers = Group::peers(self.info, &source.name)?;
         let peers: Vec<Group> = peers.iter().map(|it| self.group(it)).collect::<Result<_, _>>()?;
-        let (forward, tag) =
-            (format!("{id}/forward/{}", source.name), flows::broker_tag(&source.name));
+        let forward = format!("{id}/forward/{}", source.name);
+        let tag = flows::broker_tag(&source.name);
         for peer in &peers {
             if !is_read(flow, (source, &stateless, &forward), peer, (&outbox, 0), &tag).await? {
                 return Ok(false);
@@ -135,7 +139,8 @@ impl FlowMover<'_> {
     /// The home at which the runner looks for a source task after the retirement, if its queue is one of a static
     /// topic. The key is `ID/source/TOPIC/ORIGIN/QUEUE`. Other queues end with their broker group.
     fn next_home<'f>(&'f self, flow: &'f Flow, key: &str) -> Option<&'f String> {
-        let (source, homes) = (&self.mover.source.name, &flow.identity.homes);
+        let source = &self.mover.source.name;
+        let homes = &flow.identity.homes;
         let name = key.split_once('/')?.1;
         let (topic, queue) = name.strip_prefix("source/")?.split_once('/')?;
         if queue.rsplit_once('/')?.0 == source && !self.static_topics.contains(topic) {
@@ -147,7 +152,8 @@ impl FlowMover<'_> {
     }
 
     async fn stop(&self, flow: &Flow, task: &Task) -> Result<(), Error> {
-        let (source, topic) = (&self.mover.source, &task.topics[0]);
+        let source = &self.mover.source;
+        let topic = &task.topics[0];
         for _ in 0..STOP_ATTEMPTS {
             let (offset, mut value) = checkpoint(source, topic, &task.key).await?;
             if value["revision"].as_i64() > Some(flow.revision()) {
@@ -179,9 +185,11 @@ impl FlowMover<'_> {
         flow: &Flow,
         Task { key, home, topics: [from, to] }: &Task,
     ) -> Result<(), Error> {
-        let (source, target) = (&self.mover.source, &self.group(home)?);
+        let source = &self.mover.source;
+        let target = &self.group(home)?;
         let (Some(_), value) = checkpoint(source, from, key).await? else { return Ok(()) };
-        let ((mut offset, known), text) = (checkpoint(target, to, key).await?, value.to_string());
+        let (mut offset, known) = checkpoint(target, to, key).await?;
+        let text = value.to_string();
         // A reset or a cancelled retirement leaves an old checkpoint behind, while the task continues elsewhere.
         let age = |it: &Value| (it["work"]["positionResets"].as_u64(), it["sequence"].as_u64());
         if age(&known) > age(&value) {

@@ -72,8 +72,8 @@ impl Configuration {
             if cluster.route_if_any(RULES_MARKER_TOPIC).await?.is_none() {
                 return Ok(Self::default());
             }
-            let (broker, reason) =
-                ("that stores the rules".to_owned(), "it is not registered".to_owned());
+            let broker = "that stores the rules".to_owned();
+            let reason = "it is not registered".to_owned();
             return Err(Error::BrokerUnavailable { broker, reason });
         };
         let mut all = Self::default();
@@ -103,7 +103,8 @@ impl Configuration {
                 "takeover" => &mut all.takeovers,
                 _ => {
                     let identity = Identity::deserialize(&record["identity"]).map_err(malformed)?;
-                    let (name, holder) = (name.to_owned(), holder.clone());
+                    let name = name.to_owned();
+                    let holder = holder.clone();
                     all.flows.push(Flow { name, identity, record, holder, offset });
                     continue;
                 }
@@ -173,8 +174,8 @@ impl Flow {
             self.record["identity"][field] = json!(list);
         }
         self.record["revision"] = json!(self.revision() + 1);
-        let (key, change) =
-            (self.key(), json!({"after": self.offset, "value": self.record}).to_string());
+        let key = self.key();
+        let change = json!({"after": self.offset, "value": self.record}).to_string();
         let stored = self
             .holder
             .put(EVENT_RULES_TOPIC, Some(self.offset), &[(&key, change.as_bytes())])

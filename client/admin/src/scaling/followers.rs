@@ -103,7 +103,8 @@ pub(super) async fn pass_copies(source: &Group, info: &ClusterInfo) -> Result<()
         for (group, queues) in groups {
             for (queue_id, old) in queues {
                 let commit_offset = first_own(source, (&topic, queue_id), old).await?;
-                let (consumer_group, topic) = (group.clone(), topic.clone());
+                let consumer_group = group.clone();
+                let topic = topic.clone();
                 let request =
                     UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset };
                 if commit_offset > old {

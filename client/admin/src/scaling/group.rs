@@ -82,8 +82,8 @@ impl Group {
     }
 
     pub(super) async fn change(&self, change: ScalingChange) -> Result<GroupStatus, Error> {
-        let (code, json) =
-            (RequestCode::ApplyScalingChange, json::write(&change, Dialect::Standard));
+        let code = RequestCode::ApplyScalingChange;
+        let json = json::write(&change, Dialect::Standard);
         body(&self.cluster.plain(&self.address, code, json).await?)
     }
 
@@ -107,8 +107,8 @@ impl Group {
 
     /// The committed offsets by topic, group and queue.
     pub(super) async fn offsets(&self) -> Result<Offsets, Error> {
-        let (all, mut offsets) =
-            (self.cluster.all_consume_stats(&self.address, false).await?, Offsets::new());
+        let all = self.cluster.all_consume_stats(&self.address, false).await?;
+        let mut offsets = Offsets::new();
         for (group, stats) in all.consume_stats_list.into_iter().flatten() {
             for (queue, it) in stats.into_iter().flat_map(|it| it.offset_table) {
                 let queues = offsets.entry(queue.topic).or_default().entry(group.clone());
@@ -146,7 +146,8 @@ impl Group {
 
     /// The offset and the value of each key in a queue of a compacted topic.
     pub(super) async fn values(&self, queue: (&str, i32)) -> Result<Values, Error> {
-        let (mut values, mut offset) = (Values::new(), 0);
+        let mut values = Values::new();
+        let mut offset = 0;
         while let Some(bytes) = self.read(queue, "*", &mut offset).await? {
             for (record, _) in records(&bytes)? {
                 let key =

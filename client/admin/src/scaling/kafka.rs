@@ -33,7 +33,8 @@ pub(super) fn is_used(topic: &TopicConfig) -> bool {
 
 /// The effects of a group's retirement that Kafka clients do not expect. Fails if the groups cannot carry it out.
 pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard>, Error> {
-    let (mut all, mut left) = (source.topics().await?.topic_config_table, Vec::new());
+    let mut all = source.topics().await?.topic_config_table;
+    let mut left = Vec::new();
     all.retain(|topic, it| is_used(it) && !is_of_group(topic));
     for Group { cluster, address, .. } in
         if all.is_empty() { Vec::new() } else { vec![source, target] }
@@ -90,7 +91,8 @@ pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error>
     let Group { cluster, address, name } = &mover.source;
     let mut cursor = mover.import(queue, Vec::new()).await?;
     // The first response sets the end, so that a fast producer cannot keep the copy running.
-    let (mut offset, mut end) = (cursor.offset, i64::MAX);
+    let mut offset = cursor.offset;
+    let mut end = i64::MAX;
     while offset < end {
         let read = QueueRead {
             topic: queue.0.to_owned(),
@@ -133,7 +135,8 @@ async fn import(
 /// A record without key and body, which readers skip. It puts the end of a queue into the log if the last messages of
 /// the queue have expired.
 fn filler(cursor: &ImportCursor, queue_offset: i64) -> Result<Vec<u8>, Error> {
-    let (host, mut bytes) = (SocketAddr::from(([0, 0, 0, 0], 0)), Vec::new());
+    let host = SocketAddr::from(([0, 0, 0, 0], 0));
+    let mut bytes = Vec::new();
     let record = Record {
         body_crc: 0,
         queue_id: cursor.queue_id,
@@ -161,7 +164,8 @@ pub(super) async fn offsets(
     config: &TopicConfig,
     group: String,
 ) -> Result<FirstOffsets, Error> {
-    let (topic, mut offsets) = (config.topic_name.clone(), Vec::new());
+    let topic = config.topic_name.clone();
+    let mut offsets = Vec::new();
     for queue_id in 0..config.read_queue_nums {
         let request = QueryConsumerOffset {
             consumer_group: group.clone(),

@@ -26,7 +26,8 @@ pub(super) fn list(
     };
     let names = stored.buses.keys().map(String::as_str).chain(["default"]);
     let buses = BTreeSet::from_iter(names.map(|bus| bus_topic(stored, bus)));
-    let (unconsumed, mut staying) = (counts(all, &all.unconsumed), BTreeMap::new());
+    let unconsumed = counts(all, &all.unconsumed);
+    let mut staying = BTreeMap::new();
     for StoredTopic { topic, messages, reserved_hours } in &all.stored {
         let unconsumed = unconsumed.get(topic.as_str()).copied().unwrap_or(0);
         if skip_unconsumed && unconsumed > 0 {
@@ -35,7 +36,8 @@ pub(super) fn list(
         }
         staying.insert(topic.as_str(), messages - if skip_unconsumed { 0 } else { unconsumed });
         let kept = reserved_hours.map(|it| format!(" before their retention of {it} hours"));
-        let (count, kept) = (messages - unconsumed, kept.unwrap_or_default());
+        let count = messages - unconsumed;
+        let kept = kept.unwrap_or_default();
         match topic.as_str() {
             _ if count <= 0 => {}
             TRACE_TOPIC | EVENT_HISTORY_TOPIC => {

@@ -75,7 +75,8 @@ pub(super) async fn move_all(
     }
     // The offsets can be computed only while the old queues have their messages.
     save(source, status, &moves).await?;
-    let (here, mut moved) = (source.topics().await?.topic_config_table, Vec::new());
+    let here = source.topics().await?.topic_config_table;
+    let mut moved = Vec::new();
     for (topic, plan) in moves.iter().filter(|it| here.contains_key(it.0)) {
         let ends = (0..).zip(plan.ends.iter().flatten().copied()).filter(|it| it.1 > 0);
         let range = |(queue_id, end)| StoredRange { topic: topic.clone(), queue_id, start: 0, end };
@@ -131,7 +132,8 @@ async fn copy(
     queue_id: i32,
     offsets: &Offsets,
 ) -> Result<(), Error> {
-    let (Mover { source, target, retirement }, topic) = (mover, range.topic.as_str());
+    let Mover { source, target, retirement } = mover;
+    let topic = range.topic.as_str();
     // The cursor of an import belongs to a name and a queue id, and the other imports use the ids of the old queues.
     let name = format!("{}/mirrored", source.name);
     let importer = Mover {
@@ -139,7 +141,8 @@ async fn copy(
         target: target.clone(),
         retirement: *retirement,
     };
-    let (readers, mut offset) = (Readers::of(source, Some(topic)).await?, range.start);
+    let readers = Readers::of(source, Some(topic)).await?;
+    let mut offset = range.start;
     while offset < range.end
         && let Some(bytes) = source.read((topic, range.queue_id), "*", &mut offset).await?
     {
@@ -155,7 +158,8 @@ async fn copy(
         let Some(old) = queues.get(&range.queue_id) else { continue };
         // Both counts are exact unless a queue has gaps or other messages. The smaller one then skips nothing.
         let commit_offset = (old - range.start).min(end - (range.end - old).max(0)).max(0);
-        let (consumer_group, topic) = (group.clone(), topic.to_owned());
+        let consumer_group = group.clone();
+        let topic = topic.to_owned();
         let request = UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset };
         match target.cluster.ask(&target.address, &request).await {
             Err(error) if error.is(ReplyCode::SubscriptionGroupNotExist) => {}

@@ -56,9 +56,12 @@ impl Readers {
         if ids.is_empty() && !properties::contains(record.properties, MOVED) {
             return out.extend_from_slice(bytes);
         }
-        let (queue, offset, mirrors) = (record.queue_id, record.queue_offset, &ids.join(","));
+        let queue = record.queue_id;
+        let offset = record.queue_offset;
+        let mirrors = &ids.join(",");
         let moved = Moved { broker: &from.name, queue, offset, retirement, mirrors };
-        let (mut mark, mut rest) = (Vec::new(), record.properties.to_vec());
+        let mut mark = Vec::new();
+        let mut rest = record.properties.to_vec();
         properties::append(&mut mark, MOVED, moved.value(record, &to.name).as_bytes());
         properties::remove(&mut rest, MOVED);
         let start = out.len();
@@ -90,7 +93,8 @@ pub(super) async fn add_rows(
     if holding.is_empty() {
         return Ok(());
     }
-    let (all, mut totals) = (source.topics().await?, vec![0; holding.len()]);
+    let all = source.topics().await?;
+    let mut totals = vec![0; holding.len()];
     for topic in all.topic_queue_mapping_detail_map.keys() {
         let mappings = Box::pin(Mappings::read(&source.cluster, topic)).await?;
         let counts = Box::pin(uncopied::count(&source.cluster, &mappings, &source.name)).await?;
@@ -104,7 +108,8 @@ pub(super) async fn add_rows(
             || protocol::internal::is_of_group(topic)
     };
     for topic in all.topic_config_table.keys().filter(is_counted) {
-        let (cluster, queues) = (&source.cluster, (topic.as_str(), &(0..i32::MAX)));
+        let cluster = &source.cluster;
+        let queues = (topic.as_str(), &(0..i32::MAX));
         let counts = mirrors::uncopied(cluster, &source.address, &holding, queues).await?;
         totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
     }

@@ -32,7 +32,8 @@ pub(super) async fn move_all(
     status: &mut GroupStatus,
     (only_begun, progress): (bool, Progress<'_>),
 ) -> Result<bool, Error> {
-    let (Mover { source, target, .. }, groups) = (mover, (&mover.source, &mover.target));
+    let Mover { source, target, .. } = mover;
+    let groups = (&mover.source, &mover.target);
     let mut survey = Box::pin(Survey::read(info, groups, &source.dependents().await?)).await?;
     let has_plan = status.retirement.as_ref().is_some_and(|it| !it.mirrored.is_empty());
     if !has_plan && !survey.mirrors.iter().any(|it| it.is_stopped) {
@@ -77,7 +78,8 @@ pub(super) async fn move_all(
             for (at, (_, (_, id))) in old {
                 value["pairs"][at][1] = json!([target.name, plan.first + id]);
             }
-            let (topic, text) = (state_topic(&mirror.id, &home.name), value.to_string());
+            let topic = state_topic(&mirror.id, &home.name);
+            let text = value.to_string();
             home.put(&topic, Some(offset), &[(&key, text.as_bytes())]).await?;
         }
     }
@@ -100,7 +102,8 @@ async fn resume(
     let leaves_copies = moves.values().any(|it| it.count > 0 && !it.with_messages);
     if !is_mapped || leaves_copies && mirror.writes_here {
         let first = moves.iter().map(|(topic, it)| (topic.clone(), it.first)).collect();
-        let (name, broker) = (mirror.name.clone(), source.name.clone());
+        let name = mirror.name.clone();
+        let broker = source.name.clone();
         let relocation = Relocation { name, broker, first, is_mapped, unprocessed: None };
         relocations::announce(target, &mirror.id, &relocation).await?;
     }
@@ -142,7 +145,8 @@ async fn copy_state(
     mirror: &Mirror,
     moves: &Moves,
 ) -> Result<(), Error> {
-    let (Mover { source, target, .. }, id) = (mover, mirror.id.as_str());
+    let Mover { source, target, .. } = mover;
+    let id = mirror.id.as_str();
     let is_home = mirror.home.as_ref() == Some(&source.name);
     put_tables(target, id, perm::READ_WRITE, is_home).await?;
     copy_keys(mover, mirror, moves).await?;
@@ -160,7 +164,8 @@ async fn copy_state(
         copy_queue(mover, (&notes, applied.unwrap_or(0)), &notes).await?;
     }
     if let Some(mut state) = state.filter(|_| is_home) {
-        let (from, to) = (held_topic(id, &source.name), held_topic(id, &target.name));
+        let from = held_topic(id, &source.name);
+        let to = held_topic(id, &target.name);
         copy_queue(mover, (&from, 0), &to).await?;
         state["floor"] = json!(0);
         let offset = target.get(&to, HELD_STATE).await?.map(|it| it.0);
@@ -171,8 +176,10 @@ async fn copy_state(
 
 /// Copies the keys that the target lacks. A key that it has was copied earlier, and may have advanced since.
 async fn copy_keys(mover: &Mover, mirror: &Mirror, moves: &Moves) -> Result<(), Error> {
-    let (Mover { source, target, .. }, id) = (mover, mirror.id.as_str());
-    let (mut all, known) = (mirrors::table(source, id).await?, mirrors::table(target, id).await?);
+    let Mover { source, target, .. } = mover;
+    let id = mirror.id.as_str();
+    let mut all = mirrors::table(source, id).await?;
+    let known = mirrors::table(target, id).await?;
     // These cursors have an offset in the old queue, from which they search for copies.
     for (_, (_, value)) in all.iter_mut().filter(|it| it.0.starts_with("backfill/")) {
         if let Ok(Value::Object(mut cursor)) = serde_json::from_slice(value) {
@@ -214,7 +221,8 @@ async fn copy_keys(mover: &Mover, mirror: &Mirror, moves: &Moves) -> Result<(), 
         .into_iter()
         .peekable();
     while let Some(first) = rest.next() {
-        let (mut values, mut bytes) = (vec![first], first.1.len());
+        let mut values = vec![first];
+        let mut bytes = first.1.len();
         while values.len() < APPEND_KEYS_MAX
             && let Some(next) = rest.next_if(|it| bytes + it.1.len() <= APPEND_BYTES)
         {

@@ -81,8 +81,8 @@ impl Survey {
         (source, target): (&Group, &Group),
         all: &Dependents,
     ) -> Result<Self, Error> {
-        let (stored, mut survey) =
-            (Configuration::read(&source.cluster, info).await?, Self::default());
+        let stored = Configuration::read(&source.cluster, info).await?;
+        let mut survey = Self::default();
         let here = source.topics().await?;
         let mut ids = BTreeSet::<String>::new();
         for (name, record) in &stored.mirrors {
@@ -196,10 +196,14 @@ impl Survey {
         if identity["homeCluster"] != "local" {
             return Ok(None);
         }
-        let (is_stopped, writes_here) = (text("moving") == source.name, is_local(record, "to"));
-        let (name, id, home) = (name.to_owned(), text("id"), text("home"));
+        let is_stopped = text("moving") == source.name;
+        let writes_here = is_local(record, "to");
+        let name = name.to_owned();
+        let id = text("id");
+        let home = text("home");
         let mut must_move = is_stopped || home == source.name;
-        let (home, topics) = (Some(home), BTreeMap::new());
+        let home = Some(home);
+        let topics = BTreeMap::new();
         let mut mirror =
             Mirror { name: name.clone(), id: id.clone(), home, topics, is_stopped, writes_here };
         let phase = record["phase"].as_str().unwrap_or_default();
@@ -240,7 +244,8 @@ impl Survey {
         if self.topics.is_empty() {
             return Ok(());
         }
-        let (here, there) = (source.topics().await?, target.topics().await?.topic_config_table);
+        let here = source.topics().await?;
+        let there = target.topics().await?.topic_config_table;
         let readers = Readers::of(source, None).await?;
         for (topic, it) in &self.topics {
             let is_whole = |it: &TopicConfig| it.is_compacted();
@@ -367,7 +372,8 @@ pub(super) fn maps(keys: Values) -> Result<Vec<StoredMap>, Error> {
 
 /// All keys of a mirror's state topic on one group.
 pub(super) async fn table(group: &Group, id: &str) -> Result<Values, Error> {
-    let (topic, mut values) = (state_topic(id, &group.name), Values::new());
+    let topic = state_topic(id, &group.name);
+    let mut values = Values::new();
     for queue_id in 0..STATE_QUEUES as i32 {
         values.extend(group.values((&topic, queue_id)).await?);
     }

@@ -74,7 +74,8 @@ pub(super) async fn is_pending(
 
 /// Returns the first queue id that a topic does not use on the target. Fails if it cannot get more queues there.
 pub(super) async fn first_free(target: &Group, config: &TopicConfig) -> Result<i32, Error> {
-    let (topic, name) = (&config.topic_name, &target.name);
+    let topic = &config.topic_name;
+    let name = &target.name;
     let there = target.cluster.topic_config(&target.address, topic).await?;
     let first = there.map_or(0, |it| it.read_queue_nums.max(it.write_queue_nums));
     let reason = if target.status().await?.is_some_and(|it| it.closed_topics.contains_key(topic)) {
@@ -113,8 +114,10 @@ async fn move_topic(
     config: &TopicConfig,
     has_begun: bool,
 ) -> Result<GroupStatus, Error> {
-    let (Mover { source, target, .. }, topic) = (mover, &config.topic_name);
-    let (mut first, mut table) = (first_free(target, config).await?, table(source, config).await?);
+    let Mover { source, target, .. } = mover;
+    let topic = &config.topic_name;
+    let mut first = first_free(target, config).await?;
+    let mut table = table(source, config).await?;
     if let Some((entry, record)) = table.as_mut().filter(|_| !has_begun) {
         // No proxy may have used the topic since it got these queues, or since these groups replaced their namesakes.
         record.earlier.retain(|it| it.broker != source.name && it.broker != target.name);

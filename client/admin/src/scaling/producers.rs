@@ -32,7 +32,8 @@ pub(super) async fn has_staged(source: &Group) -> Result<bool, Error> {
 pub(super) async fn move_all(Mover { source, target, .. }: &Mover) -> Result<(), Error> {
     let key = format!("{HEIR_PREFIX}{}", source.name);
     let Some(mut heir) = Entry::read(&source.cluster, key).await? else { return Ok(()) };
-    let (from, to) = (producers_topic(&source.name), producers_topic(&target.name));
+    let from = producers_topic(&source.name);
+    let to = producers_topic(&target.name);
     if let Some(config) = source.cluster.topic_config(&source.address, &from).await? {
         let topics = vec![TopicConfig { topic_name: to.clone(), ..config.clone() }];
         target.change(ScalingChange { topics, ..ScalingChange::default() }).await?;
@@ -54,7 +55,8 @@ async fn copy(target: &Group, topic: &str, key: &str, state: &[u8]) -> Result<()
     let read =
         |bytes: &[u8]| serde_json::from_slice::<Map<String, Value>>(bytes).unwrap_or_default();
     let serial = |it: &Map<String, Value>| it.get("serial").and_then(Value::as_u64);
-    let (mut state, known) = (read(state), target.get(topic, key).await?);
+    let mut state = read(state);
+    let known = target.get(topic, key).await?;
     if serial(&state) > known.as_ref().and_then(|it| serial(&read(&it.1))) {
         // With this mark, a proxy also looks for a newer state on the other groups that had the partition.
         state.insert("moved".to_owned(), json!(target.name));

@@ -31,7 +31,8 @@ pub(super) async fn pending(target: &Group) -> Result<Vec<(String, Relocation)>,
 }
 
 pub(super) async fn announce(target: &Group, id: &str, new: &Relocation) -> Result<(), Error> {
-    let (topic, text) = (state_topic(id, &target.name), serde_json::json!(new).to_string());
+    let topic = state_topic(id, &target.name);
+    let text = serde_json::json!(new).to_string();
     let offset = target.get(&topic, RELOCATION_KEY).await?.map(|it| it.0);
     target.put(&topic, offset, &[(RELOCATION_KEY, text.as_bytes())]).await.map(drop)
 }

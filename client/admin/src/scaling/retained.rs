@@ -258,8 +258,8 @@ async fn copy(
     (to, queue_id): (&Group, i32),
     (readers, retirement): (&Readers, i64),
 ) -> Result<(), Error> {
-    let (request, mut offset) =
-        (AdoptRecords { topic: range.topic.clone(), queue_id }, range.start);
+    let request = AdoptRecords { topic: range.topic.clone(), queue_id };
+    let mut offset = range.start;
     while offset < range.end {
         let bytes = from.read((&range.topic, range.queue_id), "*", &mut offset).await?;
         if bytes.is_none() && offset < range.end {

@@ -109,11 +109,13 @@ impl Admin {
                 )
             }),
         };
-        let (broker, target) = (broker.to_owned(), target.map_err(Error::Invalid)?.clone());
+        let broker = broker.to_owned();
+        let target = target.map_err(Error::Invalid)?.clone();
         let mut hazards = Vec::new();
         if earlier.is_none() {
             let [from, to] = [&broker, &target].map(|it| Group::of(&cluster, &info, it));
-            let (from, to) = (from?, to?);
+            let from = from?;
+            let to = to?;
             Box::pin(mirrors::refuse_users(&info, (&from, &to))).await?;
             hazards = Box::pin(kafka::hazards(&from, &to)).await?;
             hazards.extend(Box::pin(retained::hazard(&from, &to)).await?);
@@ -137,7 +139,8 @@ impl Admin {
 impl RetirePlan {
     /// Lists what depends on the group now. It changes nothing.
     pub async fn report(&self) -> Result<RetireReport, Error> {
-        let (mut report, mut rows) = (self.obstacles().await?, Rows::default());
+        let mut report = self.obstacles().await?;
+        let mut rows = Rows::default();
         let source = self.connect().await?.1.source;
         for topic in Box::pin(retained::topics(&source)).await?.into_keys() {
             let ranges = retained::ranges(&source, &topic).await?;
@@ -158,7 +161,8 @@ impl RetirePlan {
     async fn obstacles(&self) -> Result<RetireReport, Error> {
         let (info, mover, _) = self.connect().await?;
         let Mover { source, target, .. } = &mover;
-        let (mut all, mut rows) = (self.dependents(source).await?, Rows::default());
+        let mut all = self.dependents(source).await?;
+        let mut rows = Rows::default();
         Box::pin(absent::add_unread(&info, source, &mut all)).await?;
         let mut mirrors = Box::pin(Survey::read(&info, (source, target), &all)).await?;
         mirrors.check_topics((source, target)).await?;
@@ -205,7 +209,8 @@ impl RetirePlan {
         let (info, mut mover, mut status) = self.connect().await?;
         if status.retirement.is_none() {
             mover.retirement = clock::now_ms();
-            let (id, target) = (mover.retirement, self.target.clone());
+            let id = mover.retirement;
+            let target = self.target.clone();
             status.retirement = Some(Retirement { id, target, ..Retirement::default() });
             status = mover.source.set_status(status).await?;
         }
@@ -255,10 +260,8 @@ impl RetirePlan {
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         let from = std::slice::from_ref(&mover.source);
-        let (mut spread, mut early) = (
-            Spread::plan(info, from, &mover.target).await?,
-            partitions::topics(&mover.source).await?,
-        );
+        let mut spread = Spread::plan(info, from, &mover.target).await?;
+        let mut early = partitions::topics(&mover.source).await?;
         // Plain queues on the target would be additional partitions, so these topics cannot wait for the grace period.
         early.retain(|topic, _| {
             status.closed_topics.get(topic).is_none_or(|it| it.first.is_none())
@@ -421,13 +424,15 @@ async fn move_work(
     all: &Dependents,
     progress: Progress<'_>,
 ) -> Result<Vec<StoredRange>, Error> {
-    let (source, mut ranges) = (&mover.source, Vec::new());
+    let source = &mover.source;
+    let mut ranges = Vec::new();
     progress("moving flows");
     let mut stored = Configuration::read(&source.cluster, info).await?;
     let is_quiet = all.status.phase >= Phase::Closed
         && all.unread.is_empty()
         && all.transactions + all.timers == 0;
-    let (topic, mut checkpoints) = (flows::checkpoint_topic(&source.name), Values::new());
+    let topic = flows::checkpoint_topic(&source.name);
+    let mut checkpoints = Values::new();
     if is_quiet && stored.flows.iter().any(|it| !it.has_left(&source.name)) {
         for queue_id in 0..KEY_QUEUES.cast_signed() {
             checkpoints.extend(source.values((&topic, queue_id)).await?);

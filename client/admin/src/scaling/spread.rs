@@ -50,7 +50,8 @@ impl Spread {
         from: &[Group],
         to: &Group,
     ) -> Result<Self, Error> {
-        let (cluster, mut it) = (&to.cluster, Self::default());
+        let cluster = &to.cluster;
+        let mut it = Self::default();
         let has_topics = to.topics().await?.topic_config_table;
         let has_groups = cluster.group_configs(&to.address).await?.subscription_group_table;
         for source in from {
@@ -141,7 +142,8 @@ impl Spread {
         to: &Group,
         progress: Progress<'_>,
     ) -> Result<(), Error> {
-        let (cluster, address) = (&to.cluster, &to.address);
+        let cluster = &to.cluster;
+        let address = &to.address;
         progress("copying users and consumer groups");
         copy_registrations(from, to).await?;
         for (name, role) in self.roles.clone() {
@@ -204,7 +206,9 @@ impl Spread {
                 all.extend(groups.map(|group| ((topic.clone(), group), queues)));
             }
         }
-        let (mut first_offsets, mut size, mut rest) = (Vec::new(), 0, all.len());
+        let mut first_offsets = Vec::new();
+        let mut size = 0;
+        let mut rest = all.len();
         for ((topic, group), queues) in all {
             first_offsets.push(FirstOffsets { group, topic, offsets: vec![0; queues] });
             (size, rest) = (size + queues, rest - 1);

@@ -45,7 +45,9 @@ impl Export {
     /// Returns the next messages with the name of their broker, or `None` at the end. A batch can be empty.
     pub async fn next_batch(&mut self) -> Result<Option<(String, Vec<Message>)>, Error> {
         let Some((broker, messages)) = self.queues.front_mut() else { return Ok(None) };
-        let (broker, mut batch, mut bytes) = (broker.clone(), Vec::new(), 0);
+        let broker = broker.clone();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < BATCH_MESSAGES_MAX && bytes <= BATCH_BYTES_MAX {
             let Some(message) = messages.next().await? else {
                 self.queues.pop_front();

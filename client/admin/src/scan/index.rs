@@ -33,7 +33,8 @@ impl Cluster {
         stored_ms: RangeInclusive<i64>,
         before: i64,
     ) -> Result<KeyPage, Error> {
-        let (address, topic) = (&place.address, &place.queue.topic);
+        let address = &place.address;
+        let topic = &place.queue.topic;
         let request = QueryMessage {
             topic: topic.clone(),
             key: key.to_owned(),

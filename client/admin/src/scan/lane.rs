@@ -84,13 +84,15 @@ impl<T: Send + 'static> Lane<T> {
         let QueueRange { place: queue, offsets, last_ms, .. } = range;
         let reader = Reader::new(cluster.source(&queue), offsets, direction.into());
         let last_ms = last_ms.filter(|_| direction == Direction::Backward);
-        let (frontier, matches) = ((last_ms.unwrap_or(i64::MAX), i64::MAX), VecDeque::new());
+        let frontier = (last_ms.unwrap_or(i64::MAX), i64::MAX);
+        let matches = VecDeque::new();
         Self { queue, reader, direction, frontier, matches, is_incomplete: false, bytes: 0 }
     }
 
     /// The boundary between the places that have been returned and the others.
     pub(super) fn place(&self) -> i64 {
-        let (first, unread) = (self.matches.front(), &self.reader.unread);
+        let first = self.matches.front();
+        let unread = &self.reader.unread;
         match self.direction {
             Direction::Backward => first.map_or(unread.end, |it| it.place + 1),
             Direction::Forward => first.map_or(unread.start, |it| it.place),
@@ -107,7 +109,8 @@ impl<T: Send + 'static> Lane<T> {
 
     /// Reads the next chunk. If the future is dropped, the chunk stays unread.
     pub(super) async fn read(&mut self, shared: &Arc<Shared<T>>) -> Result<(), Error> {
-        let (mut reader, end) = (self.reader.clone(), self.reader.unread.end);
+        let mut reader = self.reader.clone();
+        let end = self.reader.unread.end;
         let (records, places, pulled_bytes) = if let Some(key) = &shared.key {
             let page =
                 shared.cluster.key_page(&self.queue, key, shared.scope.stored_ms(), end).await?;
@@ -118,7 +121,8 @@ impl<T: Send + 'static> Lane<T> {
             let chunk = reader.next_chunk().await?.unwrap_or_default();
             (chunk.records, chunk.offsets, chunk.pulled_bytes)
         };
-        let (shared, queue) = (shared.clone(), self.queue.queue.clone());
+        let shared = shared.clone();
+        let queue = self.queue.queue.clone();
         let work = spawn_blocking(move || sift(&shared, &queue, &records, &places));
         let sifted = work.await.map_err(anyhow::Error::from).and_then(|sifted| sifted);
         let sifted = sifted.map_err(|error| Error::unreadable(&self.queue.address, error))?;
@@ -143,7 +147,8 @@ fn sift<T>(
     places: &Range<i64>,
 ) -> anyhow::Result<Sifted<T>> {
     let mut sifted = Sifted { matches: Vec::new(), lowest: None, bytes: 0, stop: None };
-    let (scope, is_index) = (&shared.scope, shared.key.is_some());
+    let scope = &shared.scope;
+    let is_index = shared.key.is_some();
     let is_forward = shared.direction == Direction::Forward;
     let mut stop = if is_forward { places.start } else { places.end };
     // An index also has the messages that a part replaces.

@@ -72,7 +72,8 @@ pub(super) async fn ranges(
     scope: &Scope,
     patience: Duration,
 ) -> Result<(Vec<QueueRange>, Missing), Error> {
-    let (mut all, mut missing) = (Vec::new(), Missing::new());
+    let mut all = Vec::new();
+    let mut missing = Missing::new();
     let of_topic =
         |topic: &str| Scope { topic: topic.to_owned(), broker: None, queue: None, ..scope.clone() };
     if cluster.route_if_any(&scope.topic).await?.is_some() {
@@ -121,7 +122,8 @@ impl Admin {
             Some(Position { broker: &parts.iter().find(is_origin)?.origin, ..at }.to_string())
         });
         let mut located = self.locate_message(topic, of_origin.as_deref().unwrap_or(id)).await?;
-        let (broker, properties) = (&located.broker.name, located.message.encoded_properties());
+        let broker = &located.broker.name;
+        let properties = located.message.encoded_properties();
         if Part::last(parts, broker)
             .is_some_and(|it| it.replaces(&located.message.record(&properties)))
         {
@@ -137,7 +139,8 @@ impl Admin {
         id: &str,
         position: Option<Position<'_>>,
     ) -> Result<Located, Error> {
-        let (cluster, mut stored_id) = (&*self.cluster, id.to_owned());
+        let cluster = &*self.cluster;
+        let mut stored_id = id.to_owned();
         if let Some(Position { queue, offset, .. }) = position {
             let scope = Scope { topic: part.topic.clone(), queue: Some(queue), ..Scope::default() };
             let range = range::ranges(cluster, &scope, cluster.timeout).await?.0.pop();

@@ -65,8 +65,8 @@ impl QueueRange {
             true => offset_at(source, offsets, at_ms),
             false => source.offset_at(at_ms.max(0)),
         };
-        let ((from_ms, to_ms), Range { mut start, mut end }) =
-            (stored_ms.into_inner(), self.offsets);
+        let (from_ms, to_ms) = stored_ms.into_inner();
+        let Range { mut start, mut end } = self.offsets;
         if start < end && from_ms > 0 {
             start = find(start..end, from_ms).await?.max(start);
         }
@@ -89,7 +89,8 @@ impl Cluster {
         if start >= end {
             return Ok(0);
         }
-        let (topic, queue_id) = (queue.topic.clone(), queue.queue_id);
+        let topic = queue.topic.clone();
+        let queue_id = queue.queue_id;
         let request =
             CountMessages { topic, queue_id, count_from: Some(start), count_to: Some(end) };
         let reply =
@@ -104,7 +105,8 @@ impl Cluster {
             return Ok(Vec::new());
         };
         let stats = self.topic_stats_at(address, &first.topic).await?.offset_table;
-        let (broker, mut ranges) = (Arc::<str>::from(&*first.broker_name), Vec::new());
+        let broker = Arc::<str>::from(&*first.broker_name);
+        let mut ranges = Vec::new();
         // The statistics of a moved queue begin at the leader's own segment.
         let is_static = stats.values().any(|it| it.min_offset > 0)
             && self.is_static_at(address, &first.topic).await?;
@@ -161,7 +163,8 @@ pub(super) async fn ranges(
     for queues in &brokers {
         requests.push(of_broker(&cluster, scope, queues));
     }
-    let (mut ranges, mut missing) = (Vec::new(), Missing::new());
+    let mut ranges = Vec::new();
+    let mut missing = Missing::new();
     let (answers, absent) = tokio::join!(join_all(requests), cluster.missing_groups_if_known());
     for (answer, queues) in answers.into_iter().zip(&brokers) {
         match answer {

@@ -107,12 +107,15 @@ impl Reader {
 
     /// Pulls the next `span` offsets, and counts the pulls. It stops early if the replies are much larger than expected.
     async fn fetch(&self) -> Result<(Chunk, i64), Error> {
-        let (Range { start, end }, options) = (self.unread.clone(), &self.options);
+        let Range { start, end } = self.unread.clone();
+        let options = &self.options;
         let wanted = match options.direction {
             Direction::Forward => start..end.min(start.saturating_add(self.span)),
             Direction::Backward => start.max(end.saturating_sub(self.span))..end,
         };
-        let (mut chunk, mut offset, mut pulls) = (Chunk::default(), wanted.start, 0);
+        let mut chunk = Chunk::default();
+        let mut offset = wanted.start;
+        let mut pulls = 0;
         // After a gap the span can be huge, and messages with other tags add no bytes.
         while offset < wanted.end
             && chunk.pulled_bytes <= 2 * options.chunk_bytes

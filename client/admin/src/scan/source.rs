@@ -56,10 +56,12 @@ pub struct StoredRecord {
 impl StoredRecord {
     /// Splits the reply of a broker into its records.
     pub fn split(reply: &Bytes) -> Result<Vec<Self>, RecordError> {
-        let (mut records, mut at) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut at = 0;
         while at < reply.len() {
             let (record, length) = Record::decode(&reply[at..])?;
-            let (offset, stored_ms) = (record.queue_offset, archives::stored_ms(&record));
+            let offset = record.queue_offset;
+            let stored_ms = archives::stored_ms(&record);
             records.push(Self { offset, stored_ms, bytes: reply.slice(at..at + length) });
             at += length;
         }
@@ -130,7 +132,8 @@ impl Source for ClusterQueue {
             let is_deleted = pulled.status == Status::NoSuchOffset && pulled.min > offset;
             // For a moved static queue, RocketMQ returns physical offsets and their distance from the logical ones.
             let delta = reply.fields.get("offsetDelta").and_then(|it| it.parse().ok()).unwrap_or(0);
-            let (mut records, mut start) = (reply.body.into_owned(), 0);
+            let mut records = reply.body.into_owned();
+            let mut start = 0;
             while delta != 0
                 && let Ok((record, length)) = Record::decode(&records[start..])
             {

@@ -49,7 +49,8 @@ fn seeded() -> StdRng {
 }
 
 fn entry(topic: &str, offset: i64, original_ms: i64, tag: &'static str, size: usize) -> Entry {
-    let (host, body) = (SocketAddr::from(([127, 0, 0, 1], 1)), vec![0; size]);
+    let host = SocketAddr::from(([127, 0, 0, 1], 1));
+    let body = vec![0; size];
     let original = Record {
         body_crc: 0,
         queue_id: 0,
@@ -67,7 +68,8 @@ fn entry(topic: &str, offset: i64, original_ms: i64, tag: &'static str, size: us
         topic: "bus",
         properties: b"",
     };
-    let (mut marks, mut bytes) = (properties::encode([("TAGS", tag)]), Vec::new());
+    let mut marks = properties::encode([("TAGS", tag)]);
+    let mut bytes = Vec::new();
     archives::mark(&mut marks, &original);
     let store_timestamp = original_ms + COPY_DELAY_MS;
     Record { topic, properties: &marks, store_timestamp, ..original }
@@ -79,14 +81,17 @@ fn entry(topic: &str, offset: i64, original_ms: i64, tag: &'static str, size: us
 impl Memory {
     /// Gaps can be at the start, in the middle and at the end.
     fn random(random: &mut StdRng, has_gaps: bool) -> Arc<Self> {
-        let (topic, count) = (archives::topic("audit", 1), random.random_range(0..500));
+        let topic = archives::topic("audit", 1);
+        let count = random.random_range(0..500);
         let gaps = if has_gaps { random.random_range(0..4) } else { 0 };
         let mut places = Vec::new();
         for _ in 0..gaps {
             places.push([0, random.random_range(0..=count), count][random.random_range(0..3)]);
         }
         let holes = if has_gaps && random.random_bool(0.5) { 0.2 } else { 0.0 };
-        let (mut entries, mut max, mut ms) = (Vec::new(), 0, 0);
+        let mut entries = Vec::new();
+        let mut max = 0;
+        let mut ms = 0;
         for index in 0..=count {
             if places.contains(&index) {
                 max += LONG_GAP << random.random_range(0..34);
@@ -133,7 +138,8 @@ impl Memory {
         if next < min {
             return Batch { records: Vec::new().into(), next: min, is_deleted: true };
         }
-        let (mut records, mut found) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut found = 0;
         for _ in 0..SCAN_MAX {
             if next == self.max || found == messages.min(self.pull_messages_max) {
                 break;
@@ -189,7 +195,8 @@ fn now<T>(future: impl Future<Output = Result<T, crate::Error>>) -> T {
 fn chunks_cover_a_range_once_and_in_order_within_their_size_and_with_few_pulls() {
     let mut random = seeded();
     for _ in 0..400 {
-        let (queue, options) = (Memory::random(&mut random, true), random_options(&mut random));
+        let queue = Memory::random(&mut random, true);
+        let options = random_options(&mut random);
         let mut unread = match random.random_bool(0.5) {
             true => 0..queue.max,
             false => queue.any_offset(&mut random)..queue.any_offset(&mut random),
@@ -210,7 +217,8 @@ fn chunks_cover_a_range_once_and_in_order_within_their_size_and_with_few_pulls()
             }
         }
         assert!(unread.is_empty(), "{unread:?} was not read");
-        let (pulls, messages) = (queue.pulls.load(Relaxed), queue.entries.len());
+        let pulls = queue.pulls.load(Relaxed);
+        let messages = queue.entries.len();
         let factor = if options.direction == Forward { 2 } else { 5 };
         let pulls_max = factor * (messages + 50 * queue.long_gaps + 10);
         assert!(pulls <= pulls_max, "{pulls} pulls for {messages} messages with {options:?}");
@@ -242,9 +250,12 @@ fn a_gap_of_a_trillion_offsets_takes_few_pulls_and_does_not_use_up_the_offset_li
 fn a_deletion_is_reported_and_hides_no_remaining_message() {
     let mut random = seeded();
     for _ in 0..400 {
-        let (queue, options) = (Memory::random(&mut random, true), random_options(&mut random));
+        let queue = Memory::random(&mut random, true);
+        let options = random_options(&mut random);
         let mut reader = Reader::new(queue.clone(), 0..queue.max, options.clone());
-        let (min, mut found, mut is_reported) = (queue.any_offset(&mut random), Vec::new(), false);
+        let min = queue.any_offset(&mut random);
+        let mut found = Vec::new();
+        let mut is_reported = false;
         while let Some(chunk) = now(reader.next_chunk()) {
             found.extend(chunk.records.iter().map(|it| it.offset));
             is_reported |= chunk.has_deleted;
@@ -264,7 +275,8 @@ fn a_deletion_is_reported_and_hides_no_remaining_message() {
 fn messages_come_in_the_direction_of_reading() {
     let mut random = seeded();
     for _ in 0..100 {
-        let (queue, options) = (Memory::random(&mut random, true), random_options(&mut random));
+        let queue = Memory::random(&mut random, true);
+        let options = random_options(&mut random);
         let offsets = queue.any_offset(&mut random)..queue.max;
         let expected = queue.expected(&offsets, &options.tags, options.direction);
         let mut messages = Reader::new(queue, offsets, options).messages();

@@ -48,7 +48,8 @@ impl Key {
             "start" => SettingEffect::Start,
             _ => SettingEffect::None,
         };
-        let (default, description) = (columns.next().flatten(), columns.next().flatten());
+        let default = columns.next().flatten();
+        let description = columns.next().flatten();
         Some(Self { effect, default, description })
     }
 }

@@ -42,7 +42,8 @@ impl Layout {
             epoch: 0,
             next_ids: BTreeMap::new(),
         };
-        let (mut total, mut ranks) = (0, BTreeMap::new());
+        let mut total = 0;
+        let mut ranks = BTreeMap::new();
         for (broker, Part { config, mapping }) in parts {
             total = total.max(mapping.total_queues);
             layout.epoch = layout.epoch.max(mapping.epoch);
@@ -102,7 +103,8 @@ impl Layout {
         let next_id = self.next_ids.entry(broker.to_owned()).or_default();
         let items = self.queues.entry(queue).or_default();
         let (r#gen, logic_offset) = items.last().map_or((0, 0), |last| (last.r#gen + 1, -1));
-        let (bname, queue_id) = (broker.to_owned(), *next_id);
+        let bname = broker.to_owned();
+        let queue_id = *next_id;
         items.push(Item { bname, r#gen, logic_offset, queue_id, ..Item::default() });
         *next_id += 1;
     }
@@ -132,7 +134,8 @@ impl Layout {
 
     /// Spreads the queues evenly over these broker groups, and moves as few as possible.
     pub fn spread(&mut self, brokers: &BTreeSet<String>) {
-        let (total, count) = (self.queues.len(), brokers.len().max(1));
+        let total = self.queues.len();
+        let count = brokers.len().max(1);
         // If the queues do not divide evenly, the groups with the most queues keep the extra ones.
         let mut order: Vec<_> = self.counts(brokers).into_iter().collect();
         order.sort_by_key(|(_, held)| std::cmp::Reverse(*held));

@@ -62,7 +62,8 @@ impl Mappings {
     /// A topic that does not exist has no queues.
     pub async fn read(cluster: &Cluster, topic: &str) -> Result<Self, Error> {
         let masters = cluster.masters().await?.into_iter().map(|it| (it.name, it.address));
-        let (masters, mut parts) = (masters.collect::<BTreeMap<_, _>>(), BTreeMap::new());
+        let masters = masters.collect::<BTreeMap<_, _>>();
+        let mut parts = BTreeMap::new();
         for (broker, address) in &masters {
             let reply = match cluster.config_with_mapping(address, topic).await {
                 Err(error) if error.is(ReplyCode::TopicNotExist) => continue,
@@ -118,7 +119,8 @@ impl Mappings {
     /// previous one. After an interruption, [`Self::read`] finds the moves again.
     pub async fn complete_moves(&mut self, start_after: fn(i64) -> i64) -> Result<(), Error> {
         self.check_leaders()?;
-        let (topic, moving) = (self.layout.template.topic_name.clone(), self.layout.moving());
+        let topic = self.layout.template.topic_name.clone();
+        let moving = self.layout.moving();
         let givers: BTreeSet<_> = moving.iter().map(|(_, from, _)| from).collect();
         let takers: BTreeSet<_> = moving.iter().map(|(_, _, to)| to).collect();
         for broker in takers.iter().chain(&givers) {

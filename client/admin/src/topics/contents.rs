@@ -74,14 +74,16 @@ pub struct TopicPurge {
 impl Admin {
     /// The settings, size and retention of a topic on each broker group that has it.
     pub async fn describe_topic(&self, topic: &str) -> Result<Answers<TopicDescription>, Error> {
-        let (cluster, info) = (self.cluster(), self.cluster.known_info().await?);
+        let cluster = self.cluster();
+        let info = self.cluster.known_info().await?;
         ask_each(&info, |master| describe(cluster, master, topic)).await.existing("topic", topic)
     }
 
     /// Plans to remove all messages of a topic. The topic, its settings and its groups remain, and its offsets continue.
     pub async fn plan_purge_topic(&self, topic: &str) -> Result<TopicPurge, Error> {
         self.cluster.require_one_cluster(Some(topic)).await?;
-        let (cluster, info) = (self.cluster(), self.cluster.known_info().await?);
+        let cluster = self.cluster();
+        let info = self.cluster.known_info().await?;
         if is_system_topic(&info, topic) && !topic.starts_with('%') {
             return Err(Error::Invalid(format!(
                 "cannot purge `{topic}`, because it is a system topic"
@@ -95,7 +97,8 @@ impl Admin {
         if let Some(missing) = missing.into_iter().next() {
             return Err(missing.into());
         }
-        let (mut messages, mut brokers) = (0, Vec::<(Master, Vec<u8>)>::new());
+        let mut messages = 0;
+        let mut brokers = Vec::<(Master, Vec<u8>)>::new();
         for (master, ()) in found {
             let stats = cluster.topic_stats_at(&master.address, topic).await?.offset_table;
             let ends = stats.into_iter().map(|(queue, it)| (queue.queue_id, it.max_offset));
@@ -118,7 +121,8 @@ impl Admin {
             Box::pin(waiting::unacknowledged(cluster, &masters, topic, groups)).await;
         let mut hazards = review::emptying(cluster, &info, &[topic]).await?;
         hazards.extend(Hazard::of_unacknowledged(&unacknowledged));
-        let (topic, admin) = (topic.to_owned(), self.clone());
+        let topic = topic.to_owned();
+        let admin = self.clone();
         Ok(TopicPurge { topic, messages, unread, unacknowledged, hazards, brokers, admin })
     }
 }
@@ -126,7 +130,8 @@ impl Admin {
 impl TopicPurge {
     /// Purges the topic on each master, and stops at the first error. Returns the number of removed messages.
     pub async fn apply(self) -> (i64, Outcome) {
-        let (mut messages, mut outcome) = (0, Outcome::default());
+        let mut messages = 0;
+        let mut outcome = Outcome::default();
         let request = PurgeTopic { topic: self.topic, dry_run: false };
         for (Master { address, .. }, ends) in self.brokers {
             let reply = self.admin.cluster.ask_with(&address, &request, ends).await;

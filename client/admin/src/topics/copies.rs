@@ -40,7 +40,8 @@ pub(super) async fn emptying(
 /// Whether the mirror has a queue map for a name without a namespace. If that cannot be read, the patterns decide.
 async fn is_copied(cluster: &Cluster, info: &ClusterInfo, record: &Value, name: &str) -> bool {
     let [id, home] = ["id", "home"].map(|it| record["identity"][it].as_str().unwrap_or_default());
-    let (table, key) = (state_topic(id, home), format!("map/{name}"));
+    let table = state_topic(id, home);
+    let key = format!("map/{name}");
     let has_map = match Group::of(cluster, info, home) {
         Ok(group) => group.get(&table, &key).await.ok().map(|it| it.is_some()),
         Err(_) => None,

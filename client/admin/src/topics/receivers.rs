@@ -27,7 +27,8 @@ pub struct Receivers {
 impl Admin {
     /// The topic need not exist.
     pub async fn receivers(&self, topic: &str) -> Result<Receivers, Error> {
-        let (cluster, mut readers) = (&self.cluster, BTreeSet::new());
+        let cluster = &self.cluster;
+        let mut readers = BTreeSet::new();
         let masters = cluster.masters().await?;
         for master in &masters {
             let registered = mirrors::registered(cluster, &master.address, Some(topic)).await?;

@@ -32,7 +32,8 @@ pub struct Waiting {
 
 impl Waiting {
     pub(crate) async fn count(cluster: &Cluster, masters: &[Master], topics: &[&str]) -> Self {
-        let (mut waiting, wanted) = (Self::default(), BTreeSet::from_iter(topics.iter().copied()));
+        let mut waiting = Self::default();
+        let wanted = BTreeSet::from_iter(topics.iter().copied());
         for Master { address, .. } in masters {
             if waiting.add_delayed(cluster, address, &wanted).await.is_err() {
                 continue;
@@ -56,7 +57,10 @@ impl Waiting {
         topics: &BTreeSet<&str>,
     ) -> Result<(), Error> {
         let topic = topics.first().filter(|_| topics.len() == 1).map(|it| (*it).to_owned());
-        let (key, from_ms, until_ms, max_num) = (None, None, None, PAGE_MESSAGES);
+        let key = None;
+        let from_ms = None;
+        let until_ms = None;
+        let max_num = PAGE_MESSAGES;
         let mut request = ListTimers { topic, key, from_ms, until_ms, max_num, after: None };
         for _ in 0..PAGES_MAX {
             let (header, reply) = cluster.ask(address, &request).await?;

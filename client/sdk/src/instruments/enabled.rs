@@ -179,7 +179,8 @@ impl Instruments {
             .with_attributes(attributes.into_iter().chain(group))
             .with_links(links.into_iter().map(Link::with_context).collect())
             .start_with_context(&self.tracer, parent);
-        let (context, started) = (parent.with_span(span), clock::instant());
+        let context = parent.with_span(span);
+        let started = clock::instant();
         Operation { instruments: self, context, topic: topic.clone(), started, duration: None }
     }
 

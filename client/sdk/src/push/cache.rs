@@ -101,7 +101,8 @@ mod tests {
     #[test]
     fn a_place_is_free_again_when_its_message_is_done() {
         let cache = Arc::new(Cache::default());
-        let (one, other) = (cache.take(5), cache.take(7));
+        let one = cache.take(5);
+        let other = cache.take(7);
         assert_eq!(cache.held(), amount(2, 12));
         drop(one);
         assert_eq!(cache.held(), amount(1, 7));

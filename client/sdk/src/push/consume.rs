@@ -196,7 +196,8 @@ impl ConsumeService {
 
     /// Moves a message to the dead-letter queue.
     pub(crate) async fn dead_letter(&self, delivery: &Delivery, attempts_max: u32) -> bool {
-        let (group, attempt) = (self.group.as_str(), delivery.attempt);
+        let group = self.group.as_str();
+        let attempt = delivery.attempt;
         warn!(
             message_id = delivery.message_id,
             attempt, "moving the message to the dead-letter queue"

@@ -94,7 +94,8 @@ impl Feed {
 
     /// Reads until the stream ends, the subscription ends, or the broker leaves the route.
     async fn read(self: Arc<Self>, topic: Topic, broker: String) {
-        let (consumer, stop) = (&self.consumer, &self.offers.stop);
+        let consumer = &self.consumer;
+        let stop = &self.offers.stop;
         let Ok(_unfinished) = consumer.core.admit() else { return };
         while !stop.is_cancelled() {
             let Some(filter) = consumer.subscriptions.read().get(&topic).cloned() else { return };
@@ -118,10 +119,13 @@ impl Feed {
     /// Waits until the application has taken the messages, and releases the rest if the stream ends.
     async fn pass_on(&self, deliveries: Vec<Delivery>) {
         let SimpleConsumer { core, group, .. } = &self.consumer;
-        let (mut offered, mut left, in_use) = (Vec::new(), Vec::new(), TaskTracker::new());
+        let mut offered = Vec::new();
+        let mut left = Vec::new();
+        let in_use = TaskTracker::new();
         for delivery in deliveries {
             let consumer = self.consumer.clone();
-            let (_unfinished, _in_use) = (core.unfinished.token(), in_use.token());
+            let _unfinished = core.unfinished.token();
+            let _in_use = in_use.token();
             let pending = Pending { delivery, consumer, _unfinished, _in_use };
             offered.push(self.offers.offer(Ok(pending)));
         }

@@ -129,8 +129,8 @@ async fn concurrent(stage: Stage) {
     let sends: Vec<_> = bodies
         .iter()
         .map(|body| {
-            let (producer, message) =
-                (producer.clone(), stage.message(body.as_bytes()).build().unwrap());
+            let producer = producer.clone();
+            let message = stage.message(body.as_bytes()).build().unwrap();
             tokio::spawn(
                 async move { producer.send(message).await.unwrap().message_id().to_owned() },
             )

@@ -22,7 +22,8 @@ pub struct Stage {
 
 impl Stage {
     pub fn new(name: &str, endpoints: &str, run: &str) -> Self {
-        let (topic, group) = (format!("T-{run}-{name}"), format!("G-{run}-{name}"));
+        let topic = format!("T-{run}-{name}");
+        let group = format!("G-{run}-{name}");
         Self { topic, group, endpoints: endpoints.to_owned() }
     }
 
@@ -32,7 +33,8 @@ impl Stage {
         option.set_long_polling_timeout(AWAIT);
         option.set_timeout(Duration::from_secs(10));
         let user = |name| std::env::var(name).ok();
-        if let (Some(name), Some(secret)) = (user("FERROMQ_ACCESS_KEY"), user("FERROMQ_SECRET_KEY")) {
+        if let (Some(name), Some(secret)) = (user("FERROMQ_ACCESS_KEY"), user("FERROMQ_SECRET_KEY"))
+        {
             option.set_access_key(name);
             option.set_secret_key(secret);
         }

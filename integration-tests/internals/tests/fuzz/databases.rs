@@ -30,7 +30,8 @@ pub(crate) fn postgres_messages() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn pgoutput() -> Vec<Vec<u8>> {
-    let (lsn, time) = (0x0100_0000_u64.to_be_bytes(), 823_000_000_000_000_u64.to_be_bytes());
+    let lsn = 0x0100_0000_u64.to_be_bytes();
+    let time = 823_000_000_000_000_u64.to_be_bytes();
     let data = |message: &[u8]| join(&[b"w", &lsn, &lsn, &time, message]);
     vec![
         join(&[b"k", &lsn, &time, b"\0"]),

@@ -124,10 +124,12 @@ fn field(bytes: &[u8]) -> Vec<u8> {
 
 fn batch(attributes: u8, count: u8, records: &[u8]) -> Vec<u8> {
     let time = 1_790_000_000_000_i64.to_be_bytes();
-    let (last, producer) = ([0, 0, 0, count - 1], [0xff_u8; 14]);
+    let last = [0, 0, 0, count - 1];
+    let producer = [0xff_u8; 14];
     let checked =
         join(&[&[0, attributes], &last, &time, &time, &producer, &[0, 0, 0, count], records]);
-    let (length, checksum) = (checked.len() as u32 + 9, crc32c::crc32c(&checked));
+    let length = checked.len() as u32 + 9;
+    let checksum = crc32c::crc32c(&checked);
     // The offset, the length, the leader's epoch and the version precede the checksum.
     join(&[&[0; 8], &length.to_be_bytes(), &[0, 0, 0, 5, 2], &checksum.to_be_bytes(), &checked])
 }

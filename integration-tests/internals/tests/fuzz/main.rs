@@ -125,7 +125,8 @@ fn damaged_bytes_never_panic_nor_take_much_memory() {
 
 /// Runs a target in a thread of its own, and prints the input on which it fails or does not return.
 fn run(name: &str, target: Target, seed: u64, rounds: usize) {
-    let (plan, (sender, inputs)) = (plan(name), mpsc::channel::<Vec<u8>>());
+    let plan = plan(name);
+    let (sender, inputs) = mpsc::channel::<Vec<u8>>();
     // After a stack overflow, the name of the thread is the only output.
     let label = format!("FUZZ_SEED={seed} FUZZ_TARGET={name}");
     let builder = thread::Builder::new().name(label.clone()).stack_size(STACK_BYTES);
@@ -141,7 +142,8 @@ fn run(name: &str, target: Target, seed: u64, rounds: usize) {
             assert!(held <= allowed, "holds {held} bytes for an input of {}", input.len());
         }
     };
-    let (worker, mut last) = (builder.spawn(work).unwrap(), Vec::new());
+    let worker = builder.spawn(work).unwrap();
+    let mut last = Vec::new();
     loop {
         match inputs.recv_timeout(INPUT_TIME_MAX) {
             Ok(input) => last = input,

@@ -197,7 +197,8 @@ fn reached(metadata: &Value, name: &str) -> BTreeSet<String> {
         .collect();
     let members = texts(&metadata["workspace_members"]);
     let own = members.into_iter().find(|id| names[id] == name).expect("it is a crate of ours");
-    let (mut found, mut left) = (BTreeSet::new(), vec![own]);
+    let mut found = BTreeSet::new();
+    let mut left = vec![own];
     while let Some(id) = left.pop() {
         for dependency in nodes[id]["deps"].as_array().unwrap() {
             let mut kinds = dependency["dep_kinds"].as_array().unwrap().iter();

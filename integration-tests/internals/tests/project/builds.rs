@@ -25,7 +25,8 @@ fn the_tests_use_the_crates_of_the_program_without_compiling_them_again() {
         let tree = cargo(&format!("tree --locked --prefix none --format {{p}}[{{f}}] {selection}"));
         tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
     };
-    let (program, tests) = (crates("-p ferromq -e normal,build"), crates("--workspace"));
+    let program = crates("-p ferromq -e normal,build");
+    let tests = crates("--workspace");
     let different: Vec<_> = program.difference(&tests).collect();
     assert!(different.is_empty(), "the tests turn on more features of {different:#?}");
 }

@@ -77,9 +77,11 @@ fn the_commands_of_the_manual_work() {
     let docs = fs::read_dir(workspace().join("docs")).unwrap().map(|entry| entry.unwrap().path());
     let pages: BTreeSet<_> =
         docs.filter(|path| path.is_file()).chain([workspace().join("README.md")]).collect();
-    let (mut run, mut left_out) = (0, BTreeSet::new());
+    let mut run = 0;
+    let mut left_out = BTreeSet::new();
     for page in pages {
-        let (name, text) = (page.file_name().unwrap(), fs::read_to_string(&page).unwrap());
+        let name = page.file_name().unwrap();
+        let text = fs::read_to_string(&page).unwrap();
         let mut steps = steps(&text);
         steps.retain(|step| {
             let rule = NOT_RUN.iter().find(|(part, _)| step.line.contains(part));

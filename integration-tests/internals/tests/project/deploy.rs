@@ -96,7 +96,8 @@ fn secrets_switch_on_users_and_encryption_and_seal_what_events_need() {
         serves(as_admin, brokers, &namesrv);
         let (ok, said) = ask(cluster::ferromq(), &["topic", "list"], &namesrv);
         assert!(!ok, "nobody is served without a name and encryption: {said}");
-        let (file, proxies) = (folder.path().join("token"), pods.addresses("proxy", 8081));
+        let file = folder.path().join("token");
+        let proxies = pods.addresses("proxy", 8081);
         std::fs::write(&file, r#"{"type": "bearer", "token": "t0ken"}"#).unwrap();
         let save = ["connection", "save", "crm", "--proxy", proxies.split(';').next().unwrap()];
         let read = ["sub", "EVENTBRIDGE_RULES", "--from", "start", "--no-follow"];
@@ -132,7 +133,9 @@ async fn started<T, F: Future<Output = Result<T, client::Error>>>(start: impl Fn
 /// Sends one message after the other until it is enough, and returns for how long none was acknowledged.
 async fn produce(options: Options, ledger: Arc<Ledger>) -> Duration {
     let producer = started(|| Producer::builder(options.clone()).topic(TOPIC).start()).await;
-    let (mut last, mut gap, mut number) = (clock::instant(), Duration::ZERO, 0);
+    let mut last = clock::instant();
+    let mut gap = Duration::ZERO;
+    let mut number = 0;
     while !ledger.enough.load(Ordering::Relaxed) {
         number += 1;
         let message = Message::builder(TOPIC, number.to_string()).build().unwrap();
@@ -159,8 +162,8 @@ async fn consume(options: Options, ledger: Arc<Ledger>) {
     loop {
         let done = ledger.enough.load(Ordering::Relaxed);
         let missing = {
-            let (acknowledged, received) =
-                (ledger.acknowledged.lock().unwrap(), ledger.received.lock().unwrap());
+            let acknowledged = ledger.acknowledged.lock().unwrap();
+            let received = ledger.received.lock().unwrap();
             acknowledged.difference(&received).count()
         };
         if done && missing == 0 {
@@ -188,7 +191,8 @@ async fn consume(options: Options, ledger: Arc<Ledger>) {
 /// Replaces one pod after the other, the last first, and waits until each is ready: by the release that `FERROMQ_BEFORE`
 /// names, if any, and then by this one.
 fn upgrade(pods: &mut [&mut Pod]) {
-    let (before, now) = (std::env::var_os("FERROMQ_BEFORE"), cluster::ferromq());
+    let before = std::env::var_os("FERROMQ_BEFORE");
+    let now = cluster::ferromq();
     for program in before.as_deref().into_iter().chain([now.get_program()]) {
         for pod in pods.iter_mut().rev() {
             pod.stop().unwrap();

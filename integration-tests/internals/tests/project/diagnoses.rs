@@ -62,7 +62,8 @@ fn every_diagnosis_names_tests_that_exist() {
     }
     let table = read("integration-tests/internals/tests/project/diagnoses.tsv");
     for [section, name, file, _] in SECTIONS {
-        let (prefix, mut listed) = (format!("{section}\t"), BTreeSet::new());
+        let prefix = format!("{section}\t");
+        let mut listed = BTreeSet::new();
         for (code, tests) in
             table.lines().filter_map(|it| it.strip_prefix(&prefix)?.split_once('\t'))
         {

@@ -55,7 +55,8 @@ fn the_administration_knows_the_effect_of_each_broker_key() {
             _ => format!("{name}\tnone\n"),
         });
     }
-    let (path, wanted) = (workspace().join("client/admin/src/settings/keys.tsv"), rows.concat());
+    let path = workspace().join("client/admin/src/settings/keys.tsv");
+    let wanted = rows.concat();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &wanted).unwrap();
     }

@@ -67,7 +67,8 @@ impl Contents {
         self.files.push(file.canonicalize().unwrap());
         let text = fs::read_to_string(file).unwrap();
         let mut inline: Vec<(usize, &str)> = Vec::new();
-        let (mut path, mut is_ignored) = (None, false);
+        let mut path = None;
+        let mut is_ignored = false;
         for line in text.lines() {
             let code = line.trim_start();
             let indent = line.len() - code.len();

@@ -57,7 +57,8 @@ fn circle(modules: &Modules, name: &str) -> BTreeSet<String> {
 }
 
 fn reached(modules: &Modules, name: &str) -> BTreeSet<String> {
-    let (mut found, mut left) = (BTreeSet::new(), vec![name]);
+    let mut found = BTreeSet::new();
+    let mut left = vec![name];
     while let Some(next) = left.pop() {
         let new = modules[next].iter().filter(|named| found.insert((*named).clone()));
         left.extend(new.map(String::as_str));

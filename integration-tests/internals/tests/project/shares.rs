@@ -45,7 +45,8 @@ fn ignored_tests() -> Vec<String> {
 
 #[test]
 fn every_ignored_test_is_in_a_share_or_on_a_list_of_benchmarks_and_children() {
-    let (table, tests) = (table(), ignored_tests());
+    let table = table();
+    let tests = ignored_tests();
     let shared = table.shares.values().flat_map(|share| &share.tests);
     let unshared = table.unshared.values().flatten();
     let entries: Vec<&String> = shared.clone().chain(unshared.clone()).collect();

@@ -51,7 +51,8 @@ enum Work {
 
 pub(crate) fn main(arguments: &[String]) -> Result<()> {
     let Arguments { work, messages, rounds } = crate::parse(arguments);
-    let (data, messages) = (tempfile::tempdir()?, messages.next_multiple_of(BATCH));
+    let data = tempfile::tempdir()?;
+    let messages = messages.next_multiple_of(BATCH);
     let server = Standalone::start(data.path(), &[("httpPort", "off")])?;
     fill(&server, messages)?;
     let wires = (0..CONNECTIONS).map(|_| Wire::connect(server.broker));
@@ -68,7 +69,8 @@ pub(crate) fn main(arguments: &[String]) -> Result<()> {
             rustix::fs::sync();
             let started = clock::instant();
             let alone = send_until(&mut wires, || started.elapsed() >= ALONE)?;
-            let (folder, started) = (tempfile::tempdir()?, clock::instant());
+            let folder = tempfile::tempdir()?;
+            let started = clock::instant();
             let beside = send_beside(&mut wires, || match work {
                 Work::Scans => scans(&server, messages),
                 Work::Backup => backup(&server, folder.path()),
@@ -103,9 +105,11 @@ fn fill(server: &Standalone, messages: u32) -> Result<()> {
 
 /// Returns the median and the 99th percentile of the latency of a burst, in microseconds.
 fn send_until(wires: &mut [Wire], is_done: impl Fn() -> bool) -> Result<[f64; 2]> {
-    let (request, mut times) = (ask::plain_send("load", 0, &[b'x'; 1024]), Vec::new());
+    let request = ask::plain_send("load", 0, &[b'x'; 1024]);
+    let mut times = Vec::new();
     while times.is_empty() || !is_done() {
-        let (wire, began) = (&mut wires[times.len() % CONNECTIONS], clock::instant());
+        let wire = &mut wires[times.len() % CONNECTIONS];
+        let began = clock::instant();
         for _ in 0..BURST {
             wire.push(request.clone());
         }
@@ -131,7 +135,8 @@ fn send_beside(wires: &mut [Wire], work: impl FnOnce() -> Result<()>) -> Result<
 }
 
 fn scans(server: &Standalone, messages: u32) -> Result<()> {
-    let (proxy, sql) = (server.proxy, "SELECT count(body ->> 'city') FROM topic('orders')");
+    let proxy = server.proxy;
+    let sql = "SELECT count(body ->> 'city') FROM topic('orders')";
     let scan = move || -> Result<()> {
         let lines =
             http::call(proxy, "POST /v1/sql", &json!({"sql": sql, "timeoutMs": 3_600_000}))?;
@@ -158,8 +163,8 @@ fn flow(server: &Standalone, name: &str, messages: u32) -> Result<()> {
         (0..QUEUES).map(|queue| wire.ask(&request(queue)).map(|it| it.0.offset)).sum()
     };
     let mut count = copied()?;
-    let (end, edits) =
-        (count + i64::from(messages), json!([{"op": "mask", "path": "$.data.city"}]));
+    let end = count + i64::from(messages);
+    let edits = json!([{"op": "mask", "path": "$.data.city"}]);
     let flow = json!({
         "source": {"type": "rocketmq", "config": {"topic": "orders", "start": "earliest"}},
         "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "copies"}, "edits": edits}],

@@ -144,7 +144,8 @@ fn cost_of_large_history() -> Result<()> {
 fn compare_history(what: &str, start: fn() -> Result<Server>, flags: &str) -> Result<()> {
     let next = recording_servers(start)?;
     let rate = |is_enabled: bool| {
-        let (server, setting) = (next()?, format!("enableHistory={is_enabled}").into_bytes());
+        let server = next()?;
+        let setting = format!("enableHistory={is_enabled}").into_bytes();
         Wire::connect(server.running.broker)?
             .ask_plain(RequestCode::UpdateBrokerConfig, setting)?;
         server.sampled_rate(flags)
@@ -159,7 +160,8 @@ fn cost_of_consoles() -> Result<()> {
     const REFRESH: Duration = Duration::from_secs(5);
     let next = recording_servers(|| Server::start(&[]))?;
     let watched = || {
-        let (server, mut requests) = (next()?, 0);
+        let server = next()?;
+        let mut requests = 0;
         let proxy = server.running.proxy;
         let api = |path: &str| {
             let answer = scrape::get(proxy, &format!("/v1/{path}"))?;
@@ -218,7 +220,9 @@ fn noisy_tenant() -> Result<()> {
         Ok(wire)
     };
     let p99 = || {
-        let (mut wire, mut times, started) = (connect(&quiet)?, Vec::new(), clock::instant());
+        let mut wire = connect(&quiet)?;
+        let mut times = Vec::new();
+        let started = clock::instant();
         while started.elapsed() < RUN {
             times.push(1000.0 * timed_ms(|| ask::send_one(&mut wire, "quiet", 0).map(drop))?);
             std::thread::sleep(Duration::from_micros(500));
@@ -351,7 +355,8 @@ fn compare(
     let rounds: usize = std::env::var("FERROMQ_ROUNDS").map_or(Ok(5), |text| text.parse())?;
     let pairs = (0..rounds.max(1)).map(|_| Ok((first()?, second()?)));
     let (first, second): (Vec<_>, Vec<_>) = pairs.collect::<Result<_>>()?;
-    let (first, second) = (median(first), median(second));
+    let first = median(first);
+    let second = median(second);
     println!("{what}: {first:.1}, {second:.1}; ratio {:.3}", second / first);
     Ok(())
 }

@@ -28,7 +28,8 @@ struct Servers {
 
 pub(crate) fn main(arguments: &[String]) -> Result<()> {
     let class_path = arguments.first().context("usage: read-figures CLASS_PATH")?.clone();
-    let (our_data, their_data) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let our_data = tempfile::tempdir()?;
+    let their_data = tempfile::tempdir()?;
     let settings = [
         ("flushDiskType", "ASYNC_FLUSH"),
         ("mappedFileSizeCommitLog", "1073741824"),
@@ -64,7 +65,8 @@ pub(crate) fn main(arguments: &[String]) -> Result<()> {
             costs[ROUNDS / 2]
         });
         let cell = |ours: f64| format!("{ours:.2} µs = {:.2}×", ours / theirs);
-        let (single, batched) = (cell(single), cell(batched));
+        let single = cell(single);
+        let batched = cell(batched);
         println!("| {messages} | {} KiB | {theirs:.2} µs | {single} | {batched} |", bytes >> 10);
     }
     Ok(())

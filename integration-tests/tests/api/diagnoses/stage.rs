@@ -59,7 +59,8 @@ pub(super) fn play(client: Client, scenes: &[Play]) {
     let mut wire = Wire::connect(server.broker).unwrap();
     thread::scope(|scope| {
         for &(name, play) in scenes.iter().filter(is_selected) {
-            let (api, pulls) = (Api::new(server.proxy), client == Client::Remoting);
+            let api = Api::new(server.proxy);
+            let pulls = client == Client::Remoting;
             let scene = Scene { name, pulls, api, script, consumers };
             scene.change("PUT", "topics/@", json!({"queues": 2}));
             scene.change("PUT", "groups/@", json!({}));
@@ -109,7 +110,8 @@ impl Scene<'_> {
     /// Runs a line of the consumers' script.
     #[track_caller]
     pub(super) fn run(&self, line: &str) {
-        let (line, mut script) = (line.replace('@', self.name) + "\n", self.script);
+        let line = line.replace('@', self.name) + "\n";
+        let mut script = self.script;
         script.write_all(line.as_bytes()).unwrap();
         eventually(json!({"isDone": true}), || {
             let said = self.consumers.lock().unwrap().said();

@@ -37,7 +37,8 @@ fn a_frozen_broker_is_named_and_changes_are_refused() {
                      dead-letters topics/orders topics/orders/volume topics/orders/producers \
                      topics/orders/messages groups/billing groups/billing/in-flight timers transactions clients";
         for path in views.split_whitespace() {
-            let (api, missing) = (&shop.api, &missing);
+            let api = &shop.api;
+            let missing = &missing;
             scope.spawn(move || {
                 let mut slowest = Duration::ZERO;
                 // A cached answer can be older than the freeze.

@@ -30,7 +30,8 @@ fn reset(shop: &Shop, group: &str, to: &str) {
 #[test]
 fn a_message_is_consumed_only_if_the_broker_has_delivered_it() {
     let shop = Shop::start(&["a"], &[]);
-    let (mut wire, mut members) = (shop.wire(0), Vec::new());
+    let mut wire = shop.wire(0);
+    let mut members = Vec::new();
     for (group, tags) in [
         ("agreeing", ["sms", "sms"]),
         ("differing", ["mail", "sms"]),
@@ -177,7 +178,8 @@ fn a_stopped_master_stays_on_the_overview_until_it_returns() {
         cluster::broker(&data.path().join(port), &nameserver.to_string(), &settings).unwrap()
     };
     let ports = [(); 3].map(|()| free_port().unwrap().to_string());
-    let (mut brokers, api) = (ports.each_ref().map(start), Api::new(proxy));
+    let mut brokers = ports.each_ref().map(start);
+    let api = Api::new(proxy);
     let overview = |expected: [&str; 3]| {
         wait_until("the states of the brokers", || {
             let overview = api.get("/v1/overview").json();

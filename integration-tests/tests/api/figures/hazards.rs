@@ -230,7 +230,8 @@ fn add_group_without_master(shop: &mut Shop, data: &Path) {
 
 fn add_broker(shop: &mut Shop, data: &Path, name: &str, more: &[(&str, &str)]) {
     let usual = [("brokerName", name), ("httpPort", "off"), ("mappedFileSizeCommitLog", "8388608")];
-    let (nameserver, settings) = (shop.nameserver.to_string(), [&usual, more].concat());
+    let nameserver = shop.nameserver.to_string();
+    let settings = [&usual, more].concat();
     shop.brokers.push(cluster::broker(&data.join(name), &nameserver, &settings).unwrap());
     shop.wait_for("brokers", json!({"total": shop.brokers.len()}));
 }

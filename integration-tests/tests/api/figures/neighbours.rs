@@ -54,7 +54,8 @@ fn rows(shop: &Shop, line: &str) -> Value {
 
 #[test]
 fn the_api_shows_and_changes_only_the_cluster_of_its_proxy() {
-    let (shop, data) = (Shop::start(&["a"], &[]), tempfile::tempdir().unwrap());
+    let shop = Shop::start(&["a"], &[]);
+    let data = tempfile::tempdir().unwrap();
     let (mut other, mut theirs) = add_neighbour(&shop, data.path());
     assert_has(&shop.get("brokers"), json!({"items": [{"name": "a"}]}));
     assert_has(&shop.get("topics/orders"), json!({"messages": 0, "queues": 2}));
@@ -80,7 +81,8 @@ fn the_api_shows_and_changes_only_the_cluster_of_its_proxy() {
 
 #[test]
 fn a_command_changes_several_clusters_only_on_request() {
-    let (shop, data) = (Shop::start(&["a"], &[]), tempfile::tempdir().unwrap());
+    let shop = Shop::start(&["a"], &[]);
+    let data = tempfile::tempdir().unwrap();
     let (_other, mut theirs) = add_neighbour(&shop, data.path());
     rows(&shop, "group create both --cluster *");
     for line in [
@@ -132,7 +134,8 @@ fn a_proxy_without_a_name_manages_the_only_cluster_unless_its_own_is_stopped() {
         (process, Api::new(address))
     };
     let first = |api: &Api| api.get("/v1/brokers").ok()["items"][0]["name"].clone();
-    let ((_unnamed, unnamed), (_misnamed, misnamed)) = (proxy("DefaultCluster"), proxy("Typo"));
+    let (_unnamed, unnamed) = proxy("DefaultCluster");
+    let (_misnamed, misnamed) = proxy("Typo");
     wait_until("the only cluster", || first(&unnamed) == "0-other");
     assert_eq!(first(&misnamed), Value::Null);
     let finding = json!({"code": "noBrokers", "values": {"cluster": "Typo", "others": "Other"}});
@@ -154,7 +157,8 @@ fn a_proxy_without_a_name_manages_the_only_cluster_unless_its_own_is_stopped() {
 
 #[test]
 fn definitions_belong_to_the_cluster_that_created_them() {
-    let (shop, data) = (Shop::start(&["a"], &[]), tempfile::tempdir().unwrap());
+    let shop = Shop::start(&["a"], &[]);
+    let data = tempfile::tempdir().unwrap();
     let (mut other, _) = add_neighbour(&shop, data.path());
     let proxy = |name| {
         let settings = [("httpPort", "off"), ("rocketMQClusterName", name)];
@@ -163,7 +167,8 @@ fn definitions_belong_to_the_cluster_that_created_them() {
         wait_until("the event bridge", || api.get("/v1/buses").status == 200);
         (process, api)
     };
-    let ((_ours, ours), (_theirs, theirs)) = (proxy("DefaultCluster"), proxy("Other"));
+    let (_ours, ours) = proxy("DefaultCluster");
+    let (_theirs, theirs) = proxy("Other");
     ours.send("PUT", "/v1/buses/shop", &json!({})).ok();
     let targets = json!([{"name": "out", "type": "rocketmq", "config": {"topic": "theirs"}}]);
     let rule = json!({"pattern": {"type": ["paid"]}, "targets": targets});
@@ -176,7 +181,8 @@ fn definitions_belong_to_the_cluster_that_created_them() {
         ("archives", "past", &archive),
     ];
     for (list, name, body) in definitions {
-        let (list, path) = (format!("/v1/{list}"), format!("/v1/{list}/{name}"));
+        let path = format!("/v1/{list}/{name}");
+        let list = format!("/v1/{list}");
         theirs.send("PUT", &path, body).ok();
         ours.send("DELETE", &path, &Value::Null).error(409, "otherCluster");
         ours.send("PUT", &path, body).error(409, "otherCluster");

@@ -83,7 +83,8 @@ impl Shop {
     /// Sends a request that must fail with this status, and with `part` in its message.
     pub(super) fn refused(&self, method: &str, path: &str, body: Value, status: u16, part: &str) {
         let answer = self.api.send(method, &format!("/v1/{path}"), &body);
-        let (found, answer) = (answer.status, answer.json());
+        let found = answer.status;
+        let answer = answer.json();
         let has_part = answer["error"].as_str().is_some_and(|it| it.contains(part));
         assert!(found == status && has_part, "{method} {path} {body}: {found} {answer}");
     }

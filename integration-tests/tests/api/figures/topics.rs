@@ -103,7 +103,8 @@ fn messages_are_counted_over_time_and_found_without_their_topic() {
     send(&mut shop.wire(1), "orders", 0, "paid", "order-3");
     send(&mut shop.wire(1), "preorders", 0, "new", "order-1");
 
-    let (from_ms, to_ms) = (first_ms + 1 - 600_000, first_ms + 1 + 600_000);
+    let from_ms = first_ms + 1 - 600_000;
+    let to_ms = first_ms + 1 + 600_000;
     let volume = shop.get(&format!("topics/orders/volume?fromMs={from_ms}&toMs={to_ms}&buckets=2"));
     assert_has(&volume, json!({"counts": [1, 2], "stepMs": 600_000}));
     assert_has(&shop.get("topics/orders/volume?fromMs=0"), json!({"fromMs": first_ms, "total": 3}));

@@ -20,7 +20,8 @@ use crate::client::Api;
 fn findings_about_groups_come_and_go() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &SETTINGS).unwrap();
-    let (site, mut wire) = (Site::of(&server), Site::of(&server).wire());
+    let site = Site::of(&server);
+    let mut wire = Site::of(&server).wire();
     site.healthy();
     let started = clock::instant();
     for (name, messages) in
@@ -92,9 +93,10 @@ fn findings_about_retention_and_the_disk_come_and_go() {
 
 /// An HTTP server that answers each request with the current value of the returned status.
 fn target(status: u16) -> (String, Arc<AtomicU16>) {
-    let (listener, status) =
-        (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(AtomicU16::new(status)));
-    let (url, current) = (format!("http://{}/", listener.local_addr().unwrap()), status.clone());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let status = Arc::new(AtomicU16::new(status));
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let current = status.clone();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             // The bodies are small, so they arrive with the head and are read into the same buffer.
@@ -113,7 +115,8 @@ fn target(status: u16) -> (String, Arc<AtomicU16>) {
 fn findings_about_rules_and_flows_come_and_go() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &SETTINGS).unwrap();
-    let (site, (url, status)) = (Site::of(&server), target(401));
+    let site = Site::of(&server);
+    let (url, status) = target(401);
     site.rule("http", &json!({"url": url}));
     site.put_events(4);
     site.wire().ask(&ask::topic("clicks", 1)).unwrap();
@@ -146,7 +149,8 @@ fn a_flow_without_a_proxy_or_with_a_failing_target_is_a_finding() {
         cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &SETTINGS).unwrap();
     let (_proxy, proxy) =
         cluster::proxy(nameserver, &[SETTINGS[0], ("enableFlows", "false")]).unwrap();
-    let (site, (url, status)) = (Site { api: Api::new(proxy), broker }, target(503));
+    let site = Site { api: Api::new(proxy), broker };
+    let (url, status) = target(503);
     site.healthy();
     site.wire().ask(&ask::topic("clicks", 1)).unwrap();
     queues::send(&mut site.wire(), "clicks", 0, &["{}".to_owned()]).unwrap();
@@ -170,7 +174,8 @@ fn findings_about_mirrors_come_and_go() {
     let mut source = Standalone::start(&data.path().join("a"), &SETTINGS).unwrap();
     let settings = [&SETTINGS[..], &[("enableMirrors", "false")]].concat();
     let target = Standalone::start(&data.path().join("b"), &settings).unwrap();
-    let (site, mut wire) = (Site::of(&target), Site::of(&source).wire());
+    let site = Site::of(&target);
+    let mut wire = Site::of(&source).wire();
     let from = json!({"site": "a", "nameserver": source.nameserver.to_string()});
     let save = |topics: &[&str], bandwidth: &str| {
         let mirror = json!({"name": "m", "from": from, "to": {"site": "b"}, "topics": topics, "bandwidth": bandwidth});

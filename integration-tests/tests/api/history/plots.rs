@@ -96,7 +96,9 @@ fn plots_show_what_was_sent_also_after_every_process_is_killed() {
 fn changes_are_paged_and_invalid_queries_name_their_parameter() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &SETTINGS).unwrap();
-    let (site, mut listed, mut after) = (Site::of(&server), Vec::new(), Some(String::new()));
+    let site = Site::of(&server);
+    let mut listed = Vec::new();
+    let mut after = Some(String::new());
     let mut wire = site.wire();
     for number in 0..7 {
         wire.ask(&ask::topic(&format!("paged-{number}"), 1)).unwrap();
@@ -157,7 +159,8 @@ fn a_user_of_one_prefix_sees_only_its_own_figures() {
         api: Api::new(server.proxy).as_user(user, password),
         broker: server.broker,
     };
-    let (ann, bob) = (site("ann", "sesame"), site("bob", "open-up"));
+    let ann = site("ann", "sesame");
+    let bob = site("bob", "open-up");
     let mut wire = ann.wire().signing_as(Some(auth::Credentials::new("ann", "sesame")));
     for (name, messages) in [("shop-orders", 3), ("secret", 40)] {
         wire.ask(&ask::topic(name, 1)).unwrap();

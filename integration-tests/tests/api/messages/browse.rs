@@ -164,7 +164,8 @@ fn every_id_of_a_message_finds_it_but_only_in_its_own_topic() {
         assert_eq!(shown["offsetId"], offset_id);
         [shown["id"].as_str().unwrap(), offset_id].map(str::to_owned)
     };
-    let ([id, offset_id], _) = (publish("pub orders now -o json"), publish("pub other x -o json"));
+    let [id, offset_id] = publish("pub orders now -o json");
+    publish("pub other x -o json");
     let listed = api.get(ORDERS).ok()["items"][0].clone();
     assert_eq!(listed["id"], id);
     for name in [&id, &offset_id, listed["position"].as_str().unwrap()] {
@@ -211,7 +212,8 @@ fn a_record_inside_a_body_is_not_a_message() {
     let inner = wait_until("a body at the predicted position", || {
         let (first, bytes) = store(&mut wire, b"first");
         let head = bytes.windows(5).position(|it| it == b"first").unwrap();
-        let (next, mut body) = (first + bytes.len() as i64, Vec::new());
+        let next = first + bytes.len() as i64;
+        let mut body = Vec::new();
         let physical_offset = next + head as i64;
         let record = Record { physical_offset, ..Record::decode(&bytes).unwrap().0 };
         record.encode_into(&mut body).unwrap();
@@ -249,7 +251,9 @@ fn a_tail_shows_or_counts_every_new_message() {
     send(&api, "orders", (0..5000).map(|n| json!({"body": format!("number-{n}.")})));
     assert_eq!(next_body(&mut filtered), "number-17.");
     assert_eq!(filtered.next(), None);
-    let (mut shown, mut skipped, mut last) = (0, 0, Value::Null);
+    let mut shown = 0;
+    let mut skipped = 0;
+    let mut last = Value::Null;
     while shown + skipped < 5000 {
         let line = all.next().unwrap();
         skipped += line["skipped"].as_i64().unwrap_or(0);

@@ -198,9 +198,11 @@ fn no_consumer_receives_the_copies_of_a_denied_topic() {
     let (server, api) = start(data.path(), &SETTINGS);
     let root = api.as_user(ROOT.0, ROOT.1);
     let ann = all_but_salaries(&root);
-    let (mut wire, mut anns) = (connect(server.broker, ROOT.0), connect(server.broker, "ann"));
+    let mut wire = connect(server.broker, ROOT.0);
+    let mut anns = connect(server.broker, "ann");
     for (offset, topic) in (0..).zip(TOPICS) {
-        let (group, is_denied) = (format!("g-{topic}"), topic == "salaries");
+        let group = format!("g-{topic}");
+        let is_denied = topic == "salaries";
         let sent = run(server.nameserver, &format!("pub {topic} of-{topic} -k k -o json"), "");
         let sent = serde_json::from_str::<Value>(&sent).unwrap()[0].take();
         dead_letter(&mut wire, &group, topic, &sent["offsetId"]);
@@ -209,12 +211,14 @@ fn no_consumer_receives_the_copies_of_a_denied_topic() {
         root.send("POST", &format!("/v1/groups/{group}/redrive"), &json!({})).ok();
         send(&root, topic, [json!({"body": format!("of-{topic}"), "delayMs": 3_600_000})]);
 
-        let (dead, retries) = (format!("%DLQ%{group}"), format!("%RETRY%{group}"));
+        let dead = format!("%DLQ%{group}");
+        let retries = format!("%RETRY%{group}");
         let mut requests = vec![pull("rmq_sys_wheel_timer", offset)];
         for copies in [&dead, &retries] {
             let stored = wire.call(pull(copies, 0)).unwrap().body;
             let position = Record::decode(&stored).unwrap().0.physical_offset.to_string();
-            let (consumer_group, topic) = ("popper".to_owned(), copies.clone());
+            let consumer_group = "popper".to_owned();
+            let topic = copies.clone();
             let times = [("beginTimestamp", "0"), ("endTimestamp", "9999999999999")];
             let query =
                 [("topic", copies.as_str()), ("key", "k"), ("maxNum", "8"), times[0], times[1]];

@@ -24,10 +24,8 @@ fn a_redrive_reaches_only_its_group_and_only_once_even_after_a_crash() {
     let (mut server, api) = start(data.path(), &[]);
     run(server.nameserver, "topic create orders", "");
     let ids = send(&api, "orders", ordered(6));
-    let (mut billing, mut other) = (
-        Consumer::new(server.broker, "billing", "orders"),
-        Consumer::new(server.broker, "other", "orders"),
-    );
+    let mut billing = Consumer::new(server.broker, "billing", "orders");
+    let mut other = Consumer::new(server.broker, "other", "orders");
     // A group that pops in order must receive its dead letters again, too.
     billing.request.order = Some(true);
     assert_eq!((billing.drain(false).len(), other.drain(true).len()), (6, 6));
@@ -105,7 +103,8 @@ fn the_content_of_a_dead_letter_needs_the_permission_for_its_topic() {
     let data = tempfile::tempdir().unwrap();
     let first_user = ("initAuthenticationUser", r#"{"username":"root","password":"sesame"}"#);
     let (server, api) = start(data.path(), &[("auth.enabled", "true"), first_user]);
-    let (root, ann) = (api.as_user(ROOT.0, ROOT.1), api.as_user("ann", "secret"));
+    let root = api.as_user(ROOT.0, ROOT.1);
+    let ann = api.as_user("ann", "secret");
     run(server.nameserver, "user create ann", "secret");
     for resource in ["Group:billing", "Topic:orders"] {
         run(server.nameserver, &format!("user allow ann {resource} --actions Get"), "");

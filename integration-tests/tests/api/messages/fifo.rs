@@ -47,7 +47,8 @@ fn next(deliveries: &Receiver<String>, count: usize) -> String {
 
 #[test]
 fn a_redriven_dead_letter_reaches_a_fifo_push_consumer_even_after_a_crash() {
-    let (data, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let data = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
     let (mut server, api) = start(data.path(), &[]);
     run(server.nameserver, "topic create steps --kind fifo --queues 2", "");
     run(server.nameserver, "group create shipping --ordered true --retries 0", "");

@@ -23,8 +23,10 @@ fn send_batch(wire: &mut Wire, number: usize) {
 
 /// Continues a search to its end. Returns the ids that it found, and its last page.
 fn search(api: &Api, query: &str) -> (Vec<Value>, Value) {
-    let (started, mut ids, mut after, mut requests) =
-        (clock::instant(), Vec::new(), String::new(), 0);
+    let started = clock::instant();
+    let mut ids = Vec::new();
+    let mut after = String::new();
+    let mut requests = 0;
     loop {
         let page = api.get(&format!("/v1/topics/orders/messages?q={query}&after={after}")).ok();
         requests += 1;
@@ -71,8 +73,9 @@ fn follow(rate: usize, seconds: usize) {
     let data = tempfile::tempdir().unwrap();
     let (server, api) = start(data.path(), &[]);
     run(server.nameserver, &format!("topic create orders --queues {QUEUES}"), "");
-    let (mut lines, started, count) =
-        (api.lines("/v1/topics/orders/tail"), clock::instant(), rate * seconds);
+    let mut lines = api.lines("/v1/topics/orders/tail");
+    let started = clock::instant();
+    let count = rate * seconds;
     let mut wire = Wire::connect(server.broker).unwrap();
     let sender = std::thread::spawn(move || {
         for number in 0..count / BATCH {
@@ -82,7 +85,9 @@ fn follow(rate: usize, seconds: usize) {
         }
         started.elapsed()
     });
-    let (mut ages_ms, mut skipped, mut last) = (Vec::new(), 0, Value::Null);
+    let mut ages_ms = Vec::new();
+    let mut skipped = 0;
+    let mut last = Value::Null;
     while ages_ms.len() + skipped < count {
         let line = lines.next().unwrap();
         skipped += line["skipped"].as_u64().unwrap_or(0) as usize;
@@ -91,7 +96,9 @@ fn follow(rate: usize, seconds: usize) {
             last = serde_json::from_str(line["message"]["body"].as_str().unwrap()).unwrap();
         }
     }
-    let (elapsed, sending, shown) = (started.elapsed(), sender.join().unwrap(), ages_ms.len());
+    let elapsed = started.elapsed();
+    let sending = sender.join().unwrap();
+    let shown = ages_ms.len();
     assert_eq!((shown + skipped, &last["n"]), (count, &json!(count - 1)));
     assert!(shown <= 200 * (elapsed.as_secs() as usize + 1), "{shown} messages in {elapsed:?}");
     ages_ms.sort_unstable();

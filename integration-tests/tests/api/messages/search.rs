@@ -73,7 +73,8 @@ fn a_search_from_the_oldest_message_or_an_offset_pages_through_each_match_once()
     assert_eq!(found("limit=2&q=key:all -tag:usual"), numbers(100));
 
     let first = api.get(&format!("{ORDERS}?order=oldest&limit=2")).ok();
-    let (queue, reached) = (&first["items"][0]["queue"], first["reachedMs"].as_i64());
+    let queue = &first["items"][0]["queue"];
+    let reached = first["reachedMs"].as_i64();
     assert_eq!((&first["scanned"], &first["total"]), (&json!(2), &json!(1500)));
     assert!(reached >= first["items"][1]["storedMs"].as_i64(), "{first}");
     assert_eq!(found(&format!("limit=2&queue={queue}&offset=497")), "997 998 999");

@@ -13,7 +13,8 @@ fn trace(api: &Api, id: &str) -> Value {
 /// The state of the message in each consumer, as `NAME=STATE`.
 fn states(api: &Api, id: &str) -> String {
     let consumers = trace(api, id)["consumers"].clone();
-    let (names, states) = (column(&consumers, "name"), column(&consumers, "state"));
+    let names = column(&consumers, "name");
+    let states = column(&consumers, "state");
     let pairs =
         names.split(' ').zip(states.split(' ')).map(|(name, state)| format!("{name}={state}"));
     pairs.collect::<Vec<_>>().join(" ")

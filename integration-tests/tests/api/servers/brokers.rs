@@ -15,7 +15,8 @@ use super::site::{Http, Site, column};
 #[test]
 fn a_setting_and_a_drain_show_in_the_list_and_dry_runs_change_nothing() {
     let site = Site::start(&["a", "b"], &[]);
-    let (http, key) = (&site.http, "brokers/a/settings/transactionCheckMax");
+    let http = &site.http;
+    let key = "brokers/a/settings/transactionCheckMax";
     let of_groups = |field| column(&http.get("brokers"), field);
     assert_eq!(
         http.put(&format!("{key}?dryRun=true"), json!({"value": 7}))["before"][0]["value"],
@@ -104,7 +105,8 @@ fn an_in_sync_replica_can_be_elected() {
         let electable = group["replicas"].as_array()?.iter().filter(|it| it["electable"] == true);
         (electable.count() == 2).then_some(group)
     });
-    let (master, replica) = (&group["replicas"][0]["address"], &group["replicas"][1]["address"]);
+    let master = &group["replicas"][0]["address"];
+    let replica = &group["replicas"][1]["address"];
     let elect = format!("{path}/elect");
     http.refused("POST", &elect, json!({"address": master}), 400, "already the master");
     http.refused("POST", &elect, json!({"address": "elsewhere"}), 400, replica.as_str().unwrap());

@@ -130,7 +130,8 @@ fn curl_shares_a_group_with_the_official_grpc_client() {
             .collect()
     };
     wait_until("the Java client", || !reported(" got ").is_empty());
-    let (mut sent, mut received) = (Vec::new(), Vec::new());
+    let mut sent = Vec::new();
+    let mut received = Vec::new();
     // Either consumer may get any message, so this continues until each has got one from the other.
     wait_until("messages in both directions", || {
         sent.push(format!("curl-{}", sent.len()));

@@ -121,7 +121,8 @@ fn ordered_delayed_and_filtered_messages_work_and_a_failing_one_becomes_a_dead_l
 fn http_and_grpc_clients_exchange_messages() {
     let site = Site::start(&["a"], &[]);
     site.create_topic("jobs", "normal");
-    let (runtime, text) = (tokio::runtime::Runtime::new().unwrap(), "compressible ".repeat(1000));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let text = "compressible ".repeat(1000);
     runtime.block_on(async {
         let producer = Producer::builder(site.options()).compress_from(100).start().await.unwrap();
         producer.send(&Message::builder("jobs", text.clone()).build().unwrap()).await.unwrap();
@@ -209,7 +210,8 @@ fn kill_a_proxy(count: usize) {
     let site = Site::start(&["a", "b"], &[]);
     site.create_topic("jobs", "normal");
     let (mut process, doomed) = site.second_proxy_with(&[("minInvisibleTimeMillsForRecv", "1000")]);
-    let (next, seen) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
+    let next = AtomicUsize::new(0);
+    let seen = Mutex::new(BTreeSet::new());
     let connect = || Failover { connection: None, proxies: [doomed.address, site.http.address] };
     let publish = |mut client: Failover| {
         for number in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
@@ -276,7 +278,8 @@ impl Failover {
         if self.connection.is_none() {
             self.connection = Some(BufReader::new(TcpStream::connect(self.proxies[0]).ok()?));
         }
-        let (connection, mut head) = (self.connection.as_mut()?, String::new());
+        let connection = self.connection.as_mut()?;
+        let mut head = String::new();
         let request = format!(
             "POST /v1/{path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()

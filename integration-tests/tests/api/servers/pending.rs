@@ -9,7 +9,8 @@ use super::site::{Http, Site, column};
 
 /// The first key of each item on all pages of a list.
 fn keys(http: &Http, path: &str) -> Vec<String> {
-    let (mut all, mut after) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut after = String::new();
     loop {
         let page = http.get(&format!("{path}&after={after}"));
         all.extend(
@@ -29,7 +30,8 @@ fn keys(http: &Http, path: &str) -> Vec<String> {
 #[test]
 fn delayed_messages_of_all_brokers_are_paged_by_due_time_and_can_be_cancelled() {
     let site = Site::start(&["a", "b"], &[]);
-    let (http, due_ms) = (&site.http, clock::now_ms() + 3_600_000);
+    let http = &site.http;
+    let due_ms = clock::now_ms() + 3_600_000;
     site.create_topic("later", "delay");
     site.create_topic("other", "delay");
     for index in (0..7).rev() {
@@ -88,7 +90,8 @@ fn an_open_transaction_is_listed_and_its_producer_is_asked_on_request() {
     let settings = [("transactionTimeOut", "600000"), ("transactionCheckMax", "1")];
     let site = Site::start(&["a"], &settings);
     site.create_topic("payments", "transaction");
-    let (http, runtime) = (&site.http, tokio::runtime::Runtime::new().unwrap());
+    let http = &site.http;
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let checker = |it: client::Delivery| async move {
         if it.keys == ["paid"] { Resolution::Commit } else { Resolution::Unknown }
     };
@@ -132,7 +135,8 @@ fn an_open_transaction_is_listed_and_its_producer_is_asked_on_request() {
 #[test]
 fn the_command_line_cancels_all_messages_with_a_key() {
     let site = Site::start(&["a"], &[]);
-    let (http, due_ms) = (&site.http, clock::now_ms() + 3_600_000);
+    let http = &site.http;
+    let due_ms = clock::now_ms() + 3_600_000;
     site.create_topic("later", "delay");
     for _ in 0..150 {
         http.publish("later", &format!("key=all&deliverAtMs={due_ms}"), b"x");

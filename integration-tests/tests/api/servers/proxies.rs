@@ -8,7 +8,8 @@ use super::site::{Http, Site, column};
 #[test]
 fn a_start_a_stop_and_a_loss_are_recorded_once() {
     let site = Site::start(&["a", "b"], &[]);
-    let ((mut stopped, _), (mut killed, _)) = (site.second_proxy(), site.second_proxy());
+    let (mut stopped, _) = site.second_proxy();
+    let (mut killed, _) = site.second_proxy();
     let kinds = |process: u32| {
         column(&site.http.get(&format!("changes?sort=time&q=@{process}%20address")), "kind")
     };

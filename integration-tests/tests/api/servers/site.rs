@@ -37,8 +37,8 @@ impl Site {
     }
 
     fn start_with(names: &[&str], of_brokers: &[(&str, &str)], of_all: &[(&str, &str)]) -> Self {
-        let (data, of_all) =
-            (tempfile::tempdir().unwrap(), [&[("httpPort", "off")], of_all].concat());
+        let data = tempfile::tempdir().unwrap();
+        let of_all = [&[("httpPort", "off")], of_all].concat();
         let (process, nameserver) =
             cluster::nameserver_with(&data.path().join("names"), &of_all).unwrap();
         let broker = |name: &&str| {

@@ -78,7 +78,8 @@ fn patterns_constants_edits_schemas_steps_and_examples_keep_every_digit() {
     for (list, put, shows, entry) in CASES {
         for (number, is_manifest) in NUMBERS.into_iter().flat_map(|it| [(it, true), (it, false)]) {
             count += 1;
-            let (name, number) = (format!("n{count}"), format!("{count}{}", &number[2..]));
+            let name = format!("n{count}");
+            let number = format!("{count}{}", &number[2..]);
             let entry = entry.replace('@', &name).replace('#', &number);
             let (method, path, body) = match is_manifest {
                 true => ("POST", "/v1/apply".to_owned(), format!(r#"{{"{list}": [{entry}]}}"#)),
@@ -113,7 +114,8 @@ fn a_delivered_event_has_every_digit_of_an_edit() {
     let (_server, api, _data) = start(&[]);
     let send =
         |method, path, body: String| api.send_bytes(method, path, "application/json", body).ok();
-    let (rule, numbers) = ("/v1/buses/default/rules/r", NUMBERS.join(","));
+    let rule = "/v1/buses/default/rules/r";
+    let numbers = NUMBERS.join(",");
     send("PUT", "/v1/buses/out", "{}".to_owned());
     send("PUT", rule, "{}".to_owned());
     let target = r#"{"type": "bus", "config": {"bus": "out"}, "edits": [{"op": "insert", "path": "$.data.n", "value": [#]}]}"#;

@@ -45,8 +45,8 @@ fn probes() -> Vec<Probe> {
             _ if pattern.starts_with("/v1/flows/") => flow(),
             _ => json!({}),
         };
-        let (path, query) =
-            (segments.collect::<Vec<_>>().join("/"), if searches { "?q=pay" } else { "" });
+        let path = segments.collect::<Vec<_>>().join("/");
+        let query = if searches { "?q=pay" } else { "" };
         Probe { method, path, query: query.to_owned(), body, operation }
     };
     guarded.map(probe).collect()
@@ -106,7 +106,8 @@ fn no_route_changes_or_shows_more_than_the_policies_allow() {
     };
     server.process.line(|line| is_audited(line).then_some(())).unwrap();
 
-    let (probes, foreign) = (probes(), root.with_header("origin", "http://other.test"));
+    let probes = probes();
+    let foreign = root.with_header("origin", "http://other.test");
     for probe in &probes {
         let name = format!("{} {}", probe.method, probe.path);
         probe.assert_refused(&anonymous, 401);

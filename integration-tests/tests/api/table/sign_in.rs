@@ -19,7 +19,8 @@ fn cookie(answer: &Answer) -> &str {
 
 #[test]
 fn a_sign_in_holds_at_every_proxy_until_the_user_changes() {
-    let (data, others) = (tempfile::tempdir().unwrap(), of_others());
+    let data = tempfile::tempdir().unwrap();
+    let others = of_others();
     let others: Vec<(&str, &str)> =
         others.iter().map(|(key, value)| (*key, value.as_str())).collect();
     let (_names, nameserver) =

@@ -55,8 +55,8 @@ impl Server for RabbitMq {
 declare('orders'); declare('paid'); channel.queue_bind('paid', 'amq.topic', 'orders.paid')
 publish('orders', '{"id":7,"status":"paid"}', content_type='application/json')"#;
         self.python(script, Value::Null);
-        let (address, password) =
-            (format!("127.0.0.1:{}", self.port), format!("password: {PASSWORD}"));
+        let address = format!("127.0.0.1:{}", self.port);
+        let password = format!("password: {PASSWORD}");
         let replacements = [("rabbit.example.com", &*address), ("password: secret", &password)];
         cluster.ok("topic create orders", "");
         cluster.apply(&manual::example("amqp.md", &replacements));

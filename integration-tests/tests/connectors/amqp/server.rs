@@ -37,8 +37,8 @@ pub(super) struct RabbitMq {
 impl RabbitMq {
     /// `settings` are further lines of `rabbitmq.conf`.
     pub(super) fn start(settings: &str) -> Self {
-        let (folder, [port, tls_port, names_port, node_port]) =
-            (Folder::new(), [(); 4].map(|()| free_port()));
+        let folder = Folder::new();
+        let [port, tls_port, names_port, node_port] = [(); 4].map(|()| free_port());
         let mut names = Command::new("epmd");
         names.args(["-address", "127.0.0.1", "-port", &names_port.to_string()]);
         let names = Daemon::start(Folder::new(), names, names_port);

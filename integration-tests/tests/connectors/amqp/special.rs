@@ -160,7 +160,8 @@ fn an_unroutable_message_waits_for_its_queue(setup: &Setup) {
 fn only_the_unroutable_messages_of_a_batch_are_refused(setup: &Setup) {
     setup.python("declare('known')");
     let long = json!({"to": "x".repeat(256)}).to_string();
-    let (first, second) = (r#"{"to":"known","n":1}"#, r#"{"to":"known","n":2}"#);
+    let first = r#"{"to":"known","n":1}"#;
+    let second = r#"{"to":"known","n":2}"#;
     let config = json!({"routingKey": path("$.data.to"), "unroutable": "refuse"});
     setup.target("mixed", config, &[first, r#"{"to":"unknown"}"#, &long, second]);
     let dead = setup.dead_letters("mixed", 2);

@@ -19,7 +19,8 @@ const FAILING_FUNCTION: &str = "export default event => {
 
 /// Runs a case for all of these ends. Only the cases with faults get more than one.
 pub(super) fn run(cluster: &Cluster, ends: &[End<'_>], case: Case) {
-    let (end, tls) = (ends[0], certificates());
+    let end = ends[0];
+    let tls = certificates();
     match case {
         Case::RoundTrip | Case::QuotedName => round_trip(cluster, end, case, &records::exact()),
         Case::Binary => round_trip(cluster, end, case, &records::binary()),
@@ -63,7 +64,8 @@ fn round_trip(cluster: &Cluster, end: End<'_>, case: Case, records: &[Vec<u8>]) 
 
 fn rule(cluster: &Cluster, end: End<'_>) {
     let pipe = Pipe::new(cluster, end, Case::Rule);
-    let (name, records) = (&pipe.name, records::exact());
+    let name = &pipe.name;
+    let records = records::exact();
     let rule = json!({"bus": "default", "name": name, "pattern": {"type": [name]}, "targets": [pipe.definition()]});
     cluster.apply(&json!({"rules": [rule]}).to_string());
     let event = |(id, record): (usize, &Vec<u8>)| {
@@ -86,7 +88,8 @@ fn rule(cluster: &Cluster, end: End<'_>) {
 }
 
 fn bad_event(cluster: &Cluster, end: End<'_>) {
-    let (pipe, good) = (Pipe::new(cluster, end, Case::BadEvent), numbered(1..10));
+    let pipe = Pipe::new(cluster, end, Case::BadEvent);
+    let good = numbered(1..10);
     let with = |bad: Vec<u8>| [&good[..4], &[bad], &good[4..]].concat();
     match end {
         End::Source(_) => {
@@ -125,7 +128,8 @@ fn recovery(pipe: &Pipe<'_>, password: &'static str, tls: &Value, reason: &str) 
 
 /// Saves the flow, and checks that it waits and explains why. A target gets `records`.
 fn expect_waiting(pipe: &Pipe<'_>, records: &[Vec<u8>], reason: &str) {
-    let (cluster, name) = (pipe.cluster, &pipe.name);
+    let cluster = pipe.cluster;
+    let name = &pipe.name;
     if let End::Target(_) = pipe.end {
         pipe.write(records);
     }
@@ -176,7 +180,8 @@ fn server_restart(cluster: &Cluster, ends: &[End<'_>]) {
 fn killed_proxy(cluster: &Cluster, ends: &[End<'_>]) {
     let pipes: Vec<_> =
         ends.iter().map(|end| Pipe::open(cluster, *end, Case::KilledProxy)).collect();
-    let (burst, rounds) = (ends[0].server().burst(), if is_whole() { 5 } else { 1 });
+    let burst = ends[0].server().burst();
+    let rounds = if is_whole() { 5 } else { 1 };
     let write = |number: u64| {
         pipes.iter().for_each(|pipe| pipe.write(&numbered(number * burst..(number + 1) * burst)));
     };

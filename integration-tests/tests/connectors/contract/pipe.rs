@@ -65,14 +65,16 @@ impl<'t> End<'t> {
 impl<'t> Pipe<'t> {
     /// Creates the object at the server, the topic and a working connection, but no flow.
     pub(super) fn new(cluster: &'t Cluster, end: End<'t>, case: Case) -> Self {
-        let (server, name) = (end.server(), end.name_of(case));
+        let server = end.server();
+        let name = end.name_of(case);
         let security = match case {
             Case::Tls => Security::Tls,
             Case::ClientCertificate => Security::ClientCertificate,
             _ => Security::Plain,
         };
         let suffix = if case == Case::QuotedName { server.awkward_name() } else { "" };
-        let (object, port) = (format!("{name}{suffix}"), server.port(security));
+        let object = format!("{name}{suffix}");
+        let port = server.port(security);
         let access =
             Access { role: end.role(), case, name: object, security, port, password: PASSWORD };
         server.create(&access);
@@ -122,7 +124,8 @@ impl<'t> Pipe<'t> {
     }
 
     pub(super) fn save_flow(&self, steps: &Value) {
-        let (name, tested) = (&self.name, self.definition());
+        let name = &self.name;
+        let tested = self.definition();
         let (source, target) = match self.end {
             End::Source(_) => {
                 (tested, json!({"name": "out", "type": "rocketmq", "config": {"topic": name}}))
@@ -139,8 +142,8 @@ impl<'t> Pipe<'t> {
     /// Writes probes to a source until one of them arrives.
     pub(super) fn wait_until_reading(&self) {
         let End::Source(_) = self.end else { return };
-        let (first, mut written) =
-            (self.next_probe.load(Ordering::Relaxed), None::<std::time::Instant>);
+        let first = self.next_probe.load(Ordering::Relaxed);
+        let mut written = None::<std::time::Instant>;
         self.cluster.wait(&self.name, "a probe record", || {
             if written.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
                 let id = self.next_probe.fetch_add(1, Ordering::Relaxed);

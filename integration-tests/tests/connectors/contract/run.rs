@@ -52,7 +52,8 @@ impl<'t, S: Server> Contract<'t, S> {
 
     /// Returns the cluster, which further checks can use.
     pub(crate) fn run(self) -> Cluster {
-        let (cluster, failed) = (Cluster::start(), Mutex::new(Vec::new()));
+        let cluster = Cluster::start();
+        let failed = Mutex::new(Vec::new());
         let type_name = self.server.type_name();
         let roles: Vec<Role> = self.ends.iter().map(|end| end.role()).collect();
         let offered = catalog::roles(&cluster, type_name);
@@ -99,7 +100,8 @@ impl<'t, S: Server> Contract<'t, S> {
 }
 
 fn applies(end: End<'_>, case: Case) -> bool {
-    let (server, name) = (end.server(), end.name_of(case));
+    let server = end.server();
+    let name = end.name_of(case);
     let selection = std::env::var("FERROMQ_CONNECTOR_CASES").unwrap_or_default();
     if !selection.split(',').any(|part| name.contains(part))
         || (case == Case::Rule && end.role() == Role::Source)

@@ -18,7 +18,8 @@ fn source(server: &Kafka, topic: &str, listener: Listener) -> Value {
 #[test]
 #[ignore = "needs Kafka"]
 fn a_certificate_alone_signs_in_and_missing_credentials_or_rights_are_explained() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     server.client.create("guarded", 1, &json!({}));
     server.client.write("guarded", &records(["a"]));
     let allow = |user: &str, operation: &str| {

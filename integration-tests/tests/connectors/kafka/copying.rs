@@ -32,7 +32,8 @@ fn create_both(server: &Kafka, name: &str, partitions: u32) {
 #[test]
 #[ignore = "needs Kafka"]
 fn every_codec_is_read_and_written() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     // The long value spans several blocks of each codec.
     let long: String = (0..60_000).map(|number| number.to_string()).collect();
     let records = records((0..200).map(|number| format!("record {number}")).chain([long]));
@@ -55,7 +56,8 @@ fn every_codec_is_read_and_written() {
 #[test]
 #[ignore = "needs Kafka"]
 fn null_empty_and_binary_keys_values_and_headers_are_copied() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     let headers = json!([
         ["orderId", "7"],
         ["region", "eu"],
@@ -107,7 +109,8 @@ fn null_empty_and_binary_keys_values_and_headers_are_copied() {
 #[test]
 #[ignore = "needs Kafka"]
 fn keys_go_to_the_partitions_that_java_chooses_and_keep_their_order() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     let key = |number: usize| {
         "k\u{e9}\u{ff}".chars().cycle().take(number % 9).collect::<String>()
             + &(number % 50).to_string()
@@ -127,7 +130,8 @@ fn keys_go_to_the_partitions_that_java_chooses_and_keep_their_order() {
 #[test]
 #[ignore = "needs Kafka"]
 fn parameters_shape_the_record_and_a_refused_one_is_a_dead_letter() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     server.client.create("shaped", 1, &json!({}));
     server.client.create("shaped-copy", 2, &json!({"cleanup.policy": "compact"}));
     // A compacted topic refuses the record without a key.
@@ -162,7 +166,8 @@ fn parameters_shape_the_record_and_a_refused_one_is_a_dead_letter() {
 #[test]
 #[ignore = "needs Kafka"]
 fn a_change_keeps_debeziums_key_and_a_tombstone_has_a_null_value() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     server.client.create("users", 1, &json!({}));
     crate::support::send_changes(&cluster, server.end(json!({"topic": "users"})));
     let all = cluster.wait("changes", "the records", || {
@@ -175,13 +180,14 @@ fn a_change_keeps_debeziums_key_and_a_tombstone_has_a_null_value() {
 #[test]
 #[ignore = "needs Kafka"]
 fn a_record_of_nine_megabytes_is_copied() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     for topic in ["huge", "huge-copy"] {
         server.client.create(topic, 1, &json!({"max.message.bytes": 16 << 20}));
     }
     let values = ["1".to_owned(), "x".repeat(9 << 20), "3".to_owned()];
-    let (producer, records) =
-        (json!({"max.request.size": "16000000"}), super::client::records(&values));
+    let producer = json!({"max.request.size": "16000000"});
+    let records = super::client::records(&values);
     server
         .client
         .call(&json!({"do": "write", "topic": "huge", "producer": producer, "records": records}));

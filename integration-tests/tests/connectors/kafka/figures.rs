@@ -20,9 +20,10 @@ const TIME_LIMIT: Duration = Duration::from_secs(1800);
 #[ignore = "needs Kafka, and an optimized program for meaningful figures"]
 fn figures() {
     let number = |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    let (count, bytes) =
-        (number("FERROMQ_KAFKA_RECORDS", 2000), number("FERROMQ_KAFKA_RECORD_BYTES", 1024));
-    let (server, cluster) = (Kafka::start(&["-Xmx1g"]), Cluster::start());
+    let count = number("FERROMQ_KAFKA_RECORDS", 2000);
+    let bytes = number("FERROMQ_KAFKA_RECORD_BYTES", 1024);
+    let server = Kafka::start(&["-Xmx1g"]);
+    let cluster = Cluster::start();
     server.client.create("figures", PARTITIONS, &json!({}));
     cluster.ok("topic create figures", "");
     save(&cluster, &flow("figures", &server.source("figures"), &topic("figures")));
@@ -70,10 +71,12 @@ fn peer(server: &Kafka, count: u64) -> f64 {
 /// Returns the rate from the last poll without output until the last record, and the proxy's largest memory in MiB.
 fn resume(cluster: &Cluster, count: u64) -> (f64, u64) {
     cluster.ok("flow resume figures", "");
-    let (resumed, mut peak) = (clock::instant(), 0);
+    let resumed = clock::instant();
+    let mut peak = 0;
     let mut started = resumed;
     loop {
-        let (asked, status) = (clock::instant(), cluster.status("figures"));
+        let asked = clock::instant();
+        let status = cluster.status("figures");
         let written = status["targets"][0]["written"].as_u64().unwrap_or_default();
         if written >= count {
             assert_eq!(written, count);

@@ -9,7 +9,8 @@ use crate::support::{Cluster, wait};
 #[test]
 #[ignore = "needs Kafka"]
 fn the_source_and_the_target_follow_a_new_leader() {
-    let (server, cluster) = (Kafka::start(SMALL_JVM), Cluster::start());
+    let server = Kafka::start(SMALL_JVM);
+    let cluster = Cluster::start();
     server.client.create("moving", 1, &json!({}));
     server.client.create("moving-copy", 1, &json!({}));
     import(&cluster, "moving", &server.source("moving"));
@@ -17,7 +18,8 @@ fn the_source_and_the_target_follow_a_new_leader() {
         &cluster,
         &flow("copy", &server.source("moving"), &server.end(json!({"topic": "moving-copy"}))),
     );
-    let (_second, mut written) = (server.add_broker(), Vec::new());
+    let _second = server.add_broker();
+    let mut written = Vec::new();
     for broker in [1, 2, 1, 2] {
         for topic in ["moving", "moving-copy"] {
             let moving = json!({"do": "move", "topic": topic, "broker": broker});

@@ -9,9 +9,11 @@ use crate::support::{Cluster, wait};
 #[test]
 #[ignore = "needs Kafka"]
 fn only_committed_transactions_are_read() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     let write = |producer: &str, values: &[&str], end: &str| {
-        let (producer, records) = (json!({"transactional.id": producer}), records(values));
+        let producer = json!({"transactional.id": producer});
+        let records = records(values);
         server.client.call(&json!({"do": "write", "topic": "ledger", "producer": producer, "records": records, "end": end}));
     };
     server.client.create("ledger", 1, &json!({}));
@@ -39,7 +41,8 @@ fn only_committed_transactions_are_read() {
 #[test]
 #[ignore = "needs Kafka"]
 fn offsets_that_compaction_has_removed_are_no_gap() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     let config =
         json!({"cleanup.policy": "compact", "segment.ms": 1000, "min.cleanable.dirty.ratio": 0});
     server.client.create("compacted", 1, &config);
@@ -65,7 +68,8 @@ fn offsets_that_compaction_has_removed_are_no_gap() {
 #[test]
 #[ignore = "needs Kafka"]
 fn a_partition_that_is_added_later_is_read_from_its_beginning() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     server.client.create("growing", 1, &json!({}));
     server.client.write("growing", &records(["before the flow"]));
     import(&cluster, "growing", &server.end(json!({"topic": "growing"})));
@@ -86,7 +90,8 @@ fn a_partition_that_is_added_later_is_read_from_its_beginning() {
 #[test]
 #[ignore = "needs Kafka"]
 fn a_flow_starts_at_a_time_or_at_the_offset_of_a_group_and_reports_to_it() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     server.client.create("timed", 1, &json!({}));
     server
         .client
@@ -114,7 +119,8 @@ fn a_flow_starts_at_a_time_or_at_the_offset_of_a_group_and_reports_to_it() {
 #[test]
 #[ignore = "needs Kafka"]
 fn a_trimmed_log_and_a_replaced_topic_stop_the_flow_until_gaps_are_skipped() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     let trim = |offset: u64| {
         server.client.call(&json!({"do": "trim", "topic": "trimmed", "offset": offset}))
     };

@@ -40,7 +40,8 @@ fn record(name: &str, field: &str, kind: &str) -> Value {
 #[test]
 #[ignore = "needs Kafka"]
 fn records_are_decoded_and_encoded_with_an_outside_registry() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     let user = r#"{"username":"boss","password":"open-sesame"}"#;
     let outside =
         Cluster::standalone(&[("auth.enabled", "true"), ("initAuthenticationUser", user)]);
@@ -49,7 +50,8 @@ fn records_are_decoded_and_encoded_with_an_outside_registry() {
         "connections: [{name: boss, auth: {type: basic, username: boss, password: open-sesame}}]",
     );
     let link = Link::transparent(outside.proxy, Duration::ZERO).unwrap();
-    let (none, item) = (json!([]), json!([{"name": "Item", "subject": "shop/item", "version": 1}]));
+    let none = json!([]);
+    let item = json!([{"name": "Item", "subject": "shop/item", "version": 1}]);
     register(&outside, "shop%2Fitem", 1, &record("Item", "n", "int"), &none);
     register(&outside, "avro-value", 2, &record("Order", "item", "Item"), &item);
     register(&outside, "avro-key", 3, &json!("string"), &none);

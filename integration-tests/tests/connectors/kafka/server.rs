@@ -83,7 +83,9 @@ pub(super) struct Kafka {
 
 impl Kafka {
     pub(super) fn start(jvm_options: &[&str]) -> Self {
-        let (folder, tls, ports) = (Folder::new(), certificates(), LISTENERS.map(|_| free_port()));
+        let folder = Folder::new();
+        let tls = certificates();
+        let ports = LISTENERS.map(|_| free_port());
         let decoy = TcpListener::bind("127.0.0.2:0").unwrap();
         folder.write("ca.pem", &tls.authority);
         folder.write("identity.pem", format!("{}{}", tls.server_key, tls.server_certificate));
@@ -94,7 +96,8 @@ impl Kafka {
             format.args(["--add-scram", &format!("{mechanism}=[name={USER},password={PASSWORD}]")]);
         }
         run(&mut format, "");
-        let (mut command, port) = (java(jvm_options), ports[Listener::Open as usize]);
+        let mut command = java(jvm_options);
+        let port = ports[Listener::Open as usize];
         command.args(["kafka.Kafka", "server.properties"]);
         let client = Client::start(&format!("127.0.0.1:{port}"));
         let server = Self { client, daemon: Daemon::start(folder, command, port), decoy, ports };
@@ -113,8 +116,9 @@ impl Kafka {
 
     /// Starts a broker with the id 2, which has only an open listener.
     pub(super) fn add_broker(&self) -> Daemon {
-        let (folder, port, controller) =
-            (Folder::new(), free_port(), self.address(Listener::Controller));
+        let folder = Folder::new();
+        let port = free_port();
+        let controller = self.address(Listener::Controller);
         let own = format!(
             "listeners=OPEN://127.0.0.1:{port}\ncontroller.quorum.bootstrap.servers={controller}"
         );

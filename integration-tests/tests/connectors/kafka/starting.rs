@@ -9,7 +9,8 @@ use crate::support::Cluster;
 #[test]
 #[ignore = "needs Kafka"]
 fn latest_is_the_end_at_the_start_and_later_partitions_and_topics_are_read_whole() {
-    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    let server = Kafka::shared();
+    let cluster = Cluster::start();
     let create = |topic: &str| server.client.create(topic, 1, &json!({}));
     let write = |topic: &str, partition: u32, value: &str, seconds: i64| {
         let time = clock::now_ms() + seconds * 1000;

@@ -9,7 +9,8 @@ use crate::support::{Cluster, run};
 #[test]
 #[ignore = "needs Mosquitto"]
 fn a_source_gets_retained_messages_on_request_and_survives_an_oversized_one() {
-    let (server, cluster) = (Mosquitto::start(""), connected(Cluster::standalone(&[])));
+    let server = Mosquitto::start("");
+    let cluster = connected(Cluster::standalone(&[]));
     server.publish("in/state", "retained", &["-r"]);
     let flows = [
         ("with", json!({"topics": "in/#", "retained": true}), &["retained", "live"][..]),
@@ -43,7 +44,8 @@ fn a_source_gets_retained_messages_on_request_and_survives_an_oversized_one() {
 #[test]
 #[ignore = "needs Mosquitto"]
 fn a_target_sets_its_options_and_waits_for_a_missing_right() {
-    let (server, cluster) = (Mosquitto::start(""), connected(Cluster::standalone(&[])));
+    let server = Mosquitto::start("");
+    let cluster = connected(Cluster::standalone(&[]));
     cluster.ok("topic create events", "");
     cluster.publish_bytes("events", &[b"\xff\0"]);
     let save = |name: &str, mut config: Value| {

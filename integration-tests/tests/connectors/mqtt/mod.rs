@@ -65,7 +65,8 @@ impl Server for Mosquitto {
     fn create(&self, _: &Access) {}
 
     fn example(&self, cluster: &Cluster) {
-        let (url, password) = (self.url(), format!("password: {PASSWORD}"));
+        let url = self.url();
+        let password = format!("password: {PASSWORD}");
         let replacements = [
             ("mqtt://mqtt.example.com", &*url),
             ("password: secret", &password),

@@ -15,7 +15,8 @@ pub(super) struct Mosquitto {
 impl Mosquitto {
     /// The user has no right to the topic `out/forbidden`.
     pub(super) fn start(options: &str) -> Self {
-        let (folder, ports) = (Folder::new(), [free_port(), free_port(), free_port()]);
+        let folder = Folder::new();
+        let ports = [free_port(), free_port(), free_port()];
         certificates().write(&folder);
         run(folder.command("mosquitto_passwd").args(["-b", "-c", "users", USER, PASSWORD]), "");
         folder

@@ -11,7 +11,8 @@ use crate::support::{Cluster, run};
 #[test]
 #[ignore = "needs Mosquitto"]
 fn messages_that_are_sent_while_no_proxy_runs_arrive() {
-    let (server, cluster) = (Mosquitto::start(""), connected(Cluster::start()));
+    let server = Mosquitto::start("");
+    let cluster = connected(Cluster::start());
     for (name, version) in [("new", "v5"), ("old", "v3.1.1")] {
         save_source(&cluster, &server, name, json!({"topics": "in/#", "version": version}), "stop");
     }
@@ -33,7 +34,8 @@ fn messages_that_are_sent_while_no_proxy_runs_arrive() {
 #[test]
 #[ignore = "needs Mosquitto"]
 fn a_lost_session_stops_the_flow_and_later_messages_are_kept() {
-    let (server, cluster) = (Mosquitto::start(""), connected(Cluster::standalone(&[])));
+    let server = Mosquitto::start("");
+    let cluster = connected(Cluster::standalone(&[]));
     let config = json!({"topics": "in", "clientId": "reader"});
     save_source(&cluster, &server, "lost", config.clone(), "stop");
     wait_until_subscribed(&cluster, "lost");
@@ -61,7 +63,8 @@ fn a_lost_session_stops_the_flow_and_later_messages_are_kept() {
 #[test]
 #[ignore = "needs Mosquitto"]
 fn a_change_of_the_filters_keeps_the_session_and_its_messages() {
-    let (server, cluster) = (Mosquitto::start(""), connected(Cluster::start()));
+    let server = Mosquitto::start("");
+    let cluster = connected(Cluster::start());
     for version in ["v5", "v3.1.1"] {
         let name = &version[..2];
         let topic = |last: &str| format!("{name}/{last}");

@@ -107,8 +107,8 @@ pub(super) fn cluster() -> Cluster {
 }
 
 fn run(server: &Server, scenarios: &[Scenario]) {
-    let (cluster, selection) =
-        (&cluster(), std::env::var("FERROMQ_CONNECTOR_CASES").unwrap_or_default());
+    let cluster = &cluster();
+    let selection = std::env::var("FERROMQ_CONNECTOR_CASES").unwrap_or_default();
     let has_failed = |(name, scenario): &&Scenario| {
         let target = Target { name: format!("of_{name}"), server, cluster };
         server.create(&target.name);
@@ -274,8 +274,8 @@ fn a_truncation_ends_and_spares_other_shards(target: &Target<'_>) {
         rows.join(",")
     ));
     target.save(json!({"table": "t"}));
-    let (row, truncation) =
-        (|table, id: i32| change("c", table, json!({"id": id})), change("t", "t1", Value::Null));
+    let row = |table, id: i32| change("c", table, json!({"id": id}));
+    let truncation = change("t", "t1", Value::Null);
     target.publish(&[
         row("t1", 0),
         truncation.clone(),

@@ -40,7 +40,9 @@ pub(super) fn only_committed_changes_become_events(case: &Case<'_>) {
     // After a write to a table without transactions, the server logs even the rows that are rolled back.
     let plain = format!("{}_copy.plain", case.name);
     case.sql(&format!("CREATE TABLE {plain} (a int) ENGINE = MyISAM"));
-    let (kept, undone, write) = (insert(4), insert(91), format!("INSERT INTO {plain} VALUES (1);"));
+    let kept = insert(4);
+    let undone = insert(91);
+    let write = format!("INSERT INTO {plain} VALUES (1);");
     // With GTIDs, the server refuses such a transaction.
     let mixed = if case.database.flavor == Flavor::MySqlWithGtids { "" } else { &write };
     case.sql(&format!(
@@ -173,7 +175,8 @@ pub(super) fn a_snapshot_waits_for_a_logged_commit(case: &Case<'_>) {
 }
 
 pub(super) fn a_purged_or_reset_binlog_is_a_gap(case: &Case<'_>) {
-    let (cluster, name) = (case.cluster, case.name);
+    let cluster = case.cluster;
+    let name = case.name;
     let while_paused = |change: &dyn Fn()| {
         cluster.ok(&format!("flow pause {name}"), "");
         let readers =

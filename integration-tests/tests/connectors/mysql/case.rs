@@ -18,7 +18,8 @@ pub(super) struct Case<'t> {
 }
 
 pub(super) fn run(flavor: Flavor, concurrent: &[Scenario], exclusive: &[Scenario]) {
-    let (database, cluster) = (&Database::start(flavor), &Cluster::start());
+    let database = &Database::start(flavor);
+    let cluster = &Cluster::start();
     let auth = json!({"type": "basic", "username": USER, "password": PASSWORD});
     cluster.apply(&json!({"connections": [{"name": "db", "auth": auth}]}).to_string());
     let selection = &std::env::var("FERROMQ_CONNECTOR_CASES").unwrap_or_default();
@@ -140,7 +141,8 @@ impl Case<'_> {
     /// Waits until a query has the same result in both databases.
     #[track_caller]
     pub(super) fn expect_copy(&self, query: &str) {
-        let (source, mut copy) = (self.sql(query), String::new());
+        let source = self.sql(query);
+        let mut copy = String::new();
         try_wait(|| {
             copy = self.sql(&format!("USE {}_copy; {query}", self.name));
             copy == source

@@ -60,7 +60,8 @@ pub(super) fn a_snapshot_pages_through_keys_of_all_types(case: &Case<'_>) {
 
 pub(super) fn random_statements(random: &mut StdRng, rows: u64) -> String {
     let statement = |_| {
-        let (id, other) = (random.random_range(0..rows), random.random_range(0..2 * rows));
+        let id = random.random_range(0..rows);
+        let other = random.random_range(0..2 * rows);
         match random.random_range(0..5) {
             0 => format!("INSERT IGNORE INTO t (id, amount) VALUES ({other}, {id});"),
             1 => format!("DELETE FROM t WHERE id = {id};"),
@@ -88,7 +89,9 @@ pub(super) fn a_copy_equals_its_source_despite_kills(case: &Case<'_>) {
     // In every size, the large transaction exceeds the source's buffer.
     let (rows, large, width) =
         if is_whole() { (many, many, 20_000_000 / many) } else { (6000, 3000, 3000) };
-    let (cluster, name, seed) = (case.cluster, case.name, rand::random());
+    let cluster = case.cluster;
+    let name = case.name;
+    let seed = rand::random();
     println!("the seed of the random writes is {seed}");
     case.create("t", "id bigint PRIMARY KEY, amount decimal(30, 3), note text");
     case.create("large", "id bigint PRIMARY KEY, note text");

@@ -25,8 +25,10 @@ fn flows_continue_at_their_positions() {
 }
 
 fn check(to: &Server) {
-    let (name, cluster) = ("shop", &Cluster::start());
-    let (pair, mut flow) = (Pair { name, from: to, to, cluster }, flow(name, to, to, false));
+    let name = "shop";
+    let cluster = &Cluster::start();
+    let pair = Pair { name, from: to, to, cluster };
+    let mut flow = flow(name, to, to, false);
     pair.create("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     pair.in_copy("CREATE TABLE t (id int PRIMARY KEY)");
     flow["connections"] =

@@ -24,7 +24,8 @@ const IN_MYSQL: &str = r#"
 #[test]
 #[ignore = "needs PostgreSQL, MariaDB and MySQL"]
 fn an_empty_database_becomes_a_copy_and_follows_its_source() {
-    let (postgres, cluster) = (&Server::Postgres(Postgres::start(&[], &[])), &cluster());
+    let postgres = &Server::Postgres(Postgres::start(&[], &[]));
+    let cluster = &cluster();
     follow(cluster, "within", postgres, postgres);
     for (name, flavor) in [("maria", Flavor::MariaDb), ("my", Flavor::MySql)] {
         let mysql = &Server::MySql(Database::start(flavor));
@@ -46,7 +47,9 @@ fn a_changed_key_keeps_the_rows_that_refer_to_it() {
         CREATE TABLE b (id int PRIMARY KEY, a int, FOREIGN KEY (a) REFERENCES a (id) ON UPDATE CASCADE ON DELETE CASCADE);
         CREATE TABLE c (id int PRIMARY KEY, b int, FOREIGN KEY (b) REFERENCES b (id) ON DELETE CASCADE)";
     for (from, to, name) in [(0, 0, "within"), (1, 1, "within_maria"), (1, 0, "from_maria")] {
-        let (from, to, copy) = (&servers[from], &servers[to], &format!("{name}_copy"));
+        let from = &servers[from];
+        let to = &servers[to];
+        let copy = &format!("{name}_copy");
         for (server, database) in [(from, name), (to, copy)] {
             server.create(database);
             server.sql(database, tables);
@@ -68,7 +71,8 @@ fn a_changed_key_keeps_the_rows_that_refer_to_it() {
 #[test]
 #[ignore = "needs PostgreSQL and MariaDB"]
 fn the_check_compares_computed_tables_with_their_sources() {
-    let (from, cluster) = (&Server::Postgres(Postgres::start(&[], &[])), &cluster());
+    let from = &Server::Postgres(Postgres::start(&[], &[]));
+    let cluster = &cluster();
     from.create("shop");
     from.sql(
         "shop",
@@ -103,7 +107,8 @@ fn the_check_compares_computed_tables_with_their_sources() {
 #[test]
 #[ignore = "needs PostgreSQL and MariaDB"]
 fn a_timestamp_in_canals_envelope_keeps_its_instant_in_another_time_zone() {
-    let (from, cluster) = (&Server::MySql(Database::start(Flavor::MariaDb)), &cluster());
+    let from = &Server::MySql(Database::start(Flavor::MariaDb));
+    let cluster = &cluster();
     let to = &Server::Postgres(Postgres::start(&[], &[]));
     from.create("shop");
     to.create("shop_copy");
@@ -133,7 +138,8 @@ fn a_timestamp_in_canals_envelope_keeps_its_instant_in_another_time_zone() {
 #[ignore = "needs MariaDB"]
 fn a_flow_waits_while_the_case_of_a_name_keeps_a_column_from_being_excluded() {
     let database = Database::start_with(Flavor::MariaDb, "--lower-case-table-names=1");
-    let (server, cluster) = (&Server::MySql(database), &cluster());
+    let server = &Server::MySql(database);
+    let cluster = &cluster();
     server.create("shop");
     server.create("shop_copy");
     server.sql(

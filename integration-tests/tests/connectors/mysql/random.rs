@@ -64,14 +64,13 @@ fn from_mariadb_to_mariadb() {
 
 fn run(from: Option<Flavor>, to: Option<Flavor>) {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let (seed, steps) = (
-        number("FERROMQ_SEED").unwrap_or_else(rand::random),
-        number("FERROMQ_CDC_STEPS").unwrap_or(40),
-    );
+    let seed = number("FERROMQ_SEED").unwrap_or_else(rand::random);
+    let steps = number("FERROMQ_CDC_STEPS").unwrap_or(40);
     println!("FERROMQ_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut source, target, cluster) =
-        (Engine::start(from, true), Engine::start(to, false), Cluster::start());
+    let mut source = Engine::start(from, true);
+    let target = Engine::start(to, false);
+    let cluster = Cluster::start();
     let mut tables = Tables::new();
     (0..2).for_each(|_| add_table(&source, &mut tables, &mut random));
     save(&cluster, &source, &target);
@@ -80,7 +79,8 @@ fn run(from: Option<Flavor>, to: Option<Flavor>) {
     let failover = random.random_range(0..steps);
     for step in 0..steps {
         source.sql(&writes(&tables, &mut random));
-        let (table, choice) = (random.random_range(0..tables.len()), random.random_range(0..16));
+        let table = random.random_range(0..tables.len());
+        let choice = random.random_range(0..16);
         println!("step {step}: operation {choice} on t{table}");
         match choice {
             _ if step == failover => {
@@ -171,8 +171,8 @@ fn save(cluster: &Cluster, source: &Engine, target: &Engine) {
 }
 
 fn wait_until_equal(cluster: &Cluster, source: &Engine, target: &Engine, tables: &Tables) {
-    let (expected, columns) =
-        (source.rows(tables), tables.iter().map(|added| added + 4).sum::<usize>());
+    let expected = source.rows(tables);
+    let columns = tables.iter().map(|added| added + 4).sum::<usize>();
     let count = "SELECT count(*) FROM information_schema.columns WHERE table_schema IN ('shop', 'public') AND table_name LIKE 't_'";
     cluster.wait(FLOW, "all columns", || target.sql(count) == columns.to_string());
     cluster.wait(FLOW, "equal rows", || target.rows(tables) == expected);

@@ -50,8 +50,10 @@ impl Database {
 
     /// `option` also applies while the data directory is created.
     pub(super) fn start_with(flavor: Flavor, option: &str) -> Self {
-        let (folder, port) = (Folder::new(), free_port());
-        let (tls, path) = (certificates().write(&folder), folder.path().display().to_string());
+        let folder = Folder::new();
+        let port = free_port();
+        let tls = certificates().write(&folder);
+        let path = folder.path().display().to_string();
         let common =
             format!("--no-defaults --user=root --datadir={path}/data --tmpdir={path} {option}");
         let (installer, install, server, options): (PathBuf, _, PathBuf, _) = match flavor {
@@ -121,7 +123,8 @@ impl Database {
                 "SOURCE",
             ),
         };
-        let (replica, port) = (Self::start(self.flavor), self.port);
+        let replica = Self::start(self.flavor);
+        let port = self.port;
         self.sql(reset);
         replica.sql(&format!(
             "{setup} {reset}; SET GLOBAL server_id = 2;

@@ -28,8 +28,8 @@ pub(super) fn a_replaced_table_leaves_no_old_rows(case: &Case<'_>) {
     case.sql("INSERT INTO t VALUES (0, 0)");
     start(case, &["t"]);
     case.expect_copy(ROWS);
-    let (name, staged) =
-        (case.name, format!("CREATE TABLE s ({COLUMNS}); INSERT INTO s VALUES (N, N)"));
+    let name = case.name;
+    let staged = format!("CREATE TABLE s ({COLUMNS}); INSERT INTO s VALUES (N, N)");
     let created = format!("CREATE TABLE t ({COLUMNS}); INSERT INTO t VALUES (N, N)");
     let mut replacements = vec![
         format!("DROP TABLE t; {created}"),
@@ -57,10 +57,8 @@ pub(super) fn a_replaced_table_leaves_no_old_rows(case: &Case<'_>) {
 }
 
 pub(super) fn statements_without_row_events_reach_the_copy(case: &Case<'_>) {
-    let (copy, columns) = (
-        format!("{}_copy.t", case.name),
-        "id int, k varchar(9), a decimal(9, 2), PRIMARY KEY (id, k)",
-    );
+    let copy = format!("{}_copy.t", case.name);
+    let columns = "id int, k varchar(9), a decimal(9, 2), PRIMARY KEY (id, k)";
     let parts = "PARTITION p VALUES LESS THAN (10), PARTITION q VALUES LESS THAN (20), PARTITION r VALUES LESS THAN (99)";
     case.sql(&format!(
         "CREATE TABLE t ({columns}) PARTITION BY RANGE (id) ({parts}); CREATE TABLE s ({columns});
@@ -85,7 +83,8 @@ pub(super) fn statements_without_row_events_reach_the_copy(case: &Case<'_>) {
 }
 
 pub(super) fn a_copy_follows_a_reused_column_name_and_a_renumbered_row(case: &Case<'_>) {
-    let (name, rows) = (case.name, "SELECT id, a, b FROM t ORDER BY id");
+    let name = case.name;
+    let rows = "SELECT id, a, b FROM t ORDER BY id";
     case.create("t", COLUMNS);
     case.sql(&format!("ALTER TABLE {name}_copy.t ADD b int; INSERT INTO t VALUES (0, 7)"));
     start(case, &["t"]);
@@ -116,7 +115,8 @@ pub(super) fn a_copy_follows_replaced_nulls_and_unreported_truncations(case: &Ca
 }
 
 pub(super) fn a_snapshot_keeps_the_rows_of_another_flow(case: &Case<'_>) {
-    let (name, mut other) = (case.name, case.flow());
+    let name = case.name;
+    let mut other = case.flow();
     case.create("t", COLUMNS);
     case.sql("CREATE TABLE u LIKE t; INSERT INTO t VALUES (1, 1); INSERT INTO u VALUES (2, 2)");
     start(case, &["t"]);
@@ -207,7 +207,9 @@ pub(super) fn a_locked_table_does_not_stop_the_stream(case: &Case<'_>) {
 }
 
 pub(super) fn a_snapshot_beside_the_stream_survives_writes_and_kills(case: &Case<'_>) {
-    let (rows, seed, name) = (20_000, rand::random(), case.name);
+    let rows = 20_000;
+    let seed = rand::random();
+    let name = case.name;
     println!("the seed of the random writes is {seed}");
     case.create("first", COLUMNS);
     case.create("t", "id bigint PRIMARY KEY, amount decimal(30, 3)");

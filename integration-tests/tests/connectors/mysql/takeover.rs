@@ -28,7 +28,8 @@ pub(super) fn a_flow_starts_at_a_given_place(case: &Case<'_>) {
 }
 
 pub(super) fn a_flow_follows_a_failover(case: &Case<'_>) {
-    let (primary, standby) = (case.database, &case.database.replica("CREATE DATABASE failover;"));
+    let primary = case.database;
+    let standby = &case.database.replica("CREATE DATABASE failover;");
     let read_from = |server: &Database| {
         case.save(
             &case

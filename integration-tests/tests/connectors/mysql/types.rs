@@ -98,8 +98,8 @@ fn pass(case: &Case<'_>, flow: &serde_json::Value) -> (Vec<Type>, Vec<Vec<u8>>) 
         case.name
     ));
     let insert = |id: usize| {
-        let (names, values) =
-            (list(&|index, _| format!("c{index}")), list(&|_, it| it.1[id % 2].0.into()));
+        let names = list(&|index, _| format!("c{index}"));
+        let values = list(&|_, it| it.1[id % 2].0.into());
         case.sql(&format!("SET sql_mode = 'STRICT_ALL_TABLES'; INSERT INTO t (id, {names}) VALUES ({id}, {values})"));
     };
     (0..2).for_each(insert);
@@ -123,7 +123,8 @@ pub(super) fn values_are_the_same_in_snapshot_binlog_and_copy(case: &Case<'_>) {
         let row = members(members(event)["after"].as_bytes());
         assert_eq!((row.len(), &row["twice"]), (types.len() + 2, &(2 * id).to_string()));
         for (index, (name, values)) in types.iter().enumerate() {
-            let (value, expected) = (&row[&format!("c{index}")], values[id % 2].1);
+            let value = &row[&format!("c{index}")];
+            let expected = values[id % 2].1;
             wrong.extend(
                 (value != expected).then(|| format!("{name} in row {id}: {value}, not {expected}")),
             );
@@ -137,7 +138,8 @@ pub(super) fn values_pass_canals_envelope(case: &Case<'_>) {
     flow["source"]["config"]["envelope"] = "canal".into();
     flow["targets"][0]["config"]["table"] = "$.data.table".into();
     let (_, events) = pass(case, &flow);
-    let (snapshot, binlog) = (members(&events[0]), members(&events[2]));
+    let snapshot = members(&events[0]);
+    let binlog = members(&events[2]);
     for member in ["mysqlType", "sqlType", "pkNames"] {
         assert_eq!(snapshot[member], binlog[member]);
     }

@@ -51,7 +51,8 @@ impl Pair<'_> {
 #[test]
 #[ignore = "needs PostgreSQL, MariaDB and MySQL"]
 fn cascades_reach_copies_with_and_without_foreign_keys() {
-    let (postgres, cluster) = (Postgres::start(&[], &[]), &cluster());
+    let postgres = Postgres::start(&[], &[]);
+    let cluster = &cluster();
     postgres
         .admin("postgres", &format!("GRANT SET ON PARAMETER session_replication_role TO {USER}"));
     let postgres = &Server::Postgres(postgres);
@@ -63,7 +64,8 @@ fn cascades_reach_copies_with_and_without_foreign_keys() {
         ("keyed", my, postgres, true, &["a", "b", "c"]),
         ("keyed_maria", maria, maria, true, &["a", "b", "c"]),
     ] {
-        let (pair, mut flow) = (Pair { name, from, to, cluster }, flow(name, from, to, !has_keys));
+        let pair = Pair { name, from, to, cluster };
+        let mut flow = flow(name, from, to, !has_keys);
         pair.create(&format!(
             "{FAMILY}; INSERT INTO a VALUES (1, 0), (2, 0), (3, 0), (4, 0);
              INSERT INTO b SELECT id, id FROM a; INSERT INTO c SELECT id, id FROM a"
@@ -99,7 +101,8 @@ fn cascades_reach_copies_with_and_without_foreign_keys() {
 #[test]
 #[ignore = "needs PostgreSQL and MariaDB"]
 fn a_dropped_copy_waits_for_its_rows_and_a_reset_removes_old_ones() {
-    let (name, cluster) = ("shop", &cluster());
+    let name = "shop";
+    let cluster = &cluster();
     for to in &[
         Server::Postgres(Postgres::start(&[], &[])),
         Server::MySql(Database::start(Flavor::MariaDb)),
@@ -126,7 +129,9 @@ fn a_dropped_copy_waits_for_its_rows_and_a_reset_removes_old_ones() {
 #[test]
 #[ignore = "needs MySQL"]
 fn a_flow_waits_for_a_table_and_a_trigger_that_its_account_cannot_see() {
-    let (name, to, cluster) = ("shop", &Server::MySql(Database::start(Flavor::MySql)), &cluster());
+    let name = "shop";
+    let to = &Server::MySql(Database::start(Flavor::MySql));
+    let cluster = &cluster();
     let pair = Pair { name, from: to, to, cluster };
     let tables = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u LIKE t";
     pair.create(&format!(

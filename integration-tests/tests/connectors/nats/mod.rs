@@ -81,8 +81,8 @@ await create('ORDERS', subjects=['orders.>'])
 await create('SHIPPING', subjects=['shipping.paid'])
 await js.publish('orders.new', data.encode())";
         self.usual.python(script, json!(order));
-        let (address, password) =
-            (format!("127.0.0.1:{}", self.usual.port), format!("password: {PASSWORD}"));
+        let address = format!("127.0.0.1:{}", self.usual.port);
+        let password = format!("password: {PASSWORD}");
         let replacements = [("nats.example.com", &*address), ("password: secret", &password)];
         cluster.ok("topic create orders", "");
         cluster.apply(&manual::example("nats.md", &replacements));

@@ -38,7 +38,8 @@ pub(super) struct Nats {
 impl Nats {
     /// `settings` are lines of the configuration file, and `users` are further entries of its list of users.
     pub(super) fn start(settings: &str, users: &str) -> Self {
-        let (folder, port) = (Folder::new(), free_port());
+        let folder = Folder::new();
+        let port = free_port();
         certificates().write(&folder);
         let settings = format!(
             "listen: 127.0.0.1:{port}\n{settings}

@@ -107,8 +107,8 @@ fn a_stream_is_read_from_the_creation_of_the_flow_through_updates_and_restarts()
 #[test]
 #[ignore = "needs NATS"]
 fn removed_messages_and_a_recreated_stream_stop_the_flow_until_it_may_skip() {
-    let (setup, config) =
-        (Setup::start(JETSTREAM, ""), json!({"stream": "s", "start": "earliest"}));
+    let setup = Setup::start(JETSTREAM, "");
+    let config = json!({"stream": "s", "start": "earliest"});
     setup.python("await create('s', max_msgs=2)");
     setup.publish("s", &["1"]);
     setup.source(config.clone(), "stop");
@@ -209,7 +209,8 @@ fn an_nkey_logs_in_and_missing_permissions_are_reported() {
 #[test]
 #[ignore = "needs NATS"]
 fn an_announced_server_gets_no_connection() {
-    let (route, other_route) = (free_port(), free_port());
+    let route = free_port();
+    let other_route = free_port();
     let setup = Setup::start(&format!("cluster {{name: c, listen: 127.0.0.1:{route}}}"), "");
     let announced = Relay::to(free_port());
     let settings = format!(

@@ -31,7 +31,8 @@ fn rate(rows: u64, work: impl FnOnce()) -> f64 {
 
 /// Returns the rate from now until the flow has written `rows`, and the proxy's largest memory without files in MiB.
 fn watch(cluster: &Cluster, flow: &str, rows: u64) -> (f64, u64) {
-    let (started, mut peak) = (clock::instant(), 0);
+    let started = clock::instant();
+    let mut peak = 0;
     while written(cluster, flow) < rows {
         assert!(started.elapsed() < TIME_LIMIT, "{}", cluster.status(flow));
         peak = peak.max(status_bytes(cluster.proxy_id(), "RssAnon:").unwrap() >> 20);
@@ -55,7 +56,8 @@ fn resume(cluster: &Cluster, flow: &str, has_begun: impl Fn() -> bool) {
 /// Starts the servers with these tables and this topic. Also returns the number of rows.
 fn start(tables: &[&str], topic: &str) -> (Postgres, Cluster, u64) {
     let rows = std::env::var("FERROMQ_POSTGRES_ROWS").map_or(200, |rows| rows.parse().unwrap());
-    let (server, cluster) = (Postgres::start(&["shop"], &["max_wal_size=4GB"]), Cluster::start());
+    let server = Postgres::start(&["shop"], &["max_wal_size=4GB"]);
+    let cluster = Cluster::start();
     for table in tables {
         server.sql("shop", &format!("CREATE TABLE {table} {COLUMNS}"));
     }
@@ -92,7 +94,9 @@ fn delay() {
     save_flow(&cluster, "delay", &source, &[server.copying_target("$.data.source.table")]);
     wait_until_streaming(&cluster, "delay");
     cluster.ok("flow snapshot delay public.archive --keep-rows --yes", "");
-    let (started, mut delays, mut changes) = (clock::instant(), Vec::new(), 0);
+    let started = clock::instant();
+    let mut delays = Vec::new();
+    let mut changes = 0;
     let has = |table: &str, id: u64| {
         assert!(started.elapsed() < TIME_LIMIT, "{}", cluster.status("delay"));
         server.admin("copy", &format!("SELECT count(*) FROM {table} WHERE id = {id}")) == "1"
@@ -107,7 +111,8 @@ fn delay() {
         delays.push((committed.elapsed(), changes));
     }
     delays.sort();
-    let ((median, _), (longest, slowest)) = (delays[delays.len() / 2], delays[delays.len() - 1]);
+    let (median, _) = delays[delays.len() / 2];
+    let (longest, slowest) = delays[delays.len() - 1];
     println!(
         "snapshot of {} rows in {:.1?}: the median delay of {changes} changes is {median:.2?}, and the longest is \
          {longest:.2?} at change {slowest} (goal: at most 2 s)",

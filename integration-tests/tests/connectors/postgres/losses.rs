@@ -7,7 +7,8 @@ use crate::support::Cluster;
 
 /// The target keeps rows with the columns `id` and `at` in one place, and `count` returns their number.
 pub(crate) fn check(kind: &str, config: &Value, count: impl Fn() -> usize) {
-    let (server, cluster) = (Postgres::start(&["shop"], &[]), Cluster::standalone(&[]));
+    let server = Postgres::start(&["shop"], &[]);
+    let cluster = Cluster::standalone(&[]);
     let target = [json!({"type": kind, "connection": "db", "config": config})];
     let save = |flow: &str, table: &str, truncates: bool| {
         let source = server.end("shop", json!({"tables": table, "truncate": truncates}));

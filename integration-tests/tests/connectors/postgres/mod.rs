@@ -68,7 +68,8 @@ impl Server for Postgres {
             &format!("{orders} INSERT INTO orders VALUES (1, 'new', 9.90), (2, 'new', 5)"),
         );
         let address = format!("127.0.0.1:{}", self.port);
-        let (user, password) = (format!("username: {USER}"), format!("password: {PASSWORD}"));
+        let user = format!("username: {USER}");
+        let password = format!("password: {PASSWORD}");
         let replacements = [
             ("db.example.com", &*address),
             ("username: ferromq", &user),
@@ -102,7 +103,8 @@ impl Source for Postgres {
     }
 
     fn write(&self, access: &Access, records: &[Vec<u8>]) {
-        let (table, records) = (table(access), String::from_utf8(records.join(&b',')).unwrap());
+        let table = table(access);
+        let records = String::from_utf8(records.join(&b',')).unwrap();
         let rows = format!("json_populate_recordset(NULL::{table}, $json$[{records}]$json$)");
         self.sql(database(access), &format!("INSERT INTO {table} SELECT * FROM {rows}"));
     }

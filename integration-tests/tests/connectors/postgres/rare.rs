@@ -10,7 +10,8 @@ use crate::support::{Cluster, printed};
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_statements_of_a_check_make_the_flow_work() {
-    let (server, cluster) = (Postgres::start(&[], &[]), Cluster::standalone(&[]));
+    let server = Postgres::start(&[], &[]);
+    let cluster = Cluster::standalone(&[]);
     server.admin(
         "postgres",
         &format!(
@@ -97,7 +98,8 @@ fn each_row_arrives_once_after_a_stop_in_a_snapshot_and_in_a_transaction() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn unreadable_rows_are_dead_letters_and_a_given_publication_stays() {
-    let (server, cluster) = (Postgres::start(&[], &[]), Cluster::standalone(&[]));
+    let server = Postgres::start(&[], &[]);
+    let cluster = Cluster::standalone(&[]);
     server.admin("postgres", "CREATE DATABASE shop ENCODING SQL_ASCII TEMPLATE template0");
     server.admin(
         "shop",

@@ -34,8 +34,10 @@ pub(super) fn program(name: &str) -> PathBuf {
 impl Postgres {
     /// Starts a server whose databases belong to [`USER`], who is no superuser.
     pub(crate) fn start(databases: &[&str], settings: &[&str]) -> Self {
-        let (folder, port) = (Folder::owned_by("postgres"), free_port());
-        let (tls, access) = (certificates().write(&folder), folder.write("pg_hba.conf", ACCESS));
+        let folder = Folder::owned_by("postgres");
+        let port = free_port();
+        let tls = certificates().write(&folder);
+        let access = folder.write("pg_hba.conf", ACCESS);
         let init = [
             "-D",
             "data",

@@ -9,7 +9,8 @@ use crate::support::{Cluster, certificates, printed};
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn an_upsert_keeps_absent_columns_and_refuses_unknown_fields() {
-    let (server, cluster) = (Postgres::start(&["passwordless"], &[]), Cluster::standalone(&[]));
+    let server = Postgres::start(&["passwordless"], &[]);
+    let cluster = Cluster::standalone(&[]);
     server.sql(
         "passwordless",
         "CREATE TABLE people (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, mail text UNIQUE, name text NOT NULL,
@@ -48,7 +49,8 @@ fn an_upsert_keeps_absent_columns_and_refuses_unknown_fields() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn only_the_bad_rows_of_a_large_insert_are_refused() {
-    let (server, cluster) = (Postgres::start(&["shop"], &[]), Cluster::standalone(&[]));
+    let server = Postgres::start(&["shop"], &[]);
+    let cluster = Cluster::standalone(&[]);
     server.admin("shop", "CREATE SCHEMA sales; CREATE TABLE sales.orders (id int PRIMARY KEY)");
     cluster.ok("topic create orders --queues 1", "");
     // The server refuses a row in the first part of the batch, and the target refuses one in the third part.

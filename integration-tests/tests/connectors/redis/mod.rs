@@ -68,8 +68,8 @@ impl Server for Servers {
     }
 
     fn example(&self, cluster: &Cluster) {
-        let (address, password) =
-            (format!("127.0.0.1:{}", self.usual.port), format!("password: {PASSWORD}"));
+        let address = format!("127.0.0.1:{}", self.usual.port);
+        let password = format!("password: {PASSWORD}");
         let replacements = [("cache.example.com", &*address), ("password: secret", &password)];
         self.usual.call("XADD orders * id 7 status new\nXADD orders * id 7 status paid");
         cluster.ok("topic create orders", "");

@@ -14,7 +14,9 @@ pub(super) struct Redis {
 impl Redis {
     /// `client_certificates` is `yes` if the TLS port requires them, and `no` otherwise.
     pub(super) fn start(client_certificates: &str) -> Self {
-        let (folder, port, tls_port) = (Folder::new(), free_port(), free_port());
+        let folder = Folder::new();
+        let port = free_port();
+        let tls_port = free_port();
         certificates().write(&folder);
         let config = format!(
             "bind 127.0.0.1\nport {port}\ntls-port {tls_port}\ntls-auth-clients {client_certificates}\n\

@@ -101,7 +101,8 @@ fn columns_come_from_a_subject_and_follow_its_versions() {
     let reader = Reader::start(&installed("objects/bin/python"), &["file", lake.to_str().unwrap()]);
     for name in ["avro", "protobuf", "json"] {
         cluster.ok(&format!("topic create {name}"), "");
-        let (url, subject) = (format!("file://lake/{name}"), format!("{name}-value"));
+        let url = format!("file://lake/{name}");
+        let subject = format!("{name}-value");
         save_flow(
             &cluster,
             name,

@@ -13,7 +13,8 @@ use crate::contract::{Contract, PASSWORD, USER};
 use crate::support::{Cluster, Daemon, Folder, Relay, certificates, free_port, installed, printed};
 
 fn minio(is_tls: bool) -> Node {
-    let (folder, port) = (Folder::new(), free_port());
+    let folder = Folder::new();
+    let port = free_port();
     let authority = folder.write("authority.pem", &certificates().authority);
     if is_tls {
         folder.write("public.crt", &certificates().server_certificate);
@@ -42,8 +43,10 @@ fn s3_fulfils_the_contract() {
 #[test]
 #[ignore = "needs MinIO and DuckDB"]
 fn a_file_whose_upload_was_not_confirmed_is_replaced_after_a_crash() {
-    let (server, cluster) = (minio(false), Cluster::start());
-    let (relay, auth) = (Relay::to(server.port), auth(PASSWORD));
+    let server = minio(false);
+    let cluster = Cluster::start();
+    let relay = Relay::to(server.port);
+    let auth = auth(PASSWORD);
     let config = |url| json!({"url": url, "endpoint": local_url(relay.port, false)});
     cluster.ok("topic create rows", "");
     save_flow(&cluster, "rows", Some(&auth), &config("s3://missing"));

@@ -12,7 +12,8 @@ use crate::support::Folder;
 
 /// Answers one request, and returns its head in lower case.
 fn answer(stream: &TcpStream) -> String {
-    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head).unwrap() > 0 {}
     let head = head.to_lowercase();
     let length = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
@@ -25,7 +26,8 @@ fn answer(stream: &TcpStream) -> String {
         "/pod" if head.contains("authorization: proof") => keys("pod").to_string(),
         _ => String::new(),
     };
-    let (mut stream, length) = (stream, body.len());
+    let mut stream = stream;
+    let length = body.len();
     write!(stream, "HTTP/1.1 200 OK\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}").unwrap();
     head
 }
@@ -33,8 +35,8 @@ fn answer(stream: &TcpStream) -> String {
 #[test]
 #[ignore = "starts two servers"]
 fn an_upload_has_a_checksum_and_the_credentials_of_the_pod_or_else_the_machine() {
-    let (listener, (uploaded, uploads)) =
-        (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (uploaded, uploads) = mpsc::channel();
     let mock = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         let heads = listener.incoming().map(|stream| answer(&stream.unwrap()));

@@ -72,7 +72,8 @@ impl Server for Store {
     }
 
     fn example(&self, cluster: &Cluster) {
-        let (url, secret) = (local_url(self.nodes[0].port, false), format!("Key: {PASSWORD}"));
+        let url = local_url(self.nodes[0].port, false);
+        let secret = format!("Key: {PASSWORD}");
         let replacements = [
             ("https://minio.example.com:9000", &*url),
             ("Key: secret", &secret),

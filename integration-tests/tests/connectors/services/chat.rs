@@ -31,15 +31,16 @@ impl Server for Chat {
     fn create(&self, _: &Access) {}
 
     fn auth(&self, access: &Access) -> Value {
-        let (server, name) = (script::url(access), percent_encode(&access.name));
+        let server = script::url(access);
+        let name = percent_encode(&access.name);
         let url = format!("{server}/{}/{name}/{}", self.0, access.password);
         json!({"type": "url", "url": url, "secret": access.password})
     }
 
     fn example(&self, cluster: &Cluster) {
         let url = format!("{}/{}/example/{PASSWORD}", self.1.url(), self.0);
-        let (kind, documented) =
-            (format!("type: {}", self.0), "https://chat.example.com/robot/send?access_token=TOKEN");
+        let kind = format!("type: {}", self.0);
+        let documented = "https://chat.example.com/robot/send?access_token=TOKEN";
         let replacements =
             [(documented, &*url), ("SIGNING_SECRET", PASSWORD), ("type: dingtalk", &*kind)];
         cluster.apply(&manual::example("chat.md", &replacements));
@@ -120,8 +121,10 @@ fn slack_fulfils_the_contract() {
 #[test]
 #[ignore = "needs Python"]
 fn wrong_tokens_and_unknown_authorities_make_a_flow_wait_without_showing_the_url() {
-    let (Chat(_, server), cluster) = (Chat::start("slack"), Cluster::start());
-    let (tls, wrong) = (crate::support::certificates(), crate::contract::WRONG_PASSWORD);
+    let Chat(_, server) = Chat::start("slack");
+    let cluster = Cluster::start();
+    let tls = crate::support::certificates();
+    let wrong = crate::contract::WRONG_PASSWORD;
     for service in ["dingtalk", "feishu", "wecom", "slack"] {
         let connect = |token: &str, tls: Value| {
             let port = server.port(Security::ClientCertificate);
@@ -150,7 +153,8 @@ fn wrong_tokens_and_unknown_authorities_make_a_flow_wait_without_showing_the_url
 #[test]
 #[ignore = "needs Python"]
 fn all_flows_of_a_proxy_share_the_rate_limit_of_a_robot() {
-    let (Chat(_, server), cluster) = (Chat::start("slack"), Cluster::start());
+    let Chat(_, server) = Chat::start("slack");
+    let cluster = Cluster::start();
     let auth = json!({"type": "url", "url": format!("{}/slack/shared/{PASSWORD}", server.url())});
     cluster.apply(&json!({"connections": [{"name": "robot", "auth": auth}]}).to_string());
     cluster.publish("alerts", ["hello"]);

@@ -92,7 +92,8 @@ fn clickhouse_fulfils_the_contract() {
 #[test]
 #[ignore = "needs chdb"]
 fn the_suggested_setting_makes_a_repeated_batch_harmless_and_keeps_equal_rows() {
-    let (server, cluster) = (ClickHouse::start(), Cluster::start());
+    let server = ClickHouse::start();
+    let cluster = Cluster::start();
     let relay = Relay::to(server.port(Security::Plain));
     server.sql("CREATE TABLE t (n Int64) ENGINE MergeTree ORDER BY n");
     cluster.publish("rows", [r#"{"n":1,"other":2}"#]);
@@ -117,7 +118,8 @@ fn the_suggested_setting_makes_a_repeated_batch_harmless_and_keeps_equal_rows() 
 #[test]
 #[ignore = "needs chdb"]
 fn rows_for_many_partitions_arrive_and_failing_expressions_make_dead_letters() {
-    let (server, cluster) = (ClickHouse::start(), Cluster::start());
+    let server = ClickHouse::start();
+    let cluster = Cluster::start();
     server.sql(
         "CREATE TABLE t (n Int64, d Int64 MATERIALIZED intDiv(1, n), x Nested(a Int8, b Int8)) \
          ENGINE MergeTree PARTITION BY n ORDER BY n",
@@ -135,7 +137,8 @@ fn rows_for_many_partitions_arrive_and_failing_expressions_make_dead_letters() {
 #[test]
 #[ignore = "needs chdb"]
 fn the_page_of_another_web_server_does_not_count_as_an_insert() {
-    let (server, cluster) = (ClickHouse::start(), Cluster::start());
+    let server = ClickHouse::start();
+    let cluster = Cluster::start();
     cluster.publish("rows", [r#"{"n":1}"#]);
     let config = json!({"url": server.0.url() + "/welcome", "table": "t"});
     script::save_target(&cluster, "rows", "clickhouse", &config);

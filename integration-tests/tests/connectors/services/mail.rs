@@ -93,7 +93,8 @@ fn mail_fulfils_the_contract() {
 #[test]
 #[ignore = "needs aiosmtpd"]
 fn an_event_adds_no_header_or_recipient_and_plain_text_needs_consent() {
-    let (server, cluster) = (Smtp::start(), Cluster::start());
+    let server = Smtp::start();
+    let cluster = Cluster::start();
     let subject = "=?utf-8?b?eA==?= 订单\r\nBcc: eve@example.com";
     let recipients =
         ["a@example.com, b@example.com", "unknown@example.com", "张三 <grey@example.com>"];

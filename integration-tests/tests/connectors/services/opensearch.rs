@@ -23,7 +23,8 @@ struct Hits<T> {
 
 impl Search {
     pub(super) fn start(kind: &'static str) -> Self {
-        let (folder, port) = (Folder::new(), free_port());
+        let folder = Folder::new();
+        let port = free_port();
         let mut java = folder.command("java");
         java.args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]);
         java.arg(installed(kind).join("*")).arg(script::file(&format!("{kind}/SearchNode.java")));
@@ -95,7 +96,8 @@ impl Server for Search {
     }
 
     fn example(&self, cluster: &Cluster) {
-        let (url, kind) = (self.front.url(), format!("type: {}", self.kind));
+        let url = self.front.url();
+        let kind = format!("type: {}", self.kind);
         let password = format!("password: {}", crate::contract::PASSWORD);
         let replacements = [
             ("https://search.example.com:9200", &*url),
@@ -149,7 +151,8 @@ fn elasticsearch_fulfils_the_contract() {
 #[test]
 #[ignore = "needs OpenSearch"]
 fn each_mode_keeps_the_newest_version_of_a_document() {
-    let (search, cluster) = (Search::start("opensearch"), Cluster::start());
+    let search = Search::start("opensearch");
+    let cluster = Cluster::start();
     upserts(&search, &cluster);
     changes(&search, &cluster);
     data_stream(&search, &cluster);
@@ -159,12 +162,13 @@ fn each_mode_keeps_the_newest_version_of_a_document() {
 #[test]
 #[ignore = "needs OpenSearch"]
 fn retries_and_repetitions_of_changes_lose_no_column_and_revive_no_row() {
-    let (search, cluster) = (Search::start("opensearch"), Cluster::start());
+    let search = Search::start("opensearch");
+    let cluster = Cluster::start();
     search.put("/rows", r#"{"settings":{"index.gc_deletes":"0s"}}"#);
     search.front.request("PUT", "/rows/_doc/2", r#"{"id":2,"long":"text"}"#);
     let moved = r#"{"v":7,"op":"u","before":{"id":2},"after":{"id":3,"long":"__debezium_unavailable_value"}}"#;
-    let (inserted, deleted) =
-        (r#"{"v":5,"op":"c","after":{"id":1}}"#, r#"{"v":6,"op":"d","before":{"id":1}}"#);
+    let inserted = r#"{"v":5,"op":"c","after":{"id":1}}"#;
+    let deleted = r#"{"v":6,"op":"d","before":{"id":1}}"#;
     cluster.publish_bytes("rows", &[inserted, deleted, moved]);
     // While the pipeline is missing, the server rejects writes and accepts deletions.
     let config = json!({"mode": "cdc", "key": ["id"], "version": "$.data.v", "pipeline": "p"});
@@ -209,7 +213,8 @@ fn overload(search: &Search, cluster: &Cluster) {
 }
 
 fn versions(search: &Search, cluster: &Cluster) {
-    let (config, newest) = (json!({"id": "$.data.id"}), r#"{"id":1,"v":3}"#);
+    let config = json!({"id": "$.data.id"});
+    let newest = r#"{"id":1,"v":3}"#;
     cluster.publish_bytes("kept", &[r#"{"id":1,"v":1}"#, r#"{"id":1,"v":2}"#]);
     search.save(cluster, "kept", config.clone());
     search.expect(cluster, "kept", &[("1", r#"{"id":1,"v":2}"#)]);
@@ -299,7 +304,8 @@ fn data_stream(search: &Search, cluster: &Cluster) {
 #[test]
 #[ignore = "needs OpenSearch"]
 fn both_forms_of_keys_give_the_same_ids_and_other_events_are_skipped() {
-    let (search, cluster) = (Search::start("opensearch"), Cluster::start());
+    let search = Search::start("opensearch");
+    let cluster = Cluster::start();
     script::save_connection(&cluster);
     let config = json!({"url": search.front.url(), "mode": "cdc", "index": "$.data.source.table"});
     let target = json!({"type": "opensearch", "connection": "server", "config": config});

@@ -9,11 +9,14 @@ const PAGE: &str = "outbox.md";
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_outbox_sends_each_committed_message_once_and_in_order() {
-    let (database, cluster, folder) =
-        (Postgres::start(&["shop"], &[]), Cluster::start(), Folder::new());
-    let (statements, commands) = (manual::blocks(PAGE, "sql"), manual::blocks(PAGE, "sh"));
+    let database = Postgres::start(&["shop"], &[]);
+    let cluster = Cluster::start();
+    let folder = Folder::new();
+    let statements = manual::blocks(PAGE, "sql");
+    let commands = manual::blocks(PAGE, "sh");
     let [create, write, clean] = &statements[..] else { panic!("{statements:?}") };
-    let (url, password) = (database.url("shop"), format!("password: {PASSWORD}"));
+    let url = database.url("shop");
+    let password = format!("password: {PASSWORD}");
     let replacements =
         [("postgres://db.example.com/shop", &*url), ("password: secret", &*password)];
     let file = folder.write("outbox.yaml", manual::example(PAGE, &replacements));

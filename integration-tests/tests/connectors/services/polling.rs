@@ -102,7 +102,8 @@ fn http_fulfils_the_contract() {
 #[test]
 #[ignore = "needs Python"]
 fn a_large_page_arrives_once_after_the_pause_that_the_server_asks_for() {
-    let (api, cluster) = (Api::start(), Cluster::start());
+    let api = Api::start();
+    let cluster = Cluster::start();
     api.add("tagged", &Vec::from_iter((0..3000).map(|id| format!(r#"{{"id":{id}}}"#))));
     api.save(&cluster, "tagged", json!({"id": "$.id"}));
     cluster.wait("tagged", "the page", || cluster.read_bytes("tagged").len() >= 3000);
@@ -117,7 +118,8 @@ fn a_large_page_arrives_once_after_the_pause_that_the_server_asks_for() {
 #[test]
 #[ignore = "needs Python"]
 fn links_take_no_credentials_to_another_origin_and_a_loop_repeats_nothing() {
-    let (api, cluster) = (Api::start(), Cluster::start());
+    let api = Api::start();
+    let cluster = Cluster::start();
     for name in ["local", "loop"] {
         api.add(name, &["1", "2", "3"]);
     }
@@ -136,7 +138,8 @@ fn links_take_no_credentials_to_another_origin_and_a_loop_repeats_nothing() {
 #[test]
 #[ignore = "needs Python"]
 fn an_expired_link_is_replaced_and_a_large_response_is_reported() {
-    let (api, cluster) = (Api::start(), Cluster::start());
+    let api = Api::start();
+    let cluster = Cluster::start();
     api.add("signed", &["1", "2"]);
     api.save(&cluster, "signed", json!({"next": "$.next"}));
     cluster.wait("signed", "both pages", || cluster.read_bytes("signed").len() == 2);

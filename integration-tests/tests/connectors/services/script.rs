@@ -21,7 +21,8 @@ pub(super) fn file(name: &str) -> PathBuf {
 
 impl Script {
     pub(super) fn start(python: impl AsRef<OsStr>, name: &str, arguments: &[String]) -> Self {
-        let (folder, ports) = (Folder::new(), [free_port(), free_port(), free_port()]);
+        let folder = Folder::new();
+        let ports = [free_port(), free_port(), free_port()];
         certificates().write(&folder);
         let mut command = folder.command(python);
         command.arg("-B").arg(file(name)).args(ports.map(|port| port.to_string()));

@@ -14,8 +14,10 @@ const PAGE: &str = "tutorial.md";
 #[test]
 #[ignore = "needs PostgreSQL and OpenSearch"]
 fn the_tutorial_keeps_an_index_in_step_with_a_table() {
-    let (database, search) = (Postgres::start(&["shop"], &[]), Search::start("opensearch"));
-    let (cluster, statements) = (Cluster::start(), manual::blocks(PAGE, "sql"));
+    let database = Postgres::start(&["shop"], &[]);
+    let search = Search::start("opensearch");
+    let cluster = Cluster::start();
+    let statements = manual::blocks(PAGE, "sql");
     let [create, change, truncate] = &statements[..] else { panic!("{statements:?}") };
     let requests = manual::blocks(PAGE, "http");
     let request = |at: usize| {
@@ -38,7 +40,8 @@ fn the_tutorial_keeps_an_index_in_step_with_a_table() {
 
     database.sql("shop", create);
     assert!(request(0).contains("\"acknowledged\":true"));
-    let (postgres, url) = (database.url("shop"), search.front.url());
+    let postgres = database.url("shop");
+    let url = search.front.url();
     let password = format!("password: {PASSWORD}");
     let replacements = [
         ("postgres://db.example.com/shop", &*postgres),

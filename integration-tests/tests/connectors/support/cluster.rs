@@ -99,7 +99,8 @@ impl Cluster {
 
     /// Everything that the server and the proxies have logged.
     pub(crate) fn logs(&self) -> String {
-        let (killed, proxies) = (locked(&self.killed), locked(&self.proxies));
+        let killed = locked(&self.killed);
+        let proxies = locked(&self.proxies);
         let server = locked(&self.server);
         [&*server].into_iter().chain(&*killed).chain(&*proxies).map(Process::said).collect()
     }

@@ -60,7 +60,8 @@ pub(crate) fn try_run(command: &mut Command, input: impl AsRef<[u8]>) -> Output 
     let mut child = command.spawn().unwrap_or_else(|error| {
         panic!("cannot start {command:?}: {error}; run integration-tests/connectors/install")
     });
-    let (mut stdin, input) = (child.stdin.take().unwrap(), input.as_ref());
+    let mut stdin = child.stdin.take().unwrap();
+    let input = input.as_ref();
     std::thread::scope(|scope| {
         // The program may end without reading its input.
         scope.spawn(move || stdin.write_all(input).is_ok());
@@ -79,7 +80,8 @@ pub(crate) fn try_wait<O: Observation>(mut check: impl FnMut() -> O) -> Option<O
     const PAUSE_MAX: Duration = Duration::from_millis(400);
     let seconds = std::env::var("FERROMQ_CONNECTOR_PATIENCE");
     let limit = seconds.map_or(3 * PATIENCE, |text| Duration::from_secs(text.parse().unwrap()));
-    let (started, mut pause) = (clock::instant(), Duration::from_millis(25));
+    let started = clock::instant();
+    let mut pause = Duration::from_millis(25);
     loop {
         let value = check().value();
         if value.is_some() || started.elapsed() >= limit {

@@ -96,7 +96,8 @@ impl Drop for Relay {
 impl Shared {
     /// Copies bytes in a new thread until one side ends.
     fn pass(self: &Arc<Self>, from: &TcpStream, to: &TcpStream, is_held: fn(&State) -> bool) {
-        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        let mut from = from.try_clone().unwrap();
+        let mut to = to.try_clone().unwrap();
         let shared = Arc::clone(self);
         spawn(move || {
             let _ = to.set_nodelay(true);

@@ -13,7 +13,9 @@ use crate::setup::Site;
 #[test]
 fn a_transaction_follows_its_partition_through_proxies_with_old_tables() {
     let site = Site::cluster(2, 2);
-    let (mut producer, mut moves, mut expected) = (begin(&site), 0, Vec::new());
+    let mut producer = begin(&site);
+    let mut moves = 0;
+    let mut expected = Vec::new();
     for (count, commits) in [(1, true), (3, true), (2, false), (1, true)] {
         for _ in 0..count {
             moves += 1;
@@ -37,7 +39,8 @@ fn a_transaction_follows_its_partition_through_proxies_with_old_tables() {
 #[test]
 fn the_records_and_offsets_of_a_deleted_topic_do_not_enter_its_successor() {
     let site = Site::cluster(2, 2);
-    let (mut producer, mut admin) = (begin(&site), Client::connect(site.proxies[1].1));
+    let mut producer = begin(&site);
+    let mut admin = Client::connect(site.proxies[1].1);
     retry(|| admin.create("kept", 1, &[]));
     for (round, continues) in [false, true, true, false].into_iter().enumerate() {
         producer.send("t", 0, "old");
@@ -158,7 +161,8 @@ fn staged_batches_outlive_their_log_files() {
 
 #[test]
 fn the_promotion_of_a_mirror_waits_for_an_open_transaction() {
-    let (source, target) = (Site::standalone(&[]), Site::standalone(&[]));
+    let source = Site::standalone(&[]);
+    let target = Site::standalone(&[]);
     let mut producer = begin(&source);
     for (value, commits) in [("aborted", false), ("first", true)] {
         producer.send("t", 0, value);

@@ -21,7 +21,8 @@ use crate::setup::Site;
 #[test]
 fn requests_that_have_waited_in_a_paused_proxy_do_not_affect_the_next_transaction() {
     let site = Site::cluster(1, 2);
-    let (mut producer, (paused, address)) = (begin(&site), &site.proxies[1]);
+    let mut producer = begin(&site);
+    let (paused, address) = &site.proxies[1];
     let mut late = [0; 2].map(|_| Client::connect(*address));
     late.iter_mut().for_each(|it| drop(retry(|| it.committed(Some("t")))));
     producer.send("t", 0, "aborted");

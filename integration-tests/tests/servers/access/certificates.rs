@@ -85,7 +85,8 @@ async fn tunnel(connector: Connector, to: SocketAddr) -> String {
 
 #[tokio::test]
 async fn a_verified_certificate_stands_for_its_user_and_for_nobody_else() {
-    let (ours, theirs) = (authority(&["server", "shop", "cluster"]), authority(&["shop"]));
+    let ours = authority(&["server", "shop", "cluster"]);
+    let theirs = authority(&["shop"]);
     let roles = start(&ours);
     for (authority, name, topic, expected) in [
         (&ours, "shop", "orders", true),
@@ -123,9 +124,12 @@ async fn a_verified_certificate_stands_for_its_user_and_for_nobody_else() {
 
 #[tokio::test]
 async fn a_new_client_certificate_is_shown_at_the_next_connection() {
-    let (ours, theirs) = (authority(&["server", "shop"]), authority(&["shop"]));
-    let (roles, file) = (start(&ours), theirs.path().join("shop"));
-    let (connector, broker) = (showing(&file), roles.broker.to_string());
+    let ours = authority(&["server", "shop"]);
+    let theirs = authority(&["shop"]);
+    let roles = start(&ours);
+    let file = theirs.path().join("shop");
+    let connector = showing(&file);
+    let broker = roles.broker.to_string();
     let is_served = async || {
         let pool = Pool::new(Shutdown::new()).with_tls(Some(connector.clone()));
         pool.call(&broker, ask::plain_send("orders", 0, b"x"), PATIENCE)

@@ -252,7 +252,8 @@ fn endless_headers_and_resets_of_http2_end_their_connection() {
     const CONTINUATION: u8 = 9;
     const END_HEADERS: u8 = 4;
     // POST, http and / in HPACK's static table; the error code CANCEL.
-    let (post, cancel): (&[u8], &[u8]) = (&[0x83, 0x86, 0x84], &[0, 0, 0, 8]);
+    let post: &[u8] = &[0x83, 0x86, 0x84];
+    let cancel: &[u8] = &[0, 0, 0, 8];
     let roles = Roles::start(&More::default());
     let more = std::iter::repeat_n((CONTINUATION, 0, 1, &[][..]), 1000);
     assert!(is_ended_by(roles.proxy, [(HEADERS, 0, 1, post)].into_iter().chain(more)));

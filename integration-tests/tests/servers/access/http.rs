@@ -134,7 +134,8 @@ fn the_topic_list_matches_the_command_line_and_needs_its_permission() {
         let orders = |topics: &serde_json::Value| {
             topics.as_array().unwrap().iter().find(|topic| topic["name"] == "orders").cloned()
         };
-        let (served, listed) = (orders(&served["items"]).unwrap(), orders(&listed).unwrap());
+        let served = orders(&served["items"]).unwrap();
+        let listed = orders(&listed).unwrap();
         assert_eq!(served["queues"], 3);
         for field in ["queues", "kind", "access"] {
             assert_eq!(served[field], listed[field], "{field}");

@@ -43,7 +43,8 @@ fn tool(user: &Credentials, nameserver: SocketAddr, args: &[&str]) -> String {
 #[test]
 fn processes_of_a_cluster_ask_who_calls_and_keep_what_they_know() {
     let data = tempfile::tempdir().unwrap();
-    let (admin, others) = (admin(), of_others());
+    let admin = admin();
+    let others = of_others();
     let first = of_broker(&admin);
     let (name_server, nameserver) =
         cluster::nameserver_with(&data.path().join("nameserver"), &pairs(&others)).unwrap();
@@ -143,7 +144,6 @@ fn granted(what: &str, mut ask: impl FnMut() -> i32) {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one story, from open to closed")]
 fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
     let data = tempfile::tempdir().unwrap();
     let folder = |name: &str| data.path().join(name);
@@ -155,7 +155,8 @@ fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
     // The slave looks for its master where that was.
     let replicas = OnceLock::<String>::new();
     let start = |name: &str, port: u16, more: &[(&str, &str)]| {
-        let (own, port) = (if name == "master" { of_master } else { of_slave }, port.to_string());
+        let own = if name == "master" { of_master } else { of_slave };
+        let port = port.to_string();
         let ha_port = replicas.get().filter(|_| name == "master");
         let ports = [("listenPort", &*port), ("haListenPort", ha_port.map_or("0", String::as_str))];
         let settings = [&group[..], &own, &ports, more].concat();
@@ -183,7 +184,8 @@ fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
     };
     goes_on(None, proxy, "open");
 
-    let (first, of_admin) = (asking("permissive"), of_broker(&admin()));
+    let first = asking("permissive");
+    let of_admin = of_broker(&admin());
     let of_brokers = [pairs(&first), pairs(&of_admin)].concat();
     let stop = |process: &mut Process| {
         process.terminate().unwrap();
@@ -261,7 +263,8 @@ fn official_clients_are_served_as_what_their_users_may() {
     let data = tempfile::tempdir().unwrap();
     let admin = admin();
     let server = Standalone::start(&data.path().join("ours"), &pairs(&of_broker(&admin))).unwrap();
-    let (name_server, at) = (server.nameserver.to_string(), server.broker.to_string());
+    let name_server = server.nameserver.to_string();
+    let at = server.broker.to_string();
     let mut own = wire(server.broker, Some(&admin));
     // The names that the cases of the suites have.
     for topic in ["orders", "salaries", "T-shop-send", "T-other-send"] {

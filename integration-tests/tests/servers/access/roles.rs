@@ -74,7 +74,8 @@ impl Roles {
             rand::random::<u8>(),
             rand::random_range(1..255)
         );
-        let (others, first) = (of_others(), of_broker(&admin()));
+        let others = of_others();
+        let first = of_broker(&admin());
         let all = [&pairs(&others)[..], more.all, &[("httpPort", "0")]].concat();
         let own =
             [("enableControllerInNamesrv", "true"), ("controllerDLegerPeers", peers.as_str())];
@@ -128,7 +129,8 @@ impl Roles {
         let mut stream = TcpStream::connect(self.proxy).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let user = BASE64_STANDARD.encode(format!("admin:{}", admin().secret.reveal()));
-        let (host, length) = (self.proxy, body.len());
+        let host = self.proxy;
+        let length = body.len();
         let request = format!(
             "{request} HTTP/1.1\r\nhost: {host}\r\nauthorization: Basic {user}\r\nconnection: close\r\n\
              content-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"

@@ -14,9 +14,11 @@ async fn send(options: Options, topic: &str) -> Result<(), Error> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sdk_verifies_the_server_and_presents_its_current_certificate() {
-    let (ours, theirs) = (authority(&["server", "shop"]), authority(&["shop"]));
+    let ours = authority(&["server", "shop"]);
+    let theirs = authority(&["shop"]);
     let roles = start(&ours);
-    let (ca, shop) = (ours.path().join("ca"), ours.path().join("shop"));
+    let ca = ours.path().join("ca");
+    let shop = ours.path().join("shop");
     let options = |host: &str, ca, certificate| {
         let options = Options::new(&format!("{host}:{}", roles.proxy.port())).unwrap();
         options.verify_server_with(ca).unwrap().verify_server().client_certificate(certificate)

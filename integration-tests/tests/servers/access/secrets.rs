@@ -32,8 +32,8 @@ impl Search {
 
     fn plant_users(&mut self, roles: &Roles) {
         for number in 0..10 {
-            let (name, [first, again, second]) =
-                (format!("u{number}"), [(); 3].map(|()| self.secret()));
+            let name = format!("u{number}");
+            let [first, again, second] = [(); 3].map(|()| self.secret());
             self.saw("a new user", roles.run(&format!("user create {name}"), &first));
             self.saw("a user who exists", roles.try_run(&format!("user create {name}"), &again).1);
             self.saw("a new password", roles.run(&format!("user password {name}"), &second));
@@ -124,7 +124,8 @@ impl Search {
 #[test]
 fn no_marked_secret_is_in_any_answer_log_metric_or_file() {
     let mut search = Search::default();
-    let (key, header) = (search.secret(), format!("authorization:{}", search.secret()));
+    let key = search.secret();
+    let header = format!("authorization:{}", search.secret());
     let broker = &[("objectStoreSecretKey", &*key), ("metricsGrpcExporterHeader", &header)];
     let [server, client, own] = [(); 3].map(|()| search.secret());
     let all = &[("tls.server.keyPassword", &*server), ("tls.client.keyPassword", &client)];

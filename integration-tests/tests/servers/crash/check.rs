@@ -105,7 +105,8 @@ pub(crate) fn read_queue(
     queue: &Queue,
     mut see: impl FnMut(&Record<'_>) -> Result<()>,
 ) -> Result<(i64, i64)> {
-    let (topic, queue_id) = (queue.0.clone(), queue.1);
+    let topic = queue.0.clone();
+    let queue_id = queue.1;
     let (min, _) = wire.ask(&GetMinOffset { topic: topic.clone(), queue_id })?;
     let (max, _) = wire.ask(&GetMaxOffset { topic: topic.clone(), queue_id, committed: true })?;
     let consumed = ("crash-checker".to_owned(), topic, queue_id);

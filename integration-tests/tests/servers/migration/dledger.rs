@@ -55,7 +55,8 @@ fn a_dledger_store_is_imported_with_its_offsets_and_message_ids_and_stays_unchan
     wait_until("an election", || wire.ask(&ask::topic("first", 1)).is_ok());
     history::write(&mut wire);
     let orders = send_orders(&mut wire);
-    let (root, new) = (data.path().join("stock/store"), data.path().join("new"));
+    let root = data.path().join("stock/store");
+    let new = data.path().join("new");
     let (imported, said) = store("import", &[&root, &new]);
     assert!(!imported && said.contains("is in use") && !new.exists(), "{said}");
     stop(old);

@@ -16,7 +16,8 @@ const INCOMPLETE: &str = "this slave may lack messages";
 /// Waits for a slave to exit, and checks its last statement about its copy.
 #[track_caller]
 pub(super) fn assert_exits(mut slave: Process, is_complete: bool) {
-    let (status, said) = (slave.ended().unwrap(), slave.said());
+    let status = slave.ended().unwrap();
+    let said = slave.said();
     assert!(status.success(), "{said}");
     assert_eq!(said.contains(COMPLETE), is_complete, "{said}");
     let last = said.lines().rfind(|line| line.contains(COMPLETE) || line.contains(INCOMPLETE));

@@ -87,7 +87,8 @@ fn assert_nothing_is_lost(
     topics: &[String],
     sent: &[Vec<Sent>],
 ) -> (f64, Duration) {
-    let (mut rate, mut gap) = (0.0, Duration::ZERO);
+    let mut rate = 0.0;
+    let mut gap = Duration::ZERO;
     for (topic, sent) in topics.iter().zip(sent) {
         let last = sent.last().unwrap();
         assert!(last.acknowledged, "producers do not find the new master");
@@ -129,7 +130,8 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
         let folder = data.path().join("ours");
         let role = [("brokerRole", "SLAVE"), ("brokerId", "1")];
         let (mut slave, copy) = ours(&folder, namesrv, &role);
-        let (mut at_copy, so_far) = (Wire::connect(copy).unwrap(), end_of_log(&mut at_old));
+        let mut at_copy = Wire::connect(copy).unwrap();
+        let so_far = end_of_log(&mut at_old);
         wait_until("copying the log", || end_of_log(&mut at_copy) >= so_far);
         slave.kill();
         let (slave, copy) = ours(&folder, namesrv, &role);

@@ -12,7 +12,8 @@ use crate::migration::ours;
 #[test]
 fn a_command_on_a_wrong_folder_fails_and_writes_nothing() {
     let data = tempfile::tempdir().unwrap();
-    let (root, missing) = (data.path().join("store"), data.path().join("missing"));
+    let root = data.path().join("store");
+    let missing = data.path().join("missing");
     stop(cluster::broker(&root, "", &[("mappedFileSizeCommitLog", "1048576")]).unwrap().0);
     let before = listing(data.path());
     for folder in [data.path(), &root.join("commitlog"), &missing] {

@@ -26,8 +26,10 @@ fn commit(wire: &mut Wire, group: &str, offset: i64) {
 /// The master has stopped with 20 messages and two groups at 5. Consumers have committed at the slave since.
 fn slave_with_commits() -> (Site, Process) {
     let site = Site::new(&[("supportActingMaster", "true")]);
-    let (master, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
-    let (mut wire, mut at_slave) = (connect(&master), connect(&slave));
+    let master = site.start("a", MASTER);
+    let slave = site.start("b", SLAVE);
+    let mut wire = connect(&master);
+    let mut at_slave = connect(&slave);
     send(&mut wire, &mut Vec::new(), 20);
     for group in ["backward", "billing"] {
         ask::make_group(&mut wire, group).unwrap();
@@ -73,9 +75,11 @@ fn a_slave_that_is_made_the_master_keeps_the_offsets_committed_to_it() {
 #[test]
 fn automatic_copies_wait_only_for_connected_slaves_down_to_the_minimum() {
     for (min, code) in [("1", 0), ("2", 1)] {
-        let (site, mut sent) = (Site::new(&[]), Vec::new());
+        let site = Site::new(&[]);
+        let mut sent = Vec::new();
         let auto = [("enableAutoInSyncReplicas", "true"), ("minInSyncReplicas", min)];
-        let (master, slave) = (site.start("a", &[MASTER, &auto].concat()), site.start("b", SLAVE));
+        let master = site.start("a", &[MASTER, &auto].concat());
+        let slave = site.start("b", SLAVE);
         let mut wire = connect(&master);
         logs(&slave, "following");
         wait_until("a copy", || wire.ask(&ask::topic(TOPIC, 1)).ok());

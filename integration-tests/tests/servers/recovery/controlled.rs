@@ -84,7 +84,8 @@ impl Group {
     /// Brokers `1`, `2` and `3`, all dead. `old-1` and `old-2` are snapshots after a clean shutdown, with 10 of the
     /// 60 messages. The third broker ended first: cleanly, so that it left the in-sync set, or killed.
     fn with_snapshots(is_clean: bool) -> (Self, Vec<String>) {
-        let (group, mut sent) = (Self::new(), Vec::new());
+        let group = Self::new();
+        let mut sent = Vec::new();
         let brokers = group.start_three(&[]);
         send(&mut master(&brokers[0]), &mut sent, 10);
         brokers.into_iter().rev().for_each(stop);
@@ -136,7 +137,8 @@ fn the_election_waits_for_the_replica_that_has_the_longest_log() {
 #[test]
 fn a_member_with_an_intact_log_does_not_wait_for_a_dead_replica() {
     for (flush, is_clean) in [("SYNC_FLUSH", false), ("ASYNC_FLUSH", true)] {
-        let (mut group, mut sent) = (Group::new(), Vec::new());
+        let mut group = Group::new();
+        let mut sent = Vec::new();
         let settings = [("flushDiskType", flush)];
         let brokers = group.start_three(&settings);
         send(&mut master(&brokers[0]), &mut sent, 10);
@@ -166,7 +168,8 @@ fn brokers_that_die_one_after_another_without_an_answer_stay_in_the_in_sync_set(
 
 #[test]
 fn a_snapshot_of_a_volume_does_not_pass_for_an_intact_log() {
-    let (mut group, mut sent) = (Group::new(), Vec::new());
+    let mut group = Group::new();
+    let mut sent = Vec::new();
     let brokers = group.start_three(&[]);
     send(&mut master(&brokers[0]), &mut sent, 10);
     brokers.into_iter().rev().for_each(stop);
@@ -220,7 +223,8 @@ fn the_wait_ends_with_its_timeout() {
 
 #[test]
 fn a_copy_of_a_running_brokers_store_joins_as_a_new_replica() {
-    let (group, mut sent) = (Group::new(), Vec::new());
+    let group = Group::new();
+    let mut sent = Vec::new();
     let first = group.start("1");
     send(&mut master(&first), &mut sent, 5);
     stop(first);

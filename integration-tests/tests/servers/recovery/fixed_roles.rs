@@ -16,8 +16,10 @@ fn wait_for_a_later_epoch() {
 
 /// A group whose master is dead. The store `old` is a snapshot of it after a clean shutdown, with 10 of the 100 messages.
 fn group_with_a_snapshot() -> (Site, Process, Vec<String>) {
-    let (site, mut sent) = (Site::new(&[]), Vec::new());
-    let (master, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    let site = Site::new(&[]);
+    let mut sent = Vec::new();
+    let master = site.start("a", MASTER);
+    let slave = site.start("b", SLAVE);
     send(&mut connect(&master), &mut sent, 10);
     stop(master);
     site.copy("a", "old");
@@ -35,7 +37,8 @@ fn a_restored_master_waits_for_its_slave_and_fetches_the_rest_of_the_log() {
     site.doctor_reports("waits for slave 1");
     stop(master);
 
-    let (master, slave) = (site.start("old", MASTER), site.start("b", SLAVE));
+    let master = site.start("old", MASTER);
+    let slave = site.start("b", SLAVE);
     let mut wire = connect(&master);
     assert_holds(&mut wire, &sent);
     send(&mut wire, &mut sent, 5);
@@ -70,7 +73,8 @@ fn the_wait_for_an_absent_slave_ends_with_its_timeout() {
 #[test]
 fn an_intact_master_does_not_wait_for_a_dead_slave_if_another_slave_agrees() {
     for (flush, is_clean) in [("SYNC_FLUSH", false), ("ASYNC_FLUSH", true)] {
-        let (site, mut sent) = (Site::new(&[]), Vec::new());
+        let site = Site::new(&[]);
+        let mut sent = Vec::new();
         let settings = [MASTER, &[("flushDiskType", flush)]].concat();
         let master = site.start("a", &settings);
         let second = [("brokerRole", "SLAVE"), ("brokerId", "2")];
@@ -98,7 +102,8 @@ fn an_async_master_takes_the_log_of_a_running_slave_and_waits_for_no_other() {
 #[test]
 fn a_master_with_an_empty_disk_does_not_empty_its_slave() {
     let site = Site::new(&[]);
-    let (master, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    let master = site.start("a", MASTER);
+    let slave = site.start("b", SLAVE);
     let mut sent = Vec::new();
     send(&mut connect(&master), &mut sent, 1);
     drop((master, slave));
@@ -114,8 +119,10 @@ fn a_master_with_an_empty_disk_does_not_empty_its_slave() {
 
 #[test]
 fn a_master_returns_to_the_log_of_the_slave_that_replaced_it() {
-    let (site, mut sent) = (Site::new(&[]), Vec::new());
-    let (master, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    let site = Site::new(&[]);
+    let mut sent = Vec::new();
+    let master = site.start("a", MASTER);
+    let slave = site.start("b", SLAVE);
     send(&mut connect(&master), &mut sent, 10);
     stop(slave);
     drop(master);
@@ -201,8 +208,10 @@ fn a_group_is_degraded_while_its_slave_is_dead_and_until_that_is_forgotten() {
 
 #[test]
 fn a_hung_master_that_was_replaced_accepts_no_message_and_ends() {
-    let (site, mut sent) = (Site::new(&[]), Vec::new());
-    let (mut old, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    let site = Site::new(&[]);
+    let mut sent = Vec::new();
+    let mut old = site.start("a", MASTER);
+    let slave = site.start("b", SLAVE);
     send(&mut connect(&old), &mut sent, 3);
     stop(old);
     // Without a wait for its slave, nothing else keeps it from acknowledging.
@@ -233,7 +242,8 @@ fn a_hung_master_that_was_replaced_accepts_no_message_and_ends() {
     assert!(again.said().contains("has replaced this master"), "{}", again.said());
 
     // After it has followed its replacement, it can be promoted.
-    let (promoted, slave) = (site.start("b", MASTER), site.start("a", SLAVE));
+    let promoted = site.start("b", MASTER);
+    let slave = site.start("a", SLAVE);
     send(&mut connect(&promoted), &mut sent, 2);
     stop(promoted);
     stop(slave);

@@ -12,8 +12,10 @@ const SLAVE: Settings<'static> = &[("brokerRole", "SLAVE"), ("brokerId", "1")];
 
 /// The stopped brokers `a` and `b` with fixed roles. The slave `b` has the first 50 of the 55 messages.
 fn fixed_roles() -> (Group, Vec<String>) {
-    let (group, mut sent) = (Group::new(), Vec::new());
-    let (master, slave) = (group.site.start("a", MASTER), group.site.start("b", SLAVE));
+    let group = Group::new();
+    let mut sent = Vec::new();
+    let master = group.site.start("a", MASTER);
+    let slave = group.site.start("b", SLAVE);
     send(&mut connect(&master), &mut sent, 50);
     [master, slave].into_iter().for_each(stop);
     let master = group.site.start("a", &[]);
@@ -75,7 +77,8 @@ fn a_former_master_keeps_its_log_if_the_slave_was_started_first() {
 
 #[test]
 fn a_new_controller_neither_displaces_the_master_nor_takes_an_old_id_for_its_own() {
-    let (mut group, mut sent) = (Group::new(), Vec::new());
+    let mut group = Group::new();
+    let mut sent = Vec::new();
     let old = group.start("a");
     let mut wire = master(&old);
     send(&mut wire, &mut sent, 3);
@@ -102,7 +105,8 @@ fn a_new_controller_neither_displaces_the_master_nor_takes_an_old_id_for_its_own
 
 #[test]
 fn a_member_that_ran_alone_without_the_controller_keeps_its_messages() {
-    let (mut group, mut sent) = (Group::new(), Vec::new());
+    let mut group = Group::new();
+    let mut sent = Vec::new();
     let brokers = group.start_three(&[]);
     send(&mut master(&brokers[0]), &mut sent, 3);
     group.process = None;
@@ -120,7 +124,8 @@ fn a_member_that_ran_alone_without_the_controller_keeps_its_messages() {
 
 #[test]
 fn a_restored_controller_elects_no_member_that_has_missed_later_epochs() {
-    let (mut group, mut sent) = (Group::new(), Vec::new());
+    let mut group = Group::new();
+    let mut sent = Vec::new();
     let settings = [("flushDiskType", "SYNC_FLUSH")];
     let mut brokers = group.start_three(&settings);
     send(&mut master(&brokers[0]), &mut sent, 3);
@@ -141,7 +146,8 @@ fn a_restored_controller_elects_no_member_that_has_missed_later_epochs() {
 
 #[test]
 fn a_broker_with_damaged_epochs_stops_and_names_the_file() {
-    let (group, mut sent) = (Group::new(), Vec::new());
+    let group = Group::new();
+    let mut sent = Vec::new();
     let broker = group.start("a");
     send(&mut master(&broker), &mut sent, 3);
     stop(broker);

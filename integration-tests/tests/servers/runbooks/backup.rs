@@ -308,8 +308,8 @@ fn back_up_under_load_and_restore_elsewhere() {
         let (process, nameserver) = cluster::nameserver(&machine.path(name)).unwrap();
         machine.set("NAMESRV_ADDR", nameserver);
         let brokers = GROUPS.map(|group| {
-            let (root, settings) =
-                (machine.path(name).join(group), [("brokerName", group), SMALL_FILES]);
+            let root = machine.path(name).join(group);
+            let settings = [("brokerName", group), SMALL_FILES];
             cluster::broker(&root, &nameserver.to_string(), &settings).unwrap().0
         });
         wait_until("both groups", || {

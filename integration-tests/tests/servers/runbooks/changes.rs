@@ -70,7 +70,8 @@ fn a_dry_run_fails_like_the_change_and_changes_nothing() {
         "group create g --attribute priority.factor=101",
         "broker config broker-a fileReservedTime soon",
     ] {
-        let (tried, real) = (server.run(&format!("{line} --dry-run")), server.run(line));
+        let tried = server.run(&format!("{line} --dry-run"));
+        let real = server.run(line);
         assert!(!real.status.success(), "{line}");
         assert_eq!(tried.status.code(), real.status.code(), "{line}: {tried:?}");
     }
@@ -156,7 +157,9 @@ fn a_dry_run_cannot_change_anything_on_a_released_proxy() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = listener.local_addr().unwrap().to_string();
     let serving = std::thread::spawn(move || {
-        let (mut socket, mut head, mut byte) = (listener.accept().unwrap().0, Vec::new(), [0]);
+        let mut socket = listener.accept().unwrap().0;
+        let mut head = Vec::new();
+        let mut byte = [0];
         while !head.ends_with(b"\r\n\r\n") {
             socket.read_exact(&mut byte).unwrap();
             head.push(byte[0]);

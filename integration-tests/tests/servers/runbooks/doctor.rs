@@ -140,7 +140,8 @@ fn rules_that_left_with_their_broker_group_are_a_problem() {
         let settings = [&SETTINGS[..], &[("brokerName", name)]].concat();
         cluster::broker(&data.path().join(name), &nameserver.to_string(), &settings).unwrap().0
     };
-    let (mut first, _second) = (start("a"), start("b"));
+    let mut first = start("a");
+    let _second = start("b");
     finding(nameserver, "have the same settings", "2 brokers");
     let (_proxy, proxy) = cluster::proxy(nameserver, &SETTINGS[..1]).unwrap();
     let rule = json!({"targets": [{"name": "t", "type": "stdout"}]}).to_string();

@@ -90,7 +90,8 @@ impl Stage {
 
     /// The progress of a group on one broker, by logical queues or as RocketMQ's tools get it.
     fn progress(&self, at: usize, group: &str, is_logical: bool) -> Vec<OffsetWrapper> {
-        let (consumer_group, topic) = (group.to_owned(), Some("t".to_owned()));
+        let consumer_group = group.to_owned();
+        let topic = Some("t".to_owned());
         let header = GetConsumeStats { consumer_group, topic, topic_list: None };
         let mut request = ask::request(&header);
         request.fields = Fields::of(&header).with("lo", is_logical.to_string());
@@ -110,7 +111,9 @@ impl Stage {
 
     /// Reads queue 0 from its start. Right after a restart, the leader may have an outdated address.
     fn read(&self, at: usize) -> Vec<String> {
-        let (mut wire, mut offset, mut read) = (self.wire(at), 0, Vec::new());
+        let mut wire = self.wire(at);
+        let mut offset = 0;
+        let mut read = Vec::new();
         wait_until("the end of the queue", || {
             let reply = wire.call(ask::request(&ask::pull(&consumed(), offset))).unwrap();
             if let Ok(header) = reply.fields.read::<PullMessageReply>() {
@@ -156,12 +159,14 @@ fn a_moved_queue_keeps_its_offsets_locks_and_delayed_messages() {
     stage.restart(1);
     assert_eq!([stage.send(0, "x"), stage.send(1, "2")], [not_leader(), Ok(2)]);
     assert_eq!(stage.read(1), ["0", "1", "2"]);
-    let (mut wire, topic) = (stage.wire(1), || "t".to_owned());
+    let mut wire = stage.wire(1);
+    let topic = || "t".to_owned();
     assert_eq!(wire.ask(&ask::query_offset(&consumed())).unwrap().0.offset, 1);
     assert_eq!(wire.ask(&GetMinOffset { topic: topic(), queue_id: 0 }).unwrap().0.offset, 0);
     let max = GetMaxOffset { topic: topic(), queue_id: 0, committed: true };
     assert_eq!(wire.ask(&max).unwrap().0.offset, 3);
-    let (lite_topic, boundary_type) = (None, None);
+    let lite_topic = None;
+    let boundary_type = None;
     let search =
         SearchOffset { topic: topic(), queue_id: 0, timestamp: 1, lite_topic, boundary_type };
     assert_eq!(wire.ask(&search).unwrap().0.offset, 0);
@@ -225,7 +230,8 @@ fn an_interrupted_move_is_completed_and_ordered_pops_wait_for_the_earlier_segmen
     // The first two steps of a move.
     for at in [1, 0] {
         let segments = r#"[{"bname":"a"},{"bname":"b","gen":1,"logicOffset":-1}]"#;
-        let (name, epoch) = (NAMES[at], clock::now_ms() + 10_000);
+        let name = NAMES[at];
+        let epoch = clock::now_ms() + 10_000;
         let body = format!(
             r#"{{"topic":"t","bname":"{name}","epoch":{epoch},"totalQueues":1,"hostedQueues":{{0:{segments}}}}}"#
         );
@@ -265,7 +271,8 @@ fn an_interrupted_move_is_completed_and_ordered_pops_wait_for_the_earlier_segmen
 #[test]
 fn statistics_keep_the_time_of_the_last_consumed_message_after_moves() {
     for command in ["admin remappingStaticTopic -t t -b", "topic move t --queue 0 --to"] {
-        let (stage, before_ms) = (Stage::with_brokers(3, 1, false), clock::now_ms());
+        let stage = Stage::with_brokers(3, 1, false);
+        let before_ms = clock::now_ms();
         assert_eq!(["0", "1"].map(|body| stage.send(0, body)), [Ok(0), Ok(1)]);
         ask::make_group(&mut stage.wire(0), "g").unwrap();
         stage.wire(0).ask(&ask::update_offset(&consumed(), 2)).unwrap();

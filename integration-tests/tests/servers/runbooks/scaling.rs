@@ -65,8 +65,8 @@ impl Site {
 
     fn run(&self, line: &str) -> String {
         let output = self.output(line);
-        let (out, errors) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let out = String::from_utf8_lossy(&output.stdout);
+        let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{line}: {}\n{out}{errors}", output.status);
         out.into_owned()
     }
@@ -341,7 +341,8 @@ fn the_plan_of_a_retirement_counts_the_messages_that_stay_behind() {
         let rows = report["leftBehind"].as_array().unwrap().iter();
         Vec::from_iter(rows.map(|it| format!("{} {} {}", it["kind"], it["name"], it["count"])))
     };
-    let (read, skipped) = (r#""readMessages" "orders" 2"#, r#""unconsumed" "notes" 1"#);
+    let read = r#""readMessages" "orders" 2"#;
+    let skipped = r#""unconsumed" "notes" 1"#;
     assert_eq!(left_behind("--dry-run"), [read]);
     assert_eq!(left_behind("--skip-unconsumed -y --grace 0s --wait --timeout 2m"), [skipped, read]);
 }

@@ -29,7 +29,8 @@ impl Shell {
     }
 
     fn command(&self, script: &str) -> Command {
-        let (mut command, folder) = (Command::new("sh"), self.folder.path());
+        let mut command = Command::new("sh");
+        let folder = self.folder.path();
         command.args(["-ec", script]).current_dir(folder);
         command.env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH").unwrap()));
         command.env("NAMESRV_ADDR", self.server.nameserver.to_string());

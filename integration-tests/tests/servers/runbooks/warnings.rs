@@ -68,7 +68,8 @@ fn a_rule_with_a_likely_mistake_is_saved_with_a_warning() {
     let flow = json!({"name": "f", "source": source, "targets": to(json!({"topic": "DELAY"}))});
     assert!(send("PUT /v1/flows/f", &flow).to_string().contains("DELAY topic"));
 
-    let (proxy, file) = (server.proxy.to_string(), data.path().join("rules.yaml"));
+    let proxy = server.proxy.to_string();
+    let file = data.path().join("rules.yaml");
     std::fs::write(&file, "rules:\n- name: y\n  pattern:\n").unwrap();
     for (words, expected) in [
         (["rule", "create", "x"], "the rule `x` has no target"),
@@ -140,7 +141,8 @@ fn a_hangup_ends_no_server_that_has_no_configuration_file() {
 fn the_lag_metrics_count_only_the_messages_with_the_tags_of_a_group() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &SETTINGS).unwrap();
-    let (mut wire, port) = (Wire::connect(server.broker).unwrap(), scrape::port(&server.process));
+    let mut wire = Wire::connect(server.broker).unwrap();
+    let port = scrape::port(&server.process);
     wire.ask(&ask::topic("orders", 1)).unwrap();
     for number in 1..=200 {
         let properties =
@@ -153,7 +155,8 @@ fn the_lag_metrics_count_only_the_messages_with_the_tags_of_a_group() {
         wire.call(ask::request(&PullMessage { subscription: Some(tags.into()), ..pull })).unwrap();
         wire.ask(&ask::update_offset(&(group.into(), "orders".into(), 0), 0)).unwrap();
     }
-    let (plain, exp) = (PopMessage::plain("pops", "orders"), Some("paid".into()));
+    let plain = PopMessage::plain("pops", "orders");
+    let exp = Some("paid".into());
     let pop = PopMessage { exp, max_msg_nums: 2, invisible_time: 600_000, init_mode: 0, ..plain };
     wire.ask(&pop).unwrap();
     let port = port.unwrap();
@@ -177,7 +180,8 @@ fn the_lag_metrics_count_only_the_messages_with_the_tags_of_a_group() {
 fn exported_totals_have_the_names_of_rocketmq_and_of_earlier_releases() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &SETTINGS).unwrap();
-    let (nameserver, folder) = (server.nameserver.to_string(), data.path().to_str().unwrap());
+    let nameserver = server.nameserver.to_string();
+    let folder = data.path().to_str().unwrap();
     let words = ["admin", "exportMetrics", "-c", "DefaultCluster", "-f", folder, "-n", &nameserver];
     let (is_done, printed) = run(&words);
     assert!(is_done, "{printed}");

@@ -84,7 +84,8 @@ fn commands_leave_a_compacted_topic_on_one_broker() {
 fn a_second_broker_refuses_the_topic_also_while_the_first_is_down() {
     let server = Server::start(&[]);
     let (mut holder, address) = server.add_broker("holder");
-    let (mut first, mut second) = (Wire::connect(address).unwrap(), server.wire());
+    let mut first = Wire::connect(address).unwrap();
+    let mut second = server.wire();
     for topic in ["prices", "moved"] {
         first.ask(&compacted(topic)).unwrap();
     }
@@ -134,7 +135,8 @@ fn a_broker_claims_the_topics_that_it_already_has_at_its_start() {
     server.ok("admin deleteKvConfig -s FERROMQ_COMPACTED_TOPICS -k prices@holder");
     let _holder = server.add_broker("holder");
     let mut nameserver = Wire::connect(server.standalone.nameserver).unwrap();
-    let (namespace, key) = ("FERROMQ_COMPACTED_TOPICS".to_owned(), "prices@holder".to_owned());
+    let namespace = "FERROMQ_COMPACTED_TOPICS".to_owned();
+    let key = "prices@holder".to_owned();
     let claim = protocol::header::route::GetKvConfig { namespace, key };
     wait_until("the claim", || nameserver.ask(&claim).ok());
     assert_refused(server.wire().ask(&ask::topic("prices", 2)), "compacted topic on broker holder");

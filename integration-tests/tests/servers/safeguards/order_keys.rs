@@ -31,8 +31,8 @@ fn says(server: &Server, line: &str, input: &str, words: &str) {
 
 /// The whole response to a change of `orders` over HTTP.
 fn put(server: &Server, body: &Value) -> String {
-    let (mut stream, body) =
-        (TcpStream::connect(server.standalone.proxy).unwrap(), body.to_string());
+    let mut stream = TcpStream::connect(server.standalone.proxy).unwrap();
+    let body = body.to_string();
     let head = "PUT /v1/topics/orders HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
                 content-type: application/json";
     write!(stream, "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();

@@ -21,7 +21,8 @@ fn remind(wire: &mut Wire, key: &str, due_ms: i64) -> String {
 }
 
 fn recall(wire: &mut Wire, handle: &str) -> anyhow::Result<()> {
-    let (topic, recall_handle) = (TOPIC.to_owned(), handle.to_owned());
+    let topic = TOPIC.to_owned();
+    let recall_handle = handle.to_owned();
     wire.ask(&RecallMessage { producer_group: None, topic, recall_handle }).map(drop)
 }
 

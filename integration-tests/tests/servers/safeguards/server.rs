@@ -40,8 +40,8 @@ impl Server {
 
     /// Starts another broker group and waits until the nameserver lists it.
     pub(crate) fn add_broker(&self, name: &str) -> (Process, SocketAddr) {
-        let (folder, nameserver) =
-            (self.data.path().join(name), self.standalone.nameserver.to_string());
+        let folder = self.data.path().join(name);
+        let nameserver = self.standalone.nameserver.to_string();
         let started =
             cluster::broker(&folder, &nameserver, &[SMALL_FILES, ("brokerName", name)]).unwrap();
         wait_until("the new broker", || {

@@ -19,8 +19,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_stream_gets_every_message_through_24_restarts() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) =
-        (ground.topic("restarts", Kind::Fifo)?, ground.group("restarts", true, 0)?);
+    let topic = ground.topic("restarts", Kind::Fifo)?;
+    let group = ground.group("restarts", true, 0)?;
     let producer = Producer::builder(ground.options()?).start().await?;
     for number in 0..120 {
         let message = Message::builder(&topic, number.to_string());
@@ -28,8 +28,8 @@ async fn an_ordered_stream_gets_every_message_through_24_restarts() -> Result<()
     }
     // The delay keeps responses in flight when the shutdowns begin.
     let link = Link::transparent(ground.endpoints.parse()?, Duration::from_millis(10))?;
-    let (options, mut seen) =
-        (Options::new(&link.address.to_string())?.plaintext(), BTreeSet::new());
+    let options = Options::new(&link.address.to_string())?.plaintext();
+    let mut seen = BTreeSet::new();
     for restart in 0..24 {
         if restart % 2 == 0 {
             let builder = PushConsumer::builder(options.clone(), &group);

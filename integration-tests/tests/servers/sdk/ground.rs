@@ -56,7 +56,8 @@ impl Ground {
 
     fn named(endpoints: String, broker: &str) -> Result<Self> {
         let broker = broker.parse()?;
-        let (proxies, servers) = (Mutex::default(), Mutex::default());
+        let proxies = Mutex::default();
+        let servers = Mutex::default();
         Ok(Self { endpoints, broker, proxies, _servers: servers, _store: None })
     }
 
@@ -125,7 +126,8 @@ impl Ground {
     /// Creates a group with a unique name and these attributes.
     pub(crate) fn group_with(&self, name: &str, attributes: &[(&str, &str)]) -> Result<String> {
         let added = attributes.iter().map(|(key, value)| (format!("+{key}"), (*value).to_owned()));
-        let (group_name, attributes) = (unique(name), added.collect());
+        let group_name = unique(name);
+        let attributes = added.collect();
         self.create_group(SubscriptionGroupConfig { group_name, attributes, ..Default::default() })
     }
 

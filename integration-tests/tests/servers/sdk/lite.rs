@@ -92,7 +92,8 @@ async fn a_consumer_gives_up_a_lite_topic_that_another_one_takes_over() -> Resul
     let group = ground.group_with("calls", &attributes)?;
     let first = SimpleConsumer::builder(ground.options()?, &group).bind_topic(&parent);
     let second = SimpleConsumer::builder(ground.options()?, &group).bind_topic(&parent);
-    let (first, second) = (first.start().await?, second.start().await?);
+    let first = first.start().await?;
+    let second = second.start().await?;
     first.subscribe_lite("a").await?;
     second.subscribe_lite("a").await?;
     // The quota has room again only after the first consumer has processed the notification.

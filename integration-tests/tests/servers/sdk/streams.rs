@@ -37,7 +37,8 @@ async fn send(ground: &Ground, topic: &str, count: usize) -> Result<BTreeSet<Str
 
 /// Receives until `count` different messages have arrived.
 async fn rest(ground: &Ground, group: &str, topic: &str, count: usize) -> Result<BTreeSet<String>> {
-    let (consumer, mut bodies) = (simple(ground, group, topic).await?, BTreeSet::new());
+    let consumer = simple(ground, group, topic).await?;
+    let mut bodies = BTreeSet::new();
     while bodies.len() < count {
         bodies.extend(receive(&consumer, HOUR).await?.iter().map(text));
     }
@@ -50,7 +51,8 @@ async fn a_shutdown_finishes_the_sends_of_all_clones_and_refuses_new_ones() -> R
     let topic = ground.topic("clones", Kind::Normal)?;
     let options = ground.options()?.request_timeout(PATIENCE);
     let first = Producer::builder(options).topic(&topic).shutdown_patience(HOUR).start().await?;
-    let (producer, message) = (first.clone(), Message::builder(&topic, "x").build()?);
+    let producer = first.clone();
+    let message = Message::builder(&topic, "x").build()?;
     drop(first);
 
     let mut sends: Vec<_> = (0..20).map(|_| producer.send(&message).boxed()).collect();
@@ -68,7 +70,8 @@ async fn a_shutdown_finishes_the_sends_of_all_clones_and_refuses_new_ones() -> R
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_stream_drains_the_taken_messages_and_releases_the_others() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("drain", Kind::Normal)?, ground.group("drain", false, 16)?);
+    let topic = ground.topic("drain", Kind::Normal)?;
+    let group = ground.group("drain", false, 16)?;
     let mut left = send(&ground, &topic, 10).await?;
     let builder = PushConsumer::builder(ground.options()?, &group).subscribe(&topic, Filter::All);
     let (consumer, mut messages) = builder.shutdown_patience(HOUR).start_stream().await?;
@@ -87,7 +90,8 @@ async fn a_push_stream_drains_the_taken_messages_and_releases_the_others() -> Re
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_stream_repeats_a_dropped_message_before_the_next_one() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("steps", Kind::Fifo)?, ground.group("steps", true, 16)?);
+    let topic = ground.topic("steps", Kind::Fifo)?;
+    let group = ground.group("steps", true, 16)?;
     let producer = Producer::builder(ground.options()?).start().await?;
     for body in ["first", "second"] {
         producer.send(&Message::builder(&topic, body).message_group("order").build()?).await?;
@@ -107,7 +111,8 @@ async fn an_ordered_stream_repeats_a_dropped_message_before_the_next_one() -> Re
 #[tokio::test(flavor = "multi_thread")]
 async fn a_simple_stream_does_not_wait_for_an_idle_topic_and_drains() -> Result<()> {
     let ground = Ground::shared()?;
-    let (idle, busy) = (ground.topic("idle", Kind::Normal)?, ground.topic("pop", Kind::Normal)?);
+    let idle = ground.topic("idle", Kind::Normal)?;
+    let busy = ground.topic("pop", Kind::Normal)?;
     let group = ground.group("pop", false, 16)?;
     let builder = SimpleConsumer::builder(ground.options()?, &group).subscribe(&idle, Filter::All);
     let consumer = builder.await_duration(HOUR).shutdown_patience(HOUR).start().await?;
@@ -137,7 +142,8 @@ async fn a_simple_stream_does_not_wait_for_an_idle_topic_and_drains() -> Result<
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_stops_waiting_when_its_patience_ends() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("held", Kind::Normal)?, ground.group("held", false, 16)?);
+    let topic = ground.topic("held", Kind::Normal)?;
+    let group = ground.group("held", false, 16)?;
     send(&ground, &topic, 1).await?;
     let builder = SimpleConsumer::builder(ground.options()?, &group).subscribe(&topic, Filter::All);
     let consumer = builder.shutdown_patience(Duration::from_millis(50)).start().await?;
@@ -155,7 +161,8 @@ async fn a_released_message_keeps_its_attempts() -> Result<()> {
     let ground = Ground::shared()?;
     let producer = Producer::builder(ground.options()?).start().await?;
     for (kind, ordered) in [(Kind::Normal, false), (Kind::Fifo, true)] {
-        let (topic, group) = (ground.topic("again", kind)?, ground.group("again", ordered, 0)?);
+        let topic = ground.topic("again", kind)?;
+        let group = ground.group("again", ordered, 0)?;
         let message = Message::builder(&topic, "x");
         let message = if ordered { message.message_group("order") } else { message }.build()?;
         producer.send_batch(&vec![message; 8]).await?;
@@ -174,7 +181,8 @@ async fn a_released_message_keeps_its_attempts() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_stream_follows_the_order_of_each_queue() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("queue", Kind::Fifo)?, ground.group("queue", true, 16)?);
+    let topic = ground.topic("queue", Kind::Fifo)?;
+    let group = ground.group("queue", true, 16)?;
     let producer = Producer::builder(ground.options()?).start().await?;
     for number in 0..16 {
         let message = Message::builder(&topic, "x").message_group(format!("order-{}", number / 2));
@@ -195,7 +203,8 @@ async fn an_ordered_stream_follows_the_order_of_each_queue() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_consumer_does_not_call_its_listener_again() -> Result<()> {
     let ground = Ground::shared()?;
-    let (topic, group) = (ground.topic("gone", Kind::Normal)?, ground.group("gone", false, 16)?);
+    let topic = ground.topic("gone", Kind::Normal)?;
+    let group = ground.group("gone", false, 16)?;
     let sent = send(&ground, &topic, 10).await?;
     let (called, mut calls) = tokio::sync::mpsc::unbounded_channel();
     let builder = PushConsumer::builder(ground.options()?, &group).subscribe(&topic, Filter::All);

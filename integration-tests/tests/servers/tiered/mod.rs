@@ -112,7 +112,9 @@ fn pulled(wire: &mut Wire, from: i64) -> Vec<(i64, i64)> {
 /// After all messages were read once.
 fn metrics_are_true(server: &Standalone) {
     let port = scrape::port(&server.process).unwrap();
-    let (started, mut metrics, mut moved) = (clock::instant(), String::new(), 0.0);
+    let started = clock::instant();
+    let mut metrics = String::new();
+    let mut moved = 0.0;
     let of_topic = |metrics: &str, name: &str| {
         scrape::value(metrics, &[name, r#"topic="history""#]).unwrap_or_default()
     };

@@ -22,7 +22,8 @@ pub(super) struct Servers<'a> {
 
 impl Servers<'_> {
     pub(super) fn broker(&self, name: &str, port: u16) -> (Process, SocketAddr) {
-        let (objects, port) = (self.data.join("objects").display().to_string(), port.to_string());
+        let objects = self.data.join("objects").display().to_string();
+        let port = port.to_string();
         let settings = [
             ("brokerName", name),
             ("listenPort", &port),
@@ -56,12 +57,14 @@ fn while_progressing(what: &str, mut remaining: impl FnMut() -> Option<i64>) {
 fn each_event_is_archived_once_although_proxies_and_brokers_are_killed() {
     let events: u64 =
         std::env::var("FERROMQ_ARCHIVE_EVENTS").map_or(24_000, |it| it.parse().unwrap());
-    let (data, share, started) =
-        (tempfile::tempdir().unwrap(), events / (2 * ROUNDS), clock::instant());
+    let data = tempfile::tempdir().unwrap();
+    let share = events / (2 * ROUNDS);
+    let started = clock::instant();
     let (_names, nameserver) = cluster::nameserver(&data.path().join("names")).unwrap();
     let file_bytes = if events > 100_000 { 4 << 20 } else { 256 << 10 };
     let servers = Servers { data: data.path(), nameserver, file_bytes };
-    let (names, mut proxies) = (["a", "b", "c"], [servers.proxy(), servers.proxy()]);
+    let names = ["a", "b", "c"];
+    let mut proxies = [servers.proxy(), servers.proxy()];
     let mut brokers = vec![servers.broker("a", 0), servers.broker("b", 0)];
     let site = proxies[0].1.clone();
     wait_until("both brokers", || site.shell.ok("broker list", "").lines().count() == 3);
@@ -74,8 +77,9 @@ fn each_event_is_archived_once_although_proxies_and_brokers_are_killed() {
             brokers.push(servers.broker("c", 0));
             Wire::connect(brokers[2].1).unwrap().ask(&ask::topic("shop", 4)).unwrap();
         }
-        let (victim, first, survivor) =
-            (round % 2, 2 * share * round as u64, proxies[1 - round % 2].1.clone());
+        let victim = round % 2;
+        let first = 2 * share * round as u64;
+        let survivor = proxies[1 - round % 2].1.clone();
         let archived = || status(&survivor)["events"].as_i64();
         let before = wait_until("the status", archived);
         let addresses = [brokers[victim].1, brokers[if round < 2 { 1 - victim } else { 2 }].1];
@@ -95,7 +99,8 @@ fn each_event_is_archived_once_although_proxies_and_brokers_are_killed() {
         brokers[victim] = servers.broker(names[victim], brokers[victim].1.port());
         proxies[victim] = servers.proxy();
     }
-    let (site, expected) = (proxies[0].1.clone(), paid(0..2 * share * ROUNDS));
+    let site = proxies[0].1.clone();
+    let expected = paid(0..2 * share * ROUNDS);
     while_progressing("the archive to catch up", || {
         let status = status(&site);
         let is_whole =

@@ -138,8 +138,8 @@ fn files_manage_archives_and_no_command_drops_events_unasked() {
 fn store_old_archive(broker: std::net::SocketAddr, name: &str, pattern: Option<&str>) {
     let archive =
         json!({"name": name, "bus": "shop", "description": "", "pattern": pattern, "createdMs": 5});
-    let (key, body) =
-        (format!("KEYS\u{1}archive/{name}\u{2}"), json!({"value": archive}).to_string());
+    let key = format!("KEYS\u{1}archive/{name}\u{2}");
+    let body = json!({"value": archive}).to_string();
     let header = Send { properties: Some(&key), ..Send::plain("tests", EVENT_RULES_TOPIC, 0) };
     let request = ask::send(RequestCode::SendMessageV2, &header, body.into_bytes());
     success(request.code, Wire::connect(broker).unwrap().call(request).unwrap()).unwrap();
@@ -208,8 +208,8 @@ fn a_change_of_a_topic_names_the_archived_events_that_it_costs() {
     site.shell.ok(&format!("archive create audit -b shop --days 30 --pattern {PAID}"), "");
     send_orders(server.broker, 0..80);
     assert_eq!(site.settled("audit"), 72);
-    let (hidden, all) =
-        ("hide 60 events of the archive `whole`", "80 events of the archive `whole`");
+    let hidden = "hide 60 events of the archive `whole`";
+    let all = "80 events of the archive `whole`";
     let expiring = format!("let {all} expire after 100 hours");
     for (command, effect) in [
         ("update shop --queues 1", hidden),

@@ -50,7 +50,8 @@ impl Stage {
     /// Starts a group, and waits until it and the others know each other.
     fn add(&mut self, group: &'static str) {
         let settings = [("brokerName", group), ("mappedFileSizeCommitLog", "1048576"), NO_HTTP];
-        let (store, nameserver) = (self.data.path().join(group), self.site.shell.nameserver);
+        let store = self.data.path().join(group);
+        let nameserver = self.site.shell.nameserver;
         let broker = cluster::broker(&store, &nameserver.to_string(), &settings).unwrap();
         self.brokers.insert(group, broker);
         wait_until("the registration", || self.state(group).is_some_and(|it| it != "missing"));
@@ -97,7 +98,8 @@ fn a_lost_group_is_missed_after_all_restarts_until_it_is_forgotten() {
     let mut stage = stage.restart(&["a"]);
     // This group has never seen `b`.
     stage.add("c");
-    let (shell, backup) = (stage.site.shell, format!("backup create {}", stage.path("backups")));
+    let shell = stage.site.shell;
+    let backup = format!("backup create {}", stage.path("backups"));
     let advice = "ferromq broker forget b";
     assert!(stage.site.try_sql(COUNT).unwrap_err().contains(advice));
     assert_eq!(stage.state("b").unwrap(), "missing");
@@ -131,7 +133,8 @@ fn a_lost_group_is_missed_after_all_restarts_until_it_is_forgotten() {
 #[test]
 fn a_retired_group_is_not_missed_unless_its_retirement_is_cancelled() {
     let mut stage = Stage::with_orders(&["a", "b", "c"]);
-    let (shell, backup) = (stage.site.shell, format!("backup create {}", stage.path("backups")));
+    let shell = stage.site.shell;
+    let backup = format!("backup create {}", stage.path("backups"));
     shell.ok(&backup, "");
     for group in ["b", "c"] {
         shell.ok(&format!("broker retire {group} --target a --grace 1s --wait --yes"), "");
@@ -148,7 +151,8 @@ fn a_retired_group_is_not_missed_unless_its_retirement_is_cancelled() {
 #[ignore = "takes more than a minute"]
 fn a_replay_and_an_export_of_an_archive_need_every_group() {
     let mut stage = Stage::start(tempfile::tempdir().unwrap(), &["a"]);
-    let (site, shell) = (stage.site.clone(), stage.site.shell);
+    let site = stage.site.clone();
+    let shell = stage.site.shell;
     // The rules are stored on the group that keeps running.
     wait_until("the bus", || shell.run("bus create shop", "").status.success());
     stage.add("b");
@@ -176,7 +180,8 @@ fn a_replay_and_an_export_of_an_archive_need_every_group() {
 #[ignore = "takes half a minute"]
 fn a_replay_ends_with_a_warning_if_moved_events_are_on_a_forgotten_group() {
     let mut stage = Stage::start(tempfile::tempdir().unwrap(), &["a"]);
-    let (site, shell) = (stage.site.clone(), stage.site.shell);
+    let site = stage.site.clone();
+    let shell = stage.site.shell;
     wait_until("the bus", || shell.run("bus create shop", "").status.success());
     for group in ["b", "c"] {
         stage.add(group);

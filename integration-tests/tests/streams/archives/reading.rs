@@ -69,7 +69,8 @@ fn unusual_messages_are_archived_once_and_unchanged() {
     site.shell
         .ok(r#"archive create copied -b shop --days 9 --pattern {"id":[{"exists":true}]}"#, "");
     site.shell.ok("archive create whole -b shop --days 9", "");
-    let (mut wire, long) = (Wire::connect(server.broker).unwrap(), "x".repeat(32_500));
+    let mut wire = Wire::connect(server.broker).unwrap();
+    let long = "x".repeat(32_500);
     for properties in [
         "TAGS\u{1}plain\u{2}EB_STORED_MS\u{1}1\u{2}".to_owned(),
         "TAGS\u{1}delayed\u{2}TIMER_DELAY_MS\u{1}1\u{2}".to_owned(),
@@ -108,7 +109,8 @@ fn an_export_counts_the_events_that_have_left_the_archive_since_the_last_one() {
 #[test]
 fn an_export_continues_where_it_stopped() {
     let data = tempfile::tempdir().unwrap();
-    let ((server, site), folder) = (start(data.path(), None, &[]), data.path().join("export"));
+    let (server, site) = start(data.path(), None, &[]);
+    let folder = data.path().join("export");
     site.shell.ok(&format!("archive create audit --bus shop --days 9 --pattern {PAID}"), "");
     site.shell.ok("archive create whole --bus shop --days 9", "");
     let export = || {
@@ -133,7 +135,8 @@ fn an_export_continues_where_it_stopped() {
     site.shell.fails(&format!("archive export audit {}", file.display()), "", &["name a folder"]);
 
     // The format lacks the last field of the first body, which is valid UTF-8. The second body is cut off.
-    let (format, folder) = (data.path().join("order.proto"), data.path().join("whole"));
+    let format = data.path().join("order.proto");
+    let folder = data.path().join("whole");
     std::fs::write(&format, "syntax = 'proto3'; message O { int64 id = 1; string city = 2; }")
         .unwrap();
     site.shell.ok(&format!("catalog format update bus:shop binary -f {}", format.display()), "");
@@ -161,10 +164,8 @@ fn an_export_continues_where_it_stopped() {
 #[test]
 #[ignore = "needs libfaketime and python3, and installs DuckDB"]
 fn old_events_expire_and_each_day_is_exported_to_its_folder() {
-    let (data, settings) = (
-        tempfile::tempdir().unwrap(),
-        [("fileReservedTime", "0"), ("tieredStoreDeleteFileInterval", "1000")],
-    );
+    let data = tempfile::tempdir().unwrap();
+    let settings = [("fileReservedTime", "0"), ("tieredStoreDeleteFileInterval", "1000")];
     for (days, numbers) in [(-40, 0..1000), (-20, 1000..2000), (-10, 2000..3000)] {
         let (mut server, site) = start(data.path(), Some(days), &settings);
         site.shell.ok(&format!("archive create audit --bus shop --days 30 --pattern {PAID}"), "");
@@ -241,7 +242,8 @@ fn boto3_creates_an_archive_with_a_retention_and_replays_it() {
 fn a_replay_of_amazon_selects_by_the_time_of_the_event_and_a_native_one_by_the_store_time() {
     let data = tempfile::tempdir().unwrap();
     let (_server, site) = start(data.path(), None, &[]);
-    let (bus, now) = ("arn:aws:events:r:1:event-bus/shop", clock::now_ms() / 1000);
+    let bus = "arn:aws:events:r:1:event-bus/shop";
+    let now = clock::now_ms() / 1000;
     let entry = |n: i64, time: i64| {
         json!({"Source": "s", "DetailType": "paid", "Detail": json!({"n": n}).to_string(),
             "EventBusName": "shop", "Time": time})

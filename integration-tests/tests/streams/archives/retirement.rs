@@ -28,7 +28,8 @@ fn export(site: &Site, data: &Path) -> [Value; 2] {
 
 /// The ids on all pages of a search in the browser.
 fn browse(site: &Site, archive: &str, query: &str) -> Vec<Value> {
-    let (mut items, mut after) = (Vec::new(), String::new());
+    let mut items = Vec::new();
+    let mut after = String::new();
     loop {
         let page = site.get(&format!("/v1/archives/{archive}/messages?limit=70{query}{after}"));
         items.extend(page["items"].as_array().unwrap().iter().cloned());

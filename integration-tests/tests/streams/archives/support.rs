@@ -127,12 +127,13 @@ fn is_paid(number: u64) -> bool {
 
 /// Stores orders as events of the bus `shop`, in batches that go to each queue in turn.
 pub(super) fn send_orders(broker: SocketAddr, numbers: Range<u64>) {
-    let (mut wire, size) =
-        (Wire::connect(broker).unwrap(), numbers.clone().count().div_ceil(8).min(200));
+    let mut wire = Wire::connect(broker).unwrap();
+    let size = numbers.clone().count().div_ceil(8).min(200);
     for (first, queue) in numbers.clone().step_by(size).zip((0..4).cycle()) {
         let mut batch = Vec::new();
         for number in first..numbers.end.min(first + size as u64) {
-            let (id, kind) = (format!("e{number}"), if is_paid(number) { "paid" } else { "sent" });
+            let id = format!("e{number}");
+            let kind = if is_paid(number) { "paid" } else { "sent" };
             let all = [
                 ("CE_id", &*id),
                 ("CE_source", "/shop"),
@@ -140,7 +141,8 @@ pub(super) fn send_orders(broker: SocketAddr, numbers: Range<u64>) {
                 ("TAGS", kind),
                 ("KEYS", &id),
             ];
-            let (body, properties) = (format!(r#"{{"n":{number}}}"#), properties::encode(all));
+            let body = format!(r#"{{"n":{number}}}"#);
+            let properties = properties::encode(all);
             BatchEntry { flag: 0, body: body.as_bytes(), properties: &properties }
                 .encode_into(&mut batch)
                 .unwrap();
@@ -175,7 +177,8 @@ pub(super) fn start(data: &Path, days: Option<i64>, more: &[(&str, &str)]) -> (S
 pub(super) fn expire_log_files(broker: SocketAddr, store: &Path, file_bytes: usize) {
     let files =
         || std::fs::read_dir(store.join("commitlog")).unwrap().map(|it| it.unwrap().file_name());
-    let (newest, mut wire) = (files().max(), Wire::connect(broker).unwrap());
+    let newest = files().max();
+    let mut wire = Wire::connect(broker).unwrap();
     wire.ask(&ask::topic("filler", 1)).unwrap();
     wait_until("the expiry of the log files", || {
         // Only a closed file is uploaded, and only an uploaded file expires.

@@ -92,7 +92,8 @@ fn the_code_of_awkward_schemas_compiles_keeps_values_and_exchanges_events() {
 #[ignore = "needs the compilers of five languages; run integration-tests/bindings/install"]
 fn the_code_for_an_avro_topic_exchanges_messages() {
     let _turn = TURN.lock();
-    let ((_server, boss, _), root) = (super::start(), tempfile::tempdir().unwrap());
+    let (_server, boss, _) = super::start();
+    let root = tempfile::tempdir().unwrap();
     for (language, compile) in languages() {
         let schema =
             json!({"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]});
@@ -149,7 +150,8 @@ impl Project {
         boss: Shell,
         user: Shell,
     ) -> Self {
-        let (folder, (name, secret)) = (root.join(language), boss.user.unwrap());
+        let folder = root.join(language);
+        let (name, secret) = boss.user.unwrap();
         let types: Vec<_> = cases.iter().map(|case| &case.kind).collect();
         let mut command = ferromq();
         command.args(super::schema(&boss, &format!("code --language {language}")).split(' '));

@@ -283,8 +283,9 @@ fn concurrent_registrations_at_two_proxies_agree_and_survive_a_killed_broker() {
         let (process, proxy) = cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
         (process, Api::new(Shell { nameserver, proxy, user: None }))
     };
-    let (mut killed, proxies, none) =
-        (broker(), [proxy(), proxy()], json!({"compatibility": "NONE"}));
+    let mut killed = broker();
+    let proxies = [proxy(), proxy()];
+    let none = json!({"compatibility": "NONE"});
     for (_, api) in &proxies {
         becomes(none.clone(), || ask(api, "PUT /config", &none));
     }
@@ -300,7 +301,8 @@ fn concurrent_registrations_at_two_proxies_agree_and_survive_a_killed_broker() {
     });
     assert!(answers.iter().map(|it| it.0).eq(1..=8), "{answers:?}");
     killed.kill();
-    let (_broker, (_proxy, api)) = (broker(), proxy());
+    let _broker = broker();
+    let (_proxy, api) = proxy();
     becomes(answers, || {
         BTreeSet::from_iter(
             ask(&api, "GET /schemas", &Value::Null).as_array().into_iter().flatten().map(brief),

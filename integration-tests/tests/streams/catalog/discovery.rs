@@ -131,7 +131,8 @@ fn all_protocols_are_discovered_and_every_proxy_shows_the_same_after_a_restart()
 /// The text of the observations in the first log file of a broker.
 fn stored_observations(store: &Path) -> String {
     let log = std::fs::read(store.join("commitlog/00000000000000000000")).unwrap();
-    let (mut rest, mut observations) = (&log[..], String::new());
+    let mut rest = &log[..];
+    let mut observations = String::new();
     while let Ok((record, length)) = protocol::record::Record::decode(rest) {
         if record.topic == "rmq_sys_ferromq_catalog" {
             observations += std::str::from_utf8(record.body).unwrap();

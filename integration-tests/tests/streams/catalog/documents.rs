@@ -118,7 +118,8 @@ fn an_export_has_only_permitted_channels_and_an_import_needs_a_super_user() {
 #[ignore = "needs the AsyncAPI parser and an OpenAPI validator; run integration-tests/asyncapi/install"]
 fn outside_tools_accept_the_exports_of_awkward_schemas() {
     let (_server, api) = start();
-    let (tests, folder) = (workspace().join("integration-tests"), tempfile::tempdir().unwrap());
+    let tests = workspace().join("integration-tests");
+    let folder = tempfile::tempdir().unwrap();
     let corpus = ["bindings", "asyncapi"]
         .map(|it| fs::read_to_string(tests.join(it).join("schemas.jsonl")).unwrap());
     let cases: Vec<Value> =
@@ -149,7 +150,8 @@ fn outside_tools_accept_the_exports_of_awkward_schemas() {
     let mut files = Vec::from_iter(
         all.enumerate().map(|(at, line)| save(format!("{at}"), api.shell.ok(line, ""))),
     );
-    let (openapi, tools) = (files.remove(4), tests.join("asyncapi"));
+    let openapi = files.remove(4);
+    let tools = tests.join("asyncapi");
     let mut parse = Command::new("node");
     parse.arg(tools.join("parse.cjs")).args(&files);
     let mut judge = Command::new(tools.join("target/python/bin/python"));

@@ -38,7 +38,8 @@ fn a_million_different_tags_add_at_most_ten_mebibytes() {
 fn instructions(discovery: &str, messages: usize, body: &str) -> f64 {
     let data = tempfile::tempdir().unwrap();
     let (_names, nameserver) = cluster::nameserver(&data.path().join("names")).unwrap();
-    let (profile, mut command) = (data.path().join("profile"), Command::new("valgrind"));
+    let profile = data.path().join("profile");
+    let mut command = Command::new("valgrind");
     command.arg("--tool=callgrind").arg(format!("--callgrind-out-file={}", profile.display()));
     command.arg(cluster::ferromq().get_program()).env("NO_COLOR", "1");
     command.args(["broker", "--namesrv", &nameserver.to_string()]);

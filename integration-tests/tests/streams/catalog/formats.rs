@@ -44,7 +44,8 @@ fn sql(api: &Api, query: &str) -> (Vec<Value>, String) {
 
 /// Sends the output of `record.py`, and compares all ways of reading it with the JSON of the official libraries.
 fn check_cases(text: &str) {
-    let ((_server, api), cases) = (start(), json_lines(text));
+    let (_server, api) = start();
+    let cases = json_lines(text);
     let [order, legacy, payment, earlier, address] =
         ["order.proto", "legacy.proto", "payment.avsc", "payment-v1.avsc", "address.avsc"]
             .map(golden);
@@ -148,7 +149,8 @@ fn a_damaged_body_affects_only_its_own_row() {
 
 #[test]
 fn apply_reads_the_files_of_formats_for_topics_and_buses() {
-    let ((_server, api), folder) = (start(), tempfile::tempdir().unwrap());
+    let (_server, api) = start();
+    let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
     write(
         "refund.proto",

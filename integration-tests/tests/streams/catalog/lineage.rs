@@ -181,7 +181,8 @@ fn the_check_of_one_team_does_not_sample_the_types_of_others() {
 
 #[test]
 fn a_mirror_is_in_the_graph_of_the_topics_that_it_copies() {
-    let ((source, from), (_target, to)) = (start(), shell::start(&[]));
+    let (source, from) = start();
+    let (_target, to) = shell::start(&[]);
     send(source.0.broker, "checkout", "orders", [("paid", "{}")]);
     let mirror = json!({"name": "standby", "from": {"site": "east", "nameserver": from.shell.nameserver}, "to": {"site": "west"}, "topics": ["order*"]});
     let manifest = json!({ "mirrors": [mirror] }).to_string();

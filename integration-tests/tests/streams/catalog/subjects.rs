@@ -37,7 +37,8 @@ fn versions(api: &Api, subject: &str) -> Vec<String> {
 
 #[test]
 fn protobuf_files_are_saved_with_their_imports_compared_and_deleted() {
-    let ((_server, api), folder) = (start(), tempfile::tempdir().unwrap());
+    let (_server, api) = start();
+    let folder = tempfile::tempdir().unwrap();
     write(
         &folder,
         "money.proto",
@@ -70,7 +71,8 @@ fn protobuf_files_are_saved_with_their_imports_compared_and_deleted() {
     assert_eq!(lines(&listed, &["name", "version"]), ["money.proto 1", "orders-value 2"]);
     assert!(ok(&api, "subject diff orders-value", "").contains("\n+ string note = 2;\n  }"));
 
-    let (id, delete) = (listed[1]["id"].to_string(), "subject delete orders-value");
+    let id = listed[1]["id"].to_string();
+    let delete = "subject delete orders-value";
     api.shell.fails(&at(&api, delete), "", &["end its enforcement", "--yes"]);
     ok(&api, &format!("{delete} --yes"), "");
     assert!(ok(&api, &format!("subject show --id {id}"), "").contains("string note"));
@@ -197,7 +199,8 @@ fn registry(api: &Api) -> Vec<String> {
 
 #[test]
 fn an_export_carries_ids_deleted_versions_and_references() {
-    let ((_server, api), folder) = (start(), tempfile::tempdir().unwrap());
+    let (_server, api) = start();
+    let folder = tempfile::tempdir().unwrap();
     write(&folder, "order.avsc", record(&["id"]));
     let manifest = r#"
 subjects:
@@ -212,7 +215,8 @@ channels: [{channel: 'topic:orders', format: {avroFile: order.avsc}}, {channel: 
     ok(&api, "subject delete gone-value --yes", "");
     let expected = registry(&api);
     for name in ["all.toml", "all.yaml"] {
-        let (file, (_other_server, other)) = (write(&folder, name, ""), start());
+        let file = write(&folder, name, "");
+        let (_other_server, other) = start();
         api.shell.ok(&format!("export {file}"), "");
         other.shell.ok(&format!("import {file}"), "");
         assert_eq!(registry(&other), expected);

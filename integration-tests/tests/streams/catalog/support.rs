@@ -120,7 +120,8 @@ impl Api {
     /// One line for each type: its messages, producers and consumers.
     pub(super) fn summary(&self) -> Vec<String> {
         let line = |row: &Value| {
-            let (channel, name) = (row["channel"].as_str().unwrap(), row["type"].as_str().unwrap());
+            let channel = row["channel"].as_str().unwrap();
+            let name = row["type"].as_str().unwrap();
             let it = self.show(channel, name);
             let [from, to] = ["producers", "consumers"]
                 .map(|list| lines(&it[list], &["kind", "name"]).join(", "));
@@ -137,8 +138,8 @@ pub(super) fn send<T: AsRef<str>, B: ToString>(
     topic: &str,
     messages: impl IntoIterator<Item = (T, B)>,
 ) {
-    let (mut wire, mut messages) =
-        (Wire::connect(broker).unwrap(), messages.into_iter().peekable());
+    let mut wire = Wire::connect(broker).unwrap();
+    let mut messages = messages.into_iter().peekable();
     while messages.peek().is_some() {
         let mut count = 0;
         for (tag, body) in messages.by_ref().take(256) {

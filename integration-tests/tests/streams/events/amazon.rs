@@ -69,8 +69,9 @@ fn lists_are_filtered_and_errors_have_their_types() {
     }
     // After this request the replay has ended, whether or not it was still running.
     amazon(proxy, "CancelReplay", replay.clone());
-    let (exists, missing, invalid) =
-        ("ResourceAlreadyExistsException", "ResourceNotFoundException", "ValidationException");
+    let exists = "ResourceAlreadyExistsException";
+    let missing = "ResourceNotFoundException";
+    let invalid = "ValidationException";
     let from = |archive: &str| {
         json!({"ReplayName": "q", "EventStartTime": 1, "EventEndTime": 2,
             "EventSourceArn": format!("arn:aws:events:r:1:archive/{archive}")})
@@ -144,7 +145,8 @@ fn targets_stay_while_their_rule_is_put_and_tagged() {
     let arn = amazon(proxy, "PutRule", rule.clone())["RuleArn"].clone();
     std::thread::scope(|scope| {
         for n in 0..8 {
-            let (id, url) = (n.to_string(), target.url());
+            let id = n.to_string();
+            let url = target.url();
             for (operation, input) in [
                 ("PutTargets", json!({"Rule": "r", "Targets": [{"Id": id, "Arn": url}]})),
                 ("PutRule", rule.clone()),
@@ -190,7 +192,8 @@ fn a_replay_reports_its_archive_and_lists_can_select_it() {
 #[test]
 fn the_longest_names_and_the_largest_events_of_amazon_are_delivered() {
     let (_server, proxy, target) = start(REFUSES);
-    let (bus, name) = ("b.".repeat(128), "n".repeat(64));
+    let bus = "b.".repeat(128);
+    let name = "n".repeat(64);
     let arn = format!("arn:aws:events:eu-west-1:000000000000:event-bus/{bus}");
     let pattern = r#"{"resources": [{"prefix": "149:"}]}"#;
     let targets = json!([{"Id": name, "Arn": target.url(), "InputPath": "$.resources"}]);

@@ -141,7 +141,8 @@ fn the_token_of_an_http_source_is_enough_but_a_claimed_address_is_not() {
     let first = r#"{"username":"boss","password":"open-sesame"}"#;
     let settings = [("auth.enabled", "true"), ("initAuthenticationUser", first)];
     let server = Standalone::start(data.path(), &settings).unwrap();
-    let (proxy, target) = (server.proxy, Target::start(TAKES));
+    let proxy = server.proxy;
+    let target = Target::start(TAKES);
     let boss = |method, path, body: &Value| {
         let (status, answer) = ask_as("boss:open-sesame", proxy, method, path, body).unwrap();
         assert_eq!(status, 200, "{answer}");

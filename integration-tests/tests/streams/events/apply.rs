@@ -12,7 +12,8 @@ use super::target::{TAKES, ask, try_ask};
 fn a_file_is_read_as_windows_saves_it_or_refused_with_the_cause() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
-    let (file, proxy) = (data.path().join("all.json"), server.proxy.to_string());
+    let file = data.path().join("all.json");
+    let proxy = server.proxy.to_string();
     let text = "\u{feff}{\"buses\": [{\"name\": \"a\"}]}\r\n";
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (bytes, expected) in [
@@ -46,7 +47,8 @@ fn nothing_of_a_wrong_file_is_applied() {
 fn the_first_changes_of_a_cluster_may_come_at_the_same_time() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
-    let (proxy, together) = (server.proxy, &std::sync::Barrier::new(8));
+    let proxy = server.proxy;
+    let together = &std::sync::Barrier::new(8);
     std::thread::scope(|scope| {
         for n in 0..8 {
             scope.spawn(move || {

@@ -63,7 +63,8 @@ fn one_address_reaches_its_cluster_with_every_command() {
          [contexts.names]\nnamesrv = '{}'\n{keys}\n[contexts.proxy]\nproxy = '{}'\n{keys}",
         test.nameserver, test.proxy, prod.nameserver, prod.proxy
     ));
-    let (of_prod, of_test) = (prod.nameserver.to_string(), test.nameserver.to_string());
+    let of_prod = prod.nameserver.to_string();
+    let of_test = test.nameserver.to_string();
     let user = [("FERROMQ_ACCESS_KEY", "boss"), ("FERROMQ_SECRET_KEY", "open-sesame")];
 
     for (name, flags, variables) in [
@@ -88,7 +89,8 @@ fn one_address_reaches_its_cluster_with_every_command() {
 
 #[test]
 fn the_addresses_of_two_clusters_are_refused() {
-    let ((_prod, prod), (_test, test)) = (start(&[]), start(&[]));
+    let (_prod, prod) = start(&[]);
+    let (_test, test) = start(&[]);
     let desk = Desk::new(&format!(
         "current = 'test'\n[contexts.test]\nnamesrv = '{0}'\n[contexts.mixed]\nnamesrv = '{0}'\nproxy = '{1}'",
         test.nameserver, prod.proxy

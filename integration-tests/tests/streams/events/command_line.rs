@@ -18,7 +18,8 @@ fn list_buses(proxy: &str, variables: &[(&str, &str)]) -> (i32, String) {
 
 #[test]
 fn a_forward_proxy_is_used_except_for_loopback_addresses() {
-    let (forward, local) = (Target::start(TAKES), Target::start(TAKES));
+    let forward = Target::start(TAKES);
+    let local = Target::start(TAKES);
     let url = format!("http://{}", forward.address);
     let variables =
         [("HTTP_PROXY", url.as_str()), ("FERROMQ_ACCESS_KEY", "a"), ("FERROMQ_SECRET_KEY", "b")];
@@ -57,7 +58,8 @@ fn the_exit_status_tells_why_a_request_failed() {
 
 #[test]
 fn a_server_certificate_is_checked_against_the_trusted_file() {
-    let ((server, own), (_, other)) = (encrypted("127.0.0.1"), encrypted("127.0.0.1"));
+    let (server, own) = encrypted("127.0.0.1");
+    let (_, other) = encrypted("127.0.0.1");
     for (trusted, status) in [(own, 0), (other, 4)] {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(trusted.as_bytes()).unwrap();

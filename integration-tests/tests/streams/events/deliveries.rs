@@ -185,7 +185,8 @@ fn data_that_could_be_misread_arrives_as_it_was_put() {
     const EXACT: &str = r#"{"z": 12345678901234567890123, "a": 1.50}"#;
     let (_server, proxy, target) = start(TAKES);
     rule(proxy, "r", &target.with(json!({})));
-    let (mut empty, mut nested) = (event(1, 0), event(2, 0));
+    let mut empty = event(1, 0);
+    let mut nested = event(2, 0);
     (empty["datacontenttype"], empty["data"]) = ("text/plain".into(), "".into());
     nested["datacontenttype"] = "application/cloudevents+json".into();
     ask(proxy, "POST", EVENTS, &json!([empty, nested]));

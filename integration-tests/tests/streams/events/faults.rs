@@ -79,7 +79,8 @@ impl Stage {
 
     fn restart_broker(&mut self) {
         self.broker.0.kill();
-        let (port, nameserver) = (self.broker.1.port().to_string(), self.nameserver.1.to_string());
+        let port = self.broker.1.port().to_string();
+        let nameserver = self.nameserver.1.to_string();
         let store = self.data.path().join("broker");
         self.broker = cluster::broker(&store, &nameserver, &[("listenPort", &port)]).unwrap();
     }
@@ -99,7 +100,8 @@ impl Stage {
 #[test]
 fn when_a_proxy_and_a_broker_are_killed_no_event_is_lost_and_keys_stay_in_order() {
     let number = |name, usual: usize| std::env::var(name).map_or(usual, |it| it.parse().unwrap());
-    let (rounds, events) = (number("ROUNDS", 1), number("EVENTS", 150));
+    let rounds = number("ROUNDS", 1);
+    let events = number("EVENTS", 150);
     let mut stage = Stage::start();
     let mut targets = Vec::new();
     for mode in [TAKES, FAILS, HANGS, SLOW, FLAPS] {
@@ -151,7 +153,8 @@ fn a_proxy_that_freezes_is_replaced() {
 #[test]
 fn what_one_proxy_has_saved_holds_at_the_other_at_once() {
     let mut stage = Stage::start();
-    let (first, second) = (stage.proxies[0].1, stage.proxies[1].1);
+    let first = stage.proxies[0].1;
+    let second = stage.proxies[1].1;
     let target = Target::start(TAKES);
     rule(first, "all", &target.with(json!({})));
     ask(second, "GET", "/v1/buses/default/rules/all", &Value::Null);
@@ -215,7 +218,8 @@ fn a_new_proxy_starts_no_second_set_of_rules_while_their_broker_is_down() {
         wait_until("route of the broker", || routed(name).then_some(()));
         started.unwrap().0
     });
-    let (path, old) = ("/v1/buses/default/rules/r", proxy(nameserver));
+    let path = "/v1/buses/default/rules/r";
+    let old = proxy(nameserver);
     ask(old.1, "PUT", path, &json!({}));
     wait_until("marker", || routed("EVENTBRIDGE_RULES_ELSEWHERE").then_some(()));
     holder.kill();

@@ -101,7 +101,8 @@ fn every_kind_keeps_long_numbers_through_apply_export_and_import() {
     for (list, entry, show, resend) in CASES {
         for (number, is_yaml) in NUMBERS.into_iter().flat_map(|it| [(it, true), (it, false)]) {
             let count = shown.len() + 11;
-            let (name, number) = (format!("n{count}"), format!("{count}{}", &number[2..]));
+            let name = format!("n{count}");
+            let number = format!("{count}{}", &number[2..]);
             let entry = entry.replace('@', &name).replace('#', &number);
             from.apply(&match is_yaml {
                 true => format!("{list}:\n- {entry}"),
@@ -156,7 +157,8 @@ fn every_kind_keeps_long_numbers_through_apply_export_and_import() {
 
 #[test]
 fn an_exported_yaml_file_changes_nothing_in_its_cluster_and_rebuilds_an_empty_one() {
-    let ((first, from), (_second, to)) = (start_with_users(), start_with_users());
+    let (first, from) = start_with_users();
+    let (_second, to) = start_with_users();
     from.ok("user create checkout", "sesame");
     from.apply(example());
     from.apply(

@@ -63,8 +63,10 @@ fn a_target_that_hangs_or_fails_leaves_the_others_alone() {
     const EVENTS: usize = 300;
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
-    let (good, hangs) = (Target::start(TAKES), Target::start(HANGS));
-    let (fails, refuses) = (Target::start(FAILS), Target::start(REFUSES));
+    let good = Target::start(TAKES);
+    let hangs = Target::start(HANGS);
+    let fails = Target::start(FAILS);
+    let refuses = Target::start(REFUSES);
     for (name, target) in
         [("good", &good), ("hangs", &hangs), ("fails", &fails), ("refuses", &refuses)]
     {
@@ -107,7 +109,8 @@ fn what_waits_for_a_paused_rule_and_what_is_past_can_be_had() {
         }
     };
     put(0, 10);
-    let (first, late) = (Target::start(TAKES), Target::start(TAKES));
+    let first = Target::start(TAKES);
+    let late = Target::start(TAKES);
     let to =
         |target: &Target| json!({"name": "t", "type": "http", "config": {"url": target.url()}});
     rule(server.proxy, "first", &to(&first));

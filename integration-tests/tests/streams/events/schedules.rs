@@ -34,7 +34,8 @@ fn each_time_fires_once_whichever_proxy_is_killed() {
     let start = || cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
     let target = Target::start(TAKES);
     // One of these two looks after the schedules.
-    let ((mut first, at_first), (mut second, at_second)) = (start(), start());
+    let (mut first, at_first) = start();
+    let (mut second, at_second) = start();
     let at_ms = soon(at_first, "one", &target);
     let got = target.wait_for(1).remove(0);
     let header = |name: &str| got.headers[name].as_str();

@@ -200,7 +200,8 @@ fn every_proxy_knows_a_schema_within_seconds_and_after_a_start() {
     let (_broker, _) =
         cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &[]).unwrap();
     let start = || cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
-    let ((_one, first), (_two, second)) = (start(), start());
+    let (_one, first) = start();
+    let (_two, second) = start();
     ask(first, "PUT", SCHEMA, &json!({"enforce": "reject", "schema": {"required": ["n"]}}));
     let refuses = |proxy| {
         wait_until("refusal", || {

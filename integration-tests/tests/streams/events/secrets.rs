@@ -172,7 +172,8 @@ fn users_do_with_events_what_they_are_allowed_to() {
         assert!(made.ended().unwrap().success(), "{}", made.said());
     }
     let rule = json!({"targets": [{"name": "t", "type": "stdout"}]});
-    let (events, rule_path) = ("/v1/buses/default/events", "/v1/buses/default/rules/r");
+    let events = "/v1/buses/default/events";
+    let rule_path = "/v1/buses/default/rules/r";
     for (user, method, path, body, expected) in [
         ("", "POST", events, event(1, 0), 401),
         ("shop:guessed", "POST", events, event(1, 0), 401),
@@ -188,12 +189,14 @@ fn users_do_with_events_what_they_are_allowed_to() {
 
 #[test]
 fn a_topic_of_another_cluster_gets_events_from_a_user_there() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let server = Standalone::start(here.path(), &[]).unwrap();
     let user = r#"{"username":"boss","password":"open-sesame"}"#;
     let settings = [("auth.enabled", "true"), ("initAuthenticationUser", user)];
     let other = Standalone::start(there.path(), &settings).unwrap();
-    let (nameserver, broker) = (other.nameserver.to_string(), other.broker.to_string());
+    let nameserver = other.nameserver.to_string();
+    let broker = other.broker.to_string();
     let as_boss = |arguments: &[&str]| {
         let mut command = ferromq();
         command.env("FERROMQ_ACCESS_KEY", "boss").env("FERROMQ_SECRET_KEY", "open-sesame");

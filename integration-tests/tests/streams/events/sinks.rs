@@ -164,9 +164,10 @@ fn mutual_tls() -> (Target, CertifiedKey<KeyPair>, CertifiedKey<KeyPair>) {
 
 #[test]
 fn tls_files_from_the_command_line_and_from_a_manifest_reach_an_http_target() {
-    let ((target, theirs, ours), data) = (mutual_tls(), tempfile::tempdir().unwrap());
-    let (server, files) =
-        (Standalone::start(data.path(), &[]).unwrap(), tempfile::tempdir().unwrap());
+    let (target, theirs, ours) = mutual_tls();
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let files = tempfile::tempdir().unwrap();
     let manifest = "connections:\n- name: applied\n  auth: {type: bearer, token: t}\n  \
                     tls: {authorityFile: ca.pem, certificateFile: our.pem, privateKeyFile: our.key}\n";
     for (name, text) in [

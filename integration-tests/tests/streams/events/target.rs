@@ -68,11 +68,15 @@ impl Target {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let (got, mode) = (Arc::<Mutex<Vec<Got>>>::default(), Arc::new(AtomicU8::new(mode)));
-        let (seen, now) = (got.clone(), mode.clone());
+        let got = Arc::<Mutex<Vec<Got>>>::default();
+        let mode = Arc::new(AtomicU8::new(mode));
+        let seen = got.clone();
+        let now = mode.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let (seen, now, tls) = (seen.clone(), now.clone(), tls.clone());
+                let seen = seen.clone();
+                let now = now.clone();
+                let tls = tls.clone();
                 std::thread::spawn(move || match tls {
                     Some(tls) => {
                         let session = rustls::ServerConnection::new(tls).unwrap();

@@ -38,7 +38,8 @@ fn a_verified_request_needs_no_user_and_its_secret_is_encrypted() {
     let first = r#"{"username":"boss","password":"open-sesame"}"#;
     let settings = [("auth.enabled", "true"), ("initAuthenticationUser", first), ("httpPort", "0")];
     let server = Standalone::start(data.path(), &settings).unwrap();
-    let (proxy, target) = (server.proxy, Target::start(TAKES));
+    let proxy = server.proxy;
+    let target = Target::start(TAKES);
     let boss =
         |method, path, body: &Value| ask_as("boss:open-sesame", proxy, method, path, body).unwrap();
     let rule = json!({"pattern": {"type": ["github.push"]}, "targets": [target.with(json!({}))]});
@@ -70,7 +71,8 @@ fn a_verified_request_needs_no_user_and_its_secret_is_encrypted() {
 fn the_commands_create_rotate_export_and_import_a_source() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
-    let (proxy, nameserver) = (server.proxy, server.nameserver);
+    let proxy = server.proxy;
+    let nameserver = server.nameserver;
     let run = |line: &str| {
         let mut command = ferromq();
         command.current_dir(data.path()).args(line.split(' '));

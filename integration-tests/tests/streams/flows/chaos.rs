@@ -185,7 +185,8 @@ impl Masters {
     /// Returns the bodies in each queue of a topic.
     fn read_all(&mut self, topic: &str) -> Vec<Vec<String>> {
         let queues = (0..QUEUES).map(|queue| {
-            let (mut reader, mut bodies) = (Reader::new(topic, queue as i32 / 2), Vec::new());
+            let mut reader = Reader::new(topic, queue as i32 / 2);
+            let mut bodies = Vec::new();
             until_ok(topic, || self.with(queue, |wire| reader.read(wire, &mut bodies))).unwrap();
             bodies
         });
@@ -228,7 +229,8 @@ impl Run {
 
     /// Sends the batches of one round with its fault, and waits until the flow has made progress in that time.
     fn round(&mut self, fault: Fault, batch_size: u64) {
-        let (before, moment) = (self.consume(), self.random.random_range(0..BATCHES_PER_ROUND));
+        let before = self.consume();
+        let moment = self.random.random_range(0..BATCHES_PER_ROUND);
         for batch in 0..BATCHES_PER_ROUND {
             if batch == moment {
                 self.inject(fault);
@@ -262,7 +264,8 @@ impl Run {
             }
             format!("proxy {index}")
         };
-        let (seconds, sent) = (self.started.elapsed().as_secs_f64(), self.acknowledged.len());
+        let seconds = self.started.elapsed().as_secs_f64();
+        let sent = self.acknowledged.len();
         println!("{seconds:6.1} s, {sent} messages: {fault:?}, {name}");
     }
 

@@ -93,7 +93,8 @@ fn the_last_window_closes_without_more_input() {
 
 #[test]
 fn a_flow_adds_values_from_a_compacted_topic_and_a_service() {
-    let ((_server, shell), service) = (start(&[]), Target::start(TAKES));
+    let (_server, shell) = start(&[]);
+    let service = Target::start(TAKES);
     shell.ok("topic create users --attribute cleanup.policy=COMPACTION", "");
     shell.ok(r#"pub users -k u1 {"name":"Ada"}"#, "");
     let lookup = "{lookup: {topic: users, key: $.data.user, into: $.data.who}}";

@@ -41,7 +41,8 @@ fn a_bad_event_becomes_a_dead_letter_and_is_redriven_once() {
 
 #[test]
 fn an_unavailable_target_is_waited_for_and_does_not_delay_the_others() {
-    let (((server, _data), shell), target) = (start(&[]), Target::start(FAILS));
+    let ((server, _data), shell) = start(&[]);
+    let target = Target::start(FAILS);
     let alone = flow_file("u", "[]");
     let hook =
         format!("targets: [{{name: hook, type: http, config: {{url: \"{}\"}}}}, ", target.url());

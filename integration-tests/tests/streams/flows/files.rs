@@ -73,7 +73,8 @@ fn a_preview_shows_each_step_and_writes_nothing() {
 
 #[test]
 fn an_export_moves_flows_to_another_cluster_without_their_internal_topics() {
-    let ((_first, from), (_second, to)) = (start(&[]), start(&[]));
+    let (_first, from) = start(&[]);
+    let (_second, to) = start(&[]);
     from.apply(&flow_file(
         "e",
         "[{dedupe: {key: $.data.id, ttl: 1h}}, {map: {z: 12345678901234567890.123, a: $.data.id}}]",

@@ -69,7 +69,8 @@ fn no_event_is_lost_or_repeated_from_one_proxy_to_three_and_back() {
         |number| cluster::mixed_proxy(number, shell.nameserver, &[("httpPort", "off")]).unwrap().0;
     shell.ok("topic create x-in", "");
     shell.apply(&flow_file("x", COUNTER));
-    let (mut first, mut sent) = (proxy(0), 0);
+    let mut first = proxy(0);
+    let mut sent = 0;
     publish(&shell, &mut sent);
     wait_for_owners(&shell, server.broker, 1);
 

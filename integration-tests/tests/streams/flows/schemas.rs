@@ -50,7 +50,8 @@ fn dead_letter(shell: Shell, flow: &str, reason: &str) -> Value {
 
 #[test]
 fn a_flow_reads_fields_behind_shuffle_and_outbox_and_forwards_the_stored_bytes() {
-    let ((_server, shell), target) = (start(&[]), Target::start(TAKES));
+    let (_server, shell) = start(&[]);
+    let target = Target::start(TAKES);
     import(shell, "a-in-value", 1, "AVRO", AVRO);
     let steps = "[{dedupe: {key: $.id}}, {js: 'export default e => e'}, {filter: {pattern: {data: {n: [2, 3]}}}}]";
     let hook = format!(
@@ -105,7 +106,8 @@ fn encode_waits_for_its_subject_and_an_enforced_topic_refuses_other_output() {
         (2, "PROTOBUF", protobuf, "\0\0\0\0\x02\0\x08\x02"),
         (3, "JSON", r#"{"properties": {"n": {"type": "integer"}}}"#, "\0\0\0\0\x03{\"n\":2}"),
     ] {
-        let (name, subject) = (format!("e{id}"), format!("e{id}-out-value"));
+        let name = format!("e{id}");
+        let subject = format!("e{id}-out-value");
         shell.publish(&format!("{name}-in"), [r#"{"n":"x"}"#, r#"{"n":2}"#]);
         shell.apply(&flow_file(&name, &format!("[{{encode: {{subject: {subject}}}}}]")));
         shell.wait_for_status(&name, |it| it["waiting"].to_string().contains(&subject));
@@ -123,7 +125,8 @@ fn encode_waits_for_its_subject_and_an_enforced_topic_refuses_other_output() {
 
 #[test]
 fn a_rule_matches_and_retries_decoded_data_and_reports_an_unknown_id() {
-    let (((server, _data), shell), target) = (start(&[]), Target::start(FAILS));
+    let ((server, _data), shell) = start(&[]);
+    let target = Target::start(FAILS);
     import(shell, "order", 1, "AVRO", AVRO);
     shell.ok("topic create copies", "");
     shell.ok("topic create strict", "");

@@ -187,7 +187,8 @@ fn assert_returned(wire: &mut Wire) {
 
 /// Checks that `bodies` are the expected orders, and that those of each source queue are in order.
 fn assert_orders(topic: &str, bodies: &[String], expected: &[i32]) {
-    let (mut found, mut expected) = (bodies.to_vec(), expected.to_vec());
+    let mut found = bodies.to_vec();
+    let mut expected = expected.to_vec();
     found.sort_by_key(|body| number(body) % QUEUES);
     expected.sort_by_key(|n| n % QUEUES);
     assert_eq!(found, Vec::from_iter(expected.into_iter().map(order)), "{topic}");

@@ -37,7 +37,8 @@ fn groups_and_delayed_messages_survive_the_loss_of_rocketmq_4_9() {
 #[test]
 #[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_popping_group_misses_nothing_after_the_loss_of_rocketmq() {
-    let (mut source, target) = (Site::stock_5_5("old", &[]), Site::ours("new"));
+    let mut source = Site::stock_5_5("old", &[]);
+    let target = Site::ours("new");
     source.create_consumed_topic("orders", 4, &["billing"]);
     set_pop_mode(&source);
     target.mirror("standby", source.remote(), target.local(), json!({"topics": ["orders"]}));
@@ -88,11 +89,13 @@ fn fails_over(mut source: Site, client: &str, delay: &str, kept: &BTreeSet<u64>)
     target.wait_for_offsets("audit", "orders", &AUDIT);
     let waiting = kept.len() - source.read("reminders")[0].len();
     source.kill();
-    let (sent, received) = (producer.stop(), consumer.received());
+    let sent = producer.stop();
+    let received = consumer.received();
     drop(consumer);
 
     target.ok("mirror failover standby --yes", "");
-    let (report, copies) = (target.status("standby")["switch"].take(), target.read("orders"));
+    let report = target.status("standby")["switch"].take();
+    let copies = target.read("orders");
     assert_prefixes(&sent, &copies);
     for queue in report["queues"].as_array().unwrap().iter().filter(|it| it["topic"] == "orders") {
         let copied = copies[queue["queueId"].as_u64().unwrap() as usize].len();
@@ -108,7 +111,8 @@ fn fails_over(mut source: Site, client: &str, delay: &str, kept: &BTreeSet<u64>)
     let repeated: Vec<&Entry> = received.iter().filter(|it| again.contains(&it.number)).collect();
     let committed = repeated.iter().find(|it| it.offset < translated[it.queue as usize]);
     assert_eq!(committed, None, "a message before the offsets {translated:?} was repeated");
-    let (lost, repeated) = ((&numbers(&sent) - &stored_numbers(&copies)).len(), repeated.len());
+    let lost = (&numbers(&sent) - &stored_numbers(&copies)).len();
+    let repeated = repeated.len();
     println!("of {} orders, {lost} were not copied and {repeated} were repeated", sent.len());
     println!("{waiting} of {} reminders were waiting", kept.len());
 }

@@ -77,7 +77,8 @@ fn a_promotion_in_two_proxies_waits_for_transactions_and_for_producers_of_delaye
 #[test]
 #[ignore = "needs two minutes"]
 fn a_source_broker_that_was_removed_can_be_skipped() {
-    let (mut a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.create_group("shop");
     for queue in 0..2 {
@@ -113,7 +114,8 @@ fn a_source_broker_that_was_removed_can_be_skipped() {
 
 #[test]
 fn a_promotion_names_the_groups_and_topics_that_it_cannot_read() {
-    let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours("b"));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send("orders", 0, "first");
     a.ok("user create reader", "read-only-secret");
@@ -133,7 +135,8 @@ fn a_promotion_names_the_groups_and_topics_that_it_cannot_read() {
 
 #[test]
 fn a_source_that_is_down_is_one_problem() {
-    let (mut a, b) = (Site::ours("a"), Site::ours("b"));
+    let mut a = Site::ours("a");
+    let b = Site::ours("b");
     for topic in ["orders", "stock"] {
         a.create_topic(topic, 2);
         a.send(topic, 0, "first");

@@ -72,7 +72,8 @@ impl Site {
 
     fn signed(&self, flags: &str) -> String {
         let Some(user) = &self.user else { return flags.to_owned() };
-        let (key, secret) = (&user.access_key, user.secret.reveal());
+        let key = &user.access_key;
+        let secret = user.secret.reveal();
         format!("{flags} FERROMQ_ACCESS_KEY={key} FERROMQ_SECRET_KEY={secret}")
     }
 }

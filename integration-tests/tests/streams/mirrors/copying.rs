@@ -16,7 +16,8 @@ const FAR: Duration = Duration::from_millis(100);
 #[test]
 fn a_backlog_crosses_a_slow_link_unchanged_and_a_topic_may_begin_again() {
     let a = Site::ours_with("a", &[("maxTransferCountOnMessageInMemory", "8")]);
-    let (b, link) = (Site::ours("b"), a.link(FAR));
+    let b = Site::ours("b");
+    let link = a.link(FAR);
     a.create_topic("orders", 1);
     a.create_topic_with("prices", 1, "+cleanup.policy=COMPACTION");
     let binary =
@@ -50,7 +51,8 @@ fn a_backlog_crosses_a_slow_link_unchanged_and_a_topic_may_begin_again() {
 
 #[test]
 fn a_refused_message_stops_its_queue_until_an_operator_skips_it() {
-    let (a, b) = (Site::ours("a"), Site::ours_with("b", &[("maxMessageSize", "65536")]));
+    let a = Site::ours("a");
+    let b = Site::ours_with("b", &[("maxMessageSize", "65536")]);
     a.create_topic("orders", 2);
     let large = "x".repeat(100_000);
     a.send_all("orders", 0, ["1", "2", "3", &large, "5"]);
@@ -114,12 +116,14 @@ fn a_gap_stops_its_topic_unless_the_mirror_may_skip_it() {
 
 #[test]
 fn an_idle_queue_is_copied_again_when_the_target_loses_its_newest_writes() {
-    let (a, mut b) = (Site::ours("a"), Site::separate("b", 1, 1, &[]));
+    let a = Site::ours("a");
+    let mut b = Site::separate("b", 1, 1, &[]);
     a.create_topic("orders", 1);
     a.send("orders", 0, "1");
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
     b.wait_for("orders", 1);
-    let (store, older) = (b.data.path().join("broker-a"), b.data.path().join("older"));
+    let store = b.data.path().join("broker-a");
+    let older = b.data.path().join("older");
     b.kill_broker(0);
     assert!(Command::new("cp").arg("-R").args([&store, &older]).status().unwrap().success());
     b.restart_broker(0);
@@ -135,7 +139,8 @@ fn an_idle_queue_is_copied_again_when_the_target_loses_its_newest_writes() {
 
 #[test]
 fn a_mirror_begins_at_its_start_and_keeps_to_its_bandwidth() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send("orders", 0, "old");
     let old_ms = a.read("orders")[0][0].stored_ms;
@@ -162,7 +167,8 @@ fn one_queue_crosses_a_slow_link_from_and_to_rocketmq_5_5() {
 
 /// Single sends would need five minutes for these messages.
 fn crosses_a_slow_link(stock: &Site) {
-    let (ours, link) = (Site::ours("ours"), stock.link(FAR));
+    let ours = Site::ours("ours");
+    let link = stock.link(FAR);
     if stock.user.is_some() {
         ours.connect_to(stock);
     }
@@ -174,7 +180,8 @@ fn crosses_a_slow_link(stock: &Site) {
     ours.mirror("in", far(), ours.local(), json!({"topics": ["in"]}));
     ours.mirror("out", ours.local(), far(), json!({"topics": ["out"]}));
     assert_same(&stock.read("in")[0], &ours.wait_for("in", 3000)[0], true);
-    let (sent, copies) = (ours.read("out").remove(0), stock.wait_for("out", 3000).remove(0));
+    let sent = ours.read("out").remove(0);
+    let copies = stock.wait_for("out", 3000).remove(0);
     assert_same(&sent, &copies, false);
     for (message, copy) in sent.iter().zip(&copies) {
         let born_ms =

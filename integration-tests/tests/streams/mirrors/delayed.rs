@@ -89,8 +89,10 @@ fn check_failover(mut a: Site, from: Value, far_level: i32, has_wheel: bool) {
     b.mirror("m", from, b.local(), json!({"topics": ["orders"]}));
     wait_until_held(&b, "m", 2);
     a.send_message("orders", 0, &Outgoing::new("short").with("DELAY", 1));
-    let (due_ms, large) = (in_an_hour(), format!("timer.{}", "x".repeat(300_000)));
-    let (mut waiting, mut copied) = (vec!["failed", "level"], vec!["before", "failed", "short"]);
+    let due_ms = in_an_hour();
+    let large = format!("timer.{}", "x".repeat(300_000));
+    let mut waiting = vec!["failed", "level"];
+    let mut copied = vec!["before", "failed", "short"];
     let mut sent = None;
     if has_wheel {
         let recalled = a.send_message("orders", 0, &timer("recalled", due_ms));
@@ -113,7 +115,8 @@ fn check_failover(mut a: Site, from: Value, far_level: i32, has_wheel: bool) {
     assert_eq!(names(&b.read(TIMER_TOPIC)), waiting);
     assert_eq!(names(&b.read("orders")), copied);
     assert_eq!(b.status("m")["held"], json!({"messages": 0, "scheduled": waiting.len()}));
-    let (level, retry) = (scheduled(&b, "level"), scheduled(&b, "failed"));
+    let level = scheduled(&b, "level");
+    let retry = scheduled(&b, "failed");
     let place =
         |it: &Stored| ["REAL_TOPIC", "REAL_QID"].map(|key| it.property(key).unwrap().to_owned());
     assert_eq!(
@@ -170,7 +173,8 @@ fn a_failover_schedules_the_messages_that_wait_behind_a_rocketmq_proxy() {
 #[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_message_that_rocketmq_rolls_is_held_once_and_stays_recalled() {
     let settings = [("recallMessageEnable", "true"), ("timerRollWindowSlot", "2")];
-    let (a, b) = (Site::stock_5_5("a", &settings), Site::ours("b"));
+    let a = Site::stock_5_5("a", &settings);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
     a.send_message("orders", 0, &timer("far", in_an_hour()));
@@ -189,7 +193,8 @@ fn a_message_that_rocketmq_rolls_is_held_once_and_stays_recalled() {
 
 #[test]
 fn after_a_switch_each_site_of_a_pair_delivers_a_message_once() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     b.create_topic("orders", 1);
     b.mirror("there", a.remote(), b.local(), json!({"topics": ["orders"]}));
@@ -217,7 +222,8 @@ fn after_a_switch_each_site_of_a_pair_delivers_a_message_once() {
 
 #[test]
 fn a_changed_selection_holds_the_messages_that_already_wait() {
-    let (a, b) = (Site::ours_with("a", &[LEVELS]), Site::ours("b"));
+    let a = Site::ours_with("a", &[LEVELS]);
+    let b = Site::ours("b");
     a.create_group("billing");
     for topic in ["orders", "invoices"] {
         a.create_topic(topic, 1);
@@ -236,7 +242,8 @@ fn a_changed_selection_holds_the_messages_that_already_wait() {
 
 #[test]
 fn a_source_that_refuses_its_delay_topics_causes_a_warning() {
-    let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours("b"));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.ok("user create reader", "secret");
     for resource in ["Topic:orders", "Group:*"] {
@@ -263,7 +270,8 @@ fn a_stock_target_schedules_what_it_can_delay() {
         (|| Site::stock_4_9("b", &[]), "SCHEDULE_TOPIC_XXXX", &["hour", "near"]),
     ];
     for (start, delay_topic, expected) in targets {
-        let (a, b) = (Site::ours("a"), start());
+        let a = Site::ours("a");
+        let b = start();
         a.create_topic("orders", 1);
         if b.user.is_some() {
             a.connect_to(&b);
@@ -297,7 +305,8 @@ fn send_many(site: &Site, count: usize, properties: &str) {
 #[ignore = "needs two minutes"]
 fn a_message_that_waits_long_does_not_make_the_history_of_others_stay() {
     const COUNT: usize = 110_000;
-    let (a, mut b) = (Site::ours("a"), Site::restartable("b"));
+    let a = Site::ours("a");
+    let mut b = Site::restartable("b");
     a.create_topic("orders", 4);
     let large = format!("far.{}", "x".repeat(300_000));
     a.send_message("orders", 0, &timer(large.clone(), in_an_hour()));
@@ -325,7 +334,8 @@ fn a_message_that_waits_long_does_not_make_the_history_of_others_stay() {
 #[ignore = "needs a minute"]
 fn many_messages_are_scheduled_once_although_proxies_are_killed() {
     let count: usize = std::env::var("HELD_MESSAGES").map_or(30_000, |it| it.parse().unwrap());
-    let (a, mut b) = (Site::ours("a"), Site::separate("b", 2, 1, &[]));
+    let a = Site::ours("a");
+    let mut b = Site::separate("b", 2, 1, &[]);
     a.create_topic("orders", 4);
     send_many(&a, count, &format!("TIMER_DELIVER_MS\u{1}{}\u{2}", in_an_hour()));
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));

@@ -101,7 +101,8 @@ fn cut(target: &Site, link: &Link) {
     let memory = || -> Vec<u64> {
         target.proxies.iter().map(|(it, _)| status_bytes(it.id(), "RssAnon:").unwrap()).collect()
     };
-    let (before, started) = (memory(), clock::instant());
+    let before = memory();
+    let started = clock::instant();
     link.cut();
     target.wait_for_status("m", |status| {
         status["isLagCurrent"] == false && status["state"] == "waiting"
@@ -166,7 +167,8 @@ impl Run {
         let home = if guarantee == Guarantee::ExactlyOnce { &target } else { &source };
         home.ok("mirror promote m --yes --timeout 2m", "");
 
-        let (originals, copies) = (source.read("orders"), target.read("orders"));
+        let originals = source.read("orders");
+        let copies = target.read("orders");
         assert!(
             stored_numbers(&originals).is_superset(&numbers(&sent)),
             "the source lost a message"

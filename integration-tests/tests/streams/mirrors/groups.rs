@@ -16,7 +16,8 @@ const TOPIC: &str = "orders";
 
 #[test]
 fn groups_arrive_with_their_settings_and_their_offsets_follow_the_source() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic(TOPIC, 2);
     a.send_all(TOPIC, 0, 0..100);
     let config = SubscriptionGroupConfig {
@@ -78,7 +79,8 @@ fn groups_arrive_with_their_settings_and_their_offsets_follow_the_source() {
 
 #[test]
 fn in_a_pair_an_offset_passes_only_the_messages_that_the_group_has_passed_at_the_other_site() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     // The sites store the same six messages in different orders.
     for site in [&a, &b] {
         site.create_topic(TOPIC, 1);
@@ -101,7 +103,8 @@ fn in_a_pair_an_offset_passes_only_the_messages_that_the_group_has_passed_at_the
 
 #[test]
 fn an_offset_passes_a_failed_message_only_when_its_retry_survives_a_failover() {
-    let (mut a, b) = (Site::restartable("a"), Site::ours("b"));
+    let mut a = Site::restartable("a");
+    let b = Site::ours("b");
     a.create_topic(TOPIC, 1);
     a.create_group("billing");
     a.send_all(TOPIC, 0, ["due", "waiting"]);
@@ -132,7 +135,8 @@ fn an_offset_passes_a_failed_message_only_when_its_retry_survives_a_failover() {
 #[test]
 #[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_group_that_pops_from_rocketmq_is_set_back_and_receives_its_retries() {
-    let (mut a, b) = (Site::stock_5_5("a", &[]), Site::ours("b"));
+    let mut a = Site::stock_5_5("a", &[]);
+    let b = Site::ours("b");
     a.create_topic(TOPIC, 1);
     a.send_all(TOPIC, 0, 0..5);
     for group in ["pulling", "popping"] {
@@ -162,7 +166,8 @@ fn a_group_that_pops_from_rocketmq_is_set_back_and_receives_its_retries() {
 #[test]
 #[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn offsets_are_read_through_the_proxy_of_rocketmq_and_written_to_rocketmq_4() {
-    let (mut a, b) = (Site::stock_5_5("a", &[]), Site::ours("b"));
+    let mut a = Site::stock_5_5("a", &[]);
+    let b = Site::ours("b");
     let old = Site::stock_4_9("old", &[]);
     let proxy = a.add_stock_proxy();
     a.create_topic(TOPIC, 2);
@@ -201,7 +206,8 @@ fn pop(site: &Site, group: &str, invisible_time: i64, acknowledges: bool) -> Opt
     let (reply, records) = wire.ask(&request).ok()?;
     let offset = Record::decode(&records).ok()?.0.queue_offset;
     if acknowledges {
-        let (at_ms, revive) = (reply.pop_time, reply.revive_qid);
+        let at_ms = reply.pop_time;
+        let revive = reply.revive_qid;
         let ack = AckMessage {
             consumer_group: group.to_owned(),
             topic: TOPIC.to_owned(),

@@ -11,7 +11,8 @@ use crate::mirrors::harness::{Site, printed};
 
 #[test]
 fn a_mirror_does_not_copy_again_after_its_state_is_deleted_or_imported() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send("orders", 0, "first");
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
@@ -23,7 +24,8 @@ fn a_mirror_does_not_copy_again_after_its_state_is_deleted_or_imported() {
 
     // This server stands for a proxy that closes every connection.
     let broken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (proxy, nameserver) = (broken.local_addr().unwrap().to_string(), b.nameserver.to_string());
+    let proxy = broken.local_addr().unwrap().to_string();
+    let nameserver = b.nameserver.to_string();
     std::thread::spawn(move || broken.incoming().for_each(drop));
     let mut doctor = ferromq();
     doctor.args(["doctor", "-n", &nameserver, "--proxy", &proxy]);
@@ -53,7 +55,8 @@ fn a_mirror_does_not_copy_again_after_its_state_is_deleted_or_imported() {
 
 #[test]
 fn the_plan_and_the_mirror_name_the_copies_that_a_deletion_at_the_target_loses() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     b.create_topic("own", 1);
     a.send_all("orders", 0, 0..6);
@@ -78,7 +81,8 @@ fn the_plan_and_the_mirror_name_the_copies_that_a_deletion_at_the_target_loses()
 
 #[test]
 fn a_deletion_names_the_topics_that_remain_at_a_lost_target() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send("orders", 0, "first");
     let link = b.link(Duration::ZERO);

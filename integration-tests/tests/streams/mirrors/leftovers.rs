@@ -29,7 +29,8 @@ fn expire(site: &Site, topic: &str) {
 
 #[test]
 fn an_added_topic_brings_its_open_retries_and_its_dead_letters_once() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_group("billing");
     for topic in ["refunds", "other", "orders"] {
         a.create_topic(topic, 1);
@@ -59,7 +60,8 @@ fn an_added_topic_brings_its_open_retries_and_its_dead_letters_once() {
 
 #[test]
 fn a_dead_letter_that_is_settled_at_one_site_is_not_pending_at_the_other() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.create_group("billing");
     let messages = ["redriven", "purged later", "pending"].map(Outgoing::new);
@@ -85,7 +87,8 @@ fn a_dead_letter_that_is_settled_at_one_site_is_not_pending_at_the_other() {
 
 #[test]
 fn the_plan_and_the_report_count_what_a_switch_repeats_or_leaves_behind() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     for site in [&a, &b] {
         site.create_topic("orders", 1);
     }
@@ -115,7 +118,8 @@ fn the_plan_and_the_report_count_what_a_switch_repeats_or_leaves_behind() {
 
 #[test]
 fn dead_letters_that_have_expired_at_the_target_are_not_copied_again() {
-    let (a, b) = (Site::ours("a"), Site::ours_with("b", &EXPIRING));
+    let a = Site::ours("a");
+    let b = Site::ours_with("b", &EXPIRING);
     a.create_group("billing");
     let fail = |topic: &str, body: &str| {
         a.create_topic(topic, 1);
@@ -139,7 +143,8 @@ fn dead_letters_that_have_expired_at_the_target_are_not_copied_again() {
 
 #[test]
 fn both_switches_name_the_keys_whose_deletion_has_expired_at_the_source() {
-    let (a, b) = (Site::ours_with("a", &EXPIRING), Site::ours("b"));
+    let a = Site::ours_with("a", &EXPIRING);
+    let b = Site::ours("b");
     let put = |topic: &str, key: &str, value: &str| {
         a.send_message(topic, 0, &Outgoing::new(value).with("KEYS", key));
     };
@@ -175,7 +180,8 @@ fn both_switches_name_the_keys_whose_deletion_has_expired_at_the_source() {
 
 #[test]
 fn the_plans_name_a_recreated_topic_ignored_consumers_and_the_copies_of_an_earlier_mirror() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let topics: Vec<String> = (10..30).map(|it| format!("t{it}")).collect();
     topics.iter().for_each(|topic| a.create_topic(topic, 1));
     a.send_all("t29", 0, 0..3);
@@ -207,7 +213,8 @@ fn the_plans_name_a_recreated_topic_ignored_consumers_and_the_copies_of_an_earli
 
 #[test]
 fn a_mirror_names_the_flows_that_cannot_follow_because_the_target_hides_its_own() {
-    let (a, b) = (Site::ours("a"), Site::ours_with_acl("b", &[]));
+    let a = Site::ours("a");
+    let b = Site::ours_with_acl("b", &[]);
     let flow = json!({"name": "bill", "source": {"type": "rocketmq", "config": {"topic": "orders"}},
         "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "invoices"}}]});
     for site in [&a, &b] {

@@ -16,7 +16,8 @@ fn manifest(definition: &Value) -> String {
 
 #[test]
 fn no_file_starts_a_mirror_again_after_its_switch() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send("orders", 0, "before");
     for (name, switch, phase) in [("p", "promote", "promoted"), ("f", "failover", "failedOver")] {
@@ -53,7 +54,8 @@ fn no_file_starts_a_mirror_again_after_its_switch() {
 
 #[test]
 fn a_mistake_names_its_field_and_changes_nothing() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let with = |field: &str, value: Value| {
         let mut mirror = definition(&a, &b);
         mirror[field] = value;
@@ -96,7 +98,8 @@ fn a_mistake_names_its_field_and_changes_nothing() {
 
 #[test]
 fn a_mirror_keeps_its_connection_and_follows_the_policies() {
-    let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours_with_acl("b", &[]));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours_with_acl("b", &[]);
     a.create_topic("orders", 1);
     a.send("orders", 0, "hello");
     let file = json!({"connections": [a.connection()], "mirrors": [definition(&a, &b)]});
@@ -140,7 +143,8 @@ fn a_mirror_keeps_its_connection_and_follows_the_policies() {
 
 #[test]
 fn reports_name_misspelled_entries_and_leave_out_what_is_unrelated() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 2);
     a.send_all("orders", 0, ["read", "unread"]);
     let later_ms = clock::now_ms() + 3_600_000;
@@ -174,7 +178,8 @@ fn reports_name_misspelled_entries_and_leave_out_what_is_unrelated() {
 
 #[test]
 fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
-    let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours("b"));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.create_group("other");
     a.create_topic("%RETRY%other", 1);
@@ -223,7 +228,8 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
 /// A running mirror of this release describes its use of the topic, and can then move; see `relocations.rs`.
 #[test]
 fn a_broker_group_with_the_checkpoints_of_an_unknown_mirror_cannot_be_retired() {
-    let (b, topic) = (Site::separate("b", 2, 0, &[]), "MIRROR_STATE_0123456789abcdef_broker-a");
+    let b = Site::separate("b", 2, 0, &[]);
+    let topic = "MIRROR_STATE_0123456789abcdef_broker-a";
     b.ok(&format!("topic create {topic} --attribute cleanup.policy=COMPACTION --yes"), "");
     let reasons = ["while a mirror uses it", topic, "another cluster"];
     b.fails("broker retire broker-a --yes", "", &reasons);
@@ -233,7 +239,8 @@ fn a_broker_group_with_the_checkpoints_of_an_unknown_mirror_cannot_be_retired() 
 #[test]
 #[ignore = "needs half a minute"]
 fn doctor_accepts_a_mirrored_group_without_consumers() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send_all("orders", 0, ["read", "unread"]);
     a.create_group("shop");

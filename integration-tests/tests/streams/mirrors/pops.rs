@@ -47,11 +47,14 @@ impl<'a> Consumer<'a> {
                 ..PopMessage::plain(self.group, TOPIC)
             };
             let Ok((reply, body)) = wire.ask(&request) else { return Ok(Vec::new()) };
-            let (mut rest, mut all) = (&body[..], Vec::new());
+            let mut rest = &body[..];
+            let mut all = Vec::new();
             while let Ok((record, size)) = Record::decode(rest) {
-                let (offset, id, retry) =
-                    (record.queue_offset, record.queue_id, u8::from(record.topic != TOPIC));
-                let (at_ms, revive) = (reply.pop_time, reply.revive_qid);
+                let offset = record.queue_offset;
+                let id = record.queue_id;
+                let retry = u8::from(record.topic != TOPIC);
+                let at_ms = reply.pop_time;
+                let revive = reply.revive_qid;
                 let ack = AckMessage {
                     consumer_group: self.group.to_owned(),
                     topic: TOPIC.to_owned(),
@@ -106,7 +109,8 @@ impl<'a> Consumer<'a> {
     /// The next offset of the ledger, and the offsets and attempts of its messages that wait for about an hour.
     pub(super) fn ledger(self, is_retry: bool) -> Option<(i64, Vec<(i64, i32)>)> {
         self.site.at_queue(TOPIC, self.queue, |wire, id| {
-            let (consumer_group, topic) = (self.group.to_owned(), TOPIC.to_owned());
+            let consumer_group = self.group.to_owned();
+            let topic = TOPIC.to_owned();
             let request = GetPopState { consumer_group, topic, skip: 0, known_version: None };
             let state: PopState = json::read(&wire.ask(&request)?.1)?;
             let mut ledgers = state.ledgers.into_iter();
@@ -125,7 +129,8 @@ fn texts(deliveries: &[Delivery]) -> Vec<(&str, i32)> {
 
 #[test]
 fn a_switch_and_the_way_back_repeat_no_acknowledged_message() {
-    let (a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
+    let a = Site::separate("a", 2, 1, &[]);
+    let b = Site::ours("b");
     a.create_topic(TOPIC, 1);
     a.create_group("billing");
     b.mirror("m", a.remote(), b.local(), json!({"topics": [TOPIC]}));
@@ -162,7 +167,8 @@ fn a_switch_and_the_way_back_repeat_no_acknowledged_message() {
 
 #[test]
 fn a_failover_keeps_the_order_and_the_popped_retries() {
-    let (mut a, mut b) = (Site::ours("a"), Site::restartable("b"));
+    let mut a = Site::ours("a");
+    let mut b = Site::restartable("b");
     a.create_topic(TOPIC, 1);
     a.send_all(TOPIC, 0, 0..3);
     ["ordered", "mixed"].into_iter().for_each(|group| a.create_group(group));

@@ -13,7 +13,8 @@ fn set_topic(site: &Site, topic: &str, read_queue_nums: i32, write_queue_nums: i
 
 #[test]
 fn queues_beyond_the_read_queues_are_reported_and_do_not_block_a_promotion() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     for topic in ["drained", "shrunk", "hidden", "regrown"] {
         a.create_topic(topic, 2);
         a.send(topic, 1, "first");
@@ -49,8 +50,10 @@ fn queues_beyond_the_read_queues_are_reported_and_do_not_block_a_promotion() {
 
 #[test]
 fn an_offset_passes_a_dead_letter_only_when_it_is_copied_or_cannot_be_read() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
-    let (topic, groups) = ("east%orders", ["east%shop", "east%closed"]);
+    let a = Site::ours("a");
+    let b = Site::ours("b");
+    let topic = "east%orders";
+    let groups = ["east%shop", "east%closed"];
     a.create_topic(topic, 1);
     a.send(topic, 0, "failed");
     for group in groups {
@@ -74,7 +77,8 @@ fn an_offset_passes_a_dead_letter_only_when_it_is_copied_or_cannot_be_read() {
 
 #[test]
 fn offsets_are_found_without_the_table_and_missing_permissions_at_the_target_are_reported() {
-    let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours_with_acl("b", &[]));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours_with_acl("b", &[]);
     // The search needs several rounds for these queues.
     let groups = ["g0", "g1", "g2", "g3", "g4", "g5", "g6", "g7", "g8", "g9"];
     a.create_topic("orders", 32);
@@ -110,7 +114,8 @@ fn offsets_are_found_without_the_table_and_missing_permissions_at_the_target_are
 
 #[test]
 fn the_jump_in_the_offsets_of_a_remapped_static_queue_is_no_gap() {
-    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     a.ok("topic create steps --static --queues 2", "");
     // These keys reach both queues.
     let send = || (0..4).for_each(|key| drop(a.ok(&format!("pub steps -k {key} {key}"), "")));
@@ -125,7 +130,8 @@ fn the_jump_in_the_offsets_of_a_remapped_static_queue_is_no_gap() {
 
 #[test]
 fn a_remapped_static_queue_without_messages_has_no_gap() {
-    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     a.ok("topic create steps --static --queues 2", "");
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
     b.wait("the checkpoints", || {

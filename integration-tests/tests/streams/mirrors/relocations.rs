@@ -18,8 +18,9 @@ struct Stage {
 impl Stage {
     /// The source has processed the numbers before 3, and is paused before those up to 6.
     fn paused(is_stored_at_source: bool) -> Self {
-        let (a, b, target) =
-            (Site::ours("a"), Site::separate("b", 1, 1, &[]), Target::start(TAKES));
+        let a = Site::ours("a");
+        let b = Site::separate("b", 1, 1, &[]);
+        let target = Target::start(TAKES);
         let flow = json!({"name": "bill", "source": {"type": "rocketmq", "config": {"topic": "orders"}},
             "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "invoices"}}]});
         let rule = json!({"name": "ship", "targets": [target.with(json!({}))]});
@@ -28,7 +29,8 @@ impl Stage {
             site.apply(json!({"rules": [rule], "flows": [flow]}));
         }
         b.wait("the flow's offset", || b.offset("FLOW_GROUP_bill", "orders", 0));
-        let (mut stage, topics) = (Self { a, b, target }, json!({"topics": ["*"]}));
+        let mut stage = Self { a, b, target };
+        let topics = json!({"topics": ["*"]});
         let Self { a, b, .. } = &stage;
         let owner = if is_stored_at_source { a } else { b };
         match is_stored_at_source {
@@ -102,7 +104,8 @@ fn a_failover_during_that_wait_reads_the_old_and_the_new_queues() {
 #[test]
 #[ignore = "needs a minute"]
 fn a_mirror_of_another_cluster_follows_its_checkpoints_and_copies() {
-    let (a, mut b) = (Site::ours("a"), Site::separate("b", 1, 0, &[]));
+    let a = Site::ours("a");
+    let mut b = Site::separate("b", 1, 0, &[]);
     a.create_topic("orders", 2);
     a.create_group("shop");
     a.send_all("orders", 0, ["a0", "a1", "a2"]);

@@ -15,7 +15,8 @@ fn is_ahead_by(groups: &Value, name: &str, messages: usize) -> bool {
 
 #[test]
 fn a_reset_moves_back_only_the_offsets_that_the_mirror_has_set() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic(TOPIC, 1);
     a.send_all(TOPIC, 0, 0..30);
     let groups = ["reset", "moved", "recreated"];
@@ -61,7 +62,8 @@ fn a_reset_moves_back_only_the_offsets_that_the_mirror_has_set() {
 
 #[test]
 fn in_a_pair_a_reset_reaches_the_other_site_and_does_not_return() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic(TOPIC, 1);
     a.send_all(TOPIC, 0, 0..20);
     a.create_group("billing");

@@ -50,7 +50,8 @@ pub(super) fn switch_off(site: &mut Site) {
 
 #[test]
 fn plans_at_the_source_name_a_mirror_until_it_is_forgotten_or_deleted() {
-    let (mut a, b) = (Site::restartable("a"), Site::ours("b"));
+    let mut a = Site::restartable("a");
+    let b = Site::ours("b");
     let mut lost = Site::ours("lost");
     a.create_topic("orders", 2);
     a.send("orders", 1, "copied");
@@ -80,7 +81,8 @@ fn plans_at_the_source_name_a_mirror_until_it_is_forgotten_or_deleted() {
 
 #[test]
 fn plans_count_the_uncopied_messages_of_a_static_topic() {
-    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     a.ok("topic create steps --static --queues 1", "");
     a.ok("pub steps copied", "");
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
@@ -107,7 +109,8 @@ fn plans_count_the_uncopied_messages_of_a_static_topic() {
 
 #[test]
 fn the_documented_permissions_suffice_to_register_and_a_switch_ends_the_protection() {
-    let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours("b"));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send("orders", 0, "copied");
     a.ok("user create reader", "read-only-secret");
@@ -128,7 +131,8 @@ fn the_documented_permissions_suffice_to_register_and_a_switch_ends_the_protecti
 #[test]
 #[ignore = "needs half a minute"]
 fn a_retirement_at_the_source_waits_for_the_mirror_and_copies_nothing_twice() {
-    let (mut a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     ["orders", "unread", "%DLQ%shop"].iter().for_each(|topic| a.create_topic(topic, 1));
     a.ok("topic create prices --queues 1 --attribute cleanup.policy=COMPACTION", "");
     ["shop", "late"].iter().for_each(|group| a.create_group(group));
@@ -173,7 +177,8 @@ fn a_retirement_at_the_source_waits_for_the_mirror_and_copies_nothing_twice() {
 #[test]
 #[ignore = "needs half a minute"]
 fn a_mirror_follows_static_queues_and_dead_letters_to_their_new_group() {
-    let (mut a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     a.ok("topic create steps --static --queues 2", "");
     a.create_topic("%DLQ%shop", 1);
     a.create_group("shop");
@@ -194,7 +199,8 @@ fn a_mirror_follows_static_queues_and_dead_letters_to_their_new_group() {
 #[test]
 #[ignore = "needs half a minute"]
 fn a_retirement_at_the_target_moves_the_copies_the_offsets_and_the_held_messages() {
-    let (a, mut b) = (Site::ours("a"), Site::separate("b", 1, 1, &[]));
+    let a = Site::ours("a");
+    let mut b = Site::separate("b", 1, 1, &[]);
     a.create_topic("orders", 2);
     a.create_topic_with("prices", 1, "+cleanup.policy=COMPACTION");
     a.create_group("shop");
@@ -227,7 +233,8 @@ fn a_retirement_at_the_target_moves_the_copies_the_offsets_and_the_held_messages
 #[test]
 #[ignore = "needs half a minute"]
 fn a_mirror_that_its_source_stores_survives_a_cancelled_retirement_and_a_complete_one() {
-    let (mut a, b) = (Site::separate("a", 1, 1, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 1, 1, &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send_all("orders", 0, ["0", "1"]);
     a.mirror("m", a.local(), b.remote(), json!({"topics": ["orders"]}));
@@ -248,7 +255,8 @@ fn a_mirror_that_its_source_stores_survives_a_cancelled_retirement_and_a_complet
 #[test]
 #[ignore = "needs half a minute"]
 fn the_way_back_finds_the_queues_of_a_source_that_has_lost_a_group() {
-    let (mut a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 2, 1, &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.create_group("shop");
     a.send("orders", 0, "read at a");
@@ -272,7 +280,8 @@ fn the_way_back_finds_the_queues_of_a_source_that_has_lost_a_group() {
 #[test]
 #[ignore = "needs half a minute"]
 fn an_added_topic_brings_the_dead_letters_that_a_retirement_has_moved() {
-    let (mut a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     ["orders", "refunds", "%DLQ%shop"].iter().for_each(|topic| a.create_topic(topic, 1));
     a.create_group("shop");
     for topic in ["refunds", "orders"] {
@@ -295,7 +304,8 @@ fn an_added_topic_brings_the_dead_letters_that_a_retirement_has_moved() {
 #[test]
 #[ignore = "needs half a minute"]
 fn a_new_mirror_waits_for_a_move_that_has_begun() {
-    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    let a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.fails("broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
     a.send_all("orders", 0, ["0", "1"]);
@@ -309,7 +319,8 @@ fn a_new_mirror_waits_for_a_move_that_has_begun() {
     let pull = PullMessage::everything("TOOLS_CONSUMER", "orders", 0, 0, 32);
     let records = masters[0].call(Command::request(PullMessage::CODE.to_wire(), &pull)).unwrap();
     let retirement = status["retirement"]["id"].as_i64().unwrap();
-    let (source, topic) = ("broker-a".to_owned(), "orders".to_owned());
+    let source = "broker-a".to_owned();
+    let topic = "orders".to_owned();
     let import = ImportRecords { source, retirement, topic, queue_id: 0 };
     let import = Command::request(ImportRecords::CODE.to_wire(), &import);
     masters[1].call(import.with_body(records.body.to_vec())).unwrap();
@@ -326,7 +337,9 @@ fn a_new_mirror_waits_for_a_move_that_has_begun() {
 #[test]
 #[ignore = "needs a minute"]
 fn the_retries_of_rules_arrive_after_a_retirement_and_repeat_only_as_the_promotion_says() {
-    let (a, b, target) = (Site::separate("a", 2, 1, &[]), Site::ours("b"), Target::start(FAILS));
+    let a = Site::separate("a", 2, 1, &[]);
+    let b = Site::ours("b");
+    let target = Target::start(FAILS);
     for site in [&a, &b] {
         let rule = json!({"name": "ship", "targets": [target.with(json!({}))]});
         site.apply(json!({"rules": [rule]}));

@@ -41,7 +41,8 @@ fn wait_for_follower(site: &Site, mirror: &str, unprocessed: u64) {
 
 #[test]
 fn a_rule_follows_its_namesake_unless_it_has_none_or_a_setting_says_otherwise() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let [both, alone, forced, deaf] = [(); 4].map(|()| Target::start(TAKES));
     for site in [&a, &b] {
         save(site, "both", &both.with(json!({})), &json!({}));
@@ -66,7 +67,8 @@ fn a_rule_follows_its_namesake_unless_it_has_none_or_a_setting_says_otherwise() 
 
 #[test]
 fn a_promotion_passes_on_waiting_retries_and_a_backlog_in_order_and_the_way_back_returns_them() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let [plain, ordered] = [(); 2].map(|()| Target::start(TAKES));
     for site in [&a, &b] {
         save(site, "plain", &plain.with(json!({})), &json!({}));
@@ -105,7 +107,9 @@ fn a_promotion_passes_on_waiting_retries_and_a_backlog_in_order_and_the_way_back
 
 #[test]
 fn a_failover_repeats_deliveries_with_the_ids_of_the_source() {
-    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(TAKES));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
+    let target = Target::start(TAKES);
     for site in [&a, &b] {
         save(site, "ship", &target.with(json!({})), &json!({}));
     }
@@ -135,7 +139,9 @@ fn a_failover_repeats_deliveries_with_the_ids_of_the_source() {
 
 #[test]
 fn a_mirror_copies_definitions_and_leaves_those_of_the_target_alone() {
-    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(TAKES));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
+    let target = Target::start(TAKES);
     let rule = |name: &str, description: &str| {
         let targets = [target.with(json!({}))];
         json!({"bus": "shop", "name": name, "description": description, "targets": targets})
@@ -168,7 +174,9 @@ fn a_mirror_copies_definitions_and_leaves_those_of_the_target_alone() {
 
 #[test]
 fn a_deletion_is_not_undone_by_a_mirror_in_the_other_direction() {
-    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(TAKES));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
+    let target = Target::start(TAKES);
     for (from, to, name) in [(&a, &b, "m"), (&b, &a, "back")] {
         to.mirror(name, from.remote(), to.local(), json!({"topics": ["*"], "rules": ["*"]}));
     }
@@ -184,7 +192,9 @@ fn a_deletion_is_not_undone_by_a_mirror_in_the_other_direction() {
 
 #[test]
 fn a_mirror_at_the_source_prepares_a_target_that_has_no_definitions() {
-    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(TAKES));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
+    let target = Target::start(TAKES);
     save(&a, "ship", &target.with(json!({})), &json!({}));
     put(&a, 0..3);
     a.mirror("m", a.local(), b.remote(), json!({"topics": ["default"]}));
@@ -197,7 +207,9 @@ fn a_mirror_at_the_source_prepares_a_target_that_has_no_definitions() {
 
 #[test]
 fn a_mirror_at_the_source_holds_only_the_retries_that_still_wait() {
-    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(FAILS));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
+    let target = Target::start(FAILS);
     for site in [&a, &b] {
         save(site, "ship", &target.with(json!({})), &json!({}));
     }
@@ -215,7 +227,8 @@ fn a_mirror_at_the_source_holds_only_the_retries_that_still_wait() {
 #[test]
 #[ignore = "needs a minute"]
 fn a_switch_takes_over_the_copies_of_a_lost_source_broker() {
-    let (mut a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 2, 1, &[]);
+    let b = Site::ours("b");
     let target = Target::start(TAKES);
     for site in [&a, &b] {
         save(site, "ship", &target.with(json!({})), &json!({}));
@@ -240,7 +253,8 @@ fn a_switch_takes_over_the_copies_of_a_lost_source_broker() {
 
 #[test]
 fn a_failover_repeats_the_deliveries_whose_results_were_not_copied() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     for site in [&a, &b] {
         site.create_topic("results", 1);
         let target = json!({"name": "t", "type": "rocketmq", "config": {"topic": "results"}});
@@ -264,7 +278,9 @@ fn a_failover_repeats_the_deliveries_whose_results_were_not_copied() {
 
 #[test]
 fn a_user_who_may_only_read_topics_can_promote() {
-    let (a, b, target) = (Site::ours_with_acl("a", &[]), Site::ours("b"), Target::start(TAKES));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours("b");
+    let target = Target::start(TAKES);
     let flow = json!({"name": "bill", "targets": [target.with(json!({}))],
         "source": {"type": "rocketmq", "config": {"topic": "orders"}}});
     for site in [&a, &b] {
@@ -291,7 +307,8 @@ fn a_user_who_may_only_read_topics_can_promote() {
 
 #[test]
 fn a_schedule_fires_at_the_source_until_a_promotion_and_then_at_the_target() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let [at_a, at_b] = [(); 2].map(|()| Target::start(TAKES));
     // Saves the rule at both sites with a time in a moment. On a busy machine, that time may pass first.
     let schedule = || {

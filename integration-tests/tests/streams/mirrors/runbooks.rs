@@ -28,7 +28,8 @@ fn with_address_of(site: &Site, text: &str) -> String {
 
 #[test]
 fn the_file_of_the_manual_creates_a_mirror() {
-    let (a, b) = (Site::ours_with_acl("beijing", &[]), Site::ours("singapore"));
+    let a = Site::ours_with_acl("beijing", &[]);
+    let b = Site::ours("singapore");
     a.create_topic("orders", 1);
     a.send("orders", 0, "hello");
     let (_, rest) = include_str!("../../../../docs/mirrors.md").split_once("```yaml\n").unwrap();
@@ -52,7 +53,8 @@ fn the_file_of_the_manual_creates_a_mirror() {
 
 #[test]
 fn a_failed_site_returns_with_its_uncopied_messages_and_takes_over_again() {
-    let (mut a, b) = (Site::restartable("beijing"), Site::ours("singapore"));
+    let mut a = Site::restartable("beijing");
+    let b = Site::ours("singapore");
     a.create_consumed_topic("orders", 1, &["billing"]);
     a.send_all("orders", 0, 0..10);
     a.commit("billing", "orders", 0, 4);
@@ -146,15 +148,16 @@ fn create_again(a: &Site, b: &Site) {
 #[test]
 #[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn applications_move_from_a_rocksdb_store_and_back_without_a_loss_or_a_repetition() {
-    let (old, new) =
-        (Site::stock_5_5("old", &[("storeType", "defaultRocksDB")]), Site::ours("new"));
+    let old = Site::stock_5_5("old", &[("storeType", "defaultRocksDB")]);
+    let new = Site::ours("new");
     old.create_consumed_topic("orders", 4, &["billing"]);
     let marker = old.data.path().join("broker-a/store/consumequeue/CURRENT");
     assert!(marker.exists(), "the queues are not in RocksDB");
     let produce = |site: &Site, first: u64| {
         site.producer("orders", &format!("--keys {KEYS} --first {first}"))
     };
-    let (consumer, producer) = (old.consumer("orders", "billing", "--orderly"), produce(&old, 0));
+    let consumer = old.consumer("orders", "billing", "--orderly");
+    let producer = produce(&old, 0);
     producer.wait_for(200);
 
     let create = "mirror create move --from-site old --from-nameserver ns.old.example.com:9876 --to-site new \

@@ -12,7 +12,8 @@ use crate::mirrors::harness::{Authority, Outgoing, Site, texts};
 
 #[test]
 fn target_topics_get_the_queues_and_attributes_of_the_source_and_grow_with_it() {
-    let (source, target) = (Site::separate("a", 2, 0, &[]), Site::separate("b", 3, 1, &[]));
+    let source = Site::separate("a", 2, 0, &[]);
+    let target = Site::separate("b", 3, 1, &[]);
     source.create_topic_with("orders", 2, "+message.type=FIFO,+reserve.time=5");
     source.create_topic("secret", 1);
     source.ok("topic create prices --queues 2 --attribute cleanup.policy=COMPACTION", "");
@@ -86,10 +87,11 @@ fn our_proxy_gives_access_with_mutual_tls_a_namespace_and_few_permissions() {
     let authority = Authority::new();
     let tls = tls_settings(&authority);
     let mutual = [("tls.server.need.client.auth", "require"), ("tls.server.authClient", "true")];
-    let (source, target) =
-        (Site::ours_with_acl("a", &[&pairs(&tls)[..], &mutual].concat()), Site::ours("b"));
+    let source = Site::ours_with_acl("a", &[&pairs(&tls)[..], &mutual].concat());
+    let target = Site::ours("b");
     fill(&source);
-    let (certificate, private_key) = (authority.pem("client.crt"), authority.pem("client.key"));
+    let certificate = authority.pem("client.crt");
+    let private_key = authority.pem("client.key");
     target.apply(json!({"connections": [
         reader(&source, "Sub"),
         {"name": "me", "auth": {"type": "certificate", "certificate": certificate, "privateKey": private_key}},
@@ -108,7 +110,8 @@ fn our_proxy_gives_access_with_mutual_tls_a_namespace_and_few_permissions() {
 
 #[test]
 fn a_mirror_does_not_connect_to_an_untrusted_forbidden_or_identical_cluster() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let source = Site::ours_with("a", &pairs(&tls_settings(&authority)));
     let target = Site::ours("b");
     // A proxy that does not listen only on loopback must not connect to loopback.

@@ -26,7 +26,8 @@ fn members(site: &Site) -> Vec<i64> {
 #[test]
 #[ignore = "needs Java"]
 fn a_slave_does_not_stand_in_for_its_dead_master() {
-    let (mut a, b) = (Site::stock_5_5("a", &[]), Site::ours("b"));
+    let mut a = Site::stock_5_5("a", &[]);
+    let b = Site::ours("b");
     let as_slave = [("brokerId", "1"), ("brokerRole", "SLAVE")];
     let slave = a.add_stock_broker("broker-a", &as_slave);
     let healthy = a.add_stock_broker("broker-b", &[]);

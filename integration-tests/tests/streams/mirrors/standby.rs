@@ -16,7 +16,8 @@ fn wait_until_read_only(site: &Site, topic: &str) {
 
 #[test]
 fn topics_are_read_only_until_a_switch_and_again_after_a_restart() {
-    let (a, b) = (Site::ours("a"), Site::separate("b", 2, 1, &[]));
+    let a = Site::ours("a");
+    let b = Site::separate("b", 2, 1, &[]);
     a.create_topic("orders", 2);
     a.create_topic("old", 1);
     b.create_topic("old", 1);
@@ -42,7 +43,8 @@ fn topics_are_read_only_until_a_switch_and_again_after_a_restart() {
 
 #[test]
 fn topics_become_writable_without_the_option_the_pattern_or_the_mirror() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("one", 1);
     a.create_topic("two", 1);
     let save = |topics: &[&str], read_only: bool| {
@@ -118,7 +120,8 @@ fn users_follow_the_source_and_leave_those_of_the_target_alone() {
 
 #[test]
 fn tls_without_trust_is_a_warning() {
-    let (a, b) = (Site::ours("a"), Site::ours_with("b", &[("tls.enable", "true")]));
+    let a = Site::ours("a");
+    let b = Site::ours_with("b", &[("tls.enable", "true")]);
     a.create_topic("orders", 1);
     let mut from = a.remote();
     from["tls"] = json!(true);
@@ -132,7 +135,9 @@ fn tls_without_trust_is_a_warning() {
 
 #[test]
 fn a_topic_that_is_restored_from_the_backup_of_the_standby_is_writable_and_mirrored() {
-    let (a, b, folder) = (Site::ours("a"), Site::ours("b"), tempfile::tempdir().unwrap());
+    let a = Site::ours("a");
+    let b = Site::ours("b");
+    let folder = tempfile::tempdir().unwrap();
     let backups = folder.path().join("backups").display().to_string();
     a.create_topic("orders", 1);
     a.send("orders", 0, "first");

@@ -81,7 +81,9 @@ fn wait_for_copy(site: &Site, flow: &str, unprocessed: u64) {
 
 #[test]
 fn open_windows_keys_and_undelivered_events_move_to_the_standby_and_back() {
-    let (a, b, target) = (Site::separate("a", 2, 1, &[]), Site::ours("b"), Target::start(FAILS));
+    let a = Site::separate("a", 2, 1, &[]);
+    let b = Site::ours("b");
+    let target = Target::start(FAILS);
     let bill = with_hook(flow("bill", ("orders", "invoices"), json!([])), &target);
     let mut chained = sums(4);
     chained["source"]["config"]["topic"] = json!("invoices");
@@ -119,7 +121,9 @@ fn open_windows_keys_and_undelivered_events_move_to_the_standby_and_back() {
 
 #[test]
 fn a_failover_continues_from_the_last_copy_and_repeats_with_the_same_delivery_ids() {
-    let (mut a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(TAKES));
+    let mut a = Site::ours("a");
+    let b = Site::ours("b");
+    let target = Target::start(TAKES);
     let bill = with_hook(flow("bill", ("orders", "invoices"), json!([])), &target);
     let mut flows = [bill, sums(8)];
     deploy(&a, 2, &flows);
@@ -155,7 +159,8 @@ fn a_failover_continues_from_the_last_copy_and_repeats_with_the_same_delivery_id
 
 #[test]
 fn a_flow_skips_the_copies_of_a_retired_source_broker() {
-    let (a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
+    let a = Site::separate("a", 2, 1, &[]);
+    let b = Site::ours("b");
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];
     deploy(&a, 2, &flows);
     deploy(&b, 4, &flows);
@@ -171,7 +176,8 @@ fn a_flow_skips_the_copies_of_a_retired_source_broker() {
 
 #[test]
 fn a_flow_reads_a_topic_that_is_created_again_before_and_after_a_switch() {
-    let (mut a, b) = (Site::ours("a"), Site::ours("b"));
+    let mut a = Site::ours("a");
+    let b = Site::ours("b");
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];
     deploy(&a, 2, &flows);
     deploy(&b, 2, &flows);
@@ -198,7 +204,8 @@ fn a_flow_reads_a_topic_that_is_created_again_before_and_after_a_switch() {
 
 #[test]
 fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];
     deploy(&a, 2, &flows);
     mirror("standby", &a, &b);
@@ -228,7 +235,8 @@ fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
 #[test]
 #[ignore = "needs two minutes"]
 fn the_work_of_a_flow_is_copied_again_after_a_lost_source_broker_is_skipped() {
-    let (mut a, b) = (Site::separate("a", 1, 1, &[]), Site::ours("b"));
+    let mut a = Site::separate("a", 1, 1, &[]);
+    let b = Site::ours("b");
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];
     deploy(&a, 1, &flows);
     a.add_broker();
@@ -256,7 +264,8 @@ fn the_work_of_a_flow_is_copied_again_after_a_lost_source_broker_is_skipped() {
 
 #[test]
 fn in_a_pair_of_mirrors_one_flow_processes_the_messages_of_both_sites() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];
     deploy(&a, 2, &flows);
     deploy(&b, 2, &flows);
@@ -278,7 +287,8 @@ fn in_a_pair_of_mirrors_one_flow_processes_the_messages_of_both_sites() {
 
 #[test]
 fn only_a_flow_that_follows_waits_and_it_skips_the_copies_when_the_mirror_is_deleted() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     let named = |name: &str, copies: &str| {
         let mut flow = flow(name, ("orders", &format!("out-{name}")), json!([]));
         flow["copies"] = json!(copies);

@@ -15,7 +15,8 @@ fn has_problem(status: &Value, kind: &str) -> bool {
 
 #[test]
 fn a_promotion_waits_for_the_lag_and_the_consumers_and_ends_the_mirror() {
-    let (a, mut b) = (Site::ours("a"), Site::restartable("b"));
+    let a = Site::ours("a");
+    let mut b = Site::restartable("b");
     a.create_topic("orders", 2);
     a.send("orders", 1, "first");
     let link = a.link(Duration::ZERO);
@@ -78,7 +79,8 @@ fn a_promotion_waits_for_the_lag_and_the_consumers_and_ends_the_mirror() {
 
 #[test]
 fn a_proxy_that_never_saw_the_source_reports_its_lag_and_fails_over() {
-    let (a, mut b) = (Site::ours("a"), Site::separate("b", 1, 1, &[]));
+    let a = Site::ours("a");
+    let mut b = Site::separate("b", 1, 1, &[]);
     a.create_topic("orders", 2);
     a.send("orders", 0, "copied");
     let link = a.link(Duration::ZERO);

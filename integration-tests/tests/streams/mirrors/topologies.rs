@@ -81,7 +81,8 @@ impl<'s> Network<'s> {
     fn connect(topic: &'static str, sites: &'s [Site], edges: &[Edge]) -> Self {
         sites.iter().for_each(|site| site.create_topic(topic, QUEUES as i32));
         let mirrors = edges.iter().map(|&(from, to, hops)| {
-            let (from, to) = (&sites[from], &sites[to]);
+            let from = &sites[from];
+            let to = &sites[to];
             let (home, other) = if to.proxies.is_empty() { (from, to) } else { (to, from) };
             if other.user.is_some() {
                 home.connect_to(other);

@@ -38,7 +38,8 @@ fn send(proxy: SocketAddr, broker: &str, body: &[u8]) -> Option<ReplyCode> {
 }
 
 fn remoting_requests(body: &[u8]) -> Vec<Command<'static>> {
-    let (plain, mut batch) = (Send::plain("tests", "orders", 0), Vec::new());
+    let plain = Send::plain("tests", "orders", 0);
+    let mut batch = Vec::new();
     let bodies = [GOOD.as_bytes(), body];
     for body in bodies {
         BatchEntry { flag: 0, body, properties: b"" }.encode_into(&mut batch).unwrap();

@@ -26,7 +26,8 @@ fn wait_for_problem(site: &Site, text: &str) {
 
 #[test]
 fn every_copied_message_is_readable_after_the_source_is_lost() {
-    let (mut a, b) = (Site::ours("a"), Site::ours("b"));
+    let mut a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     b.mirror("m", a.remote(), b.local(), orders());
     import(&a, "orders-value", 7, "old");
@@ -65,7 +66,8 @@ fn a_ring_with_a_way_back_stores_each_change_once() {
         to.mirror(&from.name, from.remote(), to.local(), orders());
     }
     let ends = || sites.each_ref().map(|it| it.end("EVENTBRIDGE_RULES", 0));
-    let (name, before) = ("orders-value", ends());
+    let name = "orders-value";
+    let before = ends();
     let spread = |from| sites.iter().for_each(|to| wait_for_copy(from, to, name));
     for site in &sites {
         register(site, name, &site.name);
@@ -86,7 +88,8 @@ fn a_ring_with_a_way_back_stores_each_change_once() {
 
 #[test]
 fn a_message_waits_while_its_id_or_its_reference_has_another_meaning_at_the_target() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     import(&a, "orders-value", 7, "paid");
     import(&b, "payments-value", 7, "refunded");
@@ -111,7 +114,8 @@ fn a_message_waits_while_its_id_or_its_reference_has_another_meaning_at_the_targ
 
 #[test]
 fn a_mirror_at_the_source_renames_subjects_and_passes_an_enforcing_proxy() {
-    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let a = Site::ours("a");
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.send("orders", 0, framed(register(&a, "orders-value", "total")));
     a.send("orders", 0, "{}");
@@ -124,7 +128,8 @@ fn a_mirror_at_the_source_renames_subjects_and_passes_an_enforcing_proxy() {
 
 #[test]
 fn a_mirror_that_may_not_read_the_registry_says_so() {
-    let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours("b"));
+    let a = Site::ours_with_acl("a", &[]);
+    let b = Site::ours("b");
     a.create_topic("orders", 1);
     a.apply(json!({"buses": [{"name": "shop"}]}));
     a.send("orders", 0, framed(7));

@@ -43,7 +43,8 @@ fn each_format_keeps_text_and_numbers() {
 
 #[test]
 fn a_failed_export_leaves_no_file_that_looks_complete() {
-    let ((_server, sql), folder) = (with_orders(500), tempfile::tempdir().unwrap());
+    let (_server, sql) = with_orders(500);
+    let folder = tempfile::tempdir().unwrap();
     for columns in ["id, body", "id, body, offset + 1"] {
         let query =
             format!("SELECT {columns} FROM topic('orders') WHERE ago(iif(queue < 3, '1s', 'x'))");
@@ -68,11 +69,13 @@ fn a_failed_export_leaves_no_file_that_looks_complete() {
 #[test]
 #[ignore = "needs python3 with the package duckdb"]
 fn duckdb_reads_the_exports_with_the_same_counts_and_sums() {
-    let ((_server, sql), folder) = (with_orders(20_000), tempfile::tempdir().unwrap());
+    let (_server, sql) = with_orders(20_000);
+    let folder = tempfile::tempdir().unwrap();
     let totals = "SELECT count(*), count(DISTINCT id), sum(offset), sum(body ->> 'total'), max(stored_ms) \
                   FROM topic('orders')";
     let expected = sql.query(totals).ok()[0].to_string();
-    let (all, computed) = ("*", "id, offset, stored_ms, body ->> 'total' AS total, x'ff' AS blob");
+    let all = "*";
+    let computed = "id, offset, stored_ms, body ->> 'total' AS total, x'ff' AS blob";
     for (format, columns, total, time) in [
         ("parquet", all, "(body ->> 'total')::DOUBLE", "epoch_ms(stored_ms)"),
         ("parquet", computed, "total * octet_length(blob)", "epoch_ms(stored_ms)"),
@@ -92,8 +95,10 @@ fn duckdb_reads_the_exports_with_the_same_counts_and_sums() {
 
 #[test]
 fn a_saved_query_is_read_and_only_a_csv_file_gets_a_byte_order_mark() {
-    let ((_server, sql), folder) = (with_orders(1), tempfile::tempdir().unwrap());
-    let (saved, result) = (folder.path().join("a.sql"), folder.path().join("a.csv"));
+    let (_server, sql) = with_orders(1);
+    let folder = tempfile::tempdir().unwrap();
+    let saved = folder.path().join("a.sql");
+    let result = folder.path().join("a.csv");
     let query = "--Today's cities\nSELECT '上海' AS city;\n-- end\n";
     for text in [
         query.to_owned(),

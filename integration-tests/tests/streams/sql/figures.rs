@@ -65,7 +65,8 @@ fn lookups(sql: &Sql, count: u64) {
         sql,
         &format!("SELECT count(*) FROM topic('orders') WHERE stored_ms BETWEEN {from} AND {to}"),
     );
-    let (counted, read) = (answer.ok()[0][0].as_u64().unwrap(), answer.read_messages());
+    let counted = answer.ok()[0][0].as_u64().unwrap();
+    let read = answer.read_messages();
     println!("{} ms of messages: counted {counted} and read {read} in {took:?}", to - from + 1);
     assert!(counted > 0 && read <= counted + BATCH * QUEUES as u64);
 }
@@ -109,7 +110,8 @@ fn cancellation(sql: &Sql) {
 
 fn export(sql: &Sql, count: u64) {
     for format in ["parquet", "jsonl"] {
-        let (folder, started) = (tempfile::tempdir().unwrap(), clock::instant());
+        let folder = tempfile::tempdir().unwrap();
+        let started = clock::instant();
         let file = folder.path().join(format!("orders.{format}"));
         let mut command =
             sql.command(&format!("SELECT stored_ms, id, tag, body FROM {}", first(count)));
@@ -120,7 +122,8 @@ fn export(sql: &Sql, count: u64) {
             std::thread::sleep(Duration::from_millis(50));
         }
         assert!(wait_until("the export", || child.try_wait().unwrap()).success());
-        let (mebibytes, took) = (file.metadata().unwrap().len() >> 20, started.elapsed());
+        let mebibytes = file.metadata().unwrap().len() >> 20;
+        let took = started.elapsed();
         println!(
             "{format}: {count} messages, {mebibytes} MiB in {took:?}, with {} MiB of memory",
             peak >> 20

@@ -19,8 +19,8 @@ const TAGS: [&str; 9] = ["paid", "PAID", "Aa", "BB", "7", "", "a||b", "*", " pai
 const KEYS: [&str; 8] = ["", "hot", "hot", "hot k1", "k1 k2 k1", "Aa", "BB", "7"];
 
 fn draft(random: &mut StdRng) -> Draft {
-    let (city, total) =
-        (["Oslo", "Lima", "北京"].choose(random).unwrap(), random.random_range(0..100));
+    let city = ["Oslo", "Lima", "北京"].choose(random).unwrap();
+    let total = random.random_range(0..100);
     let note = "x".repeat(if random.random_ratio(1, 50) { 30_000 } else { 300 });
     let body = match random.random_range(0..10) {
         0 => b"plain".to_vec(),
@@ -32,7 +32,8 @@ fn draft(random: &mut StdRng) -> Draft {
     } else {
         format!("{:032X}", random.random::<u128>())
     };
-    let (tag, keys) = (TAGS.choose(random).unwrap(), KEYS.choose(random).unwrap());
+    let tag = TAGS.choose(random).unwrap();
+    let keys = KEYS.choose(random).unwrap();
     Draft { id, tag: (*tag).to_owned(), keys: (*keys).to_owned(), body }
 }
 
@@ -55,8 +56,9 @@ fn reference(wires: &mut [Wire; 2]) -> Connection {
                     let keys = it.keys().unwrap_or_default().split(' ');
                     for key in keys.collect::<std::collections::BTreeSet<_>>() {
                         let key = Some(key).filter(|key| !key.is_empty());
-                        let (offset, stored_ms, id) =
-                            (it.queue_offset, it.store_timestamp, it.id());
+                        let offset = it.queue_offset;
+                        let stored_ms = it.store_timestamp;
+                        let id = it.id();
                         let row =
                             params![broker, queue, offset, stored_ms, id, it.tags(), body, key];
                         database
@@ -80,7 +82,8 @@ fn select(database: &Connection, sql: &str) -> Vec<Value> {
         ValueRef::Text(text) => json!(String::from_utf8_lossy(text)),
         _ => Value::Null,
     };
-    let (mut rows, mut all) = (statement.raw_query(), Vec::new());
+    let mut rows = statement.raw_query();
+    let mut all = Vec::new();
     while let Some(row) = rows.next().unwrap() {
         all.push((0..width).map(|index| value(row.get_ref(index).unwrap())).collect());
     }
@@ -89,12 +92,13 @@ fn select(database: &Connection, sql: &str) -> Vec<Value> {
 
 /// `samples` are the times and ids of stored messages.
 fn condition(random: &mut StdRng, samples: &[Value]) -> String {
-    let (one, other) = (samples.choose(random).unwrap(), samples.choose(random).unwrap());
+    let one = samples.choose(random).unwrap();
+    let other = samples.choose(random).unwrap();
     let operator = ["=", "<", "<=", ">", ">=", ">=", "!="].choose(random).unwrap();
     let [tag, tag2] = [(); 2].map(|()| TAGS.choose(random).unwrap());
     let key = ["hot", "k1", "k2", "Aa", "none", "hot k1", ""].choose(random).unwrap();
-    let (number, id) =
-        (random.random_range(0..200), |it: &Value| it[1].as_str().unwrap().to_owned());
+    let number = random.random_range(0..200);
+    let id = |it: &Value| it[1].as_str().unwrap().to_owned();
     match random.random_range(0..16) {
         0 | 1 => format!("stored_ms {operator} {}", one[0]),
         2 => format!("stored_ms BETWEEN {}.5 AND {} + {number}", one[0], one[0]),
@@ -118,8 +122,8 @@ fn query(random: &mut StdRng, samples: &[Value]) -> String {
     let conditions: Vec<_> =
         (0..random.random_range(1..=2)).map(|_| condition(random, samples)).collect();
     let from = format!("FROM TABLE WHERE {}", conditions.join(" AND "));
-    let (direction, limit) =
-        (["ASC", "DESC"].choose(random).unwrap(), [1, 20, 5000].choose(random).unwrap());
+    let direction = ["ASC", "DESC"].choose(random).unwrap();
+    let limit = [1, 20, 5000].choose(random).unwrap();
     match random.random_range(0..4) {
         0 => format!("SELECT broker, queue, offset, id, tag, length(body) {from} ORDER BY 1, 2, 3"),
         1 => format!(
@@ -136,11 +140,13 @@ fn query(random: &mut StdRng, samples: &[Value]) -> String {
 fn compare(queries: usize, is_tiered: bool) {
     let seed =
         std::env::var("FERROMQ_SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
-    let (mut random, cluster) = (StdRng::seed_from_u64(seed), TwoBrokers::start(is_tiered));
+    let mut random = StdRng::seed_from_u64(seed);
+    let cluster = TwoBrokers::start(is_tiered);
     let mut wires = [0, 1].map(|index| Wire::connect(cluster.brokers[index].1).unwrap());
     let mut sent = 0;
     for round in 0..400 {
-        let (wire, queue) = (&mut wires[round % 2], random.random_range(0..QUEUES));
+        let wire = &mut wires[round % 2];
+        let queue = random.random_range(0..QUEUES);
         let drafts: Vec<_> = (0..random.random_range(1..6)).map(|_| draft(&mut random)).collect();
         send_compressed(wire, "orders", queue, &draft(&mut random));
         send_batch(wire, "orders", queue, &drafts);

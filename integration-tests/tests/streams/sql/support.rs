@@ -197,7 +197,9 @@ pub(super) fn send_compressed(wire: &mut Wire, topic: &str, queue: i32, draft: &
 
 /// An order whose body has about 1 KiB, with the fields in the middle.
 pub(super) fn order(number: u64) -> Draft {
-    let (city, total, note) = (number % 50, number % 100, "x".repeat(430));
+    let city = number % 50;
+    let total = number % 100;
+    let note = "x".repeat(430);
     let body = format!(
         r#"{{"id":{number},"customer":{{"name":"Ada Lovelace","vip":false}},"note":"{note}","city":"city-{city}","total":{total}.25,"items":[{{"sku":"a-1","count":2}},{{"sku":"b-2","count":1}}],"text":"{note}"}}"#
     );

@@ -39,7 +39,8 @@ pub(super) fn check_unused_list(values: &Values) -> Result<(), Refused> {
     let is_unused = is_dledger(&values["controllerType"])
         && values.get("controllerDLegerPeers").is_none_or(String::is_empty);
     if lists_several && is_unused {
-        let (value, expected) = (values[key].clone(), "this requires controllerType=jRaft");
+        let value = values[key].clone();
+        let expected = "this requires controllerType=jRaft";
         return Err(Refused::JRaft { key, value, expected });
     }
     Ok(())
@@ -60,7 +61,8 @@ fn of_dledger(values: &Values) -> Result<Members, Refused> {
             return Err(Refused::Peers(peers.clone()));
         }
     }
-    let (group, own) = (&values["controllerDLegerGroup"], &values["controllerDLegerSelfId"]);
+    let group = &values["controllerDLegerGroup"];
+    let own = &values["controllerDLegerSelfId"];
     Ok(Members { group: group.clone(), own: own.clone(), all, is_jraft: false })
 }
 

@@ -83,7 +83,8 @@ fn a_change_that_was_decided_on_what_no_longer_holds_is_refused_and_changes_noth
 fn a_replica_that_lost_its_disk_takes_the_place_of_its_former_self() {
     let mut groups = three();
     let check_code = "127.0.0.1:2;again".to_owned();
-    let (cluster, group) = ("c".to_owned(), "g".to_owned());
+    let cluster = "c".to_owned();
+    let group = "g".to_owned();
     groups.apply(&Change::TakeId { cluster, group, id: 4, check_code }).unwrap();
     let ids = |groups: &Groups| groups.get("g").unwrap().replicas.keys().copied().collect();
     let all: Vec<BrokerId> = ids(&groups);

@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn an_outage_is_reported_once_at_its_start_and_once_at_its_end() {
-        let (mut absences, start) = (Absences::default(), remoting::clock::instant());
+        let mut absences = Absences::default();
+        let start = remoting::clock::instant();
         assert!(!absences.failed("a", start) && !absences.answered("a"), "one failure");
         let at = |step: u32| start + Duration::from_millis(200) * step;
         let reported: Vec<u32> = (0..150).filter(|step| absences.failed("a", at(*step))).collect();

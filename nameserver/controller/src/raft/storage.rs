@@ -254,7 +254,8 @@ pub(crate) struct Contents {
 impl Contents {
     /// Reads the two files without changing them.
     pub(super) fn read(log: &Path, snapshot: &Path) -> io::Result<Self> {
-        let (state, (_, applied)) = (State::of(&journal::read(log)?)?, Machine::open(snapshot)?);
+        let state = State::of(&journal::read(log)?)?;
+        let (_, applied) = Machine::open(snapshot)?;
         let applied = applied.read();
         let mut voters = applied.membership.voter_ids().collect();
         let mut has_groups = applied.groups.iter().next().is_some();

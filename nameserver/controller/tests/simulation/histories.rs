@@ -76,9 +76,12 @@ impl World {
     fn new(seed: u64, bug: Bug) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         let machines = vec![Machine::default(); random.random_range(2..=3)];
-        let (groups, liveness) = (Groups::default(), Liveness::default());
-        let (acknowledged, owed) = (BTreeSet::new(), BTreeSet::new());
-        let (counter, registration) = (0, 0);
+        let groups = Groups::default();
+        let liveness = Liveness::default();
+        let acknowledged = BTreeSet::new();
+        let owed = BTreeSet::new();
+        let counter = 0;
+        let registration = 0;
         let mut world = Self {
             bug,
             random,
@@ -199,7 +202,9 @@ impl World {
         }
         let id = self.group().map_or(1, |group| group.next_id);
         let check_code = format!("machine-{at};{}", self.next());
-        let (cluster, group, machine) = ("c".into(), NAME.into(), &mut self.machines[at]);
+        let cluster = "c".into();
+        let group = NAME.into();
+        let machine = &mut self.machines[at];
         machine.identity = Some((id, check_code.clone()));
         machine.process = Some(Process { incarnation, ..Process::default() });
         if self.bug != Bug::KeepsEpochs {
@@ -212,7 +217,8 @@ impl World {
     fn talk_to_controller(&mut self, at: usize) -> Result<(), String> {
         let Some(id) = self.identify(at) else { return Ok(()) };
         let Machine { log, epochs, process, .. } = &self.machines[at];
-        let (process, group) = (process.as_ref().unwrap(), self.group().unwrap());
+        let process = process.as_ref().unwrap();
+        let group = self.group().unwrap();
         let (mut epoch, end) = (history::before_fixed_roles(epochs))
             .filter(|_| group.in_sync.contains(&id))
             .unwrap_or_else(|| (epochs.last().map_or(0, |it| it.number), log.len() as u64));
@@ -235,7 +241,8 @@ impl World {
     }
 
     fn elect(&mut self, asking: BrokerId) {
-        let (group, wish) = (self.group().unwrap(), Goal::Asked(asking));
+        let group = self.group().unwrap();
+        let wish = Goal::Asked(asking);
         let alive = |id| self.liveness.alive(NAME, id, 0);
         let mut choice = election::choose(group, alive, wish, false);
         if choice == Choice::Nobody {
@@ -255,8 +262,8 @@ impl World {
 
     fn learn(&mut self, at: usize, id: BrokerId) -> Result<(), String> {
         let group = self.group().unwrap().clone();
-        let (term, master) =
-            ((self.registration, group.epoch), group.master.and_then(|id| self.machine_of(id)));
+        let term = (self.registration, group.epoch);
+        let master = group.master.and_then(|id| self.machine_of(id));
         let Machine { log, epochs, process, .. } = &mut self.machines[at];
         let process = process.as_mut().unwrap();
         process.reported_in = group.master.is_none().then_some(group.epoch);
@@ -401,7 +408,8 @@ fn connect(follower: &Machine, master: &Machine, master_epoch: i32, bug: Bug) ->
         let at = follower.log.iter().rposition(is_wanted)?;
         Some(Mark { position: at as u64, size: 1, checksum: follower.log[at].number })
     };
-    let (last_record, last_message) = (last(|_| true), last(|record| record.is_message));
+    let last_record = last(|_| true);
+    let last_message = last(|record| record.is_message);
     hello.offer = Offer::Made(Evidence { last_record, last_message });
     history::start(&hello, own, false, has)
 }

@@ -121,7 +121,9 @@ impl World {
         let count = *[2, 3, 3, 5].choose(&mut random).unwrap();
         let mut groups = Groups::default();
         for id in 1..=count {
-            let (cluster, group, check_code) = ("c".into(), "g".into(), format!("a{id};{id}"));
+            let cluster = "c".into();
+            let group = "g".into();
+            let check_code = format!("a{id};{id}");
             groups.apply(&Change::TakeId { cluster, group, id, check_code }).unwrap();
         }
         let up = || Replica { up: true, ..Replica::default() };
@@ -223,7 +225,8 @@ impl World {
     /// The process ends, and its next start finds so many messages.
     fn stop(&mut self, id: BrokerId, kept: usize) {
         let replica = self.replicas.get_mut(&id).unwrap();
-        let (log, incarnation) = (replica.log[..kept].to_vec(), replica.incarnation + 1);
+        let log = replica.log[..kept].to_vec();
+        let incarnation = replica.incarnation + 1;
         let intact = replica.intact || (replica.verified && self.flush == Flush::Sync);
         *replica = Replica { synced: kept, log, incarnation, intact, ..Replica::default() };
     }
@@ -250,7 +253,8 @@ impl World {
         if let Some(change) = election::dismissal("g", self.group(), alive) {
             self.groups.apply(&change).unwrap();
         }
-        let (group, now) = (self.group(), self.now);
+        let group = self.group();
+        let now = self.now;
         let can_lead = |other: &BrokerId| {
             let beat = self.liveness.alive("g", *other, now);
             *other != id && beat.is_some_and(|beat| !beat.leaves && !beat.unverified)
@@ -294,7 +298,8 @@ impl World {
             copy.matched = true;
             copy.intact &= self.flush == Flush::Sync || self.bug == Bug::StaysIntact;
         }
-        let (at, some) = (copy.log.len(), self.random.random_range(0..4));
+        let at = copy.log.len();
+        let some = self.random.random_range(0..4);
         copy.log.extend(master.log.iter().skip(at).take(some));
         copy.verified |= copy.log.len() >= copy.catches_up_at || self.bug == Bug::VerifiesTooEarly;
         if self.random.random_bool(if self.flush == Flush::Sync { 0.7 } else { 0.1 }) {
@@ -312,7 +317,8 @@ impl World {
     /// What everybody has whose word is needed is acknowledged.
     fn acknowledge(&mut self, id: BrokerId) {
         let synced = self.counted(id);
-        let (bug, master) = (self.bug, self.replicas.get_mut(&id).unwrap());
+        let bug = self.bug;
+        let master = self.replicas.get_mut(&id).unwrap();
         let Some(leading) = master.leading.as_mut().filter(|_| master.up) else { return };
         let mut needed = leading.in_sync.clone();
         match (&leading.open, bug) {

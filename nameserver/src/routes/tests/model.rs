@@ -32,7 +32,9 @@ fn any_history_leaves_a_table_that_agrees_with_itself() {
 
 fn run(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut table, mut model, mut now_ms) = (Table::default(), Model::new(), T0);
+    let mut table = Table::default();
+    let mut model = Model::new();
+    let mut now_ms = T0;
     for _ in 0..600 {
         now_ms += random.random_range(0..300);
         step(&mut random, &mut table, &mut model, now_ms);

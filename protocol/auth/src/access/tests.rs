@@ -6,7 +6,8 @@ use crate::policy::{self, Decision};
 use crate::role::InvalidRole;
 
 fn limited(name: &str, base: &str, pattern: &str) -> Role {
-    let (base, names) = (Some(base.to_owned()), vec![pattern.to_owned()]);
+    let base = Some(base.to_owned());
+    let names = vec![pattern.to_owned()];
     Role { name: name.to_owned(), base, names, groups: [name.to_owned()].into(), ..Role::default() }
 }
 
@@ -127,7 +128,8 @@ fn no_character_of_a_temporary_key_can_be_changed() {
 
 #[test]
 fn the_longest_name_with_the_most_groups_gets_keys() {
-    let (mut access, name) = (cluster(), "n".repeat(251));
+    let mut access = cluster();
+    let name = "n".repeat(251);
     let groups = Vec::from_iter((0..=temporary::GROUPS_MAX).map(|it| it.to_string()));
     groups.iter().for_each(|it| access.put_role(limited(it, "viewer", "x")));
     let keys = access.issue(&name, &groups[1..], i64::MAX).unwrap();

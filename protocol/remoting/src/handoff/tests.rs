@@ -20,7 +20,9 @@ struct Worker {
 impl Worker {
     fn start(team: &Team) -> Self {
         let runtime = watch_sleep(&mut Builder::new_current_thread()).enable_all().build().unwrap();
-        let (handle, team, stop) = (runtime.handle().clone(), team.clone(), Shutdown::new());
+        let handle = runtime.handle().clone();
+        let team = team.clone();
+        let stop = Shutdown::new();
         let stopped = stop.clone();
         let thread = thread::spawn(move || {
             runtime.spawn(join(team));
@@ -59,7 +61,8 @@ impl Worker {
 
     /// Blocks the thread, marked as asleep or awake, until the returned sender is dropped.
     fn hold(&self, asleep: bool) -> sync::Sender<()> {
-        let ((held, is_held), (go_on, goes_on)) = (sync::channel(), sync::channel());
+        let (held, is_held) = sync::channel();
+        let (go_on, goes_on) = sync::channel();
         self.runtime.spawn(async move {
             with_here(|here| here.home.asleep.store(asleep, Ordering::Relaxed));
             held.send(()).unwrap();
@@ -89,7 +92,8 @@ fn only_a_quiet_worker_runs_tasks_of_others_and_only_a_few_of_a_sleeping_one_of_
         (SLEPT_MIN, false, true, 0),
         (SLEPT_MIN, true, false, 0),
     ] {
-        let (team, (tell, told)) = (Team::default(), sync::channel());
+        let team = Team::default();
+        let (tell, told) = sync::channel();
         let home = Worker::start(&team);
         let waking = Worker::start(&if same_team { team } else { Team::default() });
         let tasks = (0..TASKS).map(|_| home.telling(&tell)).collect();
@@ -105,7 +109,8 @@ fn only_a_quiet_worker_runs_tasks_of_others_and_only_a_few_of_a_sleeping_one_of_
 
 #[test]
 fn a_defect_in_a_guest_ends_no_other_task_and_leaves_nothing_behind() {
-    let (team, (tell, told)) = (Team::default(), sync::channel());
+    let team = Team::default();
+    let (tell, told) = sync::channel();
     let [home, quiet] = [(); 2].map(|()| Worker::start(&team));
     let tasks = vec![home.waiting(|| panic!("a planted defect")), home.telling(&tell)];
     let held = home.hold(true);
@@ -119,7 +124,8 @@ fn a_defect_in_a_guest_ends_no_other_task_and_leaves_nothing_behind() {
 
 #[test]
 fn a_task_that_waits_ends_with_its_worker() {
-    let (worker, (held, is_held)) = (Worker::start(&Team::default()), sync::channel::<()>());
+    let worker = Worker::start(&Team::default());
+    let (held, is_held) = sync::channel::<()>();
     let _never_woken = worker.waiting(move || drop(held));
     drop(worker);
     assert_eq!(is_held.recv_timeout(PATIENCE), Err(sync::RecvTimeoutError::Disconnected));
@@ -142,7 +148,8 @@ fn no_wake_up_is_lost_while_threads_compete_for_a_task() {
     let mut threads = HashSet::new();
     for round in 0..ROUNDS {
         for worker in others.iter().chain([&home]).take(1 + round % 3) {
-            let (ask, answer) = (ask.clone(), answer.clone());
+            let ask = ask.clone();
+            let answer = answer.clone();
             worker.runtime.spawn(async move { ask.send(answer) });
         }
         threads.extend((0..1 + round % 3).map(|_| answered.recv_timeout(PATIENCE).unwrap()));

@@ -79,7 +79,9 @@ impl Health {
 
     /// The routes `/livez`, `/startupz` and `/readyz`. Each returns 200, or 503 with the reason.
     pub fn routes(self: &Arc<Self>) -> Router {
-        let (live, starting, ready) = (self.clone(), self.clone(), self.clone());
+        let live = self.clone();
+        let starting = self.clone();
+        let ready = self.clone();
         Router::new()
             .get("/livez", move |_| std::future::ready(answer(live.live())))
             .get("/startupz", move |_| std::future::ready(answer(starting.has_started())))
@@ -106,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_process_is_ready_between_its_start_and_its_end_while_every_role_is() {
-        let (ending, full) = (Shutdown::new(), Arc::new(AtomicBool::new(false)));
+        let ending = Shutdown::new();
+        let full = Arc::new(AtomicBool::new(false));
         let health = Health::new(ending.clone());
         let disk = full.clone();
         health.ask("proxy", || Ok(()));

@@ -95,7 +95,9 @@ async fn accept(
                 let Ok(local) = stream.local_addr() else { continue };
                 socket::prepare(&stream);
                 let stream = Watched::new(stream, |stream| stream);
-                let (router, stop, open) = (router.clone(), stop.clone(), open.clone());
+                let router = router.clone();
+                let stop = stop.clone();
+                let open = open.clone();
                 tokio::spawn(async move {
                     serve(stream, (peer, local), || router.load_full(), stop, Duration::ZERO).await;
                     drop(open);

@@ -69,7 +69,8 @@ impl Authorities {
         listed: Vec<CertificateDer<'static>>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, Error> {
-        let (mut all, mut roots) = (RootCertStore::empty(), RootCertStore::empty());
+        let mut all = RootCertStore::empty();
+        let mut roots = RootCertStore::empty();
         for certificate in &listed {
             all.add(certificate.clone())?;
             if is_authority(certificate) {
@@ -106,8 +107,8 @@ impl Authorities {
         let mut algorithms = self.algorithms.all.to_vec();
         algorithms
             .retain(|it| is_algorithm(&it.signature_alg_id(), &certificate.signature_algorithm));
-        let (signed, signature) =
-            (certificate.tbs_certificate.as_ref(), &certificate.signature_value);
+        let signed = certificate.tbs_certificate.as_ref();
+        let signature = &certificate.signature_value;
         self.roots.roots.iter().any(|root| {
             content(certificate.issuer.as_raw()) == Some(&root.subject)
                 && root.name_constraints.is_none()
@@ -127,7 +128,8 @@ impl ServerCertVerifier for Authorities {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if !self.verify_directly(certificate, now)? {
-            let (parsed, all) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            let all = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -317,7 +319,8 @@ mod tests {
             (IsCa::NoCa, vec![], false),
         ] {
             let case = format!("{is_ca:?} {key_usages:?}");
-            let (mut params, key) = (named("shop"), KeyPair::generate().unwrap());
+            let mut params = named("shop");
+            let key = KeyPair::generate().unwrap();
             (params.is_ca, params.key_usages) = (is_ca, key_usages);
             let listed = params.self_signed(&key).unwrap().der().clone();
             let issuer = Issuer::new(params, key);

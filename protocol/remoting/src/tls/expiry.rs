@@ -64,7 +64,8 @@ pub(super) fn record(path: &Path, expiry: Option<CertificateExpiry>) {
     let expiry = CertificateExpiry { file: path.display().to_string(), ..expiry };
     let before = IN_USE.lock().insert((path.to_owned(), expiry.is_authority), expiry.clone());
     if expiry.expires_ms < clock::now_ms() && before.as_ref() != Some(&expiry) {
-        let (file, expired) = (&expiry.file, clock::rfc3339(expiry.expires_ms));
+        let file = &expiry.file;
+        let expired = clock::rfc3339(expiry.expires_ms);
         warn!(file, expired, "a certificate has expired; peers that verify it cannot connect");
     }
 }

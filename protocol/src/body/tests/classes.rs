@@ -52,7 +52,9 @@ fn every_field_of_every_class_is_read_and_written() {
     for line in CLASSES.lines() {
         let mut columns = line.split('\t');
         let mut next = || columns.next().unwrap();
-        let (class, fastjson2, fastjson1) = (next(), next(), next());
+        let class = next();
+        let fastjson2 = next();
+        let fastjson1 = next();
         assert_eq!(again_by_class(class, fastjson2), fastjson2, "{class}");
         // The one class whose short names are an annotation of fastjson2.
         if class != "QueueLevelConsumerManager" {

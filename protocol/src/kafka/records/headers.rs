@@ -50,7 +50,8 @@ pub(super) fn printable(bytes: &[u8]) -> Option<&str> {
 
 /// Appends headers to `out` while it stays within `end`. Returns the others as JSON: `[[index, name, value], …]`.
 pub(super) fn split(headers: &[Header], out: &mut Vec<u8>, end: usize) -> Option<Vec<u8>> {
-    let (mut names, mut others) = (Vec::from_iter(headers.iter().map(|it| &it.0)), Vec::new());
+    let mut names = Vec::from_iter(headers.iter().map(|it| &it.0));
+    let mut others = Vec::new();
     names.sort_unstable();
     let field = |bytes: &Bytes| match std::str::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => Field::Text(text.to_owned()),
@@ -80,7 +81,8 @@ pub fn merge<'a>(
         Field::Binary { base64 } => BASE64.decode(base64).map(Cow::Owned),
     };
     let others: Vec<(usize, Field, Option<Field>)> = serde_json::from_slice(json).ok()?;
-    let (mut plain, mut all) = (plain.iter().cloned(), Vec::new());
+    let mut plain = plain.iter().cloned();
+    let mut all = Vec::new();
     for (index, key, value) in others {
         all.extend(plain.by_ref().take(index.saturating_sub(all.len())));
         all.push((bytes(key).ok()?, value.map(bytes).transpose().ok()?));

@@ -197,7 +197,9 @@ impl Environment<'_> {
     }
 
     fn sampler(&self) -> Sampler {
-        let (on, off, ratio) = (Some(Sampler::AlwaysOn), Some(Sampler::AlwaysOff), None);
+        let on = Some(Sampler::AlwaysOn);
+        let off = Some(Sampler::AlwaysOff);
+        let ratio = None;
         let samplers = [
             ("always_on", (false, on.clone())),
             ("always_off", (false, off.clone())),
@@ -329,7 +331,8 @@ mod tests {
              ~TIMEOUT=0 ~HEADERS=secret,a=b%20c,ü=1 OTEL_METRIC_EXPORT_INTERVAL=-1 OTEL_SDK_DISABLED=1 \
              OTEL_TRACES_SAMPLER=TraceIdRatio OTEL_TRACES_SAMPLER_ARG=2 OTEL_BSP_MAX_QUEUE_SIZE=0",
         );
-        let (metrics, traces) = (config.metrics.unwrap(), config.traces.unwrap());
+        let metrics = config.metrics.unwrap();
+        let traces = config.traces.unwrap();
         let Collector { protocol, gzip, timeout, headers, .. } = metrics.collector;
         assert_eq!((protocol, gzip, timeout.as_secs()), (Protocol::HttpJson, false, 10));
         assert!(headers.len() == 1 && headers["a"] == "b c");

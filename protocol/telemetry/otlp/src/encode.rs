@@ -46,7 +46,9 @@ impl Encoder {
     ) -> Vec<ExportMetricsServiceRequest> {
         let is_delta = self.temporality == AggregationTemporality::Delta;
         let previous = mem::take(&mut self.previous);
-        let (mut requests, mut metrics, mut bytes) = (Vec::new(), Vec::<wire::Metric>::new(), 0);
+        let mut requests = Vec::new();
+        let mut metrics = Vec::<wire::Metric>::new();
+        let mut bytes = 0;
         for (metric, points) in snapshot {
             for mut point in points {
                 if is_delta && metric.kind != Kind::Gauge {
@@ -113,7 +115,8 @@ impl Encoder {
             KeyValue { key, value, ..KeyValue::default() }
         };
         let attributes = point.labels.into_iter().map(attribute).collect();
-        let (start_time_unix_nano, time_unix_nano) = (self.start_ns, now_ns);
+        let start_time_unix_nano = self.start_ns;
+        let time_unix_nano = now_ns;
         let (points, number) = match (data, point.value) {
             (Data::Histogram(histogram), Value::Buckets { counts, sum }) => {
                 let point = HistogramDataPoint {
@@ -198,7 +201,8 @@ mod tests {
             (SIZE, one(Value::Buckets { counts: vec![0, total], sum: 20 * total })),
         ];
         let mut request = encoder.encode(snapshot, now_ns).remove(0);
-        let (mut values, mut start_ns) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut start_ns = 0;
         for metric in request.resource_metrics.remove(0).scope_metrics.remove(0).metrics {
             match metric.data.unwrap() {
                 Data::Sum(wire::Sum { data_points, .. })
@@ -219,7 +223,8 @@ mod tests {
 
     #[test]
     fn delta_temporality_reports_the_increase_since_the_previous_export() {
-        let (mut cumulative, mut delta) = (encoder(false), encoder(true));
+        let mut cumulative = encoder(false);
+        let mut delta = encoder(true);
         // The last total has restarted from zero.
         for (total, now_ns, change, start_ns) in [(5, 10, 5, 1), (8, 20, 3, 10), (2, 30, 2, 20)] {
             assert_eq!(export(&mut cumulative, total, now_ns), (vec![total; 3], 1));

@@ -64,7 +64,8 @@ pub(crate) fn start(
     let task = tokio::spawn(async move {
         let mut interval = tokio::time::interval(sender.config.interval);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_last, mut failing) = (false, false);
+        let mut is_last = false;
+        let mut failing = false;
         while !is_last {
             is_last = tokio::select! {
                 biased;
@@ -95,7 +96,9 @@ pub(crate) fn start(
 impl Sender {
     /// Sends the requests of one snapshot. Returns the last error, if there was one.
     async fn export(&self, requests: Vec<Request>) -> Option<String> {
-        let (mut error, mut rejected_data_points, mut reason) = (None, 0_i64, String::new());
+        let mut error = None;
+        let mut rejected_data_points = 0_i64;
+        let mut reason = String::new();
         for request in &requests {
             match self.send_with_retries(request).await {
                 Ok(partial) => {

@@ -175,7 +175,8 @@ struct OpenDelivery(opentelemetry_sdk::trace::Span);
 impl DeliverySpan for OpenDelivery {
     fn context(&self) -> telemetry::trace::Context {
         let own = self.0.span_context();
-        let (trace_id, span_id) = (own.trace_id().to_bytes(), own.span_id().to_bytes());
+        let trace_id = own.trace_id().to_bytes();
+        let span_id = own.span_id().to_bytes();
         telemetry::trace::Context { trace_id, span_id, sampled: own.is_sampled() }
     }
 
@@ -253,7 +254,9 @@ struct RuntimeExporter {
 
 impl SpanExporter for RuntimeExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        let (exporter, stats, timeout) = (self.exporter.clone(), self.stats.clone(), self.timeout);
+        let exporter = self.exporter.clone();
+        let stats = self.stats.clone();
+        let timeout = self.timeout;
         let count = batch.len();
         stats.queued.fetch_sub(count, Relaxed);
         let export = self.runtime.spawn(async move {

@@ -78,11 +78,12 @@ async fn collector(protocol: &str, replies: &[Reply]) -> (String, Script) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let script = Script::new(Mutex::new((replies.iter().copied().collect(), Vec::new())));
-    let (shared, is_grpc) = (script.clone(), protocol == "grpc");
+    let shared = script.clone();
+    let is_grpc = protocol == "grpc";
     tokio::spawn(async move {
         loop {
-            let (stream, script) =
-                (TokioIo::new(listener.accept().await.unwrap().0), shared.clone());
+            let stream = TokioIo::new(listener.accept().await.unwrap().0);
+            let script = shared.clone();
             let service = service_fn(move |request| answer(script.clone(), request));
             if is_grpc {
                 tokio::spawn(
@@ -187,7 +188,8 @@ async fn the_span_of_a_delivery_is_the_parent_for_its_receiver() {
     let variable =
         |name: &str| (name == "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").then(|| endpoint.clone());
     let exporter = Exporter::start(&Config::read(&variable, "host"), &Registry::new(10), || 7);
-    let (tracer, parent) = (exporter.tracer().unwrap(), Context::parse(SAMPLED).unwrap());
+    let tracer = exporter.tracer().unwrap();
+    let parent = Context::parse(SAMPLED).unwrap();
     assert!(tracer.start_delivery(Context { sampled: false, ..parent }, "b/r/t", 1).is_none());
     let open = tracer.start_delivery(parent, "b/r/t", 2).unwrap();
     let sent = open.context();
@@ -203,7 +205,8 @@ async fn the_span_of_a_delivery_is_the_parent_for_its_receiver() {
 async fn a_span_is_a_child_of_the_context_in_the_message() {
     let (endpoint, script) = collector("http", &[]).await;
     export(&format!("~TRACES_ENDPOINT={endpoint}"), &[SAMPLED], LIMIT).await;
-    let (span, parent) = (spans(&script).remove(0), Context::parse(SAMPLED).unwrap());
+    let span = spans(&script).remove(0);
+    let parent = Context::parse(SAMPLED).unwrap();
     assert_eq!(
         (&span.trace_id[..], &span.parent_span_id[..]),
         (&parent.trace_id[..], &parent.span_id[..])

@@ -34,7 +34,8 @@ pub fn routes(context: &Context, bridge: Option<Arc<Bridge>>, flows: Option<Arc<
 
 #[rustfmt::skip]
 fn message_routes(state: Arc<State>) -> Table {
-    let (mut routes, read) = (Routes::new(state), || On(Kind::Topic, READ));
+    let mut routes = Routes::new(state);
+    let read = || On(Kind::Topic, READ);
     routes.get("/v1/topics/{topic}/messages", "Search the messages of a topic", read(), browse::search);
     routes.post("/v1/topics/{topic}/messages", "Send or import messages", On(Kind::Topic, PUBLISH), import::import)
         .accepts::<Vec<NewMessage>>()

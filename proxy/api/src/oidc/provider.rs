@@ -210,7 +210,8 @@ impl Provider {
     }
 
     async fn redeem(&self, form: &[(&str, &str)], nonce: Option<&str>) -> Result<Person> {
-        let (tokens, client) = (self.post("token_endpoint", form).await?, &self.settings.client_id);
+        let tokens = self.post("token_endpoint", form).await?;
+        let client = &self.settings.client_id;
         let token = tokens["id_token"].as_str().ok_or_else(|| refused("it is not an ID token"))?;
         let mut claims = self.verify(token, client, Duration::ZERO).await?;
         if nonce.is_some_and(|it| claims["nonce"] != it)
@@ -277,7 +278,8 @@ impl Provider {
     /// refuses a request that has both.
     async fn post(&self, name: &str, form: &[(&str, &str)]) -> Result<Value> {
         let _permit = self.permit()?;
-        let (metadata, id) = (self.metadata().await?, self.settings.client_id.as_str());
+        let metadata = self.metadata().await?;
+        let id = self.settings.client_id.as_str();
         let mut request = self.client.post(endpoint(&metadata.discovery, name)?);
         let escaped = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         let methods = &metadata.discovery["token_endpoint_auth_methods_supported"];
@@ -338,7 +340,8 @@ async fn fetch(request: RequestBuilder) -> Result<Value> {
         unavailable(&causes.last().map(ToString::to_string).unwrap_or_default())
     };
     let mut response = request.header("accept", "application/json").send().await.map_err(failed)?;
-    let (status, mut body) = (response.status(), Vec::new());
+    let status = response.status();
+    let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         body.extend_from_slice(&chunk);
         if body.len() > RESPONSE_BYTES_MAX {

@@ -61,7 +61,8 @@ impl Settings {
             let default = || KEYS.iter().find(|it| it.key == key)?.default;
             given(key).or_else(default).unwrap_or_default().to_owned()
         };
-        let (issuer, scopes) = (text("oidcIssuer"), text("oidcScopes"));
+        let issuer = text("oidcIssuer");
+        let scopes = text("oidcScopes");
         secure_url(&issuer)
             .ok_or(InvalidSetting("oidcIssuer", "be an https URL, or an http URL on loopback"))?;
         let client_id = given("oidcClientId")

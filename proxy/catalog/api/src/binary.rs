@@ -63,8 +63,8 @@ async fn delete_if_empty<D: Declaration>(
     if after != *empty || inherited::<D>(store, of).is_some() {
         return Ok(false);
     }
-    let (key, is_unchanged) =
-        (after.key(), |it: &serde_json::Value| it["revision"].as_i64() == revision);
+    let key = after.key();
+    let is_unchanged = |it: &serde_json::Value| it["revision"].as_i64() == revision;
     let Some(record) = store.record(D::KIND, &key).filter(|it| is_unchanged(&it.value)) else {
         return Ok(false);
     };
@@ -80,7 +80,8 @@ async fn replace(
 ) -> Result<Option<Format>> {
     let Call { query: of, body: format, dry_run, caller, request } = call;
     Access(&caller).require(&of.channel, UPDATE)?;
-    let (store, channel) = (catalogs.current_store().await?, of.channel.clone());
+    let store = catalogs.current_store().await?;
+    let channel = of.channel.clone();
     let is_deletion = format.is_none();
     let swap = |place: &mut Option<Format>| match std::mem::replace(place, format) {
         None if is_deletion => {

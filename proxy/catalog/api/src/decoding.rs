@@ -30,7 +30,8 @@ pub(crate) struct DeclaredFormat {
 pub(crate) fn declared(store: &Store) -> Vec<DeclaredFormat> {
     // Most declarations have no format, and need not be parsed.
     let records = |kind: &str| {
-        let (all, keys) = (store.watch(), format!("{kind}/")..format!("{kind}0"));
+        let all = store.watch();
+        let keys = format!("{kind}/")..format!("{kind}0");
         let all = Vec::from_iter(all.borrow().range(keys).map(|it| it.1.clone()));
         all.into_iter().filter(|it| {
             it["definition"].as_str().is_some_and(|text| text.contains(r#""format":{"#))
@@ -64,7 +65,8 @@ fn buses_by_topic(bridge: &Bridge) -> HashMap<String, String> {
 
 /// The declared formats, except those of a topic whose bus has a declaration in their place.
 pub(crate) fn in_effect(store: &Store) -> Vec<DeclaredFormat> {
-    let (buses, mut all) = (buses_by_topic(&store.bridge), declared(store));
+    let buses = buses_by_topic(&store.bridge);
+    let mut all = declared(store);
     all.retain(|it| {
         let Channel::Topic(topic) = &it.channel else { return true };
         let of_bus =
@@ -85,17 +87,20 @@ pub(crate) struct Index {
 
 impl Index {
     pub(crate) fn current(&self, bridge: &Arc<Bridge>) -> Arc<Formats> {
-        let (changes, known) = (Some(bridge.configuration_changes()), self.formats.read().clone());
+        let changes = Some(bridge.configuration_changes());
+        let known = self.formats.read().clone();
         if known.0 >= changes {
             return known.1;
         }
-        let (mut seen, known) = (self.records.lock(), self.formats.read().clone());
+        let mut seen = self.records.lock();
+        let known = self.formats.read().clone();
         if known.0 >= changes {
             return known.1;
         }
         // Reading the buses waits until the counted changes are applied.
-        let (buses, count, store) =
-            (buses_by_topic(bridge), bridge.all_buses().len(), Store::new(bridge));
+        let buses = buses_by_topic(bridge);
+        let count = bridge.all_buses().len();
+        let store = Store::new(bridge);
         let is_same = seen
             .replace((store.watch(), count))
             .is_some_and(|it| it.1 == count && it.0.has_changed().is_ok_and(|it| !it));

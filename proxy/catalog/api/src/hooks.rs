@@ -131,8 +131,8 @@ fn reachable(
         new_buses.iter().filter(|it| buses.iter().all(|known| known.name != it.name)).cloned(),
     );
     buses.extend(new_buses);
-    let (flows, mut rules) =
-        (inputs::flows(store), Vec::from_iter(new.iter().map(|it| inputs::rule(store, it))));
+    let flows = inputs::flows(store);
+    let mut rules = Vec::from_iter(new.iter().map(|it| inputs::rule(store, it)));
     let topics: HashMap<&String, &str> = buses.iter().map(|it| (&it.name, it.topic())).collect();
     let topic_of = |channel: &Channel| match channel {
         Channel::Bus(name) => topics.get(name).map_or_else(|| name.clone(), |it| (*it).to_owned()),
@@ -141,8 +141,8 @@ fn reachable(
     let written = |it: &Consumer| {
         Vec::from_iter(it.outputs.iter().filter_map(|it| it.channel.as_ref()).map(topic_of))
     };
-    let (mut open, mut visited) =
-        (Vec::from_iter(rules.iter().flat_map(|it| written(&it.1))), HashSet::new());
+    let mut open = Vec::from_iter(rules.iter().flat_map(|it| written(&it.1)));
+    let mut visited = HashSet::new();
     while let Some(topic) = open.pop().filter(|_| rules.len() < new.len() + RULES_MAX) {
         if !visited.insert(topic.clone()) {
             continue;

@@ -167,7 +167,8 @@ fn mark_broken(
     change: &SchemaChange<'_>,
     consumers: &mut [AffectedConsumer],
 ) {
-    let (flows, mut rules) = (bridge.records("flow"), HashMap::new());
+    let flows = bridge.records("flow");
+    let mut rules = HashMap::new();
     for it in consumers {
         if it.kind == ConsumerKind::Rule {
             rules.insert(it.name.as_str(), &mut it.breaks);
@@ -245,10 +246,8 @@ impl ImpactRequest {
                 Ok(subject)
             }
             (None, Some(channel), kind) => {
-                let (channel, format) = (
-                    access.readable(catalog, channel)?,
-                    *self.format.get_or_insert(FormatKind::Json),
-                );
+                let channel = access.readable(catalog, channel)?;
+                let format = *self.format.get_or_insert(FormatKind::Json);
                 let entry = catalog.channels.get(&channel);
                 let topic = entry.map_or_else(|| channel.name(), |it| &it.topic);
                 let of_bodies = formats.subject_of(topic, kind);
@@ -312,15 +311,19 @@ pub(crate) async fn impact(
     mut call: Call<(), ImpactRequest>,
 ) -> Result<Json<SchemaImpact>> {
     api::check_fields::<ImpactRequest>(&call.request.body)?;
-    let (view, access, formats) =
-        (catalogs.view().await?, Access(&call.caller), catalogs.formats());
-    let (name, registry) =
-        (call.body.resolve(&view.catalog, &formats, access)?, formats.registry().clone());
+    let view = catalogs.view().await?;
+    let access = Access(&call.caller);
+    let formats = catalogs.formats();
+    let name = call.body.resolve(&view.catalog, &formats, access)?;
+    let registry = formats.registry().clone();
     let subject = registry.subject(&name).cloned().unwrap_or_else(|| Subject::named(name));
-    let (channel, kind, compared) =
-        (call.body.channel.take(), call.body.name.take(), subject.clone());
+    let channel = call.body.channel.take();
+    let kind = call.body.name.take();
+    let compared = subject.clone();
     let (codec, faults) = blocking(move || call.body.compile(registry, &compared)).await?;
-    let (mut impact, mut messages, mut message) = (SchemaImpact::default(), Vec::new(), None);
+    let mut impact = SchemaImpact::default();
+    let mut messages = Vec::new();
+    let mut message = None;
     if let Some((channel, entry)) =
         channel.as_ref().and_then(|it| view.catalog.channels.get_key_value(it))
     {

@@ -89,10 +89,12 @@ pub(crate) async fn import(
     catalogs: Arc<Catalogs>,
     call: Call<(), CatalogImport>,
 ) -> Result<Json<CatalogImported>> {
-    let (store, admin) = (catalogs.current_store().await?, catalogs.context.admin()?);
+    let store = catalogs.current_store().await?;
+    let admin = catalogs.context.admin()?;
     let topics = Box::pin(admin.cluster().topic_names()).await?;
     let turn = catalogs.readers.acquire().await;
-    let (shared, body) = (catalogs.clone(), call.body);
+    let shared = catalogs.clone();
+    let body = call.body;
     let Plan { channels, declarations, unchanged, notes } =
         blocking(move || plan(&shared, &topics, body)).await?;
     drop(turn);
@@ -142,7 +144,9 @@ async fn to_create(admin: &Admin, channels: Vec<NewChannel>) -> Result<(Vec<Topi
             channels.len()
         )));
     }
-    let (info, mut topics, mut buses) = (admin.cluster().info().await?, Vec::new(), Vec::new());
+    let info = admin.cluster().info().await?;
+    let mut topics = Vec::new();
+    let mut buses = Vec::new();
     for NewChannel { channel, topic, queues, message_type } in channels {
         let refuse =
             |reason: String| Error::invalid(format!("cannot create `{channel}`: {reason}"));
@@ -162,7 +166,8 @@ async fn to_create(admin: &Admin, channels: Vec<NewChannel>) -> Result<(Vec<Topi
         let kind = message_type.iter().map(|it| (format!("+{MESSAGE_TYPE}"), it.to_uppercase()));
         attributes::alter(&attributes::TOPIC, None, &kind.collect())
             .map_err(|reason| refuse(format!("`x-rocketmq.messageType` is invalid: {reason}")))?;
-        let (name, queues) = (name.to_owned(), queues.map(|it| it as i32));
+        let name = name.to_owned();
+        let queues = queues.map(|it| it as i32);
         topics.push(TopicSpec { name, queues, kind: message_type, ..TopicSpec::default() });
     }
     Ok((topics, buses))

@@ -28,7 +28,8 @@ pub(crate) async fn observations(admin: &Admin) -> Result<(ByBroker, Vec<Missing
         .await?;
     let failed =
         answers.missing.into_iter().map(|it| Missing { broker: it.broker, error: it.error });
-    let (mut observed, mut missing) = (Vec::new(), Vec::from_iter(failed));
+    let mut observed = Vec::new();
+    let mut missing = Vec::from_iter(failed);
     for (Master { name, .. }, found) in answers.found {
         match found {
             Ok(topics) => observed.push((name, topics)),

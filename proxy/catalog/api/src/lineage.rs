@@ -53,8 +53,8 @@ pub(crate) async fn findings(
 ) -> Result<Json<Page<Finding>>> {
     let view = catalogs.view().await?;
     blocking(move || {
-        let (FindingsQuery { list, channel, owner, ignore }, access) =
-            (&call.query, Access(&call.caller));
+        let FindingsQuery { list, channel, owner, ignore } = &call.query;
+        let access = Access(&call.caller);
         let only =
             channel.as_ref().map(|it| access.channels(&view.catalog, Some(it))).transpose()?;
         let mut found = catalog::findings::find(
@@ -94,7 +94,8 @@ pub(crate) async fn graph(
 ) -> Result<Json<Lineage>> {
     let view = catalogs.view().await?;
     blocking(move || {
-        let (GraphQuery { focus, name, depth }, access) = (&call.query, Access(&call.caller));
+        let GraphQuery { focus, name, depth } = &call.query;
+        let access = Access(&call.caller);
         let focus = match focus.parse::<Channel>() {
             Ok(channel) => access.readable(&view.catalog, &channel)?.to_string(),
             Err(_) => focus.clone(),

@@ -152,7 +152,8 @@ pub(crate) async fn teams(
     catalogs: Arc<Catalogs>,
     call: Call<ListQuery>,
 ) -> Result<Json<CatalogPage<CatalogTeam>>> {
-    let (view, mut counts) = (catalogs.view().await?, HashMap::<String, [usize; 2]>::new());
+    let view = catalogs.view().await?;
+    let mut counts = HashMap::<String, [usize; 2]>::new();
     for owner in view.catalog.services.values().filter_map(|it| it.owner.clone()) {
         counts.entry(owner).or_default()[0] += 1;
     }

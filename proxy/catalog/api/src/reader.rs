@@ -122,8 +122,8 @@ impl Search<'_> {
         };
         places.sort_by_key(|it| recent(it).unwrap_or(usize::MAX));
         places.truncate(QUEUES_MAX);
-        let (tags, share) =
-            (tags_of(entry), count.div_ceil(places.len().max(1)).max(count.min(10)));
+        let tags = tags_of(entry);
+        let share = count.div_ceil(places.len().max(1)).max(count.min(10));
         for place in &places {
             let end = self.cluster.offset_at(&place.address, &place.queue, -1).await?;
             self.queue(place, end, &tags, share.max(count.saturating_sub(self.found.len())))
@@ -176,8 +176,8 @@ impl Search<'_> {
         if name.unwrap_or_default() != self.name {
             return;
         }
-        let (properties, body) =
-            (message.encoded_properties(), Bytes::from(std::mem::take(&mut message.body)));
+        let properties = message.encoded_properties();
+        let body = Bytes::from(std::mem::take(&mut message.body));
         self.bytes += properties.len() + MESSAGE_OVERHEAD_BYTES;
         if let Some(event) =
             rules::tables::event(&Record { body: &body, ..message.record(&properties) }, &body)

@@ -76,10 +76,12 @@ async fn update_one(store: &Store, key: &str, declared: Option<DeclaredFormat>) 
             .map(|it| (it.value.read::<Registered>().unwrap_or_default(), it.revision))
             .unzip()
     };
-    let (stored, format) = (read().0, declared.as_ref().map(|it| &it.format));
+    let stored = read().0;
+    let format = declared.as_ref().map(|it| &it.format);
     let hash =
         format.map(|it| events::schema::id(&json!([it.protobuf, it.avro, it.earlier, it.imports])));
-    let (is_first, before) = (stored.is_none(), stored.unwrap_or_default());
+    let is_first = stored.is_none();
+    let before = stored.unwrap_or_default();
     if before.hash == hash
         || hash.is_none() && store::unreadable(store).iter().any(|it| it.name == key)
     {
@@ -134,17 +136,16 @@ impl Registrar<'_> {
         &mut self,
         DeclaredFormat { channel, name: tag, format }: &DeclaredFormat,
     ) -> Result<()> {
-        let (kind, mut subject) =
-            (format.kind(), name::of_format(&channel.to_string(), tag.as_deref()));
-        let (mut open, mut references) = (Vec::from_iter(&format.imports), Vec::new());
+        let kind = format.kind();
+        let mut subject = name::of_format(&channel.to_string(), tag.as_deref());
+        let mut open = Vec::from_iter(&format.imports);
+        let mut references = Vec::new();
         // An import is invalid until the imports that it uses are registered.
         while !open.is_empty() {
             let count = open.len();
             for (path, text) in std::mem::take(&mut open) {
-                let (name, subject) = (
-                    avro_name(text).unwrap_or_else(|| path.clone()),
-                    format!("{subject}:import:{path}"),
-                );
+                let name = avro_name(text).unwrap_or_else(|| path.clone());
+                let subject = format!("{subject}:import:{path}");
                 match self.add(&subject, definition(kind, text, &references), false).await {
                     Ok(Some(version)) => {
                         references.push(Reference { name, subject, version: version.into(), id: 0 })
@@ -159,10 +160,8 @@ impl Registrar<'_> {
         }
         let texts = format.earlier.iter().rev().chain(&format.avro).chain(&format.protobuf);
         if let (Channel::Topic(topic), None) = (channel, tag) {
-            let (usual, all) = (
-                name::of_topic(topic),
-                Vec::from_iter(texts.clone().map(|it| definition(kind, it, &references))),
-            );
+            let usual = name::of_topic(topic);
+            let all = Vec::from_iter(texts.clone().map(|it| definition(kind, it, &references)));
             if self.may_join(&usual, kind, all).await {
                 subject = usual;
             }
@@ -214,7 +213,8 @@ impl Registrar<'_> {
         };
         let key = |it: &registry::Version| (subject.to_owned(), it.version, it.id);
         let planned = register(None, true).await?;
-        let (id, versions) = (planned.registered.as_ref().map(|it| it.id), &planned.after.versions);
+        let id = planned.registered.as_ref().map(|it| it.id);
+        let versions = &planned.after.versions;
         if self.is_first
             && planned.is_change()
             && versions.iter().any(|it| it.deleted && Some(it.id) == id)

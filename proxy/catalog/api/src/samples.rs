@@ -129,7 +129,8 @@ pub(crate) async fn list(
     catalogs: Arc<Catalogs>,
     call: Call<SamplesQuery>,
 ) -> Result<Json<CatalogSamples>> {
-    let (view, SamplesQuery { of, limit }) = (catalogs.view().await?, &call.query);
+    let view = catalogs.view().await?;
+    let SamplesQuery { of, limit } = &call.query;
     let (_, entry, it) = Access(&call.caller).find(&view.catalog, &of.channel, &of.name)?;
     let messages = reader::newest(&catalogs, &entry.topic, it, limit.unwrap_or(5)).await?;
     let schema = it.schema.as_ref().and_then(|it| it.newest()).map(|it| it.schema.rounded.clone());
@@ -167,7 +168,8 @@ pub(crate) async fn validate(
     catalogs: Arc<Catalogs>,
     call: Call<(), ValidationRequest>,
 ) -> Result<Json<CatalogValidation>> {
-    let (view, ValidationRequest { channel, name, data }) = (catalogs.view().await?, call.body);
+    let view = catalogs.view().await?;
+    let ValidationRequest { channel, name, data } = call.body;
     let (_, _, it) = Access(&call.caller).find(&view.catalog, &channel, &name)?;
     let Some(newest) = it.schema.as_ref().and_then(|it| it.newest()).cloned() else {
         return Ok(Json(CatalogValidation { version: None, faults: Vec::new() }));

@@ -51,7 +51,9 @@ fn kept(kind: &'static str, key: &str, error: &serde_json::Error) -> Error {
 
 /// Validates the declarations of one kind that a request saves.
 fn check<D: Declaration>(store: &Store, given: &[D]) -> Result<()> {
-    let (kind, mut keys, mut new) = (D::KIND, HashSet::new(), 0);
+    let kind = D::KIND;
+    let mut keys = HashSet::new();
+    let mut new = 0;
     for it in given {
         let key = it.key();
         it.check().map_err(|invalid| Error::invalid(format!("{kind} `{key}`: {invalid}")))?;
@@ -95,7 +97,9 @@ fn check_channels<D: Declaration>(
 
 /// Stores a checked declaration, unless it equals the stored one.
 async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Result<Change<D>> {
-    let (kind, key, expected) = (D::KIND, after.key(), after.revision().take());
+    let kind = D::KIND;
+    let key = after.key();
+    let expected = after.revision().take();
     for _ in 0..ATTEMPTS_MAX {
         let record = store.record(kind, &key);
         let before = record.as_ref().map(|it| store::decode::<D>(&it.value));
@@ -157,8 +161,8 @@ async fn save_schema(
     }
     let operation = Operation::save_json(schemas::subject_name(&channel, &saving.kind), &saving);
     let views = |update: Result<Update>| -> Result<Change<Schema>> {
-        let (update, registry) =
-            (update.map_err(|it| it.of("type", &key))?, store.bridge.registry());
+        let update = update.map_err(|it| it.of("type", &key))?;
+        let registry = store.bridge.registry();
         let before = update.before.as_ref().filter(|it| it.newest().is_some());
         Ok((
             before.map(|it| schemas::newest(&registry, it, None)),
@@ -263,7 +267,8 @@ async fn delete<D: Declaration>(
     has_schema: bool,
     dry_run: bool,
 ) -> Result<Deleted<D>> {
-    let (store, key) = (catalogs.current_store().await?, named.key());
+    let store = catalogs.current_store().await?;
+    let key = named.key();
     let record = store.record(D::KIND, &key);
     if record.is_none() && !has_schema {
         return Err(Error::no_such(&format!("declared {}", D::KIND), &key));
@@ -303,10 +308,8 @@ pub(crate) async fn delete_type(
     call: Call<TypeQuery>,
 ) -> Result<Deleted<TypeDeclaration>> {
     Access(&call.caller).require(&call.query.channel, UPDATE)?;
-    let (store, named) = (
-        catalogs.current_store().await?,
-        TypeDeclaration::new(call.query.channel, call.query.name),
-    );
+    let store = catalogs.current_store().await?;
+    let named = TypeDeclaration::new(call.query.channel, call.query.name);
     let has_schema =
         matches!(named.channel, Channel::Topic(_)) && store::schema(store, &named).is_some();
     let is_unreadable = schema_error(store, &named.key()).is_some();
@@ -337,7 +340,8 @@ pub(crate) async fn declarations(
     catalogs: Arc<Catalogs>,
     call: Call,
 ) -> Result<Json<StoredDeclarations>> {
-    let (store, access) = (catalogs.current_store().await?, Access(&call.caller));
+    let store = catalogs.current_store().await?;
+    let access = Access(&call.caller);
     let Declarations { teams, services, mut channels, types } = store::declarations(store);
     channels.retain(|it| access.may_read(&it.channel));
     let types = types.into_iter().filter(|it| access.may_read(&it.channel)).map(|it| {

@@ -49,8 +49,8 @@ pub(crate) fn assemble(formats: &Formats, mut inputs: Inputs) -> Catalog {
         // The schema of a topic's type applies to its bus until the bus has its own.
         let own = own(registry, channel, name)
             .or_else(|| own(registry, &Channel::Topic(topic.to_owned()), name));
-        let (of_bodies, message) =
-            (formats.subject_of(topic, Some(name)), formats.message_of(topic, Some(name)));
+        let of_bodies = formats.subject_of(topic, Some(name));
+        let message = formats.message_of(topic, Some(name));
         let subject = own.or(of_bodies)?;
         let schema = known
             .entry((&subject.name, message))

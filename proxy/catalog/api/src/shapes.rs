@@ -90,7 +90,8 @@ async fn sample(
     is_opened: bool,
 ) -> Result<Shape> {
     let messages = reader::newest(catalogs, topic, it, MESSAGES).await?;
-    let (now_ms, old) = (clock::now_ms(), it.shape.clone().unwrap_or_default());
+    let now_ms = clock::now_ms();
+    let old = it.shape.clone().unwrap_or_default();
     let opened_ms = if is_opened { now_ms } else { old.opened_ms };
     let schema = it.schema.as_ref().and_then(|it| it.newest()).map(|it| it.schema.rounded.clone());
     let shape = blocking(move || {
@@ -111,8 +112,8 @@ async fn sample(
             .unwrap_or(0);
         Ok(shape)
     });
-    let (schema_version, traffic_messages) =
-        (it.schema_version(), it.traffic.map_or(0, |it| it.messages));
+    let schema_version = it.schema_version();
+    let traffic_messages = it.traffic.map_or(0, |it| it.messages);
     let shape = Shape {
         sampled_ms: now_ms,
         schema_version,
@@ -171,9 +172,10 @@ pub(crate) async fn round(
     call: Call<(), SamplingRequest>,
 ) -> Result<Json<SamplingRound>> {
     catalogs.invalidate();
-    let (view, started) = (catalogs.view().await?, clock::instant());
-    let (SamplingRequest { channel: only, owner, from }, mut round) =
-        (&call.body, SamplingRound::default());
+    let view = catalogs.view().await?;
+    let started = clock::instant();
+    let SamplingRequest { channel: only, owner, from } = &call.body;
+    let mut round = SamplingRound::default();
     'channels: for (channel, entry) in
         Access(&call.caller).channels(&view.catalog, only.as_ref())?
     {

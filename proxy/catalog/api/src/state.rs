@@ -132,7 +132,8 @@ impl Catalogs {
         if let Some(store) = &self.store {
             store.bridge.catch_up().await;
         }
-        let (version, changes) = (self.version(), self.changes.load(Ordering::Relaxed));
+        let version = self.version();
+        let changes = self.changes.load(Ordering::Relaxed);
         let cached = || {
             let view = self.view.lock().clone().filter(|it| it.changes >= changes)?;
             Some((
@@ -177,7 +178,8 @@ impl Catalogs {
             }
         };
         blocking(move || {
-            let (started, version) = (clock::instant(), self.version());
+            let started = clock::instant();
+            let version = self.version();
             let configured = self.store.as_ref().map(inputs::configured).unwrap_or_default();
             let inputs =
                 Inputs { now_ms: clock::now_ms(), observed: observed.to_vec(), ..configured };

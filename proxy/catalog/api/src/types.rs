@@ -129,8 +129,8 @@ pub(crate) async fn list(
 ) -> Result<Json<CatalogPage<CatalogType>>> {
     let view = catalogs.view().await?;
     blocking(move || {
-        let (TypesQuery { list, channel, owner }, mut rows) =
-            (&call.query, Vec::<Listed<'_>>::new());
+        let TypesQuery { list, channel, owner } = &call.query;
+        let mut rows = Vec::<Listed<'_>>::new();
         for (channel, entry) in Access(&call.caller).channels(&view.catalog, channel.as_ref())? {
             let owned = entry.types.values().filter(|it| owner.is_none() || it.owner == *owner);
             rows.extend(owned.map(|it| (format!("{channel} {}", it.name), channel, entry, it)));
@@ -152,7 +152,8 @@ pub(crate) async fn show(
     catalogs: Arc<Catalogs>,
     call: Call<TypeQuery>,
 ) -> Result<Json<CatalogTypeDetail>> {
-    let (view, access) = (catalogs.view().await?, Access(&call.caller));
+    let view = catalogs.view().await?;
+    let access = Access(&call.caller);
     let (channel, entry, it) = access.find(&view.catalog, &call.query.channel, &call.query.name)?;
     let (shape, sample_error) = match shapes::opened(&catalogs, &entry.topic, it).await {
         Ok(shape) => (shape, None),
@@ -168,7 +169,8 @@ pub(crate) async fn show(
         consumer: access.consumer(it),
         is_exact: it.selector.is_exact,
     };
-    let (formats, subject) = (catalogs.formats(), it.subject.as_ref().map(|it| it.name.clone()));
+    let formats = catalogs.formats();
+    let subject = it.subject.as_ref().map(|it| it.name.clone());
     let stored =
         subject.as_ref().and_then(|it| formats.registry().subject(it)).cloned().unwrap_or_default();
     let message = formats.message_of(&entry.topic, Some(&it.name)).map(str::to_owned);

@@ -41,7 +41,8 @@ pub fn export(
     scope: &Scope,
     (format, syntax): (Format, Syntax),
 ) -> Result<Exported> {
-    let (mut selection, mut schemas) = (Selection::new(catalog, viewer, scope), Schemas::default());
+    let mut selection = Selection::new(catalog, viewer, scope);
+    let mut schemas = Schemas::default();
     let (kind, document) = match (format, scope) {
         (Format::OpenApi, Scope::Channel(bus @ Channel::Bus(_))) => {
             // OpenAPI has no services, so it must not list their teams.

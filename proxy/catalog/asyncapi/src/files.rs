@@ -18,7 +18,8 @@ const ENDINGS: [&str; 3] = [".json", ".yaml", ".yml"];
 
 /// The JSON and YAML files that a file refers to by relative paths. All paths start at the folder of the main file.
 pub fn referenced_files(name: &str, text: &str) -> Result<BTreeSet<String>> {
-    let (value, mut found) = (tree::parse(name, text, &Budget::default())?, BTreeSet::new());
+    let value = tree::parse(name, text, &Budget::default())?;
+    let mut found = BTreeSet::new();
     Place::root(name, &value).walk(&mut |place| {
         let path = place.text("$ref").map(|it| split(it).0).filter(|it| is_relative(it));
         let is_document =

@@ -11,7 +11,8 @@ const KEY_BYTES_MAX: usize = 120;
 
 /// The ASCII letters and digits of a text. Each gap becomes its first character if `kept` has that, and else `_`.
 pub(crate) fn simplified(text: &str, kept: &str) -> String {
-    let (mut out, mut gap) = (String::new(), None);
+    let mut out = String::new();
+    let mut gap = None;
     for letter in text.chars() {
         if out.len() >= KEY_BYTES_MAX {
             break;
@@ -38,7 +39,8 @@ impl Keys {
         if stem.is_empty() {
             stem.push_str("unnamed");
         }
-        let (mut key, count) = (stem.clone(), self.counts.entry(stem.clone()).or_insert(1));
+        let mut key = stem.clone();
+        let count = self.counts.entry(stem.clone()).or_insert(1);
         while !self.taken.insert(key.clone()) {
             *count += 1;
             // The key must stay short enough to pass through this function unchanged.

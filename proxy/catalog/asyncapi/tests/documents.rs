@@ -22,7 +22,8 @@ const HEAD: &str = "asyncapi: 3.0.0\ninfo: {title: app}\n";
 fn assemble(mut declarations: Declarations) -> Catalog {
     let mut schemas = BTreeMap::new();
     for it in &mut declarations.types {
-        let (schema, compatibility) = (it.schema.take(), it.compatibility.take());
+        let schema = it.schema.take();
+        let compatibility = it.compatibility.take();
         let Some(schema) = schema.filter(|it| Checker::new(it).is_ok()) else { continue };
         let level = compatibility.unwrap_or_default().name();
         let text = format!(
@@ -76,7 +77,9 @@ fn awkward_schemas_keep_their_verdicts_and_their_documents() {
         |case: &Value| -> Vec<String> { serde_json::from_value(case["examples"].clone()).unwrap() };
     let types = cases.iter().map(|case| {
         let examples = Vec::from_iter(texts(case).iter().map(|it| format!(r#"{{"data":{it}}}"#)));
-        let (name, schema, examples) = (&case["type"], &case["schema"], examples.join(","));
+        let name = &case["type"];
+        let schema = &case["schema"];
+        let examples = examples.join(",");
         format!(
             r#"{{"channel":"bus:shop","type":{name},"schema":{schema},"examples":[{examples}]}}"#
         )
@@ -164,8 +167,8 @@ fn each_version_has_its_direction() {
       in: {publish: {message: {oneOf: [{name: ask}]}}}
       out: {subscribe: {message: {$ref: '#/components/messages/tell'}}}\ncomponents: {messages: {tell: {}}}";
     let channels = "channels: {i: {address: in, messages: {ask: {}}}, o: {address: out, messages: {tell: {}}}}";
-    let (receive, out) =
-        ("action: receive, channel: {$ref: '#/channels/i'}", "channel: {$ref: '#/channels/o'}");
+    let receive = "action: receive, channel: {$ref: '#/channels/i'}";
+    let out = "channel: {$ref: '#/channels/o'}";
     let two =
         format!("{HEAD}{channels}\noperations: {{a: {{{receive}}}, b: {{action: send, {out}}}}}");
     let reply = format!("{HEAD}{channels}\noperations: {{a: {{{receive}, reply: {{{out}}}}}}}");
@@ -346,8 +349,8 @@ fn a_nullable_schema_of_an_openapi_file_accepts_null() {
         let api = format!("openapi: 3.0.3\nText: {{type: string}}\nNote: {{{fields}}}");
         let files = [("api.yaml", &*api), ("part.yaml", "type: string\nnullable: true")];
         let files = files.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
-        let (text, stored) =
-            (with_message("payload: {$ref: 'api.yaml#/Note'}"), declared(&json!({})));
+        let text = with_message("payload: {$ref: 'api.yaml#/Note'}");
+        let stored = declared(&json!({}));
         let plan =
             asyncapi::import(("a.yaml", &text), &files, &Options::default(), &stored, &|_| true);
         let schema = plan.unwrap().declarations.types.remove(0).schema.unwrap();

@@ -33,7 +33,8 @@ const RESERVED_VARIANTS: &str = "unrecognized";
 
 pub(crate) fn model(request: &Request) -> Result<Model<'_>, Error> {
     let sorted: BTreeMap<_, _> = request.events.iter().map(|it| (&it.kind, it)).collect();
-    let (mut scope, mut budget) = (Scope::new(RESERVED_TYPES), Budget::default());
+    let mut scope = Scope::new(RESERVED_TYPES);
+    let mut budget = Budget::default();
     // Event types choose their names before nested types do.
     let roots: Vec<Name> = sorted.keys().map(|kind| scope.claim(&Name::of(kind))).collect();
     let constants: Vec<Name> = roots.iter().map(|root| scope.claim(&root.and("event"))).collect();
@@ -89,7 +90,8 @@ struct Builder<'a, 'b> {
 
 impl<'a> Builder<'a, '_> {
     fn build(mut self, schema: &'a Value) -> Result<Type, Error> {
-        let (first, root) = (self.model.definitions.len(), self.root.clone());
+        let first = self.model.definitions.len();
+        let root = self.root.clone();
         let schemas = self.document.conjunction(&[schema], self.budget)?;
         let data = self.convert(&schemas, &root)?;
         while let Some((index, pending)) = self.pending.pop_front() {
@@ -264,7 +266,8 @@ impl<'a> Builder<'a, '_> {
     }
 
     fn record(&mut self, schemas: &Conjunction<'a>, owner: &Name) -> Result<Body<'a>, Error> {
-        let (mut fields, mut scope) = (Vec::new(), Scope::new(RESERVED_FIELDS));
+        let mut fields = Vec::new();
+        let mut scope = Scope::new(RESERVED_FIELDS);
         let required: HashSet<_> = required(schemas).collect();
         for key in keys(schemas).collect::<BTreeSet<_>>() {
             let field = self.property(schemas, key)?;
@@ -292,7 +295,8 @@ impl<'a> Builder<'a, '_> {
     }
 
     fn union(&mut self, choices: &[Choice<'a>], owner: &Name) -> Result<Body<'a>, Error> {
-        let (mut variants, mut scope) = (Vec::new(), Scope::new(RESERVED_VARIANTS));
+        let mut variants = Vec::new();
+        let mut scope = Scope::new(RESERVED_VARIANTS);
         for choice in choices {
             let Alternative { kind, schemas, label } = &choice.alternative;
             let mut conditions = Vec::new();
@@ -322,7 +326,8 @@ fn merge(mut alternatives: Vec<Alternative<'_>>) -> Vec<Choice<'_>> {
     if alternatives.iter().any(|it| it.kind == Kind::Number) {
         alternatives.retain(|it| it.kind != Kind::Integer);
     }
-    let (mut choices, mut positions) = (Vec::new(), HashMap::new());
+    let mut choices = Vec::new();
+    let mut positions = HashMap::new();
     for alternative in alternatives {
         let keywords = match alternative.kind {
             Kind::Object => OBJECT_KEYWORDS,
@@ -395,7 +400,8 @@ fn mark_recursion(
         }
     }
     for (owner, definition) in definitions.iter_mut().enumerate() {
-        let (mut reaching, mut pending) = (HashSet::from([owner]), vec![owner]);
+        let mut reaching = HashSet::from([owner]);
+        let mut pending = vec![owner];
         while let Some(next) = pending.pop() {
             budget.spend(1 + containers[next].len())?;
             pending.extend(containers[next].iter().filter(|it| reaching.insert(**it)));

@@ -74,7 +74,8 @@ pub(crate) fn constant(language: Language, event: &EventType<'_>) -> String {
 
 /// The examples use the event type `example`.
 pub(crate) fn files(model: &Model<'_>, example: &EventType<'_>) -> Vec<File> {
-    let (language, package) = (model.request.language, &model.request.package);
+    let language = model.request.language;
+    let package = &model.request.package;
     let Layout { types, print, library, starters } = layout(language);
     let marker = if language == Language::Python { "#" } else { "//" };
     let file = |path: &str, starter: bool, content: String| File {

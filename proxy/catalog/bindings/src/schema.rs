@@ -182,7 +182,8 @@ impl<'a> Document<'a> {
         schemas: &[&'a Value],
         budget: &mut Budget,
     ) -> Result<Conjunction<'a>, Error> {
-        let (mut found, mut visited) = (Conjunction::default(), HashSet::new());
+        let mut found = Conjunction::default();
+        let mut visited = HashSet::new();
         let mut pending: Vec<_> = schemas.iter().rev().map(|schema| (*schema, None)).collect();
         while let Some((schema, origin)) = pending.pop() {
             budget.spend(VISIT)?;

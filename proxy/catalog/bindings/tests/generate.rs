@@ -18,7 +18,9 @@ fn request(language: Language, schemas: &[(&str, &Value)]) -> Request {
         schema: schema.clone(),
         ..Event::default()
     };
-    let (package, bus, topic) = ("events".to_owned(), "shop".to_owned(), "orders".to_owned());
+    let package = "events".to_owned();
+    let bus = "shop".to_owned();
+    let topic = "orders".to_owned();
     Request { language, package, bus, topic, events: schemas.iter().map(event).collect() }
 }
 
@@ -47,7 +49,8 @@ fn the_types_equal_the_golden_files() {
 #[test]
 fn the_order_of_the_types_affects_only_the_examples() {
     let schema = json!({"properties": {"a": {"enum": ["x"]}}});
-    let (one, other) = (("a.b", &schema), ("a_b", &schema));
+    let one = ("a.b", &schema);
+    let other = ("a_b", &schema);
     for language in LANGUAGES {
         let library = |schemas: &[(&str, &Value)]| {
             let mut code = generate(&request(language, schemas)).unwrap();

@@ -208,16 +208,14 @@ pub(super) fn all<'c>(catalog: &'c Catalog, viewer: &dyn Viewer) -> Vec<Link<'c>
             }
         }
         for consumer in &entry.consumers {
-            let (key, cause) = (
-                Key::of_consumer(channel.name(), consumer),
-                Cause::Consumed(channel, entry, consumer),
-            );
+            let key = Key::of_consumer(channel.name(), consumer);
+            let cause = Cause::Consumed(channel, entry, consumer);
             add_consumer(&mut links, link(here, key, cause), consumer);
         }
     }
     for flow in catalog.flows.iter().filter(|it| it.inputs.is_empty()) {
-        let (key, source) =
-            (Key::of_consumer("", &flow.consumer), Key::new(NodeKind::Source, &flow.consumer.name));
+        let key = Key::of_consumer("", &flow.consumer);
+        let source = Key::new(NodeKind::Source, &flow.consumer.name);
         add_consumer(
             &mut links,
             link(Key { part: &flow.connector, ..source }, key, Cause::Outside(&flow.consumer)),
@@ -268,7 +266,8 @@ fn add_declared<'c>(links: &mut Vec<Link<'c>>, catalog: &'c Catalog, viewer: &dy
 
 /// Each side of a mirror is another cluster, or the mirror's channels in this one.
 fn add_mirror<'c>(links: &mut Vec<Link<'c>>, catalog: &'c Catalog, mirror: &'c Mirror) {
-    let (definition, channels) = (&mirror.definition, &mirror.channels);
+    let definition = &mirror.definition;
+    let channels = &mirror.channels;
     let key = Key::new(NodeKind::Mirror, &definition.name);
     for channel in channels.iter().map(|it| catalog.channels.get_key_value(it)).chain([None]) {
         let [from, to] = [&definition.from, &definition.to].map(|side| match side.is_local() {

@@ -4,7 +4,8 @@
 /// algorithm, without recursion.
 pub(super) fn components(successors: &[Vec<usize>]) -> Vec<usize> {
     let count = successors.len();
-    let (mut finished, mut is_visited) = (Vec::with_capacity(count), vec![false; count]);
+    let mut finished = Vec::with_capacity(count);
+    let mut is_visited = vec![false; count];
     for root in 0..count {
         let mut stack = Vec::new();
         if !std::mem::replace(&mut is_visited[root], true) {

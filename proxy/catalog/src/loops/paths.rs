@@ -63,7 +63,8 @@ struct Hops<'c> {
 
 impl<'c> Hops<'c> {
     fn new(all: Vec<Hop<'c>>) -> Self {
-        let (mut by_name, mut unnamed) = (HashMap::<&str, Vec<usize>>::new(), Vec::new());
+        let mut by_name = HashMap::<&str, Vec<usize>>::new();
+        let mut unnamed = Vec::new();
         for (at, &Hop { consumer, .. }) in all.iter().enumerate() {
             match consumer.selector.names() {
                 Some(names) => names.iter().for_each(|it| by_name.entry(it).or_default().push(at)),
@@ -117,7 +118,8 @@ fn sent_by_services(
     }
     for service in catalog.services.values() {
         for named in &service.sends {
-            let (channel, name) = (&named.channel, named.name.as_deref().unwrap_or(ANY));
+            let channel = &named.channel;
+            let name = named.name.as_deref().unwrap_or(ANY);
             let known = catalog.channels.get(channel).and_then(|it| it.types.get(name));
             let node = Node::new(
                 channel,
@@ -148,7 +150,8 @@ fn cyclic_hops<'c>(
         let entry = catalog.channels.get(to).filter(|_| readable.binary_search(&to).is_ok());
         entry.and_then(|it| sharing.get(&it.topic)).map_or(&[][..], Vec::as_slice)
     };
-    let (sent, mut hops) = (sent_by_services(catalog), Vec::<Vec<(usize, Hop<'_>)>>::new());
+    let sent = sent_by_services(catalog);
+    let mut hops = Vec::<Vec<(usize, Hop<'_>)>>::new();
     let mut count = 0;
     for channel in &readable {
         let mut of_channel = Vec::new();
@@ -209,7 +212,8 @@ fn named<'c>(channel: &'c Channel, consumer: &'c Consumer) -> Vec<Node<'c>> {
 
 impl<'c> Paths<'c> {
     pub(super) fn of(catalog: &'c Catalog, viewer: &dyn Viewer) -> Self {
-        let ((hops, lacks_hops), mut paths) = (cyclic_hops(catalog, viewer), Self::default());
+        let (hops, lacks_hops) = cyclic_hops(catalog, viewer);
+        let mut paths = Self::default();
         let mut seeds = HashMap::<&Channel, BTreeSet<usize>>::new();
         for (channel, hops) in &hops {
             let known = catalog.channels[*channel].types.values().map(|it| Node::of(channel, it));

@@ -51,7 +51,8 @@ struct History {
 impl Description {
     pub(crate) fn read(event: &Event) -> Option<Self> {
         let data = event.readable_data().ok()?;
-        let (shape, message) = (read_schema(data)?, serde_json::from_slice::<Value>(data).ok()?);
+        let shape = read_schema(data)?;
+        let message = serde_json::from_slice::<Value>(data).ok()?;
         // The time of writing follows the order of the events. The time of a commit can precede an earlier snapshot.
         let times = [&message["ts_ms"], &message["ts"], &message["source"]["ts_ms"]];
         Some(Self {

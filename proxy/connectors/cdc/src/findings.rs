@@ -40,7 +40,9 @@ impl TargetOptions {
         if self.mode != Mode::Cdc || self.has_body || self.has_edits {
             return Vec::new();
         }
-        let (source, name, origin) = (&table.shape, copy.name, &table.name);
+        let source = &table.shape;
+        let name = copy.name;
+        let origin = &table.name;
         let key = if self.key.is_empty() { &source.key } else { &self.key };
         let comparison = Comparison { source, key, engine: Engine::named(&copy.shape.engine) };
         let mut alterations = comparison.alterations(copy);

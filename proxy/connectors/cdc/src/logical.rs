@@ -138,8 +138,11 @@ fn timestamp(ticks: i64, places: usize) -> Option<String> {
 }
 
 fn time(ticks: i64, places: usize) -> String {
-    let (sign, unit) = (if ticks < 0 { "-" } else { "" }, 10_u64.pow(places as u32));
-    let (seconds, fraction) = (ticks.unsigned_abs() / unit, ticks.unsigned_abs() % unit);
-    let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+    let sign = if ticks < 0 { "-" } else { "" };
+    let unit = 10_u64.pow(places as u32);
+    let seconds = ticks.unsigned_abs() / unit;
+    let fraction = ticks.unsigned_abs() % unit;
+    let hours = seconds / 3600;
+    let minutes = seconds / 60 % 60;
     format!("{sign}{hours:02}:{minutes:02}:{:02}.{fraction:0places$}", seconds % 60)
 }

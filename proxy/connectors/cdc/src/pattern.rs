@@ -28,7 +28,8 @@ impl TablePatterns {
             });
             patterns.collect::<Result<Vec<_>, _>>()
         };
-        let (included, excluded) = (read(TABLES.name)?, read(TABLES_EXCLUDED.name)?);
+        let included = read(TABLES.name)?;
+        let excluded = read(TABLES_EXCLUDED.name)?;
         if included.is_empty() {
             return Err(Invalid::new("config.tables", "name at least one table"));
         }

@@ -229,7 +229,8 @@ impl<'a> Plan<'a> {
 
 impl<'a> Merged<'a> {
     fn append_to(self, statements: &mut Vec<Statement<'a>>) {
-        let (table, mut writes) = (self.table, Vec::<Statement<'a>>::new());
+        let table = self.table;
+        let mut writes = Vec::<Statement<'a>>::new();
         for change in self.rows.into_values() {
             if let Some(key) = change.deleted {
                 append(statements, table, Action::Delete, key);

@@ -108,7 +108,8 @@ fn debezium<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Chang
         _ => return Err("the field `op` must be r, c, u, d or t".to_owned()),
     };
     let mut row = |name| fields(members.take(name)?, document, Some(Envelope::Debezium));
-    let (before, mut after) = (row("before"), row("after").filter(|_| op != Op::Delete));
+    let before = row("before");
+    let mut after = row("after").filter(|_| op != Op::Delete);
     let new_key = row("newKey");
     let mut is_partial = members.has("unchanged");
     let mut source = members.take("source").and_then(Members::of).unwrap_or(Members(Vec::new()));
@@ -119,8 +120,9 @@ fn debezium<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Chang
         after.retain(|it| !is_placeholder(&it.value));
         is_partial |= after.len() < count;
     }
-    let (database, schema, table) =
-        (source.text("db"), source.text("schema"), source.text("table"));
+    let database = source.text("db");
+    let schema = source.text("schema");
+    let table = source.text("table");
     Ok(vec![Change {
         op,
         database,
@@ -172,7 +174,8 @@ fn canal<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Change<'
     let old = members.array("old");
     check_size(&template, &rows, &old)?;
     let read = |row| fields(row, document, Some(Envelope::Canal));
-    let (mut old, mut new_key) = (old.into_iter().map(read), members.take("newKey").and_then(read));
+    let mut old = old.into_iter().map(read);
+    let mut new_key = members.take("newKey").and_then(read);
     let changes = rows.into_iter().map(read).map(|row| {
         let (before, after) = match op {
             Op::Delete => (row, None),

@@ -52,8 +52,8 @@ pub(crate) fn write(table: &str, change: SchemaChange, shape: &Shape) -> Value {
 /// Reads the definition in the data of an event of the type `postgres.schema` or `mysql.schema`.
 pub fn read_schema(data: &[u8]) -> Option<Shape> {
     let message: Value = serde_json::from_slice(data).ok()?;
-    let (change, text) =
-        (message.get("tableChanges")?.get(0)?, |it: &Value| it.as_str().map(str::to_owned));
+    let change = message.get("tableChanges")?.get(0)?;
+    let text = |it: &Value| it.as_str().map(str::to_owned);
     let names =
         |name: &str| change["table"][name].as_array()?.iter().map(text).collect::<Option<Vec<_>>>();
     let column = |it: &Value| {
@@ -117,9 +117,11 @@ fn keeps_values(old: &str, new: &str) -> bool {
     let sizes = |name: &str| -> Vec<u32> {
         name.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect()
     };
-    let (before, after) = (base_type(old), base_type(new));
+    let before = base_type(old);
+    let after = base_type(new);
     if before == after && !matches!(&*before, "enum" | "set" | "binary") {
-        let (old, new) = (sizes(old), sizes(new));
+        let old = sizes(old);
+        let new = sizes(new);
         // In MySQL, a time without a precision has no fraction.
         return new.is_empty()
             && (old.is_empty() || !matches!(&*before, "datetime" | "timestamp" | "time"))
@@ -151,7 +153,8 @@ pub(crate) mod tests {
     pub(crate) fn shape(columns: &str) -> Shape {
         let column = |text: &str| {
             let (name, type_name) = text.trim_end_matches('=').split_once(':').unwrap();
-            let (name, type_name) = (name.to_owned(), type_name.to_owned());
+            let name = name.to_owned();
+            let type_name = type_name.to_owned();
             ColumnShape {
                 name,
                 type_name,

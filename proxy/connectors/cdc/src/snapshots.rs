@@ -116,7 +116,8 @@ impl Progress {
 
     /// Notes the columns that a table has lost, and returns whether a new column can have the name of an earlier one.
     fn regains_column(&mut self, table: &TableName, old: Option<&Shape>, new: &Shape) -> bool {
-        let (whole, lost) = (hash([&table.0, &table.1]), &mut self.lost);
+        let whole = hash([&table.0, &table.1]);
+        let lost = &mut self.lost;
         let only_in = |one: &Shape, other: &Shape| -> Vec<u32> {
             let own = one.columns.iter().filter(|it| other.column(&it.name).is_none());
             own.map(|it| hash([&table.0, &table.1, &it.name.to_ascii_lowercase()])).collect()
@@ -135,7 +136,8 @@ impl Progress {
 impl Snapshots {
     /// `has_copies` is that of the [`connector::SourceSetup`].
     pub fn new(progress: Progress, reading: &Reading, has_copies: bool) -> Self {
-        let (requests, copies) = (reading.snapshots.clone(), reading.copies.clone());
+        let requests = reading.snapshots.clone();
+        let copies = reading.copies.clone();
         let shapes = HashMap::new();
         Self { progress, requests, copies, has_copies, shapes, advanced: None, held: None }
     }
@@ -227,7 +229,8 @@ impl Snapshots {
     /// Notes the definition of a table at the current place of the stream, and returns how it differs from the last one.
     /// If the change can have altered rows, the copies get a new snapshot.
     pub fn describe(&mut self, table: &TableName, shape: &Shape) -> Option<SchemaChange> {
-        let (old, digest) = (self.shapes.insert(table.clone(), shape.clone()), digest(shape));
+        let old = self.shapes.insert(table.clone(), shape.clone());
+        let digest = digest(shape);
         match self.progress.shapes.insert(hash([&table.0, &table.1]), digest) {
             None => Some(SchemaChange::Create),
             Some(known) if known == digest => None,

@@ -50,7 +50,8 @@ impl TargetOptions {
                 Work::Schema(table(&*target.outgoing(delivery)?)?, description.into())
             } else {
                 let event = target.outgoing(delivery)?;
-                let (table, data) = (table(&event)?, target.document(&event)?);
+                let table = table(&event)?;
+                let data = target.document(&event)?;
                 if self.mode != Mode::Cdc || !is_truncation(&data) {
                     let is_change = self.mode == Mode::Cdc;
                     rows.push((table, if is_change { with_zones(&event, data) } else { data }));

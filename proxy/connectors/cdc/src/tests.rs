@@ -168,15 +168,13 @@ fn changes_are_merged_only_if_the_order_of_rows_does_not_matter() {
         r#"{"op":"u","before":{"id":3},"after":{"id":4,"a":3,"b":3}}"#,
     ];
     let planned = |is_independent| {
-        let (table, mut plan) = (
-            Destination {
-                name: "t".into(),
-                key: vec!["id".into()],
-                is_independent,
-                ..Destination::default()
-            },
-            Plan::default(),
-        );
+        let table = Destination {
+            name: "t".into(),
+            key: vec!["id".into()],
+            is_independent,
+            ..Destination::default()
+        };
+        let mut plan = Plan::default();
         for event in events {
             plan.add(Mode::Cdc, &table, event.as_bytes()).unwrap();
         }
@@ -211,7 +209,8 @@ fn a_small_message_cannot_claim_much_memory_or_time() {
 
     let names: Vec<String> = (0..5000).map(|number| format!("c{number}")).collect();
     let row: serde_json::Map<_, _> = names.iter().map(|name| (name.clone(), json!(""))).collect();
-    let (wide, rows) = (serde_json::Value::Object(row), vec![json!({}); 5000]);
+    let wide = serde_json::Value::Object(row);
+    let rows = vec![json!({}); 5000];
     let long = debezium(names.iter().map(|name| bits(name, "65536")).collect(), wide.clone());
     for (message, reason) in [
         (long, "decoded values of the row exceed"),

@@ -334,7 +334,8 @@ fn integer(bits: i32, is_unsigned: bool, sizes: &[i32]) -> SqlType {
 
 /// Reads a list such as `'a','it''s'`.
 fn labels(list: &str) -> Vec<String> {
-    let (mut labels, mut characters) = (Vec::new(), list.chars().peekable());
+    let mut labels = Vec::new();
+    let mut characters = list.chars().peekable();
     while characters.any(|it| it == '\'') {
         let mut label = String::new();
         while let Some(character) = characters.next() {

@@ -209,7 +209,8 @@ impl Writer {
 
     /// Writes the event that describes the table. The header's operation is ignored.
     pub fn schema(&self, header: Header<'_>, change: SchemaChange, shape: &Shape) -> Event {
-        let (constant, Header { changed_ms, now_ms, log, .. }) = (&self.constant, &header);
+        let constant = &self.constant;
+        let Header { changed_ms, now_ms, log, .. } = &header;
         let changes = schema::write(&self.subject, change, shape);
         let mut extensions = vec![(PARTITION_KEY.to_owned(), self.subject.clone())];
         if change == SchemaChange::Create {

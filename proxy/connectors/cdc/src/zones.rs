@@ -34,7 +34,8 @@ fn append_zones(data: &[u8]) -> Option<Bytes> {
         return None;
     }
     quotes.sort_unstable();
-    let (mut out, mut copied) = (Vec::with_capacity(data.len() + quotes.len()), 0);
+    let mut out = Vec::with_capacity(data.len() + quotes.len());
+    let mut copied = 0;
     for quote in quotes {
         out.extend_from_slice(&data[copied..quote]);
         out.push(b'Z');

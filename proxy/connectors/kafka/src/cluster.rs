@@ -170,7 +170,8 @@ impl Cluster {
         nodes.extend(
             self.announced.lock().iter().filter(|it| !self.bootstrap.contains(it)).cloned(),
         );
-        let (first, mut failure) = (self.preferred.load(Ordering::Relaxed), malformed());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut failure = malformed();
         for index in (first..first + nodes.len()).map(|index| index % nodes.len()) {
             // If the caller gives up on a silent broker, the next call begins with another one.
             self.preferred.store(index + 1, Ordering::Relaxed);
@@ -220,7 +221,9 @@ impl Cluster {
             let slot = usize::try_from(index).ok().and_then(|index| leaders.get_mut(index));
             *slot.ok_or_else(malformed)? = brokers.get(&leader).map(|node| (node.clone(), epoch));
         }
-        let (id, operations, loaded) = (found.id, found.operations, clock::instant());
+        let id = found.id;
+        let operations = found.operations;
+        let loaded = clock::instant();
         let topic = Arc::new(Topic { name: found.name, id, leaders, operations, loaded });
         topic
             .leaders

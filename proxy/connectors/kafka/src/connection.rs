@@ -50,7 +50,9 @@ impl Connection {
     pub(crate) async fn open(dialer: Dialer, node: &Node, security: Security) -> Result<Self> {
         let tls = security.tls || dialer.wants_tls();
         let stream = dialer.connect(&node.host, node.port, tls).await?;
-        let (node, used, versions) = (node.clone(), clock::instant(), Vec::new());
+        let node = node.clone();
+        let used = clock::instant();
+        let versions = Vec::new();
         let mut it = Self { stream, node, dialer, versions, correlation: 0, used, expires: None };
         it.versions = it.call_version(&ApiVersionsRequest::default(), 0).await?;
         if let Some((user, password)) = it.dialer.clone().user() {
@@ -75,7 +77,9 @@ impl Connection {
             self.versions.iter().find(|(key, _)| *key == R::KEY as i16).map(|(_, range)| range);
         let common = theirs.and_then(|range| R::READABLE.rev().find(|it| range.contains(it)));
         common.ok_or_else(|| {
-            let (node, name, ours) = (&self.node, R::KEY, R::READABLE);
+            let node = &self.node;
+            let name = R::KEY;
+            let ours = R::READABLE;
             Error::new(format!(
                 "the broker {node} supports none of the versions {} to {} of the request {name:?}; Kafka 1.0 or \
                  later is required",

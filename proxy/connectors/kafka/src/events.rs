@@ -34,7 +34,8 @@ impl Origin {
             0 => format!("{topic}-{partition}-"),
             _ => format!("{:016x}-{partition}-", (topic_id >> 64) as u64),
         };
-        let (source, partition) = (format!("/kafka/{topic}"), partition.to_string());
+        let source = format!("/kafka/{topic}");
+        let partition = partition.to_string();
         Self { topic: topic.to_owned(), source, partition, id_prefix, time: (-1, None) }
     }
 
@@ -219,7 +220,8 @@ mod tests {
     #[test]
     fn a_record_becomes_this_event() {
         let headers = vec![header("region", Some(b"eu")), header("orderId", Some(b"7"))];
-        let (key, value) = (Some("k".into()), Some("{}".into()));
+        let key = Some("k".into());
+        let value = Some("{}".into());
         let event = event(&Record { offset: 42, time_ms: 1500, key, value, headers });
         let attributes: Vec<String> =
             event.attributes().map(|(name, value)| format!("{name}={value}")).collect();
@@ -252,7 +254,8 @@ mod tests {
         for wanted in
             [None, Some(&b""[..]), Some(b"\0\xff"), Some(b"base64:AA=="), Some("键".as_bytes())]
         {
-            let (wanted, value) = (wanted.map(Bytes::from_static), Some("v".into()));
+            let wanted = wanted.map(Bytes::from_static);
+            let value = Some("v".into());
             let event = event(&Record {
                 key: wanted.clone(),
                 value,

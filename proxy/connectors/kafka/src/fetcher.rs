@@ -110,7 +110,8 @@ async fn serve(
         if waiting.is_empty() {
             continue;
         }
-        let (started, mut later) = (clock::instant(), Vec::new());
+        let started = clock::instant();
+        let mut later = Vec::new();
         // A request can name a partition only once.
         let mut seen = std::collections::HashSet::new();
         later.extend(
@@ -146,7 +147,8 @@ fn request(waiting: &[Fetch], lane: Lane, version: i16) -> FetchRequest {
     let topics = waiting
         .chunk_by(|a, b| a.topic.name == b.topic.name && a.topic.id == b.topic.id)
         .map(|run| {
-            let (known, mut topic) = (&run[0].topic, FetchTopic::default());
+            let known = &run[0].topic;
+            let mut topic = FetchTopic::default();
             if version >= 13 {
                 topic.topic_id = format!("{:032x}", known.id).parse().unwrap_or_default();
             } else {

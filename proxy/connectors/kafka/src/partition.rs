@@ -50,7 +50,8 @@ pub(crate) struct PartitionReader<'a> {
 impl PartitionReader<'_> {
     /// Follows changes of the leader, and returns any other error.
     pub(crate) async fn run(mut self) -> Error {
-        let (mut pauses, mut failed) = (PAUSES.iter(), clock::instant());
+        let mut pauses = PAUSES.iter();
+        let mut failed = clock::instant();
         loop {
             let error = match self.cluster.topic(self.topic).await {
                 Ok(topic) => {
@@ -74,7 +75,8 @@ impl PartitionReader<'_> {
     async fn follow(&mut self, topic: &Arc<Topic>) -> Result<std::convert::Infallible> {
         let mut position = self.first_position(topic).await?;
         let mut origin = Origin::new(self.topic, topic.id, self.partition);
-        let (mut active, mut reported_end) = (clock::instant(), None);
+        let mut active = clock::instant();
+        let mut reported_end = None;
         let mut pending = self.fetcher.start(topic, self.partition, position, Lane::Backlog)?;
         loop {
             let fetched = pending.wait().await?;
@@ -83,7 +85,8 @@ impl PartitionReader<'_> {
                 pending = self.fetcher.start(topic, self.partition, position, Lane::Backlog)?;
                 continue;
             }
-            let (end, before) = (fetched.stable_offset, position);
+            let end = fetched.stable_offset;
+            let before = position;
             let batches = committed_batches(fetched, &mut position)?;
             if position != before {
                 active = clock::instant();
@@ -129,7 +132,8 @@ impl PartitionReader<'_> {
                     (None, Place::Latest(started_ms)) => self.end_at(topic, started_ms).await?,
                     (None, Place::Time(time_ms)) => {
                         // The end is read first, so that a record that arrives between the requests is not missed.
-                        let (end, found) = (at_time(LATEST).await?, at_time(time_ms).await?);
+                        let end = at_time(LATEST).await?;
+                        let found = at_time(time_ms).await?;
                         if found < 0 { end } else { found }
                     }
                 }
@@ -142,7 +146,8 @@ impl PartitionReader<'_> {
     /// last records whose timestamps all lie between then and now. Producers choose timestamps, so no others count.
     async fn end_at(&self, topic: &Arc<Topic>, started_ms: i64) -> Result<i64> {
         let at_time = |time_ms| offsets::at_time(self.cluster, topic, self.partition, time_ms);
-        let (mut end, first) = (at_time(LATEST).await?, at_time(started_ms).await?);
+        let mut end = at_time(LATEST).await?;
+        let first = at_time(started_ms).await?;
         let since_start = started_ms..=clock::now_ms() + CLOCK_SKEW_MS;
         while (0..end).contains(&first) {
             let from = first.max(end - SEARCH_OFFSETS);
@@ -154,7 +159,8 @@ impl PartitionReader<'_> {
                 let fetched = pending.wait().await?;
                 Error::check(fetched.code, || format!("read the topic `{}`", self.topic))?;
                 let batches = committed_batches(fetched, &mut position)?;
-                let (offsets, times) = (from..end, since_start.clone());
+                let offsets = from..end;
+                let times = since_start.clone();
                 let search = move || {
                     let records = batches.into_iter().flat_map(Batch::records);
                     let records = records.flat_map(|it| it.map_while(kafka_wire::Result::ok));
@@ -229,9 +235,11 @@ impl PartitionReader<'_> {
         from: Position,
         end: i64,
     ) -> Result<Chunk> {
-        let (mut chunk, mut bytes) = (Chunk::default(), 0);
+        let mut chunk = Chunk::default();
+        let mut bytes = 0;
         for batch in batches {
-            let (base, epoch) = (batch.base_offset, batch.leader_epoch);
+            let base = batch.base_offset;
+            let epoch = batch.leader_epoch;
             let records = match batch.small_records() {
                 Some(records) => Ok(records),
                 None => spawn_blocking(|| batch.records()).await.map_err(Error::new)?,
@@ -324,7 +332,8 @@ async fn decode(deserializer: &Deserializer, event: &mut Event, outlet: &Outlet)
 pub(crate) fn committed_batches(fetched: Fetched, position: &mut Position) -> Result<Vec<Batch>> {
     let Fetched { mut aborted, mut records, .. } = fetched;
     aborted.sort_unstable_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
-    let (mut aborting, mut batches) = (HashSet::new(), Vec::new());
+    let mut aborting = HashSet::new();
+    let mut batches = Vec::new();
     while let Some(batch) = Batch::split(&mut records)? {
         while let Some((producer, _)) = aborted.pop_if(|(_, first)| *first < batch.next_offset) {
             aborting.insert(producer);

@@ -17,7 +17,8 @@ impl Position {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let mut fields = text.split(':');
         let mut read = || {
-            let (offset, epoch) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+            let offset = fields.next()?.parse().ok()?;
+            let epoch = fields.next()?.parse().ok()?;
             Some(Self { offset, epoch, topic: u128::from_str_radix(fields.next()?, 16).ok()? })
         };
         read().ok_or_else(|| {

@@ -43,7 +43,9 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn new(topic: Arc<Topic>, partition: i32) -> Self {
-        let (records, indexes, failures) = (Vec::new(), Vec::new(), Vec::new());
+        let records = Vec::new();
+        let indexes = Vec::new();
+        let failures = Vec::new();
         Self {
             topic,
             partition,
@@ -66,7 +68,8 @@ impl Queue {
     }
 
     fn next_batch(&self) -> &[Record] {
-        let (rest, mut bytes) = (&self.records[self.done..], 0);
+        let rest = &self.records[self.done..];
+        let mut bytes = 0;
         let fitting = rest.iter().take(self.count_max).take_while(|record| {
             bytes += record.bytes();
             bytes <= BATCH_BYTES_MAX
@@ -139,7 +142,8 @@ pub(crate) async fn produce(
 async fn drain(cluster: &Cluster, node: Node, mut queues: Vec<&mut Queue>, codec: Codec) {
     loop {
         queues.retain(|queue| queue.is_ready());
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         for queue in &queues {
             let records = queue.next_batch();
             bytes += records.iter().map(Record::bytes).sum::<usize>();

@@ -120,9 +120,12 @@ impl Registry {
             it[field].as_str().map(str::to_owned).ok_or_else(missing)
         };
         let references = |it: &Value| it["references"].as_array().cloned().unwrap_or_default();
-        let (fetched, root) = (clock::instant(), self.get(path).await?);
-        let (text, mut open) = (text_of(&root, "schema")?, VecDeque::from(references(&root)));
-        let (mut imports, mut seen) = (Vec::new(), HashSet::new());
+        let fetched = clock::instant();
+        let root = self.get(path).await?;
+        let text = text_of(&root, "schema")?;
+        let mut open = VecDeque::from(references(&root));
+        let mut imports = Vec::new();
+        let mut seen = HashSet::new();
         let is_avro = root["schemaType"].as_str().is_none_or(|it| it == "AVRO");
         while let Some(reference) = open.pop_front().filter(|_| imports.len() <= FILES_MAX) {
             let name = text_of(&reference, "name")?;

@@ -119,7 +119,9 @@ impl Api for SaslAuthenticateRequest {
     type Answer = (i16, String, Bytes, i64);
 
     fn read(reader: &mut Reader, version: i16) -> Result<Self::Answer> {
-        let (code, message, challenge) = (reader.i16()?, reader.text()?, reader.blob()?);
+        let code = reader.i16()?;
+        let message = reader.text()?;
+        let challenge = reader.blob()?;
         Ok((code, message, challenge, if version >= 1 { reader.i64()? } else { 0 }))
     }
 }
@@ -136,9 +138,12 @@ impl Api for MetadataRequest {
             let _rack = it.text()?;
             it.tags().map(|_| broker)
         })?;
-        let (_cluster, _controller) = (reader.text()?, reader.i32()?);
+        let _cluster = reader.text()?;
+        let _controller = reader.i32()?;
         let partition = |it: &mut Reader| {
-            let (_code, index, leader) = (it.i16()?, it.i32()?, it.i32()?);
+            let _code = it.i16()?;
+            let index = it.i32()?;
+            let leader = it.i32()?;
             let epoch = if version >= 7 { it.i32()? } else { -1 };
             // The replicas, those in sync, and those offline.
             for _ in 0..if version >= 5 { 3 } else { 2 } {
@@ -147,7 +152,8 @@ impl Api for MetadataRequest {
             it.tags().map(|_| (index, leader, epoch))
         };
         let topics = reader.array(|it| {
-            let (code, name) = (it.i16()?, it.text()?);
+            let code = it.i16()?;
+            let name = it.text()?;
             let id = if version >= 10 { it.uuid()? } else { 0 };
             it.skip(1)?;
             let partitions = it.array(partition)?;
@@ -167,8 +173,10 @@ impl Api for FetchRequest {
         reader.skip(4)?;
         let (code, _session) = if version >= 7 { (reader.i16()?, reader.i32()?) } else { (0, 0) };
         let partition = |it: &mut Reader| {
-            let (partition, code, _end, stable_offset) =
-                (it.i32()?, it.i16()?, it.i64()?, it.i64()?);
+            let partition = it.i32()?;
+            let code = it.i16()?;
+            let _end = it.i64()?;
+            let stable_offset = it.i64()?;
             it.skip(if version >= 5 { 8 } else { 0 })?;
             let aborted = it.array(|it| {
                 let transaction = (it.i64()?, it.i64()?);
@@ -198,7 +206,9 @@ impl Api for ProduceRequest {
 
     fn read(reader: &mut Reader, version: i16) -> Result<Self::Answer> {
         let partition = |it: &mut Reader| {
-            let (index, code, offset) = (it.i32()?, it.i16()?, it.i64()?);
+            let index = it.i32()?;
+            let code = it.i16()?;
+            let offset = it.i64()?;
             it.skip(if version >= 5 { 16 } else { 8 })?;
             let mut message = String::new();
             if version >= 8 {
@@ -220,7 +230,9 @@ impl Api for ListOffsetsRequest {
     fn read(reader: &mut Reader, version: i16) -> Result<Outcome> {
         reader.skip(4)?;
         only_partition(reader, |it| {
-            let (code, _timestamp, offset) = (it.i16()?, it.i64()?, it.i64()?);
+            let code = it.i16()?;
+            let _timestamp = it.i64()?;
+            let offset = it.i64()?;
             it.skip(if version >= 4 { 4 } else { 0 })?;
             Ok(Outcome { code, offset, ..Outcome::default() })
         })?
@@ -235,7 +247,9 @@ impl Api for FindCoordinatorRequest {
 
     fn read(reader: &mut Reader, _: i16) -> Result<Self::Answer> {
         reader.skip(4)?;
-        let (code, _message, _id) = (reader.i16()?, reader.text()?, reader.i32()?);
+        let code = reader.i16()?;
+        let _message = reader.text()?;
+        let _id = reader.i32()?;
         Ok((code, node(reader)?))
     }
 }

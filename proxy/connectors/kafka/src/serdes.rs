@@ -86,8 +86,8 @@ impl Serializer {
         };
         let text = std::str::from_utf8(text).map_err(|_| unfit("it is not JSON"))?;
         let encode = |schema: &Schema| {
-            let (codec, id) =
-                (schema.codec.as_ref().map_err(String::clone)?, schema.id.ok_or_else(String::new)?);
+            let codec = schema.codec.as_ref().map_err(String::clone)?;
+            let id = schema.id.ok_or_else(String::new)?;
             let encode = |json: &str| codec.encode(id, json, self.message.as_deref());
             encode(text)
                 .or_else(|reason| encode(&Value::from(text).to_string()).map_err(|_| reason))

@@ -122,7 +122,8 @@ impl Sink for KafkaSink {
         Box::pin(async move {
             let turn = (self.turn.fetch_add(1, Ordering::Relaxed) & 0x7fff_ffff) as i32;
             let mut topics: HashMap<String, Result<Arc<Topic>, Error>> = HashMap::new();
-            let (mut queues, mut failures) = (BTreeMap::new(), Vec::new());
+            let mut queues = BTreeMap::new();
+            let mut failures = Vec::new();
             let started = clock::instant();
             for (index, delivery) in batch.iter().enumerate() {
                 let Addressed { topic: name, partition, record } =

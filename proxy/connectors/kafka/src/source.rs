@@ -203,7 +203,8 @@ impl Source for KafkaSource {
 impl KafkaSource {
     /// The selected topics, each with its number of partitions. A named topic must exist.
     async fn list(&self) -> Result<Vec<(String, i32)>> {
-        let (mut found, mut missing) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut missing = None;
         for name in &self.topics.names {
             match self.cluster.load(name, false).await {
                 Ok(topic) => found.push((name.clone(), topic.partitions())),
@@ -253,7 +254,8 @@ impl KafkaSource {
             group: self.group.as_deref().filter(|_| !self.is_reset),
             place: if is_new { Place::Earliest } else { self.place },
         };
-        let ((progress, sent), commits) = (watch::channel((0, 0)), outlet.commits());
+        let (progress, sent) = watch::channel((0, 0));
+        let commits = outlet.commits();
         let reader = PartitionReader {
             cluster: &self.cluster,
             fetcher: &self.fetcher,
@@ -280,7 +282,8 @@ impl KafkaSource {
         mut sent: watch::Receiver<(u64, i64)>,
         mut commits: Commits,
     ) -> Option<std::convert::Infallible> {
-        let (group, mut is_failing) = (self.group.as_deref()?, false);
+        let group = self.group.as_deref()?;
+        let mut is_failing = false;
         loop {
             sent.changed().await.ok()?;
             let (number, offset) = *sent.borrow_and_update();
@@ -315,7 +318,8 @@ impl KafkaSource {
         let fetched = self.fetcher.start(topic, partition, position, Lane::Backlog)?.wait().await?;
         Error::check(fetched.code, || format!("read the topic `{}`", topic.name))?;
         let batches = committed_batches(fetched, &mut position)?;
-        let (name, id) = (topic.name.clone(), topic.id);
+        let name = topic.name.clone();
+        let id = topic.id;
         let convert = move || -> Result<Vec<Event>> {
             let mut origin = Origin::new(&name, id, partition);
             let mut events = std::collections::VecDeque::new();

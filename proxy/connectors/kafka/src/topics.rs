@@ -41,7 +41,8 @@ pub(crate) fn check_pattern(text: &str) -> std::result::Result<(), String> {
 
 fn selects(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
-    let (first, last) = (parts.next().unwrap_or_default(), parts.next_back().unwrap_or_default());
+    let first = parts.next().unwrap_or_default();
+    let last = parts.next_back().unwrap_or_default();
     let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
     let rest =
         middle.and_then(|it| parts.try_fold(it, |rest, part| Some(rest.split_once(part)?.1)));

@@ -31,7 +31,8 @@ pub fn rows(
     let map =
         TableMap::parse(head(map).ok()?.2, &Dialect { is_mariadb, charsets }, &Hints::NONE).ok()?;
     let images = RowEvent::of(event_type)?.images(event, &map).ok()?;
-    let (mut input, mut row) = (Cursor(&images), Row::new(Envelope::Debezium));
+    let mut input = Cursor(&images);
+    let mut row = Row::new(Envelope::Debezium);
     while !input.is_empty() {
         for (column, value) in map.columns.iter().zip(image(&mut input, &map).ok()?) {
             let Some(value) = value else { continue };

@@ -134,7 +134,8 @@ impl Table {
             "SELECT TABLE_TYPE, (SELECT SUM(COLUMN_NAME IS NULL OR INDEX_TYPE = 'HASH' AND SEQ_IN_INDEX = 1) \
              FROM information_schema.STATISTICS {OF_TABLE}) FROM information_schema.TABLES {OF_TABLE}"
         );
-        let (database, table) = (name.database.as_str(), name.table.as_str());
+        let database = name.database.as_str();
+        let table = name.table.as_str();
         let found = session.select(&sql, &[database, table, database, table]).await?.pop();
         let found = found.filter(|_| !columns.is_empty());
         Ok(found.map(|[kind, hidden]| Self {
@@ -204,7 +205,8 @@ impl Definition {
 
     /// The labels of an `ENUM` or a `SET`. The server doubles a quote in them, and escapes four other characters.
     pub(crate) fn labels(&self) -> Vec<String> {
-        let (mut labels, mut letters) = (Vec::new(), self.column_type.chars().peekable());
+        let mut labels = Vec::new();
+        let mut letters = self.column_type.chars().peekable();
         while letters.any(|it| it == '\'') {
             let mut label = String::new();
             while let Some(letter) = letters.next() {

@@ -76,7 +76,8 @@ impl Select {
 
     /// The condition for the rows behind a key, or with `is_until` for all other rows.
     pub(crate) fn range(&self, literals: &[String], is_until: bool) -> String {
-        let (mut equal, mut cases) = (String::new(), Vec::new());
+        let mut equal = String::new();
+        let mut cases = Vec::new();
         for (index, literal) in self.key.iter().zip(literals) {
             let name = self.name(*index);
             cases.push(format!("({equal}{name} {} {literal})", if is_until { '<' } else { '>' }));
@@ -129,7 +130,8 @@ impl Select {
             cdc::parse_row(key.as_bytes()).ok().filter(|it| it.len() == self.key.len())?;
         fields.iter_mut().for_each(|it| it.envelope = Some(cdc::Envelope::Debezium));
         let literal = |(index, field): (&usize, &cdc::Field<'_>)| {
-            let (definition, column) = (&self.definitions[*index], &self.columns[*index]);
+            let definition = &self.definitions[*index];
+            let column = &self.columns[*index];
             let mut bytes = match bind(definition, field).ok()? {
                 Value::NULL => return None,
                 Value::Bytes(bytes) => bytes,

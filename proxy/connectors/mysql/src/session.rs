@@ -242,7 +242,9 @@ impl Session {
     ) -> Result<(Vec<RawRow>, bool), Failure> {
         let conn = &mut *self.conn;
         let read = async move {
-            let (mut rows, mut bytes, mut is_whole) = (Vec::new(), 0, true);
+            let mut rows = Vec::new();
+            let mut bytes = 0;
+            let mut is_whole = true;
             let mut result = conn.query_iter(sql).await?;
             while let Some(row) = result.next().await? {
                 if bytes >= bytes_max {
@@ -321,7 +323,8 @@ async fn tls_options(dialer: &Dialer, mode: SslMode) -> Result<Option<SslOpts>, 
         SslMode::VerifyIdentity => spawn_blocking(system_roots).await.map_err(Failure::new)?,
     };
     let identity = (!tls.certificate.is_empty()).then(|| {
-        let (chain, key) = (tls.certificate.into_bytes(), tls.private_key.into_bytes());
+        let chain = tls.certificate.into_bytes();
+        let key = tls.private_key.into_bytes();
         ClientIdentity::new(chain.into(), key.into())
     });
     // The library recognizes a wrong name by this word in the error. Current errors have it only if it is the name.

@@ -72,7 +72,8 @@ impl Tables for Reader {
         keys: &'a [String],
     ) -> Asked<'a, Vec<String>> {
         Box::pin(async move {
-            let (select, mut found) = (self.select(selection).await?, Vec::new());
+            let select = self.select(selection).await?;
+            let mut found = Vec::new();
             let keys: Vec<_> = keys.iter().filter_map(|key| select.literals(key)).collect();
             for keys in keys.chunks(KEYS_PER_STATEMENT) {
                 let sql = select.rows(&select.any(keys.iter()), keys.len());
@@ -91,7 +92,8 @@ impl Tables for Reader {
     ) -> Asked<'a, String> {
         Box::pin(async move {
             let select = self.select(selection).await?;
-            let (from, to) = (range(&select, after, false)?, range(&select, Some(until), true)?);
+            let from = range(&select, after, false)?;
+            let to = range(&select, Some(until), true)?;
             let sql = select.checksum(&format!("{from} AND {to}"));
             Ok(self.session.one::<2>(&sql, &[]).await?.join(":"))
         })
@@ -127,7 +129,8 @@ fn range(select: &Select, key: Option<&str>, is_until: bool) -> Result<String, S
 
 /// An invalid value is written as bytes, as in a dead letter.
 pub(crate) fn object(select: &Select, names: &[String], values: &RawRow) -> String {
-    let (mut row, mut out) = (Row::new(Envelope::Debezium), String::from("{"));
+    let mut row = Row::new(Envelope::Debezium);
+    let mut out = String::from("{");
     crate::column::fill(&mut row, &select.columns, values);
     for (index, name) in names.iter().enumerate() {
         out.push_str(if index == 0 { "" } else { "," });

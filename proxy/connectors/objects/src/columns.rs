@@ -225,7 +225,8 @@ pub(crate) fn parse(text: &str) -> Result<Column, String> {
     let decimal = || {
         let (name, digits) = text.strip_suffix(')')?.rsplit_once(" decimal(")?;
         let (precision, scale) = digits.split_once(',').unwrap_or((digits, "0"));
-        let (precision, scale) = (precision.trim().parse().ok()?, scale.trim().parse().ok()?);
+        let precision = precision.trim().parse().ok()?;
+        let scale = scale.trim().parse().ok()?;
         Some((name, Kind::Decimal { precision, scale }))
     };
     let (name, kind) = simple().or_else(decimal).ok_or_else(|| {

@@ -87,7 +87,8 @@ impl Encoder {
     }
 
     pub(crate) fn encode(&self, batch: &OwnedBatch) -> Result<Encoded, SinkError> {
-        let (mut encoded, mut folders) = (Encoded::default(), BTreeMap::<_, Vec<_>>::new());
+        let mut encoded = Encoded::default();
+        let mut folders = BTreeMap::<_, Vec<_>>::new();
         for (index, (event, stored)) in batch.events.iter().enumerate() {
             let placed = event.as_ref().map_err(Clone::clone).and_then(|event| {
                 let record =

@@ -86,7 +86,8 @@ impl Format {
 
     /// Returns a file with all records that fit. The same records always result in the same bytes.
     pub(crate) fn encode(&self, records: &[Record<'_>]) -> io::Result<(Vec<u8>, Refusals)> {
-        let (mut file, mut refusals) = (Vec::new(), Vec::new());
+        let mut file = Vec::new();
+        let mut refusals = Vec::new();
         match self {
             Self::Lines => write_lines(records, &mut file, &mut refusals)?,
             Self::GzipLines => {

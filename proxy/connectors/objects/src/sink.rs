@@ -35,7 +35,8 @@ pub(crate) struct ObjectSink {
 impl Sink for ObjectSink {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
-            let (encoder, batch) = (self.current_encoder().await?, self.encoder.own(batch));
+            let encoder = self.current_encoder().await?;
+            let batch = self.encoder.own(batch);
             let Encoded { files, failures } = blocking(move || encoder.encode(&batch)).await??;
             if !files.is_empty() {
                 self.store(files).await?;
@@ -128,7 +129,8 @@ impl ObjectSink {
             let failed = |why| format!("cannot write to {}: {why}", self.location);
             return written.map_err(|why| SinkError::retryable(failed(why)));
         };
-        let (bucket, content_type) = (self.bucket(service)?, self.encoder.format.content_type());
+        let bucket = self.bucket(service)?;
+        let content_type = self.encoder.format.content_type();
         let uploads: Vec<_> = files.into_iter().map(|it| bucket.put(it, content_type)).collect();
         stream::iter(uploads).buffer_unordered(UPLOADS_MAX).try_collect::<()>().await
     }

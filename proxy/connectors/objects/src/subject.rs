@@ -11,7 +11,8 @@ use validator::References;
 pub(crate) fn columns(
     versions: impl Iterator<Item = Result<json::Exact, String>>,
 ) -> Result<Vec<Column>, String> {
-    let (mut names, mut kinds) = (Vec::new(), HashMap::new());
+    let mut names = Vec::new();
+    let mut kinds = HashMap::new();
     for schema in versions {
         let schema = schema?;
         let references = validator::references(&schema)?;
@@ -41,7 +42,9 @@ fn parts<'a>(
     references: &References<'a>,
     is_end: fn(&Value) -> bool,
 ) -> Vec<&'a Value> {
-    let (mut found, mut open, mut seen) = (Vec::new(), vec![schema], HashSet::new());
+    let mut found = Vec::new();
+    let mut open = vec![schema];
+    let mut seen = HashSet::new();
     while let Some(part) = open.pop() {
         let Some(members) = part.as_object().filter(|it| seen.insert(ptr::from_ref(*it))) else {
             continue;

@@ -77,8 +77,8 @@ fn a_repeated_batch_has_the_same_files_and_another_batch_has_other_names() {
         assert!(of("1").path.starts_with("date=2026-01-31/1769890500000-"));
     }
     let config = json!({"format": "jsonl.gz", "content": "event"});
-    let (file, mut text) =
-        (encode(config, &["a\nb"], true).unwrap().files.remove(0), String::new());
+    let file = encode(config, &["a\nb"], true).unwrap().files.remove(0);
+    let mut text = String::new();
     flate2::read::GzDecoder::new(&*file.contents).read_to_string(&mut text).unwrap();
     assert!(text.ends_with("\"data\":\"a\\nb\"}\n"), "{text}");
 }
@@ -254,7 +254,8 @@ fn a_folder_gets_whole_files_and_loses_only_old_unfinished_ones() {
     let base = tempfile::tempdir().unwrap();
     let directory = Directory { base: base.path().to_owned(), root: base.path().join("lake/") };
     let file = |path: &str| [File { path: path.into(), contents: "1\n".into() }];
-    let (now_ms, staging) = (remoting::clock::now_ms(), directory.root.join(".ferromq-staging"));
+    let now_ms = remoting::clock::now_ms();
+    let staging = directory.root.join(".ferromq-staging");
     assert_eq!(directory.check(), None);
     directory.write(&file("a/b"), now_ms).unwrap();
     std::fs::write(staging.join("crashed.tmp"), "1").unwrap();

@@ -102,7 +102,9 @@ impl Client {
     /// Sends the output and reads until the server is ready for the next query.
     pub(crate) async fn finish(&mut self) -> Result<Vec<Record>> {
         self.flush().await?;
-        let (mut records, mut bytes, mut failure) = (Vec::new(), 0, None);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut failure = None;
         loop {
             let message = match self.receive().await {
                 Ok(message) => message,

@@ -57,7 +57,9 @@ impl Definition {
     ) -> Result<Option<Self>> {
         let mut records = client.query(&columns_query(name, patterns.is_some())).await?;
         let Some(first) = records.first() else { return Ok(None) };
-        let (oid, is_full, has_children) = (first.parsed::<u32>(0)?, first.flag(1), first.flag(2));
+        let oid = first.parsed::<u32>(0)?;
+        let is_full = first.flag(1);
+        let has_children = first.flag(2);
         let mut key: Vec<(u32, String)> =
             records.iter().filter_map(|it| Some((it.parsed(4).ok()?, it.text(3)))).collect();
         key.sort();
@@ -67,14 +69,17 @@ impl Definition {
             key.contains(&column)
                 || !patterns.is_some_and(|all| all.excludes_column(&name.0, &name.1, &column))
         });
-        let (mut shapes, mut columns, mut schemas) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut shapes = Vec::new();
+        let mut columns = Vec::new();
+        let mut schemas = BTreeSet::new();
         for record in &records {
             let mut kind = Type::read(record, 5)?;
             if let Ok(width) = record.parsed::<u16>(15) {
                 kind.scalar = Scalar::Bits(width.into());
             }
             shapes.push(column_shape(record)?);
-            let (cast, size) = (record.text(9), record.text(14));
+            let cast = record.text(9);
+            let size = record.text(14);
             columns.push(Column { kind, is_generated: record.flag(16), cast, size });
             schemas.insert(record.text(7));
         }
@@ -125,7 +130,8 @@ impl Definition {
 
     /// A query for all rows in the order of `key`, beginning behind `after` if that has values.
     pub(crate) fn scan(&self, columns: &[usize], key: &[usize], after: &[String]) -> String {
-        let (names, rows) = (self.names(columns), self.range(key, after, &[]));
+        let names = self.names(columns);
+        let rows = self.range(key, after, &[]);
         let order =
             if key.is_empty() { String::new() } else { format!("ORDER BY {}", self.names(key)) };
         format!("{}; SELECT {names} {rows} {order}", self.set_search_path)
@@ -146,8 +152,9 @@ impl Definition {
         let size = format!("0::bigint{}", sizes.collect::<String>());
         let all: Vec<usize> =
             BTreeSet::from_iter(columns.iter().chain(key).copied()).into_iter().collect();
-        let (names, order, rows) =
-            (self.names(columns), self.names(key), self.range(key, after, &[]));
+        let names = self.names(columns);
+        let order = self.names(key);
+        let rows = self.range(key, after, &[]);
         format!(
             "{}; SET LOCAL enable_sort = off; SELECT {names}, ferromq_bytes FROM (
                SELECT *, sum({size}) OVER (ORDER BY {order} ROWS UNBOUNDED PRECEDING) AS ferromq_bytes
@@ -223,7 +230,8 @@ async fn children(
     oid: u32,
     patterns: Option<&TablePatterns>,
 ) -> Result<Vec<String>> {
-    let (mut merged, mut parents) = (Vec::new(), vec![oid.to_string()]);
+    let mut merged = Vec::new();
+    let mut parents = vec![oid.to_string()];
     while !parents.is_empty() {
         let query = format!(
             "SELECT c.oid, nspname, relname

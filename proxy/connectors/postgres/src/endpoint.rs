@@ -44,7 +44,9 @@ impl Endpoint {
                 "the URL must end with a database, as in postgres://db.example.com/shop".into()
             );
         }
-        let (mut ssl_mode, mut requires_channel_binding, mut user) = (None, false, None);
+        let mut ssl_mode = None;
+        let mut requires_channel_binding = false;
+        let mut user = None;
         for (name, value) in &address.query {
             match (name.as_str(), value.as_str()) {
                 ("sslmode", "disable") => ssl_mode = Some(SslMode::Disable),

@@ -117,7 +117,8 @@ async fn open(
     dialer: &Dialer,
     encryption: Encryption,
 ) -> Result<(Box<dyn Stream>, Channel)> {
-    let (host, port) = (&endpoint.address.host, endpoint.address.port);
+    let host = &endpoint.address.host;
+    let port = endpoint.address.port;
     let Some(verification) = encryption else {
         let stream = dialer.connect(host, port, false).await?;
         return Ok((stream, Channel { is_encrypted: false, binding: None }));

@@ -122,7 +122,8 @@ impl Reader {
         }
         let missing = || Error::new(format!("the table {name} does not exist"));
         let table = self.table.clone().ok_or_else(missing)?;
-        let (columns, key) = (table.places(selection.columns)?, table.places(selection.key)?);
+        let columns = table.places(selection.columns)?;
+        let key = table.places(selection.key)?;
         Ok((table, columns, key))
     }
 
@@ -155,7 +156,8 @@ pub(crate) fn object<'a>(
     columns: &[usize],
     cells: impl Iterator<Item = Cell<'a>>,
 ) -> String {
-    let (mut out, mut row) = (String::from("{"), Row::new(Envelope::Debezium));
+    let mut out = String::from("{");
+    let mut row = Row::new(Envelope::Debezium);
     for (at, cell) in columns.iter().zip(cells) {
         out.extend((out.len() > 1).then_some(','));
         json::write_text(&table.shape.columns[*at].name, &mut out);
@@ -174,7 +176,9 @@ pub(crate) async fn look_up<'k>(
     key: &[usize],
     keys: &'k [String],
 ) -> Result<(Vec<Message>, Vec<&'k String>)> {
-    let (mut rows, mut invalid, mut parts) = (Vec::new(), Vec::new(), vec![keys]);
+    let mut rows = Vec::new();
+    let mut invalid = Vec::new();
+    let mut parts = vec![keys];
     while let Some(part) = parts.pop().filter(|it| !it.is_empty()) {
         let found =
             match part.iter().map(|it| table.key_values(key, it)).collect::<Result<Vec<_>>>() {
@@ -205,7 +209,8 @@ pub(crate) fn is_found(row: &Message) -> bool {
 /// Returns the first rows of a query, up to the one with which they reach `bytes_max`.
 pub(crate) async fn read(client: &mut Client, sql: &str, bytes_max: usize) -> Result<Vec<Message>> {
     client.start(sql).await?;
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     while let Some(row) = within(QUERY_TIMEOUT, client.next_row()).await? {
         if bytes < bytes_max {
             bytes += row.body.len();

@@ -65,7 +65,8 @@ impl Converter {
     /// Converts an array literal to JSON in `self.array`. Returns `None` if the literal is malformed.
     fn array(&mut self, kind: Scalar, mut rest: &str) -> Option<()> {
         self.array.clear();
-        let (mut depth, mut follows_value) = (0, false);
+        let mut depth = 0;
+        let mut follows_value = false;
         while let Some(first) = rest.bytes().next() {
             (depth, follows_value) = match (first, follows_value) {
                 (b'{', false) if depth < DIMENSIONS_MAX => (depth + 1, false),

@@ -164,7 +164,9 @@ impl<P: Publisher> PooledSink<P> {
 impl<P: Publisher> Sink for PooledSink<P> {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
-            let (mut indexes, mut messages, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+            let mut indexes = Vec::new();
+            let mut messages = Vec::new();
+            let mut failures = Vec::new();
             for (index, delivery) in batch.iter().enumerate() {
                 match self.message(delivery) {
                     Ok(message) => {

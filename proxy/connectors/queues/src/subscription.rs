@@ -83,19 +83,22 @@ pub(crate) async fn run(
     position: &str,
     mut outlet: Outlet,
 ) -> Result<Infallible, SinkError> {
-    let (mut commits, mut draft) = (outlet.commits(), Draft::default());
+    let mut commits = outlet.commits();
+    let mut draft = Draft::default();
     let mut uncommitted: VecDeque<(u64, Vec<u64>)> = VecDeque::new();
     let mut pings =
         tokio::time::interval_at((clock::instant() + PING_INTERVAL).into(), PING_INTERVAL);
     pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut heard, mut may_be_at_end) = (clock::instant(), false);
+    let mut heard = clock::instant();
+    let mut may_be_at_end = false;
     loop {
         while !draft.is_full()
             && let Some(item) = subscription.next_item()?
         {
             draft.add(item);
         }
-        let (oldest, reads) = (uncommitted.front().map(|(number, _)| *number), !draft.is_full());
+        let oldest = uncommitted.front().map(|(number, _)| *number);
+        let reads = !draft.is_full();
         tokio::select! {
             biased;
             _ = pings.tick() => {
@@ -147,7 +150,8 @@ pub(crate) async fn listen(
     mut subscription: impl Subscription,
     count: usize,
 ) -> Result<Vec<Event>, SinkError> {
-    let (mut draft, end) = (Draft::default(), clock::instant() + SAMPLE_TIME);
+    let mut draft = Draft::default();
+    let end = clock::instant() + SAMPLE_TIME;
     while draft.chunk.events.len() < count && !draft.is_full() {
         if let Some(item) = subscription.next_item()? {
             draft.add(item);
@@ -191,7 +195,8 @@ mod tests {
 
     #[tokio::test]
     async fn messages_are_acknowledged_only_after_their_commit() {
-        let ((wire, mut server), (outlet, mut intake)) = (wire_with(&[7, 8]), Outlet::channel());
+        let (wire, mut server) = wire_with(&[7, 8]);
+        let (outlet, mut intake) = Outlet::channel();
         let reader = tokio::spawn(run(Echo(wire), "", outlet));
         assert_eq!(intake.chunks.recv().await.unwrap().events.len(), 2);
         assert!(tokio::time::timeout(2 * QUIET, server.read_u8()).await.is_err());

@@ -143,7 +143,8 @@ impl Chat {
     async fn post(&self, delivery: &Delivery<'_>) -> Result<(), SinkError> {
         let mut body = self.body(delivery)?;
         let (dialer, mut url, secret) = self.webhook()?;
-        let (robot, now_ms) = (text::hash(url.as_bytes()), clock::now_ms());
+        let robot = text::hash(url.as_bytes());
+        let now_ms = clock::now_ms();
         PACE.lock().admit(robot, self.per_minute, now_ms)?;
         self.service.sign(&secret, now_ms, &mut url, &mut body);
         let call = Call {
@@ -202,8 +203,8 @@ fn check(target: &Target) -> Result<(), Invalid> {
     }
     let settings = Settings::new(PARAMETERS, &target.config)?;
     let has = |key: &str| target.config.contains_key(key);
-    let (mentions, is_markdown) =
-        (settings.flag("mentionAll"), settings.text("format") == Some("markdown"));
+    let mentions = settings.flag("mentionAll");
+    let is_markdown = settings.text("format") == Some("markdown");
     if has("body") && (has("text") || has("title") || mentions || is_markdown) {
         let reason = "cannot be combined with `text`, `title`, `format` or `mentionAll`";
         return Err(Invalid::new("config.body", reason));

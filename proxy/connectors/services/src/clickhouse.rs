@@ -195,7 +195,9 @@ impl ClickHouse {
 
     /// The statement and the rows of a batch.
     fn insert(&self, batch: &[Delivery<'_>]) -> Result<(String, String), SinkError> {
-        let (target, mut first, mut rows) = (&self.server.target, None, String::new());
+        let target = &self.server.target;
+        let mut first = None;
+        let mut rows = String::new();
         for delivery in batch {
             let event = target.outgoing(delivery)?;
             let table = self.table_of(&event)?;

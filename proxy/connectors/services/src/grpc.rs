@@ -41,7 +41,8 @@ pub const TARGET: Connector = Connector {
         let settings = target.settings()?;
         let server =
             address(settings.required("url")?).map_err(|why| Invalid::new("config.url", why))?;
-        let (method, client) = (Method::new(&settings)?, Client::new(server));
+        let method = Method::new(&settings)?;
+        let client = Client::new(server);
         Ok(Box::new(Grpc { target, context, settings, method, client }))
     },
     ..Connector::DEFAULT
@@ -143,7 +144,8 @@ impl Grpc {
         let mut metadata = self.metadata(delivery, &event)?;
         let dialer = self.context.dialer(self.target.target.connection.as_deref())?;
         authorize(&dialer, &mut metadata)?;
-        let (path, timeout) = (&self.method.path, self.target.timeout());
+        let path = &self.method.path;
+        let timeout = self.target.timeout();
         let result = self.client.call(&dialer, path, metadata, message, timeout).await?;
         result.map_err(|status| match is_refusal(&status, &self.settings.list("refuseOn")) {
             true => SinkError::refused(describe(&dialer, &status)),
@@ -154,7 +156,8 @@ impl Grpc {
     /// Calls the standard health service. A server without it has still shown that it speaks gRPC.
     async fn probe(&self) -> Result<(), SinkError> {
         let dialer = self.context.dialer(self.target.target.connection.as_deref())?;
-        let (path, mut metadata) = ("/grpc.health.v1.Health/Check", HeaderMap::new());
+        let path = "/grpc.health.v1.Health/Check";
+        let mut metadata = HeaderMap::new();
         authorize(&dialer, &mut metadata)?;
         match self.client.call(&dialer, path, metadata, Bytes::new(), self.target.timeout()).await?
         {

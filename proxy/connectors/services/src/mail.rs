@@ -31,7 +31,8 @@ pub const TARGET: Connector = Connector {
         let settings = target.settings()?;
         let server =
             address(settings.required("url")?).map_err(|why| Invalid::new("config.url", why))?;
-        let (idle, permits) = (Mutex::default(), Semaphore::new(SESSIONS_MAX));
+        let idle = Mutex::default();
+        let permits = Semaphore::new(SESSIONS_MAX);
         Ok(Box::new(Mail { target, context, settings, server, idle, permits }))
     },
     ..Connector::DEFAULT

@@ -98,7 +98,8 @@ type Failures = BTreeMap<usize, SinkError>;
 impl Sink for Search {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
-            let (mut operations, mut failures) = (Vec::new(), Failures::new());
+            let mut operations = Vec::new();
+            let mut failures = Failures::new();
             let now_ms = clock::now_ms();
             for (at, delivery) in batch.iter().enumerate() {
                 match self.operations(at, delivery, now_ms) {
@@ -199,7 +200,8 @@ fn retry_successors(all: &[Operation], failures: &mut Failures) {
     let Some(cause) = failures.values().find(|error| error.is_retryable).cloned() else { return };
     let mut retried = BTreeSet::new();
     for operations in all.chunk_by(|a, b| a.event == b.event) {
-        let (event, documents) = (operations[0].event, operations.iter().map(Operation::key));
+        let event = operations[0].event;
+        let documents = operations.iter().map(Operation::key);
         if failures.get(&event).is_some_and(|error| error.is_retryable) {
             retried.extend(documents);
         } else if documents.clone().any(|key| retried.contains(&key)) {

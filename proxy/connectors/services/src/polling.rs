@@ -193,7 +193,9 @@ impl Poller {
 
     /// Sends the new items of a page in chunks, except for the last chunk, which it returns.
     async fn emit(&self, page: &Page, position: &mut Position, outlet: &mut Outlet) -> Chunk {
-        let (mut partial, mut chunk, mut bytes) = (position.clone(), Chunk::default(), 0);
+        let mut partial = position.clone();
+        let mut chunk = Chunk::default();
+        let mut bytes = 0;
         for at in position.new_items(page) {
             let item = &page.items[at];
             if bytes >= CHUNK_BYTES_MAX

@@ -57,7 +57,8 @@ impl Server {
 
     /// The error for an unsuccessful response. It is retryable unless the request was too large.
     pub(crate) fn failure(&self, answer: &Answer) -> SinkError {
-        let (title, status) = (self.target.connector.title, answer.status);
+        let title = self.target.connector.title;
+        let status = answer.status;
         let body = self.quote(&String::from_utf8_lossy(&answer.body));
         let message = format!("{title} answered with status {status}: {body}");
         let error =

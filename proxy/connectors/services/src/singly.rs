@@ -15,7 +15,8 @@ pub(crate) async fn write_each<'a, F>(
 where
     F: Future<Output = Result<(), SinkError>>,
 {
-    let (mut receipt, started) = (Receipt::default(), clock::instant());
+    let mut receipt = Receipt::default();
+    let started = clock::instant();
     for (index, delivery) in batch.iter().enumerate() {
         let result = match index > 0 && started.elapsed() >= timeout / 2 {
             true => Err(SinkError::retryable("the batch does not fit into `timeoutMs`")),

@@ -42,8 +42,8 @@ pub(super) struct SendError {
 
 impl Pool {
     pub(super) fn direct(key: &PoolKey, resolver: Resolver, tls: ClientConfig) -> Self {
-        let (mut tcp, timeout) =
-            (HttpConnector::new_with_resolver(resolver), key.connect_timeout());
+        let mut tcp = HttpConnector::new_with_resolver(resolver);
+        let timeout = key.connect_timeout();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(timeout));

@@ -44,7 +44,8 @@ fn certificate(name: &str) -> CertifiedKey<KeyPair> {
 }
 
 fn pem(own: &CertifiedKey<KeyPair>) -> Tls {
-    let (certificate, private_key) = (own.cert.pem(), own.signing_key.serialize_pem());
+    let certificate = own.cert.pem();
+    let private_key = own.signing_key.serialize_pem();
     Tls { certificate, private_key, ..Tls::default() }
 }
 
@@ -70,7 +71,8 @@ fn tls(own: &CertifiedKey<KeyPair>, client: Option<&CertifiedKey<KeyPair>>) -> T
 /// Returns its address and its count of connections.
 async fn server(tls: Option<TlsAcceptor>) -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, connections) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
+    let address = listener.local_addr().unwrap();
+    let connections = Arc::<AtomicUsize>::default();
     let echo = service_fn(async |request: http::Request<hyper::body::Incoming>| {
         let mut text = format!("{:?} {}", request.version(), request.uri());
         for name in ["authorization", "proxy-authorization"] {
@@ -105,7 +107,8 @@ async fn server(tls: Option<TlsAcceptor>) -> (SocketAddr, Arc<AtomicUsize>) {
 }
 
 fn request(client: &HttpClient, url: &str) -> Request {
-    let (endpoint, headers) = (client.endpoint(url).unwrap(), HeaderMap::new());
+    let endpoint = client.endpoint(url).unwrap();
+    let headers = HeaderMap::new();
     Request { method: Method::POST, endpoint, headers, body: Bytes::new() }
 }
 
@@ -121,7 +124,8 @@ async fn post(client: &HttpClient, url: &str) -> String {
 async fn http2_requests_share_one_connection() {
     let own = certificate("127.0.0.1");
     let (address, connections) = server(Some(tls(&own, None))).await;
-    let (client, url) = (client(true, None, Some(&own)), format!("https://{address}/a"));
+    let client = client(true, None, Some(&own));
+    let url = format!("https://{address}/a");
     assert_eq!(post(&client, &url).await, format!("HTTP/2.0 {url}"));
     futures_util::future::join_all((0..20).map(|_| post(&client, &url))).await;
     assert_eq!(connections.load(Ordering::Relaxed), 1);
@@ -129,13 +133,15 @@ async fn http2_requests_share_one_connection() {
 
 #[tokio::test]
 async fn only_a_request_that_an_http2_server_has_not_processed_is_sent_again() {
-    let (refused, failed) = (h2::Reason::REFUSED_STREAM, h2::Reason::INTERNAL_ERROR);
+    let refused = h2::Reason::REFUSED_STREAM;
+    let failed = h2::Reason::INTERNAL_ERROR;
     for (resets, succeeds) in
         [(vec![refused; 2], true), (vec![refused; 3], false), (vec![failed], false)]
     {
-        let (own, listener) =
-            (certificate("127.0.0.1"), TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let (tls, url) = (tls(&own, None), format!("https://{}/", listener.local_addr().unwrap()));
+        let own = certificate("127.0.0.1");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let tls = tls(&own, None);
+        let url = format!("https://{}/", listener.local_addr().unwrap());
         let mut resets = resets.into_iter();
         tokio::spawn(async move {
             let stream = tls.accept(listener.accept().await.unwrap().0).await.unwrap();
@@ -156,8 +162,8 @@ async fn only_a_request_that_an_http2_server_has_not_processed_is_sent_again() {
 #[tokio::test]
 async fn a_stalled_tls_handshake_ends_with_an_error_that_omits_the_query() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (client, server) =
-        (client(true, None, None), format!("https://{}", silent.local_addr().unwrap()));
+    let client = client(true, None, None);
+    let server = format!("https://{}", silent.local_addr().unwrap());
     let request = request(&client, &format!("{server}/?key=secret"));
     let error = client.send(request, Duration::ZERO, Tls::default()).await.unwrap_err();
     assert_eq!(error.message, format!("cannot connect to {server}: operation timed out"));
@@ -180,13 +186,15 @@ async fn connections_are_reused_up_to_the_limit_of_servers() {
 
 #[tokio::test]
 async fn a_redirect_is_not_followed() {
-    let (client, (address, _)) = (client(true, None, None), server(None).await);
+    let client = client(true, None, None);
+    let (address, _) = server(None).await;
     assert_eq!(post(&client, &format!("http://{address}/moved")).await, "HTTP/1.1 /moved");
 }
 
 #[tokio::test]
 async fn a_user_in_the_url_is_sent_unless_there_are_other_credentials() {
-    let (client, (address, _)) = (client(true, None, None), server(None).await);
+    let client = client(true, None, None);
+    let (address, _) = server(None).await;
     let url = format!("http://ann:p%40w@{address}/");
     assert_eq!(post(&client, &url).await, r#"HTTP/1.1 / authorization="Basic YW5uOnBAdw==""#);
     let mut with_token = request(&client, &url);
@@ -199,7 +207,8 @@ async fn a_user_in_the_url_is_sent_unless_there_are_other_credentials() {
 async fn the_second_address_is_used_when_the_first_does_not_respond() {
     let (address, _) = server(None).await;
     // A listener whose backlog is full ignores further connection attempts.
-    let (socket, silent) = (TcpSocket::new_v4().unwrap(), ([127, 0, 0, 2], address.port()).into());
+    let socket = TcpSocket::new_v4().unwrap();
+    let silent = ([127, 0, 0, 2], address.port()).into();
     socket.bind(silent).unwrap();
     let _listener = socket.listen(1).unwrap();
     let mut backlog = Vec::new();
@@ -211,7 +220,8 @@ async fn the_second_address_is_used_when_the_first_does_not_respond() {
     assert!(!backlog.is_empty(), "the listener accepts connections until its backlog is full");
     let client = client(true, None, None);
     let url = format!("http://127.0.0.2_127.0.0.1.test:{}/a", address.port());
-    let (started, timeout) = (clock::instant(), Duration::from_secs(6));
+    let started = clock::instant();
+    let timeout = Duration::from_secs(6);
     assert_eq!(
         text(client.send(request(&client, &url), timeout, Tls::default()).await).await,
         "HTTP/1.1 /a"
@@ -221,9 +231,11 @@ async fn the_second_address_is_used_when_the_first_does_not_respond() {
 
 #[tokio::test]
 async fn a_client_certificate_is_presented_only_for_its_own_requests() {
-    let (own, ours) = (certificate("127.0.0.1"), certificate("client"));
+    let own = certificate("127.0.0.1");
+    let ours = certificate("client");
     let (address, _) = server(Some(tls(&own, Some(&ours)))).await;
-    let (client, url) = (client(true, None, Some(&own)), format!("https://{address}/"));
+    let client = client(true, None, Some(&own));
+    let url = format!("https://{address}/");
     let response = client.send(request(&client, &url), TIMEOUT, pem(&ours)).await;
     assert_eq!(text(response).await, format!("HTTP/2.0 {url}"));
     for other in [Tls::default(), pem(&certificate("client"))] {
@@ -237,7 +249,8 @@ async fn a_client_certificate_is_presented_only_for_its_own_requests() {
 
 #[tokio::test]
 async fn the_authority_of_a_connection_replaces_those_of_the_system() {
-    let (own, other) = (certificate("127.0.0.1"), certificate("127.0.0.1"));
+    let own = certificate("127.0.0.1");
+    let other = certificate("127.0.0.1");
     let url = format!("https://{}/", server(Some(tls(&own, None))).await.0);
     for (system, authority, is_trusted) in [(&other, &own, true), (&own, &other, false)] {
         let client = client(true, None, Some(system));
@@ -269,8 +282,8 @@ async fn https_is_tunnelled_through_the_proxy() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = format!("http://ann:pw@{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
-        let (mut stream, mut head) =
-            (BufReader::new(listener.accept().await.unwrap().0), String::new());
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
         while stream.read_line(&mut head).await.unwrap() > 2 {}
         assert!(
             head.starts_with("CONNECT hooks.test:443 ") && head.contains("Basic YW5uOnB3"),
@@ -286,7 +299,8 @@ async fn https_is_tunnelled_through_the_proxy() {
 
 #[tokio::test]
 async fn this_machine_and_hosts_in_no_proxy_bypass_the_proxy() {
-    let ((proxy, connections), (target, _)) = (server(None).await, server(None).await);
+    let (proxy, connections) = server(None).await;
+    let (target, _) = server(None).await;
     let client = client(true, Some(&format!("http://{proxy}")), None);
     for host in ["127.0.0.1", "127.0.0.1.test"] {
         assert_eq!(
@@ -315,7 +329,8 @@ async fn a_name_is_checked_with_and_without_a_proxy() {
 
 #[tokio::test]
 async fn a_forbidden_name_is_a_permanent_error_and_opens_no_connection() {
-    let (client, (address, connections)) = (client(false, None, None), server(None).await);
+    let client = client(false, None, None);
+    let (address, connections) = server(None).await;
     let url = format!("http://127.0.0.1.test:{}/", address.port());
     let error = client.send(request(&client, &url), TIMEOUT, Tls::default()).await.unwrap_err();
     assert!(!error.is_retryable && error.message.contains("eventTargetNetworks"), "{error}");

@@ -161,7 +161,8 @@ impl HttpSink {
         batch: &[Delivery<'_>],
         connection: Option<&Connection>,
     ) -> Result<Request, SinkError> {
-        let (target, first) = (&self.target, &batch[0]);
+        let target = &self.target;
+        let first = &batch[0];
         let event = target.outgoing(first)?;
         let endpoint = self.constant_endpoint.clone().map_or_else(|| self.endpoint(&event), Ok)?;
         let method = match target.text("method", &event)? {

@@ -77,7 +77,8 @@ impl TopicSink {
 impl Sink for TopicSink {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
-            let (target, context) = (&self.target, &self.context);
+            let target = &self.target;
+            let context = &self.context;
             let signer = match context.connection(target)?.as_deref().map(|it| &it.auth) {
                 Some(Auth::Rocketmq { access_key, secret_key }) => {
                     Some(Credentials::new(access_key.clone(), secret_key.clone()))

@@ -58,7 +58,8 @@ impl Codec {
         text: &str,
         references: Vec<(String, String)>,
     ) -> Result<Self, Invalid> {
-        let (mut imports, mut others) = (BTreeMap::new(), Vec::new());
+        let mut imports = BTreeMap::new();
+        let mut others = Vec::new();
         for it in references {
             if *imports.entry(it.0.clone()).or_insert_with(|| it.1.clone()) != it.1 {
                 others.push(it);
@@ -151,7 +152,8 @@ impl Codec {
 
     /// The reasons why this schema cannot follow `old` under a compatibility level.
     pub fn incompatibilities(&self, level: Compatibility, old: &Self) -> Vec<Fault> {
-        let (new, old) = ((&self.0, "the new version"), (&old.0, "the old version"));
+        let new = (&self.0, "the new version");
+        let old = (&old.0, "the old version");
         let directions = match level {
             Compatibility::None => &[][..],
             Compatibility::Backward | Compatibility::BackwardTransitive => &[(new, old)],

@@ -104,11 +104,13 @@ fn the_bodies_of_the_official_libraries_give_their_json() {
 fn a_damaged_body_gives_an_error_or_valid_json() {
     let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
     println!("SEED={seed}");
-    let (mut rng, mut outcomes) = (StdRng::seed_from_u64(seed), [0, 0]);
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut outcomes = [0, 0];
     for (case, body) in cases() {
         let decoder = golden(&case.schema, "auto");
         for _ in 0..300 {
-            let (mut damaged, at) = (body.clone(), rng.random_range(0..body.len()));
+            let mut damaged = body.clone();
+            let at = rng.random_range(0..body.len());
             match rng.random_range(0..5) {
                 0 => damaged.truncate(at),
                 1 => damaged[at] ^= 1 << rng.random_range(0..8),

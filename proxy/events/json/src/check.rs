@@ -55,7 +55,8 @@ impl Checker<'_> {
     }
 
     fn object(&mut self, depth: usize) -> Read<()> {
-        let (first, mut has_more) = (self.keys.len(), self.lexer.open(depth, b'}')?);
+        let first = self.keys.len();
+        let mut has_more = self.lexer.open(depth, b'}')?;
         while has_more {
             self.key(first)?;
             self.value(depth + 1)?;
@@ -72,7 +73,8 @@ impl Checker<'_> {
 
     /// Reads a key with its colon. The keys of its object begin at index `first`.
     fn key(&mut self, first: usize) -> Read<()> {
-        let (start, mut has_escapes) = (self.lexer.key_start()?, false);
+        let start = self.lexer.key_start()?;
+        let mut has_escapes = false;
         self.lexer.string(|_, _, _| has_escapes = true)?;
         let key = start + 1..self.lexer.at - 1;
         let hash = match has_escapes {
@@ -100,7 +102,8 @@ mod tests {
         let start =
             r#"{"a":[1,-0.5e+3,"x\u00e4\ud83d\ude00\n"],"b":{"c":null,"d":true},"e":[[],{}]}"#;
         let bytes = b"{}[]\",:\\ue0-+.1 \x01tfn";
-        let (mut state, mut accepted) = (7_u64, 0);
+        let mut state = 7_u64;
+        let mut accepted = 0;
         let mut random = |below: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 33) as usize % below
@@ -118,7 +121,8 @@ mod tests {
                 }
             }
             let Ok(text) = std::str::from_utf8(&text) else { continue };
-            let (parsed, checked) = (crate::parse(text.as_bytes()), check(text));
+            let parsed = crate::parse(text.as_bytes());
+            let checked = check(text);
             assert_eq!(parsed.is_ok(), checked.is_ok(), "{text}: {parsed:?} {checked:?}");
             accepted += usize::from(checked.is_ok());
         }

@@ -28,7 +28,10 @@ impl Decimal {
             Some(at) => (&text[..at], exponent(&text[at + 1..])?),
             None => (text, 0),
         };
-        let (mut mantissa, mut count, mut point, mut more) = (0_u128, 0, exponent, false);
+        let mut mantissa = 0_u128;
+        let mut count = 0;
+        let mut point = exponent;
+        let mut more = false;
         let mut fraction = false;
         for byte in digits.bytes() {
             let digit = match byte {
@@ -145,7 +148,8 @@ mod tests {
         ];
         for (i, left) in ordered.iter().enumerate() {
             for (j, right) in ordered.iter().enumerate() {
-                let (a, b) = (Decimal::parse(left).unwrap(), Decimal::parse(right).unwrap());
+                let a = Decimal::parse(left).unwrap();
+                let b = Decimal::parse(right).unwrap();
                 assert_eq!(a.cmp(&b), i.cmp(&j), "{left} and {right}");
             }
         }

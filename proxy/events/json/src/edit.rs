@@ -86,7 +86,8 @@ impl Writer<'_> {
             (Some((key, rest)), _) if json.starts_with('{') => self.object(json, key, rest)?,
             // These two cases do not recurse into arrays, because each level would scan its contents again.
             (Some(_), _) if json.starts_with('[') => {
-                let (bytes, mut at) = (json.as_bytes(), 0);
+                let bytes = json.as_bytes();
+                let mut at = 0;
                 while let Some(&byte) = bytes.get(at) {
                     let is_single = matches!(byte, b'[' | b']' | b',' | ..=b' ');
                     let end = if is_single { at + 1 } else { scan::value_end(bytes, at) };
@@ -163,10 +164,12 @@ impl Writer<'_> {
         };
         self.out.push(bracket.into());
         // The places in the output of the fields that a renamed field replaces.
-        let (mut replaced, mut is_found) = (Vec::new(), false);
+        let mut replaced = Vec::new();
+        let mut is_found = false;
         let mut at = scan::next_token(bytes, start + 1);
         while !matches!(bytes.get(at), None | Some(b'}' | b']')) {
-            let (written, mut name) = (self.out.len(), None);
+            let written = self.out.len();
+            let mut name = None;
             if bracket == b'{' {
                 let end = scan::value_end(bytes, at);
                 (name, at) = (Some(&json[at..end]), scan::next_token(bytes, end));
@@ -219,7 +222,8 @@ impl Writer<'_> {
 /// Removes ascending ranges from a text.
 fn remove_ranges(text: &mut String, ranges: &[Range<usize>]) {
     let Some(&Range { start: base, .. }) = ranges.first() else { return };
-    let (tail, mut from) = (text.split_off(base), 0);
+    let tail = text.split_off(base);
+    let mut from = 0;
     for range in ranges {
         text.push_str(&tail[from..range.start - base]);
         from = range.end - base;

@@ -182,7 +182,8 @@ impl Lexer<'_> {
                     return Ok(());
                 }
                 Some(b'\\') => {
-                    let (start, character) = (self.at, self.escaped()?);
+                    let start = self.at;
+                    let character = self.escaped()?;
                     on_escape(start, self.at, character);
                 }
                 Some(_) => return Err(self.error("a control character must be escaped")),

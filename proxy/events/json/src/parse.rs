@@ -110,12 +110,15 @@ impl Json<'_> {
 }
 
 fn value<'a>(lexer: &mut Lexer<'a>, depth: usize) -> Read<Json<'a>> {
-    let (first, at) = (lexer.token(), lexer.at);
+    let first = lexer.token();
+    let at = lexer.at;
     let value = match first {
         Some(b'{') => {
-            let (mut members, mut has_more) = (Vec::new(), lexer.open(depth, b'}')?);
+            let mut members = Vec::new();
+            let mut has_more = lexer.open(depth, b'}')?;
             while has_more {
-                let (at, key) = (lexer.key_start()?, string(lexer)?);
+                let at = lexer.key_start()?;
+                let key = string(lexer)?;
                 lexer.colon()?;
                 members.push(Member { at, key, value: value(lexer, depth + 1)? });
                 has_more = lexer.more(b'}')?;
@@ -123,7 +126,8 @@ fn value<'a>(lexer: &mut Lexer<'a>, depth: usize) -> Read<Json<'a>> {
             Value::Object(members)
         }
         Some(b'[') => {
-            let (mut items, mut has_more) = (Vec::new(), lexer.open(depth, b']')?);
+            let mut items = Vec::new();
+            let mut has_more = lexer.open(depth, b']')?;
             while has_more {
                 items.push(value(lexer, depth + 1)?);
                 has_more = lexer.more(b']')?;
@@ -144,7 +148,9 @@ fn value<'a>(lexer: &mut Lexer<'a>, depth: usize) -> Read<Json<'a>> {
 }
 
 fn string<'a>(lexer: &mut Lexer<'a>) -> Read<Cow<'a, str>> {
-    let (text, mut done, mut unescaped) = (lexer.text, lexer.at + 1, String::new());
+    let text = lexer.text;
+    let mut done = lexer.at + 1;
+    let mut unescaped = String::new();
     lexer.string(|start, end, character| {
         unescaped.push_str(&text[done..start]);
         unescaped.push(character);

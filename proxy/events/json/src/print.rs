@@ -49,9 +49,12 @@ pub fn compact(json: &str) -> String {
 
 /// Valid JSON with one line for each member and element.
 pub fn indented(json: &str) -> String {
-    let (mut out, mut depth, mut previous) = (String::new(), 0_usize, "");
+    let mut out = String::new();
+    let mut depth = 0_usize;
+    let mut previous = "";
     for token in scan::tokens(json) {
-        let (is_first, closes) = (matches!(previous, "{" | "["), matches!(token, "}" | "]"));
+        let is_first = matches!(previous, "{" | "[");
+        let closes = matches!(token, "}" | "]");
         depth = (depth + usize::from(is_first)).saturating_sub(usize::from(closes));
         if is_first != closes || previous == "," {
             new_line(depth, &mut out);

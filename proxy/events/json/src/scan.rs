@@ -36,7 +36,8 @@ pub fn members(json: &str) -> impl Iterator<Item = Member<'_>> {
         let key_end = if has_escapes { string_end(bytes, key_start) } else { plain + 1 };
         let start = next_token(bytes, key_end);
         at = value_end(bytes, start);
-        let (raw_key, value) = (json.get(key_start..key_end)?, json.get(start..at)?);
+        let raw_key = json.get(key_start..key_end)?;
+        let value = json.get(start..at)?;
         Some(Member { raw_key, has_escapes, value })
     })
 }

@@ -69,7 +69,9 @@ impl<'a> Reader<'a> {
         loop {
             let Some(next) = self.parser.next_event() else { return Ok(None) };
             let (event, span) = next.map_err(|error| syntax_error(&error))?;
-            let (mut line, bytes_before, mut plain) = (span.start.line() as u32, self.bytes, None);
+            let mut line = span.start.line() as u32;
+            let bytes_before = self.bytes;
+            let mut plain = None;
             if self.dialect == Dialect::Strict
                 && event.tag().is_some_and(|tag| !tag.is_yaml_core_schema())
             {
@@ -109,7 +111,8 @@ impl<'a> Reader<'a> {
 
     fn list(&mut self, depth: usize, line: u32) -> Checked<(Value, usize)> {
         self.charge(0, depth, line)?;
-        let (mut items, mut height) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut height = 0;
         while let Some(item) = self.item(depth + 1)? {
             height = height.max(item.height + 1);
             items.push(item.node);
@@ -119,7 +122,9 @@ impl<'a> Reader<'a> {
 
     fn mapping(&mut self, depth: usize, line: u32) -> Checked<(Value, usize)> {
         self.charge(0, depth, line)?;
-        let (mut entries, mut merged, mut height) = (Vec::new(), Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut merged = Vec::new();
+        let mut height = 0;
         while let Some(Item { node: key, plain, .. }) = self.item(depth + 1)? {
             let Some(Item { mut node, height: below, .. }) = self.item(depth + 1)? else { break };
             height = height.max(below + 1);
@@ -170,7 +175,8 @@ impl<'a> Reader<'a> {
 }
 
 fn syntax_error(error: &ScanError) -> ReadError {
-    let (line, column) = (error.marker().line() as u32, error.marker().col() + 1);
+    let line = error.marker().line() as u32;
+    let column = error.marker().col() + 1;
     let mut reason = format!("the file is not valid YAML at column {column}: {}", error.info());
     if reason.contains("expected ','") {
         reason.push_str("; inside `{…}` and `[…]`, put a value with brackets or commas in quotes");

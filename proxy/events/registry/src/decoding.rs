@@ -127,8 +127,8 @@ impl Formats {
     /// The subject that says how the bodies of a type or a whole topic are encoded. A JSON Schema comes last, because it
     /// can also describe decoded bodies.
     pub fn subject_of(&self, topic: &str, kind: Option<&str>) -> Option<&Subject> {
-        let (bus, declared) =
-            (self.buses.get(topic), self.format_of(topic, kind).map(Format::kind));
+        let bus = self.buses.get(topic);
+        let declared = self.format_of(topic, kind).map(Format::kind);
         let typed = kind
             .filter(|kind| self.declared.get(topic).is_some_and(|it| it.named.contains_key(*kind)));
         let names = match declared {
@@ -176,7 +176,8 @@ impl Formats {
     /// Whether a format or a subject declares Avro or Protobuf for some bodies of a topic.
     pub fn is_binary(&self, topic: &str) -> bool {
         let find = || {
-            let (mut topics, mut buses) = (HashSet::new(), HashSet::new());
+            let mut topics = HashSet::new();
+            let mut buses = HashSet::new();
             for subject in self.registry.subjects() {
                 let schema = subject.newest().and_then(|it| self.registry.schema_of(it).ok());
                 match Place::of(&subject.name) {

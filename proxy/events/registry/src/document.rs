@@ -124,7 +124,8 @@ pub fn export(
     is_selected: impl Fn(&Subject) -> bool,
 ) -> Result<Vec<Document>, Error> {
     let mut open = Vec::from_iter(registry.subjects().filter(|it| is_selected(it)));
-    let (mut seen, mut documents) = (HashSet::new(), Vec::new());
+    let mut seen = HashSet::new();
+    let mut documents = Vec::new();
     while let Some(subject) = open.pop() {
         if seen.insert(&subject.name) {
             let document = Document::of(registry, subject)?;

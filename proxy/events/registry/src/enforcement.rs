@@ -24,7 +24,8 @@ pub fn check_message(
     stored_properties: &[u8],
     body: &[u8],
 ) -> Result<(), Violation> {
-    let (registry, tag) = (formats.registry(), type_of_message(stored_properties));
+    let registry = formats.registry();
+    let tag = type_of_message(stored_properties);
     for subject in registry.values_of(topic).chain(registry.subject(&name::of_tag(topic, tag))) {
         if subject.enforce == Enforce::Reject && subject.owner() == Owner::Topic(topic) {
             // A JSON Schema also applies to bodies in a binary format of the topic, but not to those of other subjects.

@@ -45,8 +45,8 @@ pub enum Owner<'a> {
 
 impl<'a> Place<'a> {
     pub fn of(name: &'a str) -> Self {
-        let (mut parts, first) =
-            (name.splitn(3, ':'), |it: &'a str| it.split(':').next().unwrap_or(it));
+        let mut parts = name.splitn(3, ':');
+        let first = |it: &'a str| it.split(':').next().unwrap_or(it);
         match (parts.next(), parts.next(), parts.next()) {
             (Some("bus"), Some(bus), Some(kind)) => Self::Type { bus, kind },
             (Some("topic"), Some(topic), Some(tag)) => Self::Tag { topic, tag },

@@ -109,7 +109,8 @@ impl Operation {
     /// Saves a JSON Schema of an event type or a tag.
     pub fn save_json(name: String, saving: &Saving) -> Self {
         let Saving { description, enforce, compatibility, schema, version, .. } = saving.clone();
-        let (format, of_topic) = (schema.as_ref().map(|_| FormatKind::Json), Some(false));
+        let format = schema.as_ref().map(|_| FormatKind::Json);
+        let of_topic = Some(false);
         let document = Document {
             description,
             compatibility,
@@ -135,7 +136,8 @@ impl Operation {
 
     /// The subject before and after a change of its owner. The author must be allowed to change both owners.
     pub fn ownerships(&self, registry: &Registry) -> Vec<Subject> {
-        let (name, before) = (&self.document.name, registry.subject(&self.document.name));
+        let name = &self.document.name;
+        let before = registry.subject(&self.document.name);
         let states = before.map(|it| it.of_topic).into_iter().chain([self.is_of_topic(before)]);
         states.map(|of_topic| Subject { of_topic, ..Subject::named(name.clone()) }).collect()
     }

@@ -239,7 +239,8 @@ impl Registry {
     ) -> Result<Arc<Schema>, Error> {
         for reference in &mut definition.references {
             reference.subject = name::canonical(&reference.subject);
-            let (subject, number) = (&reference.subject, reference.version);
+            let subject = &reference.subject;
+            let number = reference.version;
             let is_named = |it: &&Version| match it.deleted {
                 true => with_deleted && it.version > 0 && number == i64::from(it.version),
                 false => [-1, it.version.into()].contains(&number),

@@ -87,7 +87,8 @@ impl Definition {
         if self.format != FormatKind::Json {
             return mistakes;
         }
-        let (mut open, mut known) = (VecDeque::from(self.references.clone()), BTreeMap::new());
+        let mut open = VecDeque::from(self.references.clone());
+        let mut known = BTreeMap::new();
         while let Some(Reference { name, subject, id, .. }) = open.pop_front() {
             match known.get(&name) {
                 Some((other, other_id)) if *other != subject && *other_id != id => {
@@ -108,7 +109,8 @@ impl Definition {
 
     /// The names and texts of the direct and indirect references, nearest first. Only for Avro, a name can occur twice.
     fn imports(&self, lookup: Lookup<'_>) -> Result<Vec<(String, String)>, Error> {
-        let (mut imports, mut seen) = (Vec::new(), HashSet::new());
+        let mut imports = Vec::new();
+        let mut seen = HashSet::new();
         let mut open = VecDeque::from(self.references.clone());
         while let Some(Reference { name, id, subject, .. }) = open.pop_front() {
             if !seen.insert((name.clone(), (self.format == FormatKind::Avro).then_some(id))) {
@@ -207,8 +209,8 @@ impl Schema {
         let compiled = match self.codec.get() {
             Some(compiled) => compiled,
             None => {
-                let (Definition { format, text, .. }, imports) =
-                    (&self.definition, self.definition.imports(lookup)?);
+                let Definition { format, text, .. } = &self.definition;
+                let imports = self.definition.imports(lookup)?;
                 self.codec
                     .get_or_init(|| Codec::with_references(*format, text, imports).map(Arc::new))
             }

@@ -132,7 +132,9 @@ impl Subject {
         rest.versions.extend(versions.into_iter().map(|it| {
             let schema =
                 Schema::new(it.id, Definition::new(FormatKind::Json, it.schema.to_string()));
-            let (version, id, created_ms) = (it.version, schema.id, it.created_ms);
+            let version = it.version;
+            let id = schema.id;
+            let created_ms = it.created_ms;
             Version { version, id, deleted: false, created_ms, inline: Some(Arc::new(schema)) }
         }));
         rest.versions.sort_by_key(|it| it.version);
@@ -150,7 +152,8 @@ impl Subject {
                 created_ms,
             })
         };
-        let ((bus, kind), mut rest) = (self.channel_and_type(), self.clone());
+        let (bus, kind) = self.channel_and_type();
+        let mut rest = self.clone();
         rest.versions.retain(|it| it.inline.is_none());
         let is_empty =
             self.versions.is_empty() && self.compatibility.is_none() && self.mode.is_none();

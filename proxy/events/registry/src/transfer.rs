@@ -49,7 +49,8 @@ pub struct Sites {
 pub fn ids_in(record: &Record<'_>) -> Vec<u32> {
     let plain = (record.sys_flag & sys_flag::COMPRESSED != 0)
         .then(|| decompress(record.body).unwrap_or_default());
-    let (body, id) = (plain.as_deref().unwrap_or(record.body), |it| Some(split_prefix(it)?.0));
+    let body = plain.as_deref().unwrap_or(record.body);
+    let id = |it| Some(split_prefix(it)?.0);
     match record.sys_flag & sys_flag::NEED_UNWRAP {
         0 => Vec::from_iter(id(body)),
         _ => batch_entries(body).flatten().filter_map(|it| id(it.body)).collect(),
@@ -67,7 +68,8 @@ pub fn misreading(source: &Registry, target: &Registry, id: u32) -> Option<Strin
         }
         // Confluent's clients look up a reference by its subject and version.
         for it in &schema.definition.references {
-            let (subject, number) = (&it.subject, u32::try_from(it.version).unwrap_or(0));
+            let subject = &it.subject;
+            let number = u32::try_from(it.version).unwrap_or(0);
             let theirs =
                 target.subject(subject).and_then(|it| target.schema_of(it.version(number)?).ok());
             if theirs.zip(source.schema(it.id)).is_some_and(|(theirs, own)| !is_same(theirs, own)) {
@@ -87,7 +89,8 @@ fn is_same(one: &Schema, other: &Schema) -> bool {
 }
 
 fn with_references(registry: &Registry, id: u32) -> Vec<&Schema> {
-    let (mut open, mut found) = (vec![id], BTreeMap::new());
+    let mut open = vec![id];
+    let mut found = BTreeMap::new();
     while let Some(id) = open.pop() {
         if let Some(schema) = registry.schema(id).filter(|it| found.insert(id, &***it).is_none()) {
             open.extend(schema.definition.references.iter().map(|it| it.id));
@@ -102,8 +105,8 @@ impl Transfer {
         let unreadable = |(key, error)| {
             format!("cannot copy the record `{key}`, which a later release may have saved: {error}")
         };
-        let (mut updates, mut warnings) =
-            (Vec::new(), Vec::from_iter(self.source.unreadable.iter().map(unreadable)));
+        let mut updates = Vec::new();
+        let mut warnings = Vec::from_iter(self.source.unreadable.iter().map(unreadable));
         for (name, subject) in self.subjects(&target) {
             match self.copy(subject, name, &target, now_ms, &mut warnings) {
                 Ok(update) => updates.extend(update.inspect(|it| it.apply_to(&mut target))),
@@ -129,7 +132,9 @@ impl Transfer {
 
     /// The subjects to copy, by their names at the target.
     fn subjects(&self, target: &Registry) -> BTreeMap<&str, &Subject> {
-        let (source, mut open, mut found) = (&*self.source, Vec::new(), BTreeMap::new());
+        let source = &*self.source;
+        let mut open = Vec::new();
+        let mut found = BTreeMap::new();
         for id in &self.ids {
             // The subject of another topic is the last choice.
             let rank = |it: &&Subject| {
@@ -167,7 +172,8 @@ impl Transfer {
         now_ms: i64,
         warnings: &mut Vec<String>,
     ) -> Result<Option<Update>, Error> {
-        let (sites, theirs) = (self.sites.as_ref(), target.subject(name));
+        let sites = self.sites.as_ref();
+        let theirs = target.subject(name);
         let origin = sites.map(|it| own.origin.as_ref().unwrap_or(&it.from));
         let is_selected = self.selected.get(&own.name).is_some_and(|it| it == name);
         let is_enforced = theirs.is_some_and(|it| it.enforce != Enforce::Off);

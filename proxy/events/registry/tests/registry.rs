@@ -82,7 +82,8 @@ fn prefixed(id: u32, value: &[u8]) -> Vec<u8> {
 
 #[test]
 fn the_record_of_an_older_release_keeps_its_ids_and_stays_readable_there() {
-    let (mut site, first) = (Site::default(), json!({}));
+    let mut site = Site::default();
+    let first = json!({});
     let record = json!({"bus": "shop", "type": "a/b", "enforce": "reject", "compatibility": "none",
         "versions": [{"version": 3, "id": "44136fa355b3678a1146ad16f7e8649e", "schema": first, "createdMs": 5}]});
     site.0.change("schema/shop/a%2Fb", Some(&record.clone().into())).unwrap();
@@ -102,7 +103,9 @@ fn the_record_of_an_older_release_keeps_its_ids_and_stays_readable_there() {
 
 #[test]
 fn saving_an_older_schema_makes_a_version_and_registering_it_does_not() {
-    let (mut site, first, second) = (Site::default(), json!({"required": ["a"]}), json!({}));
+    let mut site = Site::default();
+    let first = json!({"required": ["a"]});
+    let second = json!({});
     for schema in [&first, &first, &second, &first] {
         site.save(
             json!({"name": "t", "format": "json", "schema": schema, "compatibility": "none"}),
@@ -229,8 +232,8 @@ fn an_enforced_topic_accepts_only_its_live_versions() {
 
 #[test]
 fn an_enforced_topic_accepts_a_plain_body_only_if_readers_can_decode_it() {
-    let (mut site, proto) =
-        (Site::default(), "syntax = \"proto3\"; message X {} message O { int32 n = 1; }");
+    let mut site = Site::default();
+    let proto = "syntax = \"proto3\"; message X {} message O { int32 n = 1; }";
     for (name, format, schema) in [
         ("P-value", "protobuf", json!(proto)),
         ("E-value", "avro", state(&["A", "B"])),
@@ -260,7 +263,8 @@ fn an_enforced_topic_accepts_a_plain_body_only_if_readers_can_decode_it() {
 
 #[test]
 fn a_version_stays_while_another_refers_to_it() {
-    let (mut site, mut copy) = (Site::default(), Site::default());
+    let mut site = Site::default();
+    let mut copy = Site::default();
     site.register("state", Avro, &state(&["A"]), None).unwrap();
     let order = json!({"name": "order", "format": "avro", "schema": {"type": "array", "items": "State"},
         "references": [{"name": "State", "subject": "state", "version": -1}]});
@@ -303,8 +307,10 @@ fn an_imported_id_never_gets_a_second_meaning() {
 fn no_id_is_lost_through_random_changes_and_imports_between_two_sites() {
     let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
     println!("SEED={seed}");
-    let (mut random, mut written) = (StdRng::seed_from_u64(seed), BTreeMap::new());
-    let (mut here, mut there) = (Site::default(), Site::default());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut written = BTreeMap::new();
+    let mut here = Site::default();
+    let mut there = Site::default();
     here.save(json!({"name": name::GLOBAL, "compatibility": "none"})).unwrap();
     there.import(&here, Merge::Add).unwrap();
     for _ in 0..300 {
@@ -350,7 +356,8 @@ fn format(fields: Value) -> formats::Format {
 
 #[test]
 fn a_body_gets_the_format_of_its_type_or_else_of_its_topic() {
-    let (mut formats, none) = (Formats::default(), Formats::default());
+    let mut formats = Formats::default();
+    let none = Formats::default();
     formats.insert("T", None, format(json!({"avro": "\"int\""})), &none);
     formats.insert("T", Some("flag"), format(json!({"avro": "\"boolean\""})), &none);
     let formats = Arc::new(formats);
@@ -366,7 +373,8 @@ fn a_body_gets_the_format_of_its_type_or_else_of_its_topic() {
     assert_eq!(decode("%DLQ%g", &letter, &[2], true).unwrap(), "1");
     assert_eq!(decode("%DLQ%g", &letter, &[2], false), None);
     assert_eq!(decode("U", &letter, &[2], true), None);
-    let (of_topic, mut event) = (formats.of_topic("T", &|_| true), Event::new("1", "/", "flag"));
+    let of_topic = formats.of_topic("T", &|_| true);
+    let mut event = Event::new("1", "/", "flag");
     for (data, expected) in [(None, None), (Some(vec![0]), Some(Ok("false".to_owned())))] {
         event.data = data.map(Into::into);
         let (stored, body) = event.to_message();
@@ -378,8 +386,10 @@ fn a_body_gets_the_format_of_its_type_or_else_of_its_topic() {
 #[test]
 fn a_subject_with_a_kafka_name_belongs_to_the_stored_topic() {
     for written in ["shop.orders".to_owned(), "x".repeat(200)] {
-        let (subject, topic) = (name::of_topic(&written), protocol::kafka::stored_topic(&written));
-        let (mut site, schema) = (Site::default(), json!({"type": "integer"}));
+        let subject = name::of_topic(&written);
+        let topic = protocol::kafka::stored_topic(&written);
+        let mut site = Site::default();
+        let schema = json!({"type": "integer"});
         let document =
             json!({"name": subject, "format": "json", "schema": schema, "enforce": "reject"});
         assert_eq!(site.save(document).unwrap().after.owner(), Owner::Topic(&topic));

@@ -67,9 +67,11 @@ const SIGNS: &[&str] =
     &["!=", "<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "+", "-", "*", "/", "%"];
 
 fn tokens(text: &str) -> Parsed<Vec<(usize, Token)>> {
-    let (mut tokens, mut at) = (Vec::new(), 0);
+    let mut tokens = Vec::new();
+    let mut at = 0;
     while let Some(first) = text[at..].chars().next() {
-        let (start, rest) = (at, &text[at..]);
+        let start = at;
+        let rest = &text[at..];
         if matches!(first, ' ' | '\t' | '\r' | '\n') {
             at += 1;
             continue;
@@ -97,7 +99,8 @@ fn tokens(text: &str) -> Parsed<Vec<(usize, Token)>> {
 
 /// The text and how far it reaches. Only its own quote is escaped; other backslashes stay, for `LIKE`.
 fn quoted(text: &str, quote: char) -> Option<(String, usize)> {
-    let (mut read, mut chars) = (String::new(), text.char_indices().peekable());
+    let mut read = String::new();
+    let mut chars = text.char_indices().peekable();
     while let Some((at, c)) = chars.next() {
         let next = chars.peek().map(|(_, next)| *next);
         match c {
@@ -189,7 +192,8 @@ impl Parser {
         signs: &[&str],
         operand: impl Fn(&mut Self, usize) -> Parsed<Expr>,
     ) -> Parsed<Expr> {
-        let (mut left, mut count) = (operand(self, depth)?, depth);
+        let mut left = operand(self, depth)?;
+        let mut count = depth;
         while let Some(sign) = self.sign(signs) {
             count += 1;
             if count > DEPTH_MAX {
@@ -377,7 +381,8 @@ fn attribute(position: usize, name: &str) -> Parsed<Box<str>> {
 
 /// `%` is any text, `_` any character, and a backslash makes them ordinary.
 fn like(position: usize, pattern: &str) -> Parsed<regex::Regex> {
-    let (mut text, mut chars) = (String::from(r"(?s)\A"), pattern.chars().peekable());
+    let mut text = String::from(r"(?s)\A");
+    let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
             '%' => text.push_str(".*"),

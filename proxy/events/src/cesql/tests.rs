@@ -41,7 +41,8 @@ fn expressions_have_the_values_of_the_specification() {
         ("ABS(-2147483648)", fault(Value::Integer(i32::MAX), Fault::Math)),
         ("'it''s' = \"it's\"", truth(true)),
     ] {
-        let (event, read) = (event(), Expression::parse(expression).unwrap());
+        let event = event();
+        let read = Expression::parse(expression).unwrap();
         assert_eq!(read.evaluate(&event), Outcome { value, fault }, "{expression}");
     }
     assert!(!Expression::parse("subject != 'x'").unwrap().matches(&event()));

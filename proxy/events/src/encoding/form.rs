@@ -10,7 +10,8 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 pub(super) fn write(pieces: &[Piece<'_>], out: &mut String) {
     for field in split_inclusive(pieces, '&') {
         let mut halves = split_inclusive(&field, '=').into_iter();
-        let (name, value) = (halves.next().unwrap_or_default(), Vec::from_iter(halves.flatten()));
+        let name = halves.next().unwrap_or_default();
+        let value = Vec::from_iter(halves.flatten());
         write_decoded(&name, out);
         write_decoded(&value, out);
     }

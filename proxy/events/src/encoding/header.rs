@@ -6,7 +6,8 @@ use super::piece::{Piece, open_quote, sample};
 
 /// Control characters are left to the caller, which rejects them in any header.
 pub(super) fn write(name: &str, pieces: &[Piece<'_>], out: &mut String) {
-    let (sample, is_cookie) = (sample(pieces), name.eq_ignore_ascii_case("cookie"));
+    let sample = sample(pieces);
+    let is_cookie = name.eq_ignore_ascii_case("cookie");
     // Headers share no syntax, so the template shows which characters separate its parameters.
     let is_separator = |character: char| match character {
         ';' | '"' => true,
@@ -15,7 +16,8 @@ pub(super) fn write(name: &str, pieces: &[Piece<'_>], out: &mut String) {
         ' ' | '\\' => is_cookie,
         _ => false,
     };
-    let (mut quote, mut is_parameter) = (None, false);
+    let mut quote = None;
+    let mut is_parameter = false;
     for piece in pieces {
         if piece.is_literal() {
             quote = open_quote(piece.text, "\"", quote);

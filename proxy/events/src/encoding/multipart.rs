@@ -88,7 +88,8 @@ fn write_content(
 ) -> Result<(), UnfitValue> {
     let Some((empty, lines)) = lines.split_first() else { return Ok(()) };
     out.extend(empty.iter().map(|it| it.text));
-    let (mut content, mut line_break) = (lines.concat(), "");
+    let mut content = lines.concat();
+    let mut line_break = "";
     if let Some(last) = content.last_mut().filter(|it| it.is_literal()) {
         let text = last.text.strip_suffix('\n').map(|it| it.strip_suffix('\r').unwrap_or(it));
         (last.text, line_break) = last.text.split_at(text.unwrap_or(last.text).len());

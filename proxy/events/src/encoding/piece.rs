@@ -37,7 +37,8 @@ pub(super) fn sample(pieces: &[Piece<'_>]) -> String {
 
 /// Splits pieces after each `separator` in their literal text.
 pub(super) fn split_inclusive<'a>(pieces: &[Piece<'a>], separator: char) -> Vec<Vec<Piece<'a>>> {
-    let (mut groups, mut group) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut group = Vec::new();
     for piece in pieces {
         if !piece.is_literal() {
             group.push(*piece);

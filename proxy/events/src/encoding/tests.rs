@@ -136,7 +136,8 @@ fn a_value_stays_in_its_part_and_follows_the_type_of_the_part() {
     let body = |head: &str, content: &str| {
         format!("--b1\r\nContent-Disposition: form-data; {head}\r\n\r\n{content}\r\n--b1--\r\n")
     };
-    let (plain, xml) = ("name=n", "name=n\r\ncontent-type: text/xml");
+    let plain = "name=n";
+    let xml = "name=n\r\ncontent-type: text/xml";
     for content_type in ["Multipart/Form-Data; Boundary=\"b1\"", "multipart/mixed"] {
         check(
             content_type,

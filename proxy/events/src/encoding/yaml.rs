@@ -21,7 +21,8 @@ struct Position {
 }
 
 pub(super) fn write(pieces: &[Piece<'_>], out: &mut String) -> Result<(), UnfitValue> {
-    let (mut position, mut block_indent) = (Position::default(), None);
+    let mut position = Position::default();
+    let mut block_indent = None;
     for line in split_inclusive(pieces, '\n') {
         let sample = sample(&line);
         if sample.trim().is_empty() {
@@ -56,7 +57,8 @@ pub(super) fn write(pieces: &[Piece<'_>], out: &mut String) -> Result<(), UnfitV
 impl Position {
     /// `text` is a part of one line.
     fn read(&mut self, text: &str) {
-        let (mut characters, mut previous) = (text.chars().peekable(), '0');
+        let mut characters = text.chars().peekable();
+        let mut previous = '0';
         while let Some(character) = characters.next() {
             let is_before_space = characters.peek().is_some_and(|it| it.is_whitespace());
             let may_open = !self.is_in_scalar;

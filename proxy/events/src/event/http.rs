@@ -51,7 +51,8 @@ impl Event {
         headers: impl IntoIterator<Item = (&'a str, &'a [u8])>,
         body: Bytes,
     ) -> Result<Self, EventError> {
-        let (mut event, mut version) = (Self::default(), None);
+        let mut event = Self::default();
+        let mut version = None;
         for (name, value) in headers {
             let name = name.to_ascii_lowercase();
             let name = match name.strip_prefix(PREFIX) {

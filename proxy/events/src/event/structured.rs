@@ -169,7 +169,8 @@ fn read(json: &Json<'_>, document: &Bytes) -> Result<Event, EventError> {
     let version = members.iter().find(|member| member.key == "specversion");
     let version = version.and_then(|member| text_of(&member.value));
     let is_legacy = version == Some(legacy::VERSION);
-    let (mut event, mut data) = (Event::default(), None);
+    let mut event = Event::default();
+    let mut data = None;
     for (index, member) in members.iter().enumerate() {
         let name = &*member.key;
         if members[..index].iter().any(|earlier| earlier.key == member.key) {

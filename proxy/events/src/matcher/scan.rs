@@ -294,7 +294,8 @@ impl<'e> Scanner<'e, '_> {
     /// Skips an object or array. Brackets of the other kind need not be counted, because they are
     /// balanced inside it.
     fn skip_nested(&mut self, open: u8, close: u8) {
-        let (bytes, mut depth) = (self.text, 0_u32);
+        let bytes = self.text;
+        let mut depth = 0_u32;
         let next = |at: usize| Some(at + memchr::memchr3(b'"', open, close, bytes.get(at..)?)?);
         while let Some(at) = next(self.at) {
             self.at = at;

@@ -153,7 +153,8 @@ fn amazons_patterns_see_the_event_that_amazons_targets_receive() {
 
 #[test]
 fn a_rule_that_changes_its_dialect_matches_only_in_the_new_one() {
-    let (text, mut matcher) = (r#"{"version": ["0"]}"#, Matcher::new());
+    let text = r#"{"version": ["0"]}"#;
+    let mut matcher = Matcher::new();
     matcher.insert("r", &Pattern::parse(text, Dialect::Aws).unwrap());
     assert_eq!(matcher.matches(&event("{}")), ["r"]);
     matcher.insert("r", &pattern(text));

@@ -38,7 +38,8 @@ pub(super) type Elements = SmallVec<[ArrayElement; 4]>;
 
 impl<'e> EventValues<'e> {
     pub(super) fn new(event: &'e Event, dialect: Dialect, leaves: Leaves<'e>) -> Self {
-        let (texts, whole) = (OnceCell::new(), OnceCell::new());
+        let texts = OnceCell::new();
+        let whole = OnceCell::new();
         Self { event, dialect, properties: OnceCell::new(), leaves, texts, whole }
     }
 

@@ -232,7 +232,8 @@ impl Parser {
                 ),
             );
         }
-        let (mut any, mut absent) = (Vec::new(), false);
+        let mut any = Vec::new();
+        let mut absent = false;
         for alternative in alternatives {
             match &alternative.value {
                 Value::Object(operators) if is_absent(operators) => absent = true,
@@ -287,7 +288,8 @@ impl Parser {
     }
 
     fn operator(&mut self, operator: &Member<'_>) -> Parsed<Predicate> {
-        let (name, value) = (&*operator.key, &operator.value);
+        let name = &*operator.key;
+        let value = &operator.value;
         let ferro = self.dialect == Dialect::Ferro;
         match name {
             "exactly" => Ok(Predicate::Text(text(name, value)?.into())),

@@ -97,7 +97,8 @@ impl Predicate {
             Self::Suffix(end) => text.ends_with(&**end),
             Self::Contains(part) => text.contains(&**part),
             Self::IgnoreCase(anchor, wanted) => {
-                let (mut seen, mut wanted) = (text.chars().map(fold), wanted.chars());
+                let mut seen = text.chars().map(fold);
+                let mut wanted = wanted.chars();
                 match anchor {
                     Anchor::Whole => seen.eq(wanted),
                     Anchor::Start => wanted.all(|c| seen.next() == Some(c)),
@@ -138,7 +139,9 @@ pub(crate) struct Wildcard(pub(crate) Box<[Box<str>]>);
 impl Wildcard {
     /// Parses a wildcard pattern, in which `\*` is a literal asterisk and `\\` a literal backslash.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        let (mut parts, mut part, mut chars) = (Vec::new(), String::new(), text.chars().peekable());
+        let mut parts = Vec::new();
+        let mut part = String::new();
+        let mut chars = text.chars().peekable();
         while let Some(c) = chars.next() {
             match c {
                 '*' if chars.peek() == Some(&'*') => {
@@ -200,7 +203,8 @@ pub(crate) fn address(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         return text.parse::<Ipv6Addr>().ok().map(|address| IpAddr::V6(address).to_canonical());
     }
-    let (mut bytes, mut parts) = ([0; 4], text.split('.'));
+    let mut bytes = [0; 4];
+    let mut parts = text.split('.');
     for byte in &mut bytes {
         let part = parts.next()?;
         // Leading zeros are accepted and the number is read as decimal, as Amazon does.

@@ -32,7 +32,8 @@ impl Term {
     /// A term that requires one exact string at a path.
     pub(crate) fn text(path: Box<[Box<str>]>, text: &str) -> Self {
         let any = [Predicate::Text(text.into())].into();
-        let (shown, wanted) = (Box::default(), Box::default());
+        let shown = Box::default();
+        let wanted = Box::default();
         Self::Is(Arc::new(Field { path, any, absent: false, shown, wanted }))
     }
 }

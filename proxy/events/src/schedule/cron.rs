@@ -101,7 +101,8 @@ impl Field {
             Some(at) => u16::try_from(at).ok().map(|at| at + self.first),
             None => text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit())),
         };
-        let (first, last) = (self.first, self.last);
+        let first = self.first;
+        let last = self.last;
         value
             .filter(|value| (first..=last).contains(value))
             .ok_or_else(|| self.wrong(text, format!("is not between {first} and {last}")))
@@ -191,7 +192,8 @@ fn days_of_week(text: &str) -> Result<Vec<Day>, ScheduleError> {
 
 impl Day {
     fn is(self, date: Date) -> bool {
-        let (day, last) = (date.day(), date.days_in_month());
+        let day = date.day();
+        let last = date.days_in_month();
         let weekday = date.weekday().to_sunday_one_offset().cast_unsigned();
         match self {
             Self::OfMonth(days) => days.has(day.cast_unsigned()),
@@ -274,8 +276,9 @@ impl Cron {
     /// The first such minute from this one on, both in seconds since 1970 as the local clock counts them.
     fn local(&self, from_s: i64) -> Option<i64> {
         let from = Offset::UTC.to_datetime(Timestamp::from_second(from_s).ok()?);
-        let (mut date, mut hour, mut minute) =
-            (from.date(), from.hour().cast_unsigned(), from.minute().cast_unsigned());
+        let mut date = from.date();
+        let mut hour = from.hour().cast_unsigned();
+        let mut minute = from.minute().cast_unsigned();
         loop {
             let year = u8::try_from(date.year() - FIRST_YEAR).ok()?;
             let wanted = self.years.at_least(year)?;

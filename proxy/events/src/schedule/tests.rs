@@ -104,7 +104,8 @@ fn what_was_missed_fires_once_or_not_at_all() {
     let since_ms = ms("2026-01-31T00:00:00Z");
     let schedule = schedule("cron(0 * * * ? *)", "UTC").since(since_ms, Missed::Once);
     let done = |at| Some(Claim { since_ms, at_ms: ms(at), done: true });
-    let (last, now_ms) = (done("2026-01-31T01:00:00Z"), ms("2026-01-31T05:20:00Z"));
+    let last = done("2026-01-31T01:00:00Z");
+    let now_ms = ms("2026-01-31T05:20:00Z");
     let claim = |at| Turn::Claim(Claim { since_ms, at_ms: ms(at), done: false });
     assert_eq!(schedule.turn(last, now_ms), claim("2026-01-31T05:00:00Z"));
     let skips = schedule.clone().since(since_ms, Missed::Skip);
@@ -131,7 +132,9 @@ fn each_time_fires_once_whoever_dies_and_whatever_the_clock_shows() {
     };
     for missed in [Missed::Once, Missed::Skip] {
         let schedule = schedule("rate(1 minute)", "UTC").since(0, missed);
-        let (mut record, mut written, mut claimed) = (None, Vec::new(), 0);
+        let mut record = None;
+        let mut written = Vec::new();
+        let mut claimed = 0;
         let mut now_ms = 0;
         for _ in 0..20_000 {
             now_ms += i64::try_from(below(90_000)).unwrap();
@@ -174,7 +177,8 @@ fn a_rule_knows_its_own_events() {
         serde_json::from_value(rule).unwrap()
     };
     let at_ms = ms("2026-01-31T12:00:00Z");
-    let (ours, amazons) = (rule(json!({})), rule(json!({"dialect": "aws"})));
+    let ours = rule(json!({}));
+    let amazons = rule(json!({"dialect": "aws"}));
     let event = event(&ours, at_ms);
     assert_eq!(event.check(), Ok(()));
     assert_eq!(

@@ -20,7 +20,8 @@ const DEPTH_MAX: usize = 100;
 
 /// What a new version breaks of what it has to keep; nothing if it is compatible.
 pub fn faults(compatibility: Compatibility, old: &Value, new: &Value) -> Vec<Fault> {
-    let (old, new) = ((old, "the old version"), (new, "the new version"));
+    let old = (old, "the old version");
+    let new = (new, "the new version");
     let mut faults = match compatibility {
         Compatibility::None => Vec::new(),
         Compatibility::Backward | Compatibility::BackwardTransitive => compare(new, old),
@@ -335,12 +336,14 @@ impl<'r, 'w> Comparison<'r, 'w> {
     }
 
     fn keywords(&mut self, reader: &Said<'r>, writer: &Said<'w>, path: &str, depth: usize) {
-        let (taken, given) = (reader.types(), writer.types());
+        let taken = reader.types();
+        let given = writer.types();
         let fits =
             |name: &&str| taken.contains(name) || **name == *"integer" && taken.contains(&"number");
         let lost: Vec<&str> = given.iter().copied().filter(|name| !fits(name)).collect();
         if !lost.is_empty() {
-            let (here, there) = (self.reader.name, self.writer.name);
+            let here = self.reader.name;
+            let there = self.writer.name;
             let lost = lost.join(" or ");
             return self.fault(path, format!("can be {lost} in {there}, but not in {here}"));
         }
@@ -350,7 +353,8 @@ impl<'r, 'w> Comparison<'r, 'w> {
         }
         if given.contains(&"array") && writer.values().is_none() {
             for at in 0..reader.positions().max(writer.positions()) {
-                let (reader, writer) = (reader.element(Some(at)), writer.element(Some(at)));
+                let reader = reader.element(Some(at));
+                let writer = writer.element(Some(at));
                 self.values(&reader, &writer, &format!("{path}[{at}]"), depth);
             }
             self.values(&reader.element(None), &writer.element(None), &format!("{path}[*]"), depth);
@@ -363,7 +367,8 @@ impl<'r, 'w> Comparison<'r, 'w> {
             push_key(&mut path, name);
             path
         };
-        let (here, there) = (self.reader.name, self.writer.name);
+        let here = self.reader.name;
+        let there = self.writer.name;
         let sent = writer.required();
         let mut wanted: Vec<&str> = reader.required().difference(&sent).copied().collect();
         wanted.sort_unstable();
@@ -419,7 +424,8 @@ impl<'r, 'w> Comparison<'r, 'w> {
                     None => self.follows(keyword, members, writer),
                 };
                 if !follows {
-                    let (here, there) = (self.reader.name, self.writer.name);
+                    let here = self.reader.name;
+                    let there = self.writer.name;
                     let old = writer.get(keyword).next().map_or_else(|| "none".to_owned(), brief);
                     let new = brief(&members[keyword]);
                     let error = format!("has `{keyword}` {new} in {here}, but {old} in {there}");
@@ -491,7 +497,8 @@ impl<'r, 'w> Comparison<'r, 'w> {
 
     /// Whether equal parts of both versions mean the same.
     fn refers_to_the_same(&self, part: &Value) -> bool {
-        let (reader, writer) = (self.reader.document.root(), self.writer.document.root());
+        let reader = self.reader.document.root();
+        let writer = self.writer.document.root();
         let same = |name: &str| reader.get(name) == writer.get(name);
         !part.to_string().contains("Ref\":") && !part.to_string().contains("$ref\":")
             || same("$defs") && same("definitions")

@@ -381,7 +381,8 @@ fn within(members: &Map<String, Value>, asked: &[(Relation, Decimal)]) -> bool {
     };
     // In draft 4 `exclusiveMinimum` is a truth value beside `minimum`.
     let strict = |name: &str| members.get(name) == Some(&Value::Bool(true));
-    let (least, most) = (limit("minimum"), limit("maximum"));
+    let least = limit("minimum");
+    let most = limit("maximum");
     let lowest = [(least, strict("exclusiveMinimum")), (limit("exclusiveMinimum"), true)];
     let highest = [(most, strict("exclusiveMaximum")), (limit("exclusiveMaximum"), true)];
     let keep = |(limit, strict): (Option<Decimal>, bool)| Some((limit?, strict));

@@ -334,7 +334,8 @@ fn choices_references_and_parts_are_compared_by_what_they_mean() {
 
 #[test]
 fn a_looser_constraint_is_backward_compatible_and_a_stricter_one_is_not() {
-    let (text, number) = (json!({"type": "string"}), json!({"type": "number"}));
+    let text = json!({"type": "string"});
+    let number = json!({"type": "number"});
     for (strict, loose) in [
         (json!({"multipleOf": 6}), json!({"multipleOf": 1.5})),
         (json!({"not": {"enum": [1, 2]}}), json!({"not": {"const": 1}})),

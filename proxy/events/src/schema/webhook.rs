@@ -15,7 +15,9 @@ pub(super) const REQUEST_FIELDS: [&str; 7] =
 pub(super) fn described_field(schema: &Value, data: &Value) -> Option<&'static str> {
     let is_known = |name: &str| REQUEST_FIELDS.contains(&name);
     let fields = data.as_object().filter(|it| it.keys().all(|name| is_known(name)))?;
-    let (body, _, names) = (fields.get("Body")?, fields.get("HttpMethod")?, field_names(schema));
+    let body = fields.get("Body")?;
+    fields.get("HttpMethod")?;
+    let names = field_names(schema);
     let is_whole =
         if names.is_empty() { body.is_string() } else { names.into_iter().all(is_known) };
     (!is_whole).then(|| if fields.contains_key("Form") { "Form" } else { "Body" })
@@ -23,8 +25,10 @@ pub(super) fn described_field(schema: &Value, data: &Value) -> Option<&'static s
 
 /// The fields that a schema names at the top level of the data.
 pub(super) fn field_names(schema: &Value) -> Vec<&str> {
-    let (document, mut seen) = (Document::new(schema), HashSet::new());
-    let (mut pending, mut names) = (vec![schema], Vec::new());
+    let document = Document::new(schema);
+    let mut seen = HashSet::new();
+    let mut pending = vec![schema];
+    let mut names = Vec::new();
     while let Some(schema) = pending.pop() {
         let is_new = seen.insert(std::ptr::from_ref(schema));
         let Some(members) = schema.as_object().filter(|_| is_new) else { continue };

@@ -103,7 +103,8 @@ impl Edits {
             }
             // `$..email` covers the data and an extension, but `$..id` must not change the identity of the event.
             if let (true, &[name]) = (is_deep, &keys[..]) {
-                let (edit, value) = (edit.clone(), String::new());
+                let edit = edit.clone();
+                let value = String::new();
                 let of_extension = Compiled { edit, keys: vec![name.to_owned()], is_deep, value };
                 read.extend((name != "data").then_some(of_extension));
                 keys.insert(0, "data");
@@ -178,7 +179,8 @@ impl Edits {
             DataForm::Text(text) => json::quoted(text),
             DataForm::Bytes(_) | DataForm::None => String::new(),
         };
-        let (bytes_max, mut next) = (data.len() + OUTPUT_BYTES_MAX, String::new());
+        let bytes_max = data.len() + OUTPUT_BYTES_MAX;
+        let mut next = String::new();
         for Compiled { edit, keys, is_deep, value } in edits {
             let change = match edit {
                 Edit::Delete { .. } if keys.len() == 1 => {

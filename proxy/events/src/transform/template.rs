@@ -100,8 +100,11 @@ impl Template {
         }
         let (open, close) = if dialect == Dialect::Aws { ("<", '>') } else { ("${", '}') };
         // The same text with values in place, to see whether it is JSON, and where the rest of it went.
-        let (mut parts, mut sample, mut moved) = (Vec::new(), String::new(), Vec::new());
-        let (mut rest, mut quoted) = (template, false);
+        let mut parts = Vec::new();
+        let mut sample = String::new();
+        let mut moved = Vec::new();
+        let mut rest = template;
+        let mut quoted = false;
         while let Some(start) = rest.find(open) {
             let at = template.len() - rest.len() + start;
             let name = rest[start + open.len()..].split_once(close).map(|(name, _)| name);

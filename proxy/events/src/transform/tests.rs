@@ -158,7 +158,8 @@ fn edits_handle_duplicate_keys_text_and_absent_data() {
     let [mask_all, delete_all] =
         ["mask", "delete"].map(|op| format!(r#"{{"op":"{op}","path":"$.data"}}"#));
     let insert = r#"{"op":"insert","path":"$.data.a","value":1}"#;
-    let (json, text) = ("application/json", "text/plain");
+    let json = "application/json";
+    let text = "text/plain";
     for (before, edits, after) in [
         (
             (json, Some(r#"{"a":{"b":12},"a":{"b":"x"}}"#)),

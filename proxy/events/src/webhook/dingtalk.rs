@@ -49,7 +49,8 @@ pub(super) fn verify(
         found.ok_or_else(|| Rejection::Missing("query parameter", name.to_owned()))
     };
     let given = parameter("msg_signature", "signature")?;
-    let (timestamp, nonce) = (parameter("timestamp", "timeStamp")?, parameter("nonce", "nonce")?);
+    let timestamp = parameter("timestamp", "timeStamp")?;
+    let nonce = parameter("nonce", "nonce")?;
     let is_signer = |token: &&str| matches(given, &sign([token, timestamp, nonce, &encrypted]));
     let token = verify.secrets().find(is_signer).ok_or(Rejection::Mismatch)?;
     check_time(timestamp, verify.tolerance(), now_ms)?;
@@ -77,8 +78,8 @@ pub(super) fn verify(
 
 /// A robot signs only the timestamp, with the app's secret.
 fn robot(verify: &Verify, request: &Request, now_ms: i64) -> Result<Verified, Rejection> {
-    let (given, timestamp) =
-        (request.required_header("sign")?, request.required_header("timestamp")?);
+    let given = request.required_header("sign")?;
+    let timestamp = request.required_header("timestamp")?;
     let expected =
         |secret: &[u8]| hmac(HMAC_SHA256, secret, &[timestamp.as_bytes(), b"\n", secret]);
     require(verify.secrets().any(|secret| matches(given, &expected(secret.as_bytes()))))?;

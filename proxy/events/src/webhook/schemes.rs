@@ -78,7 +78,8 @@ pub(super) fn generic_hmac(verify: &Verify, request: &Request, now_ms: i64) -> O
     let given: Vec<&str> = items.filter_map(|item| item.strip_prefix(prefix)).collect();
     let timestamp = verify.timestamp_header.as_deref().map(|name| request.required_header(name));
     let timestamp = timestamp.transpose()?;
-    let (mut before, mut after) = (String::new(), None::<String>);
+    let mut before = String::new();
+    let mut after = None::<String>;
     for part in template::parse(verify.signed_template()).unwrap_or_default() {
         let text = match part {
             Part::Text(text) => text,

@@ -34,7 +34,9 @@ pub(super) fn check_signature(
     let is_svix = request.header("webhook-id").is_none() && request.header("svix-id").is_some();
     let prefix = if is_svix { "svix" } else { "webhook" };
     let header = |name: &str| request.required_header(&format!("{prefix}-{name}"));
-    let (signatures, id, timestamp) = (header("signature")?, header("id")?, header("timestamp")?);
+    let signatures = header("signature")?;
+    let id = header("id")?;
+    let timestamp = header("timestamp")?;
     let is_signed = |key: Vec<u8>| {
         request.signed_bodies().any(|body| {
             let parts = [id.as_bytes(), b".", timestamp.as_bytes(), b".", body];

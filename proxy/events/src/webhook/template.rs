@@ -25,7 +25,8 @@ pub(super) fn parse(template: &str) -> Result<Vec<Part<'_>>, String> {
     if !(1..=TEMPLATE_BYTES_MAX).contains(&template.len()) {
         return Err(format!("must have 1 to {TEMPLATE_BYTES_MAX} bytes"));
     }
-    let (mut parts, mut rest) = (Vec::new(), template);
+    let mut parts = Vec::new();
+    let mut rest = template;
     while let Some((text, after)) = rest.split_once("${") {
         let (name, after) = after.split_once('}').ok_or("has a `${` without a closing `}`")?;
         let variable = variable(name).ok_or_else(|| {

@@ -45,7 +45,8 @@ fn pairs(all: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 fn request(headers: &[(&str, &str)], body: &str) -> Request {
-    let (headers, body) = (pairs(headers), body.to_owned().into());
+    let headers = pairs(headers);
+    let body = body.to_owned().into();
     Request { method: "POST".to_owned(), headers, body, ..Request::default() }
 }
 
@@ -101,8 +102,10 @@ fn examples() -> Vec<Example> {
          &trigger_id=398738663015.47445629121.803a0bc887a14d10d2c447fce8b6703c");
     let standard = |[id, timestamp, signature]: [&str; 3]| request(&[(id, "msg_p5jXN8AQM9LWM0D4loKWxJek"), (timestamp, "1614265330"),
         (signature, "v1,AAAA v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=")], r#"{"test": 2432232314}"#);
-    let (own, svix) = (["webhook-id", "webhook-timestamp", "webhook-signature"], ["svix-id", "svix-timestamp", "svix-signature"]);
-    let (standard_window, standard_event) = (Some((1_614_265_330, 300)), ["webhook", "msg_p5jXN8AQM9LWM0D4loKWxJek"]);
+    let own = ["webhook-id", "webhook-timestamp", "webhook-signature"];
+    let svix = ["svix-id", "svix-timestamp", "svix-signature"];
+    let standard_window = Some((1_614_265_330, 300));
+    let standard_event = ["webhook", "msg_p5jXN8AQM9LWM0D4loKWxJek"];
     let stripe = request(&[("stripe-signature", "t=1533204620,v1=00,v1=2220f87ef101a04665f11cdf770523143f875572008577fa0f20882ddb9cc3c7,v0=00")], STRIPE_BODY);
     let shopify = request(&[("x-shopify-topic", "orders/create"), ("x-shopify-webhook-id", "w1"),
         ("x-shopify-hmac-sha256", "hMTq0K2x7oyOjoBwGYeTj5oxfnaVYXzbanUG9aajpKI=")], "\"my secret message\"");
@@ -169,7 +172,8 @@ fn dingtalk_event() -> Request {
 #[test]
 fn a_signature_holds_only_for_its_body_its_secret_and_its_time() {
     for Example { verify, request, window, expected } in examples() {
-        let (mut source, now) = (source(verify.clone()), window.map_or(NOW, |(time, _)| time));
+        let mut source = source(verify.clone());
+        let now = window.map_or(NOW, |(time, _)| time);
         let event = at(now, &source, &request).unwrap().event.unwrap();
         assert_eq!([&event.kind, &event.id], expected);
         event.check().unwrap();

@@ -32,7 +32,8 @@ pub fn references(root: &Value) -> Result<References<'_>, String> {
         return Err(format!("a schema can contain at most {DYNAMIC_ANCHORS_MAX} dynamic anchors"));
     }
 
-    let (mut found, mut visited) = (References::new(), HashSet::new());
+    let mut found = References::new();
+    let mut visited = HashSet::new();
     let mut pending = vec![(root, resolver, draft)];
     while let Some((schema, resolver, draft)) = pending.pop() {
         let Some(members) = schema.as_object() else { continue };
@@ -70,7 +71,8 @@ pub fn references(root: &Value) -> Result<References<'_>, String> {
 /// All values of a document by their address. The resolver's results borrow the registry, and this map converts them
 /// back to values that borrow only the document.
 fn parts_by_address(root: &Value) -> HashMap<*const Value, &Value> {
-    let (mut parts, mut pending) = (HashMap::new(), vec![root]);
+    let mut parts = HashMap::new();
+    let mut pending = vec![root];
     while let Some(part) = pending.pop() {
         parts.insert(std::ptr::from_ref(part), part);
         match part {

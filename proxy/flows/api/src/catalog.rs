@@ -105,7 +105,8 @@ impl Catalog {
         // A switch changes a flow before its source, so the flows must not be older than the sources.
         let sources = seen.1.borrow_and_update().clone();
         let records = seen.0.borrow_and_update().clone();
-        let (before, mut after) = (self.entries(), Entries::new());
+        let before = self.entries();
+        let mut after = Entries::new();
         for (name, stored) in records {
             let known = before.get(&name);
             let is_current = |entry: &&Arc<Entry>| {

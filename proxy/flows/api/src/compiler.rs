@@ -47,7 +47,8 @@ impl Compiler {
                 }
                 let rows = self.sources.iter().filter(|it| it.is_compiled_in()).map(|it| it.name);
                 let names: Vec<&str> = ["rocketmq", "bus"].into_iter().chain(rows).collect();
-                let (kind, names) = (outside.kind.escape_debug(), names.join(", "));
+                let kind = outside.kind.escape_debug();
+                let names = names.join(", ");
                 let reason = format!("unknown type `{kind}`; the types are {names}");
                 invalid_field(definition, "source.type", reason)
             })?;

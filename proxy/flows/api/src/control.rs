@@ -51,12 +51,14 @@ impl Control {
     /// Discards the state of a flow, and moves its positions.
     pub(crate) async fn reset(&self, name: &str, to: Rewind) -> Result<()> {
         let entry = self.catalog.entry(name)?;
-        let (flow, slot) = (entry.flow()?, self.store.read(name)?);
+        let flow = entry.flow()?;
+        let slot = self.store.read(name)?;
         let is_loaded = |it: &&Record| it.revision == flow.revision && it.identity == flow.identity;
         let records = &self.store.records;
         let before =
             slot.record.as_ref().filter(is_loaded).ok_or_else(|| records.contended(name))?;
-        let (plan, old) = (&flow.plan, &flow.identity);
+        let plan = &flow.plan;
+        let old = &flow.identity;
         let identity = match to {
             Rewind::Current => self.runner.reset(plan, old, None).await,
             Rewind::Start if plan.source().outside.is_some() => {
@@ -138,7 +140,8 @@ impl Control {
     /// Deletes the state that a flow had before a reset. The reset is complete even if this fails.
     async fn delete_state(&self, before: &Flow) {
         if let Err(error) = self.runner.delete_state(before).await {
-            let (flow, id) = (before.plan.name(), &before.identity.id);
+            let flow = before.plan.name();
+            let id = &before.identity.id;
             warn!(flow, id, %error, "the flow is reset, but some topics of its old state remain");
         }
     }

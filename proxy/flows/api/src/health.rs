@@ -16,7 +16,8 @@ impl Flows {
 
     /// An object with `name` and `status` for each flow.
     pub async fn statuses(&self) -> Vec<Value> {
-        let (entries, mut reads) = (self.catalog.entries(), Vec::new());
+        let entries = self.catalog.entries();
+        let mut reads = Vec::new();
         for (name, entry) in entries.iter() {
             reads.push(
                 async move { json!({"name": name, "status": status(self, entry, false).await}) },

@@ -78,7 +78,8 @@ impl Flows {
         let running: HashMap<&str, &Metrics> =
             running.iter().map(|metrics| (metrics.flow.as_str(), metrics)).collect();
         for (name, entry) in self.catalog.entries().iter() {
-            let (labels, metrics) = ([("flow", name.as_str())], running.get(name.as_str()));
+            let labels = [("flow", name.as_str())];
+            let metrics = running.get(name.as_str());
             let Counts { read, written, dead, late, skipped, compacted } =
                 metrics.map(|it| it.counts).unwrap_or_default();
             // A flow that cannot be compiled, or that a proxy has paused, needs attention as a waiting task does.

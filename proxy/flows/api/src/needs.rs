@@ -20,7 +20,8 @@ const USE: &[Action] = &[Pub];
 
 /// Returns the permissions for a definition, or `None` if only super users may save it.
 pub(crate) fn of_definition(table: &[Connector], definition: &Definition) -> Option<Vec<Need>> {
-    let (name, flow) = (&definition.name, definition.node().to_serde());
+    let name = &definition.name;
+    let flow = definition.node().to_serde();
     let named = |kind: Kind, value: &Value, any: &'static [Action]| -> Vec<Need> {
         let names = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
         names.iter().filter_map(text).map(|name| (kind, name, any)).collect()

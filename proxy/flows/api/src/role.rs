@@ -83,7 +83,8 @@ mod tests {
             ("a switch has moved the work", (1, 2, 5), (0, 1, 9)),
         ] {
             for (one, other) in [("a", "b"), ("b", "a")] {
-                let (running, waiting) = (flow(one, running), flow(other, waiting));
+                let running = flow(one, running);
+                let waiting = flow(other, waiting);
                 assert!(running.leads(&waiting) && !waiting.leads(&running), "{case}");
             }
         }

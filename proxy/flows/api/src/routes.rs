@@ -31,7 +31,8 @@ pub fn routes(flows: &Arc<Flows>) -> Table {
     // Handlers parse definitions themselves, which keeps their numbers exact.
     let mut rows = Routes::new(flows.clone()).each(BYTES_MAX, |flows| Box::pin(async move { flows.catch_up().await }));
     let table = flows.bridge.connectors();
-    let (one, on) = ("/v1/flows/{flow}", |any| On(Kind::Flow, any));
+    let one = "/v1/flows/{flow}";
+    let on = |any| On(Kind::Flow, any);
     let save = Permission::computed(OF_DEFINITION, move |request| of_all(table, request::definition(request)));
     let save_all = Permission::computed(OF_DEFINITION, move |request| of_all(table, request::definitions(&request.body).unwrap_or_default()));
     rows.get("/v1/flows", "List all flows, without their tasks", Permission::all_or_visible(Kind::Flow), reports::list).id("listFlows");

@@ -45,7 +45,8 @@ impl Flows {
         let host = Arc::new(store.clone());
         let runner = Runner::new(bridge.sink_context(), host, of_runner, shutdown.clone());
         let compiler = Compiler::new(bridge.connectors(), bridge.sources(), allows_functions);
-        let (records, sources) = (store.records.clone(), bridge.mirror_sources());
+        let records = store.records.clone();
+        let sources = bridge.mirror_sources();
         let catalog = Arc::new(Catalog::new(compiler, runner.clone(), records, sources));
         let control = Control { store, catalog: catalog.clone(), runner: runner.clone() };
         Arc::new(Self { bridge, catalog, control, runner, runs_tasks, shutdown })

@@ -67,10 +67,12 @@ async fn round(
         false => Sites::read(flows, standby.clone()).await?,
     };
     let Some(sites) = sites else { return Ok(BTreeSet::new()) };
-    let (pairs, mut before) = (sites.pairs().await?, std::mem::take(trackers));
+    let pairs = sites.pairs().await?;
+    let mut before = std::mem::take(trackers);
     let mut rounds = Vec::new();
     for pair in pairs {
-        let (sites, mut tracker) = (&sites, before.remove(&pair.name).unwrap_or_default());
+        let sites = &sites;
+        let mut tracker = before.remove(&pair.name).unwrap_or_default();
         rounds.push(async move {
             Box::pin(tracker.round(sites, &pair)).await;
             (pair.name, tracker)

@@ -90,8 +90,8 @@ impl Flows {
             return Ok(Some(FlowTrace::Waiting(next.map(|next| queue_offset - next))));
         }
         let (letters, total) = self.runner.dead_letters(flow, DEAD_LETTERS_MAX).await?;
-        let (position, listed) =
-            (format!("{topic}/{broker}/{queue_id}/{queue_offset}"), letters.len());
+        let position = format!("{topic}/{broker}/{queue_id}/{queue_offset}");
+        let listed = letters.len();
         let dead = letters.into_iter().find(|it| it.failure.position.as_ref() == Some(&position));
         let start_ms = match flow.identity.reset_to.unwrap_or_else(|| flow.plan.source().start) {
             Start::Earliest => 0,
@@ -107,7 +107,8 @@ impl Flows {
 
     /// Redrives or purges dead letters of a flow. A dry run of a redrive names the data that it would overwrite.
     pub async fn settle(&self, name: &str, request: Settlement) -> api::Result<FlowRedrive> {
-        let (entry, names_losses) = (self.catalog.entry(name)?, request.dry_run && !request.purges);
+        let entry = self.catalog.entry(name)?;
+        let names_losses = request.dry_run && !request.purges;
         let mut result = self.runner.settle(entry.flow()?, request).await.map_err(refusal)?;
         if names_losses && result.redriven > 0 {
             let loss = |name| format!("any newer changes of the same rows in the target `{name}`");

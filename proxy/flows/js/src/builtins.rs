@@ -48,7 +48,8 @@ fn guard_concat<'a>(call: &Call<'a>) -> Result<Value<'a>, Thrown> {
 }
 
 fn count_elements(array: &Value<'_>) -> Result<(), Thrown> {
-    let (engine, length) = (array.engine(), array.length()?);
+    let engine = array.engine();
+    let length = array.length()?;
     let length_max = engine.meter().limits.memory_bytes / ELEMENT_BYTES;
     if length > length_max {
         return Err(engine
@@ -64,7 +65,8 @@ fn guard_scan<'a>(call: &Call<'a>) -> Result<Value<'a>, Thrown> {
 }
 
 fn guard_search<'a>(call: &Call<'a>) -> Result<Value<'a>, Thrown> {
-    let (text, pattern) = (call.this().length()?, call.argument(0));
+    let text = call.this().length()?;
+    let pattern = call.argument(0);
     let pattern = if pattern.kind() == Type::String { pattern.length()? } else { 1 };
     if text.saturating_sub(pattern).saturating_mul(pattern) > COMPARISONS_MAX {
         return Err(call.engine.throw(&format!(

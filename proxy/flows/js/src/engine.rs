@@ -108,7 +108,8 @@ impl Engine {
     /// Runs a module and returns its exports, or `None` if it awaits a promise.
     pub(crate) fn import(&self, source: &str, file: &CStr) -> Result<Option<Value<'_>>, Thrown> {
         let flags = qjs::JS_EVAL_TYPE_MODULE | qjs::JS_EVAL_FLAG_COMPILE_ONLY;
-        let (context, module) = (self.context.get(), self.eval(source, file, flags)?.into_raw());
+        let context = self.context.get();
+        let module = self.eval(source, file, flags)?.into_raw();
         // SAFETY: `module` is a compiled module. The context keeps it alive after the evaluation consumed it.
         unsafe {
             let promise = self.checked(qjs::JS_EvalFunction(context, module))?;
@@ -128,7 +129,8 @@ impl Engine {
 
     fn eval(&self, source: &str, file: &CStr, flags: u32) -> Result<Value<'_>, Thrown> {
         let terminated = [source.as_bytes(), b"\0"].concat();
-        let (text, length) = (terminated.as_ptr().cast(), source.len() as size_t);
+        let text = terminated.as_ptr().cast();
+        let length = source.len() as size_t;
         // SAFETY: The source is followed by the zero byte that QuickJS requires.
         self.checked(unsafe {
             qjs::JS_Eval(self.context.get(), text, length, file.as_ptr(), flags as c_int)
@@ -188,7 +190,8 @@ impl Engine {
 
     /// Creates a string from UTF-8, which may contain unpaired surrogates.
     pub(crate) fn string(&self, text: impl AsRef<[u8]>) -> Result<Value<'_>, Thrown> {
-        let (text, context) = (text.as_ref(), self.context.get());
+        let text = text.as_ref();
+        let context = self.context.get();
         // SAFETY: QuickJS copies exactly the bytes of the slice.
         self.checked(unsafe {
             qjs::JS_NewStringLen(context, text.as_ptr().cast(), text.len() as _)
@@ -222,7 +225,8 @@ impl Engine {
     ) -> Result<Value<'_>, Thrown> {
         let index = self.natives.borrow().len() as c_int;
         self.natives.borrow_mut().push(native);
-        let (context, mut data) = (self.context.get(), wrapped.raw);
+        let context = self.context.get();
+        let mut data = wrapped.raw;
         // SAFETY: QuickJS takes its own reference to the one value in `data`.
         self.checked(unsafe {
             qjs::JS_NewCFunctionData(context, Some(call_native), 0, index, 1, &raw mut data)
@@ -380,7 +384,8 @@ impl<'a> Value<'a> {
 
     /// Adds a property to a new object. Unlike an assignment, this treats `__proto__` as an ordinary name.
     pub(crate) fn define(&self, name: impl AsRef<[u8]>, value: Self) -> Result<(), Thrown> {
-        let (atom, flags) = (self.engine.atom(name.as_ref())?, qjs::JS_PROP_C_W_E as c_int);
+        let atom = self.engine.atom(name.as_ref())?;
+        let flags = qjs::JS_PROP_C_W_E as c_int;
         // SAFETY: No script runs, so the atom stays cached. The call consumes `value`.
         succeeded(unsafe {
             qjs::JS_DefinePropertyValue(self.context(), self.raw, atom, value.into_raw(), flags)
@@ -388,7 +393,8 @@ impl<'a> Value<'a> {
     }
 
     pub(crate) fn define_element(&self, index: u32, value: Self) -> Result<(), Thrown> {
-        let (context, flags) = (self.context(), qjs::JS_PROP_C_W_E as c_int);
+        let context = self.context();
+        let flags = qjs::JS_PROP_C_W_E as c_int;
         // SAFETY: The call consumes `value`.
         succeeded(unsafe {
             qjs::JS_DefinePropertyValueUint32(context, self.raw, index, value.into_raw(), flags)
@@ -397,7 +403,8 @@ impl<'a> Value<'a> {
 
     /// The object's own enumerable properties, in order.
     pub(crate) fn properties(&self) -> Result<Properties<'_, 'a>, Thrown> {
-        let (mut table, mut count) = (ptr::null_mut(), 0);
+        let mut table = ptr::null_mut();
+        let mut count = 0;
         let flags = (qjs::JS_GPN_STRING_MASK | qjs::JS_GPN_ENUM_ONLY) as c_int;
         // SAFETY: The value is live.
         succeeded(unsafe {
@@ -494,7 +501,9 @@ impl<'a> Iterator for Properties<'_, 'a> {
         if self.next == self.count {
             return None;
         }
-        let (engine, context, mut length) = (self.object.engine, self.object.context(), 0);
+        let engine = self.object.engine;
+        let context = self.object.context();
+        let mut length = 0;
         // SAFETY: The table has `count` entries and owns their atoms.
         unsafe {
             let atom = (*self.table.add(self.next as usize)).atom;
@@ -537,8 +546,8 @@ impl<'a> Call<'a> {
 
     /// Passes the call to the wrapped function.
     pub(crate) fn forward(&self) -> Result<Value<'a>, Thrown> {
-        let (count, arguments) =
-            (self.arguments.len() as c_int, self.arguments.as_ptr().cast_mut());
+        let count = self.arguments.len() as c_int;
+        let arguments = self.arguments.as_ptr().cast_mut();
         // SAFETY: The values are live during the call, and `JS_Call` does not modify its arguments.
         self.engine.checked(unsafe {
             qjs::JS_Call(self.engine.context.get(), self.wrapped, self.this, count, arguments)

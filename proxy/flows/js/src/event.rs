@@ -55,7 +55,8 @@ impl<'a, 'e> Input<'a, 'e> {
     /// Converts an event, an array of events, or nothing.
     pub(crate) fn results(&self, returned: &Value<'a>) -> Result<Vec<Event>, Failure> {
         let limits = returned.engine().meter().limits;
-        let (mut events, mut room) = (Vec::new(), limits.result_bytes);
+        let mut events = Vec::new();
+        let mut room = limits.result_bytes;
         let mut add = |value: &Value<'a>| {
             if let Some(event) = self.result(value, room)? {
                 let left = room.checked_sub(size(&event));
@@ -65,7 +66,8 @@ impl<'a, 'e> Input<'a, 'e> {
             Ok::<(), Failure>(())
         };
         if returned.kind() == Type::Array {
-            let (count, count_max) = (returned.length()?, limits.result_events);
+            let count = returned.length()?;
+            let count_max = limits.result_events;
             if count > count_max {
                 return Err(Failure::result(format!(
                     "the function returned {count} events, but the limit is {count_max}; return fewer events"
@@ -199,7 +201,8 @@ fn user_properties(object: &Value<'_>, room: usize) -> Result<Vec<(String, Strin
             "`{USER_PROPERTIES}` must be an object of strings, numbers and booleans without control characters"
         ))
     };
-    let (mut properties, mut bytes) = (Vec::new(), 0);
+    let mut properties = Vec::new();
+    let mut bytes = 0;
     match object.kind() {
         Type::Null => return Ok(properties),
         Type::Object => {}

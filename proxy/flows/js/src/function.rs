@@ -153,7 +153,8 @@ impl Function {
     /// Calls `onEvent` of a [`Kind::State`] script.
     pub fn on_event(&mut self, event: &Event, key: Key<'_>) -> Result<Outcome, Error> {
         self.run(|engine| {
-            let (input, key) = (Input::new(engine, event)?, key_object(engine, key)?);
+            let input = Input::new(engine, event)?;
+            let key = key_object(engine, key)?;
             let returned = timed_call(&engine.kept(Slot::Main), [&input.object, &key])?;
             outcome(input.results(&returned)?, &key)
         })
@@ -220,12 +221,14 @@ fn key_object<'a>(engine: &'a Engine, key: Key<'_>) -> Result<Value<'a>, Failure
         }
         None => engine.undefined(),
     };
-    let (name, time) = (engine.string(key.name)?, engine.number(key.time_ms as f64));
+    let name = engine.string(key.name)?;
+    let time = engine.number(key.time_ms as f64);
     Ok(engine.kept(Slot::NewKey).call([&name, &time, &state])?)
 }
 
 fn outcome(events: Vec<Event>, key: &Value<'_>) -> Result<Outcome, Failure> {
-    let (engine, state) = (key.engine(), key.get(c"state")?);
+    let engine = key.engine();
+    let state = key.get(c"state")?;
     let state = match state.kind() {
         Type::Undefined | Type::Null => None,
         _ => Some(writer::write(&state, "key.state", engine.meter().limits.result_bytes)?),

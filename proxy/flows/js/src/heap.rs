@@ -119,7 +119,8 @@ unsafe extern "C" fn realloc(heap: *mut c_void, data: *mut c_void, size: size_t)
         }
         let heap = &*heap.cast::<Heap>();
         let block = data.cast::<Header>().sub(1);
-        let (Header { bytes: old, index }, bytes) = (block.read(), size as usize);
+        let Header { bytes: old, index } = block.read();
+        let bytes = size as usize;
         if bytes <= old {
             heap.meter.release(old - bytes);
         } else if !heap.meter.grant(bytes - old) {

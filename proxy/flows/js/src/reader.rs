@@ -88,7 +88,8 @@ impl<'a, 't> Reader<'a, 't> {
     fn array(&mut self, depth: usize) -> Result<Value<'a>, Stop> {
         self.at += 1;
         let array = self.engine.array()?;
-        let (mut more, mut index) = (!self.take(b']'), 0);
+        let mut more = !self.take(b']');
+        let mut index = 0;
         while more {
             array.define_element(index, self.value(depth)?)?;
             index += 1;
@@ -163,7 +164,8 @@ impl<'a, 't> Reader<'a, 't> {
     fn number(&mut self) -> Result<Value<'a>, Stop> {
         let start = self.at;
         let sign = if self.take_adjacent(b"-") { -1.0 } else { 1.0 };
-        let (leading_zero, mut mantissa) = (self.rest().starts_with(b"0"), 0);
+        let leading_zero = self.rest().starts_with(b"0");
+        let mut mantissa = 0;
         let whole = self.digits(&mut mantissa)?;
         if leading_zero && whole > 1 {
             return Err(Stop::Invalid);

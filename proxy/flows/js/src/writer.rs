@@ -168,7 +168,8 @@ impl Writer {
 
     fn string(&mut self, text: &[u8]) {
         self.out.push(b'"');
-        let (mut rest, may_have_surrogates) = (text, !text.is_ascii());
+        let mut rest = text;
+        let may_have_surrogates = !text.is_ascii();
         while may_have_surrogates
             && let Some(at) = rest.windows(3).position(|it| it[0] == 0xed && it[1] >= 0xa0)
         {

@@ -172,8 +172,9 @@ fn a_result_inherits_what_it_does_not_set() {
 
 #[test]
 fn the_content_type_follows_the_data() {
-    let (json, csv, text) =
-        (Some("application/json"), Some("text/csv"), Some("text/plain; charset=utf-8"));
+    let json = Some("application/json");
+    let csv = Some("text/csv");
+    let text = Some("text/plain; charset=utf-8");
     let check =
         |content_type: Option<&str>, data: &[u8], arrow: &str, expected: (Option<&str>, &[u8])| {
             let input = Event { datacontenttype: content_type.map(Into::into), ..event(data) };

@@ -31,8 +31,8 @@ where
     T: Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
-    let ((items, mut receiver), room) =
-        (mpsc::unbounded_channel(), Arc::new(Semaphore::new(bytes_max as usize)));
+    let (items, mut receiver) = mpsc::unbounded_channel();
+    let room = Arc::new(Semaphore::new(bytes_max as usize));
     let task = AbortOnDropHandle::new(tokio::spawn(fill(Buffer { items, room, bytes_max })));
     let next = move |context: &mut std::task::Context<'_>| {
         let _running = &task;

@@ -57,7 +57,9 @@ impl Backlog {
 
 /// The offsets from a task's first undelivered event to the end of its outbox.
 async fn unread(task: &Task) -> worker::Result<Range<i64>> {
-    let (cluster, queue, tags) = (task.cluster(), &task.spec.inputs[0], task.tags());
+    let cluster = task.cluster();
+    let queue = &task.spec.inputs[0];
+    let tags = task.tags();
     let work = task.stored().await?.unwrap_or_default().work;
     let offset = work.positions.first().map_or(0, |it| it.offset.max(0));
     let end = offsets::max(&*cluster.backend()?, queue).await?;

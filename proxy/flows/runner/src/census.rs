@@ -79,7 +79,8 @@ async fn count(instance: &Instance, writers: &mut Writers) -> Census {
 
 /// The queues that producers can find now. While the nameservers are down, that is the last known route for them too.
 async fn source_queues(instance: &Instance) -> worker::Result<Vec<Queue>> {
-    let (source, mut queues) = (instance.flow.plan.source(), Vec::new());
+    let source = instance.flow.plan.source();
+    let mut queues = Vec::new();
     topology::refresh_routes(instance).await;
     for name in &source.names {
         match instance.source.queues(name).await {

@@ -98,7 +98,8 @@ pub(crate) async fn check(
 }
 
 fn of_outcome(subject: String, outcome: worker::Result<String>) -> Check {
-    let (ok, detail) = (outcome.is_ok(), outcome.unwrap_or_else(String::from));
+    let ok = outcome.is_ok();
+    let detail = outcome.unwrap_or_else(String::from);
     Check { subject, ok, detail, warning: false, fix: None }
 }
 
@@ -147,9 +148,11 @@ async fn source_tables(
     plan.targets().iter().find(|it| flow::is_copy(&it.target))?;
     let outside = Outside::open(&*shared.host, context, plan, identity)?.ok()?;
     let database = outside.source.database()?;
-    let (mut session, mut tables) = (database.connect().await.ok()?, Vec::new());
+    let mut session = database.connect().await.ok()?;
+    let mut tables = Vec::new();
     for name in database.tables().await.ok()? {
-        let (shape, probe) = (session.shape(&name).await.ok()?, database.probe(&name));
+        let shape = session.shape(&name).await.ok()?;
+        let probe = database.probe(&name);
         tables.extend(shape.map(|shape| SourceTable { name, shape, probe }));
     }
     Some(tables)
@@ -184,7 +187,9 @@ async fn check_source(source: &Source, name: &str) -> worker::Result<String> {
 
 /// Estimates the state of the steps that remember each event for a time. Returns its size and a description.
 async fn estimate_state(source: &Source, plan: &Plan) -> Option<(u64, String)> {
-    let (retentions, mut events, mut bytes) = (plan.retentions(), 0.0, 0.0);
+    let retentions = plan.retentions();
+    let mut events = 0.0;
+    let mut bytes = 0.0;
     for name in plan.source().names.iter().filter(|_| !retentions.is_empty()) {
         for queue in source.queues(name).await.ok()? {
             let (rate, size) = rate_of(source, &queue).await.ok()?;
@@ -205,7 +210,8 @@ async fn estimate_state(source: &Source, plan: &Plan) -> Option<(u64, String)> {
 
 /// The recent messages of a queue per second, and the average size of the first ones.
 async fn rate_of(source: &Source, queue: &Queue) -> Result<(f64, f64), Failed> {
-    let (backend, now_ms) = (source.cluster.backend()?, clock::now_ms());
+    let backend = source.cluster.backend()?;
+    let now_ms = clock::now_ms();
     let first = offsets::at_time(&backend, queue, now_ms - RATE_PERIOD_MS).await?;
     let pulled = source.cluster.pull(queue, first, 32, None, Duration::ZERO).await?;
     let PullResult::Found { records, .. } = pulled else { return Ok((0.0, 0.0)) };

@@ -66,8 +66,8 @@ impl TargetCopies {
 
     /// Waits for room behind the events of the copies, or with `is_whole` until those that wait now are delivered.
     async fn await_backlog(&self, is_whole: bool) -> worker::Result<()> {
-        let (mut slot, started) =
-            (if is_whole { &self.earlier } else { &self.backlog }.lock().await, clock::instant());
+        let mut slot = if is_whole { &self.earlier } else { &self.backlog }.lock().await;
+        let started = clock::instant();
         let mut backlog = match slot.take() {
             Some(backlog) => backlog,
             None => Backlog::of(&self.instance, None).await,
@@ -224,7 +224,8 @@ fn open_sink(instance: &Instance, index: usize) -> worker::Result<Box<dyn Sink>>
 
 /// The indexes of the targets in the mode `cdc` that get the events of a table.
 fn receivers(instance: &Instance, table: &TableName) -> worker::Result<Vec<usize>> {
-    let (plan, probe) = (&instance.flow.plan, database(instance)?.probe(table));
+    let plan = &instance.flow.plan;
+    let probe = database(instance)?.probe(table);
     let gets =
         |at: &usize| flow::is_copy(&plan.targets()[*at].target) && plan.may_select(*at, &probe);
     Ok((0..plan.targets().len()).filter(gets).collect())
@@ -252,8 +253,10 @@ async fn open_keys(
     table: &TableName,
     key: &[String],
 ) -> worker::Result<Option<Keys>> {
-    let (database, target) = (database(instance)?, instance.compile_target(index)?);
-    let (name, probe) = (&target.target.name, database.probe(table));
+    let database = database(instance)?;
+    let target = instance.compile_target(index)?;
+    let name = &target.target.name;
+    let probe = database.probe(table);
     let unlisted = |why: &str| -> worker::Result<Option<Keys>> {
         Ok(Some(Keys::Unlisted(format!(
             "no rows are removed from the copy of {table} at the target `{name}`, because {why}"
@@ -308,7 +311,8 @@ pub(crate) async fn at_target(
     index: usize,
     table: &TableName,
 ) -> worker::Result<Option<Copy>> {
-    let (database, plan) = (database(instance)?, &instance.flow.plan);
+    let database = database(instance)?;
+    let plan = &instance.flow.plan;
     let names = database.tables().await.map_err(|it| it.0)?;
     let (names, probes): (Vec<&TableName>, Vec<Event>) = names
         .iter()
@@ -316,7 +320,8 @@ pub(crate) async fn at_target(
         .filter(|(_, probe)| plan.may_select(index, probe))
         .unzip();
     let Some(own) = names.iter().position(|it| *it == table) else { return Ok(None) };
-    let (sink, target) = (open_sink(instance, index)?, plan.targets()[index].target.name.clone());
+    let sink = open_sink(instance, index)?;
+    let target = plan.targets()[index].target.name.clone();
     let opened = sink.tables(&probes).await.map_err(|it| format!("the target `{target}`: {it}"))?;
     let Some((tables, session)) = opened else { return Ok(None) };
     let Some(copy) = tables.get(own).cloned().flatten() else { return Ok(None) };

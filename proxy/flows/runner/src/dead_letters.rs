@@ -37,13 +37,16 @@ pub(crate) async fn list(
     instance: &Arc<Instance>,
     count: usize,
 ) -> Result<(Vec<DeadLetter>, u64), Error> {
-    let (mut letters, mut total) = (Vec::new(), 0);
+    let mut letters = Vec::new();
+    let mut total = 0;
     for Pending { task, offsets, letters: pending, .. } in
         pending(instance, &Settlement::default()).await?
     {
         total += pending;
-        let (queue, wanted) = (&task.spec.inputs[0], letters.len() + count);
-        let (mut next, mut bytes) = (0, 0);
+        let queue = &task.spec.inputs[0];
+        let wanted = letters.len() + count;
+        let mut next = 0;
+        let mut bytes = 0;
         while letters.len() < wanted
             && bytes < LISTED_BYTES_MAX
             && let Some(first) = offsets.first_from(next)
@@ -130,9 +133,10 @@ async fn watermarks(instance: &Arc<Instance>) -> Result<Vec<i64>, Error> {
 }
 
 async fn pending(instance: &Arc<Instance>, request: &Settlement) -> Result<Vec<Pending>, Error> {
-    let (flow, brokers) = (&instance.flow, &instance.shared.brokers);
-    let (topic, topology) =
-        (names::dead_letter_topic(flow.plan.name()), Topology::discover(instance).await);
+    let flow = &instance.flow;
+    let brokers = &instance.shared.brokers;
+    let topic = names::dead_letter_topic(flow.plan.name());
+    let topology = Topology::discover(instance).await;
     if topology.brokers().next().is_none() {
         return Err(Error::Unavailable(topology.problems.join("; ")));
     }

@@ -83,7 +83,8 @@ impl Deliverer {
     /// Returns when the target has accepted or refused every event. The result has a dead letter for each refusal.
     pub(crate) async fn deliver(&self, parcels: &[Parcel]) -> worker::Result<Vec<Draft>> {
         let opened = self.open()?;
-        let (target, settings) = (&opened.target, &opened.target.target);
+        let target = &opened.target;
+        let settings = &opened.target.target;
         let (parcels, skipped) = self.without_skipped(parcels);
         let refusals = if target.connector.name == "rocketmq" {
             self.send(target, parcels).await
@@ -166,8 +167,8 @@ impl Deliverer {
         skipped: Vec<&Parcel>,
     ) -> worker::Result<Vec<Draft>> {
         let dead_letter = |(parcel, reason): Refusal<'_>, is_skipped: bool| {
-            let (failure, origin) =
-                (Failure::of_target(self.name(), reason), parcel.envelope.origin);
+            let failure = Failure::of_target(self.name(), reason);
+            let origin = parcel.envelope.origin;
             let mut skips = parcel.stored.into_iter().flat_map(|(offset, _)| self.skips(offset));
             match is_skipped || skips.any(|skip| skip.subject.is_none()) {
                 true => Ok(self.instance.accepted_dead_letter(&parcel.event, failure, origin)),
@@ -210,8 +211,10 @@ impl Deliverer {
     /// Repeats attempts until the target has accepted or refused each event. The error is the reason why it has refused
     /// the batch as a whole.
     async fn write<'p>(&self, mut batch: Vec<&'p Parcel>) -> worker::Result<Vec<Refusal<'p>>> {
-        let (mut retry, mut attempt) = (self.meter.retry(PAUSE_MAX), 0u32);
-        let (mut refusals, length) = (Vec::new(), batch.len());
+        let mut retry = self.meter.retry(PAUSE_MAX);
+        let mut attempt = 0u32;
+        let mut refusals = Vec::new();
+        let length = batch.len();
         loop {
             attempt = attempt.saturating_add(1);
             let opened = match self.open() {
@@ -269,9 +272,11 @@ impl Deliverer {
         batch: &[&'p Parcel],
         attempt: u32,
     ) -> Result<Attempt<'p>, (SinkError, bool)> {
-        let (target, timeout_ms) = (&opened.target, opened.target.target.timeout_ms);
+        let target = &opened.target;
+        let timeout_ms = opened.target.target.timeout_ms;
         self.wait_for_rate(target.target.rate_per_second, 1).await;
-        let (stream, accepted) = (self.stream.as_deref(), self.accepted);
+        let stream = self.stream.as_deref();
+        let accepted = self.accepted;
         let deliveries: Vec<Delivery<'_>> =
             batch.iter().map(|it| Delivery { accepted, ..it.delivery(attempt, stream) }).collect();
         let writing = outside::caught(async {
@@ -329,7 +334,8 @@ impl Deliverer {
         target: &CompiledTarget,
         parcels: Vec<&'p Parcel>,
     ) -> Vec<Refusal<'p>> {
-        let (context, mut refusals) = (&self.instance.shared.context, Vec::new());
+        let context = &self.instance.shared.context;
+        let mut refusals = Vec::new();
         let mut by_topic: BTreeMap<_, (Vec<&Parcel>, Vec<_>)> = BTreeMap::new();
         for parcel in parcels {
             match connector::topic_message(target, context, &parcel.delivery(1, None)) {
@@ -394,7 +400,8 @@ fn is_refusal(error: &SinkError, target: &CompiledTarget, batch: &[Delivery<'_>]
 
 /// Cuts events into batches within the limits. An event that exceeds the size limit is a batch of its own.
 fn cut(parcels: Vec<&Parcel>, count_max: usize, bytes_max: usize) -> Vec<Vec<&Parcel>> {
-    let (mut batches, mut bytes) = (Vec::<Vec<&Parcel>>::new(), 0);
+    let mut batches = Vec::<Vec<&Parcel>>::new();
+    let mut bytes = 0;
     for parcel in parcels {
         bytes += parcel.bytes();
         match batches.last_mut().filter(|last| last.len() < count_max && bytes <= bytes_max) {

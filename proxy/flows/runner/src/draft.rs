@@ -154,7 +154,8 @@ pub(crate) fn wrap(tag: &str, envelope: &Envelope, inner: Entry) -> Entry {
 pub(crate) fn unwrap(outer: &[u8], body: &Bytes) -> Option<(Envelope, Entry)> {
     let address = properties::get_str(outer, ENVELOPE);
     let mut words = address.or_else(|| properties::get_str(outer, PART_ENVELOPE))?.split(' ');
-    let (name, number) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
+    let name = words.next()?.to_owned();
+    let number = words.next()?.parse().ok()?;
     let origin: Origin = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     let body = if words.next()? == "0" { Bytes::new() } else { body.clone() };
     let mut inner = Vec::with_capacity(outer.len());
@@ -235,7 +236,8 @@ pub(crate) fn raw_event(topic: &str, stored: &[u8], body: Bytes) -> Event {
     let mut event = Event::new(id, format!("/topics/{topic}"), PLAIN);
     event.data = (!body.is_empty()).then(|| body.into());
     for (key, value) in properties::pairs(stored) {
-        let (key, value) = (String::from_utf8_lossy(key), String::from_utf8_lossy(value));
+        let key = String::from_utf8_lossy(key);
+        let value = String::from_utf8_lossy(value);
         if !properties::is_reserved(&key) {
             // The prefix keeps invalid attributes from making the dead letter unreadable too.
             event.others.push((format!("ORIGINAL_{key}"), value.into_owned()));

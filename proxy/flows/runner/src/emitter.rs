@@ -237,7 +237,8 @@ impl Emitter {
 
     /// The size limit of an event for the target at `index`. Only an outside source has events that exceed a message.
     fn bytes_max(&self, index: usize) -> usize {
-        let (plan, settings) = (&self.instance.flow.plan, &self.instance.shared.settings);
+        let plan = &self.instance.flow.plan;
+        let settings = &self.instance.shared.settings;
         let may_exceed = plan.source().outside.is_some()
             && !matches!(plan.targets()[index].target.kind.as_str(), "rocketmq" | "bus");
         // The attributes need room too.

@@ -68,7 +68,8 @@ impl<'t> Feed<'t> {
         work: &mut Work,
     ) -> worker::Result<Self> {
         complete_positions(task, work).await?;
-        let (plan, kind) = (&task.instance.flow.plan, &task.spec.kind);
+        let plan = &task.instance.flow.plan;
+        let kind = &task.spec.kind;
         let queues = match kind {
             Kind::Keyed { .. } => Some(plan.options().partitions),
             Kind::Forward | Kind::Deliver { .. } => Some(1),
@@ -78,7 +79,8 @@ impl<'t> Feed<'t> {
         let partition = open_partition(task, work).await?;
         let reads_ahead = matches!(kind, Kind::Deliver { target }
             if task.instance.compile_target(*target).is_ok_and(|it| it.target.batch.is_some()));
-        let (current, ahead) = (work.positions.iter().enumerate(), watch::Sender::default());
+        let current = work.positions.iter().enumerate();
+        let ahead = watch::Sender::default();
         let current = current.filter(|(_, it)| partition.is_none() && !task.is_retired(it));
         let inputs = current.filter_map(|(index, position)| {
             let input = Input {
@@ -123,7 +125,8 @@ impl<'t> Feed<'t> {
             self.probes.push(spawn(probe(self.task.instance.clone(), queues)));
         }
         if let Some(watermark_ms) = outcome.census {
-            let (rounds, instance) = (self.rounds.clone(), self.task.instance.clone());
+            let rounds = self.rounds.clone();
+            let instance = self.task.instance.clone();
             self.census.push(spawn(async move { (rounds.take(&instance).await, watermark_ms) }));
         }
         self.ahead.send_if_modified(|known| std::mem::replace(known, outcome.ahead) != *known);
@@ -166,7 +169,8 @@ impl<'t> Feed<'t> {
             return job;
         }
         loop {
-            let (may_read, now_ms) = (self.may_read().await, clock::now_ms());
+            let may_read = self.may_read().await;
+            let now_ms = clock::now_ms();
             let sleep_ms = self.wake_ms.map(|at_ms| (at_ms - now_ms).clamp(0, SLEEP_MS_MAX));
             let sleep = Duration::from_millis(sleep_ms.unwrap_or(0).unsigned_abs());
             if may_read {
@@ -217,7 +221,8 @@ impl<'t> Feed<'t> {
 
     /// Adds the pulls that are ready. Looking for them also starts the next pulls, which then run during the job.
     fn with_ready(&mut self, first: Pulled) -> Vec<Pulled> {
-        let (mut bytes, mut pulls) = (first.bytes(), vec![first]);
+        let mut bytes = first.bytes();
+        let mut pulls = vec![first];
         while bytes < BATCH_BYTES
             && let Some(Some(pulled)) = self.inputs.next().now_or_never()
         {
@@ -250,7 +255,8 @@ impl<'t> Feed<'t> {
                 !self.lead.must_wait(watermarks.into_iter().min().unwrap_or(i64::MAX))
             }
             Kind::Keyed { .. } => {
-                let (limit, bytes) = (instance.state_bytes_max(), instance.meter.state_bytes());
+                let limit = instance.state_bytes_max();
+                let bytes = instance.meter.state_bytes();
                 if bytes <= limit
                     || instance.meter.is_catching_up() && bytes <= instance.catch_up_bytes_max()
                 {
@@ -387,7 +393,8 @@ async fn lagging_watermark(instance: &Arc<Instance>, peer: &Spec) -> i64 {
 /// Asks for the ends of source queues.
 async fn probe(instance: Arc<Instance>, queues: Vec<String>) -> Vec<QueueEnd> {
     let Ok(backend) = instance.source.cluster.backend() else { return Vec::new() };
-    let (backend, instance) = (&backend, &instance);
+    let backend = &backend;
+    let instance = &instance;
     let ask = |queue: String| async move {
         let parsed = names::parse_queue(&queue)?;
         let (at_ms, offset) = match instance.outside {

@@ -28,8 +28,10 @@ pub(crate) async fn fill(task: &Task, reading: &mut Reading) -> worker::Result<(
 }
 
 async fn load(task: &Task, spec: &Spec) -> Result<Vec<String>, String> {
-    let (instance, brokers) = (&task.instance, &task.instance.shared.brokers);
-    let (table, key) = (BrokerLog::new(instance, spec, None).table, spec.key(&instance.flow));
+    let instance = &task.instance;
+    let brokers = &task.instance.shared.brokers;
+    let table = BrokerLog::new(instance, spec, None).table;
+    let key = spec.key(&instance.flow);
     let resets = instance.flow.identity.position_resets;
     let read = || async {
         let row = table.read(&brokers.backend, &key).await.map_err(|it| it.to_string())?;

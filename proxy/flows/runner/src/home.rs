@@ -19,7 +19,8 @@ pub(crate) async fn find(
     survey: &Survey,
     queue: &Queue,
 ) -> worker::Result<String> {
-    let (identity, origin) = (&instance.flow.identity, &queue.broker);
+    let identity = &instance.flow.identity;
+    let origin = &queue.broker;
     let name = format!("source/{}", names::queue_name(queue));
     let hashed = &identity.homes[names::hash(&[name.as_bytes()]) as usize % identity.homes.len()];
     let is_listed = identity.homes.contains(origin);
@@ -46,7 +47,8 @@ async fn owner(
     if survey.stock.contains(broker) {
         return Ok(None);
     }
-    let (topic, queues) = (names::checkpoint_topic(broker), names::KEY_QUEUES.cast_signed());
+    let topic = names::checkpoint_topic(broker);
+    let queues = names::KEY_QUEUES.cast_signed();
     let table = CheckpointTable { broker: broker.to_owned(), topic, queues };
     let row = table.read(&instance.shared.brokers.backend, key).await;
     let row =

@@ -160,7 +160,8 @@ impl Input {
     /// Checks that the queue still continues at the position. Returns the number of messages that are skipped.
     async fn verify(&mut self) -> worker::Result<u64> {
         let (min, replaced) = self.inspect().await.map_err(|failed| self.describe(&failed))?;
-        let (queue, offset) = (&self.position.queue, self.position.offset);
+        let queue = &self.position.queue;
+        let offset = self.position.offset;
         // The position never moves back only because the queue is shorter: a replica that lags looks the same.
         if let Some(replaced) = replaced {
             warn!(
@@ -206,7 +207,9 @@ impl Input {
 
     /// Returns the lowest offset that can be read, and the first offset that has a new message although it was read.
     async fn inspect(&self) -> Result<(i64, Option<i64>), Failed> {
-        let (cluster, queue, backend) = (&self.cluster, &self.queue, self.cluster.backend()?);
+        let cluster = &self.cluster;
+        let queue = &self.queue;
+        let backend = self.cluster.backend()?;
         if let Some((brokers, queues)) = &self.creates {
             brokers.ensure(&queue.broker, &queue.topic, *queues).await?;
         }

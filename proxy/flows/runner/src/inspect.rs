@@ -38,7 +38,8 @@ pub(crate) async fn sample(
     count: usize,
 ) -> Result<Vec<(Event, i64)>, Error> {
     if let Some(outside) = Outside::open(&*shared.host, context, plan, identity) {
-        let (outside, count) = (outside?, count.min(SAMPLED_MESSAGES_MAX as usize));
+        let outside = outside?;
+        let count = count.min(SAMPLED_MESSAGES_MAX as usize);
         let events = outside.sample(count).await;
         let events = events.map_err(|reason| outside.unavailable(reason))?;
         let timed = |event: Event| {
@@ -48,7 +49,8 @@ pub(crate) async fn sample(
         return Ok(events.into_iter().map(timed).collect());
     }
     let source = Source::new(plan, context, &shared.host);
-    let (mut queues, mut events) = (Vec::new(), Vec::new());
+    let mut queues = Vec::new();
+    let mut events = Vec::new();
     for name in &plan.source().names {
         queues.extend(source.queues(name).await?);
     }
@@ -59,8 +61,8 @@ pub(crate) async fn sample(
         let backend = source.cluster.backend()?;
         let end = offsets::max(&backend, queue).await?;
         let stored = offsets::min(&backend, queue).await?..end;
-        let (mut offset, mut bytes) =
-            (offsets::before_last(&backend, queue, stored, depth).await?, 0);
+        let mut offset = offsets::before_last(&backend, queue, stored, depth).await?;
+        let mut bytes = 0;
         while offset < end && bytes < SAMPLED_BYTES_MAX / queues.len() {
             let pulled = source.cluster.pull(queue, offset, 256, None, Duration::ZERO).await?;
             let (records, next_offset) = match pulled {
@@ -128,13 +130,16 @@ pub(crate) async fn state_keys(
     prefix: &str,
     count: usize,
 ) -> Result<Vec<(usize, String)>, Error> {
-    let (plan, mut keys) = (&instance.flow.plan, Vec::new());
+    let plan = &instance.flow.plan;
+    let mut keys = Vec::new();
     for spec in Topology::discover(instance).await.tasks(&instance.flow) {
         let (Kind::Keyed { stage, .. }, wanted @ 1..) = (&spec.kind, count - keys.len()) else {
             continue;
         };
         let stored = read_state(instance, &spec).await?;
-        let (stage, owner, prefix) = (*stage, instance.clone(), prefix.to_owned());
+        let stage = *stage;
+        let owner = instance.clone();
+        let prefix = prefix.to_owned();
         let listing = on_step_thread(&instance.shared, move || async move {
             let mut stage = steps::restore(&owner, stage, &stored)?;
             Ok::<_, Error>(
@@ -152,7 +157,8 @@ pub(crate) async fn state_keys(
 }
 
 async fn read_state(instance: &Arc<Instance>, spec: &Spec) -> worker::Result<Vec<u8>> {
-    let (log, key) = (BrokerLog::new(instance, spec, None), spec.key(&instance.flow));
+    let log = BrokerLog::new(instance, spec, None);
+    let key = spec.key(&instance.flow);
     for _ in 0..STATE_READS_MAX {
         let before = BrokerLog::checkpoint(instance, spec).await?.unwrap_or_default();
         let state = journal::read_state(&log, &key, &before).await;

@@ -245,7 +245,8 @@ impl<L: Log> Journal<L> {
 
     /// Moves the messages of the overflow area to their topics, in several appends.
     async fn send_overflow(&mut self, mut messages: Vec<Message>) -> Result<(), Halt> {
-        let (total, mut leaders) = (messages.len(), self.log.leaders(&messages).await);
+        let total = messages.len();
+        let mut leaders = self.log.leaders(&messages).await;
         leaders.resize(total, None);
         // The index of a message that another broker has refused, and the reason.
         let mut invalid: Option<(usize, String)> = None;
@@ -264,7 +265,8 @@ impl<L: Log> Journal<L> {
                 self.write_sent(next, 1, total, &mut [letter]).await?;
                 continue;
             }
-            let (end, mut bytes) = (invalid.as_ref().map_or(total, |it| it.0), 0);
+            let end = invalid.as_ref().map_or(total, |it| it.0);
+            let mut bytes = 0;
             let fitting = (first..end).take_while(|index| {
                 bytes += messages[*index].bytes();
                 bytes <= self.limits.group_bytes && leaders[*index] == leaders[first]
@@ -489,7 +491,8 @@ pub(crate) fn encode_messages(messages: &[Message]) -> Bytes {
 }
 
 pub(crate) fn decode_messages(stored: &Bytes) -> Option<Vec<Message>> {
-    let (mut rest, mut messages) = (&stored[..], Vec::new());
+    let mut rest = &stored[..];
+    let mut messages = Vec::new();
     while !rest.is_empty() {
         let queue = rest.try_get_i32().ok()?;
         let origin = (rest.try_get_u32().ok()?, rest.try_get_i64().ok()?);

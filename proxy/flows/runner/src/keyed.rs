@@ -106,7 +106,8 @@ impl Keyed {
     ) -> Option<i64> {
         // Only the first stateful stage has source queues. The later stages follow its watermark.
         let confirmation = self.confirmation.as_mut()?;
-        let (mut probe_ms, mut census_ms) = (None, None);
+        let mut probe_ms = None;
+        let mut census_ms = None;
         if deadline_ms.is_some() || !is_last_stage {
             let needed_ms = deadline_ms.map(|at_ms| at_ms.saturating_sub(self.candidate_ms));
             probe_ms = self.senders.probe_at(needed_ms.filter(|_| is_last_stage));

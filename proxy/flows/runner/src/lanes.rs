@@ -66,7 +66,8 @@ fn lanes(
 
 /// Waits until the forwarder on `broker` has stored the messages that the outbox on `home` has for it now.
 async fn wait_until_forwarded(instance: &Instance, home: &str, broker: &str) -> worker::Result<()> {
-    let (identity, backend) = (&instance.flow.identity, &instance.shared.brokers.backend);
+    let identity = &instance.flow.identity;
+    let backend = &instance.shared.brokers.backend;
     let waiting = |reason: &dyn std::fmt::Display| {
         format!("earlier output for a static topic must first pass the broker `{broker}`: {reason}")
     };
@@ -75,10 +76,13 @@ async fn wait_until_forwarded(instance: &Instance, home: &str, broker: &str) -> 
     if end == 0 {
         return Ok(());
     }
-    let (topic, queues) = (names::checkpoint_topic(broker), names::KEY_QUEUES.cast_signed());
+    let topic = names::checkpoint_topic(broker);
+    let queues = names::KEY_QUEUES.cast_signed();
     let table = CheckpointTable { broker: broker.to_owned(), topic, queues };
-    let (key, name) = (format!("{}/forward/{broker}", identity.id), names::queue_name(&outbox));
-    let (tag, started) = (names::broker_tag(broker), clock::instant());
+    let key = format!("{}/forward/{broker}", identity.id);
+    let name = names::queue_name(&outbox);
+    let tag = names::broker_tag(broker);
+    let started = clock::instant();
     loop {
         let row = table.read(backend, &key).await.map_err(|it| waiting(&it))?;
         let stored = row.map(|row| serde_json::from_slice::<Checkpoint>(&row.value)).transpose();

@@ -74,10 +74,12 @@ pub(crate) async fn earlier(
     (id, count): (&str, usize),
     mut end: i64,
 ) -> worker::Result<Vec<Entry>> {
-    let (mut parts, mut distance) = (Vec::new(), count as i64);
+    let mut parts = Vec::new();
+    let mut distance = count as i64;
     while parts.len() < count && end > 0 && distance <= DISTANCE_MAX {
         let start = (end - distance).max(0);
-        let (mut offset, mut found) = (start, Vec::new());
+        let mut offset = start;
+        let mut found = Vec::new();
         while offset < end {
             let wanted = (end - offset).min(1024) as i32;
             let pulled = cluster.pull(queue, offset, wanted, Some(tag), Duration::ZERO).await?;

@@ -84,7 +84,8 @@ pub(crate) async fn sharer(
     let (shared, Some(wanted)) = (&instance.shared, place(own, event)) else { return Ok(None) };
     let links = shared.links.lock().clone();
     for flow in &links.flows {
-        let (plan, is_own) = (&flow.plan, flow.identity.id == instance.flow.identity.id);
+        let plan = &flow.plan;
+        let is_own = flow.identity.id == instance.flow.identity.id;
         for (index, flow::Target { target, .. }) in plan.targets().iter().enumerate() {
             let differs = |key: &str| target.config.get(key) != own.target.config.get(key);
             if target.kind != own.target.kind || differs("url") || differs("database") {

@@ -37,7 +37,8 @@ impl BrokerLog {
             Kind::Keyed { .. } => names::state_topic(&instance.flow.identity, &spec.home),
             _ => names::checkpoint_topic(&spec.home),
         };
-        let (broker, queues) = (spec.home.clone(), names::KEY_QUEUES.cast_signed());
+        let broker = spec.home.clone();
+        let queues = names::KEY_QUEUES.cast_signed();
         let table = CheckpointTable { broker, topic, queues };
         Self { instance: instance.clone(), table, retry: Mutex::new(retry) }
     }
@@ -47,7 +48,8 @@ impl BrokerLog {
         instance: &Arc<Instance>,
         spec: &Spec,
     ) -> worker::Result<Option<Checkpoint>> {
-        let (log, key) = (Self::new(instance, spec, None), spec.key(&instance.flow));
+        let log = Self::new(instance, spec, None);
+        let key = spec.key(&instance.flow);
         Ok(journal::read_checkpoint(&log, &key).await?.map(|(_, checkpoint)| checkpoint))
     }
 
@@ -185,7 +187,8 @@ impl Log for BrokerLog {
     }
 
     fn at(&self, broker: &str) -> Self {
-        let (topic, queues) = (names::checkpoint_topic(broker), self.table.queues);
+        let topic = names::checkpoint_topic(broker);
+        let queues = self.table.queues;
         let table = CheckpointTable { broker: broker.to_owned(), topic, queues };
         Self { instance: self.instance.clone(), table, retry: Mutex::new(None) }
     }

@@ -83,7 +83,8 @@ impl Tables {
         if let Some(table) = tables.get(topic).and_then(Weak::upgrade) {
             return table;
         }
-        let ((sender, state), stop) = (watch::channel(State::Loading), Shutdown::new());
+        let (sender, state) = watch::channel(State::Loading);
+        let stop = Shutdown::new();
         let following = follow(topic.to_owned(), cluster.clone(), sender);
         runtime.spawn(stop.clone().run_until_cancelled_owned(following));
         let table = Arc::new(Table { state, _following: stop.drop_guard() });
@@ -125,7 +126,8 @@ pub(crate) async fn catch_up(
     cluster: &Cluster,
     values: &RwLock<Values>,
 ) -> worker::Result<Vec<Queue>> {
-    let (started, backend) = (clock::instant(), &cluster.backend().map_err(|it| it.to_string())?);
+    let started = clock::instant();
+    let backend = &cluster.backend().map_err(|it| it.to_string())?;
     let route = backend.route(topic).await.map_err(|failed| failed.to_string())?;
     let queues = topics::queues(topic, &*route.ok_or("the topic does not exist")?);
     if queues.is_empty() {

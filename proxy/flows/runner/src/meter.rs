@@ -100,7 +100,8 @@ impl FlowMeter {
     }
 
     pub(crate) fn metrics(&self, flow: &str) -> Metrics {
-        let (tasks, now_ms) = (self.tasks(), clock::now_ms());
+        let tasks = self.tasks();
+        let now_ms = clock::now_ms();
         let lag_ms = tasks.iter().map(|task| task.lag_ms(now_ms)).max().unwrap_or(0);
         Metrics {
             flow: flow.to_owned(),

@@ -109,7 +109,8 @@ impl TargetReader {
         }
         // If a truncation is refused, the user deletes the rows. No attempt may write them again after that.
         let length = 1 + self.held[1..].iter().take_while(|it| !it.is_truncation()).count();
-        let (parcels, started) = (Vec::from_iter(self.held.drain(..length)), clock::instant());
+        let parcels = Vec::from_iter(self.held.drain(..length));
+        let started = clock::instant();
         self.held_bytes = self.held.iter().map(Parcel::bytes).sum();
         self.held_memory = self.held_bytes;
         let dead = Box::pin(self.deliverer.deliver(&parcels)).await?;
@@ -132,7 +133,8 @@ impl TargetReader {
 
 /// Adds the result of delivering `events` events to a task's counts.
 pub(crate) fn count(work: &mut Work, target: &str, events: usize, dead: usize) {
-    let (written, dead) = ((events - dead) as u64, dead as u64);
+    let written = (events - dead) as u64;
+    let dead = dead as u64;
     work.counts.dead += dead;
     work.counts.written += written;
     work.tally.add_target(target, written, dead);
@@ -145,7 +147,8 @@ pub(crate) async fn next_parcel(
     deliverer: &Deliverer,
 ) -> worker::Result<Option<(Parcel, usize)>> {
     while let Some(bytes) = next(cursor, tag) {
-        let ((envelope, mut entry), mut memory) = (open(&bytes)?, bytes.len());
+        let (envelope, mut entry) = open(&bytes)?;
+        let mut memory = bytes.len();
         let place = large::place(&entry);
         if let Some(place) = place {
             large::note(&mut cursor.work, &envelope.name, place);
@@ -179,7 +182,8 @@ async fn joined(
     last: &Entry,
 ) -> worker::Result<Bytes> {
     let queue = names::parse_queue(&position.queue).ok_or_else(journal::damaged)?;
-    let (cluster, offset) = (&deliverer.instance.shared.local, position.offset - 1);
+    let cluster = &deliverer.instance.shared.local;
+    let offset = position.offset - 1;
     let earlier = match large::earlier(cluster, (&queue, tag), parts, offset).await {
         Err(worker::Error::Invalid(_))
             if deliverer.skips(offset).any(|it| it.subject.is_none()) =>

@@ -39,7 +39,8 @@ impl Outside {
         plan: &Plan,
         identity: Option<&Identity>,
     ) -> Option<worker::Result<Arc<Self>>> {
-        let (outside, connection) = (plan.source().outside.as_ref()?, &plan.source().connection);
+        let outside = plan.source().outside.as_ref()?;
+        let connection = &plan.source().connection;
         let open = || {
             let row = SourceConnector::find(host.sources(), &outside.kind)?;
             let mut config = outside.config.clone();

@@ -43,7 +43,8 @@ impl Parcel {
     }
 
     pub(crate) fn delivery<'p>(&'p self, attempt: u32, stream: Option<&'p str>) -> Delivery<'p> {
-        let (event, version) = (&self.event, self.number());
+        let event = &self.event;
+        let version = self.number();
         let place = stream.zip(version).map(|(stream, offset)| connector::Place { stream, offset });
         let traceparent = event.attribute(TRACEPARENT);
         Delivery {

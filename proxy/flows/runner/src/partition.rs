@@ -39,7 +39,8 @@ impl Partition {
                 let _ends = ended.clone().drop_guard();
                 read(&outside, reading, outlet).await
             };
-            let (forwarding, showing) = (forward(chunks, &buffer, &ended), show(waiting, shown));
+            let forwarding = forward(chunks, &buffer, &ended);
+            let showing = show(waiting, shown);
             let (end, (), _) = tokio::join!(reader, forwarding, ended.run_until_cancelled(showing));
             buffer.push(Err(end), 0).await;
         });
@@ -48,7 +49,9 @@ impl Partition {
 
     /// Waits for a chunk, and returns it with those that are ready. This is safe to cancel.
     pub(crate) async fn next(&mut self) -> Vec<Chunk> {
-        let (mut next, mut chunks, mut bytes) = (Some(self.items.next().await), Vec::new(), 0);
+        let mut next = Some(self.items.next().await);
+        let mut chunks = Vec::new();
+        let mut bytes = 0;
         while let Some(item) = next.take() {
             match item.unwrap_or(Err(Halt::Fenced)) {
                 Ok(chunk) => {

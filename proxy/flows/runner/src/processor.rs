@@ -34,8 +34,9 @@ pub(crate) enum Processor {
 
 impl Processor {
     pub(crate) fn start(task: &Task, work: Work, state: Vec<u8>) -> worker::Result<Self> {
-        let (instance, spec, meter) =
-            (task.instance.clone(), task.spec.clone(), task.meter.clone());
+        let instance = task.instance.clone();
+        let spec = task.spec.clone();
+        let meter = task.meter.clone();
         let tag = spec.outbox_tag(&instance.flow).unwrap_or_default();
         match spec.kind {
             Kind::Forward => {
@@ -68,9 +69,10 @@ impl Processor {
         state: &[u8],
         tag: String,
     ) -> worker::Result<Self> {
-        let (instance, home) = (&task.instance, &task.spec.home);
-        let (identity, target) =
-            (&instance.flow.identity, &instance.flow.plan.targets()[index].target);
+        let instance = &task.instance;
+        let home = &task.spec.home;
+        let identity = &instance.flow.identity;
+        let target = &instance.flow.plan.targets()[index].target;
         let mut deliverer = Deliverer::new(instance.clone(), task.meter.clone(), index);
         deliverer.spec = Some(task.spec.clone());
         let mut batch = target.batch;
@@ -100,7 +102,8 @@ impl Processor {
             Self::Steps(lease, requests, current) => (lease, requests, current),
         };
         // A mirror announces its source's flows before it copies, but this proxy may read the copies first.
-        let (flow, host) = (&task.instance.flow, &task.instance.shared.host);
+        let flow = &task.instance.flow;
+        let host = &task.instance.shared.host;
         if matches!(task.spec.kind, Kind::Source { .. })
             && job.pulls.iter().any(Pulled::may_have_copies)
             && host.follows(flow).await
@@ -144,7 +147,8 @@ async fn serve(setup: Box<Setup>, mut requests: mpsc::UnboundedReceiver<Request>
 /// Makes the task's next attempt store the current event as a dead letter. Returns false if the function was not called
 /// for an event, or if too many threads have been lost.
 fn mark_stuck(task: &Task, current: &Current) -> bool {
-    let (place, mut stuck) = (*current.lock(), task.instance.stuck.lock());
+    let place = *current.lock();
+    let mut stuck = task.instance.stuck.lock();
     let Some(place) = place.filter(|_| stuck.len() < STUCK_EVENTS_MAX) else { return false };
     stuck.push((task.spec.name.clone(), place));
     true
@@ -157,7 +161,8 @@ async fn pause_flow(task: &Task) -> worker::Result<Outcome> {
          function, then resume the flow",
         task.spec.name
     );
-    let (instance, mut retry) = (&task.instance, task.meter.retry(crate::meter::PAUSE_MAX));
+    let instance = &task.instance;
+    let mut retry = task.meter.retry(crate::meter::PAUSE_MAX);
     drop(retry.failed(reason.clone()));
     while instance.shared.host.pause(&instance.flow, &reason).await.is_err() {
         retry.failed(reason.clone()).await;

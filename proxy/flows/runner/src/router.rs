@@ -60,8 +60,10 @@ impl Router {
     }
 
     pub(crate) async fn route(&mut self, drafts: Vec<Draft>) -> worker::Result<Vec<Message>> {
-        let (instance, now) = (self.instance.clone(), clock::instant());
-        let (identity, plan) = (&instance.flow.identity, &instance.flow.plan);
+        let instance = self.instance.clone();
+        let now = clock::instant();
+        let identity = &instance.flow.identity;
+        let plan = &instance.flow.plan;
         let mut messages = Vec::with_capacity(drafts.len());
         for Draft { to, entry, origin } in drafts {
             let outbox = |tag: String, name, number, entry| {
@@ -86,7 +88,9 @@ impl Router {
                 }
                 Destination::DeadLetters => (names::dead_letter_topic(plan.name()), 0, entry),
             };
-            let (queue, properties, body) = (queue.cast_signed(), entry.properties, entry.body);
+            let queue = queue.cast_signed();
+            let properties = entry.properties;
+            let body = entry.body;
             messages.push(Message { topic, queue, properties, body, origin });
         }
         Ok(messages)

@@ -105,8 +105,8 @@ impl Runner {
     }
 
     async fn run_tasks(self: Arc<Self>) {
-        let (backend, proxy_id) =
-            (self.shared.context.backend.clone(), self.shared.settings.proxy_id.clone());
+        let backend = self.shared.context.backend.clone();
+        let proxy_id = self.shared.settings.proxy_id.clone();
         let members = Members::new(backend, names::WORKERS, proxy_id, self.shutdown.clone());
         let mut flows = self.flows.subscribe();
         let mut revisions = Supervisor::new("the runner of flows".to_owned(), Stop::Cancel);
@@ -177,7 +177,8 @@ impl Runner {
     /// Like [`Self::reset`], but the flow begins without positions, where the settings of its source say.
     pub async fn restart(&self, plan: &Plan, old: &Identity) -> Result<Identity, Error> {
         let new = self.reset(plan, old, None).await?;
-        let (position_resets, homes) = (old.position_resets + 1, new.state_homes.clone());
+        let position_resets = old.position_resets + 1;
+        let homes = new.state_homes.clone();
         Ok(Identity { position_resets, homes, reset_to: None, started_ms: clock::now_ms(), ..new })
     }
 
@@ -208,7 +209,8 @@ impl Runner {
 
     /// Deletes the state and the shuffle topics that a flow had before a reset.
     pub async fn delete_state(&self, old: &Flow) -> Result<(), Error> {
-        let (brokers, identity) = (&self.shared.brokers, &old.identity);
+        let brokers = &self.shared.brokers;
+        let identity = &old.identity;
         if old.plan.stages() == 1 {
             return Ok(());
         }
@@ -226,7 +228,8 @@ impl Runner {
     /// Deletes all that a deleted flow has stored: state, outbox, dead letters, checkpoints, and its consumer group unless
     /// the user has named it.
     pub async fn delete(&self, old: &Flow) -> Result<(), Error> {
-        let (instance, brokers) = (self.instance(old), &self.shared.brokers);
+        let instance = self.instance(old);
+        let brokers = &self.shared.brokers;
         let topology = Topology::discover(&instance).await;
         let mut specs = topology.tasks(old);
         specs.extend(
@@ -261,7 +264,8 @@ impl Runner {
         let all: Vec<&String> = topology.brokers().map(|(broker, _)| broker).collect();
         brokers.delete(&all, &names::outbox_topic(&old.identity)).await?;
         brokers.delete(&all, &names::dead_letter_topic(old.plan.name())).await?;
-        let (source, identity) = (&instance.source, &old.identity);
+        let source = &instance.source;
+        let identity = &old.identity;
         let mut groups: Vec<String> = (0..=identity.position_resets)
             .map(|resets| source.private_group(identity, resets))
             .collect();

@@ -17,7 +17,8 @@ pub(crate) async fn send_all(
     messages: &[(String, Entry)],
     retry: &mut Retry,
 ) -> Vec<(usize, String)> {
-    let (mut pending, mut invalid): (Vec<usize>, _) = ((0..messages.len()).collect(), Vec::new());
+    let mut pending: Vec<usize> = (0..messages.len()).collect();
+    let mut invalid = Vec::new();
     // A broker refuses a whole batch for one message, and earlier releases refuse all batches for a compacted topic.
     let mut batch_max = messages.len();
     while !pending.is_empty() {
@@ -34,7 +35,8 @@ pub(crate) async fn send_all(
             Err(reason) => Err(backend::refused(ReplyCode::NoPermission, reason)),
         };
         let outcomes = outcomes.unwrap_or_else(|failed| vec![Err(failed); pending.len()]);
-        let (sent, mut failure) = (std::mem::take(&mut pending), None);
+        let sent = std::mem::take(&mut pending);
+        let mut failure = None;
         for (index, outcome) in sent.iter().zip(outcomes) {
             let Err(failed) = outcome else { continue };
             match failed.has_code(ReplyCode::MessageIllegal) {

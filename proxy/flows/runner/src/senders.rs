@@ -120,7 +120,8 @@ impl Senders {
     /// The shuffle queues in which no sender holds the watermark back.
     pub(crate) fn inputs_ahead(&self) -> Vec<usize> {
         let lowest_ms = self.watermarks.of_inputs().min();
-        let (mut ahead, mut behind) = (BTreeSet::new(), BTreeSet::new());
+        let mut ahead = BTreeSet::new();
+        let mut behind = BTreeSet::new();
         for (known, watermark_ms) in self.known.iter().zip(self.watermarks.of_inputs()) {
             if Some(watermark_ms) > lowest_ms { &mut ahead } else { &mut behind }
                 .insert(known.input);

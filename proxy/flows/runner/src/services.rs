@@ -35,7 +35,8 @@ pub(crate) struct Services {
 impl Services {
     /// Call this on the proxy's runtime.
     pub(crate) fn new(shared: Arc<Shared>, meter: Arc<TaskMeter>) -> Self {
-        let (runtime, required_at) = (Handle::current(), clock::instant());
+        let runtime = Handle::current();
+        let required_at = clock::instant();
         let schemas = Schemas::new(shared.context.clone(), meter.clone());
         Self { shared, runtime, meter, schemas, tables: RefCell::default(), required_at }
     }
@@ -107,7 +108,8 @@ impl flow::Services for Services {
         format: Option<KeyFormat>,
     ) -> Result<Option<Bytes>, String> {
         let topic = name.stored();
-        let (mut state, mut retry) = (self.table(topic).state.clone(), self.meter.retry(PAUSE_MAX));
+        let mut state = self.table(topic).state.clone();
+        let mut retry = self.meter.retry(PAUSE_MAX);
         loop {
             let current = state.borrow_and_update().clone();
             match current {

@@ -178,7 +178,8 @@ impl Instance {
     }
 
     pub(crate) fn compile_target(&self, index: usize) -> worker::Result<CompiledTarget> {
-        let (plan, host) = (&self.flow.plan, &self.shared.host);
+        let plan = &self.flow.plan;
+        let host = &self.shared.host;
         let target = &plan.targets()[index].target;
         let compiled = host.compile_target(plan.name(), target);
         compiled.map_err(|reason| {
@@ -202,7 +203,8 @@ fn stop_reason(plan: &flow::Plan, event: &Event, failure: &Failure) -> String {
     };
     let line = failure.line.map(|line| format!(" in line {line}")).unwrap_or_default();
     let position = failure.position.as_ref().map(|it| format!(" for the message `{it}`"));
-    let (position, reason) = (position.unwrap_or_default(), &failure.reason);
+    let position = position.unwrap_or_default();
+    let reason = &failure.reason;
     if plan.options().on_error == flow::OnError::Stop {
         return format!(
             "{subject} fails{line}{position}: {reason}; change the flow, or remove `onError: stop` to store a dead letter"

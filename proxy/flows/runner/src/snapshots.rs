@@ -32,7 +32,8 @@ pub(crate) async fn tables(
     };
     if let Some(pattern) = patterns.iter().find(|it| !tables.iter().any(|table| matches(it, table)))
     {
-        let (name, pattern) = (instance.flow.plan.name(), pattern.escape_debug());
+        let name = instance.flow.plan.name();
+        let pattern = pattern.escape_debug();
         return Err(Error::Invalid(format!(
             "the flow `{name}` reads no table `{pattern}`; check the name, and the source's `tables` and `exclude`"
         )));

@@ -323,9 +323,10 @@ impl Source {
         identity: &Identity,
         queue: &Queue,
     ) -> Result<Position, Failed> {
-        let (cluster, backend) = (&self.cluster, self.cluster.backend()?);
-        let (min, max) =
-            (offsets::min(&backend, queue).await?, offsets::max(&backend, queue).await?);
+        let cluster = &self.cluster;
+        let backend = self.cluster.backend()?;
+        let min = offsets::min(&backend, queue).await?;
+        let max = offsets::max(&backend, queue).await?;
         let group = self.offset_group(identity);
         let committed = match cluster.committed(&group, queue).await {
             // The credentials for another cluster may be valid only for the group that shows the positions.

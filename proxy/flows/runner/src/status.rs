@@ -31,7 +31,8 @@ struct Examined {
 }
 
 pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
-    let (flow, topology) = (&instance.flow, Topology::discover(instance).await);
+    let flow = &instance.flow;
+    let topology = Topology::discover(instance).await;
     let mut specs = topology.tasks(flow);
     // The positions of a flow that follows are set only by a switch.
     let shown = if flow.follows.is_some() { 0 } else { specs.len() };
@@ -140,7 +141,8 @@ async fn examine(task: Task) -> Examined {
 }
 
 async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
-    let (stored, status) = (task.stored().await?, &mut examined.status);
+    let stored = task.stored().await?;
+    let status = &mut examined.status;
     let is_current = stored.as_ref().is_some_and(|it| it.revision >= task.instance.flow.revision);
     let checkpoint = stored.unwrap_or_default();
     (examined.counts, examined.tally) = (checkpoint.work.counts, checkpoint.work.tally.clone());
@@ -195,7 +197,8 @@ fn measure_partition(task: &Task, partition: &str, bookmark: Bookmark, examined:
 /// Adds the position and the lag in one queue to a status. Returns the number of unread messages.
 async fn measure(task: &Task, position: &Position, status: &mut TaskStatus) -> Result<i64, Failed> {
     let Some(queue) = names::parse_queue(&position.queue) else { return Ok(0) };
-    let (cluster, offset) = (task.cluster(), position.offset.max(0));
+    let cluster = task.cluster();
+    let offset = position.offset.max(0);
     let end = offsets::max(&*cluster.backend()?, &queue).await?;
     if offset < end
         && let Some((_, stored_ms)) = cluster.peek(&queue, offset, task.tags().as_deref()).await?
@@ -203,7 +206,8 @@ async fn measure(task: &Task, position: &Position, status: &mut TaskStatus) -> R
         status.lag_seconds = status.lag_seconds.max((clock::now_ms() - stored_ms) as f64 / 1000.0);
     }
     let unread = offsets::count(&*cluster.backend()?, &queue, offset..end).await?;
-    let (topic, broker) = (queue.topic, queue.broker);
+    let topic = queue.topic;
+    let broker = queue.broker;
     status.positions.push(QueuePosition { topic, broker, queue: queue.id, offset, end });
     Ok(unread)
 }

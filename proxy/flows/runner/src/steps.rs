@@ -124,7 +124,8 @@ struct Reporter {
 impl Steps {
     pub(crate) fn new(setup: Setup) -> worker::Result<Self> {
         let Setup { instance, spec, meter, services, work, state, current } = setup;
-        let (plan, queue) = (&instance.flow.plan, &spec.inputs[0]);
+        let plan = &instance.flow.plan;
+        let queue = &spec.inputs[0];
         let (role, number, name) = match &spec.kind {
             Kind::Keyed { stage, partition, senders } => {
                 let topics = plan
@@ -134,7 +135,8 @@ impl Steps {
                     .filter_map(|name| instance.source.topic(name))
                     .collect();
                 let target_ms = work.progress.unwrap_or_default().watermark_ms;
-                let (idle_ms, now_ms) = (plan.options().idle_ms, clock::now_ms());
+                let idle_ms = plan.options().idle_ms;
+                let now_ms = clock::now_ms();
                 let mut senders = Senders::new(
                     senders.clone(),
                     topics,
@@ -152,7 +154,8 @@ impl Steps {
             }
             _ => {
                 let request = instance.settlement.get_or_init(Default::default);
-                let (selected, purges) = (request.on(&spec.home), request.purges);
+                let selected = request.on(&spec.home);
+                let purges = request.purges;
                 (Role::Redrive { selected, purges, kept: None }, 0, None)
             }
         };
@@ -237,7 +240,8 @@ impl Steps {
         self.services.require_current_tables();
         self.emitter.formats = self.services.schemas.renew();
         if let Role::Source(_) = self.role {
-            let (flow, links) = (&self.instance.flow, self.instance.shared.links.lock().clone());
+            let flow = &self.instance.flow;
+            let links = self.instance.shared.links.lock().clone();
             self.is_mixed = flow.has_event_time() && !links.writers(flow).is_empty();
             self.emitter.readers = links.readers(flow).to_vec();
             // Decoding also finds a new schema before the output is checked against it.
@@ -305,7 +309,8 @@ impl Steps {
         let place = (record.physical_offset, offset, 0);
         let mark = Mark::of(&record).filter(|_| self.instance.flow.reads_own_cluster());
         self.emitter.birthplace = mark.map(|Mark { origin, .. }| {
-            let (topic, broker) = (record.topic.to_owned(), origin.broker.to_owned());
+            let topic = record.topic.to_owned();
+            let broker = origin.broker.to_owned();
             (names::queue_number(&Queue { topic, broker, id: origin.queue }), origin.offset)
         });
         let inherited = self.cursor.work.inherited.as_ref();
@@ -425,10 +430,11 @@ impl Steps {
 
     /// Gives a dead letter to the step or the target that has failed.
     async fn redrive(&mut self, bytes: &Bytes) -> worker::Result<()> {
-        let (record, instance) = (input::record(bytes), self.instance.clone());
+        let record = input::record(bytes);
+        let instance = self.instance.clone();
         let mut event = draft::event_or_raw(record.topic, &draft::entry_of(&record, bytes));
-        let (plan, failure) =
-            (&instance.flow.plan, draft::failure_of(record.properties).unwrap_or_default());
+        let plan = &instance.flow.plan;
+        let failure = draft::failure_of(record.properties).unwrap_or_default();
         let origin = instance.origin(failure.position.as_deref());
         // The result of an `encode` step has an id of this registry, whatever the source is.
         let is_encoded = failure.target.is_some() && plan.encodings().next().is_some();
@@ -481,8 +487,8 @@ impl Steps {
         if number != self.number {
             (self.stage, self.number) = (restore(&instance, number, &[])?, number);
         }
-        let ((queue, offset), stored_ms) =
-            (origin.unwrap_or((u32::MAX, record.queue_offset)), clock::now_ms());
+        let (queue, offset) = origin.unwrap_or((u32::MAX, record.queue_offset));
+        let stored_ms = clock::now_ms();
         let watermark_ms = instance.watermarks.get().and_then(|of_steps| of_steps.get(number));
         let late_before_ms = watermark_ms.copied().unwrap_or(i64::MIN);
         instance.source.mark_topic(&mut event, failure.position.as_deref());
@@ -555,7 +561,8 @@ impl Steps {
 
     /// Adds this task's progress to the shuffle messages. Returns the time at which the other partitions should get it.
     fn report(&mut self, now_ms: i64, is_full: bool) -> Option<i64> {
-        let (reporter, work) = (self.reporter.as_mut()?, &mut self.cursor.work);
+        let reporter = self.reporter.as_mut()?;
+        let work = &mut self.cursor.work;
         let records = std::mem::take(&mut self.emitter.shuffle.records);
         let (offset, progress) = match &self.role {
             Role::Keyed(keyed) if keyed.reached_ms == i64::MIN && records == 0 => return None,
@@ -595,7 +602,8 @@ impl Steps {
         work.progress = Some(Progress::of_stage(keyed.target_ms));
         work.senders = keyed.senders.to_store();
         (work.state_bytes, work.deadline_ms) = (state.state_bytes() as u64, state.next_deadline());
-        let (changes, mut bytes) = (state.take_changes(), Vec::new());
+        let changes = state.take_changes();
+        let mut bytes = Vec::new();
         if !changes.is_empty() {
             wire::put(&mut bytes, &changes);
             work.state_cost += (bytes.len() as u64).max(RECORD_COST_MIN);

@@ -80,7 +80,9 @@ impl Task {
         if self.spec.has_checkpoint {
             return BrokerLog::checkpoint(&self.instance, &self.spec).await;
         }
-        let (cluster, queue, flow) = (self.cluster(), &self.spec.inputs[0], &self.instance.flow);
+        let cluster = self.cluster();
+        let queue = &self.spec.inputs[0];
+        let flow = &self.instance.flow;
         let unavailable = |failed| {
             format!("cannot read the position in `{}`: {failed}", names::queue_name(queue))
         };
@@ -117,7 +119,8 @@ impl Task {
         let Self { instance, spec, meter } = self;
         let log = BrokerLog::new(instance, spec, Some(meter.retry(BROKER_PAUSE_MAX)));
         let owner = format!("{}@{:016x}", instance.shared.settings.proxy_id, rand::random::<u64>());
-        let (key, revision) = (spec.key(&instance.flow), instance.flow.revision);
+        let key = spec.key(&instance.flow);
+        let revision = instance.flow.revision;
         Journal::claim(log, key, owner, revision, journal::LIMITS).await
     }
 
@@ -137,7 +140,8 @@ impl Task {
         }
         let mut journal = Box::pin(self.claim()).await?;
         Box::pin(journal.resume()).await?;
-        let (mut work, group) = (journal.checkpoint().work.clone(), self.offset_group());
+        let mut work = journal.checkpoint().work.clone();
+        let group = self.offset_group();
         if let Some(position) = work.positions.pop()
             && work.position_resets == instance.flow.identity.position_resets
         {
@@ -201,7 +205,8 @@ impl Store {
             }
             Self::Group { work: committed, deliverers } => {
                 Box::pin(send(task, deliverers, drafts, &mut work.counts)).await?;
-                let (group, mut retry) = (task.offset_group(), task.meter.retry(BROKER_PAUSE_MAX));
+                let group = task.offset_group();
+                let mut retry = task.meter.retry(BROKER_PAUSE_MAX);
                 let offset = work.positions[0].offset;
                 while offset >= 0
                     && let Err(failed) = Box::pin(task.commit_offset(&group, offset)).await
@@ -228,8 +233,8 @@ impl Store {
 
 /// Gives `work` a position for each input of the task, and applies the flow's resets to it.
 pub(crate) async fn complete_positions(task: &Task, work: &mut Work) -> worker::Result<()> {
-    let (identity, is_source) =
-        (&task.instance.flow.identity, matches!(task.spec.kind, Kind::Source { .. }));
+    let identity = &task.instance.flow.identity;
+    let is_source = matches!(task.spec.kind, Kind::Source { .. });
     if is_source && work.position_resets != identity.position_resets {
         work.positions.clear();
         work.written.clear();
@@ -269,7 +274,8 @@ async fn send(
     drafts: Vec<Draft>,
     counts: &mut Counts,
 ) -> worker::Result<()> {
-    let (instance, mut dead) = (&task.instance, Vec::new());
+    let instance = &task.instance;
+    let mut dead = Vec::new();
     let mut topics: BTreeMap<(String, bool), Outgoing> = BTreeMap::new();
     let mut targets: BTreeMap<usize, Vec<Parcel>> = BTreeMap::new();
     for Draft { to, entry, origin } in drafts {
@@ -331,7 +337,8 @@ async fn send_to(
     is_own: bool,
     messages: &[(String, Entry)],
 ) -> Vec<(usize, String)> {
-    let (brokers, mut retry) = (&task.instance.shared.brokers, task.meter.retry(BROKER_PAUSE_MAX));
+    let brokers = &task.instance.shared.brokers;
+    let mut retry = task.meter.retry(BROKER_PAUSE_MAX);
     // Waiting here keeps the messages that other topics have already stored from being sent again.
     while let Err(reason) = brokers.target_route(topic, is_own).await {
         retry.failed(reason).await;

@@ -98,7 +98,8 @@ impl StreamReader {
 
     /// The last event that the target must still have. With `flow skip` or a reset, the user accepts its loss.
     fn accepted(&self) -> Option<i64> {
-        let (accepted, (offset, _)) = (self.cursor.work.accepted?, self.held.first()?.stored?);
+        let accepted = self.cursor.work.accepted?;
+        let (offset, _) = self.held.first()?.stored?;
         let is_skipped = self.deliverer.skips(offset).any(|skip| skip.subject.is_none());
         let resets = self.deliverer.instance.flow.identity.position_resets;
         (!is_skipped && accepted.position_resets == resets).then_some(accepted.number)

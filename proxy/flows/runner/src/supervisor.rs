@@ -34,8 +34,9 @@ pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Sh
     let topologies = watch::Sender::new(Topology::default());
     let marking = Box::pin(finished::run(&instance, topologies.subscribe()));
     let supervising = async {
-        let (mut topology, mut specs, mut discover_at) =
-            (Topology::default(), Vec::new(), clock::instant());
+        let mut topology = Topology::default();
+        let mut specs = Vec::new();
+        let mut discover_at = clock::instant();
         loop {
             if clock::instant() >= discover_at {
                 let before = topology.clone();

@@ -54,7 +54,8 @@ struct Session<'t> {
 pub(crate) async fn run(task: Task, rounds: Arc<Rounds>, stop: Shutdown) {
     task.instance.meter.register(&task.meter);
     let running = async {
-        let (mut retry, mut had_checkpoint) = (task.meter.retry(BROKER_PAUSE_MAX), false);
+        let mut retry = task.meter.retry(BROKER_PAUSE_MAX);
+        let mut had_checkpoint = false;
         while !stop.is_cancelled() {
             if had_checkpoint && matches!(Box::pin(task.stored()).await, Ok(None)) {
                 had_checkpoint = false;
@@ -97,7 +98,8 @@ pub(crate) async fn run_once(task: &Task) -> Result<(), Halt> {
 
 impl<'t> Session<'t> {
     async fn open(task: &'t Task, rounds: Arc<Rounds>) -> Result<Self, Halt> {
-        let (store, retry) = (Store::open(task).await?.into(), task.meter.retry(PAUSE_MAX).into());
+        let store = Store::open(task).await?.into();
+        let retry = task.meter.retry(PAUSE_MAX).into();
         Ok(Self {
             task,
             rounds,
@@ -144,7 +146,9 @@ impl<'t> Session<'t> {
         let commits = feed.commits();
         let commit = |batch, chunks| self.commit_chunks(batch, commits.as_ref().zip(chunks));
         let working = async {
-            let (mut batch, mut chunks, mut has_ended) = (None, None, false);
+            let mut batch = None;
+            let mut chunks = None;
+            let mut has_ended = false;
             while !has_ended {
                 // One commit is in flight while the next batch is computed. A failed job must not interrupt the commit.
                 let computing = async {
@@ -291,7 +295,8 @@ impl<'t> Session<'t> {
         let (Kind::Source { .. }, None, Some(offset)) = (kind, partition, offset) else {
             return true;
         };
-        let (task, shown) = (self.task, &self.task.instance.source.group);
+        let task = self.task;
+        let shown = &self.task.instance.source.group;
         let mut is_stored = Box::pin(task.commit_offset(shown, offset)).await.is_ok();
         // The task continues from this group if it cannot use its checkpoint.
         let group = task.offset_group();

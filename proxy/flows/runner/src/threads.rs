@@ -65,8 +65,10 @@ impl Threads {
         start: impl FnOnce() -> F + Send + 'static,
     ) -> worker::Result<Lease> {
         let thread = self.choose().map_err(|error| format!("cannot start a thread: {error}"))?;
-        let (cancel, is_running) = (Shutdown::new(), Arc::<AtomicBool>::default());
-        let (cancelled, flag) = (cancel.clone(), is_running.clone());
+        let cancel = Shutdown::new();
+        let is_running = Arc::<AtomicBool>::default();
+        let cancelled = cancel.clone();
+        let flag = is_running.clone();
         let job = move || -> LocalBoxFuture<'static, ()> {
             Box::pin(async move {
                 let mut future = pin!(start());
@@ -133,7 +135,8 @@ impl Thread {
 /// Abandons a thread that is stuck. It counts its own wake-ups, so a process that was frozen causes no false alarm.
 async fn watch(probe: oneshot::Receiver<Probe>, ended: Shutdown) {
     let Ok(probe) = probe.await else { return };
-    let (mut last, mut seconds) = (None, 0);
+    let mut last = None;
+    let mut seconds = 0;
     while seconds < STUCK_SECONDS {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let call = probe.running_call();

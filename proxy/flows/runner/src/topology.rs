@@ -105,8 +105,8 @@ impl Spec {
 
     /// The task that reads the partition of an outside source for which `queue` stands.
     pub(crate) fn of_partition(flow: &Flow, queue: Queue, partition: String) -> Self {
-        let (name, homes) =
-            (format!("source/{}/{}", queue.topic, queue.broker), &flow.identity.homes);
+        let name = format!("source/{}/{}", queue.topic, queue.broker);
+        let homes = &flow.identity.homes;
         Self {
             home: homes[names::hash(&[name.as_bytes()]) as usize % homes.len()].clone(),
             name,
@@ -199,7 +199,8 @@ impl Topology {
         queues.iter().for_each(|queue| instance.add_source_queue(queue));
         let topic = queues[0].topic.clone();
         if !instance.source.cluster.is_remote() {
-            let (survey, homes) = (&self.survey, &self.homes);
+            let survey = &self.survey;
+            let homes = &self.homes;
             let new: Vec<&Queue> = queues.iter().filter(|it| !homes.contains_key(it)).collect();
             let finding: Vec<_> = new.iter().map(|it| home::find(instance, survey, it)).collect();
             let found = join_all(finding).await;
@@ -247,7 +248,8 @@ impl Topology {
         let mut tasks = self.source_tasks(flow);
         let mut senders: Arc<[String]> =
             tasks.iter().map(|task| names::queue_name(&task.inputs[0])).collect();
-        let (partitions, homes) = (flow.plan.options().partitions, &flow.identity.state_homes);
+        let partitions = flow.plan.options().partitions;
+        let homes = &flow.identity.state_homes;
         // Stateful tasks would take partitions that could not be listed for removed ones, and close their windows.
         let is_unknown = flow.plan.source().outside.is_some() && self.partitions.is_empty()
             || !self.incomplete.is_empty();
@@ -290,7 +292,8 @@ impl Topology {
     }
 
     fn source_tasks(&self, flow: &Flow) -> Vec<Spec> {
-        let (is_stateful, homes) = (flow.plan.stages() > 1, &flow.identity.homes);
+        let is_stateful = flow.plan.stages() > 1;
+        let homes = &flow.identity.homes;
         let queues: BTreeSet<&Queue> = self.sources.values().flatten().collect();
         let task = |queue: &Queue| {
             let name = format!("source/{}", names::queue_name(queue));
@@ -339,7 +342,8 @@ pub(crate) async fn refresh_routes(instance: &Instance) {
 
 /// Returns the partitions of a flow's outside source, and asks the source unless a recent answer is known.
 pub(crate) async fn list_partitions(instance: &Instance, age_max: Duration) -> Listing {
-    let (revision, resets) = (instance.flow.revision, instance.flow.identity.position_resets);
+    let revision = instance.flow.revision;
+    let resets = instance.flow.identity.position_resets;
     let known = instance.meter.partitions.lock().clone().filter(|it| it.resets == resets);
     let outside = instance.outside.clone().unwrap_or_else(|| Err("".into()));
     let is_fixed = outside.as_ref().is_ok_and(|it| it.source.has_fixed_partitions());

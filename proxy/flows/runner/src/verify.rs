@@ -48,7 +48,8 @@ pub(crate) async fn verify(
     let Some((mut pair, sides)) = open(instance, request, &mut result).await? else {
         return Ok(result);
     };
-    let (started, mut suspects) = (clock::instant(), Vec::new());
+    let started = clock::instant();
+    let mut suspects = Vec::new();
     while cursor.side < sides && suspects.len() < SUSPECTS_MAX && started.elapsed() < SCAN_PERIOD {
         let part = match cursor.side {
             0 => pair.forward(cursor.after.as_deref()).await?,
@@ -69,8 +70,9 @@ async fn open(
     request: &FlowVerifyRequest,
     result: &mut FlowVerification,
 ) -> worker::Result<Option<(Pair, usize)>> {
-    let (database, plan, name) =
-        (copies::database(instance)?, &instance.flow.plan, request.target.escape_debug());
+    let database = copies::database(instance)?;
+    let plan = &instance.flow.plan;
+    let name = request.target.escape_debug();
     let invalid = |reason: String| Error::Invalid(reason);
     let index = plan
         .targets()
@@ -146,7 +148,8 @@ async fn settle(
             result.behind = delivered
                 .unwrap_or_else(|_| Ok(Some("the flow is behind its source".to_owned())))?;
         }
-        let (copies, after) = (pair.rows(1, &suspects).await?, pair.rows(0, &suspects).await?);
+        let copies = pair.rows(1, &suspects).await?;
+        let after = pair.rows(0, &suspects).await?;
         let rounds = std::mem::take(&mut suspects).into_iter().zip(std::mem::take(&mut earlier));
         for (((suspect, last), before), (copy, after)) in
             rounds.zip(before).zip(copies.into_iter().zip(after))
@@ -178,8 +181,8 @@ async fn await_delivery(
 ) -> worker::Result<Option<String>> {
     let database = copies::database(instance)?;
     let mark = database.mark().await.map_err(|it| it.0)?;
-    let (mut backlog, prefix) =
-        (Backlog::of(instance, Some(&request.target)).await, format!("target/{}/", request.target));
+    let mut backlog = Backlog::of(instance, Some(&request.target)).await;
+    let prefix = format!("target/{}/", request.target);
     loop {
         let position = source_log::position(instance).await?.unwrap_or_default();
         if snapshots::pending(instance, &position).iter().any(|it| it.table == request.table) {

@@ -80,7 +80,8 @@ impl Writers {
 
     /// Follows the present input of a flow through its stages.
     async fn observe(&mut self, reader: &Instance, flow: &Flow, depth: usize) -> Observed {
-        let (links, mut upstream) = (self.links.clone(), None);
+        let links = self.links.clone();
+        let mut upstream = None;
         for writer in links.writers(flow).iter().filter(|_| depth < DEPTH_MAX) {
             let observed = Box::pin(self.observe(reader, writer, depth + 1)).await;
             upstream = Some(upstream.unwrap_or(true) && is_done(&observed));
@@ -100,7 +101,8 @@ impl Writers {
             Kind::Forward => Some(flow.plan.stages()),
             Kind::Deliver { .. } | Kind::Redrive { .. } => None,
         };
-        let (specs, patience) = (topology.tasks(flow), PATIENCE_MIN * (1 << self.doublings));
+        let specs = topology.tasks(flow);
+        let patience = PATIENCE_MIN * (1 << self.doublings);
         let mut tasks = Vec::new();
         for stage in 0..=flow.plan.stages() {
             let specs = specs.iter().filter(|spec| stage_of(&spec.kind) == Some(stage));
@@ -121,7 +123,8 @@ fn is_done((tasks, upstream): &Observed) -> bool {
 
 /// The watermark that a reader can have without missing an event that the writer has yet to store.
 pub(crate) fn limit_of(reader: &Flow, writer: &Flow, observed: &Observed, now_ms: i64) -> i64 {
-    let (options, is_done) = (reader.plan.options(), is_done(observed));
+    let options = reader.plan.options();
+    let is_done = is_done(observed);
     let is_stateful = writer.plan.stages() > 1;
     let otherwise = |is_done: bool| if is_done { i64::MAX } else { i64::MIN };
     let of_task = |Observation { kind, work, is_done: is_task_done }: &Observation| match kind {
@@ -148,8 +151,10 @@ pub(crate) fn limit_of(reader: &Flow, writer: &Flow, observed: &Observed, now_ms
 
 /// Waits until a task has processed its present input. It gives up when a flow changes.
 async fn await_task(task: Task, patience: Duration, links: &Arc<Links>) -> Observation {
-    let (started, started_ms) = (clock::instant(), clock::now_ms());
-    let (mut ends, mut pause) = (HashMap::new(), POLL_MIN);
+    let started = clock::instant();
+    let started_ms = clock::now_ms();
+    let mut ends = HashMap::new();
+    let mut pause = POLL_MIN;
     loop {
         let (work, is_done) =
             Box::pin(examine(&task, &mut ends, started_ms)).await.unwrap_or_default();
@@ -168,7 +173,8 @@ async fn examine(
     ends: &mut HashMap<String, i64>,
     started_ms: i64,
 ) -> worker::Result<(Work, bool)> {
-    let (checkpoint, flow) = (task.stored().await?.unwrap_or_default(), &task.instance.flow);
+    let checkpoint = task.stored().await?.unwrap_or_default();
+    let flow = &task.instance.flow;
     // Output that did not fit into its commit is not in the target yet, although the checkpoint describes it.
     if checkpoint.has_overflow() {
         return Ok((Work::default(), false));
@@ -183,7 +189,8 @@ async fn examine(
             is_reading && bookmark.is_at_end || bookmark.stored_ms >= Some(started_ms),
         ));
     }
-    let (cluster, mut is_done) = (task.cluster(), true);
+    let cluster = task.cluster();
+    let mut is_done = true;
     for position in work.positions.iter().filter(|it| !task.is_retired(it)) {
         let Some(queue) = names::parse_queue(&position.queue) else { continue };
         if !ends.contains_key(&position.queue) {
@@ -193,7 +200,8 @@ async fn examine(
             };
             ends.insert(position.queue.clone(), end);
         }
-        let (offset, end) = (position.offset.max(0), ends[&position.queue]);
+        let offset = position.offset.max(0);
+        let end = ends[&position.queue];
         if is_done && offset < end {
             let next = cluster.peek(&queue, offset, task.tags().as_deref()).await?;
             is_done = next.is_none_or(|(offset, _)| offset >= end);

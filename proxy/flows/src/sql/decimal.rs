@@ -87,7 +87,8 @@ impl Decimal {
 
     pub(super) fn divided(&self, divisor: &Self) -> Result<Self, Failure> {
         // Equal numbers give equal quotients, however many zeros they end with.
-        let (a, b) = (self.clone().normalized()?, divisor.as_divisor()?.clone().normalized()?);
+        let a = self.clone().normalized()?;
+        let b = divisor.as_divisor()?.clone().normalized()?;
         let digits = b.mantissa.magnitude().to_string().len() as u32;
         let places = a.scale + QUOTIENT_PLACES + digits.saturating_sub(b.scale + 1);
         // One more digit decides the rounding.
@@ -99,7 +100,8 @@ impl Decimal {
     pub(super) fn rounded(&self, places: i64, rounding: Rounding) -> Self {
         let places = places.clamp(-i64::from(DIGITS_MAX) - 1, self.scale.into());
         let unit = power((i64::from(self.scale) - places) as u32);
-        let (whole, rest) = (&self.mantissa / &unit, &self.mantissa % &unit);
+        let whole = &self.mantissa / &unit;
+        let rest = &self.mantissa % &unit;
         let goes_away_from_zero = match rounding {
             Rounding::HalfAwayFromZero => rest.magnitude() * 2_u32 >= *unit.magnitude(),
             Rounding::TowardZero => false,

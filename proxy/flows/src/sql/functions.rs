@@ -220,8 +220,8 @@ fn any(truths: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
 }
 
 fn between(it: &[Value<'_>]) -> Computed {
-    let (below, above) =
-        (it[0].compare(&it[1])?.map(Ordering::is_lt), it[0].compare(&it[2])?.map(Ordering::is_gt));
+    let below = it[0].compare(&it[1])?.map(Ordering::is_lt);
+    let above = it[0].compare(&it[2])?.map(Ordering::is_gt);
     Ok(any([below, above]).map(|is_outside| !is_outside).into())
 }
 
@@ -231,7 +231,9 @@ fn round(it: &[Value<'_>], rounding: Rounding) -> Computed {
 
 /// As in PostgreSQL, parts count from 1, or from the end if negative, and a part that does not exist is empty.
 fn split_part(it: &[Value<'_>]) -> Computed {
-    let (text, separator, position) = (it[0].text(), it[1].text(), it[2].integer()?);
+    let text = it[0].text();
+    let separator = it[1].text();
+    let position = it[2].integer()?;
     let skipped = usize::try_from(position.unsigned_abs()).unwrap_or(usize::MAX).checked_sub(1);
     let Some(skipped) = skipped.filter(|_| !separator.is_empty()) else {
         return Err(Failure::new("split_part() needs a separator, and counts the parts from 1"));

@@ -208,7 +208,8 @@ impl<'t> Parser<'t> {
 
 fn token_length(text: &str) -> Option<usize> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii();
-    let (bytes, mut at) = (text.as_bytes(), 0);
+    let bytes = text.as_bytes();
+    let mut at = 0;
     match bytes {
         [] => {}
         // A doubled quote does not end a string.

@@ -47,7 +47,8 @@ impl StatefulStep for Dedupe {
     }
 
     fn facts(&self) -> Facts {
-        let (period_ms, bytes) = (self.rule.ttl_ms, ID_BYTES_MAX);
+        let period_ms = self.rule.ttl_ms;
+        let bytes = ID_BYTES_MAX;
         let retention = Some(Retention { period_ms, bytes, keeps_events: false });
         Facts { retention, ..Facts::default() }
     }

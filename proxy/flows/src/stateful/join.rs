@@ -40,7 +40,8 @@ pub(super) struct Join {
 impl Join {
     pub(super) fn compile(field: &Field<'_>, source: &Source) -> Checked<Self> {
         field.only(&[&["left", "right", "within"][..], &Enrichment::FIELDS].concat())?;
-        let (left, right) = (field.required("left")?, field.required("right")?);
+        let left = field.required("left")?;
+        let right = field.required("right")?;
         left.only(&SIDE_FIELDS)?;
         right.only(&[&SIDE_FIELDS[..], &["changes"]].concat())?;
 
@@ -73,7 +74,8 @@ impl Join {
         keyed: &View<'_>,
         mut add: impl FnMut(Vec<u8>, Side, &Event),
     ) -> Result<(), Failure> {
-        let (event, no_key) = (view.event, || Failure::new("`right.key` is absent or null"));
+        let event = view.event;
+        let no_key = || Failure::new("`right.key` is absent or null");
         let key = |view: &View<'_>| self.right_key.of(view)?.ok_or_else(no_key);
         let message_key = data::message_key(keyed.event).map(|it| quoted(it).into_bytes());
         if self.has_changes {
@@ -89,7 +91,8 @@ impl Join {
                 ));
             }
             let key_of = |row| key(&View::with_json(keyed.event, row));
-            let (old_key, new_key) = (old.map(key_of).transpose()?, new.map(key_of).transpose()?);
+            let old_key = old.map(key_of).transpose()?;
+            let new_key = new.map(key_of).transpose()?;
             if let Some(old_key) = old_key.filter(|it| Some(it) != new_key.as_ref()) {
                 add(old_key, Side::Deletion, event);
             }

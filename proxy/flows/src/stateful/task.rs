@@ -137,7 +137,8 @@ impl Operator for Task {
     }
 
     fn snapshot(&mut self, part_bytes: usize) -> Vec<Vec<u8>> {
-        let (mut cursor, mut parts) = (Vec::new(), Vec::new());
+        let mut cursor = Vec::new();
+        let mut parts = Vec::new();
         loop {
             let (part, has_more) = self.task.snapshot_part(&mut cursor, part_bytes);
             parts.push(part);

@@ -45,7 +45,8 @@ impl Window {
     pub(super) fn compile(field: &Field<'_>, added: &[&str]) -> Checked<Self> {
         field.only(&SETTINGS)?;
         let mut inputs = Inputs::new(field.optional("key", Key::compile)?);
-        let (shape, emit_ms) = (shape::compile(field)?, field.optional("emit", period_ms)?);
+        let shape = shape::compile(field)?;
+        let emit_ms = field.optional("emit", period_ms)?;
         let is_total = matches!(shape, Shape::Total { .. });
         let has_changes = field.optional("changes", Field::boolean)?.unwrap_or(false);
         if has_changes {

@@ -33,7 +33,8 @@ impl Attributes {
 
     /// All values are computed from the event as it was before the step.
     pub(super) fn apply(&self, event: &Event) -> Result<Event, Failure> {
-        let (view, mut result) = (View::new(event), event.clone());
+        let view = View::new(event);
+        let mut result = event.clone();
         for (name, expression) in &self.0 {
             if data::is_deletion(event) && expression.reads_data() {
                 continue;

@@ -98,7 +98,8 @@ impl Edit {
 
     fn compile(field: &Field<'_>) -> Checked<Self> {
         field.entries()?;
-        let (op, path) = (field.required("op")?, field.required("path")?);
+        let op = field.required("op")?;
+        let path = field.required("path")?;
         let location = Location::compile(&path)?;
         let attribute = Some(&*location.root).filter(|root| *root != "data");
         let operation = match op.text()? {

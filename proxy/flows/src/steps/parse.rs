@@ -190,7 +190,8 @@ impl Csv {
         };
         let kept = || (0..columns.len()).filter(|at| is_kept(*at));
         check_columns(&kept().map(|at| &columns[at]).collect())?;
-        let (mut count, mut first_width) = (0, None);
+        let mut count = 0;
+        let mut first_width = None;
         for record in records {
             let mut record = record.map_err(Failure::new)?;
             count += 1;
@@ -199,8 +200,9 @@ impl Csv {
             if !(named..=width_max).contains(&record.len())
                 || record.iter().enumerate().any(|(at, field)| !is_kept(at) && !is_blank(field))
             {
-                let (found, wanted, delimiter) =
-                    (record.len(), kept().count(), char::from(delimiter));
+                let found = record.len();
+                let wanted = kept().count();
+                let delimiter = char::from(delimiter);
                 return Err(Failure::new(format!(
                     "CSV record {count} has {found} fields, but there are {wanted} columns with a name; the \
                      delimiter is {delimiter:?}"
@@ -261,7 +263,8 @@ fn unpadded(field: &str) -> String {
 /// Whether CSV text ends inside a quoted field. A quote that does not begin a field is an ordinary character.
 fn ends_in_quotes(text: &str, delimiter: u8) -> bool {
     // After a closing quote, another quote continues the field, as in `"a""b"`.
-    let (mut is_quoted, mut may_open) = (false, true);
+    let mut is_quoted = false;
+    let mut may_open = true;
     for byte in text.bytes() {
         if byte == b'"' && (is_quoted || may_open) {
             (is_quoted, may_open) = (!is_quoted, true);

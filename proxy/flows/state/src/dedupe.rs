@@ -62,7 +62,9 @@ impl Dedupe {
         stamp: &Stamp,
         payload: &[u8],
     ) -> Result<(), Error> {
-        let (id, time_ms, index) = (id_of(context.key), stamp.time_ms, seen.index(context.store));
+        let id = id_of(context.key);
+        let time_ms = stamp.time_ms;
+        let index = seen.index(context.store);
         let hash = hash_of(&id);
         let is_copy = |(at_ms, known): (i64, &[u8])| {
             known == &*id && at_ms.abs_diff(time_ms) < self.ttl_ms.unsigned_abs()
@@ -112,7 +114,8 @@ impl Dedupe {
             context.store.remove(&layout::head(context.key, slot));
             return Ok(());
         }
-        let (number, index) = (slot as u32, seen.index(context.store));
+        let number = slot as u32;
+        let index = seen.index(context.store);
         let newest_ms = ids(block(context.store, number)).map(|(time_ms, _)| time_ms).max();
         let expiry_ms = newest_ms.unwrap_or(time::MIN_MS).saturating_add(self.ttl_ms);
         if expiry_ms > context.due_ms {
@@ -192,7 +195,8 @@ impl Index {
 
 /// The ids of a block with their times. The first time is stored whole, and the others as their distance from it.
 fn ids(block: &[u8]) -> impl Iterator<Item = (i64, &[u8])> {
-    let (mut reader, mut first_ms) = (Reader(block), None);
+    let mut reader = Reader(block);
+    let mut first_ms = None;
     std::iter::from_fn(move || {
         let time_ms = first_ms.unwrap_or(0_i64).saturating_add(reader.signed().ok()?);
         first_ms.get_or_insert(time_ms);

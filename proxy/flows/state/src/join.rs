@@ -65,7 +65,8 @@ impl<'a> Row<'a> {
         let Some(mut reader) = store.get(&layout::head(key, RIGHT)).map(Reader) else {
             return Ok(None);
         };
-        let (order, has_store_time) = (reader.take(size_of::<Order>())?, reader.byte()? != 0);
+        let order = reader.take(size_of::<Order>())?;
+        let has_store_time = reader.byte()? != 0;
         Ok(Some(Self { order, has_store_time, data: reader.0 }))
     }
 }
@@ -154,7 +155,8 @@ impl Join {
             return Ok(());
         };
         let mut reader = Reader(name);
-        let (slot, order) = (reader.sortable()?, reader.take(size_of::<Order>())?);
+        let slot = reader.sortable()?;
+        let order = reader.take(size_of::<Order>())?;
         let entry = event_entry(context.key, slot, order);
         if kind == Due::EarlyResult {
             let payload = context.store.get(&entry).ok_or(Error::Damaged)?.to_vec();
@@ -193,14 +195,17 @@ fn pair(
     from: &[u8],
     bytes_max: usize,
 ) -> Result<(), Error> {
-    let (key, stamp) = (context.key, payload::stamp(payload)?);
+    let key = context.key;
+    let stamp = payload::stamp(payload)?;
     let side = layout::head(key, 1 - slot);
     let end = sortable(within.range(slot, stamp.time_ms).1.saturating_add(1));
     let entries = context.store.scan(&[&side, from].concat());
     let in_range = entries.map_while(|(entry, other)| {
         Some((entry.strip_prefix(&*side).filter(|it| **it < end[..])?, other))
     });
-    let (mut partners, mut bytes, mut next) = (Vec::new(), 0, None);
+    let mut partners = Vec::new();
+    let mut bytes = 0;
+    let mut next = None;
     // A later arrival has found this event itself.
     for (position, other) in in_range.filter(|it| key != NO_KEY && arrival(it.0) < arrival(order)) {
         if bytes >= bytes_max {
@@ -211,12 +216,13 @@ fn pair(
         partners.push((position.to_vec(), other.to_vec()));
     }
     for (position, other) in &partners {
-        let (own, other) = ((order, payload), (&position[..], &other[..]));
+        let own = (order, payload);
+        let other = (&position[..], &other[..]);
         let (left, right) = if slot == LEFT { (own, other) } else { (other, own) };
         context.store.put(&within.expiry(key, LEFT, left.0)?, PAIRED);
         let stamp = payload::stamp(left.max(right).1)?;
-        let (mut event, partner) =
-            (payload::decode_event(left.1)?, payload::decode_event(right.1)?);
+        let mut event = payload::decode_event(left.1)?;
+        let partner = payload::decode_event(right.1)?;
         event.id = format!("{}-{}", event.id, partner.id);
         context.join(event, Some(data_of(&partner)?), result_stamp(stamp, stamp.time_ms));
     }
@@ -228,7 +234,8 @@ fn pair(
 
 /// Gives a left event the row of its key. The table has only the newest row, which must not be newer than the event.
 fn look_up(context: &mut Context<'_>, stamp: &Stamp, payload: &[u8]) -> Result<(), Error> {
-    let (time_ms, watermark_ms) = (stamp.time_ms, context.due_ms - 1);
+    let time_ms = stamp.time_ms;
+    let watermark_ms = context.due_ms - 1;
     let mut partner = None;
     if let Some(row) = Row::load(context.store, context.key)? {
         if Reader(row.order).sortable()? > time_ms {
@@ -247,7 +254,8 @@ fn change_row(
     order: &Order,
     payload: &[u8],
 ) -> Result<(), Error> {
-    let (entry, other_keys) = (layout::head(context.key, RIGHT), layout::items(""));
+    let entry = layout::head(context.key, RIGHT);
+    let other_keys = layout::items("");
     if side == Side::RowWithOtherKey {
         context.store.put(&other_keys, &[]);
     }

@@ -56,7 +56,9 @@ impl<'a> Sample<'a> {
 
     pub fn decode(payload: &'a [u8]) -> Result<Self, Error> {
         let (_, mut reader) = read_header(payload)?;
-        let (id, flags, mut values) = (reader.text()?, reader.byte()?, Vec::new());
+        let id = reader.text()?;
+        let flags = reader.byte()?;
+        let mut values = Vec::new();
         let original = (flags & HAS_ORIGINAL != 0).then(|| reader.bytes()).transpose()?;
         while !reader.0.is_empty() {
             values.push(reader.optional_text()?);
@@ -130,7 +132,8 @@ pub fn decode_event(payload: &[u8]) -> Result<Event, Error> {
     event.data = reader.optional()?.map(|data| data.to_vec().into());
     // A join appends one byte of its own.
     if let Some(data) = event.data.as_mut().filter(|_| reader.0.len() > 1) {
-        let (is_json, text) = (reader.byte()? != 0, reader.text()?.to_owned());
+        let is_json = reader.byte()? != 0;
+        let text = reader.text()?.to_owned();
         data.set_decoded(Some(if is_json { Ok(text) } else { Err(text) }));
     }
     Ok(event)

@@ -108,7 +108,8 @@ impl State {
         context: &mut Context<'_>,
         name: &[u8],
     ) -> Result<(), Error> {
-        let (name, time_ms) = (codec::text(name)?, context.due_ms);
+        let name = codec::text(name)?;
+        let time_ms = context.due_ms;
         let mut old = Head::load(context.store, context.key)?;
         old.timers.remove(name);
         old.store(context);

@@ -160,7 +160,8 @@ impl Store {
     pub(crate) fn replay(&mut self, mut reader: Reader<'_>) -> Result<(), Error> {
         let mut key = Vec::new();
         while !reader.0.is_empty() {
-            let (operation, shared) = (reader.byte()?, reader.size()?);
+            let operation = reader.byte()?;
+            let shared = reader.size()?;
             if shared > key.len() {
                 return Err(Error::Damaged);
             }

@@ -205,12 +205,14 @@ impl Task {
         payload: &[u8],
         outputs: &mut Vec<Output>,
     ) -> Result<(), Error> {
-        let (key, stamp) = (codec::text(key)?, payload::stamp(payload)?);
+        let key = codec::text(key)?;
+        let stamp = payload::stamp(payload)?;
         if key.contains('\0') {
             return Err(Error::Damaged);
         }
         time::check(stamp.time_ms)?;
-        let (time_ms, watermark_ms) = (stamp.time_ms, self.watermark_ms.max(stamp.watermark_ms));
+        let time_ms = stamp.time_ms;
+        let watermark_ms = self.watermark_ms.max(stamp.watermark_ms);
         let due_ms = time_ms.max(watermark_ms.min(time::MAX_MS)) + 1;
         let if_ordered = |is_ordered: bool| is_ordered.then_some(due_ms);
         let mut is_partly_late = false;
@@ -241,7 +243,8 @@ impl Task {
                 Ok(())
             };
         }
-        let (store, origin) = (&mut self.store, &self.origin);
+        let store = &mut self.store;
+        let origin = &self.origin;
         let mut context = Context { store, outputs, origin, key, due_ms, work: 0 };
         self.step.apply(&mut context, &stamp, &order, payload)
     }
@@ -255,8 +258,10 @@ impl Task {
     ) -> Result<usize, Error> {
         let (due_ms, kind, rest) = layout::read_agenda(entry).ok_or(Error::Damaged)?;
         let mut reader = Reader(if kind == Due::Event { value } else { rest });
-        let (key, body) = (reader.terminated()?, reader.0);
-        let (store, origin) = (&mut self.store, &self.origin);
+        let key = reader.terminated()?;
+        let body = reader.0;
+        let store = &mut self.store;
+        let origin = &self.origin;
         let context = &mut Context { store, outputs, origin, key, due_ms, work: 0 };
         match (kind, &mut self.step) {
             (Due::Event, step) => {

@@ -115,7 +115,8 @@ impl Window {
         match &self.shape {
             Shape::Aligned(grid) => self.add_to_pane(grid, context, stamp, order, &sample),
             Shape::Total { ttl_ms } => {
-                let (total, early_ms) = (self.total(*ttl_ms), self.next_early_ms(context));
+                let total = self.total(*ttl_ms);
+                let early_ms = self.next_early_ms(context);
                 total.add(context, stamp.time_ms, order, &sample, early_ms)
             }
             Shape::Session(session) => {
@@ -162,7 +163,8 @@ impl Window {
     pub(crate) fn describe(&self, store: &Store, key: &str) -> Result<String, Error> {
         let mut described = Vec::new();
         for (slot, record) in store.under(layout::heads(key)).take(DESCRIBED_PANES_MAX) {
-            let (pane, head) = (layout::slot(slot)?, Head::read(record)?);
+            let pane = layout::slot(slot)?;
+            let head = Head::read(record)?;
             let [start, end] = match &self.shape {
                 Shape::Aligned(grid) => {
                     [pane, pane + 1].map(|pane| time::format_in(grid.start_ms(pane), grid.zone()))
@@ -262,7 +264,8 @@ impl Window {
         let old = stored.as_ref().and_then(|head| session.deadline(head.first_ms, head.last_ms));
         let mut head = stored.unwrap_or_else(|| Head::new(stamp.time_ms, sample.id));
         head.last_ms = stamp.time_ms;
-        let (new, events) = (session.deadline(head.first_ms, head.last_ms), head.events + 1);
+        let new = session.deadline(head.first_ms, head.last_ms);
+        let events = head.events + 1;
         let addition = self.content.add(context, Some(SESSION), head, sample, order)?;
         addition.store(context.store, &entry);
         if let Some((due_ms, _)) = old.filter(|_| old != new) {

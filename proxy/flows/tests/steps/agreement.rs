@@ -46,7 +46,8 @@ fn paths_agree_with_those_of_rules() {
         [".a", ".a", ".b", ".中", "['q\"{']", "[0]", "[-1]", "[*]", "[1:]", "['a','b']", "..a"];
     for seed in 0..3000 {
         let mut random = Random(seed);
-        let (input, path) = (event(random.document()), random.path(&steps));
+        let input = event(random.document());
+        let path = random.path(&steps);
         let Ok(transform) = Transform::path(&path, Dialect::Ferro) else { continue };
         let expected = match transform.apply(&input) {
             Ok(found) if found.is_json => json!({"v": found.text.parse::<Value>().unwrap()}),
@@ -93,7 +94,8 @@ fn model(value: &mut Value, keys: &[&str], edit: &Value) {
         Value::Object(members) => members,
         _ => return,
     };
-    let (op, key) = (edit["op"].as_str().unwrap(), keys[0]);
+    let op = edit["op"].as_str().unwrap();
+    let key = keys[0];
     if op == "insert" {
         members.entry(key).or_insert_with(|| json!({}));
     }

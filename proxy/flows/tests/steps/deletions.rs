@@ -63,7 +63,8 @@ fn the_attributes_of_a_deletion_are_filtered_and_changed() {
 #[test]
 fn a_deletion_that_does_not_match_is_only_for_compacted_topics() {
     let outputs = |steps: &str| {
-        let ([event, ..], mut outputs) = (deletions(), Vec::new());
+        let [event, ..] = deletions();
+        let mut outputs = Vec::new();
         let input = Input::Event {
             event,
             stored_ms: 0,

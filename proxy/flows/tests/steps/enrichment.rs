@@ -53,7 +53,8 @@ fn the_status_of_a_call_decides_between_value_missing_and_dead_letter() {
 fn values_stay_text_in_the_url_the_headers_and_the_body() {
     let steps = "call: {url: 'https://h/a/${$.data.v}?q=${$.data.v}', headers: {X-Id: $.data.h}, \
                  body: {v: $.data.v}, connection: c, timeout: 2s, into: $.data.r}";
-    let (mut stage, mock) = (plan(steps).stage(0).unwrap(), Mock::default());
+    let mut stage = plan(steps).stage(0).unwrap();
+    let mock = Mock::default();
     send(&mut stage, &mock, r#"{"v":"/?&\"中","h":7}"#);
     send(&mut stage, &mock, r#"{"v":"a","h":"two\r\nlines"}"#);
     let expected = Request {
@@ -82,7 +83,8 @@ fn the_body_of_a_call_is_encoded_for_its_content_type() {
         ("method: PUT", "'n=${$.data.v}'", "n=\"&a=6"),
     ] {
         let steps = format!("call: {{url: 'https://h/', {fields}, body: {body}, into: $.data.r}}");
-        let (mut stage, mock) = (plan(&steps).stage(0).unwrap(), Mock::default());
+        let mut stage = plan(&steps).stage(0).unwrap();
+        let mock = Mock::default();
         send(&mut stage, &mock, r#"{"v":"\"&a=6"}"#);
         assert_eq!(mock.requests.take()[0].body.clone().unwrap(), expected, "{steps}");
     }
@@ -91,7 +93,8 @@ fn the_body_of_a_call_is_encoded_for_its_content_type() {
 #[test]
 fn a_response_is_cached_until_it_expires_or_the_cache_is_full() {
     let plan = plan("call: {url: 'http://h/${$.data}', cache: 1m, into: $.data}");
-    let (mut stage, mock) = (plan.stage(0).unwrap(), Mock::default());
+    let mut stage = plan.stage(0).unwrap();
+    let mock = Mock::default();
     let mut requests = |now_ms, data: &str| {
         mock.now_ms.set(now_ms);
         send(&mut stage, &mock, data);

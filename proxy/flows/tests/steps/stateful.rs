@@ -80,7 +80,9 @@ fn the_examples_of_the_manual_are_valid() {
 /// Runs stage 0 on the message at `offset`, which was stored at `STORED_MS`.
 fn read(stage: &mut Stage, data: &str, queue: u32, offset: i64, watermark_ms: &mut i64) -> Outputs {
     let event = Event { id: format!("{queue}-{offset}"), ..event(data) };
-    let (stored_ms, late_before_ms, mut outputs) = (STORED_MS, *watermark_ms, Outputs::new());
+    let stored_ms = STORED_MS;
+    let late_before_ms = *watermark_ms;
+    let mut outputs = Outputs::new();
     let input = Input::Event { event, stored_ms, first_step: 0, late_before_ms, queue, offset };
     let time_ms = ready(stage.process(input, &Mock::default(), &mut outputs));
     *watermark_ms = time_ms.map_or(*watermark_ms, |time_ms| (time_ms - 10).max(*watermark_ms));
@@ -89,7 +91,8 @@ fn read(stage: &mut Stage, data: &str, queue: u32, offset: i64, watermark_ms: &m
 
 /// Passes the shuffle records to a stage and advances it. Other outputs are passed on unchanged.
 fn feed(stage: &mut Stage, inputs: Outputs, watermark_ms: i64) -> Outputs {
-    let (mock, mut outputs) = (Mock::default(), Outputs::new());
+    let mock = Mock::default();
+    let mut outputs = Outputs::new();
     for input in inputs {
         let Output::Shuffle { key, time_ms, payload } = input else {
             outputs.push(input);
@@ -113,7 +116,9 @@ fn restarted(plan: &Plan, number: usize, old: &mut Stage) -> Stage {
 /// Reads 40 events with disorder from each of two queues, in the order of `turns`, with a restart every 16 events.
 fn run_queues(plan: &Plan, turns: impl Iterator<Item = usize>) -> Vec<String> {
     let mut stages: Vec<Stage> = (0..plan.stages()).map(|it| plan.stage(it).unwrap()).collect();
-    let (mut offsets, mut watermarks, mut results) = ([0, 0], [i64::MIN; 2], Outputs::new());
+    let mut offsets = [0, 0];
+    let mut watermarks = [i64::MIN; 2];
+    let mut results = Outputs::new();
     for (index, queue) in turns.enumerate() {
         let n = offsets[queue];
         offsets[queue] += 1;
@@ -187,7 +192,8 @@ fn state_survives_the_changes_that_keep_the_fingerprint() {
 #[test]
 fn a_dead_letter_after_the_shuffle_is_whole_after_a_pause_and_partial_in_steady_input() {
     let plan = timed("window: {key: $.data.shop.id, size: 1s, fields: {sum: {sum: $.data.n}}}");
-    let (mut source, mut window) = (plan.stage(0).unwrap(), plan.stage(1).unwrap());
+    let mut source = plan.stage(0).unwrap();
+    let mut window = plan.stage(1).unwrap();
     feed(&mut window, Outputs::new(), 5000);
     let data = format!(r#"{{"t":1,"shop":{{"id":7}},"n":1.50,"note":"{}"}}"#, "x".repeat(50_000));
     let mut reject = |offset| -> (usize, Box<Dead>) {

@@ -309,9 +309,11 @@ fn one_bad_element_fails_alone_and_can_be_redriven_alone() {
     let steps = |to| format!("split: $.data, edits: [{{op: cast, path: $.data.n, to: {to}}}]");
     let mut result = run(&plan(&steps("integer")), [event(r#"[{"n":"1"},{"n":"2.5"},{"n":"3"}]"#)]);
     assert_eq!(texts(&result.targets[0]), [r#"{"n":1}"#, r#"{"n":3}"#]);
-    let (dead, corrected, mut outputs) =
-        (result.dead.remove(0), plan(&steps("number")), Vec::new());
-    let (event, first_step) = (dead.event, dead.resume);
+    let dead = result.dead.remove(0);
+    let corrected = plan(&steps("number"));
+    let mut outputs = Vec::new();
+    let event = dead.event;
+    let first_step = dead.resume;
     let input = Input::Event {
         event,
         stored_ms: 0,
@@ -355,8 +357,8 @@ fn the_amplification_of_one_input_is_bounded() {
 
 #[test]
 fn a_stage_yields_its_thread_while_it_works_through_a_large_input() {
-    let (plan, mock) =
-        (plan("split: $.data, js: 'export default event => event'"), Mock::default());
+    let plan = plan("split: $.data, js: 'export default event => event'");
+    let mock = Mock::default();
     let yields = |count| {
         let input = event(format!("[{}]", vec!["0"; count].join(",")));
         let (result, yields) = count_yields(flow::evaluate(&plan, vec![(input, 0)], &mock));

@@ -50,7 +50,8 @@ pub(crate) fn ready<T>(future: impl Future<Output = T>) -> T {
 
 /// Runs a future that yields but never waits.
 pub(crate) fn count_yields<T>(future: impl Future<Output = T>) -> (T, usize) {
-    let (mut future, mut yields) = (pin!(future), 0);
+    let mut future = pin!(future);
+    let mut yields = 0;
     loop {
         match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(value) => return (value, yields),

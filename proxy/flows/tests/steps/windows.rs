@@ -143,7 +143,8 @@ fn window(fields: &str) -> Definition {
 
 /// Shuffles an event with one plan, and gives it to a stage that may have another.
 fn send(plan: &Plan, stage: &mut Stage, time_ms: i64) {
-    let (event, mut outputs) = (event(format!(r#"{{"t":{time_ms},"v":5,"w":7}}"#)), Outputs::new());
+    let event = event(format!(r#"{{"t":{time_ms},"v":5,"w":7}}"#));
+    let mut outputs = Outputs::new();
     let input = Input::Event {
         event,
         stored_ms: STORED_MS,
@@ -172,7 +173,8 @@ fn an_added_aggregate_keeps_the_others_and_marks_the_results_that_lack_events() 
         assert!(!plan.continues(&middle.fingerprints()), "{changed}");
     }
 
-    let (mut before, mut after) = (old.stage(1).unwrap(), new.stage(1).unwrap());
+    let mut before = old.stage(1).unwrap();
+    let mut after = new.stage(1).unwrap();
     send(&old, &mut before, 0);
     send(&old, &mut before, 1000);
     after.state().unwrap().restore(&before.state().unwrap().take_changes()).unwrap();

@@ -124,7 +124,8 @@ async fn prove<T>(
     question: impl FnOnce(&Access, &Principal) -> T,
 ) -> Result<Option<T>, Failure> {
     let text = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
-    let (authorization, date_time) = (text("authorization"), text("x-mq-date-time"));
+    let authorization = text("authorization");
+    let date_time = text("x-mq-date-time");
     let claim = match signature::of_grpc(authorization, date_time, clock::now_ms()) {
         Err(Wrong::Missing) if gateway.backend.is_permissive() => return Ok(None),
         claim => claim.map_err(unproven)?,

@@ -55,7 +55,8 @@ impl Call {
     ) -> Result<(), Gone> {
         let Some(request) = self.request::<Q>().await? else { return Ok(()) };
         let begun = clock::instant();
-        let (context, gateway) = (self.admit(&request).await?, &self.channel.gateway);
+        let context = self.admit(&request).await?;
+        let gateway = &self.channel.gateway;
         let outcome = match context {
             Ok(ref context) => {
                 let outcome =

@@ -105,7 +105,8 @@ impl Context {
 
 /// `grpc-timeout`: up to eight digits and a unit.
 fn timeout(text: &str) -> Option<Duration> {
-    let (unit, digits) = (text.chars().last()?, text.get(..text.len() - 1)?);
+    let unit = text.chars().last()?;
+    let digits = text.get(..text.len() - 1)?;
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }

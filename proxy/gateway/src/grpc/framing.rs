@@ -24,7 +24,9 @@ const PIECE_BYTES: usize = 32 * 1024;
 
 /// Reads the only message of a request. A message that arrives in one frame is not copied.
 pub(super) async fn read(body: &mut Counted, bytes_max: usize) -> Result<Bytes, Status> {
-    let (mut first, mut joined, mut expected) = (Bytes::new(), BytesMut::new(), None);
+    let mut first = Bytes::new();
+    let mut joined = BytesMut::new();
+    let mut expected = None;
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await {
         let piece = frame.map_err(Status::from_error)?.into_data().unwrap_or_default();
         if first.is_empty() && joined.is_empty() {
@@ -111,7 +113,8 @@ impl Writer {
             return Ok(());
         }
         let piece = Bytes::from(std::mem::take(&mut self.buffer));
-        let (mut rest, messages) = (piece.clone(), std::mem::take(&mut self.buffered));
+        let mut rest = piece.clone();
+        let messages = std::mem::take(&mut self.buffered);
         if let Ok(Ok(())) =
             tokio::time::timeout_at(deadline.into(), self.body.send(&mut rest)).await
         {

@@ -50,7 +50,8 @@ const QUEUES_MAX: usize = 16_384;
 
 /// What may be done with each queue of a broker, in the order of their ids.
 fn permissions(holder: &Holder) -> impl Iterator<Item = Permission> {
-    let (read, write) = (holder.read_queues as usize, holder.write_queues as usize);
+    let read = holder.read_queues as usize;
+    let write = holder.write_queues as usize;
     let both = read.min(write);
     let (reads, writes, boths, none) = match (holder.readable, holder.writable) {
         (true, true) => (read - both, write - both, both, 0),

@@ -259,7 +259,8 @@ impl Drop for PendingPop {
     fn drop(&mut self) {
         let Some(pop) = self.pop.take() else { return };
         self.gone.cancel();
-        let (gateway, wanted) = (self.gateway.clone(), self.wanted.clone());
+        let gateway = self.gateway.clone();
+        let wanted = self.wanted.clone();
         tokio::spawn(async move {
             if let Ok(taken) = pop.await {
                 give_back(&gateway, &wanted, taken.into_iter().map(|taken| taken.handle));
@@ -279,7 +280,8 @@ fn give_back(
     let left: Vec<Left> = handles
         .map(|handle| {
             let renewed = receipts.abandon(client, group, &handle);
-            let (group, topic) = (group.clone(), topic.name.clone());
+            let group = group.clone();
+            let topic = topic.name.clone();
             renewed.unwrap_or(Left { group, topic, handle })
         })
         .collect();
@@ -408,9 +410,11 @@ fn dispose_of_unwanted(
     if other.is_empty() && dead.is_empty() {
         return;
     }
-    let (gateway, wanted) = (gateway.clone(), wanted.clone());
+    let gateway = gateway.clone();
+    let wanted = wanted.clone();
     tokio::spawn(async move {
-        let (group, topic) = (&wanted.group, &wanted.topic.name);
+        let group = &wanted.group;
+        let topic = &wanted.topic.name;
         let other: Vec<_> =
             other.iter().filter_map(|taken| Handle::parse(&taken.handle).ok()).collect();
         for failure in gateway.ack(group, topic, &other).await.into_iter().filter_map(Result::err) {
@@ -444,7 +448,8 @@ pub struct Answers {
 }
 
 pub(super) fn failed(failure: Failure) -> Answers {
-    let (status, delivered_ms) = (Some(failure.status()), Some(clock::now_ms()));
+    let status = Some(failure.status());
+    let delivered_ms = Some(clock::now_ms());
     Answers { status, taken: Vec::new(), handed_over: 0, delivered_ms, owner: None, arrival: None }
 }
 

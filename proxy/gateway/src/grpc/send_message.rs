@@ -210,7 +210,8 @@ fn parts<'m>(
                 part.entries.push(entry);
             }
             None => {
-                let (indexes, entries) = (vec![index], vec![entry]);
+                let indexes = vec![index];
+                let entries = vec![entry];
                 parts.push(Part {
                     indexes,
                     entries,

@@ -97,7 +97,8 @@ fn consumer_backoff(rules: &SubscriptionGroupConfig, language: Language) -> Retr
             let pauses = policy.customized_retry_policy.clone().unwrap_or_default();
             let next: Vec<_> = pauses.next.into_iter().map(duration).collect();
             if language == Language::NodeJs {
-                let (initial, max) = (next.first().copied(), next.last().copied());
+                let initial = next.first().copied();
+                let max = next.last().copied();
                 Strategy::ExponentialBackoff(ExponentialBackoff { initial, max, multiplier: 2.0 })
             } else {
                 Strategy::CustomizedBackoff(CustomizedBackoff { next })

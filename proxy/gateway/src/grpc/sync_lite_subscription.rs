@@ -53,7 +53,8 @@ pub(super) async fn sync(
     let offset_option = offset_option.as_ref().map(begins).transpose()?;
     let rules = gateway.backend.group(group).await?;
     lite::check_topic(topic, group, &rules)?;
-    let (topic, group) = (topic.to_owned(), group.to_owned());
+    let topic = topic.to_owned();
+    let group = group.to_owned();
     let wanted: BTreeSet<String> = request.lite_topic_set.into_iter().collect();
     let quota = lite::quota(&rules);
     let quota_max = usize::try_from(quota).unwrap_or_default().saturating_add(QUOTA_MARGIN);
@@ -118,7 +119,8 @@ async fn tell_brokers(gateway: &Gateway, subscription: LiteSubscription) -> Resu
     for at in readable() {
         telling.push(tell(gateway, &route.brokers[at].broker, &body));
     }
-    let (mut heard, mut unreached) = (false, None);
+    let mut heard = false;
+    let mut unreached = None;
     for (at, outcome) in readable().zip(join_all(telling).await) {
         match outcome {
             Ok(()) => heard = true,

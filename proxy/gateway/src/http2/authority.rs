@@ -344,7 +344,8 @@ mod tests {
             let end = wanted.windows(5).position(|five| five == b"h,h:1").unwrap();
             wanted[end..end + 5].copy_from_slice(b"h-h-1");
             for step in [1, 2, 7, 1000] {
-                let (mut reading, mut bytes) = (Reading::default(), sent.clone());
+                let mut reading = Reading::default();
+                let mut bytes = sent.clone();
                 bytes.chunks_mut(step).for_each(|part| reading.read(part));
                 let shown = |bytes: &[u8]| bytes.escape_ascii().to_string();
                 assert_eq!(shown(&bytes), shown(&wanted));
@@ -358,7 +359,8 @@ mod tests {
         for authority in ["proxy.example:8081", "[::1]:8081", "127.0.0.1", "IPAuthority", ""] {
             let sent = connection(authority, false, false);
             let sent = &sent[..sent.windows(5).position(|five| five == b"h,h:1").unwrap() - 11];
-            let (mut reading, mut bytes) = (Reading::default(), sent.to_vec());
+            let mut reading = Reading::default();
+            let mut bytes = sent.to_vec();
             reading.read(&mut bytes);
             assert_eq!(bytes, sent);
             assert!(!reading.changed);

@@ -20,7 +20,8 @@ struct Server {
 }
 
 fn server(timeouts: Timeouts) -> (Server, DuplexStream) {
-    let ((near, far), shutdown) = (tokio::io::duplex(4096), Shutdown::new());
+    let (near, far) = tokio::io::duplex(4096);
+    let shutdown = Shutdown::new();
     let (accepted, responders) = mpsc::unbounded_channel();
     let start = move |_, responder| accepted.send(responder).unwrap();
     let ended = tokio::spawn(serve(far, start, shutdown.clone(), timeouts));
@@ -53,7 +54,8 @@ async fn only_a_client_that_ignores_pings_is_disconnected() {
     // The next ping follows only when the server has seen the answer to the last.
     let (alive, mut stream) = server(Timeouts { silence, ping: LONG, drain: LONG });
     stream.write_all(HELLO).await.unwrap();
-    let (mut head, mut pings) = ([0; 9], 0);
+    let mut head = [0; 9];
+    let mut pings = 0;
     while pings < 3 {
         stream.read_exact(&mut head).await.unwrap();
         let mut payload = vec![0; head[2].into()];
@@ -105,7 +107,8 @@ async fn a_body_is_read_as_the_client_reads_and_its_failure_is_no_end() {
         _ => Ok(Bytes::from(vec![0; PIECE])),
     });
     tokio::spawn(async move { responder.send(Response::new(Body::stream(pieces))).await });
-    let (mut body, mut received) = (response.await.unwrap().into_body(), 0);
+    let mut body = response.await.unwrap().into_body();
+    let mut received = 0;
     while let Ok(bytes) = body.data().await.expect("a failed body does not end normally") {
         received += bytes.len();
         assert!(made.load(Ordering::Relaxed) <= received / PIECE + 5);

@@ -92,8 +92,10 @@ struct Heard {
 impl Client {
     pub(super) fn new(remoting_service: Arc<RemotingService>, peer: Arc<Peer>) -> Arc<Self> {
         let ended = remoting_service.calls.child_token();
-        let (links, heard) = (Mutex::default(), Mutex::default());
-        let (repeated, registration) = (Mutex::default(), Mutex::default());
+        let links = Mutex::default();
+        let heard = Mutex::default();
+        let repeated = Mutex::default();
+        let registration = Mutex::default();
         Arc::new(Self { remoting_service, peer, links, heard, repeated, registration, ended })
     }
 
@@ -179,7 +181,8 @@ impl Client {
     /// Checks the client's permission, and forwards its request to a nameserver.
     pub(super) async fn ask_nameserver(&self, request: Command<'static>) -> Outcome {
         let gateway = &self.remoting_service.gateway;
-        let (asks, source) = (gateway.backend.asks() > Asks::Nothing, self.peer.remote.ip());
+        let asks = gateway.backend.asks() > Asks::Nothing;
+        let source = self.peer.remote.ip();
         // The proxy writes the audit entry, because the nameserver sees only the proxy, not the
         // user.
         let is_audited = asks && auth::nameserver::is_change(&request);
@@ -263,7 +266,8 @@ impl Client {
         let gateway = &self.remoting_service.gateway;
         let asked = brokers.iter().map(|broker| self.ask(broker, request.clone(), ANSWER_MAX));
         let replies = join_all(asked.map(|reply| timeout(LISTING_MAX, reply))).await;
-        let (mut lists, mut failure) = (Vec::new(), None);
+        let mut lists = Vec::new();
+        let mut failure = None;
         for reply in replies.into_iter().flatten().flatten() {
             match ReplyCode::from_wire(reply.code) {
                 Some(ReplyCode::Success) => {
@@ -376,8 +380,8 @@ impl Client {
             Box::pin(link.tell(request, timeout)).await?;
             return Ok(Command::reply(&Empty {}));
         }
-        let (backend, answer) =
-            (&self.remoting_service.gateway.backend, pin!(link.call(request, timeout)));
+        let backend = &self.remoting_service.gateway.backend;
+        let answer = pin!(link.call(request, timeout));
         let waits_for_messages = timeout > ANSWER_MAX;
         let called = if waits_for_messages {
             tokio::select! {
@@ -438,7 +442,8 @@ impl Client {
         let connecting = async {
             let gateway = self.remoting_service.gateway.clone();
             let session = Asking { client: self.peer.clone(), broker: broker.to_owned(), gateway };
-            let (tls, ended) = (self.remoting_service.tls.as_ref(), self.ended.clone());
+            let tls = self.remoting_service.tls.as_ref();
+            let ended = self.ended.clone();
             let link = if self.remoting_service.gateway.backend.reads_proxy_headers(&address).await
             {
                 server::connect_for(self.peer.remote, &address, tls, session, ended).await
@@ -516,7 +521,8 @@ impl connection::Session for Asking {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
         self.gateway.half_messages.checked(&self.broker, &request);
-        let (client, request) = (self.client.clone(), request.into_owned());
+        let client = self.client.clone();
+        let request = request.into_owned();
         if to.oneway {
             let notice = Notice::read(&request);
             if let Err(error) = client.push(request) {

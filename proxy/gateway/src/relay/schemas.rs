@@ -37,8 +37,8 @@ pub(super) async fn check(
 ) -> Result<Option<Command<'static>>, Refusal> {
     if request.code == Code::AppendGroup.to_wire() {
         // The broker refuses a malformed group.
-        let (entries, mut enforced) =
-            (append::decode(&request.body).unwrap_or_default(), Vec::new());
+        let entries = append::decode(&request.body).unwrap_or_default();
+        let mut enforced = Vec::new();
         let topics = BTreeSet::from_iter(entries.iter().map(|it| it.topic));
         for topic in topics {
             enforced.extend(check.applies_to(topic).await.map_err(refusal)?.then_some(topic));

@@ -79,7 +79,9 @@ pub fn convert(
     body_max: usize,
 ) -> Result<Converted, Refusal> {
     let is_ordered = topic.config.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO");
-    let (is_compacted, mut all, mut bytes) = (topic.config.is_compacted(), Converted::default(), 0);
+    let is_compacted = topic.config.is_compacted();
+    let mut all = Converted::default();
+    let mut bytes = 0;
     all.messages.reserve(records.count_max());
     for record in records.by_ref() {
         let record = record?;

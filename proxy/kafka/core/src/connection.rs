@@ -157,7 +157,8 @@ impl Connection {
 
     async fn read_frame(&mut self) -> io::Result<Bytes> {
         timeout(IDLE_MAX, self.fill(4)).await??;
-        let (length, backend) = (self.input.get_u32() as usize, &self.server.backend);
+        let length = self.input.get_u32() as usize;
+        let backend = &self.server.backend;
         let is_open = backend.asks() == Asks::Nothing || backend.is_permissive();
         let (max, remedy) = match is_open || self.session.login.lock().credentials.is_some() {
             true => (REQUEST_BYTES_MAX, "lower `max.request.size`"),

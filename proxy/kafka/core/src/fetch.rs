@@ -63,13 +63,18 @@ impl Decode for Fetch {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let since = |first, bytes| if version >= first { bytes } else { 0 };
         let limit = |bytes: i32| bytes.clamp(1, RESPONSE_BYTES_MAX) as u32;
-        let (_replica, wait_ms, bytes_min) = (reader.i32()?, reader.i32()?, reader.i32()?);
-        let (bytes_max, _isolation) = (limit(reader.i32()?), reader.i8()?);
+        let _replica = reader.i32()?;
+        let wait_ms = reader.i32()?;
+        let bytes_min = reader.i32()?;
+        let bytes_max = limit(reader.i32()?);
+        let _isolation = reader.i8()?;
         let session = if version >= 7 { reader.i32()? } else { 0 };
         // The skipped fields are epochs, and the first offset of a follower.
         reader.skip(since(7, 4))?;
         let topics = by_topic(reader, |it| {
-            let (partition, (), offset) = (it.i32()?, it.skip(since(9, 4))?, it.i64()?);
+            let partition = it.i32()?;
+            let () = it.skip(since(9, 4))?;
+            let offset = it.i64()?;
             it.skip(since(12, 4) + since(5, 8))?;
             Ok(Position { partition, offset, bytes_max: limit(it.i32()?) })
         })?;
@@ -103,7 +108,8 @@ async fn fetch(context: &Context, mut request: Fetch) -> Response {
     if bytes == 0 && parts.iter().any(|it| it.1.is_err()) {
         tokio::time::sleep(FAILURE_PAUSE).await;
     }
-    let (bytes_max, version) = (request.bytes_max as usize, context.version);
+    let bytes_max = request.bytes_max as usize;
+    let version = context.version;
     let is_kafka_go = version == KAFKA_GO_VERSION && !context.client_id.starts_with("sarama");
     let work = move || encode_all(parts, bytes_max, version, is_kafka_go);
     let encoded = match bytes {
@@ -122,7 +128,8 @@ async fn fetch(context: &Context, mut request: Fetch) -> Response {
 
 /// Continues to read behind the records so far, until they have `fetch.min.bytes` or the wait has ended.
 async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
-    let (started, wait_ms) = (clock::instant(), request.wait_ms);
+    let started = clock::instant();
+    let wait_ms = request.wait_ms;
     let left_ms = |of_ms: u32| of_ms.saturating_sub(started.elapsed().as_millis() as u32);
 
     // Soon after the wait, kafka-go closes its connection, and the search would have to begin again.
@@ -173,8 +180,10 @@ fn stored_bytes(parts: &[Part]) -> usize {
 }
 
 async fn read(context: &Context, request: &Fetch) -> Round {
-    let (server, &Fetch { wait_ms, bytes_max, .. }) = (&context.server, request);
-    let (mut parts, mut requests) = (Vec::<Part>::new(), BTreeMap::new());
+    let server = &context.server;
+    let &Fetch { wait_ms, bytes_max, .. } = request;
+    let mut parts = Vec::<Part>::new();
+    let mut requests = BTreeMap::new();
     let mut indexes = BTreeMap::new();
     for (topic, at) in with_topics(context, &request.topics, &[Action::Sub]).await {
         let planned = topic.and_then(|topic| {
@@ -225,7 +234,8 @@ async fn read(context: &Context, request: &Fetch) -> Round {
 
 /// Refuses a slice with copies from a topic that is denied to the caller, such as its dead letters.
 async fn check_copies(context: &Context, topic: &Topic, slice: Slice) -> Result<Slice, Refusal> {
-    let (backend, source) = (&context.server.backend, context.remote.ip());
+    let backend = &context.server.backend;
+    let source = context.remote.ip();
     let caller = context.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
     let Some((key, user)) = caller else { return Ok(slice) };
     let prepare = |it: &Access| CopyCheck::new(it, user, &topic.name, &[Action::Sub], source);

@@ -94,7 +94,8 @@ impl Outages {
             return;
         }
         silent.insert(broker.to_owned(), is_silent);
-        let (outages, broker) = (self.clone(), broker.to_owned());
+        let outages = self.clone();
+        let broker = broker.to_owned();
         tokio::spawn(async move {
             let mut probing = pin!(until_response(&outages.backend, &broker));
             if timeout(PROBE_TIMEOUT, probing.as_mut()).await.is_err() {

@@ -136,16 +136,18 @@ async fn store(
     let queue = topic.queue(partition)?;
     server.outages.check(&queue.broker)?;
     check_writable(topic).inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name))?;
-    let (is_small, batch) = (
-        bytes.len() <= INLINE_BYTES_MAX,
-        only_batch(topic, bytes.clone(), !transactional_id.is_empty())?,
-    );
+    let is_small = bytes.len() <= INLINE_BYTES_MAX;
+    let batch = only_batch(topic, bytes.clone(), !transactional_id.is_empty())?;
     let Batch { producer, producer_epoch: epoch, base_sequence: first, count, .. } = batch;
-    let (body_max, mut _permit) = (server.config.body_bytes_max, None);
-    let converted = match batch.small_records().filter(|_| is_small) {
+    let body_max = server.config.body_bytes_max;
+    let small_records = batch.small_records().filter(|_| is_small);
+    let _permit = match small_records {
+        Some(_) => None,
+        None => server.large_batches.acquire().await.ok(),
+    };
+    let converted = match small_records {
         Some(records) => convert(records, topic, partition, body_max)?,
         None => {
-            _permit = server.large_batches.acquire().await.ok();
             let topic = topic.clone();
             let work = move || {
                 convert(batch.records_within(BATCH_BYTES_MAX)?, &topic, partition, body_max)

@@ -99,7 +99,8 @@ impl Producers {
         batch: Sequence,
         copies: &[CopyEntry<'_>],
     ) -> Result<Verdict, AppendError> {
-        let (mut attempts, id) = (self.attempts((topic, partition, queue), batch), topic.id as u64);
+        let mut attempts = self.attempts((topic, partition, queue), batch);
+        let id = topic.id as u64;
         attempts.cached.take_if(|it| it.state.is_pending());
         loop {
             let (mut row, is_complete) = attempts.row().await?;
@@ -130,7 +131,8 @@ impl Producers {
         (topic, partition, queue): (&'a Topic, i32, &'a Queue),
         batch: Sequence,
     ) -> Attempts<'a> {
-        let (producer, id) = (batch.producer, topic.id as u64);
+        let producer = batch.producer;
+        let id = topic.id as u64;
         let slot = slot(producer, &topic.name, partition, &queue.broker);
         // Only an append proves that the cache is current, so all other verdicts need the stored state.
         let cached =
@@ -160,7 +162,8 @@ pub async fn write(
     row: &Row,
     copies: &[CopyEntry<'_>],
 ) -> Result<Appended, AppendError> {
-    let (topic, value) = (producers_topic(broker), row.state.encode());
+    let topic = producers_topic(broker);
+    let value = row.state.encode();
     let mut keys = properties::encode([(name::KEYS, key)]);
     if let Some(guard) = guard {
         properties::append(&mut keys, GUARD_PROPERTY, &coordinator::encode(guard));

@@ -64,8 +64,11 @@ pub fn read(
     broker: &str,
     request: &ReadQueues,
 ) -> BoxFuture<'static, Slices> {
-    let (backend, outages, broker) = (backend.clone(), outages.clone(), broker.to_owned());
-    let (request, count) = (request.clone(), request.queues.len());
+    let backend = backend.clone();
+    let outages = outages.clone();
+    let broker = broker.to_owned();
+    let count = request.queues.len();
+    let request = request.clone();
     let timeout = Duration::from_millis(request.wait_ms.into()) + READ_TIMEOUT;
     let reading = async move {
         outages.check(&broker)?;
@@ -108,8 +111,8 @@ impl OpenReads {
         brokers: (&Arc<Backend>, &Arc<Outages>),
         requests: BTreeMap<String, ReadQueues>,
     ) -> Vec<(Place, Result<Slice, Refusal>)> {
-        let (is_stale, count) =
-            (self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER), requests.len());
+        let is_stale = self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER);
+        let count = requests.len();
         // librdkafka rotates its partitions. If that started a new read, a faster group could always win.
         self.reads.retain(|broker, (old, _)| {
             requests.get(broker).is_some_and(|new| set_of(&new.queues) == set_of(old))

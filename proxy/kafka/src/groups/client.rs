@@ -99,7 +99,8 @@ pub(crate) fn command(call: &Call) -> Command<'static> {
 }
 
 async fn send(server: &Server, call: &Call) -> Result<Command<'static>, Failed> {
-    let (broker, mut retries) = (find(server).await?, 0..LOAD_RETRIES.0);
+    let broker = find(server).await?;
+    let mut retries = 0..LOAD_RETRIES.0;
     loop {
         let polling = std::pin::pin!(server.backend.poll(&broker, command(call), TIMEOUT));
         let reply = match call {

@@ -54,7 +54,8 @@ impl Decode for Filters {
 impl Decode for Names {
     fn decode(reader: &mut Reader, _version: i16) -> kafka_wire::Result<Self> {
         // A repeated name must not multiply the size of the response.
-        let (mut names, mut seen) = (reader.array(Reader::string)?, BTreeSet::new());
+        let mut names = reader.array(Reader::string)?;
+        let mut seen = BTreeSet::new();
         names.retain(|it| seen.insert(it.clone()));
         Ok(Self(names))
     }
@@ -67,7 +68,8 @@ pub(crate) async fn list(
     if !types.is_empty() && !types.contains(CLASSIC) {
         return ListGroupsResponse::default();
     }
-    let (mut response, mut after) = (ListGroupsResponse::default(), String::new());
+    let mut response = ListGroupsResponse::default();
+    let mut after = String::new();
     loop {
         let page = match call(context, &Call::List { after }).await {
             Ok(Ok(Reply::Listed(page))) => page,
@@ -157,7 +159,8 @@ pub(crate) async fn delete(context: &Context, Names(names): Names) -> DeleteGrou
 
 /// Deletes a group on the brokers. The coordinator then forgets it.
 async fn delete_one(context: &Context, group: &str) -> Result<(), Refusal> {
-    let (admin, stored) = (&context.server.admin, stored_group(group));
+    let admin = &context.server.admin;
+    let stored = stored_group(group);
     let members = description(context, group, &[Action::Delete]).await?.members;
     let connected = admin.group_members(&stored).await.map_err(unavailable)?;
     // Brokers may still list a Kafka member that has just left.

@@ -26,11 +26,13 @@ pub(crate) struct LeaveGroup(String, Vec<Sender>);
 
 impl Decode for JoinGroup {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let (group, session_ms) = (reader.string()?, reader.i32()?);
+        let group = reader.string()?;
+        let session_ms = reader.i32()?;
         let rebalance_ms = if version >= 1 { reader.i32()? } else { -1 };
         let rebalance_ms = if rebalance_ms > 0 { rebalance_ms } else { session_ms };
         let Sender { member, instance, .. } = identity(reader, version >= 5)?;
-        let (protocol_type, protocols) = (reader.string()?, reader.structs(named_blob)?);
+        let protocol_type = reader.string()?;
+        let protocols = reader.structs(named_blob)?;
         let profile =
             Profile { instance, session_ms, rebalance_ms, protocols, ..Profile::default() };
         Ok(Self(
@@ -101,7 +103,8 @@ pub(crate) async fn join(
     join.new_id = format!("{prefix:.PREFIX_CHARS_MAX$}-{:032x}", rand::random::<u128>());
     (join.profile.client, join.profile.host) =
         (context.client_id.clone(), context.remote.ip().to_string());
-    let (old_id, new_id) = (join.member.clone(), join.new_id.clone());
+    let old_id = join.member.clone();
+    let new_id = join.new_id.clone();
     let reply = as_member(context, &group, Request::Join(join)).await;
     let response = JoinGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Joined { member, group }) = reply else {

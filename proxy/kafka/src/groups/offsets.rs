@@ -99,7 +99,8 @@ pub(crate) fn with_offsets(
 /// Reads offsets that each have a field of `unused_bytes` before their metadata.
 fn offsets_with(reader: &mut Reader, unused_bytes: usize) -> kafka_wire::Result<Topics> {
     let slot = |reader: &mut Reader| {
-        let (partition, offset) = (reader.i32()?, reader.i64()?);
+        let partition = reader.i32()?;
+        let offset = reader.i64()?;
         reader.skip(unused_bytes)?;
         Ok(Slot { offset, metadata: reader.string()?, ..Slot::new(partition) })
     };
@@ -206,7 +207,8 @@ pub(crate) async fn validate(
             slot.queue =
                 Err(Refusal::new(ResponseError::OffsetOutOfRange, "the offset is negative"));
         } else if let Ok(Some(queue)) = &slot.queue {
-            let (topic, text) = (queue.topic.clone(), std::mem::take(&mut slot.metadata));
+            let topic = queue.topic.clone();
+            let text = std::mem::take(&mut slot.metadata);
             let note = Note { topic, partition: slot.partition, offset: slot.offset, text };
             offsets.push(Offset { name: name.clone(), topic_id: slot.topic_id, note });
         }
@@ -251,7 +253,8 @@ async fn fetch_group(
     topics: Option<Topics>,
     wants_stable: bool,
 ) -> OffsetFetchResponse {
-    let (wants_all, mut topics) = (topics.is_none(), topics.unwrap_or_default());
+    let wants_all = topics.is_none();
+    let mut topics = topics.unwrap_or_default();
     let outcome = fetch(context, group, (wants_all, wants_stable), &mut topics).await;
     if outcome.is_err() && context.version >= 2 {
         return OffsetFetchResponse::default().with_error_code(context.code(&outcome));
@@ -341,8 +344,8 @@ pub(crate) async fn delete_offsets(
 }
 
 async fn delete(context: &Context, group: &str, topics: &mut Topics) -> Result<(), Refusal> {
-    let (known, mut subscribed) =
-        (description(context, group, &[Action::Delete]).await?, BTreeSet::new());
+    let known = description(context, group, &[Action::Delete]).await?;
+    let mut subscribed = BTreeSet::new();
     for member in &known.members {
         let names = consumer::topics(&member.metadata.0)
             .filter(|_| known.protocol_type == consumer::PROTOCOL_TYPE);

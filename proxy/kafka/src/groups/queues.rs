@@ -118,7 +118,9 @@ pub(crate) async fn consumed(
     group: &str,
     actions: &'static [Action],
 ) -> Result<Topics, Refusal> {
-    let (server, mut names, mut topics) = (&context.server, BTreeSet::new(), Topics::new());
+    let server = &context.server;
+    let mut names = BTreeSet::new();
+    let mut topics = Topics::new();
     if let Some(missing) = server.admin.cluster().missing_groups_if_known().await.pop() {
         return Err(retry(missing.error));
     }

@@ -68,7 +68,8 @@ impl Loader {
 
     /// Removes the record of a deleted topic, and keeps the time for [`Self::predecessor`].
     pub(crate) async fn remove(&self, stored: &str) -> Result<(), PutError> {
-        let (now_ms, mut changes) = (clock::now_ms(), self.store.entries_under(DELETED_PREFIX));
+        let now_ms = clock::now_ms();
+        let mut changes = self.store.entries_under(DELETED_PREFIX);
         // Each deletion also removes two expired entries.
         changes.retain(|it| it.1.as_i64() < Some(now_ms - PRODUCER_EXPIRY_MS));
         let mut changes = Vec::from_iter(changes.into_iter().take(2).map(|it| (it.0, None)));
@@ -115,7 +116,8 @@ impl Loader {
         } else {
             self.catch_up().await?;
         }
-        let ((old, revision), route) = (self.record(stored), self.route(stored).await?);
+        let (old, revision) = self.record(stored);
+        let route = self.route(stored).await?;
         let lacks = |group: &String| !group.is_empty() && route.holder(group).is_none();
         let mut groups = Groups::new();
         if old.as_ref().is_none_or(|it| {
@@ -235,7 +237,8 @@ impl Loader {
     /// Clusters that share nameservers also share the records, so one must not replace the record of another.
     pub(crate) async fn check_owner(&self, stored: &str) -> Result<(), Refusal> {
         let Some(record) = self.record(stored).0 else { return Ok(()) };
-        let (own, all) = (self.groups().await?, self.cluster.with_scope(Scope::All));
+        let own = self.groups().await?;
+        let all = self.cluster.with_scope(Scope::All);
         for (name, group) in Box::pin(all.known_info()).await?.broker_addr_table {
             if !own.contains_key(&name) && record.partitions.iter().any(|it| it.0 == name) {
                 let cluster = group.cluster;
@@ -290,7 +293,8 @@ impl Loader {
         stored: &str,
         route: &Route,
     ) -> Vec<Result<Option<(String, TopicConfig)>, Refusal>> {
-        let (holders, mut configs) = (Vec::from_iter(route.readable_first()), Vec::new());
+        let holders = Vec::from_iter(route.readable_first());
+        let mut configs = Vec::new();
         for holder in holders {
             let asking = self.cluster.topic_config(&holder.address, stored);
             let config = self.outages.ask(&holder.broker, asking).await;
@@ -315,7 +319,8 @@ enum Loaded {
 
 /// The record for a topic that a Kafka client has not used before.
 fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicRecord {
-    let (stored, attributes) = (&config.topic_name, &config.attributes);
+    let stored = &config.topic_name;
+    let attributes = &config.attributes;
     // Attributes cannot be set conditionally, so proxies that race must arrive at the same id.
     let derived = derived_id(stored, previous.map_or("", |it| &it.id));
     TopicRecord {

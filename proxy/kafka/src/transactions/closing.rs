@@ -110,14 +110,14 @@ impl<'a> Closing<'a> {
     }
 
     async fn close(&self, topic: &Arc<Topic>, queue: &Queue) -> Result<State, Refusal> {
-        let (server, slot, guard) =
-            (self.server, self.slot(&queue.broker), guard(topic, queue, None));
+        let server = self.server;
+        let slot = self.slot(&queue.broker);
+        let guard = guard(topic, queue, None);
         let is_own = |it: &Row| it.state.number() == self.number;
         // Only an append proves that the cache is current. The broker may have been restored since.
-        let (mut cached, mut batches_max) = (
-            server.producers.take(&slot).filter(|it| is_own(it) && it.state.is_pending()),
-            STEP_BATCHES_MAX,
-        );
+        let mut cached =
+            server.producers.take(&slot).filter(|it| is_own(it) && it.state.is_pending());
+        let mut batches_max = STEP_BATCHES_MAX;
         loop {
             let mut row = match cached.take() {
                 Some(row) => row,
@@ -131,11 +131,13 @@ impl<'a> Closing<'a> {
                 server.producers.keep(slot, row);
                 return Ok(state);
             }
-            let (permit, mut batches) = (server.commit_steps.acquire().await, Vec::new());
+            let permit = server.commit_steps.acquire().await;
+            let mut batches = Vec::new();
             if self.commits && row.state.topic == guard.id {
                 let read = self.read(&slot.1, &mut staging, batches_max).await?;
                 let is_small = read.len() * staging.largest <= INLINE_BYTES_MAX;
-                let (topic, partition) = (topic.clone(), self.partition);
+                let topic = topic.clone();
+                let partition = self.partition;
                 let work = move || decode(read, &topic, partition);
                 batches = if is_small {
                     work()?
@@ -167,7 +169,8 @@ impl<'a> Closing<'a> {
     /// Reads a state that has this transaction or a later one.
     async fn load(&self, topic: &Topic, queue: &Queue, key: &str) -> Result<Row, Refusal> {
         let loaded = self.server.producer_states.load(topic, queue, self.producer, key).await;
-        let (mut row, id) = (loaded?.0, topic.id as u64);
+        let mut row = loaded?.0;
+        let id = topic.id as u64;
         let has_batches = self.lacks(&row.state, id);
         if has_batches && self.commits {
             // After quick moves, or with wrong clocks, the partition table does not lead to the state.
@@ -201,9 +204,11 @@ impl<'a> Closing<'a> {
         max: usize,
     ) -> Result<Vec<Piece>, Refusal> {
         let step = (STEP_BYTES_MAX / staging.largest.max(1)).clamp(1, max) as u32;
-        let (mut batches, mut rest) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut rest = Vec::new();
         while batches.is_empty() && staging.copied < staging.count {
-            let (end, shared) = (staging.count.min(staging.copied + step), &*staging);
+            let end = staging.count.min(staging.copied + step);
+            let shared = &*staging;
             let pieces =
                 concurrently(staging.copied..end, |index| self.piece(key, shared, index)).await;
             for piece in pieces {
@@ -271,7 +276,8 @@ impl<'a> Closing<'a> {
         row: &mut Row,
         records: Vec<CopyEntry<'_>>,
     ) -> Result<(), AppendError> {
-        let (topic, end) = (staged_topic(&slot.0), row.state.pieces);
+        let topic = staged_topic(&slot.0);
+        let end = row.state.pieces;
         let has_room = |it: &Staging| records.is_empty() || it.largest <= STEP_BYTES_MAX;
         if row.state.transaction.as_ref().is_some_and(|it| it.copied == it.count && has_room(it)) {
             row.state.pieces = end.saturating_sub(STEP_TOMBSTONES_MAX);

@@ -62,7 +62,8 @@ pub(super) fn complete(server: Arc<Server>, it: Transaction) -> BoxFuture<'stati
 }
 
 async fn report(server: &Server, it: &Transaction, request: Request) -> Result<(), Refusal> {
-    let (id, request) = (it.id.clone(), Box::new(request));
+    let id = it.id.clone();
+    let request = Box::new(request);
     ask(server, Call::Change { id, user: None, number: Some(it.number), request, receipt: None })
         .await
         .map(drop)

@@ -76,7 +76,8 @@ pub(super) async fn scan<T>(
     topic: Option<&str>,
     select: impl Fn(Transaction) -> Option<T>,
 ) -> Result<Vec<T>, Refusal> {
-    let (mut after, mut all) = (String::new(), Vec::new());
+    let mut after = String::new();
+    let mut all = Vec::new();
     loop {
         let call = Call::List { after, only_open, topic: topic.map(str::to_owned) };
         let Reply::Listed(page) = ask(server, call).await? else { return Err(unexpected()) };
@@ -124,8 +125,8 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn describe(context: &Context, Ids(ids): Ids) -> DescribeTransactionsResponse {
-    let (user, mut response) =
-        (restricted_user(context).await, DescribeTransactionsResponse::default());
+    let user = restricted_user(context).await;
+    let mut response = DescribeTransactionsResponse::default();
     for id in ids {
         let found = description(context, &id, user.as_ref()).await;
         let code = context.code(&found);
@@ -147,7 +148,8 @@ async fn description(
     };
     let unknown =
         || Refusal::new(ResponseError::TransactionalIdNotFound, "no producer has used this id");
-    let (it, mut topics) = (found.pop().ok_or_else(unknown)?, Vec::new());
+    let it = found.pop().ok_or_else(unknown)?;
+    let mut topics = Vec::new();
     if !is_visible(&it, user) {
         let message = "describing the transactional.id of another user needs Get on the cluster";
         return Err(Refusal::new(ResponseError::TransactionalIdAuthorizationFailed, message));
@@ -216,7 +218,8 @@ pub(crate) async fn unsettled(
     partitions: BTreeSet<i32>,
 ) -> Result<BTreeSet<i32>, Refusal> {
     // Clusters without transactions do not depend on the coordinator here.
-    let (name, mut is_used) = (&topic.kafka_name, !topic.former.is_empty());
+    let name = &topic.kafka_name;
+    let mut is_used = !topic.former.is_empty();
     for group in
         BTreeSet::from_iter(partitions.iter().filter_map(|it| Some(&topic.queue(*it).ok()?.broker)))
     {
@@ -238,7 +241,8 @@ pub(crate) async fn unsettled(
         ((has_offsets || it.state == State::PrepareCommit) && !own.is_empty())
             .then_some((it.id, it.number, own))
     };
-    let (started, mut first) = (clock::instant(), scan(server, true, Some(name), &awaited).await?);
+    let started = clock::instant();
+    let mut first = scan(server, true, Some(name), &awaited).await?;
     while !first.is_empty() && started.elapsed() < SETTLE_MAX {
         tokio::time::sleep(SETTLE_PAUSE).await;
         let now = scan(server, true, Some(name), &awaited).await?;

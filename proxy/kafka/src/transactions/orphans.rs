@@ -48,7 +48,8 @@ async fn search(server: &Server, group: &str) -> Result<(), Refusal> {
             }
         }
     }
-    let (mut suspects, mut outcome) = (Vec::new(), Ok(()));
+    let mut suspects = Vec::new();
+    let mut outcome = Ok(());
     for key in &keys {
         let Some(closing) = of_key(server, key) else { continue };
         suspects.push(Closing { number: closing.row_on(group).await?.state.number(), ..closing });

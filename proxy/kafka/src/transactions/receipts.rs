@@ -14,7 +14,8 @@ pub(super) async fn repeat(server: &Server) {
         tokio::time::sleep(Duration::from_millis(RECEIPT_PERIOD_MS.unsigned_abs())).await;
         let mut rest = server.receipts.all();
         while !rest.is_empty() {
-            let (mut page, mut bytes) = (Vec::new(), 0);
+            let mut page = Vec::new();
+            let mut bytes = 0;
             while let Some(it) = rest.pop_if(|_| bytes < BYTES_MAX) {
                 bytes += coordinator::encode(&it).len();
                 page.push(it);

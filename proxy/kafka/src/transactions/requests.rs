@@ -47,7 +47,8 @@ fn producer(reader: &mut Reader) -> kafka_wire::Result<Producer> {
 
 impl Decode for InitProducer {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let (id, timeout_ms) = (reader.nullable_string()?, reader.i32()?);
+        let id = reader.nullable_string()?;
+        let timeout_ms = reader.i32()?;
         let current = (version >= 3).then(|| producer(reader)).transpose()?;
         Ok(Self(id.filter(|it| !it.is_empty()), timeout_ms, current.filter(|it| it.0 >= 0)))
     }
@@ -67,7 +68,9 @@ impl Decode for AddOffsets {
 
 impl Decode for CommitOffsets {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let (id, group, producer) = (reader.string()?, reader.string()?, producer(reader)?);
+        let id = reader.string()?;
+        let group = reader.string()?;
+        let producer = producer(reader)?;
         let unnamed = Sender { generation: -1, ..Sender::default() };
         let sender = if version >= 3 { members::sender(reader, true)? } else { unnamed };
         Ok(Self(id, group, producer, sender, offsets::with_offsets(reader, version >= 2)?))
@@ -82,7 +85,9 @@ impl Decode for End {
 
 /// Sends a request to the coordinator, and completes the transaction for which it has to wait.
 async fn submit(context: &Context, id: &str, request: Request) -> Result<Reply, Refusal> {
-    let (server, started, mut number) = (&context.server, clock::instant(), None);
+    let server = &context.server;
+    let started = clock::instant();
+    let mut number = None;
     check_id(id)?;
     let user = user(context).await?;
     if !matches!(request, Request::Add { .. }) {

@@ -38,7 +38,9 @@ pub(crate) async fn stage(
     (topic, partition, queue): (&Topic, i32, &Queue),
     batch: StagedBatch<'_>,
 ) -> Result<Verdict, AppendError> {
-    let (server, sequence, id) = (&context.server, batch.sequence, topic.id as u64);
+    let server = &context.server;
+    let sequence = batch.sequence;
+    let id = topic.id as u64;
     if let Err(refusal) = check_id(batch.transactional_id) {
         return Ok(Verdict::Refused(refusal));
     }
@@ -46,7 +48,8 @@ pub(crate) async fn stage(
     let producer = (sequence.producer, sequence.epoch);
     loop {
         let (mut row, is_complete) = attempts.row().await?;
-        let (state, mut orphan) = (&mut row.state, None);
+        let state = &mut row.state;
+        let mut orphan = None;
         // The state of an open transaction cannot have expired.
         let is_complete = is_complete || server.receipts.has(producer.0, topic, partition);
         match state.judge(id, sequence, is_complete) {
@@ -110,8 +113,8 @@ async fn announce(
     partition: i32,
     batch: &StagedBatch<'_>,
 ) -> Result<u64, Refusal> {
-    let (producer, name) =
-        ((batch.sequence.producer, batch.sequence.epoch), topic.kafka_name.clone());
+    let producer = (batch.sequence.producer, batch.sequence.epoch);
+    let name = topic.kafka_name.clone();
     let request = Request::Write { producer, topic: name, partition, topic_id: topic.id as u64 };
     let call = change(context, user(context).await?, batch.transactional_id, None, request);
     ask_number(&context.server, call).await
@@ -125,9 +128,12 @@ async fn write(
     mut row: Row,
     batch: &StagedBatch<'_>,
 ) -> Result<(i64, u32), AppendError> {
-    let (pieces, topic) = (batch.bytes.chunks(PIECE_BYTES_MAX), staged_topic(&slot.0));
+    let pieces = batch.bytes.chunks(PIECE_BYTES_MAX);
+    let topic = staged_topic(&slot.0);
     let staging = row.state.transaction.as_mut().expect("the caller has begun it");
-    let (first, offset, tag) = (staging.count, staging.next_offset, staging.number.to_string());
+    let first = staging.count;
+    let offset = staging.next_offset;
+    let tag = staging.number.to_string();
     if staging.sources.last().is_none_or(|it| it.0 != slot.0) {
         staging.sources.push((slot.0.clone(), first));
     }

@@ -20,7 +20,8 @@ impl Closing<'_> {
     pub(super) async fn verify(&self, topic: Option<&Topic>) -> Result<Condition, Refusal> {
         // The records of a deleted topic are dropped with it.
         let Some(topic) = topic else { return Ok(Condition::Whole) };
-        let (server, id) = (self.server, topic.id as u64);
+        let server = self.server;
+        let id = topic.id as u64;
         let group = match topic.queue(self.partition) {
             Ok(queue) => Some(&queue.broker),
             Err(it) if it.code == ResponseError::LeaderNotAvailable => return Err(it),

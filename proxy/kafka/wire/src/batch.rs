@@ -85,15 +85,20 @@ impl Batch {
         let Some(length) = Self::whole_length(bytes) else { return Ok(None) };
         let whole = bytes.split_to(length);
         let mut reader = Reader::new(whole.clone(), false);
-        let (base_offset, _length, leader_epoch) = (reader.i64()?, reader.i32()?, reader.i32()?);
+        let base_offset = reader.i64()?;
+        let _length = reader.i32()?;
+        let leader_epoch = reader.i32()?;
         if reader.take(1)?[0] != 2 {
             return Err(Error::OldFormat(base_offset));
         }
         if reader.i32()? as u32 != crc32c::crc32c(&whole[CHECKED_FROM..]) {
             return Err(Error::Checksum(base_offset));
         }
-        let (attributes, last_delta) = (reader.i16()?, reader.i32()?);
-        let (base_time_ms, max_time_ms, producer) = (reader.i64()?, reader.i64()?, reader.i64()?);
+        let attributes = reader.i16()?;
+        let last_delta = reader.i32()?;
+        let base_time_ms = reader.i64()?;
+        let max_time_ms = reader.i64()?;
+        let producer = reader.i64()?;
         Ok(Some(Self {
             base_offset,
             next_offset: base_offset
@@ -157,7 +162,9 @@ impl Batch {
         let time_ms =
             if self.attributes & LOG_APPEND_TIME == 0 { created_ms } else { self.max_time_ms };
         let offset = self.base_offset.saturating_add(reader.varint()?);
-        let (key, value, count) = (reader.field()?, reader.field()?, reader.varint()?);
+        let key = reader.field()?;
+        let value = reader.field()?;
+        let count = reader.varint()?;
         if !(self.base_offset..self.next_offset).contains(&offset) {
             return Err(Error::Malformed);
         }
@@ -222,8 +229,10 @@ impl Builder {
     pub fn push(&mut self, offset: i64, record: &RecordOf<impl Deref<Target = [u8]>>) {
         let (first_ms, latest_ms) = self.times_ms.get_or_insert((record.time_ms, record.time_ms));
         *latest_ms = record.time_ms.max(*latest_ms);
-        let (time, delta) = (record.time_ms.saturating_sub(*first_ms), offset - self.base_offset);
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let time = record.time_ms.saturating_sub(*first_ms);
+        let delta = offset - self.base_offset;
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         let headers = record.headers.iter().flat_map(|it| [Some(&it.0[..]), it.1.as_deref()]);
         let numbers = [time, delta, record.headers.len() as i64];
         let fields = headers.clone().chain([key, value]);
@@ -243,12 +252,14 @@ impl Builder {
     /// Ends the batch before `next_offset`, where a reader continues even if the batch has no records.
     pub fn finish(self, next_offset: i64, codec: Codec) -> Result<Vec<u8>> {
         let last_delta = next_offset.min(self.end_max()) - self.base_offset - 1;
-        let (mut out, codec) = (self.out, if self.count == 0 { Codec::None } else { codec });
+        let mut out = self.out;
+        let codec = if self.count == 0 { Codec::None } else { codec };
         if codec != Codec::None {
             let body = codec.compress(out.split_off(HEADER_BYTES));
             out.extend(body.map_err(|it| Error::new(format!("cannot compress records: {it}")))?);
         }
-        let ((first_ms, latest_ms), length) = (self.times_ms.unwrap_or((-1, -1)), out.len());
+        let (first_ms, latest_ms) = self.times_ms.unwrap_or((-1, -1));
+        let length = out.len();
         let mut header = &mut out[..HEADER_BYTES];
         header.put_i64(self.base_offset);
         header.put_i32((length - PREFIX_BYTES) as i32);

@@ -39,7 +39,8 @@ impl Codec {
                 encoder.finish()
             }
             Self::Snappy => {
-                let (mut out, mut encoder) = (XERIAL.to_vec(), snap::raw::Encoder::new());
+                let mut out = XERIAL.to_vec();
+                let mut encoder = snap::raw::Encoder::new();
                 for block in bytes.chunks(XERIAL_BLOCK_BYTES) {
                     let block = encoder.compress_vec(block)?;
                     out.extend_from_slice(&(block.len() as u32).to_be_bytes());
@@ -88,7 +89,8 @@ fn unsnap(bytes: &[u8], limit: usize) -> io::Result<Vec<u8>> {
     const RATIO_MAX: usize = 22;
     let mut out = Vec::new();
     let mut append = |block: &[u8]| -> io::Result<()> {
-        let (start, length) = (out.len(), snap::raw::decompress_len(block)?);
+        let start = out.len();
+        let length = snap::raw::decompress_len(block)?;
         if length > limit - start {
             return Err(too_large(limit));
         }

@@ -164,7 +164,8 @@ impl Reader {
     pub fn tags(&mut self) -> Result<Option<Self>> {
         let mut first = None;
         for _ in 0..if self.is_flexible { self.unsigned()? } else { 0 } {
-            let (tag, length) = (self.unsigned()?, self.unsigned()?);
+            let tag = self.unsigned()?;
+            let length = self.unsigned()?;
             let field = self.take(usize::try_from(length).unwrap_or(usize::MAX))?;
             if tag == 0 {
                 first = Some(Self::new(field, true));

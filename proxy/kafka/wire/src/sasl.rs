@@ -58,7 +58,8 @@ impl ScramKeys {
             Mechanism::ScramSha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
             _ => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
         };
-        let (hash, key) = (hmac.digest_algorithm(), |bytes: &[u8]| hmac::Key::new(hmac, bytes));
+        let hash = hmac.digest_algorithm();
+        let key = |bytes: &[u8]| hmac::Key::new(hmac, bytes);
         let mut salted = vec![0; hash.output_len()];
         pbkdf2::derive(derivation, rounds, salt, password.as_bytes(), &mut salted);
         let client = hmac::sign(&key(&salted), b"Client Key");

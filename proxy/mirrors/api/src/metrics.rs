@@ -57,7 +57,8 @@ impl Mirrors {
     /// Adds the current values to `page`. A mirror without tasks in this proxy reports zeros, because Prometheus cannot
     /// see an increase in a series that first appears with the value 1.
     pub fn write_metrics(&self, page: &mut Page) {
-        let (running, none) = (self.runner.metrics(), Metrics::default());
+        let running = self.runner.metrics();
+        let none = Metrics::default();
         for (name, record) in self.store.all() {
             let own = running.iter().find(|it| it.mirror == name).unwrap_or(&none);
             let cannot_run = self.runs_tasks && record.mirror().is_err();

@@ -38,8 +38,11 @@ pub(crate) struct Record {
 
 impl Record {
     pub(crate) fn new(identity: Identity, definition: &Definition, phase: Phase) -> Self {
-        let (definition, modified_ms) = (json!(definition), identity.created_ms);
-        let (switch, restarts, others) = (None, 0, Map::new());
+        let definition = json!(definition);
+        let modified_ms = identity.created_ms;
+        let switch = None;
+        let restarts = 0;
+        let others = Map::new();
         Self { identity, revision: 1, definition, phase, switch, restarts, modified_ms, others }
     }
 

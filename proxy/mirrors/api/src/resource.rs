@@ -25,7 +25,8 @@ fn definitions(manifest: &Manifest) -> Result<Vec<Definition>> {
 }
 
 async fn plan(mirrors: Arc<Mirrors>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (definitions, new_connections) = (definitions(&manifest)?, &manifest.names("connections"));
+    let definitions = definitions(&manifest)?;
+    let new_connections = &manifest.names("connections");
     let options = Options { dry_run: true, new_connections, ..Options::default() };
     let outcomes = save::save(&mirrors.store, &mirrors.runner, &definitions, options).await?;
     let mut plan = Plan::default();

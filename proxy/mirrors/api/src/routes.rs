@@ -21,7 +21,8 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 #[rustfmt::skip]
 pub fn routes(mirrors: &Arc<Mirrors>) -> Table {
     let mut rows = Routes::new(mirrors.clone()).each(BYTES_MAX, |it| Box::pin(async move { it.store.bridge.catch_up().await }));
-    let (one, on) = ("/v1/mirrors/{mirror}", |any| On(Kind::Mirror, any));
+    let one = "/v1/mirrors/{mirror}";
+    let on = |any| On(Kind::Mirror, any);
     rows.get("/v1/mirrors", "List all mirrors, without their topics and groups", Permission::all_or_visible(Kind::Mirror), reports::list).id("listMirrors");
     rows.post("/v1/mirrors", "Create or update several mirrors; all are validated before the first one is stored", SuperUser, changes::save_all)
         .id("saveMirrors").accepts::<MirrorManifest>().dry_run();

@@ -74,7 +74,8 @@ pub(crate) async fn save(
             store.update(name, |before| updated(before, definition, options)).await?;
             continue;
         };
-        let (slot, record) = (store.read(name)?, Record::new(identity, definition, outcome.phase));
+        let slot = store.read(name)?;
+        let record = Record::new(identity, definition, outcome.phase);
         if slot.record.is_none() && store.records.write(name, &slot, Some(&record)).await? {
             continue;
         }
@@ -176,7 +177,8 @@ async fn predict(
 /// The record that replaces `before`. Once a switch has begun, saving never changes the phase, so that applying an old
 /// file cannot start the mirror again.
 fn updated(mut record: Record, definition: &Definition, options: Options<'_>) -> Result<Record> {
-    let (name, old) = (&definition.name, record.mirror()?.definition);
+    let name = &definition.name;
+    let old = record.mirror()?.definition;
     definition.check_change(&old).map_err(|mistake| Error {
         status: remoting::http::StatusCode::CONFLICT,
         ..invalid(name, mistake)

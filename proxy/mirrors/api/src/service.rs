@@ -31,10 +31,8 @@ impl Mirrors {
         runs_tasks: bool,
     ) -> Arc<Self> {
         let settings = mirror_runner::Settings { proxy_id: proxy_id.to_owned() };
-        let (context, store) = (
-            bridge.sink_context(),
-            Store { records: bridge.records(KIND), bridge, flows: flows.clone() },
-        );
+        let context = bridge.sink_context();
+        let store = Store { records: bridge.records(KIND), bridge, flows: flows.clone() };
         let runner =
             Runner::new(context, Arc::new(store.clone()), flows, settings, shutdown.clone());
         // The first watcher takes a snapshot, which must not see a configuration that is only partly read.

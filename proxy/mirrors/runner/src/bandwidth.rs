@@ -46,7 +46,8 @@ impl Share {
     pub(crate) fn settle(&self, charged: usize, actual: usize) -> Duration {
         let Some(rate) = self.rate() else { return Duration::ZERO };
         let cost = |bytes: usize| Duration::from_secs_f64(bytes as f64 / rate as f64);
-        let (now, mut paid) = (clock::instant(), self.paid.lock());
+        let now = clock::instant();
+        let mut paid = self.paid.lock();
         let start = (*paid).max(now.checked_sub(BURST).unwrap_or(now));
         *paid = (start + cost(actual)).checked_sub(cost(charged)).unwrap_or(now);
         start.saturating_duration_since(now)

@@ -47,14 +47,16 @@ pub(crate) async fn identity(
     definition: &Definition,
     shutdown: &Shutdown,
 ) -> Result<Identity, Error> {
-    let (sites, created_ms) = (Sites::new(connectors, definition, shutdown), clock::now_ms());
+    let sites = Sites::new(connectors, definition, shutdown);
+    let created_ms = clock::now_ms();
     let comparison =
         tokio::time::timeout(COMPARISON_TIME, sites.source.is_same_cluster(&sites.target));
     let (home, comparison) = tokio::join!(Box::pin(sites.homes()), Box::pin(comparison));
     if comparison == Ok(Ok(true)) {
         return Err(Error::Invalid(SAME_CLUSTER.to_owned()));
     }
-    let (id, (home_cluster, mut homes)) = (rand::random::<u64>(), home?);
+    let id = rand::random::<u64>();
+    let (home_cluster, mut homes) = home?;
     let home = homes.swap_remove(id as usize % homes.len());
     Ok(Identity { id: format!("{id:016x}"), created_ms, home, home_cluster, moving: None })
 }
@@ -152,7 +154,8 @@ impl Sites {
         definition: &Definition,
         created: &BTreeSet<String>,
     ) -> Vec<Check> {
-        let (Self { source, target, .. }, mut checks) = (self, Vec::new());
+        let Self { source, target, .. } = self;
+        let mut checks = Vec::new();
         if definition.read_only {
             let supported = limited(target, read_only::check_target(target)).await;
             let summary = "the target can keep the topics read-only".to_owned();

@@ -55,8 +55,8 @@ impl Slot {
             if broker == self.table.stored.broker {
                 break;
             }
-            let (table, handed) =
-                (context.target_table(&broker), self.checkpoint.unwrap_or_default());
+            let table = context.target_table(&broker);
+            let handed = self.checkpoint.unwrap_or_default();
             self = Self::read_from(table, self.key, true).await?;
             while self.checkpoint.as_ref().is_none_or(|it| it.handovers < handed.handovers) {
                 self.table.write(&self.key, self.offset, &handed.encode()).await?;
@@ -125,7 +125,8 @@ pub(crate) async fn hand_over(
         if is_there || !stores_copies(context, broker).await? {
             return Ok(is_there);
         }
-        let (handovers, handed_to) = (current.handovers + 1, Some(broker.to_owned()));
+        let handovers = current.handovers + 1;
+        let handed_to = Some(broker.to_owned());
         let handed = Checkpoint { handovers, handed_to, ..current };
         slot.table.write(&slot.key, slot.offset, &handed.encode()).await?;
     }
@@ -186,12 +187,14 @@ pub(crate) async fn skip(
     let Some((from, after)) = blocked.and_then(|it| Some((it.next, it.after_block()?))) else {
         return Ok(Some(0));
     };
-    let (until, skipped) = (after.next, after.next.abs_diff(from));
+    let until = after.next;
+    let skipped = after.next.abs_diff(from);
     if !slot.write(after).await? {
         return Ok(None);
     }
     context.counters.skipped_messages.add(skipped);
-    let (mirror, topic) = (&context.definition().name, &link.source.topic);
+    let mirror = &context.definition().name;
+    let topic = &link.source.topic;
     warn!(mirror, topic, queue = link.source.text(), from, until, "the mirror skips messages");
     Ok(Some(skipped))
 }

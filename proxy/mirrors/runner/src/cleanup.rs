@@ -25,7 +25,9 @@ pub(crate) async fn delete(context: &Arc<Context>, flows: &dyn Flows) -> Vec<Str
     if !context.mirror.phase.has_ended() {
         tokio::time::sleep(STOP_TIME).await;
     }
-    let (id, home, mut warnings) = (context.id(), &context.home, Vec::new());
+    let id = context.id();
+    let home = &context.home;
+    let mut warnings = Vec::new();
     let loaded = status::limited(discovery::load(context)).await;
     warnings.extend(Box::pin(release(context, loaded.is_ok())).await);
     if let Err(reason) = loaded {

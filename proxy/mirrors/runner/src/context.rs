@@ -70,7 +70,8 @@ pub(crate) struct Link {
 impl Link {
     /// The queue that received the copies before a retirement at the target.
     pub(crate) fn former(&self, former: &Former) -> Queue {
-        let (topic, id) = (self.target.topic.clone(), self.target.id - former.shift);
+        let topic = self.target.topic.clone();
+        let id = self.target.id - former.shift;
         Queue { topic, broker: former.broker.clone(), id }
     }
 }
@@ -91,8 +92,10 @@ impl Context {
         shutdown: &Shutdown,
     ) -> Arc<Self> {
         let site = |side: &Side| Arc::new(Site::new(connectors, side, shutdown.clone()));
-        let (definition, identity) = (&mirror.definition, &mirror.identity);
-        let (source, target) = (site(&definition.from), site(&definition.to));
+        let definition = &mirror.definition;
+        let identity = &mirror.identity;
+        let source = site(&definition.from);
+        let target = site(&definition.to);
         let home_site = match identity.home_cluster {
             HomeCluster::Local => site(&definition.home_side()),
             HomeCluster::Target => target.clone(),

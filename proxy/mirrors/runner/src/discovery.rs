@@ -71,7 +71,8 @@ type Maps = BTreeMap<String, (i64, QueueMap)>;
 /// Looks for new topics and queues until `stop`. One proxy runs this for each mirror.
 pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
     let rounds = async {
-        let (mut discovery, mut shown) = (Discovery::default(), HashSet::new());
+        let mut discovery = Discovery::default();
+        let mut shown = HashSet::new();
         loop {
             let outcome = discovery.round(&context).await;
             let pause = if outcome.is_ok() { PERIOD } else { RETRY_DELAY };
@@ -129,13 +130,15 @@ pub(crate) async fn relocate(
     broker: &str,
 ) -> worker::Result<()> {
     for (name, (offset, mut map)) in read_maps(context).await? {
-        let (before, first) = (map.clone(), relocation.first.get(&map.target).copied());
+        let before = map.clone();
+        let first = relocation.first.get(&map.target).copied();
         // The retirement knows each topic that has a checkpoint. The queues of others are mapped again.
         map.pairs.retain(|it| first.is_some() || it.1.0 != relocation.broker);
         for (_, place) in map.pairs.iter_mut().filter(|it| it.1.0 == relocation.broker) {
             *place = (broker.to_owned(), first.unwrap_or(0) + place.1);
         }
-        let (key, value) = (format!("{KEY_PREFIX}{name}"), serde_json::json!(map).to_string());
+        let key = format!("{KEY_PREFIX}{name}");
+        let value = serde_json::json!(map).to_string();
         if map != before
             && context.home.write(&key, Some(offset), value.as_bytes()).await?.is_none()
         {
@@ -154,18 +157,21 @@ pub(crate) async fn named(context: &Context, names: &[String]) -> worker::Result
 
 /// Reads the stored maps into the context. It never asks the source.
 pub(crate) async fn load(context: &Context) -> worker::Result<()> {
-    let (rows, known) = (context.home.scan(KEY_PREFIX).await?, context.topics());
+    let rows = context.home.scan(KEY_PREFIX).await?;
+    let known = context.topics();
     let mut changed = Topics::new();
     for (key, row) in rows {
         let name = &key[KEY_PREFIX.len()..];
         let is_known = known.get(name).is_some_and(|topic| topic.stored == row.value);
         if !is_known && map::is_copied(context.definition(), name) {
             let map = decode(name, &row.value)?;
-            let ((links, mut removed), stored) = (links(&map), row.value);
+            let (links, mut removed) = links(&map);
+            let stored = row.value;
             let is_retired =
                 |it: &mut Link| map.is_retired(&(it.source.broker.clone(), it.source.id));
             let retired = removed.extract_if(.., is_retired).collect();
-            let (retirements, is_static) = (map.retired, map.is_static);
+            let retirements = map.retired;
+            let is_static = map.is_static;
             let topic = Topic {
                 name: name.to_owned(),
                 links,
@@ -209,7 +215,8 @@ pub(crate) fn unmatched(context: &Context) -> Option<String> {
 
 /// The topics in `failures` may exist. Patterns can match only if the source lists its topics.
 fn unmatched_except(context: &Context, failures: &[Failure], is_listed: bool) -> Option<String> {
-    let (definition, topics) = (context.definition(), context.topics());
+    let definition = context.definition();
+    let topics = context.topics();
     let found = topics.keys().chain(failures.iter().filter_map(|it| it.topic.as_ref()));
     let found = found.filter(|name| !is_of_group(name)).map(String::as_str).collect();
     let entries = definition.topics.iter().filter(|it| is_listed || pattern::is_literal(it));
@@ -218,7 +225,8 @@ fn unmatched_except(context: &Context, failures: &[Failure], is_listed: bool) ->
 
 impl Discovery {
     async fn round(&mut self, context: &Context) -> Result<Vec<Failure>, Failure> {
-        let (source, target) = (&context.source, &context.target);
+        let source = &context.source;
+        let target = &context.target;
         let refreshed = tokio::join!(self.source.refresh(source), self.target.refresh(target));
         refreshed.0.map_err(|message| failure(ProblemKind::Source, message))?;
         refreshed.1.map_err(|message| failure(ProblemKind::Target, message))?;
@@ -317,7 +325,8 @@ impl Discovery {
                 (None, QueueMap { source: full.to_owned(), target, ..QueueMap::default() })
             }
         };
-        let (before, removed) = (map.clone(), map.removed.clone());
+        let before = map.clone();
+        let removed = map.removed.clone();
         let readable = Box::pin(moves::follow(context, &found, &mut map)).await;
         let readable = readable.map_err(|message| failure(ProblemKind::Source, message))?;
         let is_same =
@@ -381,10 +390,8 @@ fn literal_names(
             all.iter().cloned().partition(|it| pattern::is_literal(it));
         (kind.all_stored(&names), patterns)
     };
-    let ((topics, topic_patterns), (groups, group_patterns)) = (
-        split(pattern::Kind::Topic, &definition.topics),
-        split(pattern::Kind::Group, &definition.groups),
-    );
+    let (topics, topic_patterns) = split(pattern::Kind::Topic, &definition.topics);
+    let (groups, group_patterns) = split(pattern::Kind::Group, &definition.groups);
     let mut names: BTreeSet<String> = topics.iter().map(|it| site.full_name(it)).collect();
     for group in &groups {
         let of_group = [name::retry_topic(group), name::dead_letter_topic(group)];

@@ -29,14 +29,17 @@ pub(crate) async fn warning(target: &Site, definition: &Definition) -> Option<St
         Start::Latest => return None,
     };
     let listing = tokio::time::timeout(LISTING_TIME, discovery::matching(target, definition));
-    let (names, site, mut searches) =
-        (listing.await.ok()?.ok()?, &definition.from.site, Vec::new());
+    let names = listing.await.ok()?.ok()?;
+    let site = &definition.from.site;
+    let mut searches = Vec::new();
     for name in &names {
         searches.push(async move { (name, search(target, name, site, since_ms).await) });
     }
     let results = stream::iter(searches).buffer_unordered(TOPICS_AT_ONCE);
     let mut results = pin!(results.take_until(tokio::time::sleep(SEARCH_TIME)));
-    let (mut found, mut messages, mut unsearched) = (Vec::new(), 0, names.len());
+    let mut found = Vec::new();
+    let mut messages = 0;
+    let mut unsearched = names.len();
     while let Some((name, count)) = results.next().await {
         found.extend((count > 0).then(|| name.clone()));
         (messages, unsearched) = (messages + count, unsearched - 1);
@@ -63,7 +66,8 @@ pub(crate) async fn warning(target: &Site, definition: &Definition) -> Option<St
 
 /// The number of messages since a time, in those queues of a topic that end with copies of such messages from `site`.
 async fn search(target: &Site, name: &str, site: &str, since_ms: i64) -> i64 {
-    let (topic, mut count) = (target.full_name(name), 0);
+    let topic = target.full_name(name);
+    let mut count = 0;
     let Ok(backend) = target.backend() else { return 0 };
     let Ok(Some(route)) = backend.route(&topic).await else { return 0 };
     for queue in topics::queues(&topic, &route) {
@@ -81,7 +85,9 @@ async fn copies(target: &Site, queue: &Queue, site: &str, since_ms: i64) -> Opti
             && mark::stored_ms(it).is_none_or(|stored_ms| stored_ms >= since_ms)
     };
     topics::decode(&records).find(is_repeated)?;
-    let (topic, queue_id, timestamp) = (queue.topic.clone(), queue.id, since_ms);
+    let topic = queue.topic.clone();
+    let queue_id = queue.id;
+    let timestamp = since_ms;
     let request =
         SearchOffset { topic, lite_topic: None, queue_id, timestamp, boundary_type: None };
     let first = target.ask(&queue.broker, &request).await.map_or(0, |it| it.0.offset);

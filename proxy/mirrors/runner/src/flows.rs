@@ -115,7 +115,8 @@ impl Standby {
         flow: &str,
         topics: &[String],
     ) -> Result<Vec<(Queue, Queue, i64)>> {
-        let (all, mut found) = (self.0.topics(), Vec::new());
+        let all = self.0.topics();
+        let mut found = Vec::new();
         for topic in topics.iter().filter_map(|it| all.get(it)) {
             let row = |link: &Link, at| (link.source.clone(), link.target.clone(), at);
             found.extend(topic.retired.iter().map(|link| row(link, i64::MAX)));
@@ -138,7 +139,8 @@ impl Standby {
     /// earlier copies, as long as the target has that queue.
     pub async fn targets(&self, topics: &[String]) -> Result<Vec<(Queue, Queue, Option<Queue>)>> {
         discovery::load(&self.0).await?;
-        let (all, mut found) = (self.0.topics(), Vec::new());
+        let all = self.0.topics();
+        let mut found = Vec::new();
         for topic in topics.iter().filter_map(|it| all.get(it)) {
             let links: Vec<&Link> = topic.all_links().collect();
             for link in links {
@@ -175,7 +177,8 @@ impl Standby {
         positions: &[(Queue, i64)],
         topics: Option<&[String]>,
     ) -> Result<Vec<Goal>> {
-        let (known, source) = (self.0.topics(), self.source()?);
+        let known = self.0.topics();
+        let source = self.source()?;
         for topic in topics.unwrap_or_default() {
             let is_missing = self.definition().has_topic(topic) && !known.contains_key(topic);
             if is_missing && self.0.source.route_data(topic).await?.is_some() {
@@ -252,7 +255,8 @@ impl Standby {
     /// Replaces the warnings about flows in the status of the mirror.
     pub fn warn(&self, warnings: &BTreeSet<String>) {
         let key = |warning: &String| format!("{TASK}/{warning}");
-        let (problems, prefix) = (&self.0.problems, format!("{TASK}/"));
+        let problems = &self.0.problems;
+        let prefix = format!("{TASK}/");
         for old in problems.all().into_keys() {
             if old.strip_prefix(&prefix).is_some_and(|it| !warnings.contains(it)) {
                 problems.clear(&old);
@@ -283,7 +287,8 @@ pub(crate) async fn status(context: &Context) -> Result<Vec<FollowerStatus>> {
         let copied = checkpoints.get(&Queue { topic, broker, id }).map_or(0, |it| it.next);
         (copied - offset).max(0).unsigned_abs()
     };
-    let (topics, mut all) = (context.topics(), Vec::new());
+    let topics = context.topics();
+    let mut all = Vec::new();
     for (key, row) in rows {
         let positions = serde_json::from_slice::<Positions>(&row.value).ok();
         let Some(Positions { queues, .. }) =
@@ -314,7 +319,8 @@ pub(crate) async fn status(context: &Context) -> Result<Vec<FollowerStatus>> {
 /// The number of copies in the replaced queues on a broker of the target that a switch would give to its flows.
 pub(crate) async fn unprocessed_on(context: &Context, broker: &str) -> Result<i64> {
     let Some((target, _)) = configuration::announced(context).await? else { return Ok(0) };
-    let (checkpoints, mut count) = (checkpoints::read_all(context).await?, 0);
+    let checkpoints = checkpoints::read_all(context).await?;
+    let mut count = 0;
     for (key, row) in context.home.scan(PREFIX).await? {
         // The record of a flow has the same key as its positions.
         let positions = serde_json::from_slice::<Positions>(&row.value).ok();

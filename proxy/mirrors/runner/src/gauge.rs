@@ -72,7 +72,8 @@ impl Gauge {
         let brokers: BTreeSet<&str> = questions.iter().map(|it| &*it.0.source.broker).collect();
         let masterless = tokio::time::timeout_at(deadline, context.source.masterless(brokers));
         let masterless = masterless.await.unwrap_or_default();
-        let (mut waiting, mut asked) = (questions.iter(), FuturesUnordered::new());
+        let mut waiting = questions.iter();
+        let mut asked = FuturesUnordered::new();
         let mut outcome = Ok(());
         loop {
             for question in waiting.by_ref().take(REQUESTS_MAX - asked.len()) {
@@ -138,7 +139,8 @@ impl Gauge {
         (link, checkpoint): Question<'_>,
         masterless: &BTreeSet<String>,
     ) -> worker::Result<()> {
-        let (queue, at_ms) = (&link.source, clock::now_ms());
+        let queue = &link.source;
+        let at_ms = clock::now_ms();
         let describe = |failed: Failed| match failed.has_code(ReplyCode::BrokerNotExist) {
             true => mirror::map::missing_broker(&queue.broker).into(),
             false => context.source.describe(&failed),
@@ -161,7 +163,8 @@ impl Gauge {
 
     /// Selects the queues that stand still with a backlog of unknown age.
     fn unknown_ages<'q>(&self, questions: &[Question<'q>]) -> Vec<(&'q Queue, i64)> {
-        let (known, now_ms) = (self.0.lock(), clock::now_ms());
+        let known = self.0.lock();
+        let now_ms = clock::now_ms();
         let unknown = |(link, checkpoint): &Question<'q>| {
             let observed = known.queues.get(&link.source)?;
             let next = checkpoint.map(|it| it.next).or(observed.start)?;
@@ -212,7 +215,8 @@ pub(crate) async fn end(site: &Site, queue: &Queue) -> Result<i64, Failed> {
 
 /// Returns the offset at which the copy of a queue will begin.
 async fn start(context: &Context, link: &Link) -> Result<i64, Failed> {
-    let (source, Queue { topic, broker, id: queue_id }) = (&context.source, link.source.clone());
+    let source = &context.source;
+    let Queue { topic, broker, id: queue_id } = link.source.clone();
     let timestamp = match context.definition().start {
         Start::Latest => context.mirror.identity.created_ms,
         Start::Time(time_ms) => time_ms,

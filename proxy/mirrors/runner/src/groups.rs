@@ -116,7 +116,8 @@ async fn last_pass(context: &Context, mode: Mode) -> worker::Result<Vec<GroupSta
 
 /// Returns the groups that have consumers of mirrored topics at the source.
 pub(crate) async fn active_at_source(context: &Arc<Context>) -> worker::Result<Vec<String>> {
-    let (groups, topics) = (status(context).await?, context.topics());
+    let groups = status(context).await?;
+    let topics = context.topics();
     let mut checks = Vec::new();
     for group in &groups {
         checks.push(consumers::at_source(context, &topics, group));
@@ -158,7 +159,8 @@ impl<'c> Task<'c> {
 
     /// Reads the groups and their offsets. If a broker fails, the offsets of the other brokers are still used.
     async fn read(&mut self) -> worker::Result<()> {
-        let (context, topics) = (self.context, self.context.topics());
+        let context = self.context;
+        let topics = self.context.topics();
         let has_new_queues = !Arc::ptr_eq(&topics, &self.topics);
         if has_new_queues {
             self.poller.set_topics(context, &topics, self.mode);
@@ -197,7 +199,8 @@ impl<'c> Task<'c> {
                 group.set_offsets(context, self.mode, &self.topics, offsets, has_new_queues);
             }
         }
-        let (now_ms, mut reads) = (clock::now_ms(), Vec::new());
+        let now_ms = clock::now_ms();
+        let mut reads = Vec::new();
         for group in self.groups.values_mut().filter(|group| group.must_read(now_ms)) {
             reads.push(Box::pin(group.read_pops(context)));
         }

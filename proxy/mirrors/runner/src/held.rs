@@ -104,7 +104,8 @@ pub(crate) async fn newest_ms(context: &Context) -> worker::Result<i64> {
 pub(crate) async fn ends(context: &Context) -> Result<Ends, Failed> {
     let log = Log::new(context);
     let (found, state) = tokio::join!(feeds::delay_queues(context), log.state());
-    let (found, (state, _)) = (found?, state.map_err(|it| Failed::Unreadable(it.into()))?);
+    let found = found?;
+    let (state, _) = state.map_err(|it| Failed::Unreadable(it.into()))?;
     let end = |queue: Queue| async move {
         let request =
             GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
@@ -131,7 +132,8 @@ pub(crate) async fn reached(context: &Context, ends: &Ends) -> Result<bool, Fail
 /// Other topics and pop consumers may keep these queues busy, so the holder gets a moment to reach the ends.
 pub(crate) async fn lag(context: &Context) -> worker::Result<u64> {
     let ends = ends(context).await.map_err(|it| context.source.describe(&it))?;
-    let (log, mut lag) = (Log::new(context), 0);
+    let log = Log::new(context);
+    let mut lag = 0;
     for _ in 0..LOOKS.0 {
         lag = unread(context, &log.state().await?.0, &ends);
         if lag == 0 {

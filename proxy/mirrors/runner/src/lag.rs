@@ -70,13 +70,14 @@ impl Positions {
         let failing = problems.iter().filter(|it| it.kind != ProblemKind::Warning);
         let failing: HashSet<Option<&str>> = failing.map(|it| it.topic.as_deref()).collect();
         let all_fail = context.mirror.phase == Phase::Paused || failing.contains(&None);
-        let (mut suspect, mut calm) = (Vec::new(), Vec::new());
+        let mut suspect = Vec::new();
+        let mut calm = Vec::new();
         gauge.with(|known| {
             for topic in self.topics.values() {
                 let fails = all_fail || failing.contains(&Some(&topic.name));
                 for link in &topic.links {
-                    let (checkpoint, observed) =
-                        (self.checkpoint(link), known.queues.get(&link.source));
+                    let checkpoint = self.checkpoint(link);
+                    let observed = known.queues.get(&link.source);
                     let lags = lag::of_queue(checkpoint, observed, 0).lag_messages > 0;
                     let list = if fails || lags { &mut suspect } else { &mut calm };
                     list.push((observed.map(|it| it.at_ms), (link, checkpoint)));

@@ -38,12 +38,14 @@ struct Loss {
 
 /// Returns a warning for each topic that lacks copies, by its name without a namespace.
 pub(crate) async fn warnings(context: &Context) -> worker::Result<BTreeMap<String, String>> {
-    let (topics, all) = (context.topics(), checkpoints::read_all(context).await?);
+    let topics = context.topics();
+    let all = checkpoints::read_all(context).await?;
     let rows = context.home.scan(KEY_PREFIX).await?.into_iter();
     let stored: HashMap<String, Loss> = rows
         .map(|(key, row)| (key, serde_json::from_slice(&row.value).unwrap_or_default()))
         .collect();
-    let (mut names, mut counts) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut counts = Vec::new();
     // Brokers may delete retry topics by themselves.
     let is_checked = |name: &str| !is_of_group(name) || name.starts_with(DEAD_LETTER_PREFIX);
     for topic in topics.values().filter(|it| is_checked(&it.name)) {

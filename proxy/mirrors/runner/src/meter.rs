@@ -79,7 +79,8 @@ impl Problems {
         if matches!(kind, ProblemKind::Source | ProblemKind::Target) {
             self.counters.errors.add(1);
         }
-        let (message, mut current) = (message.into(), self.current.lock());
+        let message = message.into();
+        let mut current = self.current.lock();
         if let Some(known) = current.get_mut(key).filter(|known| known.kind == kind) {
             known.message = message;
             return;
@@ -88,7 +89,8 @@ impl Problems {
         if kind.stops() || !current.values().any(|it| it.kind == kind && it.message == message) {
             warn!(mirror = self.mirror, topic, "{message}");
         }
-        let (topic, since_ms) = (topic.map(str::to_owned), clock::now_ms());
+        let topic = topic.map(str::to_owned);
+        let since_ms = clock::now_ms();
         current.insert(key.to_owned(), Problem { kind, topic, message, since_ms });
     }
 

@@ -62,7 +62,8 @@ async fn observe(
     if context.mirror.phase == Phase::Paused {
         context.counters.held_messages.set(held::status(context).await?.messages);
     }
-    let (members, began_ms) = (seat.ids().1, clock::now_ms());
+    let members = seat.ids().1;
+    let began_ms = clock::now_ms();
     let problems = bulletin::read(context, &members).await?;
     let positions = Positions::read(context).await?;
     let survey = positions.survey(context, gauge, &problems, EFFORT).await;
@@ -72,7 +73,8 @@ async fn observe(
         Some(reason) => context.problems.set(TASK, ProblemKind::Source, None, reason),
         None => context.problems.clear(TASK),
     }
-    let (topics, counters) = (positions.statuses(gauge), &context.counters);
+    let topics = positions.statuses(gauge);
+    let counters = &context.counters;
     let lag_messages = topics.iter().map(|it| it.lag_messages).sum();
     counters.lag_messages.set(lag_messages);
     counters.lag_seconds.set(topics.iter().map(|it| it.lag_seconds).max().unwrap_or(0));

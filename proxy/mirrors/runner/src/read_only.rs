@@ -164,7 +164,8 @@ async fn note(context: &Context, topic: &str) -> worker::Result<()> {
 
 async fn release_topic(context: &Context, topic: &str) -> worker::Result<Release> {
     let holders = set(context, topic, false).await?;
-    let (topics, name) = (context.topics(), context.target.short_name(topic));
+    let topics = context.topics();
+    let name = context.target.short_name(topic);
     let links = name.and_then(|name| topics.get(&name)).map_or(&[][..], |it| &it.links);
     let masters = context.target.brokers().await.map_err(|it| context.target.describe(&it))?;
     // A route omits a broker that is down.
@@ -188,7 +189,8 @@ async fn set(
     topic: &str,
     is_read_only: bool,
 ) -> worker::Result<BTreeMap<String, Option<String>>> {
-    let (site, own) = (&context.target, &context.definition().name);
+    let site = &context.target;
+    let own = &context.definition().name;
     let cannot = |failed: Failed| {
         let state = if is_read_only { "read-only" } else { "writable" };
         format!("cannot make the topic `{topic}` {state}: {}", site.describe(&failed))

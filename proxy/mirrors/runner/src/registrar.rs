@@ -27,7 +27,8 @@ const END_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(context: &Arc<Context>) {
-    let (mut sent, mut round) = (HashMap::new(), 0);
+    let mut sent = HashMap::new();
+    let mut round = 0;
     loop {
         round = (round + 1) % ROUNDS_PER_REFRESH;
         if round == 0 {
@@ -74,7 +75,8 @@ pub(crate) async fn end(context: Arc<Context>) {
 async fn all_positions(
     context: &Arc<Context>,
 ) -> worker::Result<BTreeMap<String, ByQueue<Position>>> {
-    let (source, known) = (&context.source, Positions::read(context).await?);
+    let source = &context.source;
+    let known = Positions::read(context).await?;
     let brokers =
         Box::pin(registration::brokers(context)).await.map_err(|it| source.describe(&it))?;
     let mut all: BTreeMap<String, ByQueue<Position>> =

@@ -23,7 +23,8 @@ const EXCHANGE_TIME: Duration = Duration::from_secs(5);
 
 /// The broker groups of the source. If it does not list them, these are the groups with mirrored queues.
 pub(crate) async fn brokers(context: &Context) -> Result<BTreeSet<String>, Failed> {
-    let (source, topics) = (&context.source, context.topics());
+    let source = &context.source;
+    let topics = context.topics();
     let mut mapped = BTreeMap::new();
     for link in topics.values().flat_map(|it| &it.links) {
         mapped.insert(source.current_broker(&link.source), &link.source.topic);
@@ -37,7 +38,8 @@ pub(crate) async fn brokers(context: &Context) -> Result<BTreeSet<String>, Faile
 
 /// The change that describes the mirror as it is now.
 pub(crate) fn description(context: &Context) -> Registration {
-    let (definition, source) = (context.definition(), &context.source);
+    let definition = context.definition();
+    let source = &context.source;
     let full = |kind: Kind, entries: &[String]| {
         let forms = entries.iter().flat_map(|entry| kind.forms(entry));
         forms.map(|form| source.full_name(&form)).collect()
@@ -69,7 +71,8 @@ pub(crate) async fn send(
     if !site.kind(broker).await?.stores_copies {
         return Ok(None);
     }
-    let (consumer_group, with_offsets) = (site.reader_group(), with_offsets.then_some(true));
+    let consumer_group = site.reader_group();
+    let with_offsets = with_offsets.then_some(true);
     let header = RegisterMirror { consumer_group, with_offsets };
     let mut rest = std::mem::take(&mut change.positions).into_iter();
     let mut offsets = BTreeMap::<String, ByQueue<i64>>::new();

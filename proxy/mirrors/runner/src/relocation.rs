@@ -75,8 +75,9 @@ async fn look(context: &Context, broker: String) -> worker::Result<Option<Found>
 
 /// Tells a broker group of another cluster which of its topics receive copies.
 async fn describe(context: &Context, broker: &str) -> worker::Result<()> {
-    let (table, phase, known) =
-        (context.target_table(broker), context.mirror.phase, context.topics());
+    let table = context.target_table(broker);
+    let phase = context.mirror.phase;
+    let known = context.topics();
     let links =
         known.values().filter_map(|it| it.all_links().find(|it| it.target.broker == broker));
     let usage = Usage {
@@ -89,7 +90,8 @@ async fn describe(context: &Context, broker: &str) -> worker::Result<()> {
     if usage.topics.is_empty() && !usage.is_home {
         return Ok(());
     }
-    let (value, row) = (json!(usage).to_string(), table.read(USAGE_KEY).await?);
+    let value = json!(usage).to_string();
+    let row = table.read(USAGE_KEY).await?;
     // The deletion of an ended mirror does not wait for this task, which must not create the topic again.
     if row.map_or(!usage.has_ended, |it| it.value != value.as_bytes()) {
         table.put(USAGE_KEY, value.as_bytes()).await?;

@@ -26,7 +26,8 @@ pub(crate) type Missing = BTreeMap<String, Vec<Link>>;
 /// Finds such queues in one topic or in all. A source without any broker is down, and has none.
 pub(crate) async fn find(context: &Arc<Context>, topic: Option<&str>) -> worker::Result<Missing> {
     discovery::load(context).await?;
-    let (source, topics) = (&context.source, context.topics());
+    let source = &context.source;
+    let topics = context.topics();
     let brokers = source.brokers().await.map_err(|failed| source.describe(&failed))?;
     let mut questions = Vec::new();
     for it in topics.values().filter(|it| topic.is_none_or(|name| it.name == name)) {

@@ -226,7 +226,8 @@ impl PartialEq for Instance {
 }
 
 fn metrics(context: &Context) -> Metrics {
-    let (counters, problems) = (&context.counters, context.problems.all());
+    let counters = &context.counters;
+    let problems = context.problems.all();
     let fails = |kind| matches!(kind, ProblemKind::Source | ProblemKind::Target);
     Metrics {
         mirror: context.definition().name.clone(),

@@ -62,8 +62,9 @@ pub(crate) async fn admit(
     context: &Context,
     records: &[&Record<'_>],
 ) -> worker::Result<Option<(usize, String)>> {
-    let (called, admitted, mut firsts) =
-        (clock::instant(), &context.schemas.admitted, BTreeMap::new());
+    let called = clock::instant();
+    let admitted = &context.schemas.admitted;
+    let mut firsts = BTreeMap::new();
     for (index, record) in records.iter().enumerate() {
         for id in ids_in(record) {
             firsts.entry(id).or_insert(index);
@@ -77,15 +78,16 @@ pub(crate) async fn admit(
     if firsts.is_empty() {
         return Ok(None);
     }
-    let (mut state, ids) =
-        (context.schemas.state.lock().await, BTreeSet::from_iter(firsts.keys().copied()));
+    let mut state = context.schemas.state.lock().await;
+    let ids = BTreeSet::from_iter(firsts.keys().copied());
     if (state.tried < Some(called) || (state.failure.is_none() && state.lacks_any(&ids)))
         && Box::pin(synchronize(context, &mut state, &ids)).await.is_err()
     {
         // The tasks that have waited meanwhile share the failure.
         state.tried = Some(clock::instant());
     }
-    let (mut admitted, mut misread) = (admitted.lock(), BTreeMap::new());
+    let mut admitted = admitted.lock();
+    let mut misread = BTreeMap::new();
     // An outage of a configuration stops neither known schemas nor a source without schemas.
     if let Some(failure) = &state.failure
         && (state.source.has_subjects() || !state.source.is_read)
@@ -116,8 +118,8 @@ async fn synchronize(
     state: &mut State,
     ids: &BTreeSet<u32>,
 ) -> worker::Result<()> {
-    let (started, mut outcome) =
-        (clock::instant(), Err("other requests keep changing them".into()));
+    let started = clock::instant();
+    let mut outcome = Err("other requests keep changing them".into());
     for _ in 0..ATTEMPTS_MAX {
         let attempted = attempt(context, state, ids).await;
         if attempted != Ok(false) {

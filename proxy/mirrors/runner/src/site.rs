@@ -278,7 +278,8 @@ impl Site {
 
     /// Notes the broker that has a queue of a static topic now. The queue was mapped on `first`.
     pub(crate) fn set_leader(&self, (topic, id): (&str, i32), first: &str, leader: &str) {
-        let (mut leaders, queue) = (self.leaders.lock(), (topic.to_owned(), id));
+        let mut leaders = self.leaders.lock();
+        let queue = (topic.to_owned(), id);
         if leader != first || leaders.contains_key(&queue) {
             leaders.insert(queue, leader.to_owned());
         }

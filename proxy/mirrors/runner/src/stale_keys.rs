@@ -37,7 +37,8 @@ const WARNINGS_MAX: usize = 50;
 
 /// Stores the warnings for a failover, until it is dropped.
 pub(crate) async fn run(context: &Context) {
-    let (mut compared, mut topics) = (HashMap::new(), context.topics.subscribe());
+    let mut compared = HashMap::new();
+    let mut topics = context.topics.subscribe();
     let _ = topics.wait_for(|it| !it.is_empty()).await.is_ok();
     loop {
         let started = clock::instant();
@@ -50,7 +51,8 @@ pub(crate) async fn run(context: &Context) {
 
 /// Returns the warnings for a switch. Without the source, they are those of the last comparison.
 pub(crate) async fn warnings(context: &Context, with_source: bool) -> Vec<String> {
-    let (topics, mut warnings) = (context.topics(), Vec::new());
+    let topics = context.topics();
+    let mut warnings = Vec::new();
     if with_source {
         let all = topics.values().map(|it| &**it).collect();
         let reason = match tokio::time::timeout(SWITCH_TIME, Box::pin(compare(context, all))).await
@@ -78,7 +80,8 @@ pub(crate) async fn warnings(context: &Context, with_source: bool) -> Vec<String
 
 /// Compares the topics that have a warning, or in which the mirror has passed further offsets without a copy.
 async fn update(context: &Context, compared: &mut HashMap<String, i64>) -> worker::Result<()> {
-    let (topics, all) = (context.topics(), checkpoints::read_all(context).await?);
+    let topics = context.topics();
+    let all = checkpoints::read_all(context).await?;
     let passed = |topic: &Topic| -> i64 {
         let checkpoints = topic.links.iter().filter_map(|link| all.get(&link.source));
         checkpoints.map(|it| it.next - it.sequence.cast_signed()).sum()
@@ -105,7 +108,8 @@ async fn load(context: &Context) -> worker::Result<Warnings> {
 }
 
 async fn compare(context: &Context, topics: Vec<&Topic>) -> worker::Result<Warnings> {
-    let (mut asks, mut found) = (Vec::new(), Warnings::new());
+    let mut asks = Vec::new();
+    let mut found = Warnings::new();
     for topic in &topics {
         asks.push(is_compacted(context, topic));
     }
@@ -131,7 +135,8 @@ async fn is_compacted(context: &Context, topic: &Topic) -> worker::Result<bool> 
 
 /// The target is read first, so that a key which is copied meanwhile does not count.
 async fn of_topic(context: &Context, topic: &Topic) -> worker::Result<Option<String>> {
-    let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+    let mut keys = BTreeSet::new();
+    let mut bytes = 0;
     let mut add = |key: &str, record: &Record<'_>| {
         let is_copy = Mark::of(record).is_some_and(|it| it.from.site == context.source.name());
         if !is_copy || record.is_tombstone() {
@@ -151,7 +156,8 @@ async fn of_topic(context: &Context, topic: &Topic) -> worker::Result<Option<Str
             return Ok(None);
         }
     }
-    let (name, count) = (&topic.name, keys.len());
+    let name = &topic.name;
+    let count = keys.len();
     if bytes >= KEYS_BYTES_MAX {
         return Ok(Some(format!(
             "The compacted topic `{name}` has too many keys to compare them all. The target has at least {count} that \

@@ -55,14 +55,16 @@ pub(crate) async fn run(shared: Arc<Shared>, context: Arc<Context>, gauge: Arc<G
 
 /// Runs a task for each link, and the coordinator, which has no link.
 async fn supervise(shared: &Shared, context: &Arc<Context>, gauge: &Arc<Gauge>, home: &str) {
-    let (seat, copier) = (shared.members.seat(home), Copier::new(context.clone()));
+    let seat = shared.members.seat(home);
+    let copier = Copier::new(context.clone());
     let copies = matches!(context.mirror.phase, Phase::Running | Phase::Promoting);
     let is_target_home = context.definition().to.is_local()
         && context.mirror.identity.home_cluster == HomeCluster::Local;
     // Conditional appends make it safe to abort a task at any moment.
     let subject = format!("the mirror `{}`", context.definition().name);
     let mut supervisor = Supervisor::new(subject, Stop::Abort);
-    let (mut maps, _count) = (context.topics.subscribe(), QueueCount(context));
+    let mut maps = context.topics.subscribe();
+    let _count = QueueCount(context);
     loop {
         let topics = context.topics();
         let links = topics.values().filter(|_| copies).flat_map(|topic| &topic.links);
@@ -83,7 +85,8 @@ async fn supervise(shared: &Shared, context: &Arc<Context>, gauge: &Arc<Gauge>, 
         supervisor.start(|link, _| match link {
             Some(link) => Box::pin(copier.clone().run(link.clone())),
             None => {
-                let (host, flows) = (shared.host.clone(), shared.flows.clone());
+                let host = shared.host.clone();
+                let flows = shared.flows.clone();
                 Box::pin(coordinator::run(
                     context.clone(),
                     gauge.clone(),

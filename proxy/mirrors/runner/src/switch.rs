@@ -43,7 +43,8 @@ pub(crate) async fn run(
     flows: &dyn Flows,
     background: impl Future<Output = ()>,
 ) {
-    let (mirror, mut background) = (&context.definition().name, Some(Box::pin(background)));
+    let mirror = &context.definition().name;
+    let mut background = Some(Box::pin(background));
     let mut last_reason = String::new();
     loop {
         let attempt = async {
@@ -229,9 +230,11 @@ async fn describe_queues(
 /// Counts the messages behind a fence that the mirror would not have copied, such as copies from the target.
 async fn unwanted(context: &Context, link: &Link, mut next: i64, end: i64) -> u64 {
     let definition = context.definition();
-    let (from_site, to_site) = (&definition.from.site, &definition.to.site);
+    let from_site = &definition.from.site;
+    let to_site = &definition.to.site;
     let hop = Hop { from_site, to_site, hops: definition.hops };
-    let (end, mut count) = (end.min(next + TAIL_MAX), 0);
+    let end = end.min(next + TAIL_MAX);
+    let mut count = 0;
     while next < end {
         let pulled = gauge::pull(&context.source, &link.source, next, (end - next) as i32).await;
         let Some((records, after)) = pulled.ok().filter(|(_, after)| *after > next) else { break };

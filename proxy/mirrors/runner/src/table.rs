@@ -95,7 +95,8 @@ impl Table {
         expected: Option<i64>,
         value: &[u8],
     ) -> worker::Result<Option<i64>> {
-        let (backend, commit) = (self.site.backend()?, Commit::new(key, expected, value));
+        let backend = self.site.backend()?;
+        let commit = Commit::new(key, expected, value);
         match creating(&self.stored, &backend, || self.stored.commit(&backend, commit)).await {
             Ok(committed) => Ok(Some(committed.offset)),
             Err(error) if error.outcome == Outcome::Conflict => Ok(None),
@@ -105,7 +106,8 @@ impl Table {
 
     /// Writes a key without a condition. An empty value deletes the key.
     pub(crate) async fn put(&self, key: &str, value: &[u8]) -> worker::Result<()> {
-        let (backend, values) = (self.site.backend()?, [(key, value)]);
+        let backend = self.site.backend()?;
+        let values = [(key, value)];
         let outcome = creating(&self.stored, &backend, || self.stored.put(&backend, &values)).await;
         outcome.map_err(|it| self.describe("write", it))
     }

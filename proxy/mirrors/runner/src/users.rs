@@ -108,13 +108,17 @@ impl Copier {
     }
 
     async fn round(&mut self, context: &Context) -> worker::Result<Vec<String>> {
-        let (definition, source, target) =
-            (context.definition(), &*context.source, &*context.target);
-        let (at_source, at_target) = (list(source).await?, list(target).await?);
+        let definition = context.definition();
+        let source = &*context.source;
+        let target = &*context.target;
+        let at_source = list(source).await?;
+        let at_target = list(target).await?;
         let (wanted, mut warnings) = selected(definition, source, target, &at_source)?;
         let noted = created(context).await?;
         let created: BTreeSet<&str> = noted.iter().map(String::as_str).collect();
-        let (mut foreign, mut hidden, mut failure) = (Vec::new(), Vec::new(), None);
+        let mut foreign = Vec::new();
+        let mut hidden = Vec::new();
+        let mut failure = None;
         for (name, account) in &wanted {
             let is_created = created.contains(name.as_str());
             if !is_created && at_target.has(name) {
@@ -171,7 +175,8 @@ impl Copier {
         new: &Account,
     ) -> Result<(), Failed> {
         for (broker, accounts) in &at_target.brokers {
-            let (key, old) = ((broker.clone(), name.to_owned()), accounts.get(name));
+            let key = (broker.clone(), name.to_owned());
+            let old = accounts.get(name);
             let broker = Broker { site, name: broker };
             if old.is_none() && new.secret.is_none() {
                 continue;

@@ -165,11 +165,14 @@ impl World<'_> {
             properties: it.message.properties.to_vec(),
             born_ms: it.born_ms,
         });
-        let (copies, checkpoint) = (copies.collect(), batch.checkpoint(count));
+        let copies = copies.collect();
+        let checkpoint = batch.checkpoint(count);
         if checkpoint == task.key.1 {
             return;
         }
-        let (mirror, expected, version) = (task.mirror, task.key.0, self.clock);
+        let mirror = task.mirror;
+        let expected = task.key.0;
+        let version = self.clock;
         task.key = (version, checkpoint.clone());
         task.pieces.retain(|piece| piece.end > checkpoint.next);
         let append = Append { mirror, expected, version, copies, checkpoint };

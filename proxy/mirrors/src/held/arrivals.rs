@@ -51,7 +51,8 @@ impl Arrivals {
         let (broker, mut rest) = body.split_at_checked(length.into())?;
         let mut arrivals = Self::new(str::from_utf8(broker).ok()?);
         while !rest.is_empty() {
-            let (name, send) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
+            let name = rest.try_get_u64().ok()?;
+            let send = rest.try_get_u64().ok()?;
             arrivals.messages.push(Identity { name, send });
         }
         Some(arrivals)

@@ -44,7 +44,8 @@ impl Key {
         let mut parts = text.split('/');
         let kind = parts.next()?;
         let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
-        let (name, second) = (next()?, next()?);
+        let name = next()?;
+        let second = next()?;
         match kind {
             "m" => Some(Self::Message { name, send: second, number: next()? }),
             "d" => Some(Self::Delivered { name, send: second }),
@@ -92,7 +93,8 @@ impl<'a> Entry<'a> {
     }
 
     pub fn decode(mut value: &'a [u8]) -> Option<Self> {
-        let (due_ms, out_ms) = (value.try_get_i64().ok()?, value.try_get_i64().ok()?);
+        let due_ms = value.try_get_i64().ok()?;
+        let out_ms = value.try_get_i64().ok()?;
         let length = value.try_get_u16().ok()?;
         let (broker, rest) = value.split_at_checked(length.into())?;
         let record = if rest.is_empty() { None } else { Some(Record::decode(rest).ok()?.0) };

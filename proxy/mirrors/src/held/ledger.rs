@@ -266,7 +266,8 @@ mod tests {
         // Every sequence of five steps: the message or its rewrite, the recall, the arrival, a restart.
         for sequence in 0..4_u32.pow(5) {
             let steps: Vec<u32> = (0..5).map(|at| sequence >> (2 * at) & 3).collect();
-            let (mut ledger, mut topic) = (Ledger::default(), BTreeMap::new());
+            let mut ledger = Ledger::default();
+            let mut topic = BTreeMap::new();
             for step in &steps {
                 match step {
                     0 => assert!(ledger.hold("b", &message)),
@@ -288,7 +289,8 @@ mod tests {
 
     #[test]
     fn a_recall_removes_only_the_send_that_it_names() {
-        let (first, second) = (timer("t", 1), timer("t", 2));
+        let first = timer("t", 1);
+        let second = timer("t", 2);
         let name = waiting(&first, None).identity.name;
         for (out_ms, number, left) in [(OUT_MS, Some(1), 1), (OUT_MS, None, 0), (1, None, 2)] {
             let mut ledger = Ledger::default();
@@ -304,8 +306,10 @@ mod tests {
     #[test]
     fn a_released_message_is_not_held_again_when_the_source_rewrites_it() {
         let stored = timer("t", 1);
-        let (message, mut ledger) = (waiting(&stored, None), Ledger::default());
-        let (Identity { name, send }, mut topic) = (message.identity, BTreeMap::new());
+        let message = waiting(&stored, None);
+        let mut ledger = Ledger::default();
+        let Identity { name, send } = message.identity;
+        let mut topic = BTreeMap::new();
         assert!(ledger.hold("b", &message));
         let entry = Entry { due_ms: OUT_MS, out_ms: OUT_MS, broker: "b", record: None };
         ledger.release(Key::Message { name, send, number: 1 }, &entry, 0);
@@ -318,7 +322,8 @@ mod tests {
     #[test]
     fn an_arrival_is_remembered_until_its_own_broker_is_read_to_the_end() {
         let stored = timer("t", 1);
-        let (message, mut ledger) = (waiting(&stored, None), Ledger::default());
+        let message = waiting(&stored, None);
+        let mut ledger = Ledger::default();
         ledger.arrive("b", message.identity, 500);
         sweep(&mut ledger, 0, 500);
         ledger.sweep(&[("other".to_owned(), Reading { since_ms: 0, complete_ms: 900 })].into());

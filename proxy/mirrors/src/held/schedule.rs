@@ -76,7 +76,8 @@ pub fn scheduled_properties(
     }
     let offset = record.physical_offset;
     let from = Place { site, broker, queue: SCHEDULED_QUEUE, generation: 0, offset };
-    let (born_ms, reconsume_times) = (record.born_timestamp, record.reconsume_times);
+    let born_ms = record.born_timestamp;
+    let reconsume_times = record.reconsume_times;
     let subject = Subject { topic, born_ms, reconsume_times };
     add_mark(Mark::of(record).as_ref(), Position { from, sequence: 0 }, subject, &mut out);
     out

@@ -95,7 +95,9 @@ impl<'a> TimerRecord<'a> {
 impl Identity {
     /// Returns the identity of a record of an ordinary queue, or `None` if the record cannot have waited.
     pub fn of_delivered(record: &Record<'_>) -> Option<Self> {
-        let (mut out_ms, mut was_diverted, mut is_transaction) = (None, false, false);
+        let mut out_ms = None;
+        let mut was_diverted = false;
+        let mut is_transaction = false;
         for (key, value) in properties::pairs(record.properties) {
             match key {
                 b"TIMER_OUT_MS" => {

@@ -55,7 +55,8 @@ impl Places {
         open: &[i64],
         progress: Progress,
     ) -> Result<(), Interrupt<R::Error>> {
-        let (mut stride, mut copies_in_a_row) = (i64::MAX, 0);
+        let mut stride = i64::MAX;
+        let mut copies_in_a_row = 0;
         while self.until < to && !open.is_empty() {
             let found = pages.at(Side::Target, self.until, PAGE).await?;
             let Some(message) = found.ok().filter(|it| it.offset < to) else { break };

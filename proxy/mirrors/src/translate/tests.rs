@@ -148,12 +148,16 @@ fn an_offset_passes_exactly_the_messages_that_the_group_has_passed_at_the_source
     for seed in 0..36 {
         let mut random = Random(seed);
         // One-way, a pair, or a mesh of three; every other target receives duplicates.
-        let (writers, has_duplicates) = (seed as usize % 3 + 1, seed % 2 == 1);
-        let (mut sites, mut scans) = (Sites::default(), Scans::default());
-        let (mut committed, mut offset) = (0, 0);
+        let writers = seed as usize % 3 + 1;
+        let has_duplicates = seed % 2 == 1;
+        let mut sites = Sites::default();
+        let mut scans = Scans::default();
+        let mut committed = 0;
+        let mut offset = 0;
         for _ in 0..150 {
             let count = [1, 3, 20, 150][random.below(4)];
-            let (from, to) = (random.below(writers), random.below(3));
+            let from = random.below(writers);
+            let to = random.below(3);
             match random.below(8) {
                 0 | 1 => sites.send(from, count),
                 2..=4 if from != to => sites.copy(from, to, count * 3),
@@ -297,12 +301,16 @@ fn run<T>(
 #[test]
 fn the_places_are_exactly_those_of_the_unacknowledged_messages() {
     for seed in 0..36 {
-        let (mut random, writers) = (Random(seed), seed as usize % 3 + 1);
-        let (mut sites, mut places) = (Sites::default(), Places::new(0));
-        let (mut next, mut open) = (0, Vec::new());
+        let mut random = Random(seed);
+        let writers = seed as usize % 3 + 1;
+        let mut sites = Sites::default();
+        let mut places = Places::new(0);
+        let mut next = 0;
+        let mut open = Vec::new();
         for _ in 0..150 {
             let count = [1, 3, 20, 150][random.below(4)];
-            let (from, to) = (random.below(writers), random.below(3));
+            let from = random.below(writers);
+            let to = random.below(3);
             match random.below(6) {
                 0 | 1 => sites.send(from, count),
                 2..=4 if from != to => sites.copy(from, to, count * 3),
@@ -312,7 +320,8 @@ fn the_places_are_exactly_those_of_the_unacknowledged_messages() {
                     open.retain(|_| random.below(3) == 0);
                 }
             }
-            let (to, progress) = (sites.translate(places.until, next).0, sites.progress(next));
+            let to = sites.translate(places.until, next).0;
+            let progress = sites.progress(next);
             run(&sites, async |mut it| it.locate(&mut places, to, &open, progress, 4).await);
             let searched = sites.queues[1][..places.until as usize].iter().zip(0..);
             let expected = searched.filter_map(|(stored, offset)| {
@@ -330,13 +339,15 @@ fn a_long_queue_needs_few_reads_for_its_places_and_for_a_reset() {
     let mut sites = Sites::default();
     sites.send(0, 50_000);
     sites.copy(0, 1, 50_000);
-    let (mut places, open) = (Places::new(0), Vec::from_iter((0..50_000).step_by(7)));
+    let mut places = Places::new(0);
+    let open = Vec::from_iter((0..50_000).step_by(7));
     let progress = sites.progress(50_000);
     let ((), reads) =
         run(&sites, async |mut it| it.locate(&mut places, 50_000, &open, progress, 64).await);
     assert_eq!((places.until, places.found.len(), reads), (50_000, open.len(), 2));
     for (committed, expected) in [(50_000, 40_000), (39_999, 39_999), (12_345, 12_345), (0, 0)] {
-        let (progress, scans) = (sites.progress(committed), &mut Scans::default());
+        let progress = sites.progress(committed);
+        let scans = &mut Scans::default();
         let (to, reads) = run(&sites, async |mut it| it.retreat(40_000, progress, scans, 64).await);
         assert!(to == Some(expected) && reads < 32, "{committed}: {to:?} after {reads} reads");
     }

@@ -134,7 +134,8 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
         }
         "DeleteRule" => {
             // Amazon reports success if the rule does not exist, but not if the bus does not exist.
-            let (bus, name) = (input.bus("EventBusName"), input.need("Name")?);
+            let bus = input.bus("EventBusName");
+            let name = input.need("Name")?;
             bridge.configuration.bus(bus)?;
             match bridge.configuration.rule(bus, name) {
                 Ok(compiled) if !compiled.rule.targets.is_empty() => {
@@ -146,7 +147,8 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
         }
         "EnableRule" | "DisableRule" => {
             let state = if operation == "EnableRule" { State::Enabled } else { State::Disabled };
-            let (bus, name) = (input.bus("EventBusName"), input.need("Name")?);
+            let bus = input.bus("EventBusName");
+            let name = input.need("Name")?;
             bridge.control.set_state(bus, name, state, false).await.map(|_| json!({}))
         }
         "ListRules" | "ListRuleNamesByTarget" => rules(bridge, operation, input),
@@ -310,11 +312,13 @@ async fn buses(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<V
 }
 
 async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
-    let (pattern, schedule) = (input.text("EventPattern"), input.text("ScheduleExpression"));
+    let pattern = input.text("EventPattern");
+    let schedule = input.text("ScheduleExpression");
     if pattern.is_none() && schedule.is_none() {
         return Err(Error::invalid("either `EventPattern` or `ScheduleExpression` is required"));
     }
-    let (bus, name) = (input.bus("EventBusName"), input.need("Name")?);
+    let bus = input.bus("EventBusName");
+    let name = input.need("Name")?;
     let states = ["ENABLED", "DISABLED", "ENABLED_WITH_ALL_CLOUDTRAIL_MANAGEMENT_EVENTS"];
     let state = input.one_of("State", &states)?;
     let set = |rule: &mut Rule| {

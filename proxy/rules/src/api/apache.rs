@@ -301,7 +301,8 @@ const PARAMETERS: [(&str, &str); 13] = [
 ];
 
 fn target_in(given: &Input) -> Result<Target, Failure> {
-    let (name, class) = (given.need("eventTargetName")?, given.need("className")?);
+    let name = given.need("eventTargetName")?;
+    let class = given.need("className")?;
     let kind = CLASSES.iter().find(|(known, _)| *known == class).map(|(_, kind)| *kind);
     let kind = kind.ok_or_else(|| {
         let known: Vec<&str> = CLASSES.iter().map(|(known, _)| *known).collect();

@@ -98,7 +98,8 @@ async fn save_connections(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Resul
 }
 
 async fn plan_destinations(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (configuration, connections) = (&bridge.configuration, &entries(&manifest, CONNECTIONS)?);
+    let configuration = &bridge.configuration;
+    let connections = &entries(&manifest, CONNECTIONS)?;
     let references = References { configuration, connections, destinations: &[] };
     let mut plan = Plan::default();
     for after in entries::<Destination>(&manifest, DESTINATIONS)? {
@@ -127,9 +128,11 @@ fn subject_operations(manifest: &Manifest) -> Result<Vec<Operation>> {
 
 /// Each subject is planned on a copy of the registry that has the subjects before it, to which it may refer.
 async fn plan_subjects(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (operations, stored) = (subject_operations(&manifest)?, bridge.registry());
+    let operations = subject_operations(&manifest)?;
+    let stored = bridge.registry();
     let planned = move || -> Result<Plan> {
-        let (mut registry, mut plan) = (Arc::unwrap_or_clone(stored), Plan::default());
+        let mut registry = Arc::unwrap_or_clone(stored);
+        let mut plan = Plan::default();
         for operation in operations {
             let name = &operation.document.name;
             let failed = |it| refused(it).of("subject", name);
@@ -159,7 +162,8 @@ async fn save_subjects(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<(
 }
 
 async fn plan_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (schemas, mut plan) = (entries::<Saving>(&manifest, SCHEMAS)?, Plan::default());
+    let schemas = entries::<Saving>(&manifest, SCHEMAS)?;
+    let mut plan = Plan::default();
     let new_buses = HashSet::<String>::from_iter(manifest.names(BUSES));
     for schema @ Saving { bus, kind, .. } in &schemas {
         let trial = bridge.control.try_schema(schema, new_buses.contains(bus));
@@ -191,11 +195,13 @@ async fn save_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()
 }
 
 async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (connections, destinations) =
-        (&entries(&manifest, CONNECTIONS)?, &entries(&manifest, DESTINATIONS)?);
+    let connections = &entries(&manifest, CONNECTIONS)?;
+    let destinations = &entries(&manifest, DESTINATIONS)?;
     let references = References { configuration: &bridge.configuration, connections, destinations };
-    let (rules, buses) = (entries::<Rule>(&manifest, RULES)?, entries(&manifest, BUSES)?);
-    let (mut plan, mut path) = (Plan::default(), paths(&bridge, &manifest, "rule"));
+    let rules = entries::<Rule>(&manifest, RULES)?;
+    let buses = entries(&manifest, BUSES)?;
+    let mut plan = Plan::default();
+    let mut path = paths(&bridge, &manifest, "rule");
     for rule @ Rule { bus, name, .. } in &rules {
         let trial = bridge.control.try_rule(rule, &references).map_err(|it| it.of("rule", name))?;
         plan.changes.push(trial.change("rule", path(bus, name)?, Rule::clone));
@@ -217,7 +223,8 @@ async fn save_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> 
 }
 
 async fn plan_webhooks(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (mut plan, mut path) = (Plan::default(), paths(&bridge, &manifest, "webhook"));
+    let mut plan = Plan::default();
+    let mut path = paths(&bridge, &manifest, "webhook");
     for source @ Source { bus, name, .. } in &entries(&manifest, WEBHOOKS)? {
         let trial = bridge.control.try_webhook(source).map_err(|it| it.of("webhook", name))?;
         plan.changes.push(trial.change("webhook", path(bus, name)?, Source::shown));
@@ -239,8 +246,8 @@ fn paths(
     manifest: &Manifest,
     kind: &str,
 ) -> impl FnMut(&str, &str) -> Result<String> {
-    let (new_buses, mut seen) =
-        (HashSet::<String>::from_iter(manifest.names(BUSES)), HashSet::new());
+    let new_buses = HashSet::<String>::from_iter(manifest.names(BUSES));
+    let mut seen = HashSet::new();
     move |bus, name| {
         if !new_buses.contains(bus) {
             bridge.configuration.bus(bus).map_err(|it| it.of(kind, name))?;
@@ -253,8 +260,10 @@ fn paths(
 }
 
 async fn plan_archives(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let (archives, buses) = (entries(&manifest, ARCHIVES)?, entries::<Bus>(&manifest, BUSES)?);
-    let (mut plan, mut seen) = (Plan::default(), HashSet::new());
+    let archives = entries(&manifest, ARCHIVES)?;
+    let buses = entries::<Bus>(&manifest, BUSES)?;
+    let mut plan = Plan::default();
+    let mut seen = HashSet::new();
     for archive @ Archive { name, .. } in &archives {
         if !seen.insert(name) {
             return Err(Error::invalid(format!("archive `{name}` is listed twice")));

@@ -17,7 +17,8 @@ use crate::bridge::Bridge;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
-    let (one, checked) = ("/v1/archives/{archive}", |description| Permission::computed(description, |_| Some(Vec::new())));
+    let one = "/v1/archives/{archive}";
+    let checked = |description| Permission::computed(description, |_| Some(Vec::new()));
     rows.add_list("/v1/archives", "List all archives", Permission::all_or_visible(Kind::Bus), list).id("listArchives");
     rows.add_with_caller(Method::GET, one, "Show an archive", checked("Sub or Get on the bus of the archive"), show).id("getArchive");
     rows.add_with_caller(Method::GET, "/v1/archives/{archive}/status", "Count the events of an archive, and those that it has yet to copy", checked("Sub or Get on the bus of the archive"), show_status)

@@ -95,7 +95,8 @@ struct RedriveQuery {
 }
 
 fn selection(request: &Request) -> Result<Selection> {
-    let (range, limit) = (time_range(request)?, limit(request)?);
+    let range = time_range(request)?;
+    let limit = limit(request)?;
     Ok(Selection { range, limit, newest_first: flag(request, "newest")? })
 }
 
@@ -126,7 +127,8 @@ async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Bus>> {
 }
 
 async fn events(bridge: Arc<Bridge>, request: Request) -> Answer<EventList> {
-    let (kind, source) = (request.query("type"), request.query("source"));
+    let kind = request.query("type");
+    let source = request.query("source");
     let events =
         bridge.buses.events(request.param("bus"), selection(&request)?, kind, source).await?;
     Ok(Json(EventList { events }))
@@ -145,8 +147,9 @@ async fn dead(bridge: Arc<Bridge>, request: Request) -> Answer<EventDeadLetterLi
 }
 
 async fn redrive(bridge: Arc<Bridge>, request: Request) -> Answer<RedrivenEvents> {
-    let (bus, rule, target) =
-        (request.param("bus"), request.query("rule"), request.query("target"));
+    let bus = request.param("bus");
+    let rule = request.query("rule");
+    let target = request.query("target");
     let dry_run = is_dry_run(&request);
     let settlement = dead_letters::Settlement { rule, target, dry_run, ..Default::default() };
     let redriving = dead_letters::settle(&bridge.buses, bus, &settlement);

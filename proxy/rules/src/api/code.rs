@@ -70,7 +70,8 @@ async fn generate(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> An
     let permit = GENERATING.acquire().await.expect("the semaphore is never closed");
     let generated = spawn_blocking(move || {
         let _permit = permit;
-        let (mut events, mut notes) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut notes = Vec::new();
         let whole = (wanted.types.is_empty() && bus.is_none()).then_some(None);
         for kind in wanted.types.iter().map(|it| Some(it.as_str())).chain(whole) {
             events.push(match bus.as_ref().zip(kind) {
@@ -130,7 +131,8 @@ fn message(
             "a tag cannot be empty or `*`, contain `|`, or have a space at an end; name no tag for all messages",
         ));
     }
-    let (registry, kind) = (formats.registry(), tag.unwrap_or(topic));
+    let registry = formats.registry();
+    let kind = tag.unwrap_or(topic);
     let subject = formats.subject_of(topic, tag).ok_or_else(|| {
         Error::not_found(format!(
             "`{kind}` has no schema; create the subject `{}`, or name a tag that has a schema",
@@ -142,14 +144,10 @@ fn message(
         subject.live().rfind(|it| wanted.version.is_none_or(|number| it.version == number));
     let version =
         version.ok_or_else(|| no_version(kind, &wanted.version.unwrap_or_default().to_string()))?;
-    let (codec, message) = (
-        registry.codec_of(version).map_err(refused)?,
-        wanted.message.as_deref().or_else(|| formats.message_of(topic, tag)),
-    );
-    let (is_binary, declared) = (
-        codec.kind() != FormatKind::Json,
-        formats.format_of(topic, tag).map(|it| it.framing.unwrap_or_default()),
-    );
+    let codec = registry.codec_of(version).map_err(refused)?;
+    let message = wanted.message.as_deref().or_else(|| formats.message_of(topic, tag));
+    let is_binary = codec.kind() != FormatKind::Json;
+    let declared = formats.format_of(topic, tag).map(|it| it.framing.unwrap_or_default());
     let has_prefix = match wanted.framing.or(declared) {
         Some(Framing::Auto) => {
             return Err(Error::invalid(

@@ -149,7 +149,9 @@ async fn with_backlog(bridge: &Bridge, reader: Reader) -> (Reader, Option<i64>) 
 }
 
 async fn backlog(bridge: &Bridge, reader: &Reader) -> Option<i64> {
-    let (backend, group, mut backlog) = (&bridge.buses.backend, reader.group(), 0);
+    let backend = &bridge.buses.backend;
+    let group = reader.group();
+    let mut backlog = 0;
     for queue in bridge.buses.queues(reader.bus()?).await.ok()? {
         let committed = offsets::committed(backend, &group, &queue);
         let (committed, min, max) = tokio::try_join!(

@@ -49,7 +49,8 @@ fn codings(request: &Request) -> Vec<String> {
 }
 
 fn decompress(body: &[u8], is_gzip: bool, bytes_max: usize) -> Result<Bytes> {
-    let (mut content, limit) = (Vec::new(), bytes_max as u64 + 1);
+    let mut content = Vec::new();
+    let limit = bytes_max as u64 + 1;
     let read = match is_gzip {
         true => MultiGzDecoder::new(body).take(limit).read_to_end(&mut content),
         false => ZlibDecoder::new(body).take(limit).read_to_end(&mut content),
@@ -75,7 +76,8 @@ mod tests {
     #[test]
     fn a_body_must_be_complete_and_within_the_limit() {
         let content = [b'x'; 1000];
-        let (mut gzip, mut zlib) = (Vec::new(), Vec::new());
+        let mut gzip = Vec::new();
+        let mut zlib = Vec::new();
         GzEncoder::new(&content[..], Compression::fast()).read_to_end(&mut gzip).unwrap();
         ZlibEncoder::new(&content[..], Compression::fast()).read_to_end(&mut zlib).unwrap();
         for (body, is_gzip) in [(gzip, true), (zlib, false)] {

@@ -59,7 +59,8 @@ pub(super) fn preview() -> Permission {
     let description =
         "Sub or Get on Bus:{bus}, and Pub on the destinations and connections of the rule";
     Permission::computed(description, |request| {
-        let (body, mut needs) = (read(request)?, vec![on_bus(request, READ)]);
+        let body = read(request)?;
+        let mut needs = vec![on_bus(request, READ)];
         for target in list(&body["rule"]["targets"]) {
             // A target that is written as an array has no named fields to check.
             target.as_object()?;

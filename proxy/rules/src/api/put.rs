@@ -62,7 +62,8 @@ struct WebhookReceipt {
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
-    let (events, publish) = ("/v1/buses/{bus}/events", On(Kind::Bus, PUBLISH));
+    let events = "/v1/buses/{bus}/events";
+    let publish = On(Kind::Bus, PUBLISH);
     let handshake = "Answer the CloudEvents webhook handshake, in which a sender asks for permission to send events";
     let route = rows.add_for_events(Some(Method::POST), events, "Publish one event or a batch of events", publish.clone(), put_events);
     accepts_events(route).id("putEvents").dry_run().answers::<PutResult>(StatusCode::ACCEPTED).answers::<PutResult>(StatusCode::MULTI_STATUS);
@@ -170,7 +171,8 @@ async fn try_events(
     let events: Result<Vec<Event>, _> = events.into_iter().collect();
     let mut events = events.map_err(|error| Error::invalid(error.to_string()))?;
     bridge.configuration.catch_up_for(bus).await;
-    let (stored, mut check) = (bridge.configuration.bus(bus)?, bridge.send_check(true));
+    let stored = bridge.configuration.bus(bus)?;
+    let mut check = bridge.send_check(true);
     let validator = bridge.configuration.validator(bus);
     if let Some(validator) = validator {
         let validated: Result<(), _> =
@@ -207,7 +209,8 @@ async fn put_events(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
             PutEvent { id, queue, offset: Some(placed.offset), ..PutEvent::default() }
         }
         Err(PublishError::Schema(violation)) => {
-            let (error, faults) = (Some(violation.to_string()), Some(violation.faults));
+            let error = Some(violation.to_string());
+            let faults = Some(violation.faults);
             PutEvent { id, error, faults, ..PutEvent::default() }
         }
         Err(error) => PutEvent { id, error: Some(error.to_string()), ..PutEvent::default() },

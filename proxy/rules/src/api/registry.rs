@@ -81,7 +81,8 @@ async fn answer(session: Session<'_>) -> Result<Value, Refusal> {
     if let Some(bus) = session.bus() {
         session.bridge.configuration.bus(bus)?;
     }
-    let (parts, name) = (segments(request), |given: &str| session.name(given));
+    let parts = segments(request);
+    let name = |given: &str| session.name(given);
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     match (request.method.as_str(), &parts[..]) {
         ("GET", []) => Ok(json!({})),

@@ -18,7 +18,9 @@ use crate::control::waiting::{self, Waiting};
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
-    let (one, target, connectors) = ("/v1/buses/{bus}/rules/{rule}", "/v1/buses/{bus}/rules/{rule}/targets/{target}", rows.connectors);
+    let one = "/v1/buses/{bus}/rules/{rule}";
+    let target = "/v1/buses/{bus}/rules/{rule}/targets/{target}";
+    let connectors = rows.connectors;
     rows.add_list("/v1/buses/{bus}/rules", "List the rules of a bus; without `limit` and `after`, all of them", On(Kind::Rule, LIST), list)
         .id("listRules").own_query::<ListQuery>();
     rows.add(Method::GET, one, "Show a rule", On(Kind::Rule, GET), show).id("getRule");
@@ -160,7 +162,8 @@ async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
             return Err(Error::invalid(format!("`from` must be `latest`, not `{other}`")));
         }
     };
-    let (bus, rule) = (request.param("bus"), request.param("rule"));
+    let bus = request.param("bus");
+    let rule = request.param("rule");
     if is_dry_run(&request) {
         return try_saving(
             &bridge,
@@ -182,7 +185,8 @@ async fn save_target(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
 }
 
 async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
-    let (name, target) = (request.param("rule"), request.param("target"));
+    let name = request.param("rule");
+    let target = request.param("target");
     let remove = |rule: &mut Rule| {
         let missing = || Error::not_found(format!("the rule `{name}` has no target `{target}`"));
         let at = rule.targets.iter().position(|known| known.name == target).ok_or_else(missing)?;
@@ -197,7 +201,8 @@ async fn change(
     request: &Request,
     edit: &(dyn Fn(&mut Rule) -> Result<()> + Sync),
 ) -> Answer<Rule> {
-    let (bus, name) = (request.param("bus"), request.param("rule"));
+    let bus = request.param("bus");
+    let name = request.param("rule");
     if is_dry_run(request) {
         let mut rule = bridge.configuration.rule(bus, name)?.rule.clone();
         edit(&mut rule)?;
@@ -225,12 +230,14 @@ async fn start_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
 }
 
 async fn cancel_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
-    let (bus, replay) = (request.param("bus"), request.param("replay"));
+    let bus = request.param("bus");
+    let replay = request.param("replay");
     bridge.configuration.end_replay(bus, replay, Progress::Cancelled, None).await.map(Json)
 }
 
 async fn delete_replay(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Replay>> {
-    let (bus, replay) = (request.param("bus"), request.param("replay"));
+    let bus = request.param("bus");
+    let replay = request.param("replay");
     if is_dry_run(&request) {
         return bridge.configuration.replay(bus, replay).map(Deleted::DryRun);
     }

@@ -18,8 +18,10 @@ use crate::control::schemas::{BrokenRule, CompatibilityReport, no_version};
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
-    let (one, one_version) = ("/v1/buses/{bus}/schemas/{type}", "/v1/buses/{bus}/schemas/{type}/versions/{version}");
-    let (read, update) = (|| On(Kind::Bus, READ), || On(Kind::Bus, UPDATE));
+    let one = "/v1/buses/{bus}/schemas/{type}";
+    let one_version = "/v1/buses/{bus}/schemas/{type}/versions/{version}";
+    let read = || On(Kind::Bus, READ);
+    let update = || On(Kind::Bus, UPDATE);
     rows.add(Method::GET, "/v1/buses/{bus}/schemas", "List the schemas of a bus, without their JSON Schema documents", read(), schemas).id("listSchemas");
     rows.add(Method::GET, one, "Show a schema with its newest version", read(), schema).id("getSchema");
     rows.add(Method::PUT, one, "Save a schema as a new version, or change how it is enforced", update(), save).id("putSchema").accepts::<Named<Saving>>().dry_run();
@@ -140,19 +142,21 @@ async fn infer(bridge: Arc<Bridge>, request: Request) -> Answer<InferredSchema> 
     if !(1..=EVENTS_MAX).contains(&events) {
         return Err(Error::invalid(format!("`limit` must be from 1 to {EVENTS_MAX}")));
     }
-    let (bus, kind) = (request.param("bus"), request.param("type"));
+    let bus = request.param("bus");
+    let kind = request.param("type");
     bridge.buses.infer_schema(bus, kind, time_range(&request)?, events).await.map(Json)
 }
 
 async fn version(bridge: Arc<Bridge>, request: Request) -> Answer<Version> {
-    let (kind, version) = (request.param("type"), request.param("version"));
+    let kind = request.param("type");
+    let version = request.param("version");
     let schema = bridge.control.schema(request.param("bus"), kind)?;
     schema.version(version).cloned().map(Json).ok_or_else(|| no_version(kind, version))
 }
 
 async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>> {
-    let (version, dry_run) =
-        (Some(request.param("version")).filter(|it| !it.is_empty()), is_dry_run(&request));
+    let version = Some(request.param("version")).filter(|it| !it.is_empty());
+    let dry_run = is_dry_run(&request);
     let schema = bridge
         .control
         .delete_schema(request.param("bus"), request.param("type"), version, dry_run)

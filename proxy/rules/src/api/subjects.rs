@@ -19,7 +19,8 @@ use crate::control::subjects::{may_read_subject, refused, require_subject};
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
     // The handlers check these permissions, because the owner of a subject is stored with it.
-    let (one, of_owner) = ("/v1/subjects/{subject}", |text| Permission::computed(text, |_| Some(Vec::new())));
+    let one = "/v1/subjects/{subject}";
+    let of_owner = |text| Permission::computed(text, |_| Some(Vec::new()));
     let update = || of_owner("Update on the subject's topic or bus");
     rows.routes.get("/v1/subjects", "List the subjects of the schema registry", AnyUser, list).id("listSubjects");
     rows.add_with_caller(Method::GET, one, "Show a subject with all its versions", of_owner("Pub, Sub or Get on the subject's topic or bus"), show).id("getSubject");
@@ -56,7 +57,8 @@ struct DeleteQuery {
 }
 
 fn row(registry: &Registry, subject: &Subject) -> SubjectRow {
-    let (newest, live_versions) = (subject.newest(), subject.live().count());
+    let newest = subject.newest();
+    let live_versions = subject.live().count();
     SubjectRow {
         name: subject.name.clone(),
         description: subject.description.clone(),
@@ -90,7 +92,8 @@ async fn list(bridge: Arc<Bridge>, call: Call<ListQuery>) -> Answer<Page<Subject
 
 async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Document> {
     bridge.configuration.require_registry()?;
-    let (registry, name) = (bridge.registry(), name::canonical(call.param("subject")));
+    let registry = bridge.registry();
+    let name = name::canonical(call.param("subject"));
     require_subject(&registry, &call.caller, &name)?;
     let subject = registry.subject(&name).ok_or_else(|| Error::no_such("subject", &name))?;
     Document::of(&registry, subject).map(Json).map_err(refused)

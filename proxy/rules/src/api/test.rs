@@ -122,7 +122,8 @@ async fn test_schedule(_: Arc<Bridge>, request: Request) -> Answer<Times> {
 
 /// Returns the time at which a scheduled rule last fired, and its next times.
 async fn times(bridge: Arc<Bridge>, request: Request) -> Answer<Times> {
-    let (bus, rule) = (request.param("bus"), request.param("rule"));
+    let bus = request.param("bus");
+    let rule = request.param("rule");
     let compiled = bridge.configuration.rule(bus, rule)?;
     let Some(schedule) = &compiled.schedule else {
         return Err(Error::invalid(format!("the rule `{rule}` has no schedule")));

@@ -117,7 +117,9 @@ async fn accept(
     if request.body != received.body {
         received.original = Some(std::mem::replace(&mut received.body, request.body.clone()));
     }
-    let (bus, unique_id, now_ms) = (source.bus.clone(), bridge.buses.message_id(), clock::now_ms());
+    let bus = source.bus.clone();
+    let unique_id = bridge.buses.message_id();
+    let now_ms = clock::now_ms();
     let receive = move || {
         let context = Context { now_ms, unique_id: &unique_id, random: rand::random() };
         webhook::receive(&source, received, &context)

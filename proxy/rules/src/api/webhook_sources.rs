@@ -48,7 +48,8 @@ async fn save(bridge: Arc<Bridge>, request: Request) -> Answer<Source> {
 }
 
 async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Source>> {
-    let (bus, name) = (request.param("bus"), request.param("webhook"));
+    let bus = request.param("bus");
+    let name = request.param("webhook");
     if is_dry_run(&request) {
         return bridge.control.webhook(bus, name).map(Deleted::DryRun);
     }
@@ -56,7 +57,8 @@ async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Source>
 }
 
 async fn rotate(bridge: Arc<Bridge>, request: Request) -> Answer<Source> {
-    let (bus, name) = (request.param("bus"), request.param("webhook"));
+    let bus = request.param("bus");
+    let name = request.param("webhook");
     if is_dry_run(&request) {
         return bridge.control.try_rotation(bus, name, &strict_body(&request)?).map(Json);
     }

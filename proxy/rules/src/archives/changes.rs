@@ -58,15 +58,18 @@ pub(crate) async fn try_save(
     archive: &Archive,
     new_bus: Option<&Bus>,
 ) -> Result<(Trial<Archive>, Effect)> {
-    let (before, now_ms) = (stored(buses, &archive.name)?.0, clock::now_ms());
+    let before = stored(buses, &archive.name)?.0;
+    let now_ms = clock::now_ms();
     let after = archive.clone().succeeding(before.as_ref(), now_ms)?;
     let bus = new_bus.cloned().map_or_else(|| buses.configuration.bus(&after.bus), Ok)?;
     check(buses, before.as_ref(), &after, &bus).await?;
     let mut effect = Effect::default();
     if let Some(before) = &before {
-        let (from_ms, mut until_ms) = (before.oldest_ms(now_ms), after.oldest_ms(now_ms));
+        let from_ms = before.oldest_ms(now_ms);
+        let mut until_ms = after.oldest_ms(now_ms);
         let older = format!("that are older than {}", counted(after.retention_days, "day"));
-        let (mut which, mut is_exact) = (format!(" {older}"), status::is_exact(before));
+        let mut which = format!(" {older}");
+        let mut is_exact = status::is_exact(before);
         // Only reading all events would show how many of them the new pattern leaves out.
         if before.copy_topic.is_none()
             && after.pattern.is_some()
@@ -146,7 +149,8 @@ async fn prepare_all(backend: &Backend, archive: &Archive, bus: &Bus) -> Result<
 
 /// Refuses a longer retention that the brokers of the bus cannot give.
 async fn check(buses: &Buses, before: Option<&Archive>, after: &Archive, bus: &Bus) -> Result<()> {
-    let (backend, days_before) = (&buses.backend, before.map_or(0, |it| it.retention_days));
+    let backend = &buses.backend;
+    let days_before = before.map_or(0, |it| it.retention_days);
     if after.retention_days <= days_before {
         return Ok(());
     }
@@ -285,14 +289,16 @@ async fn set_bus_retention(
 
 /// The effect of deleting an archive now.
 pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effect> {
-    let (mut effect, now_ms) = (Effect::default(), clock::now_ms());
+    let mut effect = Effect::default();
+    let now_ms = clock::now_ms();
     let cancelled = |replay| format!("the running replay `{replay}` will be cancelled");
     effect.warnings.extend(running_replays(buses, archive).into_iter().map(cancelled));
     if archive.storage() == Storage::None {
         return Ok(effect);
     }
-    let (bus, mut until_ms, mut which) =
-        (buses.configuration.bus(&archive.bus)?, i64::MAX, String::new());
+    let bus = buses.configuration.bus(&archive.bus)?;
+    let mut until_ms = i64::MAX;
+    let mut which = String::new();
     if archive.storage() == Storage::Bus {
         let (managed, others) = hours_on(buses, bus.topic(), &archive.name);
         let holders = bus_holders(buses, bus.topic(), managed).await?;
@@ -319,7 +325,8 @@ pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effec
     // The bus does not keep the moved events, however new they are.
     let newer = until_ms.max(times.0)..i64::MAX;
     if let count @ 1.. = status::count_moved(&buses.backend, archive, newer).await? {
-        let (bound, name) = (if status::is_exact(archive) { "" } else { "up to " }, &archive.name);
+        let bound = if status::is_exact(archive) { "" } else { "up to " };
+        let name = &archive.name;
         let events = counted(count, "event");
         effect
             .losses

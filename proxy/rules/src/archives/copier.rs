@@ -44,7 +44,8 @@ const APPEND_MESSAGES_MAX: usize = 8192;
 
 /// Runs until `stop` is cancelled. After any failure, the task starts again from the stored checkpoint.
 pub(crate) async fn run(buses: &Buses, reader: &Reader, queue: &Queue, stop: &Shutdown) {
-    let (mut failures, mut bytes_max) = (0, APPEND_BYTES_MAX);
+    let mut failures = 0;
+    let mut bytes_max = APPEND_BYTES_MAX;
     while let Some(outcome) =
         stop.run_until_cancelled(Box::pin(work(buses, reader, queue, &mut bytes_max))).await
     {
@@ -52,7 +53,8 @@ pub(crate) async fn run(buses: &Buses, reader: &Reader, queue: &Queue, stop: &Sh
             failures = 0;
             continue;
         };
-        let (group, queue) = (reader.group(), queue.text());
+        let group = reader.group();
+        let queue = queue.text();
         failures += 1;
         if failures == QUIET_FAILURES {
             warn!(group, queue, message, "cannot archive the events of a queue; retrying");
@@ -76,7 +78,8 @@ async fn definition(buses: &Buses, reader: &Reader) -> Result<Arc<CompiledArchiv
 
 /// Prepares the broker, and copies events for one [`UPKEEP_PERIOD`].
 async fn work(buses: &Buses, reader: &Reader, queue: &Queue, bytes_max: &mut usize) -> Result<()> {
-    let (backend, started) = (&buses.backend, clock::instant());
+    let backend = &buses.backend;
+    let started = clock::instant();
     let archive = &definition(buses, reader).await?.archive;
     if queue.id == 0 || archive.copy_topic.is_some() {
         let bus = topics::config(backend, &queue.broker, &queue.topic).await?;
@@ -138,13 +141,15 @@ impl Copier<'_> {
     }
 
     async fn step(&mut self) -> Result<()> {
-        let (Queue { topic, broker, id }, next) = (self.queue, self.position.next);
+        let Queue { topic, broker, id } = self.queue;
+        let next = self.position.next;
         let request =
             PullMessage::everything(&self.reader.group(), topic, *id, next, PULL_MESSAGES)
                 .with_replaced();
         let polling = if self.is_committed() { POLLING } else { COMMIT_PERIOD };
         let pulled = topics::pull(&self.buses.backend, broker, request, polling).await?;
-        let (answered, mut copies) = (clock::instant(), Vec::new());
+        let answered = clock::instant();
+        let mut copies = Vec::new();
         match pulled {
             PullResult::Found { records, next_offset } => {
                 let records = unpack(records, next).map_err(Failed::Unreadable)?;
@@ -160,8 +165,9 @@ impl Copier<'_> {
             }
             PullResult::Nothing { next_offset } => self.position.next = next.max(next_offset),
             PullResult::Moved { next_offset } if next_offset > next => {
-                let (group, queue, skipped) =
-                    (self.reader.group(), self.queue.text(), next_offset - next);
+                let group = self.reader.group();
+                let queue = self.queue.text();
+                let skipped = next_offset - next;
                 warn!(group, queue, skipped, "messages were deleted before they were archived");
                 (self.position.next, self.position.missed) =
                     (next_offset, self.position.missed + skipped);
@@ -199,7 +205,8 @@ impl Copier<'_> {
         records: &Bytes,
         next_offset: i64,
     ) -> Vec<Copy> {
-        let (mut copies, mut bytes) = (Vec::new(), 0);
+        let mut copies = Vec::new();
+        let mut bytes = 0;
         let oldest_ms = compiled.archive.oldest_ms(clock::now_ms());
         self.position.next = next_offset;
         for record in topics::decode(records) {
@@ -230,8 +237,10 @@ impl Copier<'_> {
         if copies.is_empty() && self.is_committed() {
             return Ok(());
         }
-        let (backend, queue) = (&self.buses.backend, self.queue);
-        let (key, value) = (queue.id.to_string(), serde_json::json!(self.position).to_string());
+        let backend = &self.buses.backend;
+        let queue = self.queue;
+        let key = queue.id.to_string();
+        let value = serde_json::json!(self.position).to_string();
         let mut group = Vec::with_capacity(copies.len());
         for Copy { flag, sys_flag, body, properties } in copies {
             let plain = GroupEntry::plain(self.topic, queue.id, body, properties);
@@ -258,7 +267,8 @@ impl Copier<'_> {
 impl Copy {
     /// `record` must borrow from `records`, and carry `event`.
     fn of(record: &Record<'_>, records: &Bytes, event: &Event) -> Self {
-        let (flag, copied) = (record.flag, copy::properties(record));
+        let flag = record.flag;
+        let copied = copy::properties(record);
         if copied.len() <= copy::COPY_PROPERTIES_BYTES_MAX && !record.body.is_empty() {
             let sys_flag = record.sys_flag & (sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK);
             return Self {

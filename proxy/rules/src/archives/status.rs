@@ -57,7 +57,8 @@ pub(super) fn is_exact(archive: &Archive) -> bool {
 }
 
 pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus> {
-    let (backend, bus) = (&buses.backend, buses.configuration.bus(&archive.bus)?);
+    let backend = &buses.backend;
+    let bus = buses.configuration.bus(&archive.bus)?;
     let mut status = ArchiveStatus {
         storage: archive.storage(),
         topic: archive.copy_topic.as_deref().unwrap_or_else(|| bus.topic()).to_owned(),
@@ -129,7 +130,8 @@ impl ArchiveStatus {
         queues: &[Queue],
         oldest_ms: i64,
     ) -> Result<(), Failed> {
-        let (mut stored, mut events) = (0, 0);
+        let mut stored = 0;
+        let mut events = 0;
         for queue in queues {
             let offsets = between(backend, archive, queue, oldest_ms..i64::MAX).await?;
             let all = offsets::min(backend, queue).await?..offsets.end;
@@ -161,7 +163,8 @@ async fn shown(
         return Ok(ArchiveQueue { broker, queue: queue.id, start, end });
     };
     let mut reader = search::reader(backend, queue, start..end, Direction::Forward);
-    let (records, end) = (reader.next_records().await.map_err(search::failed)?, part.end(queue.id));
+    let records = reader.next_records().await.map_err(search::failed)?;
+    let end = part.end(queue.id);
     let start = records.first().map_or(end, |it| archives::position(&it.record()));
     Ok(ArchiveQueue { broker: part.label(), queue: queue.id, start, end })
 }

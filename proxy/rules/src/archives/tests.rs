@@ -70,12 +70,13 @@ fn a_record_of_an_earlier_release_stays_a_pattern_until_it_gets_a_retention() {
 
 #[test]
 fn the_storage_is_chosen_with_the_first_retention() {
-    let (plain, paid) =
-        (json!({"retentionDays": 1}), json!({"retentionDays": 2, "pattern": {"type": ["paid"]}}));
+    let plain = json!({"retentionDays": 1});
+    let paid = json!({"retentionDays": 2, "pattern": {"type": ["paid"]}});
     let save = |fields: &Value, before, now_ms| {
         archive(fields.clone()).succeeding(before, now_ms).unwrap()
     };
-    let (on_bus, copies) = (save(&plain, None, 1), save(&paid, None, 1));
+    let on_bus = save(&plain, None, 1);
+    let copies = save(&paid, None, 1);
     assert_eq!(save(&paid, Some(&on_bus), 2).storage(), Storage::Bus);
     assert_eq!(save(&plain, Some(&copies), 2).copy_topic, copies.copy_topic);
     assert_ne!(save(&paid, None, 2).copy_topic, copies.copy_topic);
@@ -110,8 +111,8 @@ fn an_archive_leaves_out_old_and_replayed_events() {
     let kept =
         archive(json!({"retentionDays": 2, "fromMs": DAY_MS, "pattern": {"type": ["paid"]}}));
     assert_eq!([0, 4 * DAY_MS].map(|now_ms| kept.oldest_ms(now_ms)), [DAY_MS, 2 * DAY_MS]);
-    let (compiled, mut event) =
-        (CompiledArchive::new(kept).unwrap(), Event::new("1", "/s", "paid"));
+    let compiled = CompiledArchive::new(kept).unwrap();
+    let mut event = Event::new("1", "/s", "paid");
     assert!(compiled.selects(&event) && !compiled.selects(&Event::new("1", "/s", "sent")));
     event.set(REPLAY, "monday").unwrap();
     assert!(!compiled.includes(|| Some(&event)) && !compiled.includes(|| None::<Event>));
@@ -123,7 +124,8 @@ fn a_copy_has_the_origin_of_its_message_and_is_not_delayed_again() {
     let given = [&properties::encode(given)[..], b"bytes\x01\xff\x02"].concat();
     let original = record("orders", &given, 500, 7);
     assert_eq!((archives::stored_ms(&original), archives::original_topic(&original)), (500, None));
-    let (topic, copied) = (archives::topic("audit", 1), archives::properties(&original));
+    let topic = archives::topic("audit", 1);
+    let copied = archives::properties(&original);
     let names: Vec<_> =
         properties::pairs(&copied).map(|it| str::from_utf8(it.0).unwrap()).collect();
     assert_eq!(names, ["TAGS", "UNIQ_KEY", "EB_STORED_MS", "EB_OFFSET", "EB_TOPIC"]);

@@ -36,7 +36,8 @@ impl Decoder {
         records: &Bytes,
     ) -> Self {
         loop {
-            let (is_current, decoder) = (configuration.is_current(), Self::new(configuration, bus));
+            let is_current = configuration.is_current();
+            let decoder = Self::new(configuration, bus);
             let fails = |it: Record<'_>| {
                 decoder.read(&it, records).is_ok_and(|it| it.decode_error().is_some())
             };

@@ -40,8 +40,8 @@ pub(crate) async fn groups(buses: &Buses, topic: &str) -> Result<Vec<MissingBrok
     let route = cluster.route_if_any(topic).await.map_err(failed)?.unwrap_or_default();
     let info = cluster.info().await.map_err(failed)?;
     let mut missing = cluster.missing_groups(&info).await;
-    let (masters, cached) =
-        (buses.backend.brokers().await?, queues_of(&buses.backend, topic).await?);
+    let masters = buses.backend.brokers().await?;
+    let cached = queues_of(&buses.backend, topic).await?;
     let readable = queues(topic, &route, perm::READ);
     for group in &route.broker_datas {
         let name = &group.broker_name;

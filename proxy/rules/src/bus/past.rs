@@ -224,7 +224,8 @@ impl Buses {
         Selection { range, limit, newest_first }: Selection,
         pick: impl Fn(&Queue, &Record<'_>, &Bytes) -> Option<T> + Sync,
     ) -> Result<Vec<T>> {
-        let (mut all, mut backward) = (Vec::new(), Scan::new(Direction::Backward, u64::MAX));
+        let mut all = Vec::new();
+        let mut backward = Scan::new(Direction::Backward, u64::MAX);
         for queue in queues {
             let enough = all.len() + limit;
             let mut add = |queue: &Queue, record: &Record<'_>, records: &Bytes| {
@@ -297,7 +298,9 @@ impl Buses {
         samples: usize,
     ) -> Result<RuleDryRun> {
         let decoder = Decoder::new(&self.configuration, &compiled.rule.bus);
-        let (mut events, mut matched, mut some) = (0u64, 0u64, Vec::new());
+        let mut events = 0u64;
+        let mut matched = 0u64;
+        let mut some = Vec::new();
         let queues = self.queues(&compiled.rule.bus).await?;
         let whole = self
             .scan(&queues, range, |queue, record, records| {
@@ -325,7 +328,9 @@ impl Buses {
         events: usize,
     ) -> Result<InferredSchema> {
         let decoder = Decoder::new(&self.configuration, bus);
-        let (mut sample, mut skipped, mut left) = (Sample::default(), 0u64, events);
+        let mut sample = Sample::default();
+        let mut skipped = 0u64;
+        let mut left = events;
         let queues = self.queues(bus).await?;
         for (at, queue) in queues.iter().enumerate() {
             let mut wanted = left.div_ceil(queues.len() - at);

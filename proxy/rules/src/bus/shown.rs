@@ -32,8 +32,8 @@ impl JsonSchema for CloudEvent {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let (text, name) =
-            (json_schema!({"type": "string"}), json_schema!({"type": "string", "minLength": 1}));
+        let text = json_schema!({"type": "string"});
+        let name = json_schema!({"type": "string", "minLength": 1});
         json_schema!({
             "description": "A CloudEvent in JSON. Further fields are extension attributes.",
             "type": "object",

@@ -130,7 +130,8 @@ struct Redrive<'a> {
 impl Redrive<'_> {
     async fn run(mut self) -> Result<usize> {
         let backend = &self.buses.backend;
-        let (mut next, mut count) = (offsets::min(backend, &self.queue).await?, 0);
+        let mut next = offsets::min(backend, &self.queue).await?;
+        let mut count = 0;
         while let Some(first) = self.selected.first_from(next) {
             let Queue { topic, broker, id } = &self.queue;
             let request = PullMessage::everything(GROUP, topic, *id, first, BATCH);
@@ -154,7 +155,9 @@ impl Redrive<'_> {
     /// repeated.
     async fn send(&mut self, records: &Bytes) -> Result<usize> {
         let backend = &self.buses.backend;
-        let (mut rest, mut messages, mut reached) = (&records[..], Vec::new(), BTreeMap::new());
+        let mut rest = &records[..];
+        let mut messages = Vec::new();
+        let mut reached = BTreeMap::new();
         let mut handled = Offsets::default();
         while let Ok((record, bytes)) = Record::decode(rest) {
             rest = &rest[bytes..];

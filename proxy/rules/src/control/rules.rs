@@ -205,7 +205,8 @@ impl Control {
         filter_of(replay)?;
         self.configuration.bus(&replay.bus)?;
         let topic = self.configuration.plan().replay_topic(replay).ok_or_else(|| {
-            let (bus, archive) = (&replay.bus, replay.archive.as_deref().unwrap_or_default());
+            let bus = &replay.bus;
+            let archive = replay.archive.as_deref().unwrap_or_default();
             Error::not_found(format!("the bus `{bus}` has no archive `{archive}`"))
         })?;
         for rule in &replay.rules {
@@ -238,7 +239,8 @@ impl Control {
         self.configuration
             .update(&record, |before: Option<Replay>| {
                 IfExists::Fail.check(before.is_some(), "replay", &replay.name)?;
-                let (created_ms, state) = (clock::now_ms(), Progress::Running);
+                let created_ms = clock::now_ms();
+                let state = Progress::Running;
                 Ok(Some(Replay { created_ms, state, warning: None, ..replay.clone() }))
             })
             .await?;

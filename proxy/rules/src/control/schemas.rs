@@ -89,7 +89,8 @@ impl Control {
     }
 
     fn trial(&self, update: &Update) -> Trial<Schema> {
-        let (registry, before) = (self.configuration.registry(), update.before.as_ref());
+        let registry = self.configuration.registry();
+        let before = update.before.as_ref();
         let before = before.filter(|it| it.newest().is_some()).map(|it| registry.view(it));
         Trial { before, after: registry.view(&update.preview()) }
     }
@@ -127,7 +128,8 @@ impl Control {
         let Some(new) = &saving.schema else {
             return Err(Error::invalid("`schema` is missing; set it to the JSON Schema to check"));
         };
-        let (registry, level) = (self.configuration.registry(), saving.compatibility);
+        let registry = self.configuration.registry();
+        let level = saving.compatibility;
         let known = event_type(&registry, &saving.bus, &saving.kind).cloned().unwrap_or_default();
         let definition = Definition::new(FormatKind::Json, new.to_string());
         let (old, broken) = compiling(move || {

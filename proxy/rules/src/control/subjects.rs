@@ -60,7 +60,8 @@ fn resource(owner: Owner<'_>) -> Option<(Kind, &str)> {
 
 /// Whether the caller may use the subject's topic or bus, or read a subject that refers to this one.
 pub fn may_read_subject(registry: &Registry, caller: &Caller, name: &str) -> bool {
-    let (mut open, mut seen) = (vec![name], HashSet::new());
+    let mut open = vec![name];
+    let mut seen = HashSet::new();
     while let Some(name) = open.pop() {
         let subject = registry.subject(name);
         let owner = subject.map_or_else(|| name::Place::of(name).owner(), Subject::owner);
@@ -140,7 +141,8 @@ impl Control {
         caller: Option<&Caller>,
         dry_run: bool,
     ) -> Result<Update, SubjectError> {
-        let (key, operation) = (name::key(&operation.document.name), Arc::new(operation));
+        let key = name::key(&operation.document.name);
+        let operation = Arc::new(operation);
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let (registry, revision) = self.configuration.registry_at(&key);
             caller.map_or(Ok(()), |it| authorize(&registry, it, &operation))?;

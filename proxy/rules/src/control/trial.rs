@@ -83,7 +83,8 @@ impl Control {
 
     pub(crate) fn try_connection(&self, connection: &Connection) -> Result<Trial<Connection>> {
         let before = self.configuration.plan().connection(&connection.name);
-        let (before, mut after) = (before.ok().map(Arc::unwrap_or_clone), connection.clone());
+        let before = before.ok().map(Arc::unwrap_or_clone);
+        let mut after = connection.clone();
         if let Some(before) = &before {
             after.keep_secrets(&mut before.clone());
         }

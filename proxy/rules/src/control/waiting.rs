@@ -65,7 +65,8 @@ pub(crate) async fn count(buses: &Buses, compiled: &CompiledRule) -> Result<Wait
 
 /// Adds the matching events after the committed offsets of the rule's readers.
 async fn count_on_bus(buses: &Buses, compiled: &CompiledRule, waiting: &mut Waiting) -> Result<()> {
-    let (backend, started) = (&buses.backend, clock::instant());
+    let backend = &buses.backend;
+    let started = clock::instant();
     let queues = buses.queues(&compiled.rule.bus).await?;
     // Read the end offsets now, so that events published later are not counted.
     let mut ends = BTreeMap::new();
@@ -102,7 +103,8 @@ async fn count_unread(
     reader: &Reader,
     ends: &BTreeMap<Queue, i64>,
 ) -> Result<(u64, bool)> {
-    let (mut count, mut is_complete) = (0, true);
+    let mut count = 0;
+    let mut is_complete = true;
     let decoder = Decoder::new(&buses.configuration, &compiled.rule.bus);
     for (queue, end) in ends {
         let from = offsets::committed(&buses.backend, &reader.group(), queue).await?;
@@ -110,7 +112,8 @@ async fn count_unread(
         if from >= *end {
             continue;
         }
-        let (queues, offsets) = (std::slice::from_ref(queue), [(queue.clone(), from)].into());
+        let queues = std::slice::from_ref(queue);
+        let offsets = [(queue.clone(), from)].into();
         let range = TimeRange { from_ms: 0, until_ms: i64::MAX };
         let scan = buses.scan_from(queues, &offsets, range, |_, record, records| {
             if record.queue_offset >= *end || count >= COUNTED_MAX {
@@ -137,7 +140,8 @@ async fn count_retries(
         let Some(from_ms) = oldest_retry_ms(buses, &holder.broker).await? else { continue };
         let queue =
             Queue { topic: name::TIMER_TOPIC.to_owned(), broker: holder.broker.clone(), id: 0 };
-        let (range, offsets) = (TimeRange { from_ms, until_ms: now_ms + 1 }, BTreeMap::new());
+        let range = TimeRange { from_ms, until_ms: now_ms + 1 };
+        let offsets = BTreeMap::new();
         let scan =
             buses.scan_from(std::slice::from_ref(&queue), &offsets, range, |_, record, _| {
                 let due_ms = properties::get_number(record.properties, property::TIMER_OUT_MS);

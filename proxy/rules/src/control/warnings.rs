@@ -30,7 +30,8 @@ impl<'a> Warnings<'a> {
 
     /// `given` is the rule as the request wrote it, where an empty filter still differs from a missing one.
     pub(crate) async fn of_rule(&self, rule: &Rule, given: &Value) -> Vec<String> {
-        let (name, mut warnings) = (&rule.name, Vec::new());
+        let name = &rule.name;
+        let mut warnings = Vec::new();
         if let Some(key) = empty_filter(rule, given) {
             warnings.push(format!(
                 "the rule `{name}` has an empty `{key}`, so it matches every event; check the indentation, or remove `{key}`"

@@ -32,7 +32,8 @@ impl Control {
 
     /// A source with its secrets.
     pub(crate) fn webhook_with_secrets(&self, bus: &str, name: &str) -> Result<Source> {
-        let (record, vault) = (self.webhook_record(bus, name)?, self.configuration.plan().vault());
+        let record = self.webhook_record(bus, name)?;
+        let vault = self.configuration.plan().vault();
         vault.decrypt_source(&key(KIND, &[bus, name]), record).map_err(|it| unavailable(name, &it))
     }
 
@@ -84,7 +85,8 @@ impl Control {
         change: impl Fn(Result<Source>) -> Result<Source>,
     ) -> Result<Source> {
         self.configuration.bus(bus)?;
-        let (key, vault) = (key(KIND, &[bus, name]), self.configuration.plan().vault());
+        let key = key(KIND, &[bus, name]);
+        let vault = self.configuration.plan().vault();
         let update = |before: Option<Value>| {
             let decrypt = |it| vault.decrypt_source(&key, it).map_err(|it| unavailable(name, &it));
             let after = change(before.ok_or_else(|| missing(bus, name)).and_then(decrypt))?;

@@ -57,8 +57,8 @@ impl DeliveryQueue {
         let order = state.target.target.order;
         if order != Order::None {
             let key = job.ordering_key(order);
-            let (mut queued, mut ordered) =
-                (QueuedJob::InMemory(Box::new(job)), self.ordered.lock());
+            let mut queued = QueuedJob::InMemory(Box::new(job));
+            let mut ordered = self.ordered.lock();
             if ordered.is_blocked(&key) {
                 queued.defer();
             }
@@ -243,7 +243,9 @@ impl DeliveryQueue {
         started_ms: i64,
     ) -> Option<SinkError> {
         let mut failures: HashMap<usize, SinkError> = receipt.failures.into_iter().collect();
-        let (mut accepted, mut refused, mut retry) = (Vec::new(), Vec::new(), None::<SinkError>);
+        let mut accepted = Vec::new();
+        let mut refused = Vec::new();
+        let mut retry = None::<SinkError>;
         for (index, job) in std::mem::take(jobs).into_iter().enumerate() {
             match failures.remove(&index) {
                 None => accepted.push(job),
@@ -258,7 +260,8 @@ impl DeliveryQueue {
         count(&self.counts.failed, jobs.len() + refused.len());
         self.complete(deliveries, target, accepted, receipt.status, started_ms);
         for (job, error) in refused {
-            let (mut one, now_ms) = (vec![job], clock::now_ms());
+            let mut one = vec![job];
+            let now_ms = clock::now_ms();
             let next = record_failure(deliveries, target, &mut one, &error, started_ms, now_ms);
             self.store(deliveries, target, one, next, &error).await;
         }
@@ -295,7 +298,8 @@ impl DeliveryQueue {
 
     /// Waits until the concurrency limit, the rate limit and the circuit breaker allow an attempt.
     async fn wait_for_turn(&self, state: &TargetState, job: &Job, retry_in_place: bool) -> Turn {
-        let (stop, may_block) = (&job.in_flight.stop, retry_in_place || job.has_own_reader);
+        let stop = &job.in_flight.stop;
+        let may_block = retry_in_place || job.has_own_reader;
         let permit = tokio::select! {
             biased;
             permit = self.acquire_permit(state, may_block) => permit,
@@ -447,8 +451,9 @@ fn record_failure(
     started_ms: i64,
     now_ms: i64,
 ) -> NextStep {
-    let (retry, failures, first_ms) =
-        (&target.target.retry, jobs[0].failures + 1, jobs[0].first_ms);
+    let retry = &target.target.retry;
+    let failures = jobs[0].failures + 1;
+    let first_ms = jobs[0].first_ms;
     let next = match error.is_retryable {
         true => retry.next(failures, first_ms, now_ms, error.retry_after_ms, rand::random()),
         false => NextStep::Dead(DeadReason::Refused),

@@ -92,7 +92,8 @@ fn identity(event: &Event) -> u64 {
 
 /// Reads the event at an offset, with its size and origin. Retries for as long as the broker is unavailable.
 async fn read(buses: &Buses, in_flight: &InFlight, offset: i64) -> Option<(Event, usize, Origin)> {
-    let (group, queue) = (in_flight.reader.group(), &in_flight.queue);
+    let group = in_flight.reader.group();
+    let queue = &in_flight.queue;
     let records = loop {
         let request =
             PullMessage::everything(&group, &queue.topic, queue.id, offset, 1).with_replaced();

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn failures_are_logged_once_a_minute_even_if_successes_come_between() {
-        let (down, mut failures) = (SinkError::retryable("503"), Failures::default());
+        let down = SinkError::retryable("503");
+        let mut failures = Failures::default();
         let failing = |attempts| Some(Report::Failing { attempts, error: "503".to_owned() });
         for (now_ms, fails, expected) in [
             (0, true, failing(1)),
@@ -88,7 +89,8 @@ mod tests {
 
     #[test]
     fn one_rejected_event_is_no_failing_target_but_repeated_or_lasting_failures_are() {
-        let (rejected, down) = (&SinkError::permanent("400"), &SinkError::retryable("503"));
+        let rejected = &SinkError::permanent("400");
+        let down = &SinkError::retryable("503");
         for (attempts, now_ms, expected) in [
             (vec![Some(rejected)], 60_000, None),
             (vec![Some(rejected); 3], 0, Some("400")),

@@ -96,8 +96,9 @@ impl Job {
         has_own_reader: bool,
     ) -> Self {
         let queue = in_flight.queue.text();
-        let (bus, rule, target) =
-            (&compiled_target.bus, &compiled_target.rule, &compiled_target.target.name);
+        let bus = &compiled_target.bus;
+        let rule = &compiled_target.rule;
+        let target = &compiled_target.target.name;
         let place = origin.place.as_ref().map_or((&queue, offset), |it| (&it.0, it.1));
         let id = match origin.fingerprint {
             Some(fingerprint) => fingerprint.delivery_id(bus, place.0, place.1, rule, target),
@@ -126,7 +127,8 @@ impl Job {
 
     /// The part of this delivery that is passed to the target's sink.
     pub(crate) fn delivery(&self) -> Delivery<'_> {
-        let (attempt, replay) = (self.failures + 1, self.replay.as_deref());
+        let attempt = self.failures + 1;
+        let replay = self.replay.as_deref();
         let version = self.version.or_else(|| Some(Delivery::version_of(self.first_ms, 0)));
         Delivery { attempt, replay, version, ..Delivery::new(&self.event, &self.id) }
     }

@@ -92,7 +92,8 @@ impl StoredDelivery {
         if stored.len() > PROPERTIES_BYTES_MAX || body.len() > BODY_BYTES_MAX {
             (stored, body) = pack(&stored, &body);
         }
-        let (failures, first_ms) = (self.failures.to_string(), self.first_ms.to_string());
+        let failures = self.failures.to_string();
+        let first_ms = self.first_ms.to_string();
         let error = self.error.as_deref().map(sanitize);
         let version = self.version.map(|version| version.to_string());
         let pairs = [

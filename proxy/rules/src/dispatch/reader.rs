@@ -167,7 +167,8 @@ impl Router<'_> {
     /// Submits the copies of a takeover, unless `stop` is cancelled first.
     async fn take_over(&self, takeovers: &mut Takeovers<'_>, share: Share, stop: &Shutdown) {
         let Some((mut source, end)) = takeovers.open(&share, stop).await else { return };
-        let (reader, progress) = (self.in_flight.reader.clone(), source.progress().clone());
+        let reader = self.in_flight.reader.clone();
+        let progress = source.progress().clone();
         let in_flight = &Arc::new(InFlight { reader, progress, is_takeover: true });
         let mut router = Router { in_flight, only_queue: None, share: Some(&share), ..*self };
         source.end_at(end);
@@ -195,7 +196,8 @@ impl Router<'_> {
 
     /// Whether this cluster delivers a record to a target now.
     fn is_ours(&self, plan: &Plan, target: &CompiledTarget, record: &Record<'_>) -> bool {
-        let (standby, rule) = (&plan.standby, || plan.rule_of(target));
+        let standby = &plan.standby;
+        let rule = || plan.rule_of(target);
         match (self.share, &self.in_flight.reader) {
             (Some(share), _) => share.targets.contains(&target.path),
             (None, Reader::Replay { .. }) => true,
@@ -206,7 +208,8 @@ impl Router<'_> {
 
     /// Creates a delivery for each target that the event in `record` matches.
     fn route_event(&mut self, decoder: &Decoder, record: &Record<'_>, records: &Bytes) {
-        let (in_flight, offset) = (self.in_flight, record.queue_offset);
+        let in_flight = self.in_flight;
+        let offset = record.queue_offset;
         let Some(event) = self.valid_event(record, records) else { return };
         let event = decoder.attach(event);
         if let (Some(error), Some(bus)) = (event.decode_error(), in_flight.reader.bus())
@@ -222,7 +225,8 @@ impl Router<'_> {
             return;
         }
         in_flight.hold(offset, targets.len(), bytes(record, &event));
-        let (event, origin) = (Arc::new(event), in_flight.origin(record));
+        let event = Arc::new(event);
+        let origin = in_flight.origin(record);
         let has_own_reader = match in_flight.reader {
             Reader::Bus(_) => false,
             Reader::Rule { .. } => targets.len() == 1,
@@ -246,7 +250,8 @@ impl Router<'_> {
     /// Decodes the event in a record. An event that a client wrote directly to the topic has not been validated yet, so
     /// it is validated against the bus's schemas here.
     fn valid_event(&self, record: &Record<'_>, records: &Bytes) -> Option<Event> {
-        let (queue, offset) = (&self.in_flight.queue, record.queue_offset);
+        let queue = &self.in_flight.queue;
+        let offset = record.queue_offset;
         let bus = self.in_flight.reader.bus()?;
         let mut event = match read_event(&queue.topic, record, records) {
             Ok(event) => event,
@@ -278,7 +283,8 @@ impl Router<'_> {
 
     /// Resumes the delivery in a record of the retry topic. The broker delays such a record until the retry is due.
     fn route_retry(&self, record: &Record<'_>, records: &Bytes) {
-        let (in_flight, offset) = (self.in_flight, record.queue_offset);
+        let in_flight = self.in_flight;
+        let offset = record.queue_offset;
         let retry = StoredDelivery::read(record.properties);
         let event = read_event(&in_flight.queue.topic, record, records);
         let (Some(retry), Ok(event)) = (retry, event) else {

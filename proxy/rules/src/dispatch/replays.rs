@@ -48,8 +48,8 @@ pub(super) async fn until_ms(buses: &Buses, bus: &str, name: &str, queue: &Queue
 /// Marks a replay as finished if all its queues have been replayed. Each reader calls this at the end of its queue.
 pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
     let finishing = async {
-        let (mut replay, definition) =
-            (buses.configuration.replay(bus, name)?, buses.configuration.bus(bus)?);
+        let mut replay = buses.configuration.replay(bus, name)?;
+        let definition = buses.configuration.bus(bus)?;
         // The cached routes may lack queues that were just added, and no reader or copier starts without them.
         let topic = buses.configuration.plan().replay_topic(&replay);
         buses.backend.refresh_route(definition.topic()).await;

@@ -125,13 +125,15 @@ async fn store_deliveries(
     }
     let mut messages = Vec::new();
     for target in &compiled.targets {
-        let (bus, rule, target) =
-            (target.bus.clone(), target.rule.clone(), target.target.name.clone());
+        let bus = target.bus.clone();
+        let rule = target.rule.clone();
+        let target = target.target.name.clone();
         let id = delivery_id(&bus, QUEUE, at_ms, &rule, &target);
         if stored_ids.contains(&id) {
             continue;
         }
-        let (queue, first_ms) = (QUEUE.to_owned(), clock::now_ms());
+        let queue = QUEUE.to_owned();
+        let first_ms = clock::now_ms();
         let delivery =
             StoredDelivery { bus, rule, target, id, queue, first_ms, ..StoredDelivery::default() };
         let (mut stored, body) = delivery.message(&event);

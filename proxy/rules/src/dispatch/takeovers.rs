@@ -94,7 +94,9 @@ impl<'a> Takeovers<'a> {
     /// Waits in the background for the deliveries of a share, and then removes its targets from the record.
     pub(super) fn finish(&mut self, share: Share, mut source: QueueReader) {
         self.submitted.insert(share.key.clone());
-        let (buses, reader, queue) = (self.buses.clone(), self.reader.clone(), self.queue.clone());
+        let buses = self.buses.clone();
+        let reader = self.reader.clone();
+        let queue = self.queue.clone();
         self.finishing.spawn(async move {
             let stop = source.progress().stop.clone();
             let is_delivered = source.wait_for_acknowledgements().await;
@@ -171,7 +173,9 @@ fn targets_of(plan: &Plan, reader: &Reader, takeover: &Takeover) -> BTreeSet<Str
     let group = reader.group();
     let is_served = |path: &&String| {
         let mut names = path.splitn(3, '/');
-        let (bus, rule, target) = (names.next()?, names.next()?, names.next()?);
+        let bus = names.next()?;
+        let rule = names.next()?;
+        let target = names.next()?;
         let rule = &plan.rule(bus, rule)?.rule;
         let target = rule.targets.iter().find(|it| it.name == target)?;
         Some(rule.state == State::Enabled && rule.group(target) == group)

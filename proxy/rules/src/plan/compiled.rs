@@ -118,7 +118,8 @@ impl CompiledRule {
 
     /// The readers that deliver events for this rule.
     pub(crate) fn readers(&self) -> Vec<Reader> {
-        let (bus, rule) = (&self.rule.bus, &self.rule.name);
+        let bus = &self.rule.bus;
+        let rule = &self.rule.name;
         let mut readers = Vec::new();
         if !self.rule.sees_events() {
             return readers;
@@ -130,7 +131,9 @@ impl CompiledRule {
             });
         }
         for target in self.rule.targets.iter().filter(|target| target.has_own_reader()) {
-            let (bus, rule, target) = (bus.clone(), rule.clone(), target.name.clone());
+            let bus = bus.clone();
+            let rule = rule.clone();
+            let target = target.name.clone();
             readers.push(Reader::Target { bus, rule, target });
         }
         readers

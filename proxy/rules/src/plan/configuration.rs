@@ -416,7 +416,8 @@ impl Configuration {
         }
         // Lock before taking the changes, or a concurrent call could apply an older change after a newer one.
         let mut plan = self.plan.write();
-        let (generation, mut has_new_sources) = (plan.generation, false);
+        let generation = plan.generation;
+        let mut has_new_sources = false;
         for (key, value) in self.records.changes() {
             let (kind, name) = key.split_once('/').unwrap_or((&key, ""));
             self.changes.fetch_add(u64::from(kind != CLAIM), Ordering::Relaxed);

@@ -77,7 +77,8 @@ impl SchemaValidator {
             return Ok(());
         };
         let message = if enforced.enforce == Enforce::Reject {
-            let (kind, faults) = (&event.kind, list(&faults));
+            let kind = &event.kind;
+            let faults = list(&faults);
             format!("the data does not fit version {version} of the schema of `{kind}`: {faults}")
         } else {
             let first: String = faults[0].to_string().chars().filter(|c| !c.is_control()).collect();
@@ -92,7 +93,8 @@ impl SchemaValidator {
         &self,
         events: &mut [Event],
     ) -> Vec<Result<(), SchemaViolation>> {
-        let (mut all, mut bytes) = (Vec::with_capacity(events.len()), 0);
+        let mut all = Vec::with_capacity(events.len());
+        let mut bytes = 0;
         for event in events {
             bytes += event.data.as_ref().map_or(0, |data| data.len());
             all.push(self.validate(event));

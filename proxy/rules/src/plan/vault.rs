@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn a_key_is_replaced_by_a_line_above_it() {
-        let (old, new) = (BASE64.encode([1; 32]), BASE64.encode([2; 32]));
+        let old = BASE64.encode([1; 32]);
+        let new = BASE64.encode([2; 32]);
         let before = Vault::read(&old).unwrap();
         let after = Vault::read(&format!("{new}\n\n{old}\n")).unwrap();
         let kept = before.encrypt(&connection()).unwrap();

@@ -86,7 +86,8 @@ impl DeadLetterIndex {
 
     /// The pending dead letters of a bus by target, and whether the list is complete.
     pub async fn of_bus(&self, bus: &str) -> Result<(Vec<TargetDeadLetters>, bool), Failed> {
-        let (mut targets, mut is_complete) = (BTreeMap::<_, TargetDeadLetters>::new(), true);
+        let mut targets = BTreeMap::<_, TargetDeadLetters>::new();
+        let mut is_complete = true;
         let deadline = clock::instant() + READ_TIME_MAX;
         for queue in queues_of(&self.buses.backend, &dead_letter_topic(bus)).await? {
             // A request takes the index out while it reads, so that a frozen broker does not delay other buses.
@@ -155,7 +156,8 @@ impl OfQueue {
         queue: &Queue,
         deadline: Instant,
     ) -> Result<bool, Failed> {
-        let (min, max) = (offsets::min(backend, queue).await?, offsets::max(backend, queue).await?);
+        let min = offsets::min(backend, queue).await?;
+        let max = offsets::max(backend, queue).await?;
         if max < self.next {
             (self.next, self.targets) = (0, BTreeMap::new());
         }

@@ -50,7 +50,8 @@ pub(crate) fn select_unmoved(
     let brokers = scan.brokers.as_ref().map(|labels| labels.iter().filter_map(broker).collect());
     let parts = Arc::<[Part]>::from(parts);
     let narrow = |queue: QueueRange| {
-        let (parts, broker) = (parts.clone(), queue.broker.clone());
+        let parts = parts.clone();
+        let broker = queue.broker.clone();
         requests.start(move |cluster| async move {
             queue.without_moved(&cluster, &parts).await.map_err(|it| unavailable(&broker, it))
         })
@@ -72,7 +73,8 @@ pub(crate) fn select_part(
     }
     let positions = *scan.offsets.start()..scan.offsets.end().saturating_add(1);
     let narrow = |queue: QueueRange| {
-        let (part, positions) = (part.clone(), positions.clone());
+        let part = part.clone();
+        let positions = positions.clone();
         requests.start(move |cluster| async move {
             let narrowed = queue.of_part(&cluster, &part, positions).await;
             narrowed.map_err(|error| unavailable(&part.holder, error))

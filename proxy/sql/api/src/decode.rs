@@ -76,7 +76,8 @@ impl<R: Records + 'static> DecodedRows<R> {
 
 impl<R> DecodedRows<R> {
     fn decode(&mut self, stored: &Stored) -> Result<(), Error> {
-        let (mut plain_bytes, mut unreadable) = (0, 0);
+        let mut plain_bytes = 0;
+        let mut unreadable = 0;
         let decoded = each_message(stored.record.bytes(), &mut |record, _| {
             plain_bytes += record.body.len();
             let mut part = 0;
@@ -161,7 +162,8 @@ fn contents(
 
 /// Decodes the event in a message whose body is already decompressed.
 pub(crate) fn event(record: &Record<'_>, buffer: &Bytes) -> Option<Box<Event>> {
-    let (body, sys_flag) = (shared(buffer, record.body), record.sys_flag & !sys_flag::COMPRESSED);
+    let body = shared(buffer, record.body);
+    let sys_flag = record.sys_flag & !sys_flag::COMPRESSED;
     tables::event(&Record { body: &body, sys_flag, ..record.clone() }, &body).map(Box::new)
 }
 

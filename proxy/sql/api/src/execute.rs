@@ -69,7 +69,8 @@ pub(crate) async fn execute(
     state: Arc<State>,
     call: Call<(), SqlRequest>,
 ) -> Result<Lines<SqlLine>> {
-    let (request, cluster) = (call.body, state.context.admin()?.cluster());
+    let request = call.body;
+    let cluster = state.context.admin()?.cluster();
     let timeout_ms = request.timeout_ms.unwrap_or(TIMEOUT_MS);
     if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
         let message =
@@ -95,8 +96,8 @@ pub(crate) async fn execute(
         seen: Mutex::default(),
         decoding: Decoding::new(formats),
     });
-    let ((to_supervisor, from_query), (to_client, mut lines)) =
-        (mpsc::channel(1), mpsc::channel(1));
+    let (to_supervisor, from_query) = mpsc::channel(1);
+    let (to_client, mut lines) = mpsc::channel(1);
     let started = clock::instant();
     let thread = std::thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
     let spawned = thread.spawn(move || run(&request, &source, to_supervisor, running, started));

@@ -72,12 +72,15 @@ pub(crate) fn find(
     keys: &[String],
     scan: &Scan,
 ) -> Result<Option<Found>, Error> {
-    let (total_bytes, mut searches) = (Arc::new(AtomicUsize::new(0)), Vec::new());
+    let total_bytes = Arc::new(AtomicUsize::new(0));
+    let mut searches = Vec::new();
     let is_id = matches!(scan.lookup, Some((Lookup::Id, _))) && scan.table != TableKind::Deliveries;
     for of_broker in queues.chunk_by(|a, b| a.broker == b.broker) {
         for key in keys {
-            let (queue, total_bytes) = (of_broker[0].clone(), total_bytes.clone());
-            let (key, times) = (key.clone(), scan.stored_ms.clone());
+            let queue = of_broker[0].clone();
+            let total_bytes = total_bytes.clone();
+            let key = key.clone();
+            let times = scan.stored_ms.clone();
             let pending = requests.start(move |cluster| async move {
                 let found = search(&cluster, &queue.place, &key, times, is_id, &total_bytes).await;
                 found.map_err(|error| unavailable(&queue.broker, error))
@@ -119,7 +122,8 @@ async fn search(
     is_id: bool,
     total_bytes: &AtomicUsize,
 ) -> Result<Option<Vec<StoredRecord>>, admin::Error> {
-    let (mut records, mut before) = (Vec::new(), i64::MAX);
+    let mut records = Vec::new();
+    let mut before = i64::MAX;
     while before > 0 {
         if total_bytes.load(Ordering::Relaxed) > FOUND_BYTES_MAX {
             return Ok(None);

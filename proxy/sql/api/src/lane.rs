@@ -25,8 +25,9 @@ impl Lane {
     pub(crate) fn new(requests: &Arc<Requests>, queue: QueueRange, options: &ReadOptions) -> Self {
         let source = requests.cluster.source(&queue.place);
         let reader = Reader::new(source, queue.offsets.clone(), options.clone());
-        let (requests, records, memory) =
-            (requests.clone(), VecDeque::new(), Reservation::default());
+        let requests = requests.clone();
+        let records = VecDeque::new();
+        let memory = Reservation::default();
         Self { requests, queue, reader, pending: None, chunks: 0, records, memory }
     }
 
@@ -35,7 +36,8 @@ impl Lane {
         if self.pending.is_some() || self.reader.is_finished() {
             return;
         }
-        let (mut reader, broker) = (self.reader.clone(), self.queue.broker.clone());
+        let mut reader = self.reader.clone();
+        let broker = self.queue.broker.clone();
         self.pending = Some(self.requests.start(|_| async move {
             let chunk = reader.next_chunk().await.map_err(|error| unavailable(&broker, error))?;
             Ok((chunk.unwrap_or_default(), reader))

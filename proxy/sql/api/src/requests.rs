@@ -30,7 +30,8 @@ pub(crate) struct Background {
 
 impl Background {
     pub(crate) async fn start(cluster: &Cluster) -> std::io::Result<Self> {
-        let (stop, (sender, started)) = (Shutdown::new(), oneshot::channel());
+        let stop = Shutdown::new();
+        let (sender, started) = oneshot::channel();
         let stopped = stop.clone();
         // The thread builds the runtime, because the caller must not drop one if the thread cannot start.
         std::thread::Builder::new().name("sql-requests".to_owned()).spawn(move || {
@@ -81,8 +82,8 @@ impl Requests {
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
         let (sender, result) = sync_channel(1);
-        let (request, in_flight) =
-            (Box::pin(request(self.cluster.clone())), self.in_flight.clone());
+        let request = Box::pin(request(self.cluster.clone()));
+        let in_flight = self.in_flight.clone();
         let task = self.runtime.spawn(async move {
             let _permit = in_flight.acquire().await;
             // The query may no longer need the result.

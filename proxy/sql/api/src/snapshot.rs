@@ -48,7 +48,8 @@ impl Snapshot {
             let message = "no broker has registered with the nameservers; try again later";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        let (has_route, route) = (route.is_some(), route.unwrap_or_default());
+        let has_route = route.is_some();
+        let route = route.unwrap_or_default();
         // A replica may lag behind its master.
         for group in route.broker_datas.iter().filter(|it| !it.broker_addrs.contains_key(&0)) {
             missing.insert(group.broker_name.clone(), "it has no master".to_owned());
@@ -99,7 +100,8 @@ impl Snapshot {
             let id = i64::from(queue.place.queue.queue_id);
             wants(&queue.broker) && scan.queues.as_ref().is_none_or(|it| it.contains(&id))
         });
-        let (start, end) = (*scan.offsets.start(), scan.offsets.end().saturating_add(1));
+        let start = *scan.offsets.start();
+        let end = scan.offsets.end().saturating_add(1);
         let narrowed = |queue: &QueueRange| QueueRange {
             offsets: queue.offsets.start.max(start)..queue.offsets.end.min(end),
             ..queue.clone()
@@ -120,7 +122,8 @@ pub(crate) fn within_times(
     mut queues: Vec<QueueRange>,
     scan: &Scan,
 ) -> Result<Vec<QueueRange>, Error> {
-    let (from_ms, to_ms) = (*scan.stored_ms.start(), *scan.stored_ms.end());
+    let from_ms = *scan.stored_ms.start();
+    let to_ms = *scan.stored_ms.end();
     queues.retain(|queue| !queue.offsets.is_empty());
     if from_ms <= 0 && to_ms == i64::MAX {
         return Ok(queues);

@@ -92,12 +92,15 @@ impl Source for ClusterSource {
 impl ClusterSource {
     /// `parts` are the moved events of an archive.
     fn read(&self, scan: &Scan, parts: &[Part]) -> Result<Box<dyn Rows>, Error> {
-        let (snapshot, requests) = (self.open(scan.table, &scan.name)?, &self.requests);
+        let snapshot = self.open(scan.table, &scan.name)?;
+        let requests = &self.requests;
         let mut queues = match parts {
             [] => snapshot.select(scan)?,
             _ => archives::select_unmoved(requests, &snapshot, scan, parts)?,
         };
-        let (keys, tags, meter) = (index::keys(scan), tag_expression(scan), &requests.meter);
+        let keys = index::keys(scan);
+        let tags = tag_expression(scan);
+        let meter = &requests.meter;
         let is_decoded =
             index::is_of_key_column(scan) && self.decoding.has_key_subject(&snapshot.topic);
         let keys = keys.filter(|_| !is_decoded);

@@ -67,7 +67,8 @@ impl Buffer {
     /// Writes all values, and empties the buffer.
     pub(crate) fn drain(&mut self, mut to: SerializedColumnWriter<'_>) -> Result<(), ParquetError> {
         let full = std::mem::replace(self, Self::new(self.kind));
-        let (levels, bytes) = (Some(full.levels.as_slice()), Bytes::from(full.bytes));
+        let levels = Some(full.levels.as_slice());
+        let bytes = Bytes::from(full.bytes);
         let starts = [0].into_iter().chain(full.ends.iter().copied());
         let arrays =
             starts.zip(&full.ends).map(|(start, end)| ByteArray::from(bytes.slice(start..*end)));

@@ -74,7 +74,8 @@ impl<W: Write + Send> Writer<W> {
     /// Adds a row with one value for each column.
     pub fn push(&mut self, row: &[Value<'_>]) -> Result<(), Error> {
         if row.len() != self.columns.len() {
-            let (values, columns) = (row.len(), self.columns.len());
+            let values = row.len();
+            let columns = self.columns.len();
             return Err(Error::Invalid(format!("a row has {values} values for {columns} columns")));
         }
         let mut bytes = 0;

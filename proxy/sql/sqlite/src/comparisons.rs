@@ -93,7 +93,8 @@ pub fn is_row(operand: &[Token<'_>]) -> bool {
 /// Replaces ranges of bytes, each given by its start and end.
 pub fn apply(sql: &str, mut edits: Vec<(usize, usize, String)>) -> String {
     edits.sort_by_key(|(start, end, _)| (*start, *end));
-    let (mut out, mut done) = (String::new(), 0);
+    let mut out = String::new();
+    let mut done = 0;
     for (start, end, text) in edits {
         out.extend([&sql[done.min(start)..start], &text]);
         done = end;

@@ -27,7 +27,9 @@ impl Database {
         &mut self,
         rows: impl IntoIterator<Item = R>,
     ) -> Result<Vec<String>, Error> {
-        let (query, numbers, slot) = (&self.query, &self.numbers, &mut self.connection);
+        let query = &self.query;
+        let numbers = &self.numbers;
+        let slot = &mut self.connection;
         let result = budget::within(&query.limits, || {
             let open = || query::open(&query.columns, &query.limits, numbers).map_err(failed);
             let connection = slot.take().map_or_else(open, Ok)?;
@@ -65,7 +67,8 @@ fn select(connection: &Connection, query: &Query, table: &Table<'_>) -> Result<V
     };
     let mut statement = connection.prepare_cached(&query.select).map_err(failed)?;
     let mut rows = statement.raw_query();
-    let (mut result, mut bytes) = (Vec::new(), 0);
+    let mut result = Vec::new();
+    let mut bytes = 0;
     while let Some(row) = rows.next().map_err(failed)? {
         if result.len() == query.limits.result_rows {
             return Err(too_large(query.limits.result_rows, "rows"));

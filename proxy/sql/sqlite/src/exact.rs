@@ -107,7 +107,8 @@ impl Numbers {
         {
             return number;
         }
-        let (digits, nearest) = (Digits::of(&text), nearest(&text));
+        let digits = Digits::of(&text);
+        let nearest = nearest(&text);
         if let Some(known) = self.stand_ins.get(&digits) {
             return Number::Float(*known);
         }

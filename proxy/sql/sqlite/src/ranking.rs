@@ -70,7 +70,8 @@ fn compare(context: &Context<'_>, index: usize) -> Option<Ordering> {
 /// Rewrites the comparisons of a valid query. An equality is rewritten only next to a numeric literal, so that joins
 /// keep their indexes.
 pub(crate) fn rewrite(select: &str) -> String {
-    let (tokens, mut edits) = (tokens(select), Vec::new());
+    let tokens = tokens(select);
+    let mut edits = Vec::new();
     // A function would ignore the collation that the query names.
     if !(0..tokens.len()).any(|at| is(&tokens, at, &["collate"])) {
         edits.extend(comparisons::find(&tokens).iter().flat_map(|it| replacements(&tokens, it)));
@@ -93,7 +94,8 @@ fn replacements(tokens: &[Token<'_>], comparison: &Comparison) -> Vec<(usize, us
     let comma = |pair: &[Range<usize>]| {
         (tokens[pair[0].end].start, tokens[pair[1].start - 1].end(), ",".to_owned())
     };
-    let (start, end) = (tokens[operands[0].start].start, tokens[end - 1].end());
+    let start = tokens[operands[0].start].start;
+    let end = tokens[end - 1].end();
     let call = [(start, start, format!(" {COMPARE}(")), (end, end, format!(") {test} 0 "))];
     operands.windows(2).map(comma).chain(call).collect()
 }

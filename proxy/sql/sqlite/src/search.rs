@@ -47,7 +47,8 @@ fn text<'a>(context: &'a Context<'_>, index: usize) -> Option<&'a [u8]> {
     // SAFETY: A `RawValue` is an `sqlite3_value`. Its text stays valid during the call, in which nothing converts
     // the argument to another form.
     unsafe {
-        let (start, length) = (ffi::sqlite3_value_text(value), ffi::sqlite3_value_bytes(value));
+        let start = ffi::sqlite3_value_text(value);
+        let length = ffi::sqlite3_value_bytes(value);
         (!start.is_null()).then(|| std::slice::from_raw_parts(start, length as usize))
     }
 }
@@ -63,13 +64,17 @@ fn characters(text: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
 
 fn position(context: &Context<'_>) -> Option<i64> {
     let is_binary = (0..2).all(|index| context[index].data_type() == Type::Blob);
-    let (text, part) = (text(context, 0)?, text(context, 1)?);
+    let part = text(context, 1)?;
+    let text = text(context, 0)?;
     let count = |at| if is_binary { at } else { characters(&text[..at]).count() };
     Some(memmem::find(text, part).map_or(0, |at| count(at) as i64 + 1))
 }
 
 fn replace(context: &Context<'_>, bytes_max: usize) -> Option<Text> {
-    let (whole, old, mut out, mut copied) = (text(context, 0)?, text(context, 1)?, Vec::new(), 0);
+    let whole = text(context, 0)?;
+    let old = text(context, 1)?;
+    let mut out = Vec::new();
+    let mut copied = 0;
     if !before_zero(old).is_empty() {
         let new = text(context, 2)?;
         // SQLite refuses a result that is over the limit.
@@ -87,7 +92,8 @@ fn replace(context: &Context<'_>, bytes_max: usize) -> Option<Text> {
 }
 
 fn trim(context: &Context<'_>, name: &str) -> Option<Text> {
-    let (mut rest, mut set) = (text(context, 0)?, BTreeSet::new());
+    let mut rest = text(context, 0)?;
+    let mut set = BTreeSet::new();
     set.extend(characters(before_zero(text(context, 1)?)));
     let length = |it: &[u8]| set.contains(it).then_some(it.len());
     if name != "rtrim" {
@@ -129,7 +135,8 @@ fn like(context: &Context<'_>, is_glob: bool) -> Result<Option<bool>> {
 
 /// Returns `None` for an incomplete pattern, which matches nothing.
 fn parse(pattern: &str, is_glob: bool, escape: Option<char>) -> Option<Vec<Part>> {
-    let (mut rest, mut parts) = (pattern.chars().peekable(), Vec::with_capacity(pattern.len()));
+    let mut rest = pattern.chars().peekable();
+    let mut parts = Vec::with_capacity(pattern.len());
     let any_case = |it: char| Part::Letter(it.to_ascii_lowercase(), it.to_ascii_uppercase());
     while let Some(next) = rest.next() {
         parts.push(match (next, is_glob) {
@@ -137,7 +144,8 @@ fn parse(pattern: &str, is_glob: bool, escape: Option<char>) -> Option<Vec<Part>
             ('%', false) | ('*', true) => Part::AnyText,
             ('_', false) | ('?', true) => Part::Set { ranges: Vec::new(), is_inverted: true },
             ('[', true) => {
-                let (is_inverted, mut low) = (rest.next_if_eq(&'^').is_some(), None);
+                let is_inverted = rest.next_if_eq(&'^').is_some();
+                let mut low = None;
                 let mut ranges = Vec::from_iter(rest.next_if_eq(&']').map(|it| (it, it)));
                 while rest.next_if_eq(&']').is_none() {
                     ranges.push(match (low.take(), rest.next()?) {
@@ -157,7 +165,9 @@ fn parse(pattern: &str, is_glob: bool, escape: Option<char>) -> Option<Vec<Part>
 /// Matches each run of parts between wildcards at its first possible place.
 fn matches(parts: &[Part], mut text: &str) -> Result<bool> {
     let mut runs = parts.split(|it| matches!(it, Part::AnyText));
-    let (first, last, mut rest) = (runs.next().unwrap_or_default(), runs.next_back(), text.chars());
+    let first = runs.next().unwrap_or_default();
+    let last = runs.next_back();
+    let mut rest = text.chars();
     let ends_fit = first.iter().all(|part| fits(part, rest.next()))
         && match last {
             Some(last) => last.iter().rev().all(|part| fits(part, rest.next_back())),

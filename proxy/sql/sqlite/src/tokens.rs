@@ -32,7 +32,8 @@ impl Token<'_> {
 
 pub fn tokens(sql: &str) -> Vec<Token<'_>> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
-    let (mut tokens, mut start) = (Vec::new(), 0);
+    let mut tokens = Vec::new();
+    let mut start = 0;
     while start < sql.len() {
         let rest = &sql[start..];
         let through = |from: usize, end: &str| {
@@ -60,7 +61,8 @@ pub fn tokens(sql: &str) -> Vec<Token<'_>> {
 
 /// The length of the quoted text at the start of `text`. A doubled quote does not end it.
 fn quoted_length(text: &str) -> usize {
-    let (bytes, mut at) = (text.as_bytes(), 1);
+    let bytes = text.as_bytes();
+    let mut at = 1;
     while at < bytes.len() {
         if bytes[at] == bytes[0] {
             at += 1;

@@ -58,7 +58,8 @@ pub(super) async fn ack(
     proxy: Arc<Proxy>,
     call: Call<(), AckBody>,
 ) -> Result<Json<ReceiptResults>> {
-    let (group, context) = (call.param("group"), context(&call.request, None));
+    let group = call.param("group");
+    let context = context(&call.request, None);
     let receipts = decode(&call.caller, &call.body.receipts)?;
     let mut by_topic = BTreeMap::<String, (Vec<usize>, Vec<AckMessageEntry>)>::new();
     let mut results: Vec<Result<Option<String>>> = Vec::new();
@@ -87,13 +88,15 @@ pub(super) async fn change_invisible(
     proxy: Arc<Proxy>,
     call: Call<(), ChangeInvisibleBody>,
 ) -> Result<Json<ReceiptResults>> {
-    let (invisible_ms, max) =
-        (i64::from(call.body.invisible_ms), proxy.gateway.config.invisible_max_ms);
+    let invisible_ms = i64::from(call.body.invisible_ms);
+    let max = proxy.gateway.config.invisible_max_ms;
     if invisible_ms > max {
         let message = format!("`invisibleMs` must be from 0 to {max}, not {invisible_ms}");
         return Err(Error::invalid(message).code("invalidBody").with("field", "invisibleMs"));
     }
-    let (proxy, group, context) = (&proxy, call.param("group"), &context(&call.request, None));
+    let proxy = &proxy;
+    let group = call.param("group");
+    let context = &context(&call.request, None);
     let mut changes = Vec::new();
     for receipt in decode(&call.caller, &call.body.receipts)? {
         changes.push(async move {

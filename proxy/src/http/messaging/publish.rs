@@ -69,10 +69,13 @@ pub(super) async fn publish(
     proxy: Arc<Proxy>,
     call: Call<PublishQuery>,
 ) -> Result<Json<PublishedMessage>> {
-    let (topic, query, now_ms) = (call.param("topic"), &call.query, clock::now_ms());
+    let topic = call.param("topic");
+    let query = &call.query;
+    let now_ms = clock::now_ms();
     query.check()?;
     check_encoding(&call.request)?;
-    let (id, delay_ms) = (new_id(now_ms), query.delay_ms()?);
+    let id = new_id(now_ms);
+    let delay_ms = query.delay_ms()?;
     let due_ms = delay_ms.map(|it| now_ms.saturating_add(it)).or(query.deliver_at_ms);
     let system = SystemProperties {
         message_id: id.clone(),

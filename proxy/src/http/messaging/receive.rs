@@ -128,7 +128,8 @@ pub(super) async fn receive(
     new_groups: Arc<NewGroups>,
     call: Call<ReceiveQuery>,
 ) -> Result<Json<ReceivedMessages>> {
-    let (group, topic) = (call.param("group"), call.query.topic.as_str());
+    let group = call.param("group");
+    let topic = call.query.topic.as_str();
     // A filter or a time in the body would otherwise be ignored without notice.
     if !matches!(call.request.body.trim_ascii(), b"" | b"{}") {
         return Err(Error::invalid("this route takes no body; put its parameters in the query"));
@@ -173,7 +174,8 @@ impl ReceiveQuery {
         let config = &proxy.gateway.config;
         let wait_ms = i64::from(self.wait_ms.unwrap_or(0));
         check_range("waitMs", wait_ms, 0, config.polling_max.as_millis() as i64)?;
-        let (min, max) = (config.invisible_on_receive_min_ms, config.invisible_max_ms);
+        let min = config.invisible_on_receive_min_ms;
+        let max = config.invisible_max_ms;
         let invisible_ms =
             self.invisible_ms.map_or_else(|| config.invisible_default_ms.max(min), i64::from);
         check_range("invisibleMs", invisible_ms, min, max)?;
@@ -220,7 +222,8 @@ async fn poll(
     wait: Duration,
 ) -> Result<Vec<Message>, Failure> {
     let until = clock::instant() + wait;
-    let (topic, group) = (resource(&call.query.topic), check::group(request.group.as_ref())?);
+    let topic = resource(&call.query.topic);
+    let group = check::group(request.group.as_ref())?;
     let topic = check::topic(topic.as_ref())?;
     let route = proxy.gateway.route(topic).await?;
     new_groups.prepare(&proxy.gateway.backend, call.written("group")).await;

@@ -57,10 +57,12 @@ pub(super) struct Heartbeat {
 
 impl Heartbeat {
     pub(super) fn start(member: &Arc<Member>, broker: &str) -> Self {
-        let (silences, stop) = (Arc::<Mutex<Silences>>::default(), member.shutdown.child_token());
+        let silences = Arc::<Mutex<Silences>>::default();
+        let stop = member.shutdown.child_token();
         let heartbeat = Self { silences: silences.clone(), _running: stop.clone().drop_guard() };
         let topic = member.group.heartbeat_topic.to_owned();
-        let (member, queue) = (member.clone(), Queue { topic, broker: broker.to_owned(), id: 0 });
+        let member = member.clone();
+        let queue = Queue { topic, broker: broker.to_owned(), id: 0 };
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             loop {
                 if let Err(failed) = exchange(&member, &queue, &silences).await {
@@ -85,7 +87,9 @@ async fn exchange(
     queue: &Queue,
     silences: &Mutex<Silences>,
 ) -> Result<(), Failed> {
-    let (backend, broker, topic) = (&member.backend, &queue.broker, queue.topic.as_str());
+    let backend = &member.backend;
+    let broker = &queue.broker;
+    let topic = queue.topic.as_str();
     if backend.route(topic).await?.is_none_or(|route| route.holder(broker).is_none()) {
         backend.ask(broker, &CreateTopic::plain(topic, 1), Vec::new()).await?;
     }

@@ -58,7 +58,8 @@ impl Membership {
 
     /// Registers with a broker and refreshes its member list. Returns false if the list cannot be fetched.
     pub async fn join_group(&mut self, broker: &str) -> bool {
-        let (member, now) = (&self.member, clock::instant());
+        let member = &self.member;
+        let now = clock::instant();
         let is_listed = self.members.get(broker).is_some_and(|ids| ids.contains(&member.id));
         let registered_at = self.registered_at.get(broker);
         let is_recent = registered_at.is_some_and(|at| now.duration_since(*at) < REGISTER_PERIOD);

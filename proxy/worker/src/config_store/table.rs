@@ -146,7 +146,8 @@ impl Table {
     }
 
     pub(super) fn apply_record(&mut self, record: &Record<'_>) -> Result<(), serde_json::Error> {
-        let (offset, stored_ms) = (record.queue_offset, record.store_timestamp);
+        let offset = record.queue_offset;
+        let stored_ms = record.store_timestamp;
         let (last, newest_ms) = self.newest.unwrap_or_default();
         self.newest = Some((last.max(offset), newest_ms.max(stored_ms)));
         Change::decode(record).map(|change| self.apply(offset, stored_ms, change))

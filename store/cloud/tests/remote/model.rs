@@ -53,7 +53,8 @@ fn read(stream: &TcpStream) -> Option<Request> {
     let mut lines = reader.by_ref().lines().map_while(Result::ok);
     let first = lines.next()?.replace("%2F", "/").replace("%2E", ".");
     let mut words = first.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?);
+    let method = words.next()?.to_owned();
+    let target = words.next()?;
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let headers: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
     let headers = headers.iter().filter_map(|line| line.split_once(": "));

@@ -80,7 +80,8 @@ pub(crate) fn are_resident(map: &[u8], ranges: impl Iterator<Item = Range<usize>
     let end = ranges.clone().map(|range| range.end).max().unwrap_or(0);
     let Some(span) = map.get(first * page..end) else { return false };
     let mut states: SmallVec<[u8; 256]> = smallvec![0; span.len().div_ceil(page)];
-    let (address, out) = (span.as_ptr().cast_mut().cast(), states.as_mut_ptr().cast());
+    let address = span.as_ptr().cast_mut().cast();
+    let out = states.as_mut_ptr().cast();
     // SAFETY: the span is borrowed, and `mincore` writes one byte for each of its pages. It fails if the span does not start
     // at a page boundary.
     let failed = unsafe { libc::mincore(address, span.len(), out) };

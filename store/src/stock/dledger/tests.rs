@@ -33,7 +33,8 @@ impl Ledger {
     }
 
     fn message(&mut self, body_bytes: usize, properties: &[u8]) {
-        let (host, body) = (SocketAddr::from(([127, 0, 0, 1], 1)), vec![b'x'; body_bytes + 1]);
+        let host = SocketAddr::from(([127, 0, 0, 1], 1));
+        let body = vec![b'x'; body_bytes + 1];
         let record = Record {
             body_crc: body_crc(&body),
             queue_id: 0,
@@ -58,7 +59,8 @@ impl Ledger {
     }
 
     fn entry(&mut self, body: &[u8]) {
-        let (size, left) = (HEADER_BYTES + body.len(), FILE_BYTES - self.bytes.len() % FILE_BYTES);
+        let size = HEADER_BYTES + body.len();
+        let left = FILE_BYTES - self.bytes.len() % FILE_BYTES;
         if size + 8 > left {
             self.bytes.extend([u32::MAX, left as u32].map(u32::to_be_bytes).concat());
             self.bytes.resize(self.bytes.len() + left - 8, 0);
@@ -100,7 +102,8 @@ fn offsets(store: &Store) -> (i64, i64) {
 
 #[test]
 fn every_message_is_found_by_its_old_position_with_its_offset_and_properties() {
-    let (dir, ledger) = (tempfile::tempdir().unwrap(), Ledger::of(1000));
+    let dir = tempfile::tempdir().unwrap();
+    let ledger = Ledger::of(1000);
     let (converted, store) = ledger.import(dir.path(), Some(989)).unwrap();
     let last = Some(EntryId { term: 7, index: 999 });
     let expected = Converted { messages: 1000, uncommitted: 10, moved: 0, last, torn_at: None };
@@ -118,7 +121,8 @@ fn every_message_is_found_by_its_old_position_with_its_offset_and_properties() {
 
 #[test]
 fn a_message_after_an_empty_entry_or_after_full_properties_moves_and_is_counted() {
-    let (dir, mut ledger) = (tempfile::tempdir().unwrap(), Ledger::of(2));
+    let dir = tempfile::tempdir().unwrap();
+    let mut ledger = Ledger::of(2);
     ledger.entry(b"");
     ledger.message(1, b"");
     ledger.message(1, &[b'p'; PROPERTIES_BYTES_MAX]);
@@ -137,7 +141,8 @@ fn only_an_uncommitted_end_of_the_log_may_be_damaged() {
         (299, Some(299), Err("entries up to 299 were committed")),
         (5, None, Err("later files have more entries")),
     ] {
-        let (dir, mut ledger) = (tempfile::tempdir().unwrap(), Ledger::of(300));
+        let dir = tempfile::tempdir().unwrap();
+        let mut ledger = Ledger::of(300);
         ledger.damage(message);
         match (ledger.import(dir.path(), committed), outcome) {
             (Ok((converted, store)), Ok(messages)) => {

@@ -194,12 +194,16 @@ impl Footer {
                 return None;
             }
             let mut word = || u32_of(&mut rest);
-            let (magic, version) = (word()?, word()?);
+            let magic = word()?;
+            let version = word()?;
             if magic != MAGIC || version != VERSION {
                 return None;
             }
-            let (whole, file_bytes, file_crc) = (word()? != 0, word()?, word()?);
-            let (index_crc, pages) = (word()?, word()?);
+            let whole = word()? != 0;
+            let file_bytes = word()?;
+            let file_crc = word()?;
+            let index_crc = word()?;
+            let pages = word()?;
             let mut long = || i64_of(&mut rest);
             Some(Footer {
                 whole,
@@ -223,13 +227,18 @@ impl Footer {
 fn runs_and_pages(mut rest: &[u8], footer: &Footer) -> Option<Index> {
     let mut runs = Vec::new();
     for _ in 0..u32_of(&mut rest)? {
-        let (length, count) = (u32_of(&mut rest)?, u32_of(&mut rest)?);
+        let length = u32_of(&mut rest)?;
+        let count = u32_of(&mut rest)?;
         let topic: Arc<str> = std::str::from_utf8(take(&mut rest, length as usize)?).ok()?.into();
         for _ in 0..count {
             let queue_id = u32_of(&mut rest)?.cast_signed();
-            let (at, start, count) = (u32_of(&mut rest)?, u32_of(&mut rest)?, u32_of(&mut rest)?);
-            let (first, end) = (i64_of(&mut rest)?, i64_of(&mut rest)?);
-            let (first_ms, newest_ms) = (i64_of(&mut rest)?, i64_of(&mut rest)?);
+            let at = u32_of(&mut rest)?;
+            let start = u32_of(&mut rest)?;
+            let count = u32_of(&mut rest)?;
+            let first = i64_of(&mut rest)?;
+            let end = i64_of(&mut rest)?;
+            let first_ms = i64_of(&mut rest)?;
+            let newest_ms = i64_of(&mut rest)?;
             let mut blocks = Vec::new();
             for _ in 0..count {
                 blocks.push(Block {

@@ -159,7 +159,8 @@ mod tests {
                     Item { hash: random.random_range(0..hashes), store_seconds: 0, position };
                 all.extend((0..copies).map(|_| item));
             }
-            let (mut partition, mut shares) = (Partition::new(1000), Vec::new());
+            let mut partition = Partition::new(1000);
+            let mut shares = Vec::new();
             while shares.is_empty() || partition.advance() {
                 all.iter().for_each(|item| partition.offer(*item));
                 partition.items.sort_unstable();

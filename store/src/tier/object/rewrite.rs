@@ -24,7 +24,8 @@ pub(crate) fn rewrite(
     let mut blocks = Vec::new();
     let mut to = 0;
     for run in index.runs.iter().filter(|run| lives(run)) {
-        let (from, bytes) = (u64::from(run.start), run.bytes());
+        let from = u64::from(run.start);
+        let bytes = run.bytes();
         moved.push((from, from + bytes, to));
         runs.push(Run { start: to as u32, ..run.clone() });
         let mut at = from;

@@ -41,7 +41,8 @@ impl Rows {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Row> {
-        let (mut rest, mut end) = (&self.bytes[..], 0);
+        let mut rest = &self.bytes[..];
+        let mut end = 0;
         std::iter::from_fn(move || {
             let (at, size) = match take(&mut rest)? {
                 0 => (take(&mut rest)?, take(&mut rest)?),
@@ -62,7 +63,8 @@ impl Rows {
 }
 
 fn take(rest: &mut &[u8]) -> Option<u32> {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     loop {
         let byte = *rest.split_off_first()?;
         number |= u32::from(byte & 0x7F) << shift;

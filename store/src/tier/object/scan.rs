@@ -75,7 +75,8 @@ pub(super) fn scan(
     let mut scanner = Scanner::new(log.len(), keys_max);
     let mut rest = Vec::new();
     let mut from = 0;
-    let (mut crc, mut summed) = (crc32fast::Hasher::new(), 0);
+    let mut crc = crc32fast::Hasher::new();
+    let mut summed = 0;
     while from < log.len() {
         // Compute the checksum slightly ahead, so that the records are in the CPU cache when they are decoded.
         if from >= summed {
@@ -208,7 +209,8 @@ struct OpenRuns {
 impl OpenRuns {
     /// Adds an offset to the offset range of a light queue.
     fn enter_light(&mut self, runs: &mut Vec<Run>, record: &Record<'_>, name: &str, offset: i64) {
-        let (position, time_ms) = (record.physical_offset.cast_unsigned(), record.store_timestamp);
+        let position = record.physical_offset.cast_unsigned();
+        let time_ms = record.store_timestamp;
         // Offset 0 means that the queue was reset and needs a new range, unless the same record names the queue twice.
         if let Some((number, last)) = self.lights.get_mut(name)
             && (offset > 0 || *last == position)

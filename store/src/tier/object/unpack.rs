@@ -57,7 +57,9 @@ pub(crate) fn unpack(
     let mut rest = &rest[..];
     while !rest.is_empty() {
         let mut piece = || {
-            let (from, _, kept) = (u32_of(&mut rest)?, u32_of(&mut rest)?, u32_of(&mut rest)?);
+            let from = u32_of(&mut rest)?;
+            u32_of(&mut rest)?;
+            let kept = u32_of(&mut rest)?;
             Some((from, take(&mut rest, kept as usize)?))
         };
         let (from, bytes) = piece()

@@ -76,9 +76,11 @@ impl<'a> Importer<'a> {
         source: &Source<'_>,
         master: Master,
     ) -> Self {
-        let (name, target) = (source.broker().to_owned(), master.name.clone());
+        let name = source.broker().to_owned();
+        let target = master.name.clone();
         let counts = TopicGroup { source: name, target, ..TopicGroup::default() };
-        let (time_ms, queues) = (source.image.time_ms, BTreeMap::new());
+        let time_ms = source.image.time_ms;
+        let queues = BTreeMap::new();
         Self { counts, master, connection, options, time_ms, queues, buffered_bytes: 0, batched: 0 }
     }
 
@@ -130,7 +132,8 @@ impl<'a> Importer<'a> {
         if self.options.dry_run {
             return Ok(());
         }
-        let (properties, mut bytes) = (self.properties(queue_id, record), Vec::new());
+        let properties = self.properties(queue_id, record);
+        let mut bytes = Vec::new();
         // The master compares positions. Offsets serve as such, because compaction changes the order in the log.
         let copy = Record {
             physical_offset: record.queue_offset,
@@ -150,8 +153,8 @@ impl<'a> Importer<'a> {
 
     /// The properties of a message, without those that refer to its former place.
     fn properties(&self, queue_id: i32, record: &Record<'_>) -> Vec<u8> {
-        let (mut text, TopicOptions { topic, target, .. }) =
-            (record.properties.to_vec(), self.options);
+        let mut text = record.properties.to_vec();
+        let TopicOptions { topic, target, .. } = self.options;
         for mark in MIRROR_MARKS {
             properties::remove(&mut text, mark);
         }
@@ -183,11 +186,13 @@ impl<'a> Importer<'a> {
 
     fn flush_queue(&mut self, queue_id: i32) -> Result<(), Error> {
         let Queue { records, waiting, stored, .. } = self.queues.entry(queue_id).or_default();
-        let (records, expected) = (std::mem::take(records), *stored + std::mem::take(waiting));
+        let records = std::mem::take(records);
+        let expected = *stored + std::mem::take(waiting);
         *stored = expected;
         self.buffered_bytes -= records.len();
         if !records.is_empty() && self.send(queue_id, records)?.count < expected {
-            let (broker, topic) = (&self.master.name, &self.options.target);
+            let broker = &self.master.name;
+            let topic = &self.options.target;
             return Err(Error::Invalid(format!(
                 "{broker} has lost messages that it had acknowledged during the restore; delete the topic `{topic}` first"
             )));

@@ -33,7 +33,8 @@ pub(super) fn restore(
     options: &TopicOptions,
     report: &mut TopicReport,
 ) -> Result<(), Error> {
-    let (source, mut ids) = (records.registry(), BTreeSet::new());
+    let source = records.registry();
+    let mut ids = BTreeSet::new();
     for group in sources.iter().filter(|_| source.subjects().len() > 0) {
         let mut see = |record: &Record<'_>| {
             ids.extend(ids_in(record).into_iter().filter(|id| source.schema(*id).is_some()));
@@ -67,7 +68,8 @@ pub(super) fn restore(
     if holder.is_none() {
         connection.runtime.block_on(create_topics(connection, first))?;
     }
-    let (holder, mut written) = (holder.as_ref().unwrap_or(first), BTreeSet::new());
+    let holder = holder.as_ref().unwrap_or(first);
+    let mut written = BTreeSet::new();
     for Update { schemas, after, .. } in &updates {
         for (id, schema) in schemas {
             let key = name::id_key(*id);
@@ -85,7 +87,8 @@ pub(super) fn restore(
 async fn read(
     Connection { cluster, .. }: &Connection,
 ) -> Result<(Option<Master>, RegistryRecords), Error> {
-    let (mut records, mut offset) = (RegistryRecords::default(), 0);
+    let mut records = RegistryRecords::default();
+    let mut offset = 0;
     let route = cluster.route_if_any(EVENT_RULES_TOPIC).await?;
     if route.is_none() && cluster.route_if_any(RULES_MARKER_TOPIC).await?.is_none() {
         return Ok((None, records));
@@ -137,9 +140,10 @@ fn put(
     value: &impl Serialize,
 ) -> Result<(), Error> {
     let body = format!(r#"{{"value":{}}}"#, Exact::of(value).map_err(io::Error::other)?);
-    let (topic, keys) = (EVENT_RULES_TOPIC, properties::encode([(KEYS, key)]));
-    let (condition, entry) =
-        (Condition { topic, key, expected }, GroupEntry::plain(topic, -1, body.as_bytes(), &keys));
+    let topic = EVENT_RULES_TOPIC;
+    let keys = properties::encode([(KEYS, key)]);
+    let condition = Condition { topic, key, expected };
+    let entry = GroupEntry::plain(topic, -1, body.as_bytes(), &keys);
     let request = append::request(&holder.name, Some(condition), &[entry], clock::now_ms());
     let reply =
         runtime.block_on(cluster.call(&holder.address, request.map_err(io::Error::other)?))?;

@@ -71,7 +71,8 @@ impl<'a> Source<'a> {
         deleted_ms: &mut Vec<i64>,
         registry: &mut Option<RegistryRecords>,
     ) -> Result<Option<Self>, Error> {
-        let (mut state, mut found) = (State::default(), Found::default());
+        let mut state = State::default();
+        let mut found = Found::default();
         let mut records = RegistryRecords::default();
         let mut damaged = found.see_files(&image, topic)?;
         for file in &image.files {
@@ -97,7 +98,8 @@ impl<'a> Source<'a> {
             return Ok(None);
         };
         found.choose_earlier(&config, &own);
-        let (timers, open_transactions) = (state.tables.timers, found.halves.len() as u64);
+        let timers = state.tables.timers;
+        let open_transactions = found.halves.len() as u64;
         Ok(Some(Self { image, config, state: own, open_transactions, damaged, timers, found }))
     }
 

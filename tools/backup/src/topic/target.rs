@@ -40,10 +40,8 @@ pub(super) struct Target<'a> {
 /// Fails unless every group has a master, because any of them may have messages of an earlier run.
 pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candidate>, Error> {
     let Connection { cluster, runtime } = connection;
-    let (admin, spec) = (
-        Admin::from(cluster.clone()),
-        TopicSpec { name: topic.to_owned(), ..TopicSpec::default() },
-    );
+    let admin = Admin::from(cluster.clone());
+    let spec = TopicSpec { name: topic.to_owned(), ..TopicSpec::default() };
     let route = runtime.block_on(cluster.route_if_any(topic))?;
     let plan = match &route {
         Some(_) => runtime.block_on(Box::pin(admin.plan_update_topic(&spec)))?,
@@ -111,7 +109,8 @@ impl<'a> Target<'a> {
                 options.target
             )));
         }
-        let (created, differences) = (Vec::new(), receivers(connection, sources, &begun, options)?);
+        let created = Vec::new();
+        let differences = receivers(connection, sources, &begun, options)?;
         let mut target = Self { importers: Vec::new(), created, other_messages, differences };
         let mut single = begun.iter().flatten().map(|it| it.master.clone()).next();
         for (index, (source, begun)) in sources.iter().zip(begun).enumerate() {
@@ -142,7 +141,8 @@ impl<'a> Target<'a> {
         existing: Option<&TopicConfig>,
         options: &TopicOptions,
     ) -> Result<(), Error> {
-        let (name, mut config) = (&options.target, source.config.clone());
+        let name = &options.target;
+        let mut config = source.config.clone();
         config.attributes.remove(MIRROR_READ_ONLY);
         config.attributes.retain(|key, _| key != KAFKA_NAME || *name == source.config.topic_name);
         if config.attributes.remove(KAFKA_ID).is_some() {
@@ -268,14 +268,16 @@ fn other_messages(
     begun: &[Option<Importer<'_>>],
     TopicOptions { target: topic, append, .. }: &TopicOptions,
 ) -> Result<u64, Error> {
-    let (mut present, mut keeps_all) = (0_i64, true);
+    let mut present = 0_i64;
+    let mut keeps_all = true;
     for Candidate { master, config, .. } in candidates {
         let Some(config) = config else { continue };
         let stats = runtime.block_on(cluster.topic_stats_at(&master.address, topic))?;
         present += stats.offset_table.values().map(message_count).sum::<i64>();
         keeps_all &= !config.is_compacted();
     }
-    let (mut stored, mut delivered) = (0_i64, 0_i64);
+    let mut stored = 0_i64;
+    let mut delivered = 0_i64;
     for (source, importer) in sources.iter().zip(begun) {
         let (messages, delayed) = importer.as_ref().map_or((0, 0), Importer::stored);
         stored += messages;

@@ -21,7 +21,9 @@ pub(super) fn explain(proxy: &Server, findings: &mut [Finding]) {
         return;
     };
     for mirror in mirrors {
-        let (Outline { from, to, .. }, name, phase) = (mirror.outline(), mirror.name, mirror.phase);
+        let Outline { from, to, .. } = mirror.outline();
+        let name = mirror.name;
+        let phase = mirror.phase;
         let is_copying = matches!(phase, Some(Phase::Running | Phase::Paused | Phase::Promoting));
         if !is_copying || to.nameserver.is_some() || to.proxy.is_some() {
             continue;
@@ -30,7 +32,8 @@ pub(super) fn explain(proxy: &Server, findings: &mut [Finding]) {
         else {
             continue;
         };
-        let (site, prefix) = (from.site, to.namespace.map(|it| it + "%").unwrap_or_default());
+        let site = from.site;
+        let prefix = to.namespace.map(|it| it + "%").unwrap_or_default();
         let groups = status.unwrap_or_default().groups;
         for group in groups.iter().filter(|it| it.state != GroupState::ActiveAtTarget) {
             let subject = format!("group {prefix}{}", group.group);

@@ -68,8 +68,10 @@ pub(super) fn run(args: &ApplyArgs) -> Result<()> {
 }
 
 async fn apply(args: &ApplyArgs) -> Result<()> {
-    let (mut files, common) = (Files::read(&args.files)?, args.server.common());
-    let (wanted, setup) = (files.lists()?, brokers::setup(&files)?);
+    let mut files = Files::read(&args.files)?;
+    let common = args.server.common();
+    let wanted = files.lists()?;
+    let setup = brokers::setup(&files)?;
     let progress = Progress::start("validating the files");
     let (admin, proxy) = connect(args, &common, &files, &wanted).await?;
     let server = &proxy.as_ref().unwrap_or(&args.server).exact();
@@ -252,7 +254,8 @@ fn new_and_paused(
         let Some((kind, name)) = kinds.find_map(|it| Some((it, item[it.name].as_str()?))) else {
             bail!("each entry of `{CREATE_PAUSED}` must be `flow: NAME` or `mirror: NAME`");
         };
-        let (noun, count) = (kind.name, item.as_object().map_or(0, |it| it.len()));
+        let noun = kind.name;
+        let count = item.as_object().map_or(0, |it| it.len());
         ensure!(
             count == 1,
             "the entry of `{CREATE_PAUSED}` for the {noun} `{name}` must have only one field"
@@ -332,7 +335,8 @@ fn confirm_plan(
 ) -> Result<Vec<(String, String)>> {
     let mut deleted =
         Vec::from_iter(pruning.deletions.iter().map(|it| (it.kind.name.to_owned(), it.name())));
-    let (mut losses, mut actions) = ([losses, &pruning.losses].concat(), Vec::new());
+    let mut losses = [losses, &pruning.losses].concat();
+    let mut actions = Vec::new();
     if let Some(brokers) = brokers {
         deleted.extend(brokers.deletions.iter().map(|it| (it.kind.name(), it.name.clone())));
         losses.extend(brokers.losses());
@@ -370,9 +374,11 @@ pub(crate) fn confirm(
 /// Returns the undelivered events that the files' rules would drop, and warns about rules that they would enable.
 fn losses_of_rules(server: &Server, files: &Files) -> Result<Vec<String>> {
     let mut by_bus: HashMap<&str, HashMap<String, Value>> = HashMap::new();
-    let (mut dropped, mut resumed) = (Vec::new(), Vec::new());
+    let mut dropped = Vec::new();
+    let mut resumed = Vec::new();
     for rule in files.entries("rules") {
-        let (bus, name) = (rule["bus"].as_str().unwrap_or("default"), text(&rule["name"]));
+        let bus = rule["bus"].as_str().unwrap_or("default");
+        let name = text(&rule["name"]);
         if !by_bus.contains_key(bus) {
             let listed =
                 server.existing(&format!("/v1/buses/{}/rules", encoded(bus)))?.unwrap_or_default();

@@ -201,7 +201,8 @@ fn show(server: &Server, name: &str) -> Result<()> {
     archive["status"] = server.get(&format!("{}/status", path(name)))?;
     let status = &archive["status"];
     change::warn(status);
-    let (days, topic) = (counted(&archive["retentionDays"], "day"), text(&status["topic"]));
+    let days = counted(&archive["retentionDays"], "day");
+    let topic = text(&status["topic"]);
     let storage = match status["storage"].as_str() {
         Some("copies") => format!("{days}, as copies in the topic {topic}"),
         Some("bus") => format!("{days}, in the bus's topic {topic}"),

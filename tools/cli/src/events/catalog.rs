@@ -138,8 +138,9 @@ fn exact(server: &Server, path: &str) -> Result<String> {
 /// Runs a whole round of sampling and prints its errors. Returns the numbers of sampled and of failed types.
 fn sample(server: &Server, only: Option<&str>, owner: Option<&str>) -> Result<(u64, usize)> {
     let _progress = Progress::start("sampling messages");
-    let (mut request, mut sampled, mut errors) =
-        (json!({"channel": only.map(channel), "owner": owner}), 0, Vec::new());
+    let mut request = json!({"channel": only.map(channel), "owner": owner});
+    let mut sampled = 0;
+    let mut errors = Vec::new();
     loop {
         let mut round = server.query("/v1/catalog/sampling", &request.to_string())?;
         sampled += round["sampled"].as_u64().unwrap_or(0);
@@ -158,7 +159,8 @@ fn ensure_all_sampled(failed: usize) -> Result<()> {
 }
 
 fn type_row(it: &Value) -> [String; 9] {
-    let (cell, traffic) = (|field: &str| text(&it[field]), &it["traffic"]);
+    let cell = |field: &str| text(&it[field]);
+    let traffic = &it["traffic"];
     [
         cell("channel"),
         cell("type"),

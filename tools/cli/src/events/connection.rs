@@ -190,7 +190,8 @@ mod tests {
             certificate_file: None,
             private_key_file: None,
         };
-        let (stored, key) = (json!({"auth": {"type": "basic"}}), r#"{"type": "service_account"}"#);
+        let stored = json!({"auth": {"type": "basic"}});
+        let key = r#"{"type": "service_account"}"#;
         for (input, before, auth) in [
             ("", None, json!({"type": "none"})),
             ("\n", Some(&stored), json!({"type": "basic"})),

@@ -31,7 +31,9 @@ pub(super) fn of_texts(before: &str, after: &str) -> Vec<String> {
     /// After a difference, the texts are aligned at the nearest equal lines within this distance.
     const DISTANCE_MAX: usize = 200;
     let [before, after] = [before, after].map(|it| Vec::from_iter(it.lines()));
-    let (mut old, mut new, mut lines) = (&before[..], &after[..], Vec::new());
+    let mut old = &before[..];
+    let mut new = &after[..];
+    let mut lines = Vec::new();
     while !old.is_empty() || !new.is_empty() {
         let mut skips = (0..DISTANCE_MAX).flat_map(|sum| (0..=sum).map(move |it| (it, sum - it)));
         // A single equal line, such as a closing bracket, can be a coincidence.
@@ -41,8 +43,8 @@ pub(super) fn of_texts(before: &str, after: &str) -> Vec<String> {
                 && (a + b == 0 || old.get(a + 1) == new.get(b + 1))
         };
         let found = skips.find(is_aligned);
-        let ((removed, added), same) =
-            (found.unwrap_or((old.len(), new.len())), usize::from(found.is_some()));
+        let (removed, added) = found.unwrap_or((old.len(), new.len()));
+        let same = usize::from(found.is_some());
         for (sign, part) in
             [('-', &old[..removed]), ('+', &new[..added]), (' ', &new[added..added + same])]
         {
@@ -83,7 +85,8 @@ mod tests {
 
     #[test]
     fn only_the_changed_fields_are_listed() {
-        let (a, b) = (json!({"name": "a", "order": "key"}), json!({"name": "b"}));
+        let a = json!({"name": "a", "order": "key"});
+        let b = json!({"name": "b"});
         let before = json!({"modifiedMs": 1, "pattern": {"type": ["x"]}, "targets": [a, b]});
         let after =
             json!({"modifiedMs": 2, "pattern": {"type": ["y"]}, "targets": [b, {"name": "a"}]});

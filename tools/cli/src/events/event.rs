@@ -116,7 +116,8 @@ enum EventCommand {
 }
 
 pub(super) fn run(args: EventArgs) -> Result<()> {
-    let (server, bus) = (&args.on.server, &args.on.bus);
+    let server = &args.on.server;
+    let bus = &args.on.bus;
     let base = format!("/v1/buses/{bus}");
     match args.command {
         EventCommand::Put(put) => put_event(server, &base, put),
@@ -157,14 +158,16 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
         }
         EventCommand::Redrive { rule, target } => redrive(server, &base, rule, target),
         EventCommand::Replay { name, archive, rules, pattern, since, until } => {
-            let (from_ms, until_ms) = (since.or_hours_ago(1), until.at(clock::now_ms()));
+            let from_ms = since.or_hours_ago(1);
+            let until_ms = until.at(clock::now_ms());
             let mut replay = json!({"rules": rules, "fromMs": from_ms, "untilMs": until_ms});
             let base = match archive {
                 Some(archive) => replay_archive(server, bus, &archive, &mut replay)?,
                 None => base,
             };
             let replay = with_pattern(&replay, pattern.as_deref())?;
-            let (from, until) = (clock::rfc3339(from_ms), clock::rfc3339(until_ms));
+            let from = clock::rfc3339(from_ms);
+            let until = clock::rfc3339(until_ms);
             let noun = format!("the replay {name} of the events from {from} to {until}");
             let path = format!("{base}/replays/{name}");
             let answer = change::send(server, "PUT", &path, &replay, &format!("start {noun}"))?;

@@ -177,7 +177,8 @@ fn redrive(server: &Server, name: &str) -> Result<()> {
 }
 
 fn post(server: &Server, name: &str, action: &str, done: &str) -> Result<()> {
-    let (path, verb) = (format!("{}/{action}", flow_path(name)), action.split('?').next());
+    let path = format!("{}/{action}", flow_path(name));
+    let verb = action.split('?').next();
     let action = format!("{} the flow `{name}`", verb.unwrap_or_default());
     let answer = change::send(server, "POST", &path, "", &action)?;
     server.out.tell(&answer, || say(&format!("{done} the flow `{name}`")))

@@ -27,7 +27,8 @@ pub(super) struct FormatFiles {
 impl FormatFiles {
     /// Adds the contents of the files to a format. `folder` is searched last for the imports of a `.proto` file.
     pub(super) fn add_to(self, format: &mut Map<String, Value>, folder: &Path) -> Result<()> {
-        let (mut imports, mut fields) = (BTreeMap::new(), Vec::<(&str, Value)>::new());
+        let mut imports = BTreeMap::new();
+        let mut fields = Vec::<(&str, Value)>::new();
         ensure!(
             self.protobuf.is_some() || self.import_paths.is_empty(),
             "import paths apply only to a .proto file"
@@ -37,7 +38,8 @@ impl FormatFiles {
             "the imports of a .proto file are found in its import paths; name their folder instead"
         );
         if let Some(file) = &self.protobuf {
-            let (text, mut folders) = (read_schema(file)?, self.import_paths);
+            let text = read_schema(file)?;
+            let mut folders = self.import_paths;
             folders.extend(file.parent().into_iter().chain([folder]).map(Path::to_owned));
             imports = read_imports(&file.display().to_string(), &text, &folders, &|_| false)?;
             fields.push(("protobuf", text.into()));
@@ -85,7 +87,8 @@ pub(super) fn read_imports(
 ) -> Result<BTreeMap<String, String>> {
     let imports_of =
         |name: &str, text: &str| formats::proto_imports(name, text).map_err(|it| anyhow!(it));
-    let (mut open, mut texts) = (imports_of(name, text)?, BTreeMap::new());
+    let mut open = imports_of(name, text)?;
+    let mut texts = BTreeMap::new();
     while let Some(path) = open.pop() {
         if texts.contains_key(&path) || is_known(&path) {
             continue;
@@ -146,7 +149,8 @@ pub(super) fn include(manifest: &mut Value, folder: &Path) -> Result<bool> {
 
 /// The text of a JSON file with the formats of `manifest`. Its other text keeps its digits and its line numbers.
 pub(super) fn spliced(text: &str, manifest: &Value) -> Result<String> {
-    let (parsed, mut places) = (json::parse(text.as_bytes())?, Vec::new());
+    let parsed = json::parse(text.as_bytes())?;
+    let mut places = Vec::new();
     for key in LISTS {
         for (written, entry) in items(&parsed, key).iter().zip(list(&manifest[key])) {
             places.extend(member(written, "format").map(|it| (it.at..it.end, &entry["format"])));

@@ -61,7 +61,8 @@ impl Endpoint<'_> {
         body: &str,
         read: impl FnOnce(Response) -> Result<T> + Send,
     ) -> Result<T> {
-        let (method, url) = (Method::from_bytes(method.as_bytes())?, self.url(path)?);
+        let method = Method::from_bytes(method.as_bytes())?;
+        let url = self.url(path)?;
         let exchange = || {
             let mut request = self.client(&url)?.request(method, url);
             if let Some((name, secret)) = &self.user {

@@ -180,7 +180,9 @@ fn check(server: &Server, name: Option<&str>, file: Option<&Path>) -> Result<()>
         ensure!(subjects.iter().all(|it| !it.0.is_empty()), "each mirror needs a `name`");
     }
     let progress = Progress::start("checking both sites");
-    let (mut rows, mut items, mut failed) = (Vec::new(), Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut items = Vec::new();
+    let mut failed = 0;
     for (name, body) in subjects {
         let response = server.query(&format!("{}/check", mirror_path(&name)), &body)?;
         items.extend(labelled(&response["checks"], "mirror", &name));

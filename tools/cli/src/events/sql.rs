@@ -120,16 +120,16 @@ pub(super) fn run(args: &SqlArgs) -> Result<()> {
 
 /// Writes the result of a query to a Parquet file.
 pub(super) fn write_parquet(server: &Server, sql: &str, file: &Path) -> Result<Summary> {
-    let (request, mut out) =
-        (json!({"sql": sql, "timeoutMs": EXPORT_TIMEOUT_MS}), Destination::open(Some(file))?);
+    let request = json!({"sql": sql, "timeoutMs": EXPORT_TIMEOUT_MS});
+    let mut out = Destination::open(Some(file))?;
     let summary = send(server, &request, |response| write(response, Format::Parquet, &mut out))?;
     out.finish().map(|()| summary)
 }
 
 /// The first row of a query whose columns are integers; empty if there is no row.
 pub(super) fn first_row(server: &Server, sql: &str) -> Result<Vec<i64>> {
-    let (request, mut first) =
-        (json!({"sql": sql, "limit": 1, "timeoutMs": EXPORT_TIMEOUT_MS}), Vec::new());
+    let request = json!({"sql": sql, "limit": 1, "timeoutMs": EXPORT_TIMEOUT_MS});
+    let mut first = Vec::new();
     send(server, &request, |response| {
         Stream::open(response.status().as_u16(), BufReader::new(response))?.0.rows(|row| {
             first = row.iter().map(|value| value.get().parse()).collect::<Result<_, _>>()?;
@@ -195,10 +195,11 @@ fn report(summary: &Summary, with_totals: bool) {
         ));
     }
     if with_totals {
-        let (mebibytes, seconds) =
-            (summary.bytes as f64 / 1_048_576.0, summary.elapsed_ms as f64 / 1000.0);
+        let mebibytes = summary.bytes as f64 / 1_048_576.0;
+        let seconds = summary.elapsed_ms as f64 / 1000.0;
         let count = |count: &u64, noun| super::print::counted(&json!(count), noun);
-        let (rows, messages) = (count(rows, "row"), count(messages, "message"));
+        let rows = count(rows, "row");
+        let messages = count(messages, "message");
         notice(&format!("{rows}; read {messages} ({mebibytes:.1} MiB) in {seconds:.2} s"));
     }
 }

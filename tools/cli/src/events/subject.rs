@@ -293,16 +293,16 @@ fn delete(server: &Server, subject: &str, number: Option<u32>, is_permanent: boo
     let (only, part) = number
         .map(|it| (format!("&version={it}"), format!("version {it} of ")))
         .unwrap_or_default();
-    let (request, noun) = (
-        format!("{}?permanent={is_permanent}{only}", path(subject)),
-        format!("{part}the subject {subject}"),
-    );
+    let request = format!("{}?permanent={is_permanent}{only}", path(subject));
+    let noun = format!("{part}the subject {subject}");
     let before = server.existing(&path(subject))?.unwrap_or_default();
     let after = server.validate("DELETE", &request, JSON, "")?.unwrap_or_default();
     let chosen =
         list(&before["versions"]).filter(|it| number.is_none_or(|number| it["version"] == number));
-    let (ids, newest) = (joined(&chosen.map(|it| it["id"].clone()).collect()), live(&after).pop());
-    let (is_enforced, mut effects) = (before["enforce"] != "off", vec![format!("delete {noun}")]);
+    let ids = joined(&chosen.map(|it| it["id"].clone()).collect());
+    let newest = live(&after).pop();
+    let is_enforced = before["enforce"] != "off";
+    let mut effects = vec![format!("delete {noun}")];
     if is_permanent {
         effects.push(format!("make stored messages with the ids {ids} unreadable, unless another version has the same id"));
     } else if let Some(newest) = newest {

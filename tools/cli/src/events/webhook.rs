@@ -157,7 +157,8 @@ pub(super) fn run(WebhookArgs { on: OnBus { bus, server }, command }: &WebhookAr
         WebhookCommand::Create(args) => save(&source(&args.name), args, false),
         WebhookCommand::Update(args) => save(&source(&args.name), args, true),
         WebhookCommand::Rotate { name, secrets, finish: false } => {
-            let (path, body) = (path(name) + "/rotate", Value::Object(secrets.read()?).to_string());
+            let path = path(name) + "/rotate";
+            let body = Value::Object(secrets.read()?).to_string();
             let noun = format!("the secrets of the webhook source {name}");
             let saved = change::send(server, "POST", &path, &body, &format!("rotate {noun}"))?;
             server.out.saved(
@@ -215,7 +216,8 @@ fn given(object: Value) -> Map<String, Value> {
 impl Secrets {
     fn read(&self) -> Result<Map<String, Value>> {
         let stdin = Some(Path::new("-"));
-        let (secret, key) = (self.secret_file.as_deref(), self.encryption_key_file.as_deref());
+        let secret = self.secret_file.as_deref();
+        let key = self.encryption_key_file.as_deref();
         if secret == stdin && key == stdin {
             let message = "only one of --secret-file and --encryption-key-file can be `-`";
             return Err(Failure::Wrong(message.to_owned()).into());
@@ -225,7 +227,8 @@ impl Secrets {
             let text = if is_typed { terminal::first_line()? } else { read_text(file)? };
             Ok(text.trim().to_owned())
         };
-        let (secret, key) = (secret.map(read).transpose()?, key.map(read).transpose()?);
+        let secret = secret.map(read).transpose()?;
+        let key = key.map(read).transpose()?;
         Ok(given(json!({"secret": secret, "encryptionKey": key})))
     }
 }

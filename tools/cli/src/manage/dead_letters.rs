@@ -130,8 +130,8 @@ pub(super) async fn with_counts(admin: &Admin, common: &Common, groups: &[GroupS
 
 pub(super) async fn list(admin: &Admin, args: &List) -> Result<Output, Failure> {
     let Some(group) = &args.group else {
-        let (counts, mut table) =
-            (admin.dead_letter_counts().await?, Table::new("group count oldest newest"));
+        let counts = admin.dead_letter_counts().await?;
+        let mut table = Table::new("group count oldest newest");
         for (group, it) in counts.value {
             let [oldest, newest] = [it.oldest_ms, it.newest_ms].map(|ms| json!(ms.map(time::text)));
             table.row([json!(group), json!(it.count), oldest, newest]);
@@ -140,7 +140,9 @@ pub(super) async fn list(admin: &Admin, args: &List) -> Result<Output, Failure> 
     };
     let mut table =
         Table::new("died position id topic attempts tag keys body | properties bodyBase64");
-    let (selection, limit, mut after) = (args.selection.selection()?, args.limit as usize, None);
+    let selection = args.selection.selection()?;
+    let limit = args.limit as usize;
+    let mut after = None;
     loop {
         let page =
             admin.dead_letters(group, &selection, after.as_deref(), limit - table.len()).await?;
@@ -179,7 +181,8 @@ pub(super) async fn settle(
     args: &Change,
     redrive: bool,
 ) -> Result<Output, Failure> {
-    let (group, verb) = (&args.group, if redrive { "redrive" } else { "purge" });
+    let group = &args.group;
+    let verb = if redrive { "redrive" } else { "purge" };
     let plan = admin.plan_dead_letters(group, &args.selection.selection()?, redrive).await?;
     plan.warnings.iter().for_each(|warning| notice(warning));
     let is_incomplete = plan.hazards.iter().any(|it| matches!(it, Hazard::SkippedBrokers { .. }));

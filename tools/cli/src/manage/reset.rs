@@ -63,7 +63,8 @@ pub(super) async fn run(admin: &Admin, common: &Common, args: &Args) -> Result<O
 
 /// The target that `--offset` selects, and its description.
 async fn one_offset(admin: &Admin, args: &Args) -> Result<(Target, String), Failure> {
-    let (topic, offset) = (&args.topic, args.offset.unwrap_or_default());
+    let topic = &args.topic;
+    let offset = args.offset.unwrap_or_default();
     let mut queues = admin.topic(topic).await?;
     queues.retain(|it| {
         args.queue.is_none_or(|queue| queue == it.queue)
@@ -80,7 +81,8 @@ async fn one_offset(admin: &Admin, args: &Args) -> Result<(Target, String), Fail
         });
     };
     if !(queue.start..=queue.end).contains(&offset) {
-        let (start, end) = (queue.start, queue.end);
+        let start = queue.start;
+        let end = queue.end;
         let text = format!("--offset must be between {start} and {end}, not {offset}");
         return Err(Failure::Wrong(text));
     }

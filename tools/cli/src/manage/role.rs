@@ -98,7 +98,9 @@ pub async fn run(
             Command::List => return read(admin, None).await,
             Command::Show(it) => return read(admin, Some(&it.role)).await,
             Command::Create { base, names, members } => {
-                let (base, names, grant) = (Some(base.clone()), names.clone(), members.into());
+                let base = Some(base.clone());
+                let names = names.clone();
+                let grant = members.into();
                 (&members.role, RoleChange::Create(RoleUpdate { base, names, grant, ..same }))
             }
             Command::Update { role, base, names, all_names } => {

@@ -63,7 +63,8 @@ pub struct RetireArgs {
 }
 
 pub(super) async fn add(args: &AddArgs, out: &mut dyn Write) -> Result<(), Failure> {
-    let (common, admin) = (&args.common, Admin::from(args.common.target.cluster()?));
+    let common = &args.common;
+    let admin = Admin::from(args.common.target.cluster()?);
     let options = AddOptions { skip_ordered: args.skip_ordered };
     let plan = Box::pin(admin.plan_add_broker(&args.broker, options)).await?;
     common.look_up_names(&admin).await;
@@ -100,8 +101,10 @@ pub(super) async fn add(args: &AddArgs, out: &mut dyn Write) -> Result<(), Failu
 }
 
 pub(super) async fn retire(args: &RetireArgs, out: &mut dyn Write) -> Result<(), Failure> {
-    let (common, admin) = (&args.common, Admin::from(args.common.target.cluster()?));
-    let (target, grace) = (args.target.clone(), args.grace.unwrap_or(DEFAULT_GRACE));
+    let common = &args.common;
+    let admin = Admin::from(args.common.target.cluster()?);
+    let target = args.target.clone();
+    let grace = args.grace.unwrap_or(DEFAULT_GRACE);
     let options =
         RetireOptions { target, grace, skip_unconsumed: args.skip_unconsumed, cancel: args.cancel };
     let plan = Box::pin(admin.plan_retire_broker(&args.broker, options)).await?;
@@ -152,7 +155,8 @@ pub(super) async fn forget_mirror(
 
 /// Runs one round, or with `--wait` as many as it takes.
 async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, Failure> {
-    let (progress, started) = (Progress::start("retiring the broker group"), clock::instant());
+    let progress = Progress::start("retiring the broker group");
+    let started = clock::instant();
     let mut shown = String::new();
     loop {
         let round = clock::instant();

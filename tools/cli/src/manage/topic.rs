@@ -241,7 +241,8 @@ async fn save(
 async fn delete(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
     let plan = admin.plan_delete_topic(topic).await?;
     plan.validate().await?;
-    let (messages, groups) = (plan.messages, plan.groups.len());
+    let messages = plan.messages;
+    let groups = plan.groups.len();
     let waiting = plan.waiting.describe().map(|it| format!(" (and {it})")).unwrap_or_default();
     let action = format!(
         "delete the topic {topic}, which has {messages} messages{waiting} and {groups} consumer groups"

@@ -112,9 +112,11 @@ async fn find(
     key: Option<&str>,
     max: usize,
 ) -> Result<PendingPage<PendingTransaction>, Failure> {
-    let (mut items, mut next) = (Vec::new(), None);
+    let mut items = Vec::new();
+    let mut next = None;
     loop {
-        let (after, limit) = (next.as_deref(), PAGE.min(max - items.len()));
+        let after = next.as_deref();
+        let limit = PAGE.min(max - items.len());
         let selection = Selection { topic, key, after, limit, is_visible: &|_| true };
         let mut page = admin.transactions(selection).await?;
         items.append(&mut page.items);
@@ -140,7 +142,8 @@ async fn check(admin: &Admin, topic: &str, key: &str, dry_run: bool) -> Result<O
     if answerable.is_empty() {
         return Err(Failure::NotFound(first.no_producer()));
     }
-    let (count, all) = (answerable.len(), page.items.len());
+    let count = answerable.len();
+    let all = page.items.len();
     let rest = if page.next.is_some() { "; more may match, so repeat the command" } else { "" };
     let subject = format!("for the outcome of {count} of {all} transactions{rest}");
     if dry_run {

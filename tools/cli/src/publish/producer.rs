@@ -176,8 +176,10 @@ impl<'c> Producer<'c> {
 
     /// Sends messages to one queue in a single request, with retries. Returns the reply to the last attempt.
     pub(super) async fn send(&mut self, messages: &[Outgoing]) -> Result<SendMessageReply> {
-        let (batch, now) = (messages.len() > 1, clock::now_ms());
-        let (mut payload, mut own) = (Vec::new(), "");
+        let batch = messages.len() > 1;
+        let now = clock::now_ms();
+        let mut payload = Vec::new();
+        let mut own = "";
         for Outgoing { body, properties, .. } in messages {
             if batch {
                 BatchEntry { flag: 0, body, properties }.encode_into(&mut payload)?;

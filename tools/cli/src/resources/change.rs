@@ -33,7 +33,8 @@ impl<'a> Change<'a> {
 
     /// Lets the proxy validate the change. The result is null if the proxy is of a release that cannot do this.
     pub(crate) fn validate(&self, server: &Server) -> Result<Value> {
-        let (Self { kind, .. }, (method, path, body)) = (self, self.request());
+        let Self { kind, .. } = self;
+        let (method, path, body) = self.request();
         if kind.name == "flow" {
             // Flows are older than the path for dry runs.
             let separator = if path.contains('?') { '&' } else { '?' };

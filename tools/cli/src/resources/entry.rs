@@ -67,7 +67,8 @@ impl Entry {
 
     /// If this is a webhook source with masked secrets, the command that creates it.
     pub(crate) fn secret_command(&self) -> Option<String> {
-        let (verify, mut flags) = (&self.fields["verify"], String::new());
+        let verify = &self.fields["verify"];
+        let mut flags = String::new();
         for (field, flag) in
             [("secret", "--secret-file"), ("encryptionKey", "--encryption-key-file")]
         {
@@ -79,7 +80,8 @@ impl Entry {
         if let Some(header) = verify["header"].as_str() {
             flags += &format!(" --header {header}");
         }
-        let (name, bus) = (self.fields["name"].as_str()?, self.bus().unwrap_or("default"));
+        let name = self.fields["name"].as_str()?;
+        let bus = self.bus().unwrap_or("default");
         Some(format!("ferromq webhook create {name} --bus {bus} --verify {kind}{flags}"))
     }
 }

@@ -144,7 +144,8 @@ fn stored_names(kind: &str, written: String) -> Vec<String> {
 }
 
 fn losses(server: &Server, deletion: &Change<'_>) -> Result<Vec<String>> {
-    let (kind, stored) = (deletion.kind, &deletion.entry.fields);
+    let kind = deletion.kind;
+    let stored = &deletion.entry.fields;
     if kind.name == "rule" {
         return Ok(Vec::from_iter(waiting::dropped(server, &kind.path(stored), stored, None)?));
     }

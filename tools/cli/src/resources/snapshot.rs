@@ -130,7 +130,8 @@ impl Snapshot {
         let mut sections = Vec::<(&str, BTreeMap<String, Node>)>::new();
         for kind in exported() {
             for (_, entry) in self.events.of(kind.list) {
-                let (section, written) = (kind.section().0, write_entry(kind, entry)?);
+                let section = kind.section().0;
+                let written = write_entry(kind, entry)?;
                 match sections.last_mut() {
                     Some((last, entries)) if *last == section => entries.extend([written]),
                     _ => sections.push((section, [written].into())),
@@ -151,8 +152,9 @@ impl Snapshot {
 
     /// Writes a YAML manifest. It has no empty lists, with which `--prune` would delete a kind that could not be read.
     pub(crate) fn manifest(mut self) -> Result<String> {
-        let (setup, mut lists, mut paused) =
-            (serde_json::to_string(&self.setup)?, Vec::new(), Vec::new());
+        let setup = serde_json::to_string(&self.setup)?;
+        let mut lists = Vec::new();
+        let mut paused = Vec::new();
         for kind in KINDS.iter().filter(|kind| kind.is_of_brokers()) {
             for it in scan::members(member(&setup, kind.list).unwrap_or_default()) {
                 let name = scan::string(it.raw_key).unwrap_or_default();
@@ -229,7 +231,8 @@ fn write_entry(kind: &Kind, entry: &Entry) -> Result<(String, Node)> {
     if !kind.keeps_order {
         json = numbers::to_json(&numbers::parse(&json)?);
     }
-    let (definition, Entry { paused, switched, .. }) = (indented(&json), entry);
+    let definition = indented(&json);
+    let Entry { paused, switched, .. } = entry;
     let value = match kind.form {
         Form::Definition => json!(Definition { definition, paused: *paused, switched: *switched }),
         _ => definition.into(),

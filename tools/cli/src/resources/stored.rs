@@ -31,7 +31,8 @@ pub(crate) fn load(
     let needs_buses = KINDS.iter().any(|kind| kind.place == Place::Bus && is_selected(kind));
     let needs_subjects = KINDS.iter().any(|kind| kind.name == "schema" && is_selected(kind));
     // All declarations come in one response.
-    let (mut lists, mut responses) = (Lists::default(), HashMap::new());
+    let mut lists = Lists::default();
+    let mut responses = HashMap::new();
     for kind in KINDS.iter().filter(|it| {
         is_selected(it) || needs_buses && it.name == "bus" || needs_subjects && it.name == "subject"
     }) {

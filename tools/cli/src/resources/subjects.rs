@@ -107,7 +107,8 @@ impl Requests {
         for (name, entry) in wanted.of(LIST) {
             for (other, fields) in counterparts(wanted, name) {
                 for &field in fields {
-                    let (own, other) = (&entry.fields[field], &other.fields[field]);
+                    let own = &entry.fields[field];
+                    let other = &other.fields[field];
                     ensure!(
                         own.is_null() || other.is_null() || own == other,
                         "`{field}` of the subject `{name}` is also set under `schemas` or `types`; remove one of the two"
@@ -133,7 +134,8 @@ impl Requests {
 
     /// Validates or saves the subjects. The result has the `changes` and `warnings` of `/v1/apply`.
     pub(crate) fn send(&self, server: &Server, is_saved: bool) -> Result<Value> {
-        let (mut changes, mut warnings) = (BTreeMap::new(), Vec::new());
+        let mut changes = BTreeMap::new();
+        let mut warnings = Vec::new();
         for (body, is_complete) in &self.0 {
             let answer = match is_saved {
                 true => server.ask("POST", "/v1/apply", JSON, body),
@@ -164,7 +166,8 @@ impl Requests {
 /// The named subjects, each after those that it refers to.
 fn with_referenced<'a>(lists: &'a Lists, names: &[&'a str]) -> Vec<&'a Entry> {
     let mut open = Vec::from_iter(names.iter().rev().map(|it| (*it, false)));
-    let (mut seen, mut ordered) = (HashSet::new(), Vec::new());
+    let mut seen = HashSet::new();
+    let mut ordered = Vec::new();
     while let Some((name, is_ready)) = open.pop() {
         let Some(entry) = lists.get(LIST, name) else { continue };
         if is_ready {

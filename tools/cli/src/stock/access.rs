@@ -110,7 +110,8 @@ pub(super) async fn list_users(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn copy_users(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (from, to) = (call.need("f"), call.need("t"));
+    let from = call.need("f");
+    let to = call.need("t");
     let users = match call.get("u").filter(|names| !names.is_empty()) {
         Some(names) => {
             let mut users = Vec::new();
@@ -156,7 +157,8 @@ pub(super) async fn update_acl(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn delete_acl(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (subject, resource) = (call.need("s"), call.get("r"));
+    let subject = call.need("s");
+    let resource = call.get("r");
     let act = async |cluster: &Cluster, address: &str| {
         cluster.delete_acl(address, &subject, resource.clone()).await
     };
@@ -178,7 +180,8 @@ fn print_acls(call: &mut Call<'_>, acls: &[Acl]) -> Result<(), Failure> {
         for policy in &acl.policies {
             for it in &policy.entries {
                 let kind = or_null(policy.policy_type.as_ref());
-                let (actions, ips) = (list(&it.actions), or_null(it.source_ips.as_ref().map(list)));
+                let actions = list(&it.actions);
+                let ips = or_null(it.source_ips.as_ref().map(list));
                 line([
                     &acl.subject,
                     &kind,
@@ -216,7 +219,8 @@ pub(super) async fn list_acls(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn copy_acls(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (from, to) = (call.need("f"), call.need("t"));
+    let from = call.need("f");
+    let to = call.need("t");
     let acls = match call.get("s").filter(|subjects| !subjects.is_empty()) {
         Some(subjects) => {
             let mut acls = Vec::new();

@@ -12,7 +12,8 @@ use super::java::{self, front};
 use crate::failure::Failure;
 
 pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (key, value) = (call.need("k"), call.need("v"));
+    let key = call.need("k");
+    let value = call.need("v");
     let act = async |cluster: &Cluster, address: &str| {
         cluster.set(address, RequestCode::UpdateBrokerConfig, &key, &value).await
     };
@@ -150,7 +151,8 @@ pub(super) async fn add(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn remove(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (container, identity) = (call.need("c"), call.need("b"));
+    let container = call.need("c");
+    let identity = call.need("b");
     let parts: Vec<&str> = identity.split(':').map(str::trim).collect();
     let id = parts.get(2).and_then(|id| id.parse::<i64>().ok());
     let ([cluster, broker, ..], Some(id)) = (parts.as_slice(), id) else {

@@ -92,7 +92,8 @@ pub(super) async fn producers(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn status(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (group, stacks) = (call.need("g"), call.has("s"));
+    let group = call.need("g");
+    let stacks = call.has("s");
     let connection = call.cluster.consumer_connection(&group, call.get("b").as_deref()).await?;
     if let Some(client) = call.get("i") {
         let info = call.cluster.running_info(&group, &client, stacks).await?;

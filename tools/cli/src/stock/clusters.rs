@@ -94,18 +94,19 @@ fn totals(runtime: &BTreeMap<String, String>) -> String {
         let at = |when| number::<i64>(runtime, &format!("msg{of}Total{when}"));
         (at("TodayMorning") - at("YesterdayMorning"), at("TodayNow") - at("TodayMorning"))
     };
-    let ((in_before, in_today), (out_before, out_today)) = (day("Put"), day("Get"));
+    let (in_before, in_today) = day("Put");
+    let (out_before, out_today) = day("Get");
     format!("{in_before:>14} {out_before:>14} {in_today:>14} {out_today:>14}")
 }
 
 fn figures(runtime: &BTreeMap<String, String>) -> String {
     let text = |name: &str, other: &'static str| runtime.get(name).map_or(other, String::as_str);
-    let (sends, sends_ms) =
-        (text("sendThreadPoolQueueSize", ""), text("sendThreadPoolQueueHeadWaitTimeMills", ""));
-    let (pulls, pulls_ms) =
-        (text("pullThreadPoolQueueSize", ""), text("pullThreadPoolQueueHeadWaitTimeMills", ""));
-    let (acks, acks_ms) =
-        (text("ackThreadPoolQueueSize", "N"), text("ackThreadPoolQueueHeadWaitTimeMills", "N"));
+    let sends = text("sendThreadPoolQueueSize", "");
+    let sends_ms = text("sendThreadPoolQueueHeadWaitTimeMills", "");
+    let pulls = text("pullThreadPoolQueueSize", "");
+    let pulls_ms = text("pullThreadPoolQueueHeadWaitTimeMills", "");
+    let acks = text("ackThreadPoolQueueSize", "N");
+    let acks_ms = text("ackThreadPoolQueueHeadWaitTimeMills", "N");
     let taken = format!("{:9.2}({sends},{sends_ms}ms)", number::<f64>(runtime, "putTps"));
     let given = format!(
         "{:9.2}({pulls},{pulls_ms}ms|{acks},{acks_ms}ms)",
@@ -140,7 +141,8 @@ pub(super) fn day_sum(data: &BrokerStatsData) -> i64 {
 
 /// The rate and the daily total of a statistic, summed over all masters of a topic.
 async fn rate(call: &Call<'_>, masters: &[String], figure: &str, key: &str) -> (f64, i64) {
-    let (mut rate, mut day) = (0.0, 0);
+    let mut rate = 0.0;
+    let mut day = 0;
     for address in masters {
         let Ok(data) = call.cluster.broker_stats(address, figure, key).await else { continue };
         rate += data.stats_minute.as_ref().map_or(0.0, |it| it.tps);
@@ -161,7 +163,8 @@ pub(super) async fn stats(call: &mut Call<'_>) -> Result<(), Failure> {
         "#InMsg24Hour",
         "#OutMsg24Hour"
     )?;
-    let (active, wanted) = (call.has("a"), call.get("t").filter(|it| !it.is_empty()));
+    let active = call.has("a");
+    let wanted = call.get("t").filter(|it| !it.is_empty());
     for topic in call.cluster.topic_names().await? {
         let of_group =
             topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DEAD_LETTER_PREFIX);
@@ -189,7 +192,8 @@ pub(super) async fn stats(call: &mut Call<'_>) -> Result<(), Failure> {
             }
             let behind = call.cluster.consume_stats(&group, Some(&topic)).await;
             let behind: i64 = behind.map_or(0, |it| it.offset_table.values().map(lag).sum());
-            let (group, behind) = (front(&group, 64), behind.max(0));
+            let group = front(&group, 64);
+            let behind = behind.max(0);
             writeln!(
                 call.out,
                 "{name:<64}  {group:<64} {behind:>12} {taken:>11.2} {given:>11.2} {taken_day:>14} {given_day:>14}"

@@ -48,7 +48,9 @@ pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (key, value, addresses) = (call.need("k"), call.need("v"), addresses(call));
+    let key = call.need("k");
+    let value = call.need("v");
+    let addresses = addresses(call);
     for address in &addresses {
         call.cluster.set(address, RequestCode::UpdateControllerConfig, &key, &value).await?;
     }
@@ -61,7 +63,8 @@ pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn elect(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (cluster, broker) = (call.need("c"), call.need("bn"));
+    let cluster = call.need("c");
+    let broker = call.need("bn");
     let leader = leader(&call.cluster, &call.need("a")).await?;
     let request = ElectMaster {
         cluster_name: cluster.clone(),
@@ -87,7 +90,8 @@ pub(super) async fn elect(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn clean(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (broker, living) = (call.need("bn"), call.has("l"));
+    let broker = call.need("bn");
+    let living = call.has("l");
     if !living && call.get("c").is_none_or(|it| it.is_empty()) {
         return Err(Failure::Wrong(
             "cleanLivingBroker option is false, clusterName option can not be empty.".to_owned(),

@@ -48,7 +48,9 @@ fn save(call: &mut Call<'_>, name: &str, content: &impl Serialize) -> Result<(),
 }
 
 pub(super) async fn metadata(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topics_only, groups_only, special) = (call.has("t"), call.has("g"), call.has("s"));
+    let topics_only = call.has("t");
+    let groups_only = call.has("g");
+    let special = call.has("s");
     if let Some(address) = call.get("b") {
         if topics_only {
             let topics = call.cluster.user_topics(&address, special).await?;
@@ -60,7 +62,8 @@ pub(super) async fn metadata(call: &mut Call<'_>) -> Result<(), Failure> {
         return Ok(());
     }
     let Some(cluster) = call.get("c") else { return call.usage() };
-    let (mut topics, mut groups) = (BTreeMap::<String, TopicConfig>::new(), BTreeMap::new());
+    let mut topics = BTreeMap::<String, TopicConfig>::new();
+    let mut groups = BTreeMap::new();
     for address in call.masters(&cluster).await? {
         for (name, mut config) in
             call.cluster.user_topics(&address, special).await?.topic_config_table
@@ -121,7 +124,8 @@ pub(super) async fn metrics(call: &mut Call<'_>) -> Result<(), Failure> {
     let brokers =
         info.cluster_addr_table.get(&cluster).ok_or_else(|| plain(super::call::NO_CLUSTER))?;
     let mut report = BTreeMap::new();
-    let (mut rates, mut days) = ([0.0; 4], [0_i64; 4]);
+    let mut rates = [0.0; 4];
+    let mut days = [0_i64; 4];
     for broker in brokers {
         let Some(address) =
             info.broker_addr_table.get(broker).and_then(|it| it.broker_addrs.get(&0))
@@ -155,8 +159,8 @@ pub(super) async fn metrics(call: &mut Call<'_>) -> Result<(), Failure> {
 async fn of_broker(call: &Call<'_>, address: &str) -> Result<(Value, [f64; 4], [i64; 4]), Failure> {
     let runtime = call.cluster.runtime(address).await?;
     let settings = call.cluster.settings(address, RequestCode::GetBrokerConfig).await?;
-    let (topics, groups) =
-        (call.cluster.user_topics(address, false).await?, call.cluster.user_groups(address).await?);
+    let topics = call.cluster.user_topics(address, false).await?;
+    let groups = call.cluster.user_groups(address).await?;
     let first = |name: &str| {
         runtime.get(name).and_then(|it| it.split(' ').next()?.parse::<f64>().ok()).unwrap_or(0.0)
     };

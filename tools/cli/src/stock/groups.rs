@@ -154,7 +154,9 @@ pub(super) async fn delete(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn set_mode(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topic, group, name) = (call.need("t"), call.need("g"), call.need("m"));
+    let topic = call.need("t");
+    let group = call.need("g");
+    let name = call.need("m");
     let mode = match name.as_str() {
         "PULL" => MessageRequestMode::Pull,
         "POP" => MessageRequestMode::Pop,

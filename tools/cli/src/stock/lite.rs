@@ -133,14 +133,16 @@ pub(super) async fn parent(call: &mut Call<'_>) -> Result<(), Failure> {
             continue;
         };
         let GetParentTopicInfoResponseBody { ttl, lite_topic_count: lite, lmq_num: lmq, .. } = info;
-        let (broker, groups) = (front(&broker, 40), list(in_order::<String>(&tree["groups"])));
+        let broker = front(&broker, 40);
+        let groups = list(in_order::<String>(&tree["groups"]));
         writeln!(call.out, "{broker:<50} {ttl:<8} {lite:<14} {lmq:<14} {groups:<100} ")?;
     }
     Ok(())
 }
 
 pub(super) async fn topic(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (parent, lite) = (call.need("p"), call.need("l"));
+    let parent = call.need("p");
+    let lite = call.need("l");
     let asked =
         GetLiteTopicInfo { parent_topic: Some(parent.clone()), lite_topic: Some(lite.clone()) };
     let answers = each(call, &parent, RequestCode::GetLiteTopicInfo, &asked).await?;
@@ -159,7 +161,8 @@ pub(super) async fn topic(call: &mut Call<'_>) -> Result<(), Failure> {
             subscriber, topic_offset: at, sharding_to_broker, ..
         } = info;
         let updated = or_dash(at.last_update_timestamp, "-");
-        let (broker, count) = (front(&broker, 40), subscriber.len());
+        let broker = front(&broker, 40);
+        let count = subscriber.len();
         writeln!(
             call.out,
             "{broker:<50} {:<14} {:<14} {updated:<30} {sharding_to_broker:<12} {count:<18} ",
@@ -174,7 +177,9 @@ pub(super) async fn topic(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn client(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (parent, group, client) = (call.need("p"), call.need("g"), call.need("c"));
+    let parent = call.need("p");
+    let group = call.need("g");
+    let client = call.need("c");
     let asked = GetLiteClientInfo {
         parent_topic: Some(parent.clone()),
         group: Some(group.clone()),
@@ -198,8 +203,8 @@ pub(super) async fn client(call: &mut Call<'_>) -> Result<(), Failure> {
         } else {
             "N/A".to_owned()
         };
-        let (accessed, consumed) =
-            (or_dash(info.last_access_time, "N/A"), or_dash(info.last_consume_time, "N/A"));
+        let accessed = or_dash(info.last_access_time, "N/A");
+        let consumed = or_dash(info.last_consume_time, "N/A");
         writeln!(call.out, "{broker:<30} {count:<20} {accessed:<30} {consumed:<30} ")?;
         if info.lite_topic_set.is_some() && call.has("s") {
             let topics = in_order::<String>(&tree["liteTopicSet"]);
@@ -210,7 +215,8 @@ pub(super) async fn client(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn group(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (parent, group) = (call.need("p"), call.need("g"));
+    let parent = call.need("p");
+    let group = call.need("g");
     let lite = call.get("l").filter(|it| !it.is_empty());
     let asked = GetLiteGroupInfo {
         group: group.clone(),
@@ -227,7 +233,10 @@ pub(super) async fn group(call: &mut Call<'_>) -> Result<(), Failure> {
         )?;
     }
     let now = clock::now_ms();
-    let (mut total, mut earliest, mut by_count, mut by_time) = (0, now, Vec::new(), Vec::new());
+    let mut total = 0;
+    let mut earliest = now;
+    let mut by_count = Vec::new();
+    let mut by_time = Vec::new();
     for (broker, info) in answers {
         let Some((info, _)): Option<(GetLiteGroupInfoResponseBody, _)> = info else {
             writeln!(call.out, "[{broker}] error.")?;
@@ -280,7 +289,8 @@ fn print_lags(call: &mut Call<'_>, lags: &[LiteLagInfo]) -> Result<(), Failure> 
 }
 
 pub(super) async fn dispatch(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (parent, group) = (call.need("p"), call.need("g"));
+    let parent = call.need("p");
+    let group = call.need("g");
     let route = call.cluster.route(&parent).await?;
     writeln!(call.out, "Group And Topic Info: [{group}] [{parent}]\n")?;
     let wanted = call.get("b");

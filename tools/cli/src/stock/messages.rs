@@ -27,7 +27,8 @@ use crate::printable::one_line;
 const BODIES: &str = "/tmp/rocketmq/msgbodys";
 
 pub(super) async fn by_id(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topic, ids) = (call.need("t"), call.need("i"));
+    let topic = call.need("t");
+    let ids = call.need("i");
     for id in ids.split(',').map(str::trim).filter(|id| !id.is_empty()) {
         let done = match (call.get("g"), call.get("d")) {
             (Some(group), Some(client)) => hand_over(call, &group, &client, &topic, id).await,
@@ -164,8 +165,10 @@ async fn show(
 
 pub(super) async fn by_key(call: &mut Call<'_>) -> Result<(), Failure> {
     const HOUR_MS: i64 = 3_600_000;
-    let (topic, key, cluster, last) =
-        (call.need("t"), call.need("k"), call.get("c"), call.get("l"));
+    let topic = call.need("t");
+    let key = call.need("k");
+    let cluster = call.get("c");
+    let last = call.get("l");
     let kind = call.get("p").unwrap_or_else(|| "K".to_owned());
     if kind != "K" && kind != "T" {
         write!(call.out, "index type error, just support K for keys or T for tags")?;
@@ -197,7 +200,9 @@ pub(super) async fn by_key(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn by_unique_key(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topic, id, cluster) = (call.need("t"), call.need("i"), call.get("c"));
+    let topic = call.need("t");
+    let id = call.need("i");
+    let cluster = call.get("c");
     if let (Some(group), Some(client)) = (call.get("g"), call.get("d")) {
         match call.cluster.running_info(&group, &client, false).await {
             Ok(info) if is_push(&info) => {
@@ -231,7 +236,8 @@ pub(super) async fn by_unique_key(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn by_offset(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topic, broker) = (call.need("t"), call.need("b"));
+    let topic = call.need("t");
+    let broker = call.need("b");
     let queue_id: i32 = call.number("i")?.unwrap_or_default();
     let offset: i64 = call.number("o")?.unwrap_or_default();
     let route = call.cluster.route(&call.get("r").unwrap_or_else(|| topic.clone())).await?;
@@ -259,7 +265,8 @@ pub(super) fn with_positions(message: &mut Message, min: i64, max: i64) {
 }
 
 pub(super) async fn trace(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (id, topic) = (call.need("i"), call.get("t").unwrap_or_else(|| TRACE_TOPIC.to_owned()));
+    let id = call.need("i");
+    let topic = call.get("t").unwrap_or_else(|| TRACE_TOPIC.to_owned());
     let wanted = MessageQuery {
         begin: call.number("b")?.unwrap_or(0),
         end: call.number("e")?.unwrap_or(i64::MAX),
@@ -308,7 +315,8 @@ struct Trace {
 
 impl Trace {
     fn line(&self, kind: &str, host: &str) -> String {
-        let (time, took) = (java::time_s(self.time), format!("{}ms", self.took_ms));
+        let time = java::time_s(self.time);
+        let took = format!("{}ms", self.took_ms);
         let status = if self.success { "success" } else { "failed" };
         format!("{kind:<10} {:<20} {host:<20} {time:<20} {took:<10} {status:<10}", self.group)
     }
@@ -346,7 +354,8 @@ pub(super) async fn queue_entries(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 async fn entries(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topic, index) = (call.need("t"), call.number::<i64>("i")?.unwrap_or_default());
+    let topic = call.need("t");
+    let index = call.number::<i64>("i")?.unwrap_or_default();
     let address = match call.get("b") {
         Some(address) => address,
         None => {

@@ -122,7 +122,8 @@ pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (key, value) = (call.need("k"), call.need("v"));
+    let key = call.need("k");
+    let value = call.need("v");
     for nameserver in &call.cluster.nameservers {
         call.cluster.set(nameserver, RequestCode::UpdateNamesrvConfig, &key, &value).await?;
     }

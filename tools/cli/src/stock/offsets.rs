@@ -39,7 +39,8 @@ async fn of_group(call: &mut Call<'_>, group: &str) -> Result<(), Failure> {
         write!(call.out, "{:<20} ", "#Client IP")?;
     }
     writeln!(call.out, "{:<20} {:<20}#LastTime", "#Diff", "#Inflight")?;
-    let (mut behind, mut inflight) = (0, 0);
+    let mut behind = 0;
+    let mut inflight = 0;
     for (queue, offsets) in &stats.offset_table {
         let OffsetWrapper { broker_offset, consumer_offset, last_timestamp, pull_offset, .. } =
             *offsets;
@@ -90,7 +91,8 @@ async fn of_all(call: &mut Call<'_>) -> Result<(), Failure> {
         #[expect(clippy::cast_possible_truncation, reason = "stock prints whole messages a second")]
         let rate = stats.consume_tps as i64;
         let behind: i64 = stats.offset_table.values().map(lag).sum();
-        let (group, count) = (front(group, 64), members.len());
+        let group = front(group, 64);
+        let count = members.len();
         writeln!(
             call.out,
             "{group:<64}  {count:<6}  {release:<24} {kind:<5}  {model:<14}  {rate:<7}  {behind}"
@@ -100,7 +102,9 @@ async fn of_all(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn copy(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (from, to, topic) = (call.need("s"), call.need("d"), call.need("t"));
+    let from = call.need("s");
+    let to = call.need("d");
+    let topic = call.need("t");
     let stats = call.cluster.consume_stats(&from, None).await?;
     let route = call.cluster.route(&topic).await?;
     for (queue, offsets) in stats.offset_table.iter().filter(|(_, it)| it.consumer_offset >= 0) {
@@ -118,7 +122,9 @@ pub(super) async fn copy(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn reset(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (group, topic, text) = (call.need("g"), call.need("t"), call.need("s"));
+    let group = call.need("g");
+    let topic = call.need("t");
+    let text = call.need("s");
     let time = if text == "now" { Some(clock::now_ms()) } else { java::parse_time(&text) };
     let time = time.ok_or_else(|| Failure::Wrong(format!("`{text}` is not a valid time; use now, milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS")))?;
     let force = call.truth("f").unwrap_or(true);
@@ -180,7 +186,9 @@ async fn reset_queue(
 }
 
 pub(super) async fn skip(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (group, topic, force) = (call.need("g"), call.need("t"), call.truth("f").unwrap_or(true));
+    let group = call.need("g");
+    let topic = call.need("t");
+    let force = call.truth("f").unwrap_or(true);
     let outcome = reset_all(&call.cluster, &group, &topic, END, force).await?;
     print_reset(call, &outcome, "#rollbackOffset")
 }
@@ -200,9 +208,11 @@ async fn reset_all(
     timestamp: i64,
     is_force: bool,
 ) -> Result<Reset, Error> {
-    let (route, mut offsets) = (cluster.route(topic).await?, BTreeMap::new());
+    let route = cluster.route(topic).await?;
+    let mut offsets = BTreeMap::new();
     let addresses = Vec::from_iter(route.broker_datas.iter().filter_map(address_of));
-    let (group, topic) = (group.to_owned(), topic.to_owned());
+    let group = group.to_owned();
+    let topic = topic.to_owned();
     let header = ResetOffset { group, topic, queue_id: -1, offset: None, timestamp, is_force };
     for address in &addresses {
         match reset::request(cluster, address, &header).await {

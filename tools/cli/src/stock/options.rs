@@ -16,7 +16,8 @@ pub(super) fn options(row: &'static str) -> Vec<Opt> {
     let of = |word: &'static str| {
         let at = word.find(['!', ':', '-']).unwrap_or(word.len());
         let (short, rest) = word.split_at(at);
-        let (takes_value, required) = (!rest.starts_with('-'), rest.starts_with('!'));
+        let takes_value = !rest.starts_with('-');
+        let required = rest.starts_with('!');
         Opt { short, long: rest.get(1..).unwrap_or_default(), takes_value, required }
     };
     let mut options: Vec<Opt> = row.split_whitespace().map(of).collect();

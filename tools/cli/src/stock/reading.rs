@@ -22,7 +22,8 @@ async fn reach(
     begin: Option<i64>,
     end: Option<i64>,
 ) -> Result<(i64, i64), Failure> {
-    let (topic, queue_id) = (broker_queue.queue.topic.clone(), broker_queue.queue.queue_id);
+    let topic = broker_queue.queue.topic.clone();
+    let queue_id = broker_queue.queue.queue_id;
     let min = match begin {
         Some(time) => cluster.offset_at(&broker_queue.address, &broker_queue.queue, time).await?,
         None => {
@@ -64,7 +65,8 @@ fn status(status: Status) -> &'static str {
 
 /// The pulled messages, with the properties that Java clients add.
 fn seen(pulled: PullResult) -> impl Iterator<Item = Message> {
-    let (min, max) = (pulled.min, pulled.max);
+    let min = pulled.min;
+    let max = pulled.max;
     pulled.messages.into_iter().map(move |mut message| {
         with_positions(&mut message, min, max);
         message
@@ -90,7 +92,8 @@ pub(super) async fn print(call: &mut Call<'_>) -> Result<(), Failure> {
     let body = call.truth("d").unwrap_or(true);
     // A light topic uses the route of its parent topic.
     let route = call.cluster.route(&call.get("l").unwrap_or_else(|| topic.clone())).await?;
-    let (begin, end) = (time(call, "b")?, time(call, "e")?);
+    let begin = time(call, "b")?;
+    let end = time(call, "e")?;
     for broker_queue in java::queue_set(queues(&topic, &route, perm::READ)) {
         let (min, max) = reach(&call.cluster, &broker_queue, begin, end).await?;
         let name = java::queue(&broker_queue.queue);
@@ -162,7 +165,8 @@ pub(super) async fn print_queue(call: &mut Call<'_>) -> Result<(), Failure> {
         call.number("i")?.unwrap_or_default(),
     )
     .await?;
-    let (begin, end) = (time(call, "b")?, time(call, "e")?);
+    let begin = time(call, "b")?;
+    let end = time(call, "e")?;
     let (mut offset, max) = reach(&call.cluster, &broker_queue, begin, end).await?;
     let tags = call.get("s").unwrap_or_else(|| "*".to_owned());
     let [print, body, count] = ["p", "d", "f"].map(|name| call.truth(name).unwrap_or(false));
@@ -201,8 +205,8 @@ pub(super) async fn consume(call: &mut Call<'_>) -> Result<(), Failure> {
         write!(call.out, "{said}")?;
         return Ok(());
     }
-    let (begin, end) =
-        (time(call, "s")?.filter(|it| *it > 0), time(call, "e")?.filter(|it| *it > 0));
+    let begin = time(call, "s")?.filter(|it| *it > 0);
+    let end = time(call, "e")?.filter(|it| *it > 0);
     if let (Some(broker), Some(queue_id)) = (call.get("b"), call.number("i")?) {
         let broker_queue = broker_queue(&call.cluster, &topic, &broker, queue_id).await?;
         let from: i64 = call.number("o")?.unwrap_or(0);
@@ -247,7 +251,8 @@ pub(super) async fn consume(call: &mut Call<'_>) -> Result<(), Failure> {
 /// The error message for an invalid combination of options.
 fn misuse(call: &Call<'_>, count: i64) -> Result<Option<&'static str>, Failure> {
     let now = remoting::clock::now_ms();
-    let (begin, end) = (time(call, "s")?.unwrap_or(0), time(call, "e")?.unwrap_or(0));
+    let begin = time(call, "s")?.unwrap_or(0);
+    let end = time(call, "e")?.unwrap_or(0);
     let wrong = [
         (count <= 0, "Please input a positive messageNumber!"),
         (call.has("i") && !call.has("b"), "Please set the brokerName before queueId!"),

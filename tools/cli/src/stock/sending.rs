@@ -62,7 +62,8 @@ fn text(broker_queue: &BrokerQueue, id: &str, sent: &Sent) -> String {
 }
 
 pub(super) async fn one(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topic, body) = (call.need("t"), call.need("p"));
+    let topic = call.need("t");
+    let body = call.need("p");
     if call.has("i") && !call.has("b") {
         write!(call.out, "Broker name must be set if the queue is chosen!")?;
         return Ok(());
@@ -76,7 +77,8 @@ pub(super) async fn one(call: &mut Call<'_>) -> Result<(), Failure> {
             return Err(super::call::plain(format!("The broker[{broker}] not exist")));
         }
     }
-    let (key, tag) = (call.get("k").unwrap_or_default(), call.get("c").unwrap_or_default());
+    let key = call.get("k").unwrap_or_default();
+    let tag = call.get("c").unwrap_or_default();
     let (broker_queue, id, sent) =
         sender.send(&[(name::KEYS, &key), (name::TAGS, &tag)], body.as_bytes()).await?;
     writeln!(call.out, "{:<32}  {:<4}  {:<20}    #MsgId", "#Broker Name", "#QID", "#Send Result")?;
@@ -155,9 +157,10 @@ pub(super) async fn cluster(call: &mut Call<'_>) -> Result<(), Failure> {
     let amount: u32 = call.number("a")?.unwrap_or(100);
     let body = vec![b'a'; call.number::<usize>("s")?.unwrap_or(128).min(4 << 20)];
     let pause = Duration::from_secs(call.number("i")?.unwrap_or(10));
-    let (log, room) =
-        (call.truth("p").unwrap_or(false), call.get("m").unwrap_or_else(|| "noname".to_owned()));
-    let (info, wanted) = (call.cluster.info().await?, call.get("c"));
+    let log = call.truth("p").unwrap_or(false);
+    let room = call.get("m").unwrap_or_else(|| "noname".to_owned());
+    let info = call.cluster.info().await?;
+    let wanted = call.get("c");
     if !log {
         writeln!(
             call.out,
@@ -172,7 +175,8 @@ pub(super) async fn cluster(call: &mut Call<'_>) -> Result<(), Failure> {
             .filter(|(name, _)| wanted.as_ref().is_none_or(|it| it == *name))
         {
             for broker in brokers {
-                let (mut times, mut failed) = (Vec::new(), 0);
+                let mut times = Vec::new();
+                let mut failed = 0;
                 let mut sender = Sender::new(&call.cluster, broker).await?;
                 for _ in 0..amount {
                     let started = clock::instant();

@@ -43,7 +43,8 @@ fn save(
         &json!({ "topic": topic, "type": kind, "epoch": epoch, "brokerConfigMap": brokers }),
         Dialect::Fastjson,
     );
-    let (folder, end) = (std::env::temp_dir(), if after { "after" } else { "before" });
+    let folder = std::env::temp_dir();
+    let end = if after { "after" } else { "before" };
     let file = format!("{topic}-{epoch}.{end}");
     write_new(&folder, &file, &text)?;
     let which = if after && kind == "CREATE_OR_UPDATE" { "new" } else { "old" };

@@ -155,7 +155,8 @@ pub(super) async fn update_list(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn delete(call: &mut Call<'_>) -> Result<(), Failure> {
-    let (topic, cluster) = (call.need("t"), call.need("c"));
+    let topic = call.need("t");
+    let cluster = call.need("c");
     for address in call.masters(&cluster).await? {
         call.cluster.ask(&address, &DeleteTopic { topic: topic.clone() }).await?;
     }
@@ -224,7 +225,8 @@ pub(super) async fn route(call: &mut Call<'_>) -> Result<(), Failure> {
     };
     line(["#ClusterName", "#BrokerName", "#BrokerAddrs", "#ReadQueue", "#WriteQueue", "#Perm"])?;
     route.broker_datas.sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
-    let (mut reads, mut writes) = (0, 0);
+    let mut reads = 0;
+    let mut writes = 0;
     for broker in &route.broker_datas {
         let Some(queue) = route.queue_datas.iter().find(|it| it.broker_name == broker.broker_name)
         else {
@@ -356,7 +358,8 @@ pub(super) async fn allocate(call: &mut Call<'_>) -> Result<(), Failure> {
 
 /// The queues that clients assign to consumer number `at` of `count`: one contiguous range of nearly equal size.
 fn share(queues: &[MessageQueue], at: usize, count: usize) -> &[MessageQueue] {
-    let (each, more) = (queues.len() / count, queues.len() % count);
+    let each = queues.len() / count;
+    let more = queues.len() % count;
     let start = at * each + at.min(more);
     &queues[start..start + each + usize::from(at < more)]
 }

@@ -92,10 +92,13 @@ pub(super) async fn run(
 impl Member<'_> {
     async fn consume(&mut self, out: &mut dyn Write) -> Result<()> {
         let consumer = self.consumer;
-        let (mut brokers, mut routed) = (consumer.brokers().await?, clock::instant());
+        let mut brokers = consumer.brokers().await?;
+        let mut routed = clock::instant();
         // Each broker is either asked for messages in turn, or has one request in `waits`.
         let mut waits = FuturesUnordered::<LocalBoxFuture<'_, Waited>>::new();
-        let (mut waiting, mut turn, mut rest) = (BTreeSet::new(), 0, 0);
+        let mut waiting = BTreeSet::new();
+        let mut turn = 0;
+        let mut rest = 0;
         while self.left > 0 {
             // A broker leaves the route while it restarts, and its group may get a new master.
             let has_outage = self.outages.values().any(Outage::is_reported);
@@ -163,8 +166,10 @@ impl Member<'_> {
 
     async fn process_held(&mut self, out: &mut dyn Write) -> Result<()> {
         while let Some(delivery) = self.held.front() {
-            let (broker, attempt) = (delivery.broker.name.clone(), delivery.attempt);
-            let (mut result, mut id) = (Processed::Done, String::new());
+            let broker = delivery.broker.name.clone();
+            let attempt = delivery.attempt;
+            let mut result = Processed::Done;
+            let mut id = String::new();
             for message in self.consumer.messages(delivery)? {
                 if self.left == 0 {
                     return Ok(());
@@ -237,7 +242,8 @@ impl Member<'_> {
         attempt: i32,
         out: &mut dyn Write,
     ) -> Result<Processed> {
-        let (Options { group, shape, exec, .. }, pipe) = (self.options, self.pipe);
+        let Options { group, shape, exec, .. } = self.options;
+        let pipe = self.pipe;
         let Some(script) = exec else {
             let line = shape.line(self.options.viewer, message, broker, Some(attempt))?;
             let print = async {

@@ -110,12 +110,14 @@ impl Cluster {
             proxy_remoting: first + 11,
         };
         let address = |port: u16| format!("127.0.0.1:{port}");
-        let (broker, proxy) = (address(ports.broker), address(ports.proxy));
+        let broker = address(ports.broker);
+        let proxy = address(ports.proxy);
         ensure!(Wire::connect(&broker).is_err(), "the broker address {broker} is in use");
         ensure!(Wire::connect(&proxy).is_err(), "the proxy address {proxy} is in use");
         write_configuration(&dir, ports)?;
         let start = clock::instant();
-        let (nameserver, started_in) = (address(ports.nameserver), Duration::ZERO);
+        let nameserver = address(ports.nameserver);
+        let started_in = Duration::ZERO;
         let mut cluster =
             Self { shape, nameserver, proxy, broker, started_in, processes: Vec::new() };
         let program = ground.program(matches!(shape, Shape::OneBefore | Shape::TwoBefore))?;

@@ -305,7 +305,10 @@ impl Comparison {
                 grpc::send(&grpc::SendArgs { target, connections, depth, batch, size, rate: None })
             }
             Work::Receive => {
-                let (connections, depth, batch, prefill) = (4, 4, 32, None);
+                let connections = 4;
+                let depth = 4;
+                let batch = 32;
+                let prefill = None;
                 if warmup == 0.0 {
                     // A group that is new to a long topic may begin at its end.
                     let mut target = target.clone();
@@ -328,7 +331,10 @@ impl Comparison {
             }
             Work::EndToEnd => {
                 target.topic = format!("{TOPIC}-e2e");
-                let (rate, producers, consumers, depth) = (self.rate, 4, 4, 1);
+                let rate = self.rate;
+                let producers = 4;
+                let consumers = 4;
+                let depth = 1;
                 grpc::e2e(&grpc::E2eArgs { target, rate, producers, consumers, depth, size })
             }
         }
@@ -374,7 +380,9 @@ impl Comparison {
                 target::log_end(&cluster.broker)
             };
             // The group and the topic are written down before anything is counted.
-            let (connections, depth, size) = (2, 4, 1024);
+            let connections = 2;
+            let depth = 4;
+            let size = 1024;
             let mut nothing = target.clone();
             nothing.duration = 0.1;
             let receive = |target, prefill| {
@@ -436,7 +444,8 @@ impl Comparison {
             }
             Ok(sum)
         };
-        let (before, start) = (used()?.0, clock::instant());
+        let before = used()?.0;
+        let start = clock::instant();
         thread::sleep(self.idle);
         let (after, rss) = used()?;
         let cpu = (after - before) / (clock::instant() - start).as_secs_f64() * 100.0;

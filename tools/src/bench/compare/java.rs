@@ -20,7 +20,8 @@ struct Side {
 
 pub(super) fn row(comparison: &Comparison, library: &Library) -> Result<Vec<Runs>> {
     let Comparison { args, effort, ground, .. } = comparison;
-    let (mut sides, mut all) = (Vec::new(), Vec::new());
+    let mut sides = Vec::new();
+    let mut all = Vec::new();
     for kind in &args.servers {
         let shape = match kind {
             Kind::Ferromq => Shape::One,
@@ -33,7 +34,8 @@ pub(super) fn row(comparison: &Comparison, library: &Library) -> Result<Vec<Runs
         target::create_topics(&mut Wire::connect(&cluster.broker)?, &[TOPIC.to_owned()], 8)?;
         let address = if library.uses_proxy { &cluster.proxy } else { &cluster.nameserver };
         let client = Client::start(ground, library, address)?;
-        let (workload, server) = (library.row.to_owned(), kind.name());
+        let workload = library.row.to_owned();
+        let server = kind.name();
         // The client is a JVM, so FerroMQ's side needs the whole warm-up too.
         say(&format!("{workload}: {server} is up, warming up for {} s", effort.warmup));
         let start_ms = cluster.started_in.as_secs_f64() * 1000.0;

@@ -48,7 +48,8 @@ pub(super) const LIBRARIES: &[Library] = &[
 impl Library {
     /// Fetches the library from Maven Central, once, and compiles its load.
     pub(super) fn install(&self, ground: &Ground) -> Result<()> {
-        let (folder, main) = (self.folder(ground), format!("{}.java", self.class));
+        let folder = self.folder(ground);
+        let main = format!("{}.java", self.class);
         let properties = [("client", self.artifact), ("rocketmq", self.version)];
         servers::fetch_jars(&folder, include_str!("../../../stock/clients/pom.xml"), &properties)?;
         fs::write(folder.join("Load.java"), include_str!("../../../stock/clients/Load.java"))?;
@@ -76,9 +77,11 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn start(ground: &Ground, library: &Library, address: &str) -> Result<Self> {
-        let (Library { artifact, version, class, .. }, folder) = (library, library.folder(ground));
+        let Library { artifact, version, class, .. } = library;
+        let folder = library.folder(ground);
         let log = folder.join(format!("{address}.log"));
-        let ((input, requests), (results, output)) = (std::io::pipe()?, std::io::pipe()?);
+        let (input, requests) = std::io::pipe()?;
+        let (results, output) = std::io::pipe()?;
         let mut java = Command::new("java");
         java.current_dir(&folder).arg(format!("-Duser.home={}", folder.display()));
         java.args(["-cp", ".:lib/*", *class, address, TOPIC]);
@@ -96,7 +99,8 @@ impl Client {
     }
 
     fn measure(&mut self, seconds: f64, servers: &[u32]) -> Result<Figures> {
-        let (client, server) = (process::of(self.process.id())?, process::sum(servers)?);
+        let client = process::of(self.process.id())?;
+        let server = process::sum(servers)?;
         let start = clock::instant();
         writeln!(self.requests, "{:.0}", seconds * 1000.0)?;
         let failures: u64 = self.line()?.trim().parse()?;

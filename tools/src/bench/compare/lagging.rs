@@ -99,8 +99,8 @@ impl Comparison {
     /// Sends and pulls on another topic, so that a JVM compiles both paths.
     fn warm_up(&self, server: &Server) -> Result<()> {
         fill(server, load("bench", 8, 64), self.effort.backlog / 5)?;
-        let (duration, once) =
-            (self.warmup(server.kind), pulls(target(server, Header::Binary), "bench"));
+        let duration = self.warmup(server.kind);
+        let once = pulls(target(server, Header::Binary), "bench");
         pull::run(&pull::Args { passes: None, duration, ..once }).map(drop)
     }
 

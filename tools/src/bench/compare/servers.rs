@@ -208,13 +208,15 @@ impl Ground {
 
     /// One file for both servers, so that they promise the same durability.
     fn broker_conf(&self, kind: Kind, flush: Flush, dir: &Path) -> String {
-        let (port, namesrv) = (self.port + kind.port(), self.port + kind.nameserver_port());
+        let port = self.port + kind.port();
+        let namesrv = self.port + kind.nameserver_port();
         let flush = match flush {
             Flush::Async => "ASYNC_FLUSH",
             Flush::Sync => "SYNC_FLUSH",
         };
         let store = dir.join("store");
-        let (store, log) = (store.display(), self.commit_log(kind));
+        let store = store.display();
+        let log = self.commit_log(kind);
         let mut conf = format!(
             "brokerClusterName=DefaultCluster\nbrokerName={}\nbrokerId=0\nbrokerIP1=127.0.0.1\n\
              bindAddress=127.0.0.1\nlistenPort={port}\nnamesrvAddr=127.0.0.1:{namesrv}\nautoCreateTopicEnable=true\n\
@@ -283,7 +285,8 @@ impl Kind {
 
 /// Copies the dependencies of a Maven project into `folder/lib`, unless that exists.
 pub(super) fn fetch_jars(folder: &Path, pom: &str, properties: &[(&str, &str)]) -> Result<()> {
-    let (lib, incomplete) = (folder.join("lib"), folder.join("incomplete"));
+    let lib = folder.join("lib");
+    let incomplete = folder.join("incomplete");
     if lib.exists() {
         return Ok(());
     }

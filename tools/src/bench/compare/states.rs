@@ -51,7 +51,8 @@ impl Comparison {
         // A start has its aftermath; a JVM compiles on for seconds.
         let seconds = Duration::from_secs_f64(self.effort.idle_seconds);
         thread::sleep(seconds);
-        let (before, start) = (process::of(server.process.id())?, clock::instant());
+        let before = process::of(server.process.id())?;
+        let start = clock::instant();
         thread::sleep(seconds);
         let after = process::of(server.process.id())?;
         let seconds = (clock::instant() - start).as_secs_f64();
@@ -66,7 +67,8 @@ impl Comparison {
 
     fn memory(&self, kind: Kind, setting: Setting) -> Result<Measured> {
         let server = self.ground.start(kind, setting)?;
-        let (pid, count) = (server.process.id(), self.effort.memory_messages);
+        let pid = server.process.id();
+        let count = self.effort.memory_messages;
         let (sending, has_ended) = mpsc::channel::<()>();
         let sampler = thread::spawn(move || {
             let mut peak = 0;

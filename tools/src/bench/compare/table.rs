@@ -115,8 +115,8 @@ fn row(subject: &Runs, rival: Option<&Runs>) -> String {
     for (_, of) in COLUMNS {
         let pairs = subject.runs.iter().zip(&rival.runs);
         let ratios: Vec<f64> = pairs.map(|(ours, theirs)| of(ours) / of(theirs)).collect();
-        let (ours, theirs) =
-            (median(subject.runs.iter().map(of)), median(rival.runs.iter().map(of)));
+        let ours = median(subject.runs.iter().map(of));
+        let theirs = median(rival.runs.iter().map(of));
         let _ = write!(text, " {} / {} = {} |", short(ours), short(theirs), spread(&ratios));
     }
     let _ = writeln!(
@@ -261,7 +261,8 @@ mod tests {
 
     #[test]
     fn the_heading_names_rocketmq_only_if_it_ran() {
-        let (with, without) = (heading(3, 8.0, Some(30.0)), heading(1, 2.0, None));
+        let with = heading(3, 8.0, Some(30.0));
+        let without = heading(1, 2.0, None);
         assert!(with.contains("RocketMQ") && with.contains("30 s of JVM warm-up"), "{with}");
         assert!(!without.contains("RocketMQ") && without.contains("one run of 2 s"), "{without}");
     }

@@ -100,7 +100,8 @@ impl Send {
         };
         let messages: Vec<grpc::Message> = (0..batch).map(message).collect();
         let bytes = grpc::SendMessageRequest { messages }.encode_to_vec();
-        let (mut ids, mut bodies) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut bodies = Vec::new();
         let mut from = 0;
         for number in 0..batch {
             let at = find(&bytes, from, id(number).as_bytes());

@@ -143,7 +143,8 @@ impl Client {
         let fields = calls::fields(Rpc::Telemetry, &destination.proxy, &client.id);
         let telemetry = client.connection.call(Rpc::Telemetry.path(), &fields, &settings, true);
         client.connection.flush()?;
-        let (mut heard, mut refused) = (false, false);
+        let mut heard = false;
+        let mut refused = false;
         while !heard {
             let open = client.connection.read(|stream, event| {
                 heard |= stream == telemetry && matches!(event, Event::Message(_));
@@ -163,7 +164,8 @@ impl Client {
     fn ask(&mut self, destination: &Destination, rpc: Rpc, request: &[u8]) -> Result<Vec<u8>> {
         let fields = calls::fields(rpc, &destination.proxy, &self.id);
         let wanted = self.connection.call(rpc.path(), &fields, request, false);
-        let (mut answer, mut ended) = (None, false);
+        let mut answer = None;
+        let mut ended = false;
         while !ended {
             self.connection.flush()?;
             let open = self.connection.read(|stream, event| {
@@ -366,7 +368,8 @@ impl Engine {
             return Ok(());
         };
         // What is due and finds no free slot waits, and its time counts from when it was due.
-        let (mut due, mut tried) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut tried = 0;
         let mut taken = vec![0; sending.connections];
         while pace.next_ns() <= now && tried < sending.connections {
             let number = (pace.sent as usize + tried) % sending.connections;

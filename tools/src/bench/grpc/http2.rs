@@ -229,7 +229,8 @@ impl Connection {
                 text(&mut block, name);
                 text(&mut block, value);
             }
-            let (block, data) = (Some(block), [&message_head(message)[..], message].concat());
+            let block = Some(block);
+            let data = [&message_head(message)[..], message].concat();
             self.waiting.push_back(Waiting { stream, block, data, sent: 0, granted: 0, more });
             self.send_waiting();
         }
@@ -298,7 +299,8 @@ impl Connection {
         let mut at = 0;
         while let Some(head) = input[at..self.filled].first_chunk::<FRAME_HEAD>() {
             let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-            let (kind, flags) = (head[3], head[4]);
+            let kind = head[3];
+            let flags = head[4];
             let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]) & (u32::MAX >> 1);
             let end = at + FRAME_HEAD + length;
             if end > self.filled {
@@ -472,7 +474,8 @@ mod tests {
     fn header_fields_are_told_once() {
         let mut headers = Headers::default();
         let fields = [(":method", "POST"), (":path", "/a"), ("te", "trailers")];
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         headers.encode("a", &fields, &mut first);
         headers.encode("a", &fields, &mut second);
         let mut other = Vec::new();

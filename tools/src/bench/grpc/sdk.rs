@@ -52,7 +52,8 @@ async fn load(args: &Args) -> Result<Figures> {
     let producer = Arc::new(Producer::builder(options).topic(&target.topic).start().await?);
     let message = Message::builder(&target.topic, vec![b'x'; *size]).build()?;
     send(&producer, &message, *tasks, target.warmup).await?;
-    let (client, server) = (process::own()?, target.used()?);
+    let client = process::own()?;
+    let server = target.used()?;
     let start = clock::instant();
     let Sent { latency, errors } = send(&producer, &message, *tasks, target.duration).await?;
     let window = Window {
@@ -74,7 +75,8 @@ async fn send(
     let end = clock::instant() + Duration::from_secs_f64(seconds);
     let mut senders = JoinSet::new();
     for _ in 0..tasks {
-        let (producer, message) = (producer.clone(), message.clone());
+        let producer = producer.clone();
+        let message = message.clone();
         senders.spawn(async move {
             let mut sent = Sent { latency: figures::histogram(), errors: Errors::new() };
             loop {

@@ -29,7 +29,8 @@ pub(crate) struct Args {
 }
 
 pub(in crate::bench) fn run(args: &Args) -> Result<Figures> {
-    let (target, topic) = (&args.target, &args.target.topic);
+    let target = &args.target;
+    let topic = &args.target.topic;
     let connection = &mut Connection::open(&target.proxy)?;
     connection.find_partitions(topic, target.partitions)?;
     let starts = offsets(connection, target, EARLIEST)?;

@@ -93,7 +93,8 @@ impl<'a> Producer<'a> {
         let response = connection.call(4, &request, |it| it.error_code)?;
         let records: Vec<_> = (0..args.batch).map(|number| record(number, args.size)).collect();
         let batch = batch::encode(&records, Codec::named(Some(&args.compression)))?;
-        let (id, epoch) = (response.producer_id, response.producer_epoch);
+        let id = response.producer_id;
+        let epoch = response.producer_epoch;
         Ok(Self { args, connection, id, epoch, sequence: 0, batch })
     }
 

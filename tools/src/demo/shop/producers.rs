@@ -46,8 +46,8 @@ pub(super) async fn start(
     tasks.spawn(import_catalogue(website.clone()));
     tasks.spawn(async move {
         // Order numbers continue to grow after a restart.
-        let (started, first) =
-            (clock::instant(), clock::now_ms().unsigned_abs() / 10 % 1_000_000_000);
+        let started = clock::instant();
+        let first = clock::now_ms().unsigned_abs() / 10 % 1_000_000_000;
         for count in 0.. {
             // Errors are ignored, because the user may delete a topic or stop a broker.
             let _ = place_order(&checkout, first + count, count).await;
@@ -80,8 +80,8 @@ async fn place_order(producer: &Producer, number: u64, count: u64) -> Result<(),
         "customer-{}",
         if lacks_postcode { 1042 } else { 1000 + pick(number, "customer", 400) }
     );
-    let (id, (sku, name, cents)) =
-        (format!("order-{number}"), PRODUCTS[pick(number, "product", PRODUCTS.len())]);
+    let id = format!("order-{number}");
+    let (sku, name, cents) = PRODUCTS[pick(number, "product", PRODUCTS.len())];
     let (country, city, postcode) = PLACES[pick(number, "place", PLACES.len())];
     let quantity = 1 + pick(number, "quantity", 3) as u64;
     let total = (cents * quantity) as f64 / 100.0;
@@ -136,7 +136,8 @@ async fn import_catalogue(producer: Arc<Producer>) {
     const BATCH: u64 = 10;
     let change = |seed| {
         let (sku, _, cents) = PRODUCTS[pick(seed, "product", PRODUCTS.len())];
-        let (sku, price) = (format!("{sku}-{seed:04}"), cents as f64 / 100.0);
+        let sku = format!("{sku}-{seed:04}");
+        let price = cents as f64 / 100.0;
         let body = json!({"sku": sku, "price": price}).to_string();
         Message::builder("catalog-changes", body).tag("price").key(sku).build().ok()
     };

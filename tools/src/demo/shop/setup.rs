@@ -32,7 +32,9 @@ pub(super) async fn create_topics_and_groups(nameserver: &str, brokers: usize) -
     let admin = Admin::new(&[nameserver.to_owned()], None, None)?;
     ensure!(admin.cluster().masters().await?.len() >= brokers, "a broker group has no master");
     for (name, kind, queues) in TOPICS {
-        let (name, kind, queues) = (name.to_owned(), Some(kind.to_owned()), Some(queues));
+        let name = name.to_owned();
+        let kind = Some(kind.to_owned());
+        let queues = Some(queues);
         match admin
             .plan_create_topic(&TopicSpec { name, kind, queues, ..TopicSpec::default() })
             .await

@@ -276,7 +276,8 @@ mod tests {
 
     #[test]
     fn each_popped_queue_keeps_its_place_between_the_pulls_of_its_group() {
-        let (mut meters, now) = (Meters::default(), Duration::from_secs(1));
+        let mut meters = Meters::default();
+        let now = Duration::from_secs(1);
         let pull = |meters: &mut Meters| meters.book("mixed", STOCK, PATIENCE, now).unwrap().at;
         let pop = |meters: &mut Meters, queue| {
             meters.book_queue(("mixed", queue), STOCK, PATIENCE, now).unwrap().at
@@ -291,7 +292,8 @@ mod tests {
     #[test]
     fn a_threshold_of_nothing_gives_one_answer_a_minute_until_it_is_changed() {
         for threshold in [0, -1, i64::MIN] {
-            let (mut meters, now) = (Meters::default(), Duration::from_secs(7));
+            let mut meters = Meters::default();
+            let now = Duration::from_secs(7);
             meters.set_threshold("held", Some(threshold));
             let next = |meters: &mut Meters, most| Some(meters.book("held", STOCK, most, now)?.at);
             assert_eq!(next(&mut meters, PATIENCE), Some(now));

@@ -163,7 +163,9 @@ fn any_history_ends_every_transaction_once_and_forgets_none() {
 
 fn history(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut world, mut ledger, mut now_ms) = (World::default(), Ledger::new(0), 0);
+    let mut world = World::default();
+    let mut ledger = Ledger::new(0);
+    let mut now_ms = 0;
     for at in 0..400 {
         now_ms += random.random_range(0..4000);
         step(&mut random, &mut world, &mut ledger, now_ms);

@@ -42,7 +42,8 @@ impl World {
     fn step(&mut self) {
         match self.roll(40) {
             0..30 => {
-                let (key, tombstone) = (self.roll(12) as u8, self.roll(5) == 0);
+                let key = self.roll(12) as u8;
+                let tombstone = self.roll(5) == 0;
                 let offset = self.next_offset;
                 self.next_offset += 1;
                 self.log.push(Logged::Message { offset, key, tombstone });

@@ -21,9 +21,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let events = std::fs::read_to_string(folder.join("events"))?;
     for kind in std::env::args().skip(2) {
         let rules = std::fs::read_to_string(folder.join(&kind))?;
-        let (before, begun) = (resident(), Instant::now());
+        let before = resident();
+        let begun = Instant::now();
         let mut matcher = Quamina::new();
-        let (mut count, mut refused) = (0, 0);
+        let mut count = 0;
+        let mut refused = 0;
         for (number, rule) in rules.lines().enumerate() {
             if begun.elapsed() > BUILD_MAX || number % 16 == 1 && resident() > BYTES_MAX {
                 break;
@@ -33,10 +35,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         let first = events.lines().next().ok_or("no events")?;
         matcher.matches_for_event(first.as_bytes())?;
-        let (built, memory) = (begun.elapsed(), resident().saturating_sub(before));
-        let (mut best, mut matches) = (0.0_f64, 0);
+        let built = begun.elapsed();
+        let memory = resident().saturating_sub(before);
+        let mut best = 0.0_f64;
+        let mut matches = 0;
         for _ in 0..5 {
-            let (begun, mut looked) = (Instant::now(), 0);
+            let begun = Instant::now();
+            let mut looked = 0;
             matches = 0;
             for event in events.lines().take_while(|_| begun.elapsed() < PASS_MAX) {
                 matches += matcher.matches_for_event(event.as_bytes())?.len();

@@ -64,7 +64,8 @@ fn data() -> String {
 
 /// A server with so many rules for one target.
 fn with_rules(setup: &Setup, rules: usize) -> Result<(Server, Target)> {
-    let (server, target) = (setup.start(true)?, Target::start()?);
+    let server = setup.start(true)?;
+    let target = Target::start()?;
     let mut api = Connection::open(server.proxy)?;
     let rules: Vec<String> = (0..rules).map(|number| rule(number, &target.url())).collect();
     let begun = Instant::now();
@@ -80,9 +81,12 @@ fn with_rules(setup: &Setup, rules: usize) -> Result<(Server, Target)> {
 /// Puts 1,000 events a second, of so many types in turn. Gives the times of those that are `expected` at the target,
 /// counted from when each was due: a put that is held up does not hide the wait of the next.
 fn paced(server: &Server, target: &Target, kinds: usize, expected: usize) -> Result<Vec<Duration>> {
-    let (mut api, mut sent, begun) = (Connection::open(server.proxy)?, Vec::new(), Instant::now());
+    let mut api = Connection::open(server.proxy)?;
+    let mut sent = Vec::new();
+    let begun = Instant::now();
     for id in 0..PACED {
-        let (event, due) = (event(id, id % kinds), begun + Duration::from_millis(id as u64));
+        let event = event(id, id % kinds);
+        let due = begun + Duration::from_millis(id as u64);
         sent.push(due.checked_duration_since(Instant::now()).map_or(due, |early| {
             sleep(early);
             Instant::now()
@@ -118,7 +122,8 @@ fn latency(setup: &Setup) -> Result<()> {
 /// Rules are added over the API while events flow.
 fn adding(setup: &Setup, rules: usize) -> Result<()> {
     let (server, target) = with_rules(setup, rules)?;
-    let (mut api, done) = (Connection::open(server.proxy)?, AtomicBool::new(false));
+    let mut api = Connection::open(server.proxy)?;
+    let done = AtomicBool::new(false);
     scope(|scope| {
         let adding = scope.spawn(|| -> Result<Vec<Duration>> {
             let mut times = Vec::new();
@@ -145,7 +150,8 @@ fn throughput(setup: &Setup) -> Result<()> {
     const EVENTS: usize = 160_000;
     let rate = |target: &Target| -> Result<f64> {
         let came = target.take(EVENTS)?;
-        let (first, last) = (EVENTS / 10, EVENTS * 9 / 10);
+        let first = EVENTS / 10;
+        let last = EVENTS * 9 / 10;
         Ok((last - first) as f64 / (came[last].1 - came[first].1).as_secs_f64())
     };
     let mut ratios = Vec::new();
@@ -176,7 +182,8 @@ fn throughput(setup: &Setup) -> Result<()> {
 }
 
 fn bare_loop(target: &Target, requests: usize) -> Result<()> {
-    let (mut connection, data) = (Connection::open(target.address)?, data());
+    let mut connection = Connection::open(target.address)?;
+    let data = data();
     (0..requests).try_for_each(|id| {
         let headers = format!(
             "user-agent: bare-loop\r\nce-specversion: 1.0\r\nce-id: {id}\r\nce-source: /t\r\nce-type: t0\r\n\
@@ -212,8 +219,8 @@ fn cost(setup: &Setup) -> Result<()> {
     let mut ratios = Vec::new();
     for round in 0..7 {
         let is_first = round % 2 == 0;
-        let (first, second) =
-            (setup.sends_per_second(is_first)?, setup.sends_per_second(!is_first)?);
+        let first = setup.sends_per_second(is_first)?;
+        let second = setup.sends_per_second(!is_first)?;
         ratios.push(if is_first { first / second } else { second / first });
     }
     println!(

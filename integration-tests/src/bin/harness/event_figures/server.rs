@@ -38,7 +38,8 @@ impl Setup {
     pub(crate) fn start(&self, with_bridge: bool) -> Result<Server> {
         let data = self.folder.join(format!("server-{}", std::process::id()));
         fs::create_dir(&data)?;
-        let (config, log) = (data.join("proxy.json"), data.join("log"));
+        let config = data.join("proxy.json");
+        let log = data.join("log");
         fs::write(&config, format!(r#"{{"enableEventBridge": {with_bridge}}}"#))?;
         let file = File::create(&log)?;
         let mut command = Command::new(&self.binary);

@@ -78,7 +78,8 @@ pub(crate) fn main(arguments: &[String]) -> Result<()> {
                 let lost: usize = of_client.clone().map(|it| it.lost).sum();
                 let gaps: Vec<String> =
                     of_client.map(|it| format!("{:.2} s", it.gap.as_secs_f64())).collect();
-                let (client, whose) = (all[0][client].client, group.name());
+                let client = all[0][client].client;
+                let whose = group.name();
                 let gaps = gaps.join(", ");
                 say(&format!("| {event:?} | {client} | {whose} | {failed} | {gaps} | {lost} |"));
             }
@@ -176,7 +177,8 @@ impl Group {
             let found: BTreeSet<String> = wire.bodies(topic, 0).into_iter().collect();
             let is_lost =
                 |one: &&Sent| one.acknowledged && !found.contains(&one.number.to_string());
-            let (failed, gap) = (failures(&sent).0, longest_pause(&sent));
+            let failed = failures(&sent).0;
+            let gap = longest_pause(&sent);
             Round { client, failed, gap, lost: sent.iter().filter(is_lost).count() }
         });
         Ok(rounds.collect())

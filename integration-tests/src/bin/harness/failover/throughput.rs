@@ -42,7 +42,8 @@ pub(crate) fn measure(with_stock: bool, say: fn(&str)) -> Result<()> {
         let cpu_of_all = || cpu_of_descendants(std::process::id());
         bench(broker, warmup, LOADS[0].1)?;
         for ((load, flags), alone) in LOADS.into_iter().zip(&mut of_first_group) {
-            let (before, master_before) = (cpu_of_all()?, cpu_of_master()?);
+            let before = cpu_of_all()?;
+            let master_before = cpu_of_master()?;
             let figures = bench(broker, DURATION, flags)?;
             let millions = figures["messages"].as_f64().context("no count")? / 1e6;
             let cpu = (cpu_of_all()? - before) / millions;
@@ -53,7 +54,8 @@ pub(crate) fn measure(with_stock: bool, say: fn(&str)) -> Result<()> {
             let master = master.map(|it| format!("{it:.1} µs = {:.2}× one alone", it / cpu_alone));
             let master = master.unwrap_or_default();
             let p50 = figures["latency"]["p50"].as_f64().context("no latency")?;
-            let (share, errors) = (100.0 * rate / rate_alone, &figures["errors"]);
+            let share = 100.0 * rate / rate_alone;
+            let errors = &figures["errors"];
             say(&format!(
                 "| {name} | {load} | {rate:.0} | {share:.0} % | {cpu:.1} µs | {master} | {p50:.0} µs | {errors} |"
             ));

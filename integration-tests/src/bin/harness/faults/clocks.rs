@@ -89,7 +89,8 @@ fn in_sync_again(group: &Group, at: usize) -> Result<()> {
 }
 
 fn are_findings(group: &Group) -> Result<()> {
-    let (data, mut command) = (tempfile::tempdir()?, ferromq());
+    let data = tempfile::tempdir()?;
+    let mut command = ferromq();
     command
         .args(["nameserver", "--set=listenPort=0", "--set=httpPort=off", "--data"])
         .arg(data.path());
@@ -149,7 +150,8 @@ impl Client {
     /// Sends a message, and receives it with calls that do not wait.
     async fn exchange(&self, delay: Option<Duration>) -> Result<Delivery> {
         let topic = if delay.is_some() { &self.delayed } else { &self.topic };
-        let (message, started) = (Message::builder(topic, "x"), clock::instant());
+        let message = Message::builder(topic, "x");
+        let started = clock::instant();
         let message =
             delay.into_iter().fold(message, |it, delay| it.deliver_after(delay)).build()?;
         let id = self.producer.send(&message).await?.message_id;

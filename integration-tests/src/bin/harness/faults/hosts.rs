@@ -45,12 +45,13 @@ impl Host {
         command.args(["-n", "sh", "-c", "echo here && exec sleep infinity"]);
         let holder = Process::start(command)?;
         holder.line(|line| (line == "here").then_some(()))?;
-        let ([router, ip], pid) = ([1, 2].map(|it| Ipv4Addr::new(10, 0, number, it)), holder.id());
+        let [router, ip] = [1, 2].map(|it| Ipv4Addr::new(10, 0, number, it));
+        let pid = holder.id();
         run(&format!("ip link add host{number} type veth peer name eth0 netns {pid}"))?;
         run(&format!("ip address add {router}/24 dev host{number}"))?;
         run(&format!("ip link set host{number} up"))?;
-        let (address, route) =
-            (format!("address add {ip}/24 dev eth0"), format!("route add default via {router}"));
+        let address = format!("address add {ip}/24 dev eth0");
+        let route = format!("route add default via {router}");
         for step in ["link set lo up", "link set eth0 up", &address, &route] {
             run(&format!("nsenter -n -t {pid} ip {step}"))?;
         }
@@ -60,7 +61,8 @@ impl Host {
     /// From now on this host sends nothing, and packets for it are dropped without an error.
     pub(crate) fn vanish(&self) -> Result<()> {
         // Without a fixed entry the router would miss the host and report it as unreachable.
-        let (ip, number) = (self.ip, self.ip.octets()[2]);
+        let ip = self.ip;
+        let number = self.ip.octets()[2];
         run(&format!("ip neighbour replace {ip} lladdr 02:00:00:00:00:01 dev host{number}"))?;
         run(&format!("nsenter -n -t {} ip address flush dev eth0", self.holder.id()))
     }

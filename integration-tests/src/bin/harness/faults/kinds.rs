@@ -124,7 +124,8 @@ fn cut_from_followers(group: &mut Group, master: usize) -> Result<()> {
 
 /// The controllers do not hear one follower, and the other one dies.
 fn follower_unheard(group: &mut Group, master: usize) -> Result<()> {
-    let (unheard, dies) = (group.brokers[follower(master)].ip(), follower(follower(master)));
+    let unheard = group.brokers[follower(master)].ip();
+    let dies = follower(follower(master));
     let pairs: Vec<_> = group.controllers.iter().map(|it| (unheard, it.ip())).collect();
     hosts::cut(&pairs, || {
         group.agreed("a silent follower", |it| it.in_sync_replicas.iter().any(|it| !it.alive))?;
@@ -199,8 +200,10 @@ fn lost_disk(group: &mut Group, master: usize) -> Result<()> {
 fn flip_bits(node: &Node) -> Result<()> {
     const FLIPS: usize = 20;
     let path = node.log_files()?.into_iter().next().context("there is no log")?;
-    let (log, file) = (std::fs::read(&path)?, std::fs::File::options().write(true).open(&path)?);
-    let (mut position, mut flips) = (0, 0);
+    let log = std::fs::read(&path)?;
+    let file = std::fs::File::options().write(true).open(&path)?;
+    let mut position = 0;
+    let mut flips = 0;
     while flips < FLIPS
         && let Ok((record, size)) = Record::decode(&log[position..])
     {

@@ -21,7 +21,9 @@ use crate::faults::kinds::{ALL, Fault};
 use crate::faults::round::Round;
 
 pub(crate) fn main(arguments: &[String]) -> Result<()> {
-    let (mut rounds, mut chosen, mut moves) = (1, Vec::new(), Vec::new());
+    let mut rounds = 1;
+    let mut chosen = Vec::new();
+    let mut moves = Vec::new();
     for argument in arguments {
         let names = [&ALL.map(|it| it.0)[..], &moves::ALL.map(|it| it.0)].concat();
         let unknown = || format!("{argument} is none of {}", names.join(", "));

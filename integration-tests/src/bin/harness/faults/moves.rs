@@ -100,7 +100,8 @@ fn round(cluster: &mut Named, clients: &Clients, choose: Move) -> Result<[Durati
 fn forgotten(hosts: &[(&str, u32)], old: &[Ipv4Addr], begun: Instant) -> Result<()> {
     const PERIOD: Duration = Duration::from_millis(100);
     loop {
-        let (asked, mut holders) = (begun.elapsed(), Vec::new());
+        let asked = begun.elapsed();
+        let mut holders = Vec::new();
         for (name, process) in hosts {
             if peers_of(*process)?.iter().any(|peer| old.contains(peer)) {
                 holders.push(name);
@@ -147,7 +148,8 @@ struct Clients {
 
 impl Clients {
     fn start() -> Result<Self> {
-        let (runtime, options) = (Runtime::new()?, Options::new(&format!("{PROXY}:8081"))?);
+        let runtime = Runtime::new()?;
+        let options = Options::new(&format!("{PROXY}:8081"))?;
         let builder = || {
             TOPICS.into_iter().fold(Producer::builder(options.clone()), |it, topic| it.topic(topic))
         };

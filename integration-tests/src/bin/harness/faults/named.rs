@@ -49,7 +49,8 @@ pub(crate) struct Named {
 impl Named {
     pub(crate) fn start() -> Result<Self> {
         let data = tempfile::tempdir()?;
-        let (dns, pods) = (Dns::mount(data.path())?, BTreeMap::new());
+        let dns = Dns::mount(data.path())?;
+        let pods = BTreeMap::new();
         let mut cluster = Self { pods, vanished: Vec::new(), next_host: FIRST_HOST, dns, data };
         for name in NAMESERVERS {
             cluster.add(name, "nameserver", "bindAddress=0.0.0.0")?;

@@ -69,13 +69,15 @@ fn fill(group: &Group, topics: usize) -> Result<()> {
 }
 
 pub(crate) fn run(group: &mut Group, fault: Fault, name: &str) -> Result<Round> {
-    let (routed, stale) = (format!("{name}-routed"), format!("{name}-stale"));
+    let routed = format!("{name}-routed");
+    let stale = format!("{name}-stale");
     for topic in [&routed, &stale] {
         until("a topic", || group.connect().ok()?.ask(&ask::topic(topic, 1)).ok())?;
     }
     let master = group.master()?;
-    let (old, nameserver, end) =
-        (group.brokers[master].address, group.nameserver, AtomicBool::new(false));
+    let old = group.brokers[master].address;
+    let nameserver = group.nameserver;
+    let end = AtomicBool::new(false);
     let (times, sent, sent_to_old, read) = std::thread::scope(|scope| {
         let sent =
             scope.spawn(|| produce(&routed, Way::Route { nameserver, every: ROUTES_EVERY }, &end));
@@ -111,7 +113,8 @@ fn happen(group: &mut Group, fault: Fault, master: usize) -> Result<(Duration, D
 
 /// All that a broker shows of a queue, as soon as it does.
 fn consume(broker: SocketAddr, topic: &str, end: &AtomicBool) -> Vec<String> {
-    let (consumed, mut read) = (("readers".to_owned(), topic.to_owned(), 0), Vec::new());
+    let consumed = ("readers".to_owned(), topic.to_owned(), 0);
+    let mut read = Vec::new();
     let mut wire = None;
     while !end.load(Ordering::Relaxed) {
         wire = wire.or_else(|| Wire::connect(broker).ok());

@@ -32,7 +32,8 @@ const TOPIC: &str = "batches";
 
 pub(crate) fn slow_disk(group: &mut Group, master: usize) -> Result<()> {
     without_a_switch(group, |group| {
-        let (group, master) = (&*group, &group.brokers[master]);
+        let master = &group.brokers[master];
+        let group = &*group;
         let mut producer = Wire::connect(master.address)?;
         ask::send_one(&mut producer, TOPIC, 0)?;
         // A connection that only sends may flush on its own thread, and would then read no further batches.

@@ -91,7 +91,8 @@ impl Side for Kafka {
     }
 
     fn take(&mut self) -> Result<Vec<Received>> {
-        let (mut line, mut results) = (self.client.ask("take")?, Vec::new());
+        let mut line = self.client.ask("take")?;
+        let mut results = Vec::new();
         while let Some((microseconds, body)) = line.split_once(' ') {
             let at = Duration::from_micros(microseconds.parse()?);
             results.push(Received { body: body.to_owned(), at });

@@ -71,10 +71,14 @@ impl Order {
     /// Exactly 1 KiB of JSON, with nested objects and a list. The fields that the jobs use are spread over the whole text.
     pub(crate) fn json(self) -> String {
         let Self { number, customer } = self;
-        let (id, at, total) = (FIRST_ID + number, FIRST_MS + number, self.total());
-        let (status, country) = (if self.is_paid() { "paid" } else { "created" }, self.country());
+        let id = FIRST_ID + number;
+        let at = FIRST_MS + number;
+        let total = self.total();
+        let status = if self.is_paid() { "paid" } else { "created" };
+        let country = self.country();
         let items = [0, 1, 2, 3].map(|line| {
-            let (sku, quantity) = (10_000 + (number + line * 31) % 5000, 1 + (number + line) % 5);
+            let sku = 10_000 + (number + line * 31) % 5000;
+            let quantity = 1 + (number + line) % 5;
             format!(
                 r#"{{"sku":"SKU-{sku}","name":"Stainless steel water bottle","category":"kitchen","quantity":{quantity},"price":19.99,"gift":false}}"#
             )

@@ -70,7 +70,8 @@ impl Ours {
         ask::make_group(&mut wire, queues::GROUP)?;
         let (sender, results) = mpsc::channel();
         for queue in 0..QUEUES as i32 {
-            let (wire, sender) = (Wire::connect(broker.1)?, sender.clone());
+            let wire = Wire::connect(broker.1)?;
+            let sender = sender.clone();
             std::thread::spawn(move || consume(wire, queue, &sender));
         }
         Ok(Self { proxies, broker, _nameserver, wire, results, data })

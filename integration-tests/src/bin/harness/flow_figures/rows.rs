@@ -29,7 +29,8 @@ struct Cost {
 /// The proxy's CPU time for filtering and projecting, in turns with the plain loop.
 pub(crate) fn stateless(arguments: &Arguments, job: Job) -> Result<()> {
     let (row, limit) = if job == Job::Project { ("steps", 1.5) } else { ("javascript", 3.5) };
-    let (events, mut ours) = (arguments.size(200_000), Ours::start(job)?);
+    let events = arguments.size(200_000);
+    let mut ours = Ours::start(job)?;
     println!("{row}: filter and project, {events} events in each round");
     let mut ratios = Vec::new();
     for round in 0..=ROUNDS {
@@ -38,7 +39,8 @@ pub(crate) fn stateless(arguments: &Arguments, job: Job) -> Result<()> {
         let (cost, results) = backlog(&mut ours, &input, expected.len())?;
         verify(ours.name(), bodies(&results), expected)?;
         if round > 0 {
-            let ([proxy, broker], plain) = (cost.cpu_micros_per_event, plain(arguments, &input)?);
+            let [proxy, broker] = cost.cpu_micros_per_event;
+            let plain = plain(arguments, &input)?;
             println!("  proxy {proxy:.2} µs, plain loop {plain:.2} µs; broker {broker:.2} µs");
             ratios.push(proxy / plain);
         }
@@ -56,7 +58,8 @@ pub(crate) fn window(arguments: &Arguments) -> Result<()> {
         // The input is always one event of each key ahead of the last whole window, which closes that window.
         side.send(&orders::range(0..CUSTOMERS, CUSTOMERS))?;
         warm_cost(side, |round| {
-            let (first, end) = (round * events, (round + 1) * events);
+            let first = round * events;
+            let end = (round + 1) * events;
             let input = orders::range(first + CUSTOMERS..end + CUSTOMERS, CUSTOMERS);
             (input, orders::sums(&orders::range(first..end, CUSTOMERS)))
         })
@@ -71,7 +74,8 @@ pub(crate) fn window(arguments: &Arguments) -> Result<()> {
 /// CPU time and memory of worker and broker for a join of two streams.
 pub(crate) fn join(arguments: &Arguments) -> Result<()> {
     // With this number of keys, each unpaid order has exactly one partner.
-    let (events, customers) = (arguments.size(300_000), CUSTOMERS - 1);
+    let events = arguments.size(300_000);
+    let customers = CUSTOMERS - 1;
     println!("join: pairs of orders of {customers} keys, {events} events in each round");
     let figures = on_both_sides(arguments, Job::Join, |side| {
         warm_cost(side, |round| {
@@ -93,14 +97,16 @@ where
     T: DeserializeOwned + Ord + std::fmt::Debug,
 {
     const WARM_ROUNDS: u64 = 5;
-    let (mut cpu, mut memory) = (Vec::new(), Vec::new());
+    let mut cpu = Vec::new();
+    let mut memory = Vec::new();
     for round in 0..WARM_ROUNDS + ROUNDS {
         let (input, expected) = work(round);
         let (cost, results) = backlog(side, &input, expected.len())?;
         verify(side.name(), bodies(&results), expected)?;
-        let ([worker, broker], [worker_mib, broker_mib]) =
-            (cost.cpu_micros_per_event, cost.peak_mib);
-        let (name, note) = (side.name(), if round < WARM_ROUNDS { " (warm-up)" } else { "" });
+        let [worker, broker] = cost.cpu_micros_per_event;
+        let [worker_mib, broker_mib] = cost.peak_mib;
+        let name = side.name();
+        let note = if round < WARM_ROUNDS { " (warm-up)" } else { "" };
         println!(
             "  {name}: worker {worker:.2} µs and {worker_mib:.0} MiB, \
              broker {broker:.2} µs and {broker_mib:.0} MiB{note}"
@@ -115,14 +121,16 @@ where
 
 /// The time from a send until a consumer has the result, at 1,000 events a second.
 pub(crate) fn latency(arguments: &Arguments) -> Result<()> {
-    let (backlog_events, warm, counted) =
-        (arguments.size(100_000), arguments.size(10_000), arguments.size(15_000));
+    let backlog_events = arguments.size(100_000);
+    let warm = arguments.size(10_000);
+    let counted = arguments.size(15_000);
     println!("latency: filter and project, {counted} events at 1,000 a second");
     let figures = on_both_sides(arguments, Job::Project, |side| {
         let input = orders::range(0..backlog_events, CUSTOMERS);
         backlog(side, &input, orders::projections(&input).len())?;
         let input = orders::range(backlog_events..backlog_events + warm + counted, CUSTOMERS);
-        let (sent, expected) = (send_paced(side, &input)?, orders::projections(&input));
+        let sent = send_paced(side, &input)?;
+        let expected = orders::projections(&input);
         let results = side.wait_for(expected.len(), &mut || {})?;
         verify(side.name(), bodies(&results), expected)?;
         let mut times = Vec::new();
@@ -156,7 +164,8 @@ pub(crate) fn takeover(arguments: &Arguments) -> Result<()> {
             Ok(results.iter().map(|result| result.at).max().unwrap_or_default())
         };
         process(side, 0..customers)?;
-        let (killed_at, bytes) = (side::now(), side.kill_worker()?);
+        let killed_at = side::now();
+        let bytes = side.kill_worker()?;
         let seconds = (process(side, customers..customers + CUSTOMERS)? - killed_at).as_secs_f64();
         let state =
             bytes.map_or_else(|| "half of the".into(), |it| format!("{} MB of", it / 1_000_000));
@@ -172,7 +181,8 @@ pub(crate) fn idle(arguments: &Arguments) -> Result<()> {
     /// Tasks store their positions and copy them to their groups during this time, and the broker records that
     /// in its history.
     const SETTLING: Duration = Duration::from_secs(20);
-    let (count, period) = (arguments.size(1000), Duration::from_secs(arguments.size(30)));
+    let count = arguments.size(1000);
+    let period = Duration::from_secs(arguments.size(30));
     println!("idle: {count} flows with {QUEUES} source queues each, for {period:?}");
     let mut ours = Ours::without_flows(1)?;
     // These orders pass the filter.
@@ -191,10 +201,12 @@ pub(crate) fn idle(arguments: &Arguments) -> Result<()> {
     sleep(SETTLING);
 
     let log_end = |ours: &mut Ours| ask::status(&mut ours.wire, "commitLogMaxOffset");
-    let (log_before, cpu_before) = (log_end(&mut ours)?, cpu_seconds(ours.processes())?);
+    let log_before = log_end(&mut ours)?;
+    let cpu_before = cpu_seconds(ours.processes())?;
     sleep(period);
     let cpu = cpu_since(ours.processes(), cpu_before)?.map(|it| 100.0 * it / period.as_secs_f64());
-    let (memory, written) = (memory_mib(ours.processes())?, log_end(&mut ours)? - log_before);
+    let memory = memory_mib(ours.processes())?;
+    let written = log_end(&mut ours)? - log_before;
     for (index, name) in ["proxy", "broker"].into_iter().enumerate() {
         println!("  {name}: {:.2} % of a core, {:.0} MiB", cpu[index], memory[index]);
     }
@@ -223,7 +235,8 @@ fn backlog(side: &mut dyn Side, input: &[Order], count: usize) -> Result<(Cost, 
     side.send(input)?;
     side.flush()?;
     ensure!(side.take()?.is_empty(), "{} wrote results while it was paused", side.name());
-    let (processes, mut peak_mib) = (side.processes(), [0.0_f64; 2]);
+    let processes = side.processes();
+    let mut peak_mib = [0.0_f64; 2];
     let before = cpu_seconds(processes)?;
     side.resume()?;
     let results = side.wait_for(count, &mut || {
@@ -255,9 +268,11 @@ fn plain(arguments: &Arguments, input: &[Order]) -> Result<f64> {
 /// Sends one order each millisecond and returns the times of the sends. A send that is late counts from the time at
 /// which it was due, so a slow send does not hide the delay of the next ones.
 fn send_paced(side: &mut dyn Side, input: &[Order]) -> Result<Vec<Duration>> {
-    let (started, mut sent) = (clock::instant(), Vec::new());
+    let started = clock::instant();
+    let mut sent = Vec::new();
     for (index, order) in input.iter().enumerate() {
-        let (due, elapsed) = (Duration::from_millis(index as u64), started.elapsed());
+        let due = Duration::from_millis(index as u64);
+        let elapsed = started.elapsed();
         sleep(due.saturating_sub(elapsed));
         sent.push(side::now() - elapsed.saturating_sub(due));
         side.send(&[*order])?;

@@ -56,9 +56,11 @@ pub(crate) trait Side {
 
     /// Waits for at least `count` results, and calls `meanwhile` about every 20 ms.
     fn wait_for(&mut self, count: usize, meanwhile: &mut dyn FnMut()) -> Result<Vec<Received>> {
-        let (started, mut results) = (clock::instant(), Vec::new());
+        let started = clock::instant();
+        let mut results = Vec::new();
         while results.len() < count {
-            let (name, found) = (self.name(), results.len());
+            let name = self.name();
+            let found = results.len();
             ensure!(started.elapsed() < RESULTS_TIMEOUT, "{name} wrote {found} of {count} results");
             sleep(Duration::from_millis(20));
             meanwhile();

@@ -81,7 +81,8 @@ impl Load {
     ) -> Result<()> {
         let mut wire = Wire::connect(master_address(nameserver)?)?;
         wire.stream.set_read_timeout(Some(SEND_TIMEOUT))?;
-        let (connected, mut counter) = (clock::instant(), Counter::read(&mut wire, topic)?);
+        let connected = clock::instant();
+        let mut counter = Counter::read(&mut wire, topic)?;
         while connected.elapsed() < ROUTE_LIFETIME && !self.stopped.load(Ordering::SeqCst) {
             let number = self.next_number();
             counter.append(&mut wire, topic, number)?;

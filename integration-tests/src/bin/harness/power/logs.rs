@@ -16,7 +16,9 @@ use crate::power::load::number_of;
 
 /// The numbers of a topic's messages between position `from` and the first gap or damaged record of the log.
 pub(crate) fn messages(broker: &Node, topic: &str, from: usize) -> Result<BTreeSet<u64>> {
-    let (log, mut position, mut numbers) = (read(broker)?, from, BTreeSet::new());
+    let log = read(broker)?;
+    let mut position = from;
+    let mut numbers = BTreeSet::new();
     while let Some(rest) = log.get(position..) {
         match Record::decode(rest) {
             Ok((record, size)) if record.check_body().is_ok() => {

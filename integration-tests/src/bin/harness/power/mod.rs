@@ -67,7 +67,8 @@ pub(crate) fn main(arguments: &[String]) -> Result<ExitCode> {
 
 /// Runs the plan and returns whether every round passed.
 fn run(arguments: &Arguments, scratch: &Scratch) -> Result<bool> {
-    let (started, seed) = (clock::instant(), arguments.seed.unwrap_or_else(rand::random));
+    let started = clock::instant();
+    let seed = arguments.seed.unwrap_or_else(rand::random);
     let setups = arguments.setups();
     let mut rounds = plan::rounds(&setups, arguments.count as usize, seed);
     rounds.retain(|round| arguments.only.is_empty() || arguments.only.contains(&round.number));

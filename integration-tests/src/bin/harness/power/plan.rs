@@ -71,7 +71,9 @@ pub(crate) fn rounds(setups: &[Setup], count: usize, seed: u64) -> Vec<Round> {
     let shifts: Vec<usize> = setups.iter().map(|_| random.random_range(0..126)).collect();
     let round = |index: usize| {
         let step = index / setups.len() + shifts[index % setups.len()];
-        let (subset, order, pass) = (step % SUBSETS + 1, step / SUBSETS, step / SUBSETS / 6);
+        let subset = step % SUBSETS + 1;
+        let order = step / SUBSETS;
+        let pass = step / SUBSETS / 6;
         let setup = setups[index % setups.len()];
         let load_time = Duration::from_millis(random.random_range(200..900));
         let includes_controllers = setup.roles == Roles::Controller && random.random();

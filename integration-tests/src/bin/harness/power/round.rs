@@ -55,7 +55,8 @@ pub(crate) fn run(group: &mut Group, round: &Round) -> Result<Figures> {
         groups::create_topics(&mut Wire::connect(group.brokers[group.master()?].address)?, &topic)
     })?;
     settle(group)?;
-    let (load, nameserver) = (Load::default(), group.nameserver);
+    let load = Load::default();
+    let nameserver = group.nameserver;
     let (outcome, acknowledged, appended) = std::thread::scope(|scope| {
         let producer = scope.spawn(|| load.run(nameserver, &topic));
         let appender = scope.spawn(|| load.run_groups(nameserver, &topic));
@@ -68,7 +69,8 @@ pub(crate) fn run(group: &mut Group, round: &Round) -> Result<Figures> {
     settle(group)?;
     let on_no_disk = check_messages(group, round, &topic, &acknowledged, &cut)?
         + check_groups(group, round, &topic, &appended, &cut)?;
-    let (acknowledged, copies_dropped) = (acknowledged.len(), cut.copies_dropped);
+    let acknowledged = acknowledged.len();
+    let copies_dropped = cut.copies_dropped;
     Ok(Figures { acknowledged, groups: appended.len(), copies_dropped, on_no_disk, writable_after })
 }
 
@@ -97,7 +99,8 @@ fn cut_and_return(
         }
         wait_at_most(LISTEN_TIMEOUT, || group.brokers[machine].is_listening());
     }
-    let (all_started, last_sent) = (clock::instant(), load.last_sent());
+    let all_started = clock::instant();
+    let last_sent = load.last_sent();
     until("a successful send after all machines returned", || {
         load.succeeded_after(last_sent).then_some(())
     })?;

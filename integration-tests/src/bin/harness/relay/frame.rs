@@ -65,7 +65,8 @@ impl Frame {
         let code = input.short()?;
         let language = usize::from(input.take(1)?[0]);
         let version = input.short()?;
-        let (opaque, flag) = (input.int()?, input.int()?);
+        let opaque = input.int()?;
+        let flag = input.int()?;
         let length = input.int()? as usize;
         let remark = input.text(length)?;
         let length = input.int()? as usize;

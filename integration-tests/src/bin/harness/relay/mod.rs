@@ -80,7 +80,8 @@ async fn accept(listener: TcpListener, link: Arc<Link>, takes: Arc<Takes>) -> Re
             (From::Client, client_reads, server_writes),
             (From::Server, server_reads, client_writes),
         ] {
-            let (link, takes) = (Arc::clone(&link), Arc::clone(&takes));
+            let link = Arc::clone(&link);
+            let takes = Arc::clone(&takes);
             tokio::spawn(async move {
                 forward(reads, writes, |bytes| takes.see(&link, connection, from, bytes)).await
             });

@@ -41,7 +41,9 @@ pub(crate) fn text(kind: Kind, bytes: &[u8]) -> Result<String> {
         }
         Kind::ConsumeQueue => {
             while input.0.iter().any(|byte| *byte != 0) {
-                let (offset, size, tag) = (input.long()?, input.int()?, input.long()?);
+                let offset = input.long()?;
+                let size = input.int()?;
+                let tag = input.long()?;
                 writeln!(text, "record {offset} size {size} tag {tag}")?;
             }
         }
@@ -57,21 +59,25 @@ pub(crate) fn text(kind: Kind, bytes: &[u8]) -> Result<String> {
 
 fn record(input: &mut Input<'_>, text: &mut String) -> Result<()> {
     let start = input.0;
-    let (size, magic) = (input.int()? as usize, input.int()?);
+    let size = input.int()? as usize;
+    let magic = input.int()?;
     if magic == 0xcbd4_3194 {
         input.take(size - 8)?;
         writeln!(text, "blank size {size}")?;
         return Ok(());
     }
     let crc = input.int()?;
-    let (queue, flag) = (input.int()?, input.int()? as i32);
-    let (queue_offset, offset) = (input.long()?, input.long()?);
+    let queue = input.int()?;
+    let flag = input.int()? as i32;
+    let queue_offset = input.long()?;
+    let offset = input.long()?;
     let system_flag = input.int()?;
     let born = input.long()?;
     let born_host = host(input, system_flag & 0x10 != 0)?;
     let stored = input.long()?;
     let store_host = host(input, system_flag & 0x20 != 0)?;
-    let (times, prepared) = (input.int()?, input.long()?);
+    let times = input.int()?;
+    let prepared = input.long()?;
     let length = input.int()? as usize;
     let body = input.take(length)?;
     let length = match magic {
@@ -109,9 +115,12 @@ fn host(input: &mut Input<'_>, six: bool) -> Result<String> {
 const SLOTS: u32 = 100;
 
 fn index(input: &mut Input<'_>, text: &mut String) -> Result<()> {
-    let (begin, end) = (input.long()?, input.long()?);
-    let (first, last) = (input.long()?, input.long()?);
-    let (used, count) = (input.int()?, input.int()?);
+    let begin = input.long()?;
+    let end = input.long()?;
+    let first = input.long()?;
+    let last = input.long()?;
+    let used = input.int()?;
+    let count = input.int()?;
     writeln!(text, "stored {begin} to {end} records {first} to {last}")?;
     writeln!(text, "slots used {used} next item {count}")?;
     for slot in 0..SLOTS {
@@ -121,8 +130,10 @@ fn index(input: &mut Input<'_>, text: &mut String) -> Result<()> {
         }
     }
     for item in 0..count {
-        let (hash, record) = (input.int()? as i32, input.long()?);
-        let (seconds, previous) = (input.int()? as i32, input.int()?);
+        let hash = input.int()? as i32;
+        let record = input.long()?;
+        let seconds = input.int()? as i32;
+        let previous = input.int()?;
         writeln!(
             text,
             "item {item} hash {hash} record {record} seconds {seconds} previous {previous}"

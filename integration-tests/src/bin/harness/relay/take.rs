@@ -178,7 +178,9 @@ impl Takes {
         request: Option<&[u8]>,
         answer: Option<&[u8]>,
     ) -> Result<()> {
-        let (client, server, call) = (&take.by, &link.software, &take.call);
+        let client = &take.by;
+        let server = &link.software;
+        let call = &take.call;
         let (sender, receiver) =
             if take.server_sends { (server, client) } else { (client, server) };
         if let Some(bytes) = request.filter(|_| !take.answer_only) {

@@ -25,7 +25,8 @@ pub(crate) fn measure(count: usize, grpc_count: usize) -> Result<()> {
     println!("{count} remoting consumers in groups of {GROUP_SIZE}");
     let (proxy, address) = cluster::proxy(names, &[("httpPort", "0")])?;
     let register = |number: usize| {
-        let (client, group) = (format!("client-{number}"), format!("g-{}", number / GROUP_SIZE));
+        let client = format!("client-{number}");
+        let group = format!("g-{}", number / GROUP_SIZE);
         let mut wire = Wire::connect(address)?;
         let reply = wire.call(ask::heartbeat(&client, &group, TOPIC))?;
         success(RequestCode::Heartbeat.to_wire(), reply)?;

@@ -37,7 +37,8 @@ pub(crate) fn measure(topics: usize, groups: usize) -> Result<()> {
         brokers: [free_address()?, free_address()?],
         topic: topic_name(topics.checked_sub(1).context("TOPICS must be at least 1")?),
     };
-    let (_controller, mut nameserver) = (layout.start_controller()?, layout.start_nameserver()?);
+    let _controller = layout.start_controller()?;
+    let mut nameserver = layout.start_nameserver()?;
     let mut master = layout.start_broker(0)?;
     until_ok("the first master", || master_address(layout.nameserver))?;
     let replica = layout.start_broker(1)?;
@@ -134,7 +135,8 @@ impl Layout {
     }
 
     fn start_broker(&self, at: usize) -> Result<Process> {
-        let (port, controller) = (self.brokers[at].port().to_string(), self.controller.to_string());
+        let port = self.brokers[at].port().to_string();
+        let controller = self.controller.to_string();
         let replication_port = free_address()?.port().to_string();
         let settings = [
             ("brokerName", GROUP),

@@ -42,7 +42,8 @@ pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
 
 /// Runs the consumers until a check succeeds. A [`Violation`] is final.
 fn settle(world: &mut World, mut check: impl FnMut(&mut World) -> Result<()>) -> Result<()> {
-    let (started, mut reason) = (clock::instant(), String::new());
+    let started = clock::instant();
+    let mut reason = String::new();
     while let Err(error) = check(world) {
         if error.is::<Violation>() {
             return Err(error);
@@ -60,7 +61,9 @@ fn settle(world: &mut World, mut check: impl FnMut(&mut World) -> Result<()>) ->
 
 fn arrivals(topic: &Topic, time_ms: i64) -> Result<()> {
     for path in topic.paths.iter().filter(|path| path.is_group() || path.reader == Reader::Rule) {
-        let (missing, name, topic) = (path.overdue(time_ms), path.name, topic.kind.name);
+        let missing = path.overdue(time_ms);
+        let name = path.name;
+        let topic = topic.kind.name;
         ensure!(missing.is_empty(), "{name} has not received the messages {missing:?} of {topic}");
     }
     Ok(())
@@ -69,7 +72,8 @@ fn arrivals(topic: &Topic, time_ms: i64) -> Result<()> {
 /// Checks the dead letters, the results of flows, the archives, and the topics without a group.
 fn contents(sites: &mut [Site], active: usize, topic: &Topic) -> Result<()> {
     for path in &topic.paths {
-        let (name, site) = (path.name, &mut sites[active]);
+        let name = path.name;
+        let site = &mut sites[active];
         match path.reader {
             Reader::Pull { .. } | Reader::Pop if !path.dead.is_empty() => {
                 let found = site.client.numbers(&format!("%DLQ%{name}"))?;
@@ -102,7 +106,8 @@ fn contents(sites: &mut [Site], active: usize, topic: &Topic) -> Result<()> {
 }
 
 fn compare(topic: &Topic, path: &Path, found: &[u64], missing_max: usize) -> Result<()> {
-    let (mut path, now_ms) = (path.clone(), clock::now_ms());
+    let mut path = path.clone();
+    let now_ms = clock::now_ms();
     let subject = format!("{} of the topic {}", path.name, topic.kind.name);
     for number in found {
         let stamp = model::stamp(&topic.stamps, *number);
@@ -132,7 +137,8 @@ fn places(site: &mut Site, topic: &mut Topic) -> Result<()> {
 
 /// SQL must return the messages that a consumer can read.
 fn query(site: &mut Site, topic: &str) -> Result<()> {
-    let (read, selected) = (site.client.numbers(topic)?, select_topic(site, topic)?);
+    let read = site.client.numbers(topic)?;
+    let selected = select_topic(site, topic)?;
     same(&format!("SQL on {topic}"), &selected, &read)
 }
 
@@ -175,7 +181,8 @@ pub(crate) fn standby(world: &mut World) -> Result<()> {
                 let numbers = world.sites[site].client.numbers(name)?.into_iter();
                 Ok(numbers.filter(|number| *number > topic.before_mirror).collect())
             };
-            let (originals, copies) = (read(world.active)?, read(standby)?);
+            let originals = read(world.active)?;
+            let copies = read(standby)?;
             let missing = difference(&originals, &copies);
             ensure!(missing.is_empty(), "the standby lacks the messages {missing:?} of {name}");
             if let Some(pair) = copies.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -194,7 +201,8 @@ fn replays(world: &mut World) -> Result<()> {
     let archives = paths.filter(|(_, path)| matches!(path.reader, Reader::Archive { .. }));
     for (bus, archive) in Vec::from_iter(archives.map(|(bus, path)| (bus, path.name))) {
         let table = format!("archive('{archive}')");
-        let (mut from_ms, mut expected) = (0, Vec::new());
+        let mut from_ms = 0;
+        let mut expected = Vec::new();
         settle(world, |world| {
             let site = world.site();
             let times = column_of(site, &format!("SELECT stored_ms FROM {table} ORDER BY 1"))?;
@@ -227,7 +235,8 @@ fn replays(world: &mut World) -> Result<()> {
 
 pub(crate) fn same(subject: &str, found: &[u64], expected: &[u64]) -> Result<()> {
     if found != expected {
-        let (missing, surplus) = (difference(expected, found), difference(found, expected));
+        let missing = difference(expected, found);
+        let surplus = difference(found, expected);
         bail!(
             "{subject} has {} messages instead of {}: it lacks {missing:?}, and adds {surplus:?}",
             found.len(),

@@ -20,7 +20,9 @@ const OPEN_MS: i64 = 3000;
 /// Repeats the last batch, and sends the next record. A failed send is repeated before any other.
 pub(crate) fn send(proxies: &mut Proxies, topic: &mut Topic) -> Result<()> {
     flush(proxies, topic, 0)?;
-    let (number, now_ms, sending) = (topic.count() + 1, clock::now_ms(), topic.kind.sending);
+    let number = topic.count() + 1;
+    let now_ms = clock::now_ms();
+    let sending = topic.kind.sending;
     let count = proxies.partitions(topic.kind.name)?;
     let partition = if sending == Sending::Ordered { count - 1 } else { number as i32 % count };
     let rolled_back = sending == Sending::Transactional && topic.kafka.transactions % 3 == 2;
@@ -45,7 +47,8 @@ pub(crate) fn flush(proxies: &mut Proxies, topic: &mut Topic, time_ms: i64) -> R
 }
 
 fn complete_send(proxies: &mut Proxies, topic: &mut Topic) -> Result<()> {
-    let (state, has_lost_queues) = (&mut topic.kafka, topic.before_removal > 0);
+    let state = &mut topic.kafka;
+    let has_lost_queues = topic.before_removal > 0;
     let Some((stamp, partition)) = state.pending else { return Ok(()) };
     let is_removed = |error: &anyhow::Error| has_lost_queues && has_code(error, PolicyViolation);
     state.producer.repeat(proxies).or_else(|it| if is_removed(&it) { Ok(()) } else { Err(it) })?;
@@ -91,7 +94,8 @@ fn end_transaction(proxies: &mut Proxies, topic: &mut Topic, time_ms: i64) -> Re
 
 /// One step of the topic's first group, which starts at its committed offsets. Returns the errors of the partitions.
 pub(crate) fn consume(proxies: &mut Proxies, topic: &mut Topic) -> Vec<anyhow::Error> {
-    let (name, mut errors) = (topic.kind.name, Vec::new());
+    let name = topic.kind.name;
+    let mut errors = Vec::new();
     for partition in 0..proxies.partitions(name).map_err(|it| errors.push(it)).unwrap_or(0) {
         let outcome = consume_partition(proxies, topic, partition).map_err(final_error);
         errors.extend(outcome.with_context(|| format!("partition {partition} of {name}")).err());
@@ -100,7 +104,8 @@ pub(crate) fn consume(proxies: &mut Proxies, topic: &mut Topic) -> Vec<anyhow::E
 }
 
 fn consume_partition(proxies: &mut Proxies, topic: &mut Topic, partition: i32) -> Result<()> {
-    let (name, path) = (topic.kind.name, &mut topic.paths[0]);
+    let name = topic.kind.name;
+    let path = &mut topic.paths[0];
     let committed = proxies.committed(path.name, name, partition)?;
     let (numbers, next) = read(proxies, &mut topic.kafka, name, partition, committed.max(0))?;
     for number in &numbers {
@@ -117,7 +122,8 @@ fn consume_partition(proxies: &mut Proxies, topic: &mut Topic, partition: i32) -
 
 /// The sorted numbers of all records.
 pub(crate) fn numbers(proxies: &mut Proxies, topic: &mut Topic) -> Result<Vec<u64>> {
-    let (name, mut all) = (topic.kind.name, Vec::new());
+    let name = topic.kind.name;
+    let mut all = Vec::new();
     for partition in 0..proxies.partitions(name)? {
         all.extend(read(proxies, &mut topic.kafka, name, partition, 0).map_err(final_error)?.0);
     }

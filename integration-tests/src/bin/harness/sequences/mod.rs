@@ -127,7 +127,8 @@ struct Outcome {
 /// Runs one seed, and prints its result.
 fn run(seed: u64, settings: &Settings, parent: &Path, keep_logs: bool) -> Result<Outcome> {
     let folder = tempfile::TempDir::with_prefix_in(format!("sequence-{seed}-"), parent)?.keep();
-    let (started, mut history) = (clock::instant(), History::default());
+    let started = clock::instant();
+    let mut history = History::default();
     let outcome = sequence::run(seed, settings, &folder, &mut history);
     let operations = Vec::from_iter(history.operations.iter().map(|it| it.0)).join(",");
     let mut text = format!(
@@ -164,7 +165,8 @@ fn summarize(outcomes: &[Outcome]) -> bool {
     let mut failed = Vec::from_iter(outcomes.iter().filter(|it| !it.has_passed).map(|it| it.seed));
     failed.sort_unstable();
     let messages: u64 = outcomes.iter().map(|it| it.history.acknowledged).sum();
-    let (count, passed) = (outcomes.len(), outcomes.len() - failed.len());
+    let count = outcomes.len();
+    let passed = outcomes.len() - failed.len();
     println!("\n{passed} of {count} seeds passed, with {messages} acknowledged messages");
     if !failed.is_empty() {
         println!("FAILED: --seeds {}", Vec::from_iter(failed.iter().map(u64::to_string)).join(","));

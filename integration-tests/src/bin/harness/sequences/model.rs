@@ -94,7 +94,9 @@ pub(crate) struct Path {
 impl Topic {
     pub(crate) fn new(kind: &'static Kind) -> Self {
         let paths = kind.readers.iter().map(|(name, reader)| Path::new(kind, name, *reader));
-        let (stamps, open_transactions, paths) = (Vec::new(), Vec::new(), paths.collect());
+        let stamps = Vec::new();
+        let open_transactions = Vec::new();
+        let paths = paths.collect();
         Self {
             kind,
             stamps,
@@ -174,7 +176,8 @@ impl Topic {
         let checked = self.checked;
         self.before_removal = self.count();
         for path in self.paths.iter_mut().filter(|path| is_selected(path)) {
-            let (reader, waiting) = (path.reader, &path.waiting);
+            let reader = path.reader;
+            let waiting = &path.waiting;
             path.ledger.excuse(|number, due_ms| match reader {
                 Reader::Stored | Reader::Archive { has_pattern: false } => true,
                 Reader::Flow { .. } | Reader::Archive { has_pattern: true } => number > checked,
@@ -189,7 +192,8 @@ impl Topic {
 
     /// A failover loses the messages since the last check that are not among the `copied` ones, and can repeat any message.
     pub(crate) fn fail_over(&mut self, copied: &[u64]) {
-        let (checked, count) = (self.checked, self.count());
+        let checked = self.checked;
+        let count = self.count();
         let open: Vec<_> = self.open_transactions.drain(..).map(|it| it.stamp.number).collect();
         self.allow_repeats();
         self.allow_reordering();
@@ -214,7 +218,8 @@ impl Path {
         let ordered = kind.sending == Sending::Ordered;
         let promise = Promise { ordered, exactly_once: true, deadline_ms: i64::MAX };
         let (waiting, failed, dead, repeatable, rewound, deliveries) = Default::default();
-        let (ledger, before_failover) = (Ledger::new(promise), 0);
+        let ledger = Ledger::new(promise);
+        let before_failover = 0;
         Self {
             name,
             reader,

@@ -102,7 +102,8 @@ pub(crate) fn run(
 fn start(world: &mut World, folder: &Path, first_port: u16) -> Result<()> {
     let names = ["main", "spare"].into_iter().take(1 + usize::from(world.has(Feature::Standby)));
     for (index, name) in names.enumerate() {
-        let (port, is_tiered) = (first_port + PORTS * index as u16, world.has(Feature::Tiered));
+        let port = first_port + PORTS * index as u16;
+        let is_tiered = world.has(Feature::Tiered);
         let has_replica = index == 0 && world.has(Feature::Replicas);
         let mut site = Site::new(name, folder, port, is_tiered, has_replica)?;
         for _ in 0..if index == 0 { 2 } else { world.random.random_range(1..=2) } {

@@ -91,7 +91,9 @@ fn definitions(
 /// Creates or restarts the mirror from the active site to the other one.
 pub(crate) fn start_mirror(world: &mut World) -> Result<()> {
     let Some(standby) = world.standby() else { return Ok(()) };
-    let (name, from, to) = (MIRRORS[standby], &world.sites[world.active], &world.sites[standby]);
+    let name = MIRRORS[standby];
+    let from = &world.sites[world.active];
+    let to = &world.sites[standby];
     let mirror = json!({
         "from": {"site": from.name, "nameserver": from.shell().nameserver.to_string()},
         "to": {"site": to.name},

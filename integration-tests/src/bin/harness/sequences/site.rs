@@ -132,7 +132,8 @@ impl Site {
 
     /// Starts the processes that do not run, and waits until the site is healthy.
     pub(crate) fn start(&mut self) -> Result<()> {
-        let (port, controller) = (self.first_port, self.controller());
+        let port = self.first_port;
+        let controller = self.controller();
         let data = self.data(NAMESERVER).display().to_string();
         let mut line =
             format!("nameserver --data {data} --set httpPort=off --set listenPort={port}");
@@ -157,8 +158,11 @@ impl Site {
     }
 
     pub(crate) fn start_proxy(&mut self) -> Result<()> {
-        let (Shell { nameserver, proxy, .. }, key) = (self.shell(), self.folder.join("events.key"));
-        let (grpc, remoting, key) = (proxy.port(), proxy.port() + 1, key.display());
+        let Shell { nameserver, proxy, .. } = self.shell();
+        let key = self.folder.join("events.key");
+        let grpc = proxy.port();
+        let remoting = proxy.port() + 1;
+        let key = key.display();
         let line = format!(
             "proxy --namesrv {nameserver} --set httpPort=off --set grpcServerPort={grpc} \
              --set remotingListenPort={remoting} --set eventKeyFile={key}"

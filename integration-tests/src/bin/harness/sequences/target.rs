@@ -36,11 +36,13 @@ type Refused = Arc<Mutex<BTreeSet<(String, u64)>>>;
 impl Target {
     pub(crate) fn start() -> Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;
-        let (address, refused) = (listener.local_addr()?, Refused::default());
+        let address = listener.local_addr()?;
+        let refused = Refused::default();
         let (sender, deliveries) = mpsc::channel();
         spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (sender, refused) = (sender.clone(), refused.clone());
+                let sender = sender.clone();
+                let refused = refused.clone();
                 spawn(move || serve(stream, &sender, &refused));
             }
         });
@@ -58,7 +60,8 @@ fn serve(stream: TcpStream, sender: &Sender<Delivery>, refused: &Refused) -> Res
         connection.read()?;
         let path = connection.head.split(' ').nth(1).and_then(|it| it[1..].split_once('/'));
         let (site, rule) = path.context("the path names no rule")?;
-        let (site, rule) = (site.parse()?, rule.to_owned());
+        let site = site.parse()?;
+        let rule = rule.to_owned();
         let Body { number, .. } = serde_json::from_slice(&connection.body)?;
         let id = connection.header("eb-delivery-id: ").context("no delivery id")?.to_owned();
         let replay = connection.header("eb-replay: ").map(str::to_owned);

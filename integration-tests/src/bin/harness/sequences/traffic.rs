@@ -44,7 +44,8 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
     if topic.kind.is_kafka() {
         return kafka::send(proxies, topic);
     }
-    let (&Kind { name, sending, .. }, number) = (topic.kind, topic.count() + 1);
+    let &Kind { name, sending, .. } = topic.kind;
+    let number = topic.count() + 1;
     let queues = client.queues(name, WRITABLE)?;
     let last = queues.len().checked_sub(1).context("the topic has no writable queue")?;
     let queue =
@@ -56,7 +57,8 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
     let rolled_back = is_transaction && number.is_multiple_of(5);
     let stamp = Stamp { number, due_ms: now_ms + delay_ms, rolled_back };
     let id = format!("{:032X}", rand::random::<u128>());
-    let (key, due) = ((number % KEYS).to_string(), stamp.due_ms.to_string());
+    let key = (number % KEYS).to_string();
+    let due = stamp.due_ms.to_string();
     let own: &[(&str, &str)] = match sending {
         Sending::Spread(properties) => properties,
         Sending::Ordered => &[("__SHARDINGKEY", "key")],
@@ -85,8 +87,9 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
     if is_transaction {
         // An offset id ends with the position in the log.
         let log_offset = i64::from_str_radix(&reply.msg_id[reply.msg_id.len() - 16..], 16)?;
-        let (broker, queue_offset, end_ms) =
-            (queue.broker.clone(), reply.queue_offset, now_ms + OPEN_MS);
+        let broker = queue.broker.clone();
+        let queue_offset = reply.queue_offset;
+        let end_ms = now_ms + OPEN_MS;
         topic.open_transactions.push(Transaction {
             stamp,
             end_ms,
@@ -228,7 +231,8 @@ impl Consumer<'_> {
                 "{offset} {pop_time} {invisible_time} {revive_qid} 0 {broker} {queue_id} {offset}"
             )
         };
-        let (group, topic) = (self.path.name, self.kind.name);
+        let group = self.path.name;
+        let topic = self.kind.name;
         let extra_info = message.handle.unwrap_or_else(handle);
         // The fifth field says from which topic the broker has taken the message.
         let topic = match extra_info.split(' ').nth(4) {

@@ -90,7 +90,8 @@ impl World {
 
     pub(crate) fn end_transactions(&mut self, time_ms: i64) {
         for index in 0..self.topics.len() {
-            let (site, topic) = (&mut self.sites[self.active], &mut self.topics[index]);
+            let site = &mut self.sites[self.active];
+            let topic = &mut self.topics[index];
             if let Err(error) = traffic::end_transactions(site, topic, time_ms) {
                 self.log(&format!("end of a transaction: {error:#}"));
             }
@@ -110,7 +111,8 @@ impl World {
             let Topic { kind, stamps, paths, .. } = topic;
             for path in paths.iter_mut().skip(usize::from(is_kafka)).filter(|path| path.is_group())
             {
-                let (name, client) = (path.name, &mut self.sites[self.active].client);
+                let name = path.name;
+                let client = &mut self.sites[self.active].client;
                 let failures = Consumer { client, kind, stamps, path }.consume();
                 errors.extend(failures.into_iter().map(|it| it.context(format!("group {name}"))));
             }
@@ -137,7 +139,8 @@ impl World {
             ));
             for Topic { stamps, paths, .. } in &mut self.topics {
                 let Some(path) = paths.iter_mut().find(|path| path.name == rule) else { continue };
-                let (stamp, now_ms) = (model::stamp(stamps, number)?, clock::now_ms());
+                let stamp = model::stamp(stamps, number)?;
+                let now_ms = clock::now_ms();
                 if is_accepted {
                     // The time of the refusal is not known here, so the time of the retry is not checked.
                     path.waiting.remove(&number);

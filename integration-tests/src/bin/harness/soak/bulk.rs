@@ -75,10 +75,12 @@ impl Bulk {
         let mut producers = Vec::new();
         for queue in 0..BULK_QUEUES {
             for is_late in [false, true] {
-                let (bulk, run) = (bulk.clone(), run.clone());
+                let bulk = bulk.clone();
+                let run = run.clone();
                 spawn(move || bulk.read(&run, queue, is_late));
             }
-            let (bulk, run) = (bulk.clone(), run.clone());
+            let bulk = bulk.clone();
+            let run = run.clone();
             producers.push(spawn(move || bulk.produce(&run, queue)));
         }
         (bulk, producers)
@@ -95,7 +97,9 @@ impl Bulk {
     pub(crate) fn check_complete(&self) -> Result<()> {
         for at in 0..BULK_QUEUES {
             let queue = self.queue(at);
-            let (owed, live, late) = (queue.owed(), queue.live.count, queue.late.count);
+            let owed = queue.owed();
+            let live = queue.live.count;
+            let late = queue.late.count;
             ensure!(
                 owed == 0 && queue.live == queue.late,
                 "bulk queue {at}: {owed} messages are missing; the readers have {live} and {late}"
@@ -134,7 +138,8 @@ impl Bulk {
     fn produce(&self, run: &Run, queue: usize) {
         let client = format!("bulk producer {queue}");
         let mut master = Master::new(run, client, &NAMESERVERS, APPLICATION);
-        let (started, mut due) = (clock::instant(), Duration::ZERO);
+        let started = clock::instant();
+        let mut due = Duration::ZERO;
         for number in (1..).take_while(|_| run.is_sending()) {
             if self.queue(queue).owed() > OWED_MAX {
                 sleep(PAUSE);
@@ -250,7 +255,8 @@ impl Progress {
 
 /// Returns half of `capacity`. If a log of `room` bytes is too short for that, `fit_disk` allows a lower rate.
 pub(crate) fn choose_rate(capacity: u64, room: u64, fit_disk: bool) -> Result<u64> {
-    let (half, rate_max) = (capacity / 2, room / (RECORD_BYTES * LOG_SECONDS));
+    let half = capacity / 2;
+    let rate_max = room / (RECORD_BYTES * LOG_SECONDS);
     ensure!(half > 0, "no bulk message has arrived during the measurement of the capacity");
     ensure!(
         fit_disk || half <= rate_max,

@@ -119,7 +119,8 @@ fn read(run: &Run, path: Path, queue: usize) {
         if path == Path::Mirror { &[MIRROR_NAMESERVER] } else { &NAMESERVERS };
     let mut master = Master::new(run, format!("{path:?} reader {queue}"), nameservers, APPLICATION);
     let mut reader = Reader::new(path.topic(), queue as i32);
-    let (mut counts, mut last_stored_ms) = ([0; PRODUCERS], clock::now_ms());
+    let mut counts = [0; PRODUCERS];
+    let mut last_stored_ms = clock::now_ms();
     loop {
         while path == Path::Archive
             && run.is_sending()
@@ -154,7 +155,8 @@ fn check_record(run: &Run, path: Path, record: &Record<'_>, counts: &mut [u64]) 
     run.arrive(path, &body)?;
     if path == Path::Flow {
         counts[body.producer] += 1;
-        let (count, expected) = (body.count, counts[body.producer]);
+        let count = body.count;
+        let expected = counts[body.producer];
         ensure!(count == Some(expected), "the flow has counted {count:?} messages, not {expected}");
     }
     Ok(())

@@ -76,7 +76,8 @@ pub(crate) fn discard_bulk(objects: &Path, positions: &Range<u64>) -> Result<()>
     /// Larger than a block of an object, which has one checksum and can contain several topics.
     const STEP: u64 = 128 << 10;
     for entry in fs::read_dir(objects)? {
-        let (entry, mut sample) = (entry?, [0; 2048]);
+        let entry = entry?;
+        let mut sample = [0; 2048];
         let position = entry.file_name().to_str().and_then(|it| it.split('.').next()?.parse().ok());
         if !position.is_some_and(|it: u64| positions.contains(&it)) {
             continue;

@@ -49,7 +49,8 @@ struct Client {
 
 impl Client {
     fn produce(&mut self) -> Result<()> {
-        let (run, partition) = (self.run.clone(), self.number as i32);
+        let run = self.run.clone();
+        let partition = self.number as i32;
         let id = (self.path == Path::KafkaTransaction).then(|| format!("producer-{partition}"));
         let mut producer = Producer::new(self.path.topic(), id.as_deref());
         for number in (1_u64..).take_while(|_| run.is_sending()) {
@@ -81,7 +82,9 @@ impl Client {
     }
 
     fn consume(&mut self) -> Result<()> {
-        let (topic, partition, mut position) = (self.path.topic(), self.number as i32, 0);
+        let topic = self.path.topic();
+        let partition = self.number as i32;
+        let mut position = 0;
         loop {
             for record in self.retry(|it| it.read(topic, partition, position))?.0 {
                 ensure!(

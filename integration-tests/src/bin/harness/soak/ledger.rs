@@ -93,7 +93,8 @@ impl Ledger {
     }
 
     pub(crate) fn arrive(&mut self, stamp: Stamp, now_ms: i64) -> Result<(), Violation> {
-        let (number, delay_ms) = (stamp.number, now_ms - stamp.due_ms);
+        let number = stamp.number;
+        let delay_ms = now_ms - stamp.due_ms;
         if number > self.last_sent {
             return Err(Violation::NeverSent(number));
         } else if stamp.rolled_back {

@@ -117,7 +117,8 @@ fn run(arguments: &Arguments, scratch: &Scratch) -> Result<bool> {
     if let Err(error) = outcome {
         println!("FAILED at {}: {error:#}", clock::rfc3339(clock::now_ms()));
         for node in &site.nodes {
-            let (data, copy) = (node.disk.path().join("data"), logs.join(&node.name));
+            let data = node.disk.path().join("data");
+            let copy = logs.join(&node.name);
             // A proxy has no data.
             if data.exists() {
                 Command::new("cp").arg("-a").arg(data).arg(copy).status()?;
@@ -219,10 +220,12 @@ struct Watch<'a, 'b> {
 impl Watch<'_, '_> {
     /// Measures the rate at which bulk messages are stored and read, and limits the producers to half of it.
     fn halve_rate(&mut self, bulk: &Bulk, fit_disk: bool) -> Result<()> {
-        let (arrived, room) = (|| bulk.total(|it| it.arrived), self.site.limit_bulk_logs(u64::MAX));
+        let arrived = || bulk.total(|it| it.arrived);
+        let room = self.site.limit_bulk_logs(u64::MAX);
         self.recover()?;
         self.pause(CAPACITY_WARM_UP)?;
-        let (began, before) = (clock::instant(), arrived());
+        let began = clock::instant();
+        let before = arrived();
         self.pause(TICK)?;
         while began.elapsed() < CAPACITY_DURATION && arrived() * RECORD_BYTES < room {
             self.pause(TICK)?;
@@ -271,7 +274,8 @@ impl Watch<'_, '_> {
     }
 
     fn recover(&mut self) -> Result<()> {
-        let (run, before) = (self.run, self.run.acknowledged());
+        let run = self.run;
+        let before = self.run.acknowledged();
         let bulk = self.bulk.map(|bulk| (bulk, bulk.counts(|it| it.acknowledged)));
         self.until("the recovery", RECOVERY_MAX, |site| {
             if let Some((bulk, before)) = bulk {

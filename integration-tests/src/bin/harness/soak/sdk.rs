@@ -61,7 +61,8 @@ fn options(ports: &[u16]) -> Result<Options> {
 async fn start_push_consumer(run: Arc<Run>, path: Path, options: Options) -> Result<()> {
     let listener = move |delivery: Arc<Delivery>| {
         if let Err(error) = accept(&run, path, &delivery) {
-            let (queue, offset) = (delivery.queue_id, delivery.queue_offset);
+            let queue = delivery.queue_id;
+            let offset = delivery.queue_offset;
             run.fail(format!("{path:?}: queue {queue}, offset {offset}: {error:#}"));
         }
         std::future::ready(Outcome::Success)
@@ -142,7 +143,8 @@ async fn consume(run: Arc<Run>, path: Path, consumer: SimpleConsumer) {
         let is_behind = deliveries.len() >= 16 || path == Path::Timer && !deliveries.is_empty();
         deliveries.retain(|delivery| {
             accept(&run, path, delivery).unwrap_or_else(|error| {
-                let (queue, offset) = (delivery.queue_id, delivery.queue_offset);
+                let queue = delivery.queue_id;
+                let offset = delivery.queue_offset;
                 run.fail(format!("{path:?}: queue {queue}, offset {offset}: {error:#}"));
                 false
             })

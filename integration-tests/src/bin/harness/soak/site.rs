@@ -132,8 +132,8 @@ impl<'a> Site<'a> {
         for proxy in PROXIES {
             self.links.push(Link::transparent(address(proxy), Duration::ZERO)?);
         }
-        let (main, mirror) =
-            (shell(NAMESERVERS[0], PROXIES[0]), shell(MIRROR_NAMESERVER, MIRROR_PROXY));
+        let main = shell(NAMESERVERS[0], PROXIES[0]);
+        let mirror = shell(MIRROR_NAMESERVER, MIRROR_PROXY);
         create_users(&mirror)?;
         // These topics exist before `broker-b`, so each has one order, and the faults of `broker-a` affect it.
         for topic in [
@@ -229,7 +229,8 @@ impl<'a> Site<'a> {
 
     /// Removes the bulk messages before this log position from tiered storage, and checks the size of the rest.
     pub(crate) fn discard_bulk(&mut self, position: u64) -> Result<()> {
-        let (archive, local) = (self.archive(), self.local_log_start().unwrap_or(0));
+        let archive = self.archive();
+        let local = self.local_log_start().unwrap_or(0);
         let Some(bulk) = &mut self.bulk else { return Ok(()) };
         let file_bytes = bulk.disk_bytes / BULK_DISK_FILES;
         let end = position.min(local) / file_bytes * file_bytes;
@@ -301,8 +302,10 @@ fn arguments(
     archive: &Path,
     bulk: Option<&BulkStorage>,
 ) -> Vec<String> {
-    let (data, archive) = (disk.join("data"), archive.display());
-    let (data, nameservers) = (data.display(), address_list(&NAMESERVERS));
+    let data = disk.join("data");
+    let archive = archive.display();
+    let data = data.display();
+    let nameservers = address_list(&NAMESERVERS);
     // Objects with holes must not expire, because the broker would read them to rewrite them. A small cache is full early.
     let (file_bytes, tier) = match bulk {
         Some(it) => (it.disk_bytes / BULK_DISK_FILES, "readAheadCacheSizeThresholdRate=0.125"),

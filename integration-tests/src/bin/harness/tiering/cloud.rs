@@ -28,7 +28,8 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     s3.delay(REQUEST);
     let file_bytes = (messages * BODY.len()).min(1 << 30);
     let ours = start(&s3, file_bytes, &[])?;
-    let (broker, process) = (ours.server.broker, ours.server.process.id());
+    let broker = ours.server.broker;
+    let process = ours.server.process.id();
     let idle = anonymous_mib(process)?;
     // A record is up to a third larger than its body.
     let messages = messages * 3 / 4;
@@ -41,7 +42,8 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     let per_gib = s3.requests().puts as f64 / (ours.bytes("upload")? / MIB / 1024.0);
     row("PUTs and POSTs a GiB", "≤ 135", &format!("{per_gib:.0}"));
 
-    let (mut wire, started) = (Wire::connect(broker)?, clock::instant());
+    let mut wire = Wire::connect(broker)?;
+    let started = clock::instant();
     wire.ask(&PullMessage::everything("readers", "old", 0, 0, 1))?;
     let first = format!("{:.0?}, {} requests", started.elapsed(), s3.requests().gets);
     row("the first old message", "≤ 250 ms, ≤ 4 requests", &first);
@@ -53,7 +55,8 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     row("reading 8 queues side by side", "≥ 50 MiB/s", &format!("{speed:.0} MiB/s"));
     let bound = 4.0 + 1.1 * objects as f64 * (mib / objects as f64 / PIECE_MIB).ceil();
     row("GETs of that", &format!("≤ {bound:.0}"), &s3.requests().gets.to_string());
-    let (limit, grown) = (CACHE_MIB + BESIDE_MIB, peak.saturating_sub(idle));
+    let limit = CACHE_MIB + BESIDE_MIB;
+    let grown = peak.saturating_sub(idle);
     row("memory of that, above idle", &format!("≤ +{limit} MiB"), &format!("+{grown} MiB"));
     drop((ours, s3));
     upload_small_messages(file_bytes)
@@ -65,10 +68,12 @@ fn upload_small_messages(file_bytes: usize) -> Result<()> {
     let s3 = S3::start(home.path())?;
     s3.delay(REQUEST);
     let ours = start(&s3, file_bytes, &[])?;
-    let (broker, process) = (ours.server.broker, ours.server.process.id());
+    let broker = ours.server.broker;
+    let process = ours.server.process.id();
     let mut wire = Wire::connect(broker)?;
     wire.ask(&ask::topic("small", QUEUES))?;
-    let (round, mut messages) = (file_bytes >> 14, 0);
+    let round = file_bytes >> 14;
+    let mut messages = 0;
     while status(&mut wire, "commitLogMaxOffset")? < file_bytes as u64 / 16 * 15 {
         call_all(broker, round, |number| ask::plain_send("small", number as i32 % QUEUES, b"x"))?;
         messages += round;
@@ -90,8 +95,11 @@ pub(crate) fn soak(time: Duration) -> Result<()> {
     let home = tempfile::tempdir()?;
     let s3 = S3::start(home.path())?;
     let ours = start(&s3, FILE_BYTES, &[("readAheadCacheSizeThresholdRate", "0.125")])?;
-    let (broker, started) = (ours.server.broker, clock::instant());
-    let (mut peaks, mut rested, mut from) = ([0; 6], Vec::new(), 0);
+    let broker = ours.server.broker;
+    let started = clock::instant();
+    let mut peaks = [0; 6];
+    let mut rested = Vec::new();
+    let mut from = 0;
     for (sixth, peak) in (1..).zip(&mut peaks) {
         while started.elapsed() < time * sixth / 6 {
             fill(broker, "old", MESSAGES)?;

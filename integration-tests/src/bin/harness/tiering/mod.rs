@@ -123,7 +123,8 @@ fn compare_latencies(brokers: [&Ours; 2], messages: usize) -> Result<()> {
         let idle = sorted(0);
         row(&format!("p99 of {what}, alone"), "", &spread(&idle));
         for (number, (readers, ..)) in READERS.into_iter().enumerate() {
-            let (local, busy) = (sorted(2 * number), sorted(2 * number + 1));
+            let local = sorted(2 * number);
+            let busy = sorted(2 * number + 1);
             let [of_idle, of_local] =
                 [&idle, &local].map(|it| busy[ROUNDS / 2].div_duration_f64(it[ROUNDS / 2]));
             let measured = format!(
@@ -281,7 +282,9 @@ fn read_checked(
     goes_on: impl Fn() -> bool,
     is_right: impl Fn(&Record<'_>) -> bool,
 ) -> Result<(usize, usize)> {
-    let (mut wire, mut next, mut bytes) = (Wire::connect(broker)?, from, 0);
+    let mut wire = Wire::connect(broker)?;
+    let mut next = from;
+    let mut bytes = 0;
     let begun = clock::instant();
     while goes_on() {
         let pull = PullMessage::everything("readers", topic, queue_id, next, 32);
@@ -311,7 +314,8 @@ pub(crate) fn speeds<const N: usize>(
     messages: usize,
 ) -> Result<[f64; N]> {
     let pass = |broker| -> Result<f64> {
-        let (started, mut bytes) = (clock::instant(), 0);
+        let started = clock::instant();
+        let mut bytes = 0;
         for queue_id in 0..QUEUES {
             let (found, more) = read(broker, "old", (queue_id, 0), || true)?;
             ensure!(found == messages / QUEUES as usize, "only {found} messages were read");
@@ -331,7 +335,8 @@ pub(crate) fn speeds<const N: usize>(
 /// The 99th percentile of sends and of pulls of the message just sent, beside readers that pause so long; and the
 /// MiB a second of those.
 fn latencies(broker: SocketAddr, readers: Option<Duration>) -> Result<([Duration; 2], f64)> {
-    let (runs, started) = (AtomicBool::new(true), clock::instant());
+    let runs = AtomicBool::new(true);
+    let started = clock::instant();
     let goes_on = || {
         std::thread::sleep(readers.unwrap_or_default());
         runs.load(Ordering::Relaxed)
@@ -366,7 +371,9 @@ fn give_way() -> Result<()> {
 }
 
 fn time_sends(broker: SocketAddr) -> Result<[Duration; 2]> {
-    let (mut wire, mut sends, mut pulls) = (Wire::connect(broker)?, Vec::new(), Vec::new());
+    let mut wire = Wire::connect(broker)?;
+    let mut sends = Vec::new();
+    let mut pulls = Vec::new();
     wire.ask(&ask::topic("new", 1))?;
     for _ in 0..SENDS {
         let started = clock::instant();
@@ -383,7 +390,8 @@ fn time_sends(broker: SocketAddr) -> Result<[Duration; 2]> {
 /// Bytes that come from the object store for each byte of a topic.
 fn one_of_many(messages: usize) -> Result<f64> {
     let ours = Ours::start(messages, true)?;
-    let (broker, topic) = (ours.server.broker, |number| format!("topic-{}", number % TOPICS));
+    let broker = ours.server.broker;
+    let topic = |number| format!("topic-{}", number % TOPICS);
     call_all(broker, TOPICS, |number| ask::request(&ask::topic(&topic(number), 1)))?;
     call_all(broker, messages, |number| ask::plain_send(&topic(number), 0, &BODY))?;
     ours.move_away()?;

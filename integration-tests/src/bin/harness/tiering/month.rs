@@ -32,7 +32,8 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     }
     ours.move_away()?;
     let mib = |folder| bytes_below(&ours.data.path().join(folder)) as f64 / MIB;
-    let (log, all) = (mib("store/commitlog"), mib("store"));
+    let log = mib("store/commitlog");
+    let all = mib("store");
     let objects = status(&mut Wire::connect(broker)?, "tieredStoreObjects")?;
     row("in the object store", "", &format!("{:.0} MiB, {objects} objects", mib("archive")));
     row("local log files", "≤ 2", &format!("{:.0}", log * MIB / FILE_BYTES as f64));

@@ -43,7 +43,8 @@ fn definitions_precede_rows_and_no_event_has_an_excluded_column() {
         )
     };
     save(&cluster, &source("public.users.sec*"));
-    let (schema, row) = ("postgres.schema public.users", r#"postgres.snapshot public.users:"a""#);
+    let schema = "postgres.schema public.users";
+    let row = r#"postgres.snapshot public.users:"a""#;
     let events = expect(&cluster, 0, &["postgres.schema public.empty", schema, row]);
     let table = &events[1]["tableChanges"][0]["table"];
     assert_eq!(
@@ -74,7 +75,8 @@ fn definitions_precede_rows_and_no_event_has_an_excluded_column() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_example_takes_over_a_slot_and_leaves_it() {
-    let (server, cluster) = (Postgres::start(&["shop"], &[]), Cluster::standalone(&[]));
+    let server = Postgres::start(&["shop"], &[]);
+    let cluster = Cluster::standalone(&[]);
     server.sql("shop", "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     server.admin("shop", "CREATE PUBLICATION dbz_publication FOR ALL TABLES");
     let example = &manual::blocks("postgres.md", "yaml")[1];

@@ -9,19 +9,21 @@ use crate::support::{Cluster, run};
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_failover_is_a_gap_only_if_the_new_primary_lacks_what_was_read() {
-    let (server, target) = (Postgres::start(&["shop"], &[]), Postgres::start(&["copy"], &[]));
+    let server = Postgres::start(&["shop"], &[]);
+    let target = Postgres::start(&["copy"], &[]);
     let cluster = Cluster::standalone(&[]);
     server.sql("shop", "CREATE TABLE t (id int PRIMARY KEY)");
     target.sql("copy", "CREATE TABLE t (id int PRIMARY KEY)");
-    let (source, mut copy) =
-        (server.end("shop", json!({"tables": "t"})), target.copying_target(TABLE_PATH));
+    let source = server.end("shop", json!({"tables": "t"}));
+    let mut copy = target.copying_target(TABLE_PATH);
     save_flow(&cluster, "copy", &source, std::slice::from_ref(&copy));
     wait_until_streaming(&cluster, "copy");
     let insert = |first: u32| {
         server.sql("shop", &format!("INSERT INTO t SELECT generate_series({first}, {first} + 99)"))
     };
     let wait_until_equal = || {
-        let (query, what) = (super::digest("t"), "the copy");
+        let query = super::digest("t");
+        let what = "the copy";
         cluster.wait("copy", what, || server.sql("shop", &query) == target.sql("copy", &query));
     };
     let fail_over = |script: &str| {

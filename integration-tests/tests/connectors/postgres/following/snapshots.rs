@@ -41,13 +41,12 @@ fn a_large_table_arrives_whole_through_writes_and_kills() {
          FROM generate_series(1, {rows}) n; CREATE INDEX ON big (id)"
     );
     let case = Case::start(&schema, &fill, json!({"tables": "small"}));
-    let (seed, server) = (rand::random::<f64>(), &case.server);
+    let seed = rand::random::<f64>();
+    let server = &case.server;
     println!("seed {seed}");
     let write = |round: u64| {
-        let (id, large) = (
-            format!("(SELECT (random() * {rows})::int)"),
-            format!("(SELECT (random() * {rows})::int / 100 * 100)"),
-        );
+        let id = format!("(SELECT (random() * {rows})::int)");
+        let large = format!("(SELECT (random() * {rows})::int / 100 * 100)");
         let writes = format!(
             "UPDATE big SET n = random() WHERE id = {large}; UPDATE big SET n = random() WHERE id = {id};
              DELETE FROM big WHERE id = {id}; INSERT INTO big VALUES ({id}, 'c', 1, '') ON CONFLICT DO NOTHING;"

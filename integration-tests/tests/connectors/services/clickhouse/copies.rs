@@ -12,9 +12,10 @@ const PAGE: &str = "clickhouse.md";
 #[test]
 #[ignore = "needs chdb and PostgreSQL"]
 fn the_example_keeps_a_copy_despite_absent_columns_and_a_kill() {
-    let (server, cluster) = (ClickHouse::start(), Cluster::start());
-    let (database, relay) =
-        (Postgres::start(&["shop"], &[]), Relay::to(server.port(Security::Plain)));
+    let server = ClickHouse::start();
+    let cluster = Cluster::start();
+    let database = Postgres::start(&["shop"], &[]);
+    let relay = Relay::to(server.port(Security::Plain));
     let statements = manual::blocks(PAGE, "sql");
     let long = "(SELECT string_agg(md5(n::text), ' ') FROM generate_series(1, 500) n)";
     database.sql(
@@ -67,7 +68,8 @@ fn the_example_keeps_a_copy_despite_absent_columns_and_a_kill() {
 #[test]
 #[ignore = "needs chdb"]
 fn absent_columns_keep_their_values_and_a_value_that_does_not_fit_waits() {
-    let (server, cluster) = (ClickHouse::start(), Cluster::start());
+    let server = ClickHouse::start();
+    let cluster = Cluster::start();
     let changes = [
         r#"{"op":"c","after":{"at":"2026-01-31T08:00:00.5Z","k`":"it's","n":1,"d":"12345678901234567890.125","f":"NaN","l":[1]}}"#,
         r#"{"op":"u","after":{"at":"2026-01-31T08:00:00.5Z","k`":"it's","n":2},"unchanged":["d","f","l"]}"#,
@@ -112,7 +114,8 @@ fn absent_columns_keep_their_values_and_a_value_that_does_not_fit_waits() {
 #[test]
 #[ignore = "needs chdb"]
 fn both_forms_of_keys_are_read_and_other_events_are_skipped() {
-    let (server, cluster) = (ClickHouse::start(), Cluster::start());
+    let server = ClickHouse::start();
+    let cluster = Cluster::start();
     server.sql("CREATE TABLE users (id Int32, v UInt64, d UInt8) ENGINE ReplacingMergeTree(v, d) ORDER BY id");
     script::save_connection(&cluster);
     let config = json!({"url": server.0.url(), "mode": "cdc", "table": "$.data.source.table"});
@@ -124,7 +127,8 @@ fn both_forms_of_keys_are_read_and_other_events_are_skipped() {
 #[test]
 #[ignore = "needs chdb"]
 fn a_timestamp_in_canals_envelope_keeps_its_instant() {
-    let (server, cluster) = (ClickHouse::start(), Cluster::start());
+    let server = ClickHouse::start();
+    let cluster = Cluster::start();
     server.sql(
         "CREATE TABLE t (id Int32, at DateTime('Asia/Shanghai'), v UInt64, d UInt8) \
          ENGINE ReplacingMergeTree(v, d) ORDER BY id",

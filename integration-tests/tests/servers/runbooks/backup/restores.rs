@@ -38,8 +38,8 @@ impl Machine {
         let (process, nameserver) = cluster::nameserver(&self.path(name)).unwrap();
         self.set("NAMESRV_ADDR", nameserver);
         let brokers = groups.iter().map(|group| {
-            let (root, settings) =
-                (self.path(name).join(group), [("brokerName", *group), SMALL_FILES]);
+            let root = self.path(name).join(group);
+            let settings = [("brokerName", *group), SMALL_FILES];
             cluster::broker(&root, &nameserver.to_string(), &settings).unwrap().0
         });
         let processes = brokers.chain([process]).collect();

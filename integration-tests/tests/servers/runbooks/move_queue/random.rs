@@ -58,7 +58,8 @@ impl Model {
         for (at, group) in (0..3).flat_map(|at| GROUPS.map(|group| (at, group))) {
             ask::make_group(&mut stage.wire(at), group).unwrap();
         }
-        let (random, groups) = (StdRng::seed_from_u64(seed), Default::default());
+        let random = StdRng::seed_from_u64(seed);
+        let groups = Default::default();
         Self { stage, random, leader: 0, sent: Vec::new(), groups }
     }
 
@@ -131,7 +132,8 @@ impl Model {
             ..PopMessage::plain(GROUPS[group], "t")
         };
         let reply = self.stage.wire(broker).call(ask::request(&request)).unwrap();
-        let (offsets, state) = (offsets_of(&reply.body), &mut self.groups[group]);
+        let offsets = offsets_of(&reply.body);
+        let state = &mut self.groups[group];
         if offsets.is_empty() {
             return;
         }
@@ -149,17 +151,20 @@ impl Model {
         };
         let PopMessageReply { pop_time, invisible_time, revive_qid, .. } = header;
         for offset in offsets {
-            let (consumer_group, topic) = (GROUPS[group].to_owned(), "t".to_owned());
+            let consumer_group = GROUPS[group].to_owned();
+            let topic = "t".to_owned();
             let name = NAMES[broker];
             let extra_info =
                 format!("{offset} {pop_time} {invisible_time} {revive_qid} 0 {name} 0 {offset}");
-            let (queue_id, lite_topic) = (0, None);
+            let queue_id = 0;
+            let lite_topic = None;
             let request = if succeeds {
                 let ack =
                     AckMessage { consumer_group, topic, queue_id, extra_info, offset, lite_topic };
                 ask::request(&ack)
             } else {
-                let (invisible_time, suspend) = (1, true);
+                let invisible_time = 1;
+                let suspend = true;
                 ask::request(&ChangeInvisibleTime {
                     consumer_group,
                     topic,
@@ -207,16 +212,20 @@ impl Model {
 
     /// Neither the lag nor the offset hides a message.
     fn check(&self, group: usize) {
-        let (name, unacked) = (GROUPS[group], &self.groups[group].unacked);
-        let (offset, lag) = (self.offset(group), self.lag(group));
+        let name = GROUPS[group];
+        let unacked = &self.groups[group].unacked;
+        let offset = self.offset(group);
+        let lag = self.lag(group);
         assert!(unacked.iter().all(|it| *it >= offset), "{name} is at {offset}: {unacked:?}");
         assert!(lag >= unacked.len(), "{name} has the lag {lag}: {unacked:?}");
     }
 
     fn step(&mut self, moves: &mut usize) {
         let random = &mut self.random;
-        let (group, broker) = (random.random_range(0..3), random.random_range(0..3));
-        let (count, is_rare) = (random.random_range(1..4), random.random_range(0..4) == 0);
+        let group = random.random_range(0..3);
+        let broker = random.random_range(0..3);
+        let count = random.random_range(1..4);
+        let is_rare = random.random_range(0..4) == 0;
         match random.random_range(0..100) {
             0..8 if broker != self.leader && *moves < MOVES_MAX => {
                 *moves += 1;
@@ -276,7 +285,8 @@ fn a_queue_that_moves_twice_and_back_skips_no_unread_segment() {
 fn groups_receive_every_message_during_random_moves_restarts_and_resets() {
     let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
     println!("SEED={seed}");
-    let (mut model, mut moves) = (Model::new(seed), 0);
+    let mut model = Model::new(seed);
+    let mut moves = 0;
     (0..STEPS).for_each(|_| model.step(&mut moves));
     model.finish();
 }

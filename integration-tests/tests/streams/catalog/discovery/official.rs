@@ -37,7 +37,8 @@ fn official_clients_and_nothing_else_are_discovered_within_thirty_seconds() {
     let api = &site.apis[0];
     wait_until("the bus", || api.shell.run("bus create shop", "").status.success());
     api.shell.ok("topic create orders", "");
-    let (nameserver, proxy) = (api.shell.nameserver, api.shell.proxy);
+    let nameserver = api.shell.nameserver;
+    let proxy = api.shell.proxy;
 
     // The clients end before anything asks for the catalogue.
     let direct = exchange(&format!(

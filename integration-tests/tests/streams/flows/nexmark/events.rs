@@ -17,7 +17,8 @@ const FIRST_ID: i64 = 1000;
 
 /// Returns the bursts, each in the order in which it is sent. No two events have the same time.
 pub(super) fn bursts(random: &mut StdRng) -> [Vec<String>; 5] {
-    let (mut last_person, mut last_auction) = (FIRST_ID, FIRST_ID);
+    let mut last_person = FIRST_ID;
+    let mut last_auction = FIRST_ID;
     HOURS.map(|hour| {
         let mut at = DAY_MS + hour * HOUR_MS - 60_000;
         let mut events = Vec::new();

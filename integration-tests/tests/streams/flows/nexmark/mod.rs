@@ -89,7 +89,8 @@ struct Run {
 
 impl Run {
     fn start() -> Self {
-        let (data, started) = (tempfile::tempdir().unwrap(), clock::instant());
+        let data = tempfile::tempdir().unwrap();
+        let started = clock::instant();
         let nameserver = cluster::nameserver(&data.path().join("names")).unwrap();
         let brokers = GROUPS.map(|name| {
             let settings = [("brokerName", name), ("httpPort", "off")];
@@ -181,7 +182,8 @@ impl Run {
         self.queues.retain(|(group, _)| *group == REMAINING);
         // Unconsumed results would be appended behind newer results of the same keys.
         let flags = "--skip-unconsumed --grace 0s --wait --timeout 10m --yes";
-        let (shell, line) = (self.shell(), format!("broker retire {} {flags}", GROUPS[RETIRING]));
+        let shell = self.shell();
+        let line = format!("broker retire {} {flags}", GROUPS[RETIRING]);
         std::thread::scope(|scope| {
             scope.spawn(|| shell.ok(&line, ""));
             for part in events.chunks(2 * BATCH_EVENTS) {
@@ -227,14 +229,16 @@ impl Run {
     fn check(&mut self) {
         self.read_source(REMAINING);
         assert_eq!(self.messages.len(), self.sent);
-        let (expected, mut readers) = (batch(&self.messages), result_readers());
+        let expected = batch(&self.messages);
+        let mut readers = result_readers();
         // For each query, the number of results at its last comparison, and the difference.
         let mut compared = vec![(usize::MAX, None); QUERIES];
         self.wait_for(|run, statuses| {
             run.read_results(REMAINING, &mut readers);
             let mut problems = Vec::new();
             for (query, results) in run.results.iter().enumerate() {
-                let (name, status) = (name(query), &statuses[&name(query)]);
+                let status = &statuses[&name(query)];
+                let name = name(query);
                 if let Some(lag) = lag(status) {
                     problems.push(format!("{name} {lag}"));
                     continue;
@@ -248,7 +252,8 @@ impl Run {
             }
             problems
         });
-        let (seconds, rows) = (self.started.elapsed().as_secs_f64(), expected.iter().map(Vec::len));
+        let seconds = self.started.elapsed().as_secs_f64();
+        let rows = expected.iter().map(Vec::len);
         println!("{seconds:5.1} s: the queries have {:?} rows", rows.collect::<Vec<_>>());
         self.logs.extend(self.proxies.iter().map(|(process, _)| process.said()));
         for log in &self.logs {
@@ -283,7 +288,8 @@ impl Run {
             serde_json::from_slice(&shell.run("flow list -o json", "").stdout).ok()?;
         let mut statuses = BTreeMap::new();
         for mut flow in flows {
-            let (status, name) = (flow["status"].take(), flow["name"].as_str().unwrap());
+            let status = flow["status"].take();
+            let name = flow["name"].as_str().unwrap();
             let dead = status["dead"].as_u64()?;
             assert_eq!(dead, 0, "{name}: {}", shell.ok(&format!("flow dead {name}"), ""));
             statuses.insert(name.to_owned(), status);
@@ -313,7 +319,8 @@ fn name(query: usize) -> String {
 
 /// Describes the progress of a flow that has not processed all messages.
 fn lag(status: &Value) -> Option<String> {
-    let (messages, seconds) = (&status["lagMessages"], &status["lagSeconds"]);
+    let messages = &status["lagMessages"];
+    let seconds = &status["lagSeconds"];
     let is_done = status["state"] != "starting" && *messages == 0 && *seconds == 0.0;
     (!is_done).then(|| format!("is behind by {messages} messages and {seconds} s"))
 }
@@ -346,7 +353,8 @@ fn batch(messages: &[(String, i64)]) -> Vec<Vec<String>> {
 
 /// Returns the sorted rows in a uniform notation. A result with a `key` replaces the earlier results of that key.
 fn table(results: &[String]) -> Vec<String> {
-    let (mut rows, mut keyed) = (Vec::new(), BTreeMap::new());
+    let mut rows = Vec::new();
+    let mut keyed = BTreeMap::new();
     for result in results {
         let mut row: Value = serde_json::from_str(result).unwrap();
         // SQLite computes the prices in euros as floats.
@@ -365,9 +373,11 @@ fn table(results: &[String]) -> Vec<String> {
 }
 
 fn difference(found: &[String], expected: &[String]) -> Option<String> {
-    let (found_rows, expected_rows) = (found.len(), expected.len());
+    let found_rows = found.len();
+    let expected_rows = expected.len();
     let row =
         (0..found_rows.max(expected_rows)).find(|row| found.get(*row) != expected.get(*row))?;
-    let (found, expected) = (found.get(row), expected.get(row));
+    let found = found.get(row);
+    let expected = expected.get(row);
     Some(format!("has {found_rows} of {expected_rows} rows, and {found:?} instead of {expected:?}"))
 }

@@ -300,7 +300,8 @@ impl Site {
     fn route(&self, topic: &str) -> Result<Vec<(SocketAddr, i32)>> {
         let request = GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: None };
         let request = ask::request(&request);
-        let (code, reply) = (request.code, self.wire(self.nameserver)?.call(request)?);
+        let code = request.code;
+        let reply = self.wire(self.nameserver)?.call(request)?;
         if reply.code == ReplyCode::TopicNotExist.to_wire() {
             return Ok(Vec::new());
         }
@@ -338,7 +339,8 @@ fn read(wire: &mut Wire, topic: &str, queue_id: i32) -> Result<Vec<Stored>> {
     let mut messages = Vec::new();
     loop {
         let request = ask::request(&PullMessage::everything(READER, topic, queue_id, offset, 1000));
-        let (code, reply) = (request.code, wire.call(request)?);
+        let code = request.code;
+        let reply = wire.call(request)?;
         if reply.code == ReplyCode::PullNotFound.to_wire() {
             return Ok(messages);
         }

@@ -1,7 +1,8 @@
 //! Clusters for the tests of mirrors.
 //!
 //! ```ignore
-//! let (a, b) = (Site::ours("a"), Site::ours("b"));
+//! let a = Site::ours("a");
+//! let b = Site::ours("b");
 //! a.create_topic("orders", 2);
 //! a.send("orders", 1, "hello");
 //! b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));

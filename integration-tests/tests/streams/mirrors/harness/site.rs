@@ -259,7 +259,8 @@ impl Site {
     /// The connection with the credentials of this site's user.
     pub(crate) fn connection(&self) -> Value {
         let user = self.user.as_ref().expect("the site has no access control");
-        let (key, secret) = (&user.access_key, user.secret.reveal());
+        let key = &user.access_key;
+        let secret = user.secret.reveal();
         json!({"name": self.name, "auth": {"type": "rocketmq", "accessKey": key, "secretKey": secret}})
     }
 
@@ -301,7 +302,8 @@ impl Site {
     }
 
     fn start_stock(mut self) -> Self {
-        let (home, settings) = (self.data.path().join(BROKERS[0]), pairs(&self.settings));
+        let home = self.data.path().join(BROKERS[0]);
+        let settings = pairs(&self.settings);
         let nameserver = match self.kind {
             Kind::Stock4 => stock::nameserver_4_9(&home, &user()),
             _ => stock::nameserver_with_tls(&self.data.path().join("nameserver"), &settings),
@@ -315,10 +317,11 @@ impl Site {
     fn start_broker(&self, index: usize, address: Option<SocketAddr>) -> (Process, SocketAddr) {
         // A killed broker returns at its port, so the kernel must not give that port to a connection meanwhile.
         let port = address.map_or_else(|| stock::free_port().unwrap(), |address| address.port());
-        let (name, ports) = (BROKERS[index], [port, port + 1].map(|port| port.to_string()));
+        let name = BROKERS[index];
+        let ports = [port, port + 1].map(|port| port.to_string());
         let own = [("brokerName", name), ("listenPort", &ports[0]), ("haListenPort", &ports[1])];
-        let (home, settings) =
-            (self.data.path().join(name), [&pairs(&self.settings)[..], &own].concat());
+        let home = self.data.path().join(name);
+        let settings = [&pairs(&self.settings)[..], &own].concat();
         let started = match self.kind {
             Kind::Stock4 => stock::broker_4_9(&home, self.nameserver, name, &settings),
             Kind::Stock5 => stock::broker_with(&home, self.nameserver, name, &settings),

@@ -116,7 +116,8 @@ async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<
 }
 
 async fn show(context: Arc<Context>, call: Call) -> Result<Json<BrokerGroup>> {
-    let (name, groups) = (call.param("broker"), context.admin()?.broker_groups().await?);
+    let name = call.param("broker");
+    let groups = context.admin()?.broker_groups().await?;
     groups
         .into_iter()
         .find(|it| it.name == name)
@@ -139,7 +140,9 @@ async fn set(
     context: Arc<Context>,
     call: Call<ForceQuery, NewSetting>,
 ) -> Result<Json<SettingChange>> {
-    let (admin, broker, key) = (context.admin()?, call.param("broker"), call.param("key").trim());
+    let admin = context.admin()?;
+    let broker = call.param("broker");
+    let key = call.param("key").trim();
     // The broker makes this check for its own clients, but it sees only the proxy's credentials here.
     if key == auth::MODE {
         call.caller.require_signed()?;
@@ -184,7 +187,8 @@ async fn set_writable(
     call: &Call<ForceQuery>,
     writable: bool,
 ) -> Result<Json<DrainChange>> {
-    let (name, groups) = (call.param("broker"), context.admin()?.broker_groups().await?);
+    let name = call.param("broker");
+    let groups = context.admin()?.broker_groups().await?;
     let group =
         groups.iter().find(|it| it.name == name).ok_or_else(|| Error::no_such("broker", name))?;
     let others = groups.iter().filter(|it| it.name != name && it.cluster == group.cluster);
@@ -202,7 +206,8 @@ async fn set_writable(
 }
 
 async fn elect(context: Arc<Context>, call: Call<(), ElectionRequest>) -> Result<Json<Election>> {
-    let (dry_run, master) = (call.dry_run, call.body.address.clone());
+    let dry_run = call.dry_run;
+    let master = call.body.address.clone();
     let plan = context.admin()?.plan_election(call.param("broker"), &master).await?;
     let previous_master = plan.master.clone();
     let epoch = if dry_run { Some(plan.epoch) } else { plan.apply().await? };

@@ -27,7 +27,8 @@ use crate::cluster::types::{
 type Attributes = BTreeMap<String, String>;
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
-    let (topic, group) = ("/v1/topics/{topic}", "/v1/groups/{group}");
+    let topic = "/v1/topics/{topic}";
+    let group = "/v1/groups/{group}";
     let pause = |context, call| enable(context, call, false);
     let resume = |context, call| enable(context, call, true);
     let update = || On(Kind::Group, UPDATE);
@@ -64,7 +65,9 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
 }
 
 async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<Json<Saved>> {
-    let (admin, topic, body) = (context.admin()?, call.param("topic"), &call.body);
+    let admin = context.admin()?;
+    let topic = call.param("topic");
+    let body = &call.body;
     Name::topic(topic).map_err(admin::Error::from)?;
     let ask = |cluster: Cluster, master: Master| async move {
         Ok(cluster.topic_config(&master.address, topic).await?.map(|it| it.attributes))
@@ -113,7 +116,8 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
 }
 
 async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<TopicDeleted>> {
-    let (admin, topic) = (context.admin()?, call.param("topic"));
+    let admin = context.admin()?;
+    let topic = call.param("topic");
     let detail = Box::pin(admin.topic_detail(topic)).await?;
     let plan = Box::pin(admin.plan_delete_topic(topic)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
@@ -135,10 +139,13 @@ async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<J
 }
 
 async fn purge_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<TopicPurged>> {
-    let (admin, name, dry_run) = (context.admin()?, call.param("topic").to_owned(), call.dry_run);
+    let admin = context.admin()?;
+    let name = call.param("topic").to_owned();
+    let dry_run = call.dry_run;
     let plan = Box::pin(admin.plan_purge_topic(&name)).await.map_err(conflict_if_illegal)?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || dry_run)?;
-    let (mut messages, mut unread) = (plan.messages, plan.unread.clone());
+    let mut messages = plan.messages;
+    let mut unread = plan.unread.clone();
     if !dry_run {
         let outcome;
         (messages, outcome) = plan.apply().await;
@@ -153,7 +160,8 @@ async fn put_group(
     context: Arc<Context>,
     call: Call<ForceQuery, GroupBody>,
 ) -> Result<Json<Saved>> {
-    let (admin, group) = (context.admin()?, call.param("group"));
+    let admin = context.admin()?;
+    let group = call.param("group");
     let current = group_attributes(admin, group).await?;
     check_creation(&call.caller, Kind::Group, group, call.body.create_only, &current)?;
     save_group(admin, &call, &current, &call.body).await
@@ -164,7 +172,8 @@ async fn enable(
     call: Call<ForceQuery>,
     enabled: bool,
 ) -> Result<Json<Saved>> {
-    let (admin, group) = (context.admin()?, call.param("group"));
+    let admin = context.admin()?;
+    let group = call.param("group");
     let current = group_attributes(admin, group).await?;
     if current.is_empty() {
         return Err(Error::no_such("group", group));
@@ -188,7 +197,8 @@ async fn save_group<B: Sync>(
     current: &BTreeMap<String, Attributes>,
     body: &GroupBody,
 ) -> Result<Json<Saved>> {
-    let (group, dry_run) = (call.param("group"), call.dry_run);
+    let group = call.param("group");
+    let dry_run = call.dry_run;
     let GroupBody { retries, ordered, enabled, .. } = *body;
     let attributes = edits(&attributes::GROUP, current, body.attributes.clone())?;
     let created = current.is_empty();
@@ -208,7 +218,8 @@ async fn save_group<B: Sync>(
 }
 
 async fn delete_group(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<GroupDeleted>> {
-    let (admin, group) = (context.admin()?, call.param("group"));
+    let admin = context.admin()?;
+    let group = call.param("group");
     let detail = Box::pin(admin.group_detail(group)).await?;
     let plan = Box::pin(admin.plan_delete_group(group)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
@@ -229,7 +240,9 @@ async fn forget_topic(
     context: Arc<Context>,
     call: Call<ForceQuery>,
 ) -> Result<Json<TopicForgotten>> {
-    let (admin, group, topic) = (context.admin()?, call.param("group"), call.param("topic"));
+    let admin = context.admin()?;
+    let group = call.param("group");
+    let topic = call.param("topic");
     let plan =
         Box::pin(admin.plan_forget_topic(group, topic)).await.map_err(conflict_if_illegal)?;
     let forgotten = TopicForgotten {
@@ -250,7 +263,9 @@ async fn reset(
     context: Arc<Context>,
     call: Call<ForceQuery, ResetBody>,
 ) -> Result<Json<OffsetMove>> {
-    let (admin, group, body) = (context.admin()?, call.param("group"), &call.body);
+    let admin = context.admin()?;
+    let group = call.param("group");
+    let body = &call.body;
     call.caller.require(Kind::Topic, &body.topic, UPDATE)?;
     let target = match (body.to, body.time_ms, &body.offsets) {
         (Some(QueueEnd::Start), None, None) => Target::Start,

@@ -58,7 +58,8 @@ struct ClientVersion {
 
 async fn list(context: Arc<Context>, call: Call<ClientsQuery>) -> Result<Json<ClientsPage>> {
     let (mut clients, silent) = context.admin()?.clients().await?;
-    let (versions, query) = (versions(&clients), &call.query);
+    let versions = versions(&clients);
+    let query = &call.query;
     for client in &mut clients {
         client.consumer_groups.retain(|name| call.caller.may(Kind::Group, name, api::LIST));
         client.topics.retain(|name| call.caller.may(Kind::Topic, name, api::LIST));

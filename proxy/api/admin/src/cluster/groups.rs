@@ -46,7 +46,8 @@ pub(crate) fn page(query: &ListQuery, mut rows: Vec<&GroupRow>) -> Result<Page<G
 }
 
 async fn list(context: Arc<Context>, call: Call<GroupFilter>) -> Result<Json<Page<GroupRow>>> {
-    let (admin, Call { query, caller, .. }) = (context.admin()?, call);
+    let admin = context.admin()?;
+    let Call { query, caller, .. } = call;
     let figures = admin.figures().await?;
     if query.state.is_some() {
         require_support(
@@ -56,7 +57,8 @@ async fn list(context: Arc<Context>, call: Call<GroupFilter>) -> Result<Json<Pag
             &mut Vec::new(),
         )?;
     }
-    let (all, user) = (figures.clone(), caller.clone());
+    let all = figures.clone();
+    let user = caller.clone();
     let mut page = on_blocking_thread(move || {
         let rows = all.groups.iter().filter(|it| {
             (query.system || !it.system)
@@ -112,7 +114,8 @@ async fn in_flight(
     context: Arc<Context>,
     call: Call<InFlightQuery>,
 ) -> Result<Json<Page<UnackedMessage>>> {
-    let (group, topic) = (call.param("group"), call.query.topic.as_deref());
+    let group = call.param("group");
+    let topic = call.query.topic.as_deref();
     let mut found = context.admin()?.in_flight(group, topic, IN_FLIGHT_MAX).await?;
     let mut missing = missing(&found.missing);
     require_support("messages in flight", &found.limited, found.total > 0, &mut missing)?;

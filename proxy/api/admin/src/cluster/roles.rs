@@ -13,7 +13,8 @@ use crate::cluster::guard::guard;
 use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
-    let (one, get) = ("/v1/roles/{role}", || On(Kind::Cluster, GET));
+    let one = "/v1/roles/{role}";
+    let get = || On(Kind::Cluster, GET);
     routes.get("/v1/roles", "List the roles", get(), list).always_signed();
     routes.get(one, "Show a role with its members", get(), show).always_signed();
     routes.put(one, "Create or change a role", SuperUser, save).dry_run().always_signed();
@@ -45,7 +46,8 @@ async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<
 }
 
 async fn show(context: Arc<Context>, call: Call) -> Result<Json<RoleSummary>> {
-    let ((roles, _), name) = (context.admin()?.roles().await?, call.param("role"));
+    let (roles, _) = context.admin()?.roles().await?;
+    let name = call.param("role");
     roles
         .into_iter()
         .find(|it| it.name == name)
@@ -57,7 +59,8 @@ async fn save(
     context: Arc<Context>,
     call: Call<SaveRoleQuery, RoleUpdate>,
 ) -> Result<Json<RoleChangeReport>> {
-    let (admin, name) = (context.admin()?, call.param("role"));
+    let admin = context.admin()?;
+    let name = call.param("role");
     let is_new = call.query.create || admin.roles().await?.0.iter().all(|it| it.name != name);
     let wanted = if is_new { RoleChange::Create } else { RoleChange::Update };
     let plan = admin.plan_role_change(name, wanted(call.body.clone())).await?;

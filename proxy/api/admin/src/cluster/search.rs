@@ -57,7 +57,8 @@ async fn kafka_names(
 }
 
 async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<SearchResults>> {
-    let (admin, Call { query, caller, .. }) = (context.admin()?, call);
+    let admin = context.admin()?;
+    let Call { query, caller, .. } = call;
     let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let message = format!("the parameter `limit` must be from 1 to {LIMIT_MAX}");
@@ -74,8 +75,11 @@ async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<S
     // A key cannot contain a space, because spaces separate the keys of a message.
     let has_messages =
         query.only != Some(SearchScope::Names) && !text.is_empty() && !text.contains(' ');
-    let (figures, reader) = (admin.figures().await?, caller.clone());
-    let (all, name, cluster) = (figures.clone(), text.to_owned(), context.cluster.clone());
+    let figures = admin.figures().await?;
+    let reader = caller.clone();
+    let all = figures.clone();
+    let name = text.to_owned();
+    let cluster = context.cluster.clone();
     let (mut results, topics) = on_blocking_thread(move || {
         let results = has_names.then(|| names(&all, &caller, &cluster, name, limit));
         Ok((results.unwrap_or_default(), has_messages.then(|| searched_topics(&all, &caller))))

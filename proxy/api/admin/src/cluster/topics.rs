@@ -54,7 +54,8 @@ fn sorts<'r>() -> [Sort<&'r TopicRow>; 8] {
 }
 
 async fn list(context: Arc<Context>, call: Call<TopicFilter>) -> Result<Json<Page<TopicRow>>> {
-    let (admin, Call { mut query, caller, .. }) = (context.admin()?, call);
+    let admin = context.admin()?;
+    let Call { mut query, caller, .. } = call;
     let figures = admin.figures().await?;
     if query.unused {
         require_support(

@@ -19,7 +19,8 @@ use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     // Brokers require the same permissions for their user requests.
-    let (get, update) = (|| On(Kind::Cluster, GET), || On(Kind::Cluster, UPDATE));
+    let get = || On(Kind::Cluster, GET);
+    let update = || On(Kind::Cluster, UPDATE);
     routes.get("/v1/users", "List the users", get(), list).always_signed();
     routes.get("/v1/users/{user}", "Show a user with its policies", get(), show).always_signed();
     routes
@@ -183,7 +184,8 @@ async fn change(caller: &api::Caller, dry_run: bool, plan: UserPlan) -> Result<J
         caller.require_super()?;
     }
     let hazards = guard(caller, &plan.hazards, dry_run)?;
-    let (before, after) = (plan.user.accounts().next().cloned(), plan.after.clone());
+    let before = plan.user.accounts().next().cloned();
+    let after = plan.after.clone();
     let is_caller = caller.name() == Some(plan.user.name.as_str());
     let skipped = plan.user.copies.missing.clone();
     if dry_run {

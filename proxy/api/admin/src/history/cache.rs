@@ -39,7 +39,9 @@ impl<T: Send + Sync + 'static> Cached<T> {
             return Some(value);
         }
         if let Ok(permit) = self.refreshing.clone().try_acquire_owned() {
-            let (latest, refreshing, started) = (self.latest.clone(), refresh(), clock::instant());
+            let latest = self.latest.clone();
+            let refreshing = refresh();
+            let started = clock::instant();
             tokio::spawn(async move {
                 let value = Arc::new(refreshing.await);
                 let fresh_for = (started.elapsed() * REST_FACTOR).clamp(FRESH_MIN, FRESH_MAX);

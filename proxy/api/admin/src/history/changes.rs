@@ -40,7 +40,8 @@ pub(crate) async fn list(
         }
     };
     let after = query.after.as_deref().map(cursor).transpose()?;
-    let (from_ms, to_ms) = (query.from.unwrap_or(0), query.to.unwrap_or(i64::MAX));
+    let from_ms = query.from.unwrap_or(0);
+    let to_ms = query.to.unwrap_or(i64::MAX);
     let request = ChangesRequest { from_ms, to_ms, limit: LISTED_MAX };
     let (mut changes, missing) = read(&state, &call.caller, &request, &[]).await?;
     if query.q.is_some() {

@@ -31,7 +31,8 @@ pub(crate) async fn show(
     state: Arc<State>,
     call: Call<OverviewQuery>,
 ) -> api::Result<Json<Overview>> {
-    let (query, caller) = (&call.query, &call.caller);
+    let query = &call.query;
+    let caller = &call.caller;
     let axis = Axis::new(query.period.as_deref(), [query.from, query.to], None, clock::now_ms())?;
     let (traffic, checkup, flows, mirrors) = tokio::join!(
         Box::pin(traffic(&state, caller, axis)),
@@ -39,7 +40,8 @@ pub(crate) async fn show(
         state.flows(),
         state.mirrors()
     );
-    let (Traffic { figures, history, groups, bytes_out }, checkup) = (traffic?, checkup?);
+    let Traffic { figures, history, groups, bytes_out } = traffic?;
+    let checkup = checkup?;
     let flow_list = flows.as_deref().map_or(&[][..], Vec::as_slice);
     let findings =
         findings::visible(&state, caller, &checkup, flows.as_deref(), mirrors.as_deref(), FINDINGS);

@@ -95,7 +95,8 @@ pub(crate) async fn history(
     state: Arc<State>,
     call: Call<HistoryQuery>,
 ) -> api::Result<Json<History>> {
-    let (query, caller) = (&call.query, &call.caller);
+    let query = &call.query;
+    let caller = &call.caller;
     let axis =
         Axis::new(query.period.as_deref(), [query.from, query.to], query.points, clock::now_ms())?;
     let subjects = subjects(query)?;
@@ -199,7 +200,8 @@ impl Reader<'_> {
         lines: &[(Subject<'_>, Metric)],
         marked: &[Subject<'_>],
     ) -> api::Result<History> {
-        let (mut selections, mut indexes) = (Vec::new(), Vec::new());
+        let mut selections = Vec::new();
+        let mut indexes = Vec::new();
         for selection in lines.iter().map(|(subject, metric)| subject.selection(*metric)) {
             indexes.push(selections.iter().position(|it| *it == selection).unwrap_or_else(|| {
                 selections.push(selection.clone());
@@ -235,12 +237,14 @@ impl Reader<'_> {
 
     /// Without selections, this asks for the names that have series.
     async fn ask(&self, selections: Vec<Selection>) -> api::Result<(Replies, Vec<Missing>)> {
-        let (Axis { from_ms, step_ms, points }, list_names) = (self.axis, selections.is_empty());
+        let Axis { from_ms, step_ms, points } = self.axis;
+        let list_names = selections.is_empty();
         let request = &HistoryRequest { from_ms, step_ms, points, selections, list_names };
         let is_selected = |name: &str| self.broker.is_none_or(|it| it == name);
         let is_asked =
             |name: &str| is_selected(name) && self.missing.iter().all(|it| it.broker != name);
-        let (state, is_asked) = (self.state, &is_asked);
+        let state = self.state;
+        let is_asked = &is_asked;
         let asking = state.context.admin()?.ask_masters(|cluster, master| async move {
             let kept = state.kept_reply(&master.address, request);
             if kept.is_some() || !is_asked(&master.name) {
@@ -266,7 +270,8 @@ impl Reader<'_> {
 
 /// Limits each selection without names to the topics, groups or buses that the caller may see.
 fn restrict(selections: &mut [Selection], replies: &Replies, caller: &Caller, cluster: &str) {
-    let (mut visible, mut hidden) = (BTreeSet::new(), BTreeSet::new());
+    let mut visible = BTreeSet::new();
+    let mut hidden = BTreeSet::new();
     for (kind, name) in replies.iter().filter_map(|it| it.1.as_ref()).flat_map(|it| &it.names) {
         let (resource, series) = match kind {
             SeriesKind::Topic => (Kind::Topic, name.as_str()),
@@ -310,7 +315,8 @@ fn add_up(
     let combine: fn(f64, f64) -> f64 =
         if matches!(metric, WaitMs | DiskPercent) { f64::max } else { |a, b| a + b };
     let combined = |at| replies.iter().filter_map(|it| value(it.1.as_ref()?, at)).reduce(combine);
-    let (mut values, mut total): (Vec<_>, _) = ((0..axis.points).map(combined).collect(), None);
+    let mut values: Vec<_> = (0..axis.points).map(combined).collect();
+    let mut total = None;
     if !matches!(metric, Lag | WaitMs | DiskPercent) {
         total = values.iter().flatten().copied().reduce(combine).map(f64::round);
         for value in values.iter_mut().flatten() {
@@ -346,7 +352,9 @@ pub(crate) async fn rates(state: Arc<State>, call: Call) -> api::Result<Json<Rat
         match kind {
             _ if name.is_empty() => {}
             SeriesKind::Target if call.caller.may(Kind::Rule, &format!("{name}/{part}"), GET) => {
-                let (bus, rule, target) = (name, part, detail);
+                let bus = name;
+                let rule = part;
+                let target = detail;
                 all.targets.push(TargetRates {
                     bus,
                     rule,

@@ -114,7 +114,9 @@ impl State {
     ) {
         let mut replies = self.replies.lock();
         if replies.len() < REPLIES_MAX {
-            let (address, request, reply) = (address.to_owned(), request.clone(), reply.clone());
+            let address = address.to_owned();
+            let request = request.clone();
+            let reply = reply.clone();
             replies.push(KeptReply { address, request, reply, received: clock::instant() });
         }
     }

@@ -41,9 +41,11 @@ pub(crate) async fn search(
     state: Arc<State>,
     call: Call<MessageQuery>,
 ) -> Result<Json<MessagePage>> {
-    let (contents, (scope, filter, after)) = (open(&state, &call)?, browse::parse(&call)?);
+    let contents = open(&state, &call)?;
+    let (scope, filter, after) = browse::parse(&call)?;
     let from_ms = scope.from_ms.max(Some(contents.oldest_ms));
-    let (topic, moved) = (contents.topic.clone(), contents.moved().to_vec());
+    let topic = contents.topic.clone();
+    let moved = contents.moved().to_vec();
     let scope = Scope { topic, from_ms, is_archive: true, moved, ..scope };
     let key = filter.key().map(|forms| forms[0].clone());
     let limit = view::limit(call.query.limit)?;
@@ -57,7 +59,8 @@ pub(crate) async fn search(
 }
 
 pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>> {
-    let (contents, id) = (open(&state, &call)?, call.param("id"));
+    let contents = open(&state, &call)?;
+    let id = call.param("id");
     let name = &contents.compiled.archive.name;
     let missing = || Error::not_found(format!("the archive `{name}` has no message `{id}`"));
     let admin = state.context.admin()?;

@@ -35,7 +35,8 @@ pub(crate) fn parse(call: &Call<MessageQuery>) -> Result<(Scope, Filter, Option<
     }
     let after = after.filter(|it| !it.is_empty()).map(|it| it.parse::<Cursor>()).transpose();
     let after = after.map_err(|error| Error::invalid_parameter("after", error.to_string()))?;
-    let (topic, broker) = (call.param("topic").to_owned(), broker.filter(|it| !it.is_empty()));
+    let topic = call.param("topic").to_owned();
+    let broker = broker.filter(|it| !it.is_empty());
     Ok((Scope { topic, broker, queue, from_ms, to_ms, ..Scope::default() }, filter, after))
 }
 
@@ -43,9 +44,10 @@ pub(crate) async fn search(
     state: Arc<State>,
     call: Call<MessageQuery>,
 ) -> Result<Json<MessagePage>> {
-    let (admin, (scope, filter, after)) = (state.context.admin()?, parse(&call)?);
-    let (view, limit) =
-        (View::with_fields(call.query.fields.as_deref())?, view::limit(call.query.limit)?);
+    let admin = state.context.admin()?;
+    let (scope, filter, after) = parse(&call)?;
+    let view = View::with_fields(call.query.fields.as_deref())?;
+    let limit = view::limit(call.query.limit)?;
     let view = state.view(view, &scope.topic, &call.caller).await;
     let view = view.with_key_format(call.query.key_format);
     let filter = filter.with_key_forms(|key| view.key_forms(key));
@@ -69,7 +71,8 @@ pub(crate) async fn search(
             Err(_) => {}
         }
     }
-    let (scan, used) = (new_scan(scope, &call.query, key, after, limit), view.clone());
+    let scan = new_scan(scope, &call.query, key, after, limit);
+    let used = view.clone();
     let select = move |broker: &str, record: &Record<'_>| used.select(&filter, broker, record);
     let Json(page) = scan_page(&state, scan, Arc::new(select)).await?;
     Ok(Json(MessagePage { has_hidden: view.has_hidden(), ..page }))
@@ -175,7 +178,8 @@ pub(crate) async fn export(state: Arc<State>, call: Call<MessageQuery>) -> Resul
     let view = state.view(View::WHOLE, &scope.topic, &call.caller).await;
     let view = view.with_key_format(call.query.key_format);
     let filter = filter.with_key_forms(|key| view.key_forms(key));
-    let (file_name, selection) = (format!("{}.jsonl", scope.topic), Arc::new((view, filter)));
+    let file_name = format!("{}.jsonl", scope.topic);
+    let selection = Arc::new((view, filter));
     let slot = state.transfers.take().await?;
     let export = state.context.admin()?.export_messages(scope, call.query.offset).await?;
     let batches = stream::try_unfold((export, None, slot), move |(mut export, rest, slot)| {
@@ -204,7 +208,8 @@ fn select_some(
     broker: &str,
     batch: &mut Vec<admin::message::Message>,
 ) -> Vec<Result<Message>> {
-    let (mut selected, mut bytes) = (Vec::new(), 0);
+    let mut selected = Vec::new();
+    let mut bytes = 0;
     batch.retain(|message| {
         if bytes >= DECODED_BYTES_MAX {
             return true;

@@ -29,8 +29,8 @@ pub(crate) async fn sources(
     state: Arc<State>,
     call: Call<DeadLetterSourceQuery>,
 ) -> Result<Json<DeadLetterSources>> {
-    let (DeadLetterSourceQuery { q, kind, sort, limit, after }, caller) =
-        (call.query, &call.caller);
+    let DeadLetterSourceQuery { q, kind, sort, limit, after } = call.query;
+    let caller = &call.caller;
     let wanted = |one| kind.is_none_or(|kind| kind == one).then_some(&*state);
     let (of_groups, of_rules, of_flows) = tokio::join!(
         groups::sources(wanted(ConsumerKind::Group), caller),
@@ -40,7 +40,8 @@ pub(crate) async fn sources(
     let (mut sources, missing) = of_groups?;
     sources.extend(of_rules.0.into_iter().chain(of_flows.0));
     let search = ListQuery { q, ..ListQuery::default() };
-    let (mut rows, mut dead_letters) = (Vec::<Row>::new(), 0);
+    let mut rows = Vec::<Row>::new();
+    let mut dead_letters = 0;
     for source in sources {
         let ConsumerName { kind, name, bus, target } = &source.consumer;
         let parts = [Some(name), bus.as_ref(), target.as_ref()].map(|it| it.map_or("", |it| it));

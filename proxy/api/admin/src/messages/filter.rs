@@ -47,7 +47,8 @@ impl Filter {
         if query.len() > BYTES_MAX {
             return Err(format!("the search is longer than {BYTES_MAX} bytes"));
         }
-        let (mut filter, mut rest) = (Self::default(), query.trim());
+        let mut filter = Self::default();
+        let mut rest = query.trim();
         while !rest.is_empty() {
             let negated = rest.strip_prefix('-');
             negated.map_or(Ok(()), syntax::check_negation)?;
@@ -328,7 +329,8 @@ mod tests {
 
     #[test]
     fn a_wrong_search_is_refused_with_the_reason() {
-        let (long, many) = ("x".repeat(BYTES_MAX + 1), "x ".repeat(TERMS_MAX + 1));
+        let long = "x".repeat(BYTES_MAX + 1);
+        let many = "x ".repeat(TERMS_MAX + 1);
         for (query, reason) in [
             ("tag:", "needs a value"),
             ("$.a >", "needs a value"),

@@ -23,11 +23,13 @@ const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs b
 
 pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result<Json<Imported>> {
     let _slot = state.transfers.take().await?;
-    let (text, keeps_ids) = (call.request.body.clone(), call.query.keep_ids == Some(true));
+    let text = call.request.body.clone();
+    let keeps_ids = call.query.keep_ids == Some(true);
     let serializers = Box::pin(serializers(&state, &call)).await?;
     let drafts = spawn_blocking(move || drafts(&text, keeps_ids, &serializers)).await;
     let drafts = drafts.map_err(|error| Error::unavailable(error.to_string()))??;
-    let (count, bytes) = (drafts.len(), drafts.iter().map(|draft| draft.body.len()).sum());
+    let count = drafts.len();
+    let bytes = drafts.iter().map(|draft| draft.body.len()).sum();
     if let Some(mut check) = state.bridge.as_ref().and_then(|it| it.0.send_check(call.dry_run)) {
         for (index, draft) in drafts.iter().enumerate() {
             let stored =
@@ -50,7 +52,8 @@ pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result
     }
     let imported = plan.apply().await;
     if let Some(error) = imported.error {
-        let (stored, cause) = (imported.ids.len(), Error::from(error));
+        let stored = imported.ids.len();
+        let cause = Error::from(error);
         let message = format!(
             "the first {stored} of {count} messages were stored, and then the import failed: {cause}"
         );

@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::partial::missing;
 
 pub(crate) fn routes(context: &Context) -> Table {
-    let (mut routes, update) = (Routes::new(Arc::new(context.clone())), || On(Kind::Topic, UPDATE));
+    let mut routes = Routes::new(Arc::new(context.clone()));
+    let update = || On(Kind::Topic, UPDATE);
     routes.get("/v1/timers", "List the delayed messages by due time", AnyUser, timers);
     routes.post("/v1/timers/cancel", "Cancel delayed messages", update(), cancel).dry_run();
     routes.get(
@@ -171,7 +172,9 @@ async fn cancel(context: Arc<Context>, call: Call<CancelQuery>) -> Result<Json<T
             .with("key", key.as_str());
         return Err(silent.into_iter().next().map_or(none, |it| admin::Error::from(it).into()));
     }
-    let (dry_run, more, missing) = (call.dry_run, next.is_some(), missing(silent));
+    let dry_run = call.dry_run;
+    let more = next.is_some();
+    let missing = missing(silent);
     let cancelled = if dry_run { timers.len() } else { plan.apply().await? };
     Ok(Json(TimerCancellation { dry_run, cancelled, timers, more, missing }))
 }

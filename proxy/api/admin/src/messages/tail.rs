@@ -67,7 +67,8 @@ struct Tail {
 }
 
 pub(crate) async fn tail(state: Arc<State>, call: Call<MessageQuery>) -> Result<Lines<TailLine>> {
-    let (admin, (scope, filter, after)) = (state.context.admin()?.clone(), browse::parse(&call)?);
+    let admin = state.context.admin()?.clone();
+    let (scope, filter, after) = browse::parse(&call)?;
     let view = View::with_fields(call.query.fields.as_deref())?;
     let view = state.view(view, &scope.topic, &call.caller).await;
     let view = view.with_key_format(call.query.key_format);
@@ -86,12 +87,14 @@ pub(crate) async fn tail(state: Arc<State>, call: Call<MessageQuery>) -> Result<
         bytes_max: 0,
         patience: admin::locate::PATIENCE,
     };
-    let (_slot, started_ms) = (state.tails.take().await?, clock::now_ms());
+    let _slot = state.tails.take().await?;
+    let started_ms = clock::now_ms();
     // This reads no message. It finds the ends of the queues, and reports a wrong request before the stream begins.
     let Found { newest, missing, .. } = admin.scan(&scan, select.clone()).await?;
     scan.since = Some((after.unwrap_or(newest), started_ms));
     (scan.bytes_max, scan.patience) = (ROUND_BYTES_MAX, PATIENCE);
-    let (throttle, wanted) = (Throttle::new(), call.query.limit.unwrap_or(usize::MAX));
+    let throttle = Throttle::new();
+    let wanted = call.query.limit.unwrap_or(usize::MAX);
     let tail =
         Tail { admin, scan, select, started_ms, throttle, rounds: 0, skipped: 0, wanted, _slot };
     let rounds = stream::try_unfold(tail, |mut tail| async move {

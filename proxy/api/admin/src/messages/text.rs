@@ -10,7 +10,8 @@ pub(crate) fn gbk(body: &[u8]) -> Option<String> {
     if str::from_utf8(body).is_ok() {
         return None;
     }
-    let (start, mut room) = (&body[..body.len().min(PROBE_BYTES)], [0; 4 * PROBE_BYTES]);
+    let start = &body[..body.len().min(PROBE_BYTES)];
+    let mut room = [0; 4 * PROBE_BYTES];
     let mut decoder = GBK.new_decoder_without_bom_handling();
     let (result, ..) = decoder.decode_to_utf8_without_replacement(start, &mut room, false);
     (result == DecoderResult::InputEmpty)
@@ -22,7 +23,8 @@ pub(crate) fn unescaped(body: &[u8]) -> Option<Vec<u8>> {
     if !body.contains(&b'\\') {
         return None;
     }
-    let (mut plain, mut rest) = (Vec::with_capacity(body.len()), body);
+    let mut plain = Vec::with_capacity(body.len());
+    let mut rest = body;
     while let Some(quote) = rest.iter().position(|byte| *byte == b'"') {
         let mut strings =
             serde_json::Deserializer::from_slice(&rest[quote..]).into_iter::<String>();
@@ -36,7 +38,8 @@ pub(crate) fn unescaped(body: &[u8]) -> Option<Vec<u8>> {
 
 /// A regular expression for a phrase. The console joins lines in a list and indents JSON, so spaces match loosely.
 pub(crate) fn pattern(phrase: &str) -> String {
-    let (mut pattern, mut previous) = (String::new(), None);
+    let mut pattern = String::new();
+    let mut previous = None;
     for one in phrase.chars() {
         match (one, previous) {
             (' ', Some(' ')) => {}

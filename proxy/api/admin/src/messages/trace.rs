@@ -22,7 +22,8 @@ use crate::messages::view::View;
 const TOO_SLOW: &str = "the brokers did not answer in time";
 
 pub(crate) async fn trace(state: Arc<State>, call: Call) -> Result<Json<MessageTrace>> {
-    let (admin, caller) = (state.context.admin()?, &call.caller);
+    let admin = state.context.admin()?;
+    let caller = &call.caller;
     let requested = state.message(&call).await?;
     let mut trace = MessageTrace {
         message: View::PREVIEW.of_located(&requested),
@@ -43,8 +44,8 @@ pub(crate) async fn trace(state: Arc<State>, call: Call) -> Result<Json<MessageT
             protocol::internal::is_group(group) || flows.iter().any(|(_, own)| own == group);
         !is_internal && caller.may(Kind::Group, group, READ)
     };
-    let (properties, body) =
-        (located.message.encoded_properties(), Bytes::from(located.message.body.clone()));
+    let properties = located.message.encoded_properties();
+    let body = Bytes::from(located.message.body.clone());
     let record = Record { body: &body, ..located.message.record(&properties) };
     let stored = Stored { broker: &located.broker.name, record: &record, body: &body, caller };
     let (of_groups, of_rules, of_flows) = tokio::join!(

@@ -58,7 +58,8 @@ impl View {
     /// A preview with the values at these paths, which are separated by commas.
     pub(crate) fn with_fields(paths: Option<&str>) -> Result<Self> {
         let invalid = |reason: String| Error::invalid_parameter("fields", reason);
-        let (mut view, mut text) = (Self::PREVIEW, paths.unwrap_or_default().trim());
+        let mut view = Self::PREVIEW;
+        let mut text = paths.unwrap_or_default().trim();
         while !text.is_empty() {
             let (path, rest) = read_path(text).map_err(invalid)?;
             view.fields.push(path);
@@ -173,7 +174,8 @@ impl View {
         let properties: BTreeMap<_, _> =
             pairs.map(|(name, value)| (text(name), text(value))).collect();
         let offset_id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
-        let (queue, offset) = (record.queue_id, record.queue_offset);
+        let queue = record.queue_id;
+        let offset = record.queue_offset;
         let contents = Contents::of(record);
         let stored_body = if contents.value.is_empty() { contents.value } else { record.body };
         let (body, body_base64) = body(stored_body, self.body_bytes_max);

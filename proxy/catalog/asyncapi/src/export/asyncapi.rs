@@ -22,12 +22,16 @@ pub(super) fn document(
     topics: &BTreeMap<String, TopicSettings>,
     schemas: &mut Schemas,
 ) -> Result<Value> {
-    let (mut channel_keys, mut message_keys) = (Keys::default(), Keys::default());
-    let (mut channels, mut messages, mut keys) = (Map::new(), Map::new(), ChannelKeys::new());
+    let mut channel_keys = Keys::default();
+    let mut message_keys = Keys::default();
+    let mut channels = Map::new();
+    let mut messages = Map::new();
+    let mut keys = ChannelKeys::new();
     for (&channel, names) in &selection.channels {
         let entry = &selection.catalog.channels[channel];
-        let (key, mut listed, mut type_keys) =
-            (channel_keys.add(channel.name()), Map::new(), HashMap::new());
+        let key = channel_keys.add(channel.name());
+        let mut listed = Map::new();
+        let mut type_keys = HashMap::new();
         for &name in names {
             let key = message_keys.add(&format!("{key}.{name}"));
             let described = schemas.describe((channel, entry), name, &key, Target::Draft7)?;
@@ -106,7 +110,8 @@ fn message(channel: &Channel, name: &str, it: Described<'_>) -> Value {
 }
 
 fn operations(selection: &Selection<'_>, keys: &ChannelKeys<'_>) -> Map<String, Value> {
-    let (mut all, mut operation_keys) = (Map::new(), Keys::default());
+    let mut all = Map::new();
+    let mut operation_keys = Keys::default();
     for (&(service, action, channel), types) in &selection.edges {
         let (channel_key, type_keys) = &keys[channel];
         let path = format!("#/channels/{channel_key}");

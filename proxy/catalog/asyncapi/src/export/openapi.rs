@@ -21,7 +21,9 @@ pub(super) fn document(
     schemas: &mut Schemas,
 ) -> Result<Value> {
     let entry = &selection.catalog.channels[bus];
-    let (mut keys, mut webhooks, mut events) = (Keys::default(), Map::new(), Vec::new());
+    let mut keys = Keys::default();
+    let mut webhooks = Map::new();
+    let mut events = Vec::new();
     // Messages without a tag are not events.
     for name in selection.channels[bus].iter().filter(|it| !it.is_empty()) {
         let key = keys.add(name);

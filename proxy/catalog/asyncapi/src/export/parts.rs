@@ -63,7 +63,8 @@ impl Schemas {
         target: Target,
     ) -> Result<Described<'c>> {
         let mut out = Described::default();
-        let (entry, name) = (parent.types.get(name), format!("{channel}/{name}"));
+        let entry = parent.types.get(name);
+        let name = format!("{channel}/{name}");
         let own = entry.and_then(|it| it.declaration.as_ref()?.format.as_ref());
         if let Some(format) = own.or_else(|| parent.declaration.as_ref()?.format.as_ref()) {
             let content_type = if format.protobuf.is_some() { PROTOBUF } else { AVRO };

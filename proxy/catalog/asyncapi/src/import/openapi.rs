@@ -128,8 +128,9 @@ impl<'a> Walk<'_, '_, 'a> {
                 payloads = alternatives.into_iter().map(Some).collect();
             }
         }
-        let (in_header, is_single, mut types) =
-            (self.type_header(operation), payloads.len() == 1, Vec::new());
+        let in_header = self.type_header(operation);
+        let is_single = payloads.len() == 1;
+        let mut types = Vec::new();
         if !is_single && !std::mem::take(&mut examples).is_empty() {
             self.reader.notes.add(Kind::Field, "examples", media);
         }

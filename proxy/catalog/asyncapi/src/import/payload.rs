@@ -39,7 +39,8 @@ pub(super) fn declare<'a>(
     mut message: Message<'a>,
     dialect: Dialect,
 ) -> Result<(Found, Option<&'a str>)> {
-    let (files, mut name) = (reader.files, None);
+    let files = reader.files;
+    let mut name = None;
     let mut payload = json_schema(reader, &message, dialect)?;
     if message.content_type.is_some_and(|it| it.starts_with("application/cloudevents+json")) {
         if let Some(event) = payload.take() {

@@ -30,8 +30,9 @@ pub struct Plan {
 pub(super) fn plan(reader: Reader<'_, '_>, exists: &dyn Fn(&Channel) -> bool) -> Result<Plan> {
     let Reader { options, stored, notes, teams, mut services, edges, channels, types, .. } = reader;
     let mut merger = Merger { overwrite: options.overwrite, notes, unchanged: 0 };
-    let (mut all, mut new_channels, mut absent) =
-        (Declarations::default(), Vec::new(), BTreeSet::new());
+    let mut all = Declarations::default();
+    let mut new_channels = Vec::new();
+    let mut absent = BTreeSet::new();
     for (name, found) in teams {
         all.teams.extend(merger.merge(stored.teams.get(&name), found)?);
     }
@@ -162,8 +163,8 @@ impl Merger {
     fn merge_examples(&mut self, name: &str, stored: &mut Value, given: Vec<Value>) {
         let Value::Array(all) = stored else { return };
         let text = |it: &Value| tree::rounded(it).to_string();
-        let (known, wanted): (BTreeSet<_>, BTreeSet<_>) =
-            (all.iter().map(text).collect(), given.iter().map(text).collect());
+        let known: BTreeSet<_> = all.iter().map(text).collect();
+        let wanted: BTreeSet<_> = given.iter().map(text).collect();
         let outdated = all
             .iter()
             .enumerate()

@@ -144,7 +144,8 @@ fn to_draft_7(schema: &mut Schema) -> Converted<()> {
         "dependentSchemas",
     )?;
     replace_unevaluated(schema, "unevaluatedItems", "items", "contains")?;
-    let (min, max) = (schema.remove("minContains"), schema.remove("maxContains"));
+    let min = schema.remove("minContains");
+    let max = schema.remove("maxContains");
     match (schema.contains_key("contains"), min.map_or(Some(1), |it| it.as_u64()), max) {
         (false, ..) | (_, Some(1), None) => {}
         (_, Some(0), None) => drop(schema.remove("contains")),

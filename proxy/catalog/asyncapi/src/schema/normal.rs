@@ -97,7 +97,8 @@ impl<'a> Normalizer<'_, 'a> {
         self.budget.spend(OBJECT_BYTES, place)?;
         let dialect = place.dialect.unwrap_or(Dialect::Draft2020);
         let is_alone = dialect < Dialect::Draft2019 && place.value["$ref"].is_string();
-        let (mut out, mut references) = (Map::new(), Vec::new());
+        let mut out = Map::new();
+        let mut references = Vec::new();
         for child in place.children() {
             self.budget.spend(VALUE_BYTES, place)?;
             let Some(key) = Some(child.key).filter(|it| !it.is_empty()) else { continue };
@@ -182,7 +183,8 @@ impl<'a> Normalizer<'_, 'a> {
 
     /// An unknown keyword, or a known one with a wrong value, becomes an extension. Another dialect may define it.
     fn annotate(&mut self, annotation: &Place<'a>, out: &mut Map<String, Value>) -> Result<()> {
-        let (key, value) = (annotation.key, self.copy(annotation)?);
+        let key = annotation.key;
+        let value = self.copy(annotation)?;
         if misleads_tools(&value) {
             self.notes.add(Kind::Annotation, key, annotation);
             return Ok(());

@@ -58,7 +58,8 @@ fn nilable(model: &Model<'_>, value: &Type, package: &str) -> String {
 }
 
 fn record(model: &Model<'_>, owner: &str, fields: &[Field<'_>]) -> String {
-    let (mut members, mut table) = (String::new(), String::new());
+    let mut members = String::new();
+    let mut table = String::new();
     for field in fields {
         let name = field.name.pascal();
         let value = if field.is_required && !field.is_recursive {
@@ -116,7 +117,8 @@ func (v *{owner}) UnmarshalJSON(data []byte) error {{
 "
     );
     for Variant { name, value, kind, conditions, .. } in variants {
-        let (name, value) = (name.pascal(), type_name(model, value, ""));
+        let name = name.pascal();
+        let value = type_name(model, value, "");
         let condition = |(key, constant): &(&str, Option<&str>)| {
             let constant = constant.map_or_else(|| "nil".to_owned(), |it| literal(Go, it));
             format!("{{{}, {constant}}}", literal(Go, key))

@@ -23,7 +23,8 @@ const CREATOR: &str = "@JsonCreator(mode = JsonCreator.Mode.DELEGATING)";
 pub(super) fn print(model: &Model<'_>) -> String {
     let mut out = String::from("    private Events() {}\n");
     for event in &model.events {
-        let (data, constant) = (type_name(model, &event.data), event.constant.screaming());
+        let data = type_name(model, &event.data);
+        let constant = event.constant.screaming();
         out += &format!(
             "\n{}    public static final EventType<{data}> {constant} = new EventType<>(\n            \
              {},\n            new TypeReference<{data}>() {{}});\n",
@@ -66,14 +67,16 @@ fn type_name(model: &Model<'_>, value: &Type) -> String {
 }
 
 fn record(model: &Model<'_>, owner: &str, fields: &[Field<'_>]) -> String {
-    let (mut variables, mut methods) = (String::new(), String::new());
+    let mut variables = String::new();
+    let mut methods = String::new();
     for field in fields {
         let value = match field.value {
             Type::Boolean if field.is_required => "boolean".to_owned(),
             Type::Integer { .. } if field.is_required => "long".to_owned(),
             _ => type_name(model, &field.value),
         };
-        let (variable, key) = (Java.identifier(field.name.camel()), literal(Java, field.key));
+        let variable = Java.identifier(field.name.camel());
+        let key = literal(Java, field.key);
         // `Object` has a final method `getClass`.
         let suffix = if variable == "class_" { "Class_".to_owned() } else { field.name.pascal() };
         let (include, keep_null) = match (&field.value, field.is_required) {
@@ -104,9 +107,11 @@ fn record(model: &Model<'_>, owner: &str, fields: &[Field<'_>]) -> String {
 }
 
 fn enumeration(owner: &str, values: &[&str]) -> String {
-    let (mut out, mut scope) = (String::new(), Scope::default());
+    let mut out = String::new();
+    let mut scope = Scope::default();
     for value in values {
-        let (name, text) = (scope.claim(&Name::of(value)).screaming(), literal(Java, value));
+        let name = scope.claim(&Name::of(value)).screaming();
+        let text = literal(Java, value);
         out += &comment(Java, "        ", if value.is_ascii() { "" } else { value });
         out += &format!("        public static final {owner} {name} = new {owner}({text});\n");
     }
@@ -129,7 +134,8 @@ fn union(model: &Model<'_>, owner: &str, variants: &[Variant<'_>]) -> String {
 "
     );
     for Variant { name, value, kind, conditions, .. } in variants {
-        let (name, value) = (name.pascal(), type_name(model, value));
+        let name = name.pascal();
+        let value = type_name(model, value);
         let condition = |(key, constant): &(&str, Option<&str>)| {
             let constant = constant.map_or_else(|| "null".to_owned(), |it| literal(Java, it));
             format!(", {}, {constant}", literal(Java, key))

@@ -11,7 +11,8 @@ const IMPORTS: [&str; 7] =
 const BUILT_IN: [&str; 6] = ["bool", "dict", "float", "int", "list", "str"];
 
 pub(super) fn print(model: &Model<'_>) -> String {
-    let (mut out, discriminators) = (String::new(), model.discriminators());
+    let mut out = String::new();
+    let discriminators = model.discriminators();
     for (index, definition) in model.definitions.iter().enumerate() {
         let name = definition.name.pascal();
         out += &format!("\n\n{}", comment(Python, "", definition.description));

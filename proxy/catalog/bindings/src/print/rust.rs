@@ -100,7 +100,8 @@ pub enum {name} {{
 }
 
 fn union(model: &Model<'_>, name: &str, variants: &[Variant<'_>]) -> String {
-    let (mut members, mut attempts) = (String::new(), String::new());
+    let mut members = String::new();
+    let mut attempts = String::new();
     for Variant { name, value, kind, conditions, is_recursive } in variants {
         let variant = Rust.identifier(name.pascal());
         let condition = |(key, constant): &(&str, Option<&str>)| match constant {

@@ -14,7 +14,8 @@ pub(super) fn field_comment(language: Language, indent: &str, field: &Field<'_>)
 }
 
 pub(super) fn event_comment(language: Language, indent: &str, event: &EventType<'_>) -> String {
-    let (source, note) = (event.source, note(language, &event.data));
+    let source = event.source;
+    let note = note(language, &event.data);
     let title = format!("The event type {}, version {}.", source.kind, source.version);
     comment(language, indent, &format!("{title}\n{}\n{note}", source.description))
 }
@@ -32,7 +33,8 @@ pub(super) fn note(language: Language, value: &Type) -> &'static str {
 
 /// The literals for the bus, the topic, the type, the tag and the schema of an event type.
 pub(super) fn event_arguments(model: &Model<'_>, event: &EventType<'_>) -> [String; 5] {
-    let (request, source) = (model.request, event.source);
+    let request = model.request;
+    let source = event.source;
     // The proxy selects the version by the id at the end of the URI.
     let schema =
         source.query.clone().unwrap_or_else(|| format!("urn:ferromq:schema:{}", source.id));

@@ -18,7 +18,8 @@ pub(super) fn print(model: &Model<'_>) -> String {
     }
     let discriminators = model.discriminators();
     for (index, definition) in model.definitions.iter().enumerate() {
-        let (name, mut description) = (definition.name.pascal(), definition.description.to_owned());
+        let name = definition.name.pascal();
+        let mut description = definition.description.to_owned();
         let code = match &definition.body {
             Body::Record { fields, is_extensible } => {
                 let members: String = fields.iter().map(|field| member(model, field)).collect();

@@ -88,7 +88,8 @@ fn event(subject: &str, kind: &str, key: &str) -> Event {
 #[test]
 fn a_request_reads_pages_and_then_the_keys_of_each_copy_across_restarts() {
     let keys = |key: &str| Some(Step::Keys { keys: vec![key.into()], writes_rows: false });
-    let (requests, mut text) = ([request(4, Removal::Deletes)], "{}".to_owned());
+    let requests = [request(4, Removal::Deletes)];
+    let mut text = "{}".to_owned();
     for (step, last_key) in [
         (page(None, false), Some("7")),
         (page(Some("7"), false), None),

@@ -71,9 +71,10 @@ pub(crate) fn effects(verb: &str, tokens: &[Token], database: &str) -> Option<Ef
     let rest =
         skip(tokens, &["OR", "REPLACE", "ONLINE", "IGNORE", "UNIQUE", "FULLTEXT", "SPATIAL"]);
     let modifiers = &tokens[..tokens.len() - rest.len()];
-    let (object, rest) = (rest.first()?.name()?.to_ascii_uppercase(), skip(&rest[1..], CONDITION));
-    let (name, replaces) =
-        (|it: &[Token]| Some(table_name(it, database)?.0), has(modifiers, "REPLACE"));
+    let object = rest.first()?.name()?.to_ascii_uppercase();
+    let rest = skip(&rest[1..], CONDITION);
+    let name = |it: &[Token]| Some(table_name(it, database)?.0);
+    let replaces = has(modifiers, "REPLACE");
     Some(match (verb, object.as_str()) {
         ("CREATE", "TABLE") => vec![(name(rest)?, Effect::Create { replaces })],
         ("DROP", "TABLE" | "TABLES") => {
@@ -97,8 +98,8 @@ pub(crate) fn effects(verb: &str, tokens: &[Token], database: &str) -> Option<Ef
                 if rest.first()?.is("WAIT") { rest.get(2..)? } else { skip(rest, &["NOWAIT"]) };
             // With `IGNORE`, MariaDB deletes the rows that violate a new index.
             let rows = if has(modifiers, "IGNORE") { Rows::Removed } else { Rows::Kept };
-            let (mut alteration, mut others) =
-                (Alteration { rows, ..Alteration::default() }, Vec::new());
+            let mut alteration = Alteration { rows, ..Alteration::default() };
+            let mut others = Vec::new();
             for clause in list(rest) {
                 let (columns, rows) = alteration.read(clause);
                 (alteration.columns, alteration.rows) =

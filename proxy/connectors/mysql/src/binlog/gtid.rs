@@ -36,7 +36,8 @@ impl GtidSet {
                 }
                 let (first, last) = part.split_once('-').unwrap_or((part, part));
                 let number = |text: &str| text.parse::<i64>().map_err(|_| invalid());
-                let (first, last) = (number(first)?, number(last)?);
+                let first = number(first)?;
+                let last = number(last)?;
                 if first > last {
                     return Err(invalid());
                 }

@@ -52,7 +52,8 @@ impl Writer {
     }
 
     fn container(&mut self, kind: u8, bytes: &[u8], depth: usize) -> Decoded<()> {
-        let (is_object, width) = (kind < 2, if kind & 1 == 0 { 2 } else { 4 });
+        let is_object = kind < 2;
+        let width = if kind & 1 == 0 { 2 } else { 4 };
         let at = |offset: u64| bytes.get(offset as usize..).map(Cursor).ok_or_else(malformed);
         let mut entries = Cursor(bytes);
         let count = entries.little(width)? as usize;
@@ -67,7 +68,8 @@ impl Writer {
                 self.string(at(keys.little(width)?)?.take(keys.little(2)? as usize)?)?;
                 self.out.push_str(": ");
             }
-            let (kind, mut entry) = (entries.byte()?, Cursor(entries.take(width)?));
+            let kind = entries.byte()?;
+            let mut entry = Cursor(entries.take(width)?);
             let is_inline = matches!((kind, width), (4..=6, _) | (7 | 8, 4));
             let value = if is_inline { entry } else { at(entry.little(width)?)? };
             self.value(kind, value, depth + 1)?;
@@ -100,7 +102,8 @@ fn variable<'a>(input: &mut Cursor<'a>) -> Decoded<&'a [u8]> {
 fn opaque(column_type: u8, mut input: Cursor<'_>) -> Decoded<String> {
     let mut text = match column_type {
         246 => {
-            let (precision, scale) = (input.byte()?, input.byte()?);
+            let precision = input.byte()?;
+            let scale = input.byte()?;
             return packed::decimal(&mut input, precision, scale);
         }
         10 => packed::datetime(input.little(8)?, 0).chars().take_while(|it| *it != ' ').collect(),

@@ -103,7 +103,8 @@ impl Layout {
                 return labels.get(index).map(|it| Cow::Borrowed(&it[..])).ok_or_else(malformed);
             }
             Self::Set { bytes, labels, comma } => {
-                let (bits, mut members) = (input.little(*bytes)?, Vec::new());
+                let bits = input.little(*bytes)?;
+                let mut members = Vec::new();
                 for (_, label) in (0..64).zip(labels).filter(|(bit, _)| bits >> bit & 1 == 1) {
                     if !members.is_empty() {
                         members.extend_from_slice(comma);

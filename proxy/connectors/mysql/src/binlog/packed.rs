@@ -27,7 +27,8 @@ pub(super) fn decimal(input: &mut Cursor<'_>, precision: u8, scale: u8) -> Decod
     }
     let (whole, fraction) = digits.split_at(whole);
     let whole = Some(whole.trim_start_matches('0')).filter(|it| !it.is_empty()).unwrap_or("0");
-    let (sign, point) = (if is_negative { "-" } else { "" }, if scale > 0 { "." } else { "" });
+    let sign = if is_negative { "-" } else { "" };
+    let point = if scale > 0 { "." } else { "" };
     Ok([sign, whole, point, fraction].concat())
 }
 
@@ -37,15 +38,19 @@ pub(super) fn date(year: u64, month: u64, day: u64) -> String {
 
 /// `packed` has the microseconds in its lowest 24 bits, and above them the fields from the second to the year.
 pub(super) fn datetime(packed: u64, digits: u8) -> String {
-    let (day, months) = (packed >> 41 & 31, packed >> 46);
+    let day = packed >> 41 & 31;
+    let months = packed >> 46;
     let time = time((packed & ((1 << 41) - 1)) as i64, digits);
     format!("{} {time}", date(months / 13, months % 13, day))
 }
 
 /// `packed` is like that of [`datetime`], and is negated for a negative time.
 pub(super) fn time(packed: i64, digits: u8) -> String {
-    let (sign, packed) = (if packed < 0 { "-" } else { "" }, packed.unsigned_abs());
-    let (hour, minute, second) = (packed >> 36, packed >> 30 & 63, packed >> 24 & 63);
+    let sign = if packed < 0 { "-" } else { "" };
+    let packed = packed.unsigned_abs();
+    let hour = packed >> 36;
+    let minute = packed >> 30 & 63;
+    let second = packed >> 24 & 63;
     with_fraction(format!("{sign}{hour:02}:{minute:02}:{second:02}"), packed & 0xff_ffff, digits)
 }
 

@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn no_damaged_byte_causes_a_panic_and_a_cut_row_is_an_error() {
-        let (map, rows) = (bytes(MAP), bytes(ROWS));
+        let map = bytes(MAP);
+        let rows = bytes(ROWS);
         for value in 0..=255 {
             for index in 0..map.len() + rows.len() {
                 let mut both = [&map[..], &rows].concat();

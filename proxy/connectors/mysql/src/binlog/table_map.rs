@@ -78,7 +78,8 @@ pub(crate) fn has_names(body: &[u8]) -> bool {
 /// The types of the columns, their metadata, and the optional fields.
 fn split(body: &[u8]) -> Decoded<(&[u8], Cursor<'_>, Fields<'_>)> {
     let mut input = Cursor(body);
-    let (types, metadata) = (input.counted()?, Cursor(input.counted()?));
+    let types = input.counted()?;
+    let metadata = Cursor(input.counted()?);
     if types.is_empty() || types.len() > COLUMNS_MAX {
         return Err(malformed());
     }
@@ -138,7 +139,9 @@ impl TableMap {
             is_visible: true,
             size: String::new(),
         };
-        let (mut map, mut logged_names, mut names) = (Self::default(), field(NAMES), Vec::new());
+        let mut map = Self::default();
+        let mut logged_names = field(NAMES);
+        let mut names = Vec::new();
         for (index, column_type) in types.iter().enumerate() {
             reader.definition = table.map(|it| it.columns.get(index).unwrap_or(&hidden));
             let name = match reader.definition {
@@ -272,7 +275,8 @@ impl ColumnReader<'_> {
             4 => self.metadata.byte().map(|_| (Layout::Float, Kind::Float))?,
             5 => self.metadata.byte().map(|_| (Layout::Double, Kind::Double))?,
             246 => {
-                let (precision, scale) = (self.metadata.byte()?, self.metadata.byte()?);
+                let precision = self.metadata.byte()?;
+                let scale = self.metadata.byte()?;
                 self.size = format!("({precision},{scale})");
                 (Layout::Decimal { precision, scale }, Kind::Decimal)
             }
@@ -323,7 +327,8 @@ impl ColumnReader<'_> {
 
     /// `CHAR`, `BINARY`, `ENUM` or `SET`.
     fn fixed(&mut self) -> Decoded<(Layout, Kind)> {
-        let (real_type, length) = (self.metadata.byte()?, usize::from(self.metadata.byte()?));
+        let real_type = self.metadata.byte()?;
+        let length = usize::from(self.metadata.byte()?);
         if let 247 | 248 = real_type {
             let (charset, labels) = self.labels(real_type == 247)?;
             let layout = match real_type {

@@ -96,7 +96,8 @@ pub(super) fn tokens(mut sql: &str) -> Vec<Token> {
 
 /// Returns the text up to the closing quote, and what follows it.
 fn quoted(sql: &str, quote: char) -> (String, &str) {
-    let (mut text, mut letters) = (String::new(), sql.chars());
+    let mut text = String::new();
+    let mut letters = sql.chars();
     while let Some(letter) = letters.next() {
         if letter == quote && !letters.as_str().starts_with(quote) {
             break;

@@ -104,7 +104,8 @@ pub(super) fn patterns(settings: &Settings) -> Result<TablePatterns, Invalid> {
 impl Capture {
     pub(super) fn new(setup: SourceSetup, context: Arc<Context>) -> Result<Self, Invalid> {
         let settings = &setup.settings;
-        let (tables, exclude) = (settings.list(TABLES.name), settings.list(TABLES_EXCLUDED.name));
+        let tables = settings.list(TABLES.name);
+        let exclude = settings.list(TABLES_EXCLUDED.name);
         let start = settings.text(START.name).map(Start::parse).transpose();
         Ok(Self {
             server: Server::new(settings, setup.connection, context)?,

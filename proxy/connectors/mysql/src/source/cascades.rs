@@ -104,8 +104,8 @@ impl Cascades {
     ) {
         let children = |name: &TableName| self.children.get(name).into_iter().flatten();
         let mut open: VecDeque<_> = children(parent).filter(|it| applies(&it.1)).collect();
-        let (mut seen, mut is_forced) =
-            (HashSet::new(), is_unknown || output.position.overlap.is_some());
+        let mut seen = HashSet::new();
+        let mut is_forced = is_unknown || output.position.overlap.is_some();
         while let Some((name, rule)) = open.pop_front() {
             let deletes = rule.is_on_delete && !rule.sets_null;
             if !seen.insert((name, deletes, &rule.columns)) {
@@ -165,7 +165,8 @@ impl Cascades {
         if self.confirmed.get(name).is_some_and(|it| it.elapsed() < CONFIRMATION_LIFETIME) {
             return Ok(true);
         }
-        let (mut open, mut seen) = (vec![name.clone()], HashSet::from([name.clone()]));
+        let mut open = vec![name.clone()];
+        let mut seen = HashSet::from([name.clone()]);
         while let Some(table) = open.pop() {
             for rule in self.of(&table) {
                 if !output.snapshots.copies().have_cascade(&(&table).into(), rule).await? {
@@ -192,7 +193,8 @@ fn changes(table: &Captured, kind: RowEvent, event: &[u8], columns: &[String]) -
     let images = kind.images(event, map)?;
     let mut input = Cursor(&images);
     while !input.is_empty() {
-        let (before, after) = (rows::image(&mut input, map)?, rows::image(&mut input, map)?);
+        let before = rows::image(&mut input, map)?;
+        let after = rows::image(&mut input, map)?;
         if places.iter().any(|at| before[*at] != after[*at]) {
             return Ok(true);
         }

@@ -49,7 +49,8 @@ pub(super) struct Catalog<'a> {
 
 impl<'a> Catalog<'a> {
     pub(super) fn new(capture: &'a Capture, facts: &'a Facts) -> Self {
-        let (definitions, transaction) = (Definitions::new(capture, facts), String::new());
+        let definitions = Definitions::new(capture, facts);
+        let transaction = String::new();
         Self {
             definitions,
             cascades: Cascades::default(),

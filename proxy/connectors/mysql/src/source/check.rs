@@ -27,7 +27,8 @@ pub(super) async fn check(capture: &Capture) -> Result<Vec<Finding>, Failure> {
     let mut session = capture.session().await?;
     let facts = Facts::read(&mut session).await?;
     let [account] = session.one("SELECT CURRENT_USER()", &[]).await?;
-    let (account, findings) = (quote_account(&account), facts.wrong_settings());
+    let account = quote_account(&account);
+    let findings = facts.wrong_settings();
     let mut check = Check { capture, facts: &facts, session, account, findings };
     check.findings.extend(misspelled(capture, &facts));
     let (tables, unmatched) = capture.list_tables(&mut check.session).await?;

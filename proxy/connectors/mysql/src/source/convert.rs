@@ -99,7 +99,8 @@ impl Converter {
     ) -> Vec<Record> {
         let old_fault = before.and_then(|values| fill(&mut self.before, &self.columns, values));
         let new_fault = after.and_then(|values| fill(&mut self.after, &self.columns, values));
-        let (before, after) = (before.map(|_| &self.before), after.map(|_| &self.after));
+        let before = before.map(|_| &self.before);
+        let after = after.map(|_| &self.after);
         if header.op == Op::Update && self.writer.is_key_changed(&self.before, &self.after) {
             let delete = Header { op: Op::Delete, id: format!("{}/old", header.id), ..header };
             let records = vec![

@@ -94,7 +94,7 @@ async fn log_use(capture: &Capture, position: Position) -> Result<Option<LogUse>
         (retention, _) => retention,
     };
     let limit = facts.variable("binlog_space_limit").parse::<u64>().ok().filter(|it| *it > 0);
-    let (bytes, bytes_left) =
-        (size.saturating_sub(file.offset), limit.map(|it| it.saturating_sub(size)));
+    let bytes = size.saturating_sub(file.offset);
+    let bytes_left = limit.map(|it| it.saturating_sub(size));
     Ok(Some(LogUse { bytes, is_held: false, bytes_left, seconds_left }))
 }

@@ -37,7 +37,8 @@ struct Statement {
 
 impl<'a> Definitions<'a> {
     pub(super) fn new(capture: &'a Capture, facts: &'a Facts) -> Self {
-        let (spare, known) = (SpareSession::default(), HashMap::new());
+        let spare = SpareSession::default();
+        let known = HashMap::new();
         Self { capture, facts, spare, known, ahead: Vec::new(), scanned: None }
     }
 
@@ -101,7 +102,8 @@ impl<'a> Definitions<'a> {
 
     async fn scan(&mut self, from: &Boundary, until: &Boundary) -> Result<(), Failure> {
         let mut log = Log::open(self.capture, self.facts, from).await?;
-        let (mut transaction, mut heartbeats) = (String::new(), 0);
+        let mut transaction = String::new();
+        let mut heartbeats = 0;
         let mut found = Vec::new();
         while !(log.is_between_transactions() && log.boundary.covers(until)) {
             match log.next().await? {

@@ -44,7 +44,9 @@ pub(super) struct Incremental<'a> {
 
 impl<'a> Incremental<'a> {
     pub(super) fn new(capture: &'a Capture, facts: &'a Facts) -> Self {
-        let (spare, faults, limit) = (SpareSession::default(), HashMap::new(), FIRST_CHUNK_ROWS);
+        let spare = SpareSession::default();
+        let faults = HashMap::new();
+        let limit = FIRST_CHUNK_ROWS;
         Self { capture, facts, spare, mark: None, table: None, faults, limit, retry_at: None }
     }
 
@@ -194,7 +196,8 @@ impl<'a> Incremental<'a> {
             output.snapshots.remove(&name.into());
             return Ok(());
         }
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         self.faults.clear();
         for row in &rows {
             let (event, fault) = record(name, &mut layout, row);

@@ -49,8 +49,8 @@ impl Link {
                 request.with_gtid().with_gtid_set(origins.map_err(Failure::new)?)
             }
         };
-        let (dialer, stream) =
-            (session.dialer, Box::pin(session.conn.into_inner().get_binlog_stream(request)));
+        let dialer = session.dialer;
+        let stream = Box::pin(session.conn.into_inner().get_binlog_stream(request));
         Ok(Self { stream: limited(&dialer, SILENCE_MAX, stream).await?, dialer })
     }
 

@@ -121,7 +121,8 @@ impl<'a> Log<'a> {
         facts: &'a Facts,
         at: &Boundary,
     ) -> Result<Self, Failure> {
-        let (mut boundary, mut skips_until) = (at.clone(), None);
+        let mut boundary = at.clone();
+        let mut skips_until = None;
         let mut file = facts.file("", FIRST_OFFSET);
         match &mut boundary {
             Boundary::File(at) if at.gtids.is_some() && at.server != facts.identity() => {
@@ -215,7 +216,8 @@ impl<'a> Log<'a> {
     }
 
     fn interpret(&mut self, event: &Event) -> Decoded<()> {
-        let (header, data) = (event.header(), event.data());
+        let header = event.header();
+        let data = event.data();
         let dialect = &self.facts.dialect;
         match header.event_type_raw() {
             ROTATE => (self.file.name, self.file.offset) = (rotated_name(data), FIRST_OFFSET),
@@ -232,14 +234,17 @@ impl<'a> Log<'a> {
             GTID | TAGGED_GTID => {
                 let gtid = event.read_event::<GtidEvent>().map_err(|error| error.to_string())?;
                 let tag = gtid.tag().map(|tag| format!(":{}", tag.as_str())).unwrap_or_default();
-                let (origin, number) = (hex::uuid(&gtid.sid()) + &tag, gtid.gno());
+                let origin = hex::uuid(&gtid.sid()) + &tag;
+                let number = gtid.gno();
                 let label = format!("\"{origin}:{number}\"");
                 self.begin(Group { gtid: Some((origin, number)), label, ..Group::anonymous() })?;
             }
             ANONYMOUS_GTID => self.begin(Group::anonymous())?,
             MARIADB_GTID => {
                 let mut input = Cursor(data);
-                let (number, domain, flags) = (input.little(8)?, input.little(4)?, input.byte()?);
+                let number = input.little(8)?;
+                let domain = input.little(4)?;
+                let flags = input.byte()?;
                 let label = format!("\"{domain}-{}-{number}\"", header.server_id());
                 let domain = Some((domain as u32, (header.server_id(), number)));
                 self.begin(Group { gtid: None, domain, label, has_begun: flags & 1 == 0 })?;
@@ -264,8 +269,8 @@ impl<'a> Log<'a> {
     }
 
     fn statement(&mut self, event: &Event, statement: Statement) {
-        let (capture, folds_case) =
-            (self.capture, self.facts.variable("lower_case_table_names") == "1");
+        let capture = self.capture;
+        let folds_case = self.facts.variable("lower_case_table_names") == "1";
         let fold = |name: &mut TableName| {
             if folds_case {
                 (name.database, name.table) =

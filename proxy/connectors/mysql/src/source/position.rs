@@ -169,7 +169,8 @@ impl Gone {
 
 impl Position {
     pub(super) fn new(at: Boundary) -> Self {
-        let (partial, prepared) = (BTreeMap::new(), BTreeMap::new());
+        let partial = BTreeMap::new();
+        let prepared = BTreeMap::new();
         let (snapshots, gone) = Default::default();
         Self {
             at,

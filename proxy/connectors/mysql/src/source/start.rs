@@ -60,7 +60,8 @@ async fn search(
             .find(|it| it.0 == *name && it.1 >= *offset)
             .ok_or_else(|| missing("position"))?,
         Start::Time(seconds) => {
-            let (mut low, mut high) = (0, files.len());
+            let mut low = 0;
+            let mut high = files.len();
             while low < high {
                 let middle = low.midpoint(high);
                 let is_older = created(capture, facts, &files[middle].0).await? < *seconds;

@@ -50,8 +50,8 @@ struct Emission<'a> {
 
 impl<'a, 'o> Stream<'a, 'o> {
     pub(super) fn new(capture: &'a Capture, facts: &'a Facts, output: &'o mut Output<'a>) -> Self {
-        let (catalog, incremental) =
-            (Catalog::new(capture, facts), Incremental::new(capture, facts));
+        let catalog = Catalog::new(capture, facts);
+        let incremental = Incremental::new(capture, facts);
         Self { capture, facts, output, catalog, incremental, prepared: HashMap::new() }
     }
 
@@ -456,7 +456,8 @@ fn convert(
     first: u64,
     done: u64,
 ) -> Decoded<Vec<Vec<Record>>> {
-    let (mut converter, now_ms) = (table.converter.lock(), clock::now_ms());
+    let mut converter = table.converter.lock();
+    let now_ms = clock::now_ms();
     let prefix = format!("{id}/{}", table.name.escape_debug());
     let mut rows = Vec::new();
     let images = kind.images(event, &table.map)?;
@@ -473,8 +474,8 @@ fn convert(
             rows.push(Vec::new());
             continue;
         }
-        let (id, log) =
-            (format!("{prefix}/{number}"), format!("{},\"row\":{}", change.log, rows.len()));
+        let id = format!("{prefix}/{number}");
+        let log = format!("{},\"row\":{}", change.log, rows.len());
         let header = Header { op, id, changed_ms: change.changed_ms, now_ms, log: &log };
         rows.push(converter.records(header, before.as_deref(), after.as_deref()));
     }

@@ -91,7 +91,8 @@ async fn denied<'p>(
     column: &str,
     privileges: &[&'p str],
 ) -> Result<Vec<&'p str>, Failure> {
-    let (table, column) = (table.quoted(), quote(column));
+    let table = table.quoted();
+    let column = quote(column);
     let mut missing = Vec::new();
     for privilege in privileges {
         let sql = match *privilege {

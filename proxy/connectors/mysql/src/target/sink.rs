@@ -149,7 +149,8 @@ impl Database {
         batch: &[Delivery<'_>],
     ) -> Result<usize, SinkError> {
         let written = self.lock(&mut connection.session, batch).await?;
-        let (options, batch) = (&self.options, &batch[written..]);
+        let options = &self.options;
+        let batch = &batch[written..];
         let (work, count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
         let last = batch[..count].last().and_then(|it| it.place);
         match work {
@@ -216,7 +217,8 @@ impl Database {
             self.describe(connection, name).await?;
         }
         let Connection { session, packet_bytes_max, tables, .. } = connection;
-        let (options, mut plan) = (&self.options, Plan::default());
+        let options = &self.options;
+        let mut plan = Plan::default();
         for (name, data) in rows {
             plan.add(options.mode, &tables[name].destination, data)?;
         }
@@ -277,7 +279,8 @@ impl Database {
     }
 
     async fn findings_of_copies(&self, sources: &[SourceTable]) -> Result<Vec<Finding>, Failure> {
-        let (session, options) = (&mut self.connect().await?, &self.options);
+        let session = &mut self.connect().await?;
+        let options = &self.options;
         let mut findings = Vec::new();
         for (name, sources) in cdc::by_copy(sources, |it| self.table_of_probe(it)) {
             let (table, own) = check::table(session, &name, options).await?;
@@ -305,7 +308,8 @@ impl Sink for Database {
             return Ok(Outgoing { head: "write no row".to_owned(), ..Outgoing::default() });
         }
         let event = self.target.outgoing(delivery)?;
-        let (table, body) = (self.table_of(&event)?, self.target.document(&event)?);
+        let table = self.table_of(&event)?;
+        let body = self.target.document(&event)?;
         let settings = self.target.settings().map_err(|it| SinkError::permanent(it.reason))?;
         let mode = settings.text(MODE.name).unwrap_or_default();
         let head =

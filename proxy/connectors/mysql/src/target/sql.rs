@@ -73,7 +73,8 @@ impl Bound<'_> {
     /// The places of the values that the server can compare exactly, and the condition that a row has them all.
     pub(super) fn comparison(&self) -> (Vec<usize>, String) {
         let term = |(at, column): (usize, &&Definition)| {
-            let (name, kind) = (quote(&column.name), column.data_type.as_str());
+            let name = quote(&column.name);
+            let kind = column.data_type.as_str();
             let is = |ends: &[&str]| ends.iter().any(|it| kind.ends_with(it));
             let text = format!("CONVERT(? USING {})", quote(&column.charset));
             let value = match kind {

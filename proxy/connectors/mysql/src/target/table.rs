@@ -122,7 +122,8 @@ impl Table {
         let is_key = |column: &String| key.iter().any(|it| it.eq_ignore_ascii_case(column));
         unique.retain(|index| index.len() != key.len() || !index.iter().all(is_key));
         (table.has_other_unique_index, table.is_key_unique) = (count > 1, unique.len() < count);
-        let (database, name) = (table.name.database.as_str(), table.name.table.as_str());
+        let database = table.name.database.as_str();
+        let name = table.name.table.as_str();
         let referenced = session.select::<1>(FOREIGN_KEYS, &[database, name, name]).await?;
         let mut triggers = session.select::<2>(TRIGGERS, &[database, name]).await?;
         let is_linked = !referenced.is_empty() || !triggers.is_empty();
@@ -178,7 +179,8 @@ impl Table {
     }
 
     fn check_key(&self) -> Option<Finding> {
-        let (name, key) = (&self.name, &self.destination.key);
+        let name = &self.name;
+        let key = &self.destination.key;
         if key.is_empty() {
             let problem = format!(
                 "the table {name} has no primary key; add one, or name a unique index's columns in `key`"

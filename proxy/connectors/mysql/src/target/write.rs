@@ -49,7 +49,8 @@ impl Writer<'_> {
         statement: &Statement<'_>,
     ) -> Result<(), SinkError> {
         let (bound, rows) = self.bind(table, statement)?;
-        let (action, count) = (statement.action, bound.columns.len());
+        let action = statement.action;
+        let count = bound.columns.len();
         match action {
             Action::Move => return self.move_rows(&bound, rows).await,
             Action::Update => return self.write_each(&bound, statement, rows).await,
@@ -69,7 +70,8 @@ impl Writer<'_> {
             .map(|row| if action == Action::Delete { bound.sought(&all, &row) } else { row })
             .peekable();
         while let Some(mut values) = rows.next() {
-            let (mut count, mut bytes) = (1, size(&values));
+            let mut count = 1;
+            let mut bytes = size(&values);
             while let Some(row) = rows
                 .next_if(|row| count < rows_max && bytes + size(row) <= self.packet_bytes_max / 2)
             {
@@ -108,7 +110,8 @@ impl Writer<'_> {
             return Ok(());
         }
         let (bound, rows) = self.bind(table, statement)?;
-        let (key, (places, condition)) = (bound.key(), bound.comparison());
+        let key = bound.key();
+        let (places, condition) = bound.comparison();
         if key.len() != table.destination.key.len() {
             return Ok(());
         }
@@ -186,14 +189,16 @@ impl Writer<'_> {
         statement: &Statement<'_>,
         rows: Vec<Vec<Value>>,
     ) -> Result<(), SinkError> {
-        let (table, key) = (bound.table, bound.key());
+        let table = bound.table;
+        let key = bound.key();
         if key.len() != table.destination.key.len() {
             return Err(SinkError::retryable(format!(
                 "the key of {} has a generated column; set another `key`",
                 table.name
             )));
         }
-        let (update, insert) = (bound.update(bound.columns.len(), &key), bound.insert(1));
+        let update = bound.update(bound.columns.len(), &key);
+        let insert = bound.insert(1);
         for (index, row) in rows.into_iter().enumerate() {
             let mut may_replace = self.options.replaces && statement.action == Action::Upsert;
             loop {
@@ -270,7 +275,8 @@ impl Writer<'_> {
     }
 
     async fn attempt(&mut self, sql: &str, values: Vec<Value>) -> Result<Outcome, SinkError> {
-        let (bytes, limit) = (size(&values), self.packet_bytes_max);
+        let bytes = size(&values);
+        let limit = self.packet_bytes_max;
         if bytes > limit {
             return Err(SinkError::refused(format!(
                 "the row has {bytes} bytes, and the server's `max_allowed_packet` is {limit}; raise it, for example \

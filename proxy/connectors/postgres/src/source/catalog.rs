@@ -68,9 +68,11 @@ pub(super) async fn candidates(session: &mut Session, config: &Config) -> Result
     for (parent, record) in all.iter().filter_map(|it| Some((it.parsed(5).ok()?, it))) {
         children.entry(parent).or_default().push(record);
     }
-    let (mut roots, mut parts) = (BTreeMap::new(), HashMap::<u32, BTreeMap<u32, u32>>::new());
+    let mut roots = BTreeMap::new();
+    let mut parts = HashMap::<u32, BTreeMap<u32, u32>>::new();
     for record in all.iter().filter(|it| !it.flag(3)) {
-        let (root, name) = (record.parsed::<u32>(0)?, TableName(record.text(1), record.text(2)));
+        let root = record.parsed::<u32>(0)?;
+        let name = TableName(record.text(1), record.text(2));
         if !config.patterns.matches(&name.0, &name.1) {
             continue;
         }
@@ -162,7 +164,8 @@ impl Candidate {
 fn check_children(tables: &mut [Candidate]) {
     let keys: HashMap<_, _> = tables.iter().map(|it| (it.oid, it.key.clone())).collect();
     for child in tables.iter_mut().filter(|it| it.is_child() && it.defects.is_empty()) {
-        let (table, root) = (&child.qualified, &child.root_name);
+        let table = &child.qualified;
+        let root = &child.root_name;
         child.defects.extend(finding(
             !child.has_full_identity && keys.get(&child.root) != Some(&child.key),
             format!("the table {table} inherits from {root}, but has another key"),
@@ -172,8 +175,9 @@ fn check_children(tables: &mut [Candidate]) {
 }
 
 fn details(oids: &str, config: &Config, version: u32) -> String {
-    let (key, part_key, publication) =
-        (key_names("c"), key_names("part"), literal(&config.publication));
+    let key = key_names("c");
+    let part_key = key_names("part");
+    let publication = literal(&config.publication);
     // From version 18 on, the publication includes stored generated columns, but never virtual ones.
     let (unpublished, rejects_full) = if version >= 18 { ("'v'", true) } else { ("'s'", false) };
     let is_filtered =
@@ -227,8 +231,9 @@ fn candidate(
     parts: BTreeMap<u32, u32>,
 ) -> Result<Candidate> {
     let names = |at| serde_json::from_str::<Vec<String>>(&record.text(at)).unwrap_or_default();
-    let (name, key, mut excluded) =
-        (TableName(record.text(1), record.text(2)), names(17), names(20));
+    let name = TableName(record.text(1), record.text(2));
+    let key = names(17);
+    let mut excluded = names(20);
     excluded.retain(|it| config.patterns.excludes_column(&root_name.0, &root_name.1, it));
     let mut defects = defects(record, config);
     defects.extend(key.iter().find(|it| excluded.contains(it)).map(|column| {
@@ -238,8 +243,9 @@ fn candidate(
     }));
     // A change of the excluded columns counts as a rewrite, because copies lack their values.
     let half = |at| hash(&format!("{}\0{}", record.text(at), excluded.join("\0"))).to_be_bytes();
-    let ([a, b, c, d], [e, f, ..], [g, h, ..]) =
-        (name_hash(&name, &root_name).to_be_bytes(), half(19), half(21));
+    let [a, b, c, d] = name_hash(&name, &root_name).to_be_bytes();
+    let [e, f, ..] = half(19);
+    let [g, h, ..] = half(21);
     Ok(Candidate {
         oid: record.parsed(0)?,
         name,
@@ -263,7 +269,9 @@ fn finding(applies: bool, problem: String, fix: String) -> Option<Finding> {
 }
 
 fn defects(record: &Record, config: &Config) -> Vec<Finding> {
-    let (table, partition, generated) = (record.text(3), record.text(9), record.text(10));
+    let table = record.text(3);
+    let partition = record.text(9);
+    let generated = record.text(10);
     let publication = identifier(&config.publication);
     let defects = [
         finding(record.flag(7), format!("the table {table} is unlogged"), format!("ALTER TABLE {table} SET LOGGED;")),
@@ -296,8 +304,11 @@ fn defects(record: &Record, config: &Config) -> Vec<Finding> {
 }
 
 fn prerequisites(record: &Record, config: &Config) -> Vec<Finding> {
-    let (table, user, is_published) = (record.text(3), record.text(4), record.flag(6));
-    let (publication, partition) = (identifier(&config.publication), record.text(16));
+    let table = record.text(3);
+    let user = record.text(4);
+    let is_published = record.flag(6);
+    let publication = identifier(&config.publication);
+    let partition = record.text(16);
     let prerequisites = [
         finding(
             !is_published && !config.owns_publication,

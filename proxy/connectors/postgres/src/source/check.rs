@@ -58,7 +58,8 @@ async fn risks(session: &mut Session, config: &Config) -> Result<Vec<Finding>> {
     let query = "SELECT current_setting('max_slot_wal_keep_size') = '-1',
         current_setting('synchronized_standby_slots', true) = '',
         (SELECT string_agg(slot_name, ',') FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary)";
-    let (record, mut findings) = (session.client.query_one(query).await?, Vec::new());
+    let record = session.client.query_one(query).await?;
+    let mut findings = Vec::new();
     if record.flag(0) {
         let problem = format!(
             "max_slot_wal_keep_size is unlimited, so the slot {} can fill the server's disk while the flow is paused \
@@ -106,8 +107,9 @@ pub(super) async fn server(session: &mut Session, config: &Config) -> Result<Vec
         literal(&config.slot),
     );
     let record = session.client.query_one(&query).await?;
-    let (database, user, publication) =
-        (record.text(3), record.text(4), identifier(&config.publication));
+    let database = record.text(3);
+    let user = record.text(4);
+    let publication = identifier(&config.publication);
     let mut findings = Vec::new();
     let mut report =
         |problem: String, fix: String| findings.push(Finding::error(problem).fixed_by(fix));
@@ -140,8 +142,8 @@ pub(super) async fn server(session: &mut Session, config: &Config) -> Result<Vec
         ),
         _ => {}
     }
-    let (free, needed) =
-        (record.parsed::<i64>(6)?, 1 + i64::from(config.takes_snapshots && config.owns_slot));
+    let free = record.parsed::<i64>(6)?;
+    let needed = 1 + i64::from(config.takes_snapshots && config.owns_slot);
     if free < needed {
         let problem = format!(
             "the source needs {needed} replication slots, but the server has room for {free}"

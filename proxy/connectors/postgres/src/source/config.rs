@@ -74,8 +74,10 @@ pub(super) struct Session {
 
 impl Config {
     pub(super) fn new(setup: SourceSetup, context: Arc<Context>) -> Result<Self, Invalid> {
-        let (settings, own) = (&setup.settings, format!("ferromq_{}", setup.id));
-        let (publication, slot) = (settings.text(PUBLICATION.name), settings.text(SLOT.name));
+        let settings = &setup.settings;
+        let own = format!("ferromq_{}", setup.id);
+        let publication = settings.text(PUBLICATION.name);
+        let slot = settings.text(SLOT.name);
         let endpoint = Endpoint::parse(settings.required(URL.name)?);
         Ok(Self {
             endpoint: endpoint.map_err(|why| Invalid::new("config.url", why))?,

@@ -54,7 +54,8 @@ impl Place {
 
 impl Decoder {
     pub(super) fn new(config: &Config, money_scale: usize) -> Self {
-        let (before, after) = (Row::new(config.format.envelope), Row::new(config.format.envelope));
+        let before = Row::new(config.format.envelope);
+        let after = Row::new(config.format.envelope);
         Self {
             converter: Converter::new(money_scale),
             before,

@@ -10,7 +10,9 @@ use crate::values::{Cell, Converter};
 
 /// Reads the messages of a server.
 pub fn messages(input: &[u8]) -> bool {
-    let (mut input, mut skipped, mut is_decoded) = (BytesMut::from(input), 0, true);
+    let mut input = BytesMut::from(input);
+    let mut skipped = 0;
+    let mut is_decoded = true;
     while let Ok(Some(message)) = Message::split(&mut input, &mut skipped) {
         is_decoded &= match message.tag {
             b'E' => Error::of_server(&message.body, &|text| text.to_owned()).code != "XX000",

@@ -313,7 +313,8 @@ impl<'a> Incremental<'a> {
             slot::refresh_publication(session, self.config).await?;
         }
         let (mut scan, visibility, mark) = self.open(session, table, output).await?;
-        let (mut rows, mut reader) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut reader = None;
         if scan.key.is_empty() {
             let mut own = std::mem::replace(session, self.config.connect().await?);
             session.limit_lock_waits().await?;

@@ -52,7 +52,8 @@ impl Output {
         position: Position,
         snapshots: Snapshots,
     ) -> Self {
-        let (commits, unconfirmed) = (outlet.commits(), VecDeque::new());
+        let commits = outlet.commits();
+        let unconfirmed = VecDeque::new();
         Self {
             outlet,
             position,
@@ -125,7 +126,8 @@ impl Output {
         if self.reports_schemas {
             self.announced.insert(table.name.clone());
             let log = format!(",\"txId\":null,\"lsn\":{}", self.position.lsn.0);
-            let (id, now_ms) = (self.unique_id(), clock::now_ms());
+            let id = self.unique_id();
+            let now_ms = clock::now_ms();
             let header = Header { op: Op::Read, id, changed_ms, now_ms, log: &log };
             self.push(table.writer.schema(header, change, table.noted_shape()), false);
         }

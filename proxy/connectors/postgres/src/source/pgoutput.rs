@@ -77,7 +77,8 @@ pub(super) struct Tuple<'a> {
 /// Parses the contents of a `CopyData` message.
 pub(super) fn parse(body: &[u8], is_cut: bool) -> Result<Output<'_>> {
     let mut cursor = Cursor(body);
-    let (kind, lsn) = (cursor.u8()?, Lsn(cursor.u64()?));
+    let kind = cursor.u8()?;
+    let lsn = Lsn(cursor.u64()?);
     match kind {
         b'k' => return Ok(Output::Keepalive(lsn)),
         b'w' => cursor.take(16)?,
@@ -100,7 +101,8 @@ pub(super) fn parse(body: &[u8], is_cut: bool) -> Result<Output<'_>> {
             Output::Row { relation, lsn, change }
         }
         b'T' => {
-            let (count, _options) = (cursor.u32()?, cursor.u8()?);
+            let count = cursor.u32()?;
+            let _options = cursor.u8()?;
             Output::Truncate {
                 relations: (0..count).map(|_| cursor.u32()).collect::<Result<_>>()?,
                 lsn,
@@ -122,7 +124,9 @@ pub(super) fn write_status(lsn: Lsn, now_ms: i64, out: &mut BytesMut) {
 }
 
 fn relation(mut cursor: Cursor<'_>) -> Result<Relation> {
-    let (oid, schema, name) = (cursor.u32()?, cursor.string()?, cursor.string()?);
+    let oid = cursor.u32()?;
+    let schema = cursor.string()?;
+    let name = cursor.string()?;
     let has_full_identity = cursor.u8()? == b'f';
     let columns = (0..cursor.u16()?).map(|_| {
         Ok(Attribute {
@@ -136,7 +140,8 @@ fn relation(mut cursor: Cursor<'_>) -> Result<Relation> {
 }
 
 fn row_change(tag: u8, mut cursor: Cursor<'_>) -> Result<RowChange<'_>> {
-    let (kind, first) = (cursor.u8()?, Some(tuple(&mut cursor)?));
+    let kind = cursor.u8()?;
+    let first = Some(tuple(&mut cursor)?);
     let (old, new) = match (tag, kind) {
         (b'I' | b'U', b'N') => (None, first),
         (b'D', b'K' | b'O') => (first, None),

@@ -162,7 +162,8 @@ impl Position {
 
     /// Makes these the tables that are read.
     pub(super) fn select(&mut self, tables: &[u32], keeps_pending: bool) {
-        let (first, selected) = (self.pending.first().copied(), BTreeSet::from_iter(tables));
+        let first = self.pending.first().copied();
+        let selected = BTreeSet::from_iter(tables);
         let since = |oid: &u32| (*oid, self.tables.get(oid).copied().unwrap_or_default());
         self.tables = tables.iter().map(since).collect();
         self.pending.retain(|oid| keeps_pending && selected.contains(oid));

@@ -22,7 +22,8 @@ pub(super) async fn prepare(
     let position = &mut output.position;
     let state = ServerState::read(session, config, position).await?;
     let tables = catalog::candidates(session, config).await?;
-    let (is_new, is_first) = (position.system.is_empty(), state.system != position.system);
+    let is_new = position.system.is_empty();
+    let is_first = state.system != position.system;
     let gap = if is_new { None } else { state.gap(position, &config.slot) };
     let lost: Vec<_> = tables.iter().filter(|it| selection::is_lost(it, position)).collect();
     let damaged: Vec<u32> = match gap {

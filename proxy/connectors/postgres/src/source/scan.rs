@@ -75,7 +75,8 @@ impl Scan {
         };
         output.announce(&self.table, change, self.started_ms);
         if truncates {
-            let (id, changed_ms) = (format!("{}0", self.prefix), self.started_ms);
+            let id = format!("{}0", self.prefix);
+            let changed_ms = self.started_ms;
             let header =
                 Header { op: Op::Truncate, id, changed_ms, now_ms: changed_ms, log: &self.log };
             output.push(self.table.writer.event(header, None, None), false);
@@ -105,7 +106,9 @@ impl Scan {
             let cell = cursor.value()?.map_or(Cell::Null, Cell::Text);
             self.converter.push(*kind, cell, &mut self.row);
         }
-        let (id, changed_ms, now_ms) = (self.next_id(), self.started_ms, clock::now_ms());
+        let id = self.next_id();
+        let changed_ms = self.started_ms;
+        let now_ms = clock::now_ms();
         let header = Header { op: Op::Read, id, changed_ms, now_ms, log: &self.log };
         Ok(self.table.writer.event(header, None, Some(&self.row)))
     }
@@ -211,7 +214,9 @@ impl Scan {
     }
 
     fn write(&mut self, op: Op) -> Event {
-        let (id, changed_ms, now_ms) = (self.next_id(), self.started_ms, clock::now_ms());
+        let id = self.next_id();
+        let changed_ms = self.started_ms;
+        let now_ms = clock::now_ms();
         self.table
             .writer
             .incremental(Header { op, id, changed_ms, now_ms, log: &self.log }, &self.row)

@@ -54,7 +54,8 @@ pub(super) async fn select(
     } else {
         renamed(config, &mut output.position, &tables, needs_snapshot)
     };
-    let (position, oids) = (&mut output.position, Vec::from_iter(tables.iter().map(|it| it.oid)));
+    let position = &mut output.position;
+    let oids = Vec::from_iter(tables.iter().map(|it| it.oid));
     position.select(&oids, config.takes_snapshots || are_tables_new);
     if is_first && config.takes_snapshots && (config.owns_slot || config.setup.resets > 0) {
         position.pending = oids;
@@ -132,11 +133,13 @@ fn renamed(
     }
     let mut dues = Vec::new();
     for table in tables {
-        let (name, is_known) = (table.mark.name(), position.tables.contains_key(&table.oid));
+        let name = table.mark.name();
+        let is_known = position.tables.contains_key(&table.oid);
         if is_known && position.marks.get(&table.oid).is_none_or(|it| it.name() == name) {
             continue;
         }
-        let (is_needed, has_copies) = (needs_snapshot(table), config.setup.has_copies);
+        let is_needed = needs_snapshot(table);
+        let has_copies = config.setup.has_copies;
         let due = match former.get(&name) {
             _ if table.is_child() => is_needed.then_some(Due::New),
             Some(oid) if *oid != table.oid => Some(Due::Replaced),

@@ -57,8 +57,9 @@ impl ServerState {
             format!("SELECT FROM pg_publication WHERE pubname = {}", literal(&config.publication));
         let has_publication = !session.client.query(&query).await?.is_empty();
         let slot = find(session, config).await?;
-        let (system, timeline, end) =
-            (identity.text(0), identity.parsed::<u32>(1)?, identity.parsed(2)?);
+        let system = identity.text(0);
+        let timeline = identity.parsed::<u32>(1)?;
+        let end = identity.parsed(2)?;
         let fork = match position.timeline.filter(|own| *own != timeline) {
             Some(own) if own < timeline => {
                 let history = format!("TIMELINE_HISTORY {timeline}");
@@ -139,7 +140,8 @@ pub(super) async fn find(session: &mut Session, config: &Config) -> Result<Slot>
     );
     let Some(record) = session.client.query(&query).await?.pop() else { return Ok(Slot::Missing) };
     if record.text(2) != "pgoutput" {
-        let (slot, plugin) = (&config.slot, record.text(2));
+        let slot = &config.slot;
+        let plugin = record.text(2);
         return Err(Error::new(format!(
             "the replication slot {slot} has the plugin `{plugin}`, but `slot` must name one of `pgoutput`"
         )));

@@ -43,7 +43,8 @@ pub(super) async fn read(
 
 /// The first rows of the tables that can be read.
 pub(super) async fn sample(config: &Config, count: usize) -> Result<Vec<Event>> {
-    let (mut session, mut events) = (config.connect().await?, Vec::new());
+    let mut session = config.connect().await?;
+    let mut events = Vec::new();
     for table in catalog::candidates(&mut session, config).await? {
         if events.len() >= count {
             break;

@@ -118,9 +118,12 @@ impl Stream<'_> {
     async fn run(&mut self, client: &mut Client) -> Result<()> {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut tick_count, mut silent_ticks) = (0_u32, 0);
+        let mut tick_count = 0_u32;
+        let mut silent_ticks = 0;
         // What the flow last heard, and whether it needs a chunk even if there are no events.
-        let (mut sent_lsn, mut sent_at_end, mut is_due) = (self.output.position.lsn, false, true);
+        let mut sent_lsn = self.output.position.lsn;
+        let mut sent_at_end = false;
+        let mut is_due = true;
         // A tick takes the turn in which changes are passed on, and these must not wait for more work.
         let mut has_ticked = false;
         while !self.is_outdated {
@@ -139,7 +142,8 @@ impl Stream<'_> {
             }
             let page = self.output.pages[0];
             let is_behind = self.output.commits.latest() < page;
-            let (can_read, can_work) = (self.can_read(), self.can_work());
+            let can_read = self.can_read();
+            let can_work = self.can_work();
             let is_at_end = self.is_at_end && !self.incremental.is_busy(self.output);
             let has_news = is_due
                 || self.output.has_page
@@ -294,8 +298,8 @@ impl Stream<'_> {
 
     /// Counts a change and moves the position behind it. Returns `None` if it was read before.
     fn next_place(&mut self, lsn: Lsn) -> Result<Option<Place>> {
-        let (transaction, position) =
-            (self.transaction.ok_or_else(Error::malformed)?, &mut self.output.position);
+        let transaction = self.transaction.ok_or_else(Error::malformed)?;
+        let position = &mut self.output.position;
         (self.row, self.last_relation) = (self.row + 1, None);
         if (transaction.commit, self.row) <= (position.lsn, position.row) {
             return Ok(None);
@@ -378,7 +382,8 @@ impl Stream<'_> {
 
     /// Searches the catalog for new, changed and removed tables.
     async fn search(&mut self) -> Result<()> {
-        let (session, config) = (&mut self.session, self.config);
+        let session = &mut self.session;
+        let config = self.config;
         self.horizon = log_end(session).await?;
         self.incremental.forget_visible(session).await?;
         let tables = catalog::candidates(session, config).await?;

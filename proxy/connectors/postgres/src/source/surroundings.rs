@@ -52,7 +52,8 @@ pub(super) async fn follow_entries(
     let mut before = std::mem::take(&mut output.position.entries);
     let mut changed = BTreeSet::<u32>::new();
     for record in records {
-        let (owner, users) = (record.parsed::<u32>(0)?, record.text(2));
+        let owner = record.parsed::<u32>(0)?;
+        let users = record.text(2);
         let entries: BTreeMap<u32, String> =
             serde_json::from_str(&record.text(1)).map_err(Error::new)?;
         let hash = |last: u32| {

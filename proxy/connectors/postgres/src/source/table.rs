@@ -107,7 +107,8 @@ impl Table {
         own: Option<&Candidate>,
     ) -> Result<Self> {
         let mut name = TableName(relation.schema.clone(), relation.name.clone());
-        let (child, client) = (own.filter(|it| it.is_child()), &mut session.client);
+        let child = own.filter(|it| it.is_child());
+        let client = &mut session.client;
         let mut definition = match own {
             Some(own) => own.define(session, config).await?,
             None => Definition::load(client, &name, Some(&config.patterns)).await?,
@@ -166,8 +167,8 @@ impl Table {
 
     /// A [`Definition::lookup`] of the values that a changed row lacks, if the table still has their columns.
     pub(super) fn query_for_unchanged(&self, cells: &[Cell<'_>]) -> Option<String> {
-        let (definition, columns) =
-            (self.definition.as_ref()?, || self.shape.columns.iter().zip(cells));
+        let definition = self.definition.as_ref()?;
+        let columns = || self.shape.columns.iter().zip(cells);
         let value = |name: &String| match columns().find(|(it, _)| it.name == *name)?.1 {
             Cell::Text(bytes) => String::from_utf8(bytes.to_vec()).ok(),
             _ => None,
@@ -208,9 +209,11 @@ async fn columns(
     if records.len() != attributes.len() {
         return Err(Error::malformed());
     }
-    let (mut columns, mut types) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut types = Vec::new();
     for (attribute, record) in attributes.iter().zip(&records) {
-        let (kind, now) = (Type::read(record, 0)?, current.column(&attribute.name));
+        let kind = Type::read(record, 0)?;
+        let now = current.column(&attribute.name);
         columns.push(ColumnShape {
             name: attribute.name.clone(),
             type_name: record.text(2),

@@ -54,7 +54,8 @@ async fn creation(client: &mut Client, name: &TableName) -> Result<Option<Findin
 
 /// The findings about foreign keys, and about the right to alter the table.
 async fn copy(client: &mut Client, table: &Table, evolves: bool) -> Result<Vec<Finding>> {
-    let (name, user) = (&table.destination.name, &table.user);
+    let name = &table.destination.name;
+    let user = &table.user;
     let query = format!(
         "SELECT EXISTS (SELECT FROM pg_constraint WHERE c.oid IN (conrelid, confrelid) AND contype = 'f'),
            current_setting('session_replication_role') = 'replica',
@@ -64,8 +65,10 @@ async fn copy(client: &mut Client, table: &Table, evolves: bool) -> Result<Vec<F
          FROM pg_class c WHERE c.oid = {}::regclass",
         literal(name)
     );
-    let (record, mut findings) = (client.query_one(&query).await?, Vec::new());
-    let (is_linked, is_replica) = (record.flag(0), record.flag(1));
+    let record = client.query_one(&query).await?;
+    let mut findings = Vec::new();
+    let is_linked = record.flag(0);
+    let is_replica = record.flag(1);
     // The setting ends with the statement's transaction.
     if is_linked
         && !is_replica
@@ -120,13 +123,15 @@ async fn unreadable(client: &mut Client, table: &str, problem: String) -> Result
                  WHERE cardinality(parts) = 2 AND nspname = parts[1] AND NOT has_schema_privilege(n.oid, 'USAGE'))",
         literal(table)
     );
-    let (record, finding) = (client.query_one(&query).await?, Finding::error(problem));
+    let record = client.query_one(&query).await?;
+    let finding = Finding::error(problem);
     let fix = record.text(0);
     Ok(if fix.is_empty() { finding } else { finding.fixed_by(fix) })
 }
 
 async fn rights_and_key(client: &mut Client, table: &Table, mode: Mode) -> Result<Vec<Finding>> {
-    let (name, key) = (&table.destination.name, &table.destination.key);
+    let name = &table.destination.name;
+    let key = &table.destination.key;
     let privileges = match mode {
         Mode::Insert => "INSERT",
         Mode::Upsert => "SELECT,INSERT,UPDATE",
@@ -150,7 +155,9 @@ async fn rights_and_key(client: &mut Client, table: &Table, mode: Mode) -> Resul
         literal(name),
     );
     let record = client.query_one(&query).await?;
-    let (user, missing, sequences) = (record.text(0), record.text(1), record.text(3));
+    let user = record.text(0);
+    let missing = record.text(1);
+    let sequences = record.text(3);
     let mut findings = Vec::new();
     if !missing.is_empty() {
         let finding = Finding::error(format!("the user {user} lacks {missing} on {name}"));

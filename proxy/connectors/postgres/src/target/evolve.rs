@@ -112,8 +112,8 @@ pub(super) fn statement(name: &str, table: Option<&Table>, alteration: &Alterati
             format!("RENAME COLUMN {} TO {}", identifier(old), identifier(new))
         }
         Alteration::Retype(column) => {
-            let (name, type_name) =
-                (identifier(&column.name), column.sql_type.name(Engine::Postgres));
+            let name = identifier(&column.name);
+            let type_name = column.sql_type.name(Engine::Postgres);
             format!("ALTER COLUMN {name} TYPE {type_name} USING {name}::{type_name}")
         }
         Alteration::Rekey(key) => {

@@ -48,7 +48,8 @@ pub(super) fn write(
         matching(&key, 0)
     );
     for (binding, index) in rest.iter().zip(key.len()..) {
-        let (name, value) = (identifier(&binding.1.name), placeholder(binding, index));
+        let name = identifier(&binding.1.name);
+        let value = placeholder(binding, index);
         let kind = &binding.1.sized_type;
         sql +=
             &format!(" AND {name}::text COLLATE \"C\" IS NOT DISTINCT FROM {value}::{kind}::text");
@@ -62,7 +63,8 @@ fn change(
     unknown: UnknownFields,
     out: &mut BytesMut,
 ) -> Result<(), SinkError> {
-    let (name, rows) = (&table.destination.name, &statement.rows);
+    let name = &table.destination.name;
+    let rows = &statement.rows;
     if statement.action == Action::Move {
         return move_rows(statement, table, out);
     }
@@ -141,7 +143,8 @@ fn move_rows(
     table: &Table,
     out: &mut BytesMut,
 ) -> Result<(), SinkError> {
-    let (name, count) = (&table.destination.name, statement.columns().count() / 2);
+    let name = &table.destination.name;
+    let count = statement.columns().count() / 2;
     let new = bindings(statement.columns().take(count), table, UnknownFields::Refuse)?;
     // No update can set these columns, so the row is deleted and inserted.
     if new.iter().any(|(_, column)| column.is_generated || column.is_always_identity) {

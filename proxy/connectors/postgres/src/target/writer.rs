@@ -117,7 +117,8 @@ impl Writer {
 
     async fn write_batch(&self, mut batch: &[Delivery<'_>]) -> Result<(), SinkError> {
         let _permit = self.permits.acquire().await.map_err(SinkError::retryable)?;
-        let (mut connection, mut is_repeated) = (self.connection().await?, false);
+        let mut connection = self.connection().await?;
+        let mut is_repeated = false;
         while !batch.is_empty() {
             // Only a current description of the table can show that an event is at fault. A copy also has ways around
             // some refusals.
@@ -158,7 +159,8 @@ impl Writer {
         is_repeated: bool,
     ) -> Result<usize, SinkError> {
         let written = self.begin(connection, batch).await?;
-        let (options, batch) = (&self.options, &batch[written..]);
+        let options = &self.options;
+        let batch = &batch[written..];
         let (work, mut count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
         let mut last = batch[..count].last().and_then(|delivery| delivery.place);
         match work {
@@ -216,8 +218,8 @@ impl Writer {
         place: Option<Place<'_>>,
         is_repeated: bool,
     ) -> Result<(), SinkError> {
-        let (mut tables, mut events) =
-            (Vec::<(Cow<'_, TableName>, Arc<Table>)>::new(), Vec::with_capacity(rows.len()));
+        let mut tables = Vec::<(Cow<'_, TableName>, Arc<Table>)>::new();
+        let mut events = Vec::with_capacity(rows.len());
         for (name, data) in rows {
             let index = tables.iter().position(|(known, _)| *known == name).unwrap_or(tables.len());
             if index == tables.len() {
@@ -227,7 +229,8 @@ impl Writer {
             events.push((index, data));
         }
         let tables: Vec<&Table> = tables.iter().map(|(_, table)| &**table).collect();
-        let (client, mode) = (&mut connection.client, self.options.mode);
+        let client = &mut connection.client;
+        let mode = self.options.mode;
         for table in &tables {
             for other in &table.triggered {
                 if tables.iter().any(|it| it.destination.name == *other)
@@ -261,7 +264,8 @@ impl Writer {
         place: Option<Place<'_>>,
         runs_singly: bool,
     ) -> Result<(), SinkError> {
-        let (options, mut plan) = (&self.options, Plan::default());
+        let options = &self.options;
+        let mut plan = Plan::default();
         for (index, data) in events {
             plan.add(options.mode, &tables[*index].destination, data)?;
         }
@@ -337,7 +341,8 @@ impl Writer {
     }
 
     async fn findings_of_copies(&self, sources: &[SourceTable]) -> Result<Vec<Finding>> {
-        let (client, options) = (&mut self.connection().await?.client, &self.options);
+        let client = &mut self.connection().await?.client;
+        let options = &self.options;
         let mut findings = Vec::new();
         for (name, sources) in cdc::by_copy(sources, |it| self.table_of_probe(it)) {
             let (table, own) = check::table(client, &name, options).await?;
@@ -364,7 +369,8 @@ impl Sink for Writer {
             return Ok(Outgoing { head: "write no row".to_owned(), ..Outgoing::default() });
         }
         let event = self.target.outgoing(delivery)?;
-        let (table, body) = (self.table_of(&event)?, self.target.document(&event)?);
+        let table = self.table_of(&event)?;
+        let body = self.target.document(&event)?;
         let (action, checked) = match self.options.mode {
             Mode::Insert => ("insert into", cdc::parse_row(&body).map(drop)),
             Mode::Upsert => ("upsert into", cdc::parse_row(&body).map(drop)),

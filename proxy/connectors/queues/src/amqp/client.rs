@@ -64,7 +64,8 @@ impl Client {
         let capabilities = CAPABILITIES.map(|name| [&short(name)[..], b"t\x01"].concat()).concat();
         let properties =
             [b"\x07productS", &*long(b"FerroMQ"), b"\x0ccapabilitiesF", &long(&capabilities)];
-        let (properties, response) = (long(&properties.concat()), long(response.as_bytes()));
+        let properties = long(&properties.concat());
+        let response = long(response.as_bytes());
         client.send(frame::START_OK, &[&properties, &short(mechanism), &response, &short("en_US")]);
         let mut tune = client.expect(frame::TUNE).await?;
         tune.take(2)?;
@@ -168,7 +169,8 @@ fn command(mut arguments: Fields) -> Result<Command, SinkError> {
     let method = (arguments.number(2)? as u16, arguments.number(2)? as u16);
     match method {
         frame::CLOSE | frame::CHANNEL_CLOSE => {
-            let (code, text) = (arguments.number(2)? as u16, arguments.sized(1)?);
+            let code = arguments.number(2)? as u16;
+            let text = arguments.sized(1)?;
             let error = SinkError::retryable(format!(
                 "the server answered {code}: {}",
                 String::from_utf8_lossy(&text)

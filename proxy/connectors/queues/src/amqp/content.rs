@@ -37,7 +37,8 @@ enum Value {
 
 /// Copies the properties of a content header, which begin with their flags, into a message.
 pub(super) fn read_properties(mut fields: Fields, message: &mut Message) -> Result<(), SinkError> {
-    let (flags, mut headers) = (fields.number(2)?, Fields(Bytes::new()));
+    let flags = fields.number(2)?;
+    let mut headers = Fields(Bytes::new());
     for (index, (name, width)) in PROPERTIES.into_iter().enumerate() {
         match (name, width) {
             _ if flags & (0x8000 >> index) == 0 => {}
@@ -122,8 +123,8 @@ mod tests {
     use super::*;
 
     fn read(table: &[u8]) -> Result<Message, SinkError> {
-        let (mut message, fields) =
-            (Message::default(), [&[0x20, 0x80], &*long(table), &short("m1")].concat());
+        let mut message = Message::default();
+        let fields = [&[0x20, 0x80], &*long(table), &short("m1")].concat();
         read_properties(Fields(fields.into()), &mut message).map(|()| message)
     }
 

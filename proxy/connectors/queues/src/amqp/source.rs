@@ -99,8 +99,10 @@ impl Consumer {
     fn delivered(&mut self, command: Command) -> Result<Item, SinkError> {
         let Command { mut arguments, properties, body, size, .. } = command;
         arguments.sized(1)?;
-        let (tag, is_redelivered) = (arguments.number(8)?, arguments.number(1)? & 1 == 1);
-        let (exchange, routing_key) = (arguments.sized(1)?, arguments.sized(1)?);
+        let tag = arguments.number(8)?;
+        let is_redelivered = arguments.number(1)? & 1 == 1;
+        let exchange = arguments.sized(1)?;
+        let routing_key = arguments.sized(1)?;
         let mut message =
             Message::new(format!("{}-{tag}", self.prefix), &self.uri, "amqp.message", &routing_key);
         if !exchange.is_empty() {

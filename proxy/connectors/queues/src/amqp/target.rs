@@ -64,7 +64,8 @@ impl AmqpPublisher {
         messages: &[Publication],
         outcomes: &mut [Option<Outcome>],
     ) -> Result<(), SinkError> {
-        let (client, mut unconfirmed) = (&mut channel.client, BTreeMap::new());
+        let client = &mut channel.client;
+        let mut unconfirmed = BTreeMap::new();
         for (index, message) in
             messages.iter().enumerate().filter(|(index, _)| outcomes[*index].is_none())
         {
@@ -92,8 +93,8 @@ impl AmqpPublisher {
                     .ok_or_else(crate::wire::malformed)?;
                 outcomes[index] = Some(Err(self.unroutable(&messages[index].outgoing.head)));
             } else if [frame::ACK, frame::NACK].contains(&command.method) {
-                let (last, is_multiple) =
-                    (command.arguments.number(8)?, command.arguments.number(1)? & 1 == 1);
+                let last = command.arguments.number(8)?;
+                let is_multiple = command.arguments.number(1)? & 1 == 1;
                 let range = if is_multiple { 0..=last } else { last..=last };
                 for tag in unconfirmed.range(range).map(|(tag, _)| *tag).collect::<Vec<_>>() {
                     let Some(index) = unconfirmed.remove(&tag) else { continue };
@@ -137,7 +138,8 @@ impl Publisher for AmqpPublisher {
         let key = event.attribute(PARTITION_KEY).unwrap_or_default();
         let head = target.text("routingKey", event)?.unwrap_or_else(|| key.to_owned());
         refuse("routingKey", check_short(&head))?;
-        let (headers, body) = (pairs(target, "header.", event)?, target.payload(event)?);
+        let headers = pairs(target, "header.", event)?;
+        let body = target.payload(event)?;
         let entry = |(name, value): &(String, String)| {
             [&short(name)[..], b"S", &long(value.as_bytes())].concat()
         };
@@ -148,8 +150,8 @@ impl Publisher for AmqpPublisher {
         refuse("the delivery id", check_short(id))?;
         // The flags stand for the content type, the headers, the delivery mode and the message id.
         let flags = [if content_type.is_some() { 0xb0 } else { 0x30 }, 0x80];
-        let (size, content_type) =
-            ((body.len() as u64).to_be_bytes(), content_type.map(short).unwrap_or_default());
+        let size = (body.len() as u64).to_be_bytes();
+        let content_type = content_type.map(short).unwrap_or_default();
         let parts: [&[u8]; 7] =
             [&[0, 60, 0, 0], &size, &flags, &content_type, &long(&table), &[2], &short(id)];
         let content_header = parts.concat();

@@ -99,7 +99,8 @@ impl MqttSource {
         let request =
             Subscribe { pkid: 1, filters: filters.iter().map(filter).collect(), properties: None };
         client.queue(Packet::Subscribe(request))?;
-        let (uri, prefix) = (self.server.uri(), random_id());
+        let uri = self.server.uri();
+        let prefix = random_id();
         Ok(Subscriber { client, uri, filters, wants_retained, prefix, count: 0 })
     }
 

@@ -44,7 +44,8 @@ pub(super) fn open(
 ) -> Result<Box<dyn Sink>, Invalid> {
     let settings = target.settings()?;
     let server = Server::new(&SCHEMES, &settings, target.target.connection.clone(), context)?;
-    let (is_v5, retains) = (settings.text("version") == Some("v5"), settings.flag("retain"));
+    let is_v5 = settings.text("version") == Some("v5");
+    let retains = settings.flag("retain");
     Ok(publisher::sink(MqttPublisher { is_v5, retains }, server, target))
 }
 
@@ -78,8 +79,8 @@ impl Publisher for MqttPublisher {
         event: &Event,
         _: &str,
     ) -> Result<Publication, SinkError> {
-        let (head, headers) =
-            (target.required("topic", event)?, pairs(target, "property.", event)?);
+        let head = target.required("topic", event)?;
+        let headers = pairs(target, "property.", event)?;
         refuse("topic", check_topic(&head))?;
         for (name, value) in &headers {
             refuse(&format!("property.{name}"), check_text(value))?;
@@ -116,7 +117,8 @@ impl Publisher for MqttPublisher {
         client: &mut Client,
         messages: &[Publication],
     ) -> Result<Vec<Outcome>, SinkError> {
-        let (mut outcomes, mut in_flight) = (Vec::new(), HashMap::new());
+        let mut outcomes = Vec::new();
+        let mut in_flight = HashMap::new();
         loop {
             while in_flight.len() < client.in_flight_max
                 && let Some(message) = messages.get(outcomes.len())

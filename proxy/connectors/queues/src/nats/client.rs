@@ -46,10 +46,12 @@ pub(super) struct Received {
 
 impl Client {
     pub(super) async fn connect(server: &Server, dialer: &Dialer) -> Result<Self, SinkError> {
-        let (host, port) = (&server.address.host, server.address.port);
+        let host = &server.address.host;
+        let port = server.address.port;
         dialer.check_encryption(server.is_tls)?;
         // The server greets in plain text before the TLS handshake.
-        let (mut stream, mut line) = (dialer.tcp(host, port).await?, Vec::new());
+        let mut stream = dialer.tcp(host, port).await?;
+        let mut line = Vec::new();
         let mut reader = BufReader::with_capacity(1, (&mut stream).take(LINE_BYTES_MAX as u64));
         let read = tokio::time::timeout(SILENCE_MAX, reader.read_until(b'\n', &mut line)).await;
         read.map_err(|_| silent())?.map_err(SinkError::retryable)?;

@@ -63,9 +63,11 @@ impl Reader<'_> {
         let mut info = self.info().await?;
         let mut position = self.start(&reading, start_ms, &info).await?;
         let mut consumer = self.consumer_after(position.sequence).await?;
-        let (mut count, mut waits) = (16, false);
+        let mut count = 16;
+        let mut waits = false;
         loop {
-            let (before, asked) = (info, if waits { 1 } else { count });
+            let before = info;
+            let asked = if waits { 1 } else { count };
             let messages = self.pull(&mut consumer, asked, waits).await?;
             // The server skips removed messages silently, so the stream is examined after each request.
             info = self.info().await?;
@@ -75,7 +77,9 @@ impl Reader<'_> {
                     self.stream
                 )));
             }
-            let (mut chunk, mut bytes, received) = (Chunk::default(), 1, messages.len());
+            let mut chunk = Chunk::default();
+            let mut bytes = 1;
+            let received = messages.len();
             for Stored { sequence, stored_ms, pending, message } in messages {
                 position.gap(sequence, &info).map_or(Ok(()), |what| self.skip(&reading, &what))?;
                 position.advance(sequence, stored_ms);

@@ -66,7 +66,9 @@ fn public_key(key: &Ed25519KeyPair) -> String {
 
 /// Converts groups of `from` bits to groups of `to` bits, and drops an incomplete last group.
 fn regroup(groups: impl Iterator<Item = u8>, from: u32, to: u32) -> Vec<u8> {
-    let (mut out, mut buffer, mut bits) = (Vec::new(), 0_u32, 0);
+    let mut out = Vec::new();
+    let mut buffer = 0_u32;
+    let mut bits = 0;
     for group in groups {
         (buffer, bits) = (buffer << from | u32::from(group), bits + from);
         while bits >= to {
@@ -93,8 +95,8 @@ mod tests {
     fn a_seed_signs_the_nonce_and_is_not_sent() {
         let seed = "SUAACAIBAEAQCAIBAEAQCAIBAEAQCAIBAEAQCAIBAEAQCAIBAEAQCAN7EY";
         let login = |username: &str, seed: &str| {
-            let (auth, mut options) =
-                (Auth::Basic { username: username.into(), password: seed.into() }, json!({}));
+            let auth = Auth::Basic { username: username.into(), password: seed.into() };
+            let mut options = json!({});
             add(&auth, Some("nonce"), &mut options).map(|()| options)
         };
         let options = login("eyJ0.e30.c2ln", seed).unwrap();

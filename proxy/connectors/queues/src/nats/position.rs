@@ -66,7 +66,8 @@ impl Position {
 
     /// Describes what is missing if reading continues at the sequence number `next`.
     pub(super) fn gap(&self, next: u64, info: &StreamInfo) -> Option<String> {
-        let (from, to) = (self.sequence.saturating_add(1), next.min(info.first));
+        let from = self.sequence.saturating_add(1);
+        let to = next.min(info.first);
         (from < to).then(|| format!("no longer has the unread messages {from} to {}", to - 1))
     }
 }

@@ -45,8 +45,8 @@ impl Publisher for NatsPublisher {
         event: &Event,
         id: &str,
     ) -> Result<Outgoing, SinkError> {
-        let (head, mut headers) =
-            (target.required("subject", event)?, pairs(target, "header.", event)?);
+        let head = target.required("subject", event)?;
+        let mut headers = pairs(target, "header.", event)?;
         refuse("subject", check_subject(&head))?;
         // Such a subject could call the server's API, for example to delete a stream.
         if head.starts_with('$') && constant(target, "subject").is_none() {
@@ -86,14 +86,16 @@ impl Publisher for NatsPublisher {
         client: &mut Client,
         messages: &[Outgoing],
     ) -> Result<Vec<Outcome>, SinkError> {
-        let (mut outcomes, mut unanswered) = (vec![Ok(()); messages.len()], HashSet::new());
+        let mut outcomes = vec![Ok(()); messages.len()];
+        let mut unanswered = HashSet::new();
         // Replies to an earlier batch must not be taken for replies to this one.
         let base = rand::random::<u32>() as usize;
         for (index, message) in messages.iter().enumerate() {
             let lines =
                 message.headers.iter().flat_map(|(name, value)| [name, ": ", value, "\r\n"]);
             let headers = format!("NATS/1.0\r\n{}\r\n", lines.collect::<String>());
-            let (bytes, limit) = (headers.len() + message.body.len(), client.payload_max);
+            let bytes = headers.len() + message.body.len();
+            let limit = client.payload_max;
             if bytes > limit {
                 let why = format!(
                     "the message has {bytes} bytes and the server's `max_payload` is {limit}"

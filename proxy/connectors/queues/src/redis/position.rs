@@ -43,7 +43,8 @@ impl StreamInfo {
 
     /// Describes what is missing between `position` and the entries that the stream has.
     pub(super) fn gap(&self, position: Position) -> Option<String> {
-        let (removed, id) = (self.start().count, position.id);
+        let removed = self.start().count;
+        let id = position.id;
         let has_passed = self.first.is_none_or(|first| first > id);
         if self.end.id < id
             || self.end.count < position.count

@@ -73,7 +73,9 @@ impl StreamSource {
                 position = info.start();
                 continue;
             }
-            let (mut chunk, mut bytes, received) = (Chunk::default(), 1, entries.len());
+            let mut chunk = Chunk::default();
+            let mut bytes = 1;
+            let received = entries.len();
             for (id, message) in entries {
                 position = Position { id, count: position.count + 1 };
                 bytes += message.bytes();
@@ -110,7 +112,8 @@ impl StreamSource {
         if info.end.id <= id || info.end.id.0 > clock::now_ms().unsigned_abs() + BLOCK_MS {
             return Ok(info.end);
         }
-        let (mut count, mut before) = (info.end.count, info.end.id.to_string());
+        let mut count = info.end.count;
+        let mut before = info.end.id.to_string();
         loop {
             let mut range = cmd("XREVRANGE");
             range.arg(&self.stream).arg(&before).arg(start_ms).arg("COUNT").arg(PAGE);
@@ -130,7 +133,8 @@ impl StreamSource {
         after: EntryId,
         count: usize,
     ) -> Result<(Vec<(EntryId, Message)>, StreamInfo), SinkError> {
-        let (mut range, mut info): (Cmd, Cmd) = (cmd("XRANGE"), cmd("XINFO"));
+        let mut range: Cmd = cmd("XRANGE");
+        let mut info: Cmd = cmd("XINFO");
         range.arg(&self.stream).arg(format!("({after}")).arg("+").arg("COUNT").arg(count);
         info.arg("STREAM").arg(&self.stream);
         for command in [&cmd("MULTI"), &range, &info, &cmd("EXEC")] {
@@ -157,7 +161,8 @@ impl StreamSource {
         let entry = |entry| {
             let [id, fields] = pair(entry)?;
             let id = entry_id(&id).ok_or_else(malformed)?;
-            let (mut fields, mut pairs) = (items(fields)?.into_iter(), Vec::new());
+            let mut fields = items(fields)?.into_iter();
+            let mut pairs = Vec::new();
             while let (Some(Value::BulkString(name)), Some(Value::BulkString(value))) =
                 (fields.next(), fields.next())
             {
@@ -198,7 +203,8 @@ impl StreamSource {
     }
 
     async fn inspect(&self) -> Result<Vec<Finding>, SinkError> {
-        let (mut client, stream) = (self.connect().await?, &self.stream);
+        let mut client = self.connect().await?;
+        let stream = &self.stream;
         let read = async {
             let (_, info) = self.fetch(&mut client, EntryId::default(), 1).await?;
             client.call(cmd("XREVRANGE").arg(stream).arg("0-1").arg("0-1")).await?;

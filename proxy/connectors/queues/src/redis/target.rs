@@ -65,7 +65,8 @@ pub(super) fn open(
 impl Writer {
     /// Sets the fields that have a value, and deletes those that are null. Absent fields stay unchanged.
     fn hash(&self, key: &str, row: &[Field<'_>], commands: &mut Vec<Cmd>) {
-        let (mut set, mut delete) = (cmd("HSET"), cmd("HDEL"));
+        let mut set = cmd("HSET");
+        let mut delete = cmd("HDEL");
         set.arg(key);
         delete.arg(key);
         for field in row {
@@ -212,7 +213,8 @@ impl Publisher for Writer {
         for command in messages.iter().flatten() {
             client.queue(command);
         }
-        let (mut outcomes, mut outage) = (Vec::new(), None::<SinkError>);
+        let mut outcomes = Vec::new();
+        let mut outage = None::<SinkError>;
         for commands in messages {
             let mut error = None;
             for _ in commands {

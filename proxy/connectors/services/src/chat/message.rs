@@ -156,7 +156,8 @@ mod tests {
     #[test]
     fn a_long_message_is_refused_or_visibly_cut() {
         for service in [Service::DingTalk, Service::Feishu, Service::WeCom, Service::Slack] {
-            let (message, long) = (message(service, false), "名\"".repeat(20_000));
+            let message = message(service, false);
+            let long = "名\"".repeat(20_000);
             assert!(message.fit(&long, false).unwrap_err().is_refusal);
             let request = message.fit(&long, true).unwrap();
             assert!(request.contains("…\"") && request.len() <= service.bytes_max(false).1);

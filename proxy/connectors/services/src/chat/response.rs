@@ -17,7 +17,8 @@ const SLACK_REFUSALS: &[&str] = &[
 
 /// The message of the error quotes the response, so the caller must remove secrets from it.
 pub(super) fn judge(service: Service, answer: &Answer) -> Result<(), SinkError> {
-    let (status, body) = (answer.status, String::from_utf8_lossy(&answer.body));
+    let status = answer.status;
+    let body = String::from_utf8_lossy(&answer.body);
     let json: Value = serde_json::from_str(&body).unwrap_or_default();
     let code = ["errcode", "code", "StatusCode"].iter().find_map(|name| json[*name].as_i64());
     if (200..300).contains(&status) && (service == Service::Slack || code == Some(0)) {
@@ -59,7 +60,8 @@ mod tests {
     #[test]
     fn an_error_in_a_successful_response_is_classified() {
         use Service::{DingTalk, Feishu, Slack, WeCom};
-        let (refused, retried) = (Some((true, None)), Some((false, None)));
+        let refused = Some((true, None));
+        let retried = Some((false, None));
         for (service, status, body, expected) in [
             (DingTalk, 200, r#"{"errcode":0}"#, None),
             (DingTalk, 200, r#"{"errcode":310000,"errmsg":"sign not match"}"#, retried),

@@ -37,8 +37,10 @@ struct Version {
 }
 
 pub(super) async fn write(sink: &ClickHouse, batch: &[Delivery<'_>]) -> Result<(), SinkError> {
-    let (mut current, mut versions) = (None::<(String, Table)>, Vec::new());
-    let (target, now_ms) = (&sink.server.target, clock::now_ms());
+    let mut current = None::<(String, Table)>;
+    let mut versions = Vec::new();
+    let target = &sink.server.target;
+    let now_ms = clock::now_ms();
     for (at, delivery) in batch.iter().enumerate() {
         if cdc::changes_no_row(delivery.event) {
             continue;
@@ -98,7 +100,8 @@ pub(super) async fn keys(
         let name = quoted(&it.name, '`');
         if has_zone { name } else { format!("CAST({name}, 'String') AS {name}") }
     };
-    let (values, list) = (key.iter().map(value).collect::<Vec<_>>().join(", "), table.key_list());
+    let values = key.iter().map(value).collect::<Vec<_>>().join(", ");
+    let list = table.key_list();
     let query = format!(
         "SELECT {values} FROM (SELECT {list} FROM {} FINAL WHERE {} = 0{} ORDER BY {list} LIMIT {}) \
          SETTINGS {EXACT_OUTPUT}, max_threads = 1",
@@ -122,7 +125,8 @@ fn check_key(
     event: &Event,
     change: &Change<'_>,
 ) -> Result<(), SinkError> {
-    let (own, row) = (sink.settings.list("key"), change.row());
+    let own = sink.settings.list("key");
+    let row = change.row();
     let is_same = if !own.is_empty() {
         table.has_key(&own)
     } else if !change.key.is_empty() {
@@ -201,7 +205,8 @@ fn key_of(table: &Table, row: &[Field<'_>]) -> Result<String, String> {
     let mut values = Vec::new();
     for column in &table.key {
         let missing = || format!("the row has no value in the key column `{}`", column.name);
-        let (text, kind) = (value_of(row, column).ok_or_else(missing)?, column.base_type());
+        let text = value_of(row, column).ok_or_else(missing)?;
+        let kind = column.base_type();
         let is_flag = kind.contains("Int") && matches!(text, "true" | "false");
         let mut value = if is_flag { text.to_owned() } else { quoted(text, '\'') };
         if kind.starts_with("DateTime") {
@@ -215,7 +220,8 @@ fn key_of(table: &Table, row: &[Field<'_>]) -> Result<String, String> {
 }
 
 async fn insert(sink: &ClickHouse, table: &Table, versions: Vec<Version>) -> Result<(), SinkError> {
-    let (mut latest, mut lines) = (stored(sink, table, &versions).await?, String::new());
+    let mut latest = stored(sink, table, &versions).await?;
+    let mut lines = String::new();
     for mut version in versions {
         if let Some(base) = &version.base {
             let base = latest.get(base).and_then(Option::as_ref);
@@ -269,11 +275,13 @@ async fn stored(
         table.columns.keys().filter(|name| partial().any(|it| !it.row.contains_key(*name)));
     let columns = [&table.version, &table.deleted].into_iter().chain(absent);
     let columns = columns.map(|name| quoted(name, '`')).collect::<Vec<_>>().join(", ");
-    let (keys, mut found) = (Vec::from_iter(keys), HashMap::new());
+    let keys = Vec::from_iter(keys);
+    let mut found = HashMap::new();
     let longest = keys.iter().map(|key| key.len()).max().unwrap_or(1);
     for keys in keys.chunks((KEYS_BYTES_MAX / longest).max(1)) {
         found.extend(keys.iter().map(|key| ((*key).to_owned(), None)));
-        let (list, key) = (keys.join(", "), table.key_list());
+        let list = keys.join(", ");
+        let key = table.key_list();
         let query = format!(
             "SELECT indexOf([{list}], ({key})) AS ferromq_index, {columns} FROM {} \
              WHERE ({key}) IN ({list}) ORDER BY {} DESC LIMIT 1 BY {key} SETTINGS {EXACT_OUTPUT}",
@@ -316,8 +324,10 @@ fn read_stored(line: &[u8], keys: &[&str]) -> Option<Version> {
 
 /// Deletes the rows that are older than the truncation, so that a repetition keeps the later ones.
 async fn truncate(sink: &ClickHouse, table: &Table, number: i64) -> Result<(), SinkError> {
-    let (name, key) = (&table.name, table.key_list());
-    let (version, deleted) = (quoted(&table.version, '`'), quoted(&table.deleted, '`'));
+    let name = &table.name;
+    let key = table.key_list();
+    let version = quoted(&table.version, '`');
+    let deleted = quoted(&table.deleted, '`');
     let statement = format!(
         "INSERT INTO {name} ({key}, {version}, {deleted}) SELECT {key}, {number}, 1 FROM {name} FINAL \
          WHERE {version} < {number} AND {deleted} = 0"

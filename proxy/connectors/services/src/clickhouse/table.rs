@@ -71,9 +71,12 @@ impl Table {
         if !matches!(&*version.1, "UInt64" | "Int64") {
             return Err("has a version that is no integer of 64 bits");
         }
-        let (version, deleted, order) = (version.0.clone(), deleted.0.clone(), split_list(order));
+        let version = version.0.clone();
+        let deleted = deleted.0.clone();
+        let order = split_list(order);
         let has_moving_partitions = described.iter().any(|it| it.4 == 1 && it.3 == 0);
-        let (mut key, mut columns) = (Vec::new(), BTreeMap::new());
+        let mut key = Vec::new();
+        let mut columns = BTreeMap::new();
         for (name, kind, default, is_sorted, _) in described {
             let is_set = matches!(&*default, "" | "DEFAULT") && name != version && name != deleted;
             let column = Column { name: name.clone(), kind };
@@ -138,7 +141,8 @@ impl Column {
 
     /// Refuses a value that the server would change without an error.
     pub(super) fn check(&self, field: &Field<'_>) -> Result<(), String> {
-        let (kind, text) = (self.base_type(), field.value.text().unwrap_or_default());
+        let kind = self.base_type();
+        let text = field.value.text().unwrap_or_default();
         let fraction = text.split_once('.').map_or("", |it| it.1);
         let fraction = fraction.split(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
         let digits = fraction.trim_end_matches('0').len();
@@ -189,7 +193,8 @@ pub(super) async fn compare(
     sink: &ClickHouse,
     sources: &[SourceTable],
 ) -> Result<Vec<Finding>, SinkError> {
-    let (mut findings, mut writers) = (Vec::new(), BTreeMap::new());
+    let mut findings = Vec::new();
+    let mut writers = BTreeMap::new();
     for SourceTable { name: source, shape, probe } in sources {
         let Ok(name) = sink.table_of(probe) else { continue };
         let is_constant = sink.settings.text("table").is_some();
@@ -215,7 +220,8 @@ pub(super) async fn compare(
             findings.push(Finding::error(table.wrong_key()));
         }
         for column in &shape.columns {
-            let (name, target) = (&column.name, &table.name);
+            let name = &column.name;
+            let target = &table.name;
             findings.extend(match table.columns.get(name) {
                 None if !sink.ignores_unknown() => Some(Finding::error(format!(
                     "the table {target} lacks the column `{name}` of {source}"
@@ -243,7 +249,10 @@ fn is_written_as(name: &str, written: &str) -> bool {
 
 /// Splits SQL at its commas, up to the first parenthesis that it has not opened.
 fn split_list(text: &str) -> Vec<&str> {
-    let (mut items, mut start, mut depth, mut quote) = (Vec::new(), 0, 0, None);
+    let mut items = Vec::new();
+    let mut start = 0;
+    let mut depth = 0;
+    let mut quote = None;
     let mut characters = text.char_indices().chain([(text.len(), ')')]);
     while let Some((at, character)) = characters.next() {
         match (quote, character) {

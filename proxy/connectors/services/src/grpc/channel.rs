@@ -78,7 +78,8 @@ impl Client {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.server));
         let endpoint = endpoint.map_err(SinkError::retryable)?;
         let endpoint = endpoint.origin(origin.parse().map_err(SinkError::retryable)?);
-        let (own_dialer, server) = (dialer.clone(), self.server.clone());
+        let own_dialer = dialer.clone();
+        let server = self.server.clone();
         let connector =
             tower::service_fn(move |_: Uri| Box::pin(connect(own_dialer.clone(), server.clone())));
         let channel = endpoint.connect_with_connector_lazy(connector);

@@ -29,7 +29,8 @@ pub(super) struct Method {
 
 impl Method {
     pub(super) fn new(settings: &Settings) -> Result<Self, Invalid> {
-        let (pool, name) = (pool(settings)?, settings.required("method")?.trim_start_matches('/'));
+        let pool = pool(settings)?;
+        let name = settings.required("method")?.trim_start_matches('/');
         let methods: Vec<_> =
             pool.services().flat_map(|it| it.methods().collect::<Vec<_>>()).collect();
         let names: Vec<String> = methods
@@ -67,7 +68,8 @@ impl Method {
 
     pub(super) fn encode(&self, data: &Bytes) -> Result<Bytes, SinkError> {
         let unfit = |why: &dyn ToString| {
-            let (name, why) = (self.input.full_name(), why.to_string());
+            let name = self.input.full_name();
+            let why = why.to_string();
             SinkError::refused(format!(
                 "the data is not a valid {name}: {}",
                 text::prefix(&why, 500)
@@ -81,7 +83,8 @@ impl Method {
         let mut quotes = Vec::new();
         let kind = Kind::Message(self.input.clone());
         inspect_numbers(&kind, &parsed, &mut quotes).map_err(|why| unfit(&why))?;
-        let (mut quoted, mut from) = (Vec::with_capacity(data.len() + quotes.len()), 0);
+        let mut quoted = Vec::with_capacity(data.len() + quotes.len());
+        let mut from = 0;
         for at in quotes {
             quoted.extend_from_slice(&data[from..at]);
             quoted.push(b'"');
@@ -220,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_schema_cannot_exhaust_the_stack() {
-        let (open, close) = ("{a:".repeat(40_000), "}".repeat(40_000));
+        let open = "{a:".repeat(40_000);
+        let close = "}".repeat(40_000);
         let options = format!(
             r#"{PROTO} import "google/protobuf/descriptor.proto"; message N {{ N a = 1; }}
             extend google.protobuf.FileOptions {{ N n = 50000; }} option (n) = {open}{{}}{close};"#

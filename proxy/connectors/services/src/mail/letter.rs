@@ -81,12 +81,13 @@ fn subject(subject: &str) -> Result<HeaderValue, SinkError> {
         let limit = SUBJECT_BYTES_MAX;
         return Err(SinkError::refused(format!("`subject` exceeds the limit of {limit} bytes")));
     }
-    let (name, subject) =
-        (HeaderName::new_from_ascii_str("Subject"), subject.replace(char::is_control, " "));
+    let name = HeaderName::new_from_ascii_str("Subject");
+    let subject = subject.replace(char::is_control, " ");
     if subject.is_ascii() && subject.len() <= 200 && !subject.contains("=?") {
         return Ok(HeaderValue::new(name, subject));
     }
-    let (mut words, mut rest) = (Vec::new(), subject.as_str());
+    let mut words = Vec::new();
+    let mut rest = subject.as_str();
     while !rest.is_empty() {
         let word = text::prefix(rest, WORD_BYTES_MAX);
         words.push(format!("=?utf-8?b?{}?=", BASE64.encode(word)));

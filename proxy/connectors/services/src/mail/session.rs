@@ -39,12 +39,14 @@ impl Session {
         server: &Address,
         starttls: bool,
     ) -> Result<Self, SinkError> {
-        let (is_implicit, hello) = (server.scheme == "smtps", ClientId::default());
+        let is_implicit = server.scheme == "smtps";
+        let hello = ClientId::default();
         dialer.check_encryption(is_implicit || starttls)?;
         let failed = |error: Error| outage(&dialer, &format!("cannot connect to {server}"), &error);
         let mut smtp = if is_implicit {
             let addresses = dialer.resolve(&server.host, server.port).await?;
-            let (timeout, tls) = (Some(CONNECT_TIMEOUT), tls(&dialer, server).map_err(failed)?);
+            let timeout = Some(CONNECT_TIMEOUT);
+            let tls = tls(&dialer, server).map_err(failed)?;
             AsyncSmtpConnection::connect_tokio1(&addresses[..], timeout, &hello, Some(tls), None)
                 .await
         } else {
@@ -87,7 +89,8 @@ impl Session {
 
     /// Sends a message to all of its recipients or to none. After an error, the session must not be used again.
     pub(super) async fn send(&mut self, message: &Message) -> Result<(), SinkError> {
-        let (envelope, bytes) = (message.envelope(), message.formatted());
+        let envelope = message.envelope();
+        let bytes = message.formatted();
         let is_ascii = |address: &lettre::Address| address.to_string().is_ascii();
         let is_utf8 = !bytes.is_ascii() || !envelope.to().iter().all(is_ascii);
         if is_utf8 && !self.smtp.server_info().supports_feature(Extension::SmtpUtfEight) {
@@ -143,8 +146,8 @@ fn outage(dialer: &Dialer, context: &str, error: &Error) -> SinkError {
 }
 
 fn tls(dialer: &Dialer, server: &Address) -> Result<TlsParameters, Error> {
-    let (settings, mut builder) =
-        (dialer.tls_settings(), TlsParameters::builder(server.host.clone()));
+    let settings = dialer.tls_settings();
+    let mut builder = TlsParameters::builder(server.host.clone());
     if !settings.authority.is_empty() {
         let authority = Certificate::from_pem(settings.authority.as_bytes())?;
         builder = builder.certificate_store(CertificateStore::None).add_root_certificate(authority);

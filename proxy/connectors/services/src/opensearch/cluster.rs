@@ -80,7 +80,9 @@ impl Cluster {
     ) -> Result<Vec<(usize, SinkError)>, SinkError> {
         let mut documents = self.read(operations).await?;
         let merges = operations.iter().any(|it| it.base.is_some());
-        let (mut body, mut sent, mut failures) = (String::new(), Vec::new(), Vec::new());
+        let mut body = String::new();
+        let mut sent = Vec::new();
+        let mut failures = Vec::new();
         for it in operations {
             match merges.then(|| resolve(it, &mut documents)) {
                 None => it.write(it.version, &it.document, &mut body),
@@ -110,7 +112,8 @@ impl Cluster {
         let keys =
             operations.iter().filter_map(|it| Some([(&*it.index, it.base.as_deref()?), it.key()]));
         let keys = Vec::from_iter(keys.flatten().collect::<BTreeSet<_>>());
-        let (mut documents, mut room) = (Documents::new(), STORED_BYTES_MAX);
+        let mut documents = Documents::new();
+        let mut room = STORED_BYTES_MAX;
         for keys in keys.chunks(DOCUMENTS_PER_READ) {
             let docs: Vec<Value> =
                 keys.iter().map(|(index, id)| json!({"_index": index, "_id": id})).collect();
@@ -183,11 +186,14 @@ impl Cluster {
             self.scroll(&truncation.index, &query, cursor.take().as_deref()).await?
         {
             cursor = Some(next);
-            let (mut body, mut count) = (String::new(), 0);
+            let mut body = String::new();
+            let mut count = 0;
             for hit in hits.iter().filter(|it| it["_version"].as_i64() <= Some(truncation.version))
             {
                 let text = |name: &str| hit[name].as_str().unwrap_or_default().to_owned();
-                let (action, index, id) = (Action::Delete, text("_index"), text("_id"));
+                let action = Action::Delete;
+                let index = text("_index");
+                let id = text("_id");
                 let deletion = Operation { action, index, id, ..truncation.clone() };
                 deletion.write(truncation.version, "", &mut body);
                 count += 1;
@@ -206,7 +212,8 @@ impl Cluster {
         query: &Value,
         cursor: Option<&str>,
     ) -> Result<(Vec<Value>, Option<String>), SinkError> {
-        let (index, options) = (percent_encode(index), "ignore_unavailable=true");
+        let index = percent_encode(index);
+        let options = "ignore_unavailable=true";
         let page: Value = if let Some(id) = cursor {
             let next = json!({"scroll": "2m", "scroll_id": id});
             self.post("/_search/scroll", next.to_string()).await?
@@ -369,7 +376,8 @@ mod tests {
             document: document.to_owned(),
             base: Some("1".to_owned()),
         };
-        let (newer, older) = (upsert(9, r#"{"a":9}"#), upsert(5, r#"{"a":5,"b":5}"#));
+        let newer = upsert(9, r#"{"a":9}"#);
+        let older = upsert(5, r#"{"a":5,"b":5}"#);
         let mut documents = Documents::new();
         resolve(&newer, &mut documents).unwrap();
         assert_eq!(resolve(&older, &mut documents), Ok((9, r#"{"b":5,"a":9}"#.to_owned())));

@@ -73,10 +73,13 @@ impl Operation {
                 refused("version", format!("must be an integer from 0 to {}", i64::MAX))
             })?,
         };
-        let (action, id, document) = (Action::Truncate, String::new(), String::new());
+        let action = Action::Truncate;
+        let id = String::new();
+        let document = String::new();
         let blank = Self { event: at, action, index, id, version, document, base: None };
         if mode == "cdc" {
-            let (key, mut all) = (settings.list("key"), Vec::new());
+            let key = settings.list("key");
+            let mut all = Vec::new();
             for change in &changes {
                 let found = blank.of_change(change, &key, &event);
                 all.extend(found.map_err(SinkError::refused)?);
@@ -157,7 +160,8 @@ impl Operation {
 
 /// The fields of `newer`, and the fields of `older` that it lacks. All numbers keep their digits.
 pub(super) fn merge(older: &str, newer: &str) -> Result<String, String> {
-    let (mut row, newer) = (parse_row(older.as_bytes())?, parse_row(newer.as_bytes())?);
+    let mut row = parse_row(older.as_bytes())?;
+    let newer = parse_row(newer.as_bytes())?;
     let names: std::collections::HashSet<&str> = newer.iter().map(|it| &*it.name).collect();
     row.retain(|it| !names.contains(&*it.name));
     row.extend(newer.iter().cloned());

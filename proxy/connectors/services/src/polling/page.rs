@@ -64,7 +64,8 @@ impl Layout {
     }
 
     pub(super) fn page(&self, answer: &Answer) -> Result<Page, String> {
-        let (body, mut page) = (&answer.body, Page::default());
+        let body = &answer.body;
+        let mut page = Page::default();
         let header = |name| answer.headers.get_all(name).iter().filter_map(|it| it.to_str().ok());
         page.content_type = header(http::header::CONTENT_TYPE).next().map(str::to_owned);
         if self.follows_header {

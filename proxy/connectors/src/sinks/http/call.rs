@@ -95,7 +95,8 @@ impl Call {
         }
         let sending = context.http.send(request, self.timeout, tls);
         let mut response = sending.await.map_err(SinkError::retryable)?;
-        let (status, mut body) = (response.status().as_u16(), Vec::new());
+        let status = response.status().as_u16();
+        let mut body = Vec::new();
         if let Some(connection) = connection.filter(|_| status == 401) {
             // The server may have revoked an OAuth token, so the next attempt fetches a new one.
             context.tokens.forget(&connection.name);

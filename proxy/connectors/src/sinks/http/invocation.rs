@@ -133,7 +133,8 @@ mod tests {
             let given = json!({"query": twice("k"), "headers": twice(name)});
             let endpoint = HttpClient::new(Default::default()).endpoint("http://a/?b=1&b=2&k=0");
             let headers = [(name.parse().unwrap(), "0".parse().unwrap())].into_iter().collect();
-            let (method, endpoint) = (http::Method::POST, endpoint.unwrap());
+            let method = http::Method::POST;
+            let endpoint = endpoint.unwrap();
             let mut request = Request { method, endpoint, headers, body: "".into() };
             add(&serde_json::from_value(given).unwrap(), &mut request);
             assert_eq!(request.endpoint.url.query(), Some("b=1&b=2&k=1&k=2"));

@@ -42,7 +42,9 @@ pub(super) fn build(segments: Vec<Segment>, stars: Vec<String>) -> Result<String
 
 /// Returns the URL with a [`MARK`] in place of each value, and the values in their order.
 fn outline(segments: Vec<Segment>, stars: Vec<String>) -> Result<(String, Vec<String>), SinkError> {
-    let (mut outline, mut values, mut stars) = (String::new(), Vec::new(), stars.into_iter());
+    let mut outline = String::new();
+    let mut values = Vec::new();
+    let mut stars = stars.into_iter();
     let has_scheme = segments.iter().any(|segment| {
         matches!(segment, Segment::Literal(text) if text.split('?').next().is_some_and(|it| it.contains("://")))
     });

@@ -24,7 +24,8 @@ struct Comparison<'a> {
 }
 
 pub(super) fn faults(reader: &Schema, writer: &Schema, names: (&str, &str)) -> Vec<Fault> {
-    let (readers, writers) = (&reader.nodes[..], &writer.nodes[..]);
+    let readers = &reader.nodes[..];
+    let writers = &writer.nodes[..];
     let mut comparison = Comparison { readers, writers, names, known: HashMap::new(), steps: 0 };
     let faults = comparison.pair(reader.root, writer.root, 0).unwrap_or_else(|| {
         fault(format!(
@@ -55,8 +56,9 @@ impl Comparison<'_> {
     }
 
     fn compare(&mut self, reader: usize, writer: usize, depth: usize) -> Option<Vec<Fault>> {
-        let (read, written, (here, there)) =
-            (&self.readers[reader], &self.writers[writer], self.names);
+        let read = &self.readers[reader];
+        let written = &self.writers[writer];
+        let (here, there) = self.names;
         let mut faults = Vec::new();
         Some(match (&read.kind, &written.kind) {
             (_, Kind::Union(branches)) => {
@@ -122,7 +124,8 @@ impl Comparison<'_> {
     fn fields(&mut self, own: &[Field], other: &[Field], depth: usize) -> Option<Vec<Fault>> {
         self.spend(own.iter().chain(other).flat_map(names).map(|it| 1 + it.len()).sum())?;
         let written: HashMap<_, _> = other.iter().map(|it| (it.name.as_str(), it.kind)).collect();
-        let (mut faults, (here, there)) = (Vec::new(), self.names);
+        let mut faults = Vec::new();
+        let (here, there) = self.names;
         for field in own {
             let found = match Vec::from_iter(names(field).filter_map(|it| written.get(it)))[..] {
                 [] if field.properties.default_value().is_some() => continue,

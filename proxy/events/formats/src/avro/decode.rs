@@ -29,7 +29,9 @@ pub(super) fn raw_to_json(node: &Node, bytes: &[u8]) -> Result<String, String> {
 
 impl<'a> Writer<'_, 'a> {
     fn value(&mut self, index: usize) -> Result<(), Damage> {
-        let (node, input, out) = (&self.nodes[index], &mut self.input, &mut self.out);
+        let node = &self.nodes[index];
+        let input = &mut self.input;
+        let out = &mut self.out;
         match &node.kind {
             Kind::Null => out.literal(&"null"),
             Kind::Boolean => match input.array()? {

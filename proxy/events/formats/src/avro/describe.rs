@@ -101,8 +101,8 @@ fn of_logical(logical: Logical) -> Value {
 
 /// A decoded record has all its fields. `required` keeps their order.
 fn object(fields: Vec<(&str, Value)>) -> Value {
-    let (required, properties) =
-        (Value::from_iter(fields.iter().map(|it| it.0)), Value::from_iter(fields));
+    let required = Value::from_iter(fields.iter().map(|it| it.0));
+    let properties = Value::from_iter(fields);
     json!({"type": "object", "properties": properties, "required": required, "additionalProperties": false})
 }
 

@@ -176,8 +176,12 @@ impl<'s> Encoder<'s> {
         value: &Value<'_>,
         depth: usize,
     ) -> Result<Option<Fit>, Misfit> {
-        let (nodes, start) = (self.nodes, self.out.len());
-        let (mut best, mut bytes, mut rival, mut errors) = (None, Vec::new(), None, Vec::new());
+        let nodes = self.nodes;
+        let start = self.out.len();
+        let mut best = None;
+        let mut bytes = Vec::new();
+        let mut rival = None;
+        let mut errors = Vec::new();
         for (position, node) in (0..).zip(branches.iter().map(|it| &nodes[*it])) {
             long(position, &mut self.out);
             match self.attempt(node, value, depth) {

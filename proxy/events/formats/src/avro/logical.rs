@@ -55,8 +55,10 @@ impl Logical {
     /// The text of a date or time. A value outside the calendar has none, and stays a number.
     pub(super) fn of_integer(self, number: i64) -> Option<String> {
         let time = |digits: u32| {
-            let (unit, width) = (10_i64.pow(digits), digits as usize);
-            let (seconds, fraction) = (number.div_euclid(unit), number.rem_euclid(unit));
+            let unit = 10_i64.pow(digits);
+            let width = digits as usize;
+            let seconds = number.div_euclid(unit);
+            let fraction = number.rem_euclid(unit);
             Some(format!("{}.{fraction:0width$}", date_time(seconds)?))
         };
         match self {
@@ -110,7 +112,9 @@ impl Logical {
             }
             _ => {
                 let mut next = || input.array().map(u32::from_le_bytes);
-                let (months, days, millis) = (next()?, next()?, next()?);
+                let months = next()?;
+                let days = next()?;
+                let millis = next()?;
                 Ok(format!(r#"{{"months":{months},"days":{days},"milliseconds":{millis}}}"#))
             }
         }

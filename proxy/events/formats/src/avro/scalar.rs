@@ -80,8 +80,8 @@ pub(super) fn write(
         }
         (Kind::Bytes | Kind::Fixed(_), logical, _) => {
             let Some(bytes) = content(logical, value, is_default)? else { return Ok(None) };
-            let (length, is_decimal) =
-                (bytes.len() as u64, matches!(logical, Some(Logical::Decimal { .. })));
+            let length = bytes.len() as u64;
+            let is_decimal = matches!(logical, Some(Logical::Decimal { .. }));
             match node.kind {
                 Kind::Fixed(size) if size == length => {}
                 Kind::Fixed(size)
@@ -195,7 +195,8 @@ fn unscaled(text: &str, precision: u64, scale: i64) -> Option<Vec<u8>> {
 fn big_decimal(text: &str) -> Option<Vec<u8>> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let places = mantissa.split_once('.').map_or(0, |it| it.1.len()) as i64;
-    let (scale, mut bytes) = (places - i64::from(exponent.parse::<i32>().ok()?), Vec::new());
+    let scale = places - i64::from(exponent.parse::<i32>().ok()?);
+    let mut bytes = Vec::new();
     delimited(&unscaled(text, u64::MAX, scale)?, &mut bytes);
     long(scale, &mut bytes);
     Some(bytes)

@@ -103,7 +103,8 @@ impl Schema {
         if depth > DEPTH_MAX {
             return Err(format!("the types are nested more than {DEPTH_MAX} levels deep"));
         }
-        let (node, is_first) = (&self.nodes[index], written.insert(index));
+        let node = &self.nodes[index];
+        let is_first = written.insert(index);
         let name = Value::from(node.name.as_str());
         let members = |properties: &Properties| -> String {
             let all = properties.0.iter().take_while(|_| is_full && is_first);
@@ -138,7 +139,8 @@ impl Schema {
             }
             Kind::Record(fields) if is_first => {
                 let field = |it: &Field| {
-                    let (name, rest) = (json::quoted(&it.name), members(&it.properties));
+                    let name = json::quoted(&it.name);
+                    let rest = members(&it.properties);
                     (format!(r#"{{"name":{name}{rest},"type":"#), it.kind, "}")
                 };
                 let start = format!(r#"{{"name":{name},"type":"record"{own},"fields":["#);
@@ -244,8 +246,8 @@ impl Parser {
     }
 
     fn add(&mut self, name: &str, kind: Kind, json: &Value) -> usize {
-        let (logical, properties) =
-            (Logical::of(name, json), Properties::of(json, &["items", "values"], ""));
+        let logical = Logical::of(name, json);
+        let properties = Properties::of(json, &["items", "values"], "");
         self.nodes.push(Node { name: name.to_owned(), kind, logical, properties });
         self.nodes.len() - 1
     }
@@ -284,13 +286,14 @@ impl Parser {
                 Kind::Enum(symbols.ok_or_else(|| needs("a list of `symbols`"))?)
             }
             _ => {
-                let (mut fields, mut names) = (Vec::new(), HashSet::new());
+                let mut fields = Vec::new();
+                let mut names = HashSet::new();
                 for field in json["fields"].as_array().ok_or_else(|| needs("a list of `fields`"))? {
                     let name = field["name"].as_str().filter(|name| names.insert(*name));
                     let name = name.ok_or_else(|| needs("a different `name` for each field"))?;
                     let kind = member(field, &format!("the field `{name:.200}`"), "type")?;
-                    let (kind, properties) =
-                        (self.parse(kind, namespace)?, Properties::of(field, &["name"], ""));
+                    let kind = self.parse(kind, namespace)?;
+                    let properties = Properties::of(field, &["name"], "");
                     fields.push(Field { name: name.to_owned(), kind, properties });
                 }
                 Kind::Record(fields)

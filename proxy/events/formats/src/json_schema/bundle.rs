@@ -18,20 +18,25 @@ pub(super) fn bundle(
     root: &Exact,
     imports: &BTreeMap<String, String>,
 ) -> serde_json::Result<Exact> {
-    let (base, root_draft) = (base_of(root, BASE), draft(root).unwrap_or_default());
-    let (mut ids, mut documents) = (Ids::new(), Vec::new());
+    let base = base_of(root, BASE);
+    let root_draft = draft(root).unwrap_or_default();
+    let mut ids = Ids::new();
+    let mut documents = Vec::new();
     for (index, (name, text)) in imports.iter().enumerate() {
-        let (schema, name) = (Exact::parse(text.as_bytes())?.marked(), split(name).0);
+        let schema = Exact::parse(text.as_bytes())?.marked();
+        let name = split(name).0;
         // Code bindings name a type after the last part of its URL.
         let file = name.rsplit('/').next().unwrap_or_default().trim_end_matches(".json");
         let file = file.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        let (id, url) = (format!("{BASE}references/{index}/{file:.64}"), join(&base, name));
+        let id = format!("{BASE}references/{index}/{file:.64}");
+        let url = join(&base, name);
         let own = base_of(&schema, &url);
         ids.entry(own.clone()).or_insert_with(|| id.clone());
         ids.extend([(name.to_owned(), id.clone()), (url, id.clone())]);
         documents.push((format!("{file:.64}.{index}"), id, own, schema));
     }
-    let (mut bundled, mut others) = (root.marked(), ids.clone());
+    let mut bundled = root.marked();
+    let mut others = ids.clone();
     others.remove(&base);
     rewrite(&mut bundled, &base, &others, None);
     let definitions = &mut bundled[if is_old(root_draft) { "definitions" } else { "$defs" }];

@@ -23,7 +23,9 @@ pub(super) fn faults(
     reader_name: &str,
     writer_name: &str,
 ) -> Vec<Fault> {
-    let (open, faults, mut seen) = (VecDeque::new(), Vec::new(), HashSet::new());
+    let open = VecDeque::new();
+    let faults = Vec::new();
+    let mut seen = HashSet::new();
     let mut it = Comparison { reader, writer, reader_name, writer_name, open, faults };
     if reader.package != writer.package {
         it.add("package".to_owned(), it.differs(&reader.package, &writer.package));
@@ -65,7 +67,8 @@ impl Comparison<'_> {
     fn message(&mut self, read: &Message, written: &Message) {
         let Self { reader_name, writer_name, .. } = *self;
         let path = |field: &Field| format!("{}.{:.200}", read.name, field.name);
-        let (mut first_members, mut kept) = (HashMap::new(), HashSet::new());
+        let mut first_members = HashMap::new();
+        let mut kept = HashSet::new();
         for field in &read.fields {
             if read.requires(field.number) && !written.requires(field.number) {
                 self.add(

@@ -47,7 +47,8 @@ pub fn compile_proto(
     }
     files.insert(name.to_owned(), parse(name, text)?);
     check_public_imports(&Vec::from_iter(files.values()))?;
-    let (files, mut opened) = (Files(files), vec![name]);
+    let files = Files(files);
+    let mut opened = vec![name];
     let start = |names: &[&str]| {
         let mut compiler = protox::Compiler::with_file_resolver(files.clone());
         compiler.open_files(names).map_err(describe)?;

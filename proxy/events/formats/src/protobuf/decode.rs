@@ -108,7 +108,8 @@ impl<'s> Writer<'s> {
 
     /// Without entries, it writes the default value.
     fn single(&mut self, kind: Kind, entries: &[Entry<'_>]) -> Result<(), Damage> {
-        let (entry, out) = (entries.last().copied().unwrap_or_default(), &mut self.out);
+        let entry = entries.last().copied().unwrap_or_default();
+        let out = &mut self.out;
         match kind {
             Kind::Message(index) => self.message(&self.model.messages[index], entries),
             Kind::Double => out.float(f64::from_bits(entry.number)),
@@ -127,7 +128,8 @@ impl<'s> Writer<'s> {
 
     /// A message that the schema does not have stays Base64.
     fn any(&mut self, entries: &[Entry<'_>]) -> Result<(), Damage> {
-        let (url, value) = (utf8(last(entries, 0).content())?, last(entries, 1));
+        let url = utf8(last(entries, 0).content())?;
+        let value = last(entries, 1);
         let index = url.rsplit('/').next().and_then(|name| self.model.by_name.get(name));
         self.out.open('{')?;
         if !entries.is_empty() {

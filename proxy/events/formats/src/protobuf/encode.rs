@@ -76,7 +76,8 @@ impl Encoder<'_> {
     }
 
     fn members(&mut self, message: &Message, members: Vec<&Member<'_>>) -> Outcome {
-        let (mut set, mut oneofs) = (HashSet::new(), HashSet::new());
+        let mut set = HashSet::new();
+        let mut oneofs = HashSet::new();
         for Member { key, value, .. } in members {
             self.at(format!(".{key}"), |this| {
                 let index = message

@@ -36,13 +36,14 @@ pub(super) fn decode(
 }
 
 pub(super) fn encode(model: &Model, message: usize, out: &mut Vec<u8>) -> Result<(), String> {
-    let (name, start) = (&model.messages[message].full_name, out.len());
+    let name = &model.messages[message].full_name;
+    let start = out.len();
     let encloses = |it: &(usize, usize)| {
         let rest = name.strip_prefix(&model.messages[it.1].full_name);
         rest.is_some_and(|it| it.is_empty() || it.starts_with('.'))
     };
-    let (mut path, mut step) =
-        (Vec::new(), model.top_level.iter().copied().enumerate().find(encloses));
+    let mut path = Vec::new();
+    let mut step = model.top_level.iter().copied().enumerate().find(encloses);
     loop {
         let (index, at) = step.ok_or_else(|| {
             format!("the schema itself does not define `{name}`; use the subject that does")

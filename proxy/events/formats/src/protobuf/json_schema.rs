@@ -83,7 +83,8 @@ impl Describer<'_> {
             Kind::Enum(index) => {
                 let it = &self.model.enums[index];
                 self.definitions.entry(&it.full_name).or_insert_with(|| {
-                    let (title, names) = (it.full_name.rsplit('.').next(), it.names.values());
+                    let title = it.full_name.rsplit('.').next();
+                    let names = it.names.values();
                     json!({"title": title, "type": "string", "enum": Vec::from_iter(names)})
                 });
                 reference(&it.full_name)

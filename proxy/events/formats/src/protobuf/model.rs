@@ -101,12 +101,14 @@ pub(super) enum WellKnown {
 impl Model {
     pub(super) fn new(file: &FileDescriptor) -> Self {
         let pool = file.parent_pool();
-        let (mut model, mut enums) = (Self::default(), HashMap::new());
+        let mut model = Self::default();
+        let mut enums = HashMap::new();
         let names = pool.all_messages().map(|it| it.full_name().to_owned());
         model.by_name = names.zip(0..).collect();
         for enumeration in pool.all_enums() {
             enums.insert(enumeration.full_name().to_owned(), model.enums.len());
-            let (mut names, mut numbers) = (BTreeMap::new(), HashMap::new());
+            let mut names = BTreeMap::new();
+            let mut numbers = HashMap::new();
             // Of several names for one number, the first is used.
             for value in &enumeration.enum_descriptor_proto().value {
                 names.entry(value.number()).or_insert_with(|| value.name().to_owned());
@@ -146,12 +148,14 @@ impl Model {
                 (.., true) => Label::Optional,
                 _ => Label::Implicit,
             };
-            let (name, kind) = (field.name().to_owned(), self.kind(field.kind(), enums));
+            let name = field.name().to_owned();
+            let kind = self.kind(field.kind(), enums);
             let proto = field.field_descriptor_proto();
             let oneof =
                 proto.oneof_index.filter(|_| !proto.proto3_optional()).map(|it| it as usize);
-            let (number, is_packed, is_group) =
-                (field.number(), field.is_packed(), field.is_group());
+            let number = field.number();
+            let is_packed = field.is_packed();
+            let is_group = field.is_group();
             fields.push(Field { number, name, kind, label, oneof, is_packed, is_group });
         }
         fields.extend(message.extensions().map(|it| Field {

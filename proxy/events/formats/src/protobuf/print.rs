@@ -165,7 +165,8 @@ impl Printer {
     }
 
     fn field(&mut self, field: &FieldDescriptorProto, scope: &mut Scope<'_>) {
-        let (name, mut options) = (field.name(), options(&field.options));
+        let name = field.name();
+        let mut options = options(&field.options);
         options.extend(field.default_value.as_ref().map(|value| match field.r#type() {
             Type::String => format!("default = {}", quoted(value)),
             Type::Bytes => format!("default = \"{value}\""),

@@ -47,7 +47,8 @@ pub(super) fn split<'a, 's>(
 ) -> Result<Vec<Entry<'a>>, Damage> {
     out.spend(message.fields.len())?;
     // For each `oneof`, its last member and the first entry that counts.
-    let (mut entries, mut members) = (Vec::new(), vec![(usize::MAX, 0); message.oneofs.len()]);
+    let mut entries = Vec::new();
+    let mut members = vec![(usize::MAX, 0); message.oneofs.len()];
     for part in parts {
         let mut input = Input(part.content());
         while !input.0.is_empty() {
@@ -131,7 +132,8 @@ fn value<'a>(tag: u64, input: &mut Input<'a>, depth: usize) -> Result<Entry<'a>,
         GROUP_START => {
             let start = input.0;
             loop {
-                let (length, inner) = (start.len() - input.0.len(), input.varint()?);
+                let length = start.len() - input.0.len();
+                let inner = input.varint()?;
                 if inner == (tag & !7) | GROUP_END {
                     return Ok(Entry::of(&start[..length]));
                 }

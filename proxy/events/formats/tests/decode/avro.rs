@@ -51,7 +51,8 @@ fn a_body_that_versions_read_differently_is_not_guessed() {
 #[test]
 fn encoding_restores_the_bodies_of_the_official_libraries() {
     let codec = codec(&include_str!("../golden/payment.avsc").parse().unwrap());
-    let (checker, mut count) = (Checker::new(&codec.json_schema(None).unwrap()).unwrap(), 0);
+    let checker = Checker::new(&codec.json_schema(None).unwrap()).unwrap();
+    let mut count = 0;
     assert_eq!(codec.mistakes(), [""; 0]);
     for (_, body) in cases() {
         let Ok(json) = codec.decode_plain(&body) else { continue };

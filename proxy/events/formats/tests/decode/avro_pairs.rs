@@ -27,7 +27,8 @@ impl Generator {
     /// A type, and a default if it has a simple one.
     fn schema(&mut self, seed: u64, depth: usize) -> (Value, Option<Value>) {
         let rng = &mut StdRng::seed_from_u64(seed);
-        let (seeds, is_nullable): ([u64; 3], _) = (rng.random(), self.choose(rng, 4) == 0);
+        let seeds: [u64; 3] = rng.random();
+        let is_nullable = self.choose(rng, 4) == 0;
         let (schema, default) = match if depth == 0 {
             9
         } else {
@@ -123,7 +124,8 @@ fn output(command: &mut Command) -> String {
 fn the_verdicts_on_a_thousand_pairs_are_those_of_the_java_library() {
     let seed = std::env::var("SEED").map_or(1, |it| it.parse().unwrap());
     println!("SEED={seed}");
-    let (mut rng, mut pairs) = (StdRng::seed_from_u64(seed), Vec::new());
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut pairs = Vec::new();
     while pairs.len() < 1000 {
         let seed = rng.random();
         let pair = [(); 2].map(|()| {
@@ -143,7 +145,8 @@ fn the_verdicts_on_a_thousand_pairs_are_those_of_the_java_library() {
         }
     }
     let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/avro");
-    let (file, target) = (format!("{folder}/pairs"), format!("-DoutputDirectory={folder}"));
+    let file = format!("{folder}/pairs");
+    let target = format!("-DoutputDirectory={folder}");
     output(Command::new("mvn").args(["-q", "dependency:copy-dependencies", &target]));
     std::fs::write(&file, String::from_iter(pairs.iter().map(|it| &*it.0))).unwrap();
     let verdicts =

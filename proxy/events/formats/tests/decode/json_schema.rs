@@ -21,7 +21,8 @@ fn text(schema: &Value, draft: &str) -> String {
 
 #[test]
 fn references_are_followed_in_validation_and_in_compatibility() {
-    let (leaf, to) = (json!({"type": "LEAF"}), |url: &str| json!({"$ref": url}));
+    let leaf = json!({"type": "LEAF"});
+    let to = |url: &str| json!({"$ref": url});
     for (reference, imports) in [
         ("a.json", json!({"a.json": leaf})),
         ("金额 1", json!({"金额 1": leaf})),

@@ -18,7 +18,8 @@ pub(super) fn steps(text: &str, is_search: bool) -> Result<(Vec<Step>, usize), P
     } else if !text.starts_with('$') {
         return Err(error(0, "a path must begin with `$`"));
     }
-    let (mut reader, mut steps) = (Reader { text, at: 1, is_search }, Vec::new());
+    let mut reader = Reader { text, at: 1, is_search };
+    let mut steps = Vec::new();
     while text[reader.at..].starts_with(|c| !is_search || c == '.' || c == '[') {
         steps.push(reader.step().map_err(|what| error(reader.at, what))?);
     }
@@ -149,7 +150,8 @@ impl Reader<'_> {
     }
 
     fn quoted(&mut self, quote: char) -> Read<Selector> {
-        let (mut name, mut chars) = (String::new(), self.text[self.at..].char_indices());
+        let mut name = String::new();
+        let mut chars = self.text[self.at..].char_indices();
         while let Some((at, c)) = chars.next() {
             match c {
                 _ if c == quote => {

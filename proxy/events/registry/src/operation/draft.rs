@@ -143,7 +143,8 @@ impl Draft<'_> {
     }
 
     pub(super) fn import(&mut self, operation: &Operation) -> Result<(), Error> {
-        let (mut given, mut numbers) = (Vec::new(), BTreeSet::new());
+        let mut given = Vec::new();
+        let mut numbers = BTreeSet::new();
         for &VersionDocument { version, id, deleted, created_ms, ref definition } in
             &operation.document.versions
         {
@@ -165,7 +166,8 @@ impl Draft<'_> {
                 inline,
             });
         }
-        let (subject, is_replaced) = (&mut self.update.after, operation.merge == Merge::Replace);
+        let subject = &mut self.update.after;
+        let is_replaced = operation.merge == Merge::Replace;
         let differs = given
             .iter()
             .find(|new| subject.version(new.version).is_some_and(|it| it.id != new.id))
@@ -234,13 +236,14 @@ impl Draft<'_> {
 
     pub(super) fn delete(&mut self, deletion: Deletion) -> Result<(), Error> {
         self.check_writable()?;
-        let (subject, registry) = (&mut self.update.after, self.registry);
+        let subject = &mut self.update.after;
+        let registry = self.registry;
         let number = match deletion {
             Deletion::Soft(number) | Deletion::Permanent(number) => number,
             Deletion::Restart => None,
         };
-        let (name, is_chosen) =
-            (subject.name.clone(), |it: &Version| number.is_none_or(|number| it.version == number));
+        let name = subject.name.clone();
+        let is_chosen = |it: &Version| number.is_none_or(|number| it.version == number);
         let is_live = subject.live().any(is_chosen);
         match (deletion, number) {
             _ if subject.versions.is_empty() => return Err(Error::NoSubject(name)),

@@ -131,7 +131,8 @@ impl Control {
     }
 
     async fn validate(&self, definitions: &[Definition]) -> Result<Vec<Draft>> {
-        let (mut drafts, mut names) = (Vec::new(), HashSet::new());
+        let mut drafts = Vec::new();
+        let mut names = HashSet::new();
         for definition in definitions {
             if !names.insert(definition.name.as_str()) {
                 return Err(invalid_field(definition, "name", "an earlier flow has the same name"));
@@ -339,7 +340,8 @@ impl Control {
         if draft.is_stored_in(before) && before.paused == paused {
             return Ok(None);
         }
-        let (definition, layout) = (draft.json.clone(), StateLayout::of(&draft.plan));
+        let definition = draft.json.clone();
+        let layout = StateLayout::of(&draft.plan);
         let added_fields = draft.added_fields.clone();
         let mut after = Record { definition, layout, added_fields, paused, ..before.next() };
         after.bus_topics.clone_from(&draft.bus_topics);

@@ -32,7 +32,8 @@ impl Control {
 
     /// The likely mistakes in the connection of an outside source.
     pub(super) fn source_warning(&self, plan: &Plan) -> Option<String> {
-        let (outside, name) = (plan.source().outside.as_ref()?, plan.source().connection.as_ref()?);
+        let outside = plan.source().outside.as_ref()?;
+        let name = plan.source().connection.as_ref()?;
         let row = SourceConnector::find(self.store.bridge.sources(), &outside.kind).ok()?;
         let connection = self.store.bridge.sink_context().services.connection(name);
         let reason = connection.and_then(|connection| row.accepts(&connection)).err()?;
@@ -57,7 +58,8 @@ impl Control {
         if is_forced {
             // An unreachable target must not leave a replication slot behind.
             let of_source = self.runner.remove_leftovers(flow, false).await.err();
-            let (id, of_source) = (&flow.identity.id, of_source.as_deref());
+            let id = &flow.identity.id;
+            let of_source = of_source.as_deref();
             tracing::warn!(
                 flow = name,
                 id,

@@ -115,7 +115,8 @@ fn plan_skip(
 
 /// Changes the record of a flow, unless it has changed since it was loaded.
 async fn change(flows: &Flows, flow: &Flow, edit: impl FnOnce(&mut Record)) -> Result<()> {
-    let (store, name) = (&flows.control.store, flow.plan.name());
+    let store = &flows.control.store;
+    let name = flow.plan.name();
     let slot = store.read(name)?;
     let before = slot
         .record

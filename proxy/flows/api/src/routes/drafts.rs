@@ -129,7 +129,9 @@ async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> An
     let dead = dead.into_iter().map(|Dead { event, step, kind, line, reason, .. }| {
         DeadLetterPreview { step, kind: kind.into(), line, reason, event: (&event).into() }
     });
-    let (name, steps, dead_letters) = (plan.name().to_owned(), steps.collect(), dead.collect());
+    let name = plan.name().to_owned();
+    let steps = steps.collect();
+    let dead_letters = dead.collect();
     Ok(Json(FlowPreview {
         name,
         truncated,

@@ -50,7 +50,8 @@ pub(super) struct StateQuery {
 
 pub(super) fn summary(name: &str, record: &Record) -> FlowSummary {
     let Record { revision, paused, created_ms, modified_ms, .. } = *record;
-    let (name, id) = (name.to_owned(), record.identity.id.clone());
+    let name = name.to_owned();
+    let id = record.identity.id.clone();
     FlowSummary { name, id, revision, paused, created_ms, modified_ms }
 }
 

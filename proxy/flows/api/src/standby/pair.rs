@@ -73,7 +73,8 @@ impl<'f> Sites<'f> {
     /// The pairs as far as the target knows them.
     pub(super) async fn known_pairs(&self) -> Vec<Pair> {
         self.flows.catalog.refresh().await;
-        let (entries, mut pairs) = (self.flows.catalog.entries(), Vec::new());
+        let entries = self.flows.catalog.entries();
+        let mut pairs = Vec::new();
         for (name, _) in self.target.entries_under(&format!("{KIND}/")) {
             let Some((target, revision)) = record(&self.target, &name) else { continue };
             let has_role = target.roles.contains_key(self.standby.id());
@@ -85,7 +86,9 @@ impl<'f> Sites<'f> {
                 Some(Err(reason)) => Err(reason.clone().into()),
                 None => Err("the cluster that runs the mirror does not have the flow".into()),
             };
-            let (source, is_independent, obstacle) = (None, false, None);
+            let source = None;
+            let is_independent = false;
+            let obstacle = None;
             pairs.push(Pair { name, target, revision, plan, source, is_independent, obstacle });
         }
         pairs
@@ -98,7 +101,8 @@ impl<'f> Sites<'f> {
             return Ok(pairs);
         }
         let source = self.standby.source_records().await?.ok_or("the source has no flows")?;
-        let (related, into_source) = (self.related(&pairs), sources(&source));
+        let related = self.related(&pairs);
+        let into_source = sources(&source);
         let into_target = sources(&self.target);
         for pair in &mut pairs {
             pair.source = record(&source, &pair.name).map(|it| it.0);
@@ -192,7 +196,8 @@ impl<'f> Sites<'f> {
 
     /// The flows whose two sites read the same events: from another system, from a mirrored topic, or from such a flow.
     fn related(&self, pairs: &[Pair]) -> BTreeSet<String> {
-        let (mut related, mut written) = (BTreeSet::<String>::new(), BTreeSet::<String>::new());
+        let mut related = BTreeSet::<String>::new();
+        let mut written = BTreeSet::<String>::new();
         loop {
             let count = related.len();
             for Pair { name, plan, .. } in pairs {
@@ -280,7 +285,8 @@ impl<'f> Sites<'f> {
 
 fn flow_of(pair: &Pair, record: &Record) -> Result<Flow> {
     let Record { revision, paused, identity, .. } = record.clone();
-    let (snapshots, skips) = (Vec::new(), Vec::new());
+    let snapshots = Vec::new();
+    let skips = Vec::new();
     Ok(Flow {
         plan: pair.plan.clone()?,
         revision,

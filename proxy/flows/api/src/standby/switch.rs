@@ -19,7 +19,8 @@ const WARNINGS_MAX: usize = 1000;
 
 pub(super) async fn blockers(flows: &Flows, standby: Standby, force: bool) -> Result<Vec<String>> {
     let Some(sites) = Sites::read(flows, standby).await? else { return Ok(Vec::new()) };
-    let (pairs, mut checks) = (sites.pairs().await?, Vec::new());
+    let pairs = sites.pairs().await?;
+    let mut checks = Vec::new();
     for pair in pairs.iter().filter(|pair| sites.follows(pair)) {
         let sites = &sites;
         checks.push(async move {
@@ -100,7 +101,8 @@ pub(super) async fn take_over(
     is_failover: bool,
 ) -> Result<Vec<String>> {
     let Some(sites) = Sites::read(flows, standby).await? else { return Ok(Vec::new()) };
-    let (role, mut warnings) = (Some(Role::TookOver(sites.standby.switch())), Vec::new());
+    let role = Some(Role::TookOver(sites.standby.switch()));
+    let mut warnings = Vec::new();
     let runner = flows.runner.in_cluster(sites.standby.target()?);
     for pair in sites.known_pairs().await {
         let is_done = sites.role(&pair) == role;
@@ -152,7 +154,8 @@ pub(super) async fn release(flows: &Flows, standby: Standby) -> Result<()> {
 /// Lets a flow run without the source's work. It skips the copies that the target has now.
 pub(super) async fn leave(sites: &Sites<'_>, pair: &Pair) -> Result<()> {
     let Ok(flow) = sites.flow(pair) else { return sites.assign(pair, None, None).await };
-    let (runner, mut queues) = (sites.flows.runner.in_cluster(sites.standby.target()?), Vec::new());
+    let runner = sites.flows.runner.in_cluster(sites.standby.target()?);
+    let mut queues = Vec::new();
     let inputs = sites.inputs(&flow.plan);
     let mut pairs = sites.standby.queues(&inputs).await?;
     let former = sites.standby.former_queues(&pair.name, &inputs).await?;
@@ -199,7 +202,8 @@ async fn install(
 
 /// The sentences of the report about a flow that continues a snapshot.
 fn describe(sites: &Sites<'_>, flow: &Flow, snapshot: &Snapshot, is_failover: bool) -> Vec<String> {
-    let (name, Snapshot { uncopied, undelivered, dead, .. }) = (flow.plan.name(), snapshot);
+    let name = flow.plan.name();
+    let Snapshot { uncopied, undelivered, dead, .. } = snapshot;
     let mut topics = sites.inputs(&flow.plan);
     topics.extend(sites.outputs(&flow.plan).unwrap_or_default());
     topics.retain(|topic| !sites.standby.definition().has_topic(topic));

@@ -71,7 +71,8 @@ impl Tracker {
     }
 
     async fn advance(&mut self, sites: &Sites<'_>, pair: &Pair) -> Result<()> {
-        let (name, standby) = (&pair.name, &sites.standby);
+        let name = &pair.name;
+        let standby = &sites.standby;
         let Some(source) = &pair.source else {
             return match sites.role(pair) {
                 Some(Role::Follows) => switch::leave(sites, pair).await,
@@ -166,12 +167,14 @@ impl Session {
 
     /// Makes a snapshot of the last reading, and checks that it has a position in each mirrored queue.
     pub(super) async fn snapshot(&self, sites: &Sites<'_>) -> Result<Snapshot> {
-        let (standby, run) = (&sites.standby, sites.run());
+        let standby = &sites.standby;
+        let run = sites.run();
         let mut snapshot = Box::pin(self.namesake.snapshot(sites.source_site(), &run)).await?;
         let positions = self.positions(&snapshot);
         for (queue, _) in standby.queues(&sites.inputs(&self.flow.plan)).await? {
             if positions.iter().all(|it| it.0 != queue) {
-                let (topic, queue) = (&queue.topic, queue.text());
+                let topic = &queue.topic;
+                let queue = queue.text();
                 return Err(format!("the source does not list the queue {topic}/{queue}").into());
             }
         }
@@ -198,7 +201,8 @@ impl Session {
     }
 
     async fn take(&mut self, sites: &Sites<'_>) -> Result<()> {
-        let (snapshot, outputs) = (self.snapshot(sites).await?, sites.outputs(&self.flow.plan));
+        let snapshot = self.snapshot(sites).await?;
+        let outputs = sites.outputs(&self.flow.plan);
         let goals = sites.standby.goals(&self.positions(&snapshot), outputs.as_deref()).await?;
         self.waiting = Some((snapshot, goals));
         Ok(())
@@ -214,7 +218,8 @@ impl Session {
         let positions = self.positions(&snapshot);
         Box::pin(self.translate(sites, &positions)).await?;
         snapshot.translate(|queue| self.translations.get(queue).map(|it| it.2.clone()));
-        let (name, inputs) = (self.flow.plan.name(), sites.inputs(&self.flow.plan));
+        let name = self.flow.plan.name();
+        let inputs = sites.inputs(&self.flow.plan);
         for (source, target, offset) in sites.standby.former_queues(name, &inputs).await? {
             let floor = match self.translations.get(&source) {
                 Some(known) => known.2.clone(),

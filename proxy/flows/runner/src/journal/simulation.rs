@@ -193,7 +193,8 @@ fn step(
     work: &mut Work,
     total: &mut u64,
 ) -> (StateWrite, Vec<Message>) {
-    let (mut changes, mut messages) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut messages = Vec::new();
     let available = if task == "source" { INPUTS } else { broker.topic("shuffle").len() as u64 };
     for input in
         work.counts.read..available.min(work.counts.read + broker.random.random_range(1..=4))
@@ -206,7 +207,8 @@ fn step(
             *total = total.wrapping_add(value);
             ("totals", *total)
         };
-        let (topic, body) = (topic.to_owned(), value.to_be_bytes().to_vec().into());
+        let topic = topic.to_owned();
+        let body = value.to_be_bytes().to_vec().into();
         messages.push(Message { topic, queue: 0, properties: Vec::new(), body, origin: None });
         work.counts.read += 1;
     }

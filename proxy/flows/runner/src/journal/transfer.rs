@@ -28,7 +28,8 @@ pub(super) async fn store(
     messages: &[Message],
 ) -> Result<(), NotAppended> {
     let Transfer { broker, id, .. } = transfer;
-    let (expected, receipt) = (next.receipts.get(broker).copied(), Bytes::from(id.clone()));
+    let expected = next.receipts.get(broker).copied();
+    let receipt = Bytes::from(id.clone());
     let offset = log.at(broker).append(expected, &[(receipt_key(key), receipt)], messages).await?;
     next.receipts.insert(broker.clone(), offset);
     Ok(())
@@ -42,7 +43,8 @@ pub(super) async fn settle(
     transfer: &Transfer,
     next: &mut Checkpoint,
 ) -> Result<usize, Halt> {
-    let (log, key) = (log.at(&transfer.broker), receipt_key(key));
+    let log = log.at(&transfer.broker);
+    let key = receipt_key(key);
     let expected = next.receipts.get(&transfer.broker).copied();
     let cancellation = [(key.clone(), Bytes::from_static(CANCELLED))];
     let found = match log.append(expected, &cancellation, &[]).await {

@@ -164,8 +164,8 @@ impl World {
             let error_ms =
                 if is_fast { 300_000 } else { -self.random.random_range(0..LATENESS_MS) };
             let queues = if self.writer.is_some() { &mut self.raw } else { &mut self.source };
-            let (time_ms, queue) =
-                (self.now_ms + error_ms, self.random.random_range(0..queues.len()));
+            let time_ms = self.now_ms + error_ms;
+            let queue = self.random.random_range(0..queues.len());
             queues[queue].push((time_ms, self.now_ms + self.skew_ms));
             *self.missing.entry(time_ms / WINDOW_MS).or_default() += 1;
         }
@@ -179,7 +179,8 @@ impl World {
         if self.sources.len() < self.source.len() && self.random.random_ratio(1, 60) {
             let start = || (Reader::default(), self.reader.plan.stage(0).unwrap());
             self.sources.resize_with(self.source.len(), start);
-            let (stored, watermark_ms) = (self.keyed.senders.to_store(), self.keyed.target_ms);
+            let stored = self.keyed.senders.to_store();
+            let watermark_ms = self.keyed.target_ms;
             let senders = senders(self.source.len(), &stored, watermark_ms, self.now_ms);
             (self.keyed, self.census) =
                 (Keyed::new(senders, watermark_ms, self.stage_number), None);
@@ -192,7 +193,8 @@ impl World {
                 let queue = self.random.random_range(0..self.source.len());
                 self.source[queue].push((time_ms, self.now_ms + self.skew_ms));
                 let before_ms = task.work.written.get("reader").map_or(i64::MIN, |it| it.time_ms);
-                let (time_ms, at_ms) = (time_ms.min(self.now_ms).max(before_ms), self.now_ms);
+                let time_ms = time_ms.min(self.now_ms).max(before_ms);
+                let at_ms = self.now_ms;
                 task.work.written.insert("reader".into(), Newest { time_ms, at_ms });
             }
         }
@@ -200,7 +202,8 @@ impl World {
 
     fn run_sources(&mut self) {
         for (queue, (task, stage)) in self.sources.iter_mut().enumerate() {
-            let (mut outputs, is_new) = (Vec::new(), task.work.progress.is_none());
+            let mut outputs = Vec::new();
+            let is_new = task.work.progress.is_none();
             let mut progress: Progress = task.work.progress.unwrap_or_default();
             let taken = task.take(&self.source[queue], self.now_ms, &mut self.random);
             for &(time_ms, stored_ms) in &taken {
@@ -274,8 +277,8 @@ impl World {
             .now_or_never()
             .unwrap()
         {}
-        let (deadline_ms, mut outcome) =
-            (self.stage.state().unwrap().next_deadline(), Outcome::default());
+        let deadline_ms = self.stage.state().unwrap().next_deadline();
+        let mut outcome = Outcome::default();
         self.keyed.request((deadline_ms, true), self.now_ms, &mut outcome);
         if outcome.census.is_some() {
             self.census = Some((self.now_ms + 200, None));
@@ -302,7 +305,8 @@ impl World {
 
 /// Returns the numbers of dead letters, and of windows with a wrong result or none.
 fn simulate(seed: u64, stage_number: usize) -> (usize, usize) {
-    let (mut world, mut dead) = (World::new(seed, stage_number), 0);
+    let mut world = World::new(seed, stage_number);
+    let mut dead = 0;
     while world.now_ms < START_MS + 1_200_000 {
         world.now_ms += if world.now_ms < START_MS + 2 * TRAFFIC_MS { 50 } else { 1000 };
         if world.now_ms < START_MS + TRAFFIC_MS {

@@ -25,12 +25,15 @@ pub(super) async fn unread(
     work: &Work,
     room: &mut usize,
 ) -> worker::Result<Vec<Vec<Message>>> {
-    let (cluster, tag, mut queues) = (task.cluster(), task.tags(), Vec::new());
+    let cluster = task.cluster();
+    let tag = task.tags();
+    let mut queues = Vec::new();
     for position in work.positions.iter().filter(|it| !task.is_retired(it)) {
         let Some(queue) = names::parse_queue(&position.queue) else { continue };
         let failed = |failed| format!("cannot read the queue `{}`: {failed}", position.queue);
         let end = offsets::max(&*cluster.backend()?, &queue).await.map_err(failed)?;
-        let (mut offset, mut messages) = (position.offset.max(0), Vec::new());
+        let mut offset = position.offset.max(0);
+        let mut messages = Vec::new();
         let mut begun = HashSet::new();
         while offset < end {
             let pull = cluster.pull(&queue, offset, PULL_MESSAGES, tag.as_deref(), Duration::ZERO);
@@ -56,7 +59,8 @@ pub(super) async fn unread(
                 if tag.is_some() && found != tag.as_deref() {
                     continue;
                 }
-                let (outer, mut entries) = (draft::entry_of(&record, &records), Vec::new());
+                let outer = draft::entry_of(&record, &records);
+                let mut entries = Vec::new();
                 // The position can lie between the parts of a large event.
                 if let Some((envelope, inner)) = draft::unwrap(&outer.properties, &outer.body)
                     && let Some(((index, _), tag)) = large::place(&inner).zip(found)
@@ -164,7 +168,8 @@ mod tests {
     use super::*;
 
     fn commit(sender: &str, offset: i64, key: &[u8]) -> Message {
-        let (mut writer, mut drafts) = (shuffle::Writer::new(1), Vec::new());
+        let mut writer = shuffle::Writer::new(1);
+        let mut drafts = Vec::new();
         writer.record(2, key, 0, b"");
         let report = Sender { name: sender.to_owned(), offset, progress: Progress::default() };
         writer.report(2, &report, false);

@@ -23,7 +23,8 @@ use crate::topology::{Kind, Spec, Topology};
 
 /// The identity with which a flow continues a snapshot. Its state and its shuffle are in new topics.
 pub(crate) fn identity(flow: &Flow, snapshot: &Snapshot) -> Identity {
-    let (own, theirs) = (&flow.identity, &snapshot.identity);
+    let own = &flow.identity;
+    let theirs = &snapshot.identity;
     let (id, resets) = theirs.lineage();
     let lineage = Lineage { id: id.to_owned(), resets, own_resets: own.position_resets };
     let start = if flow.reads_own_cluster() { own } else { theirs };
@@ -62,7 +63,8 @@ pub(crate) async fn floor(instance: &Arc<Instance>, queue: &Queue) -> worker::Re
 
 /// Installs a snapshot for an instance that has the result of [`identity`].
 pub(crate) async fn install(instance: &Arc<Instance>, snapshot: &Snapshot) -> worker::Result<()> {
-    let (flow, mut topology) = (&instance.flow, Topology::discover(instance).await);
+    let flow = &instance.flow;
+    let mut topology = Topology::discover(instance).await;
     if topology.brokers().next().is_none() {
         return Err("no broker is available".into());
     }
@@ -126,7 +128,8 @@ async fn install_task(
                 work.partition.clone_from(&saved.work.partition);
             }
             (Some((source, offset)), Some(translation)) => {
-                let (cluster, target) = (task.cluster(), translation.target());
+                let cluster = task.cluster();
+                let target = translation.target();
                 work.positions = vec![cluster.position(&target, translation.offset).await?];
                 show_position(task, translation.offset.max(0)).await?;
                 let end = offsets::max(&*cluster.backend()?, &target).await?;

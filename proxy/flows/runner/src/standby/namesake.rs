@@ -89,7 +89,8 @@ impl Namesake {
 
     /// Returns a snapshot with the commits of the last [`Self::read`]. `site` is the name of the other cluster.
     pub async fn snapshot(&self, site: &str, mirror: &str) -> worker::Result<Snapshot> {
-        let (instance, mut room) = (&self.instance, in_flight::BYTES_MAX);
+        let instance = &self.instance;
+        let mut room = in_flight::BYTES_MAX;
         let mut snapshot = Snapshot::new(&instance.flow, site, mirror);
         let specs = self.topology.tasks(&instance.flow);
         let read: Vec<_> =
@@ -173,7 +174,8 @@ impl Namesake {
     }
 
     async fn tasks(&mut self) -> worker::Result<Vec<Task>> {
-        let (instance, topology) = (&self.instance, &mut self.topology);
+        let instance = &self.instance;
+        let topology = &mut self.topology;
         let has_problems = !topology.problems.is_empty();
         if has_problems || self.discovered_at.is_none_or(|at| at.elapsed() > DISCOVERY_PERIOD) {
             Box::pin(topology.update(instance)).await;
@@ -184,7 +186,8 @@ impl Namesake {
         if let Some(problem) = topology.problems.first().filter(|_| !is_complete) {
             return Err(problem.clone().into());
         }
-        let (targets, mut specs) = (instance.flow.plan.targets(), topology.tasks(&instance.flow));
+        let targets = instance.flow.plan.targets();
+        let mut specs = topology.tasks(&instance.flow);
         specs.retain(|spec| match spec.kind {
             Kind::Deliver { target } => self.targets.contains(&targets[target].target.name),
             _ => true,
@@ -213,11 +216,12 @@ async fn read(task: &Task, before: Option<&Reading>) -> worker::Result<Reading> 
     if let Some(before) = before.filter(|it| it.checkpoint == checkpoint && has_all_inputs(it)) {
         return Ok(before.clone());
     }
-    let (mut work, mut state) = (checkpoint.work.clone(), Vec::<u8>::new());
+    let mut work = checkpoint.work.clone();
+    let mut state = Vec::<u8>::new();
     Box::pin(complete_positions(task, &mut work)).await?;
     if matches!(task.spec.kind, Kind::Keyed { .. }) {
-        let (log, key) =
-            (BrokerLog::new(&task.instance, &task.spec, None), task.spec.key(&task.instance.flow));
+        let log = BrokerLog::new(&task.instance, &task.spec, None);
+        let key = task.spec.key(&task.instance.flow);
         let before = before.filter(|it| it.checkpoint.snapshots == checkpoint.snapshots);
         let added = journal::read_changes(&log, &key, &checkpoint, before.map(|it| &it.checkpoint));
         let added = Box::pin(added).await;
@@ -258,12 +262,13 @@ async fn is_busy(task: &Task) -> worker::Result<bool> {
 /// Marks the checkpoint of a task as handed over. The write fences the owner. Releases that do not know the mark refuse
 /// the revision.
 async fn stop(task: &Task, site: &str) -> worker::Result<()> {
-    let (flow, log) = (&task.instance.flow, BrokerLog::new(&task.instance, &task.spec, None));
+    let flow = &task.instance.flow;
+    let log = BrokerLog::new(&task.instance, &task.spec, None);
     let handover = Handover { site: site.to_owned(), state_resets: flow.identity.state_resets };
     for _ in 0..STOP_ATTEMPTS {
         let stored = journal::read_checkpoint(&log, &task.spec.key(flow)).await?;
-        let (offset, mut checkpoint) =
-            (stored.as_ref().map(|it| it.0), stored.unwrap_or_default().1);
+        let offset = stored.as_ref().map(|it| it.0);
+        let mut checkpoint = stored.unwrap_or_default().1;
         if checkpoint.work.handover.as_ref() == Some(&handover) {
             return Ok(());
         }
@@ -282,8 +287,10 @@ async fn stop(task: &Task, site: &str) -> worker::Result<()> {
 
 /// Returns false after a conflict, and `Invalid` without the permission. A table that does not exist has no task to stop.
 async fn write(task: &Task, offset: Option<i64>, checkpoint: &Checkpoint) -> worker::Result<bool> {
-    let (instance, spec) = (&task.instance, &task.spec);
-    let (log, key) = (BrokerLog::new(instance, spec, None), spec.key(&instance.flow));
+    let instance = &task.instance;
+    let spec = &task.spec;
+    let log = BrokerLog::new(instance, spec, None);
+    let key = spec.key(&instance.flow);
     let value = journal::encode(checkpoint);
     let commit = Commit::new(&key, offset, &value);
     match Box::pin(log.table.commit(&instance.shared.brokers.backend, commit)).await {

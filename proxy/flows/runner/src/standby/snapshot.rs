@@ -204,7 +204,8 @@ impl Translation {
 
 /// A hash of the parts of a plan that give positions and state their meaning.
 pub(super) fn shape(plan: &Plan) -> u64 {
-    let (source, steps) = (plan.source(), plan.fingerprints());
+    let source = plan.source();
+    let steps = plan.fingerprints();
     let partitions = if steps.is_empty() { 0 } else { plan.options().partitions };
     let steps: Vec<u8> = steps.into_iter().flat_map(u64::to_be_bytes).collect();
     let outside = source.outside.as_ref().map_or("", |it| it.kind.as_str());

@@ -21,8 +21,10 @@ impl Steps {
                 chunk.position.len()
             ).into());
         }
-        let (first, now_ms) = (self.cursor.work.positions[0].offset, clock::now_ms());
-        let (mut offset, mut progress) = (first, self.cursor.work.progress.unwrap_or_default());
+        let first = self.cursor.work.positions[0].offset;
+        let now_ms = clock::now_ms();
+        let mut offset = first;
+        let mut progress = self.cursor.work.progress.unwrap_or_default();
         for event in std::mem::take(&mut chunk.events) {
             // Only stateful steps need the exact time. Like the store times of a queue, it never goes back.
             let time = event.time.as_deref().filter(|_| self.reporter.is_some());

@@ -51,8 +51,9 @@ impl Pair {
     ) -> Result<(Self, Vec<String>), String> {
         let names: Vec<String> = copy.columns.iter().map(|it| it.name.clone()).collect();
         let others = source.columns.iter().filter(|it| !source.key.contains(&it.name));
-        let (mut kinds, mut absent, mut has_checksums) =
-            (Vec::new(), Vec::new(), source.engine == copy.engine);
+        let mut kinds = Vec::new();
+        let mut absent = Vec::new();
+        let mut has_checksums = source.engine == copy.engine;
         for column in source.key.iter().filter_map(|it| source.column(it)).chain(others) {
             match counterpart(&names, &column.name).and_then(|it| copy.column(it)) {
                 Some(own) => {
@@ -110,7 +111,8 @@ impl Pair {
     pub(super) async fn backward(&mut self, after: Option<&str>) -> worker::Result<Part> {
         let keys = self.page(1, self.key_length, after, PAGE_ROWS).await?;
         let mut keys: Vec<String> = keys.iter().map(|key| self.key(0, key)).collect();
-        let (found, last) = (self.find(0, self.key_length, &keys).await?, keys.last().cloned());
+        let found = self.find(0, self.key_length, &keys).await?;
+        let last = keys.last().cloned();
         keys.retain(|key| !found.contains_key(&values::canonical(key, &self.kinds, 1)));
         Ok(Part { rows: 0, suspects: keys, last })
     }
@@ -200,7 +202,8 @@ impl Pair {
         after: Option<&str>,
         until: &str,
     ) -> worker::Result<String> {
-        let (after, until) = (after.map(|key| self.key(side, key)), self.key(side, until));
+        let after = after.map(|key| self.key(side, key));
+        let until = self.key(side, until);
         let (session, selection) = self.sides[side].select(self.key_length, self.kinds.len());
         session
             .checksum(selection, after.as_deref(), &until)
@@ -211,7 +214,8 @@ impl Pair {
 
 impl Side {
     fn select(&mut self, key_length: usize, width: usize) -> (&mut dyn Tables, Selection<'_>) {
-        let (key, columns) = (&self.columns[..key_length], &self.columns[..width]);
+        let key = &self.columns[..key_length];
+        let columns = &self.columns[..width];
         (&mut *self.session, Selection { table: &self.table, key, columns })
     }
 }

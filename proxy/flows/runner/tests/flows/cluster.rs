@@ -24,7 +24,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn start(brokers: usize) -> Self {
-        let (folder, shutdown) = (tempfile::tempdir().unwrap(), Shutdown::new());
+        let folder = tempfile::tempdir().unwrap();
+        let shutdown = Shutdown::new();
         let config = nameserver::config::Config::new(&folder.path().join("nameserver"));
         let starting = nameserver::start(config, ([127, 0, 0, 1], 0).into(), shutdown.clone());
         let nameserver = starting.await.unwrap().address.to_string();
@@ -50,7 +51,9 @@ impl Cluster {
             backend.brokers().await.is_ok_and(|listed| listed == brokers)
         })
         .await;
-        let (_stop, _running, _folder) = (shutdown.drop_guard(), running, folder);
+        let _stop = shutdown.drop_guard();
+        let _running = running;
+        let _folder = folder;
         Self { nameserver, backend, brokers, _stop, _running, _folder }
     }
 
@@ -89,7 +92,8 @@ impl Cluster {
     }
 
     pub(crate) async fn send_to(&self, queue: &Queue, messages: &[Entry]) {
-        let (topic, born_ms) = (&queue.topic, clock::now_ms());
+        let topic = &queue.topic;
+        let born_ms = clock::now_ms();
         let request = SendRequest { topic, queue_id: queue.id, sys_flag: 0, born_ms, messages };
         self.backend.send(&queue.broker, request).await.unwrap();
     }

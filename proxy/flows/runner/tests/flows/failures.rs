@@ -35,7 +35,8 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]"
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_event_stops_the_flow_or_becomes_a_dead_letter_that_is_redriven_once() {
     let cluster = Cluster::start(1).await;
-    let (proxy, observer) = (Proxy::start(&cluster, "proxy"), Proxy::start(&cluster, "observer"));
+    let proxy = Proxy::start(&cluster, "proxy");
+    let observer = Proxy::start(&cluster, "observer");
     let flow = proxy.create(&picky("onError: stop", 2)).await;
     observer.wait_for_reason(&flow, "the source topic `in` does not exist").await;
     cluster.create("in", 1).await;
@@ -108,11 +109,13 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]"
 async fn an_unavailable_target_is_waited_for_and_a_refused_batch_is_halved() {
     let cluster = Cluster::start(1).await;
     tokio::join!(cluster.create("in", 1), cluster.create("out", 1));
-    let (status, received) = (Arc::new(AtomicU16::new(503)), Arc::<Mutex<Vec<Value>>>::default());
-    let (answer, accepted) = (status.clone(), received.clone());
+    let status = Arc::new(AtomicU16::new(503));
+    let received = Arc::<Mutex<Vec<Value>>>::default();
+    let answer = status.clone();
+    let accepted = received.clone();
     let url = serve(move |_, body| {
-        let (batch, status) =
-            (serde_json::from_str::<Vec<Value>>(body).unwrap(), answer.load(Ordering::Relaxed));
+        let batch = serde_json::from_str::<Vec<Value>>(body).unwrap();
+        let status = answer.load(Ordering::Relaxed);
         if status == 200 && batch.contains(&json!(5)) {
             return (400, "five is bad".to_owned());
         }

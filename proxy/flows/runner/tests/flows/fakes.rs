@@ -110,7 +110,8 @@ impl Source for Server {
     fn read(&self, reading: Reading, mut outlet: Outlet) -> BoxFuture<'_, SourceError> {
         Box::pin(async move {
             let mut next: usize = reading.position.map_or(0, |it| it.parse().unwrap());
-            let (commits, mut sent) = (outlet.commits(), vec![next]);
+            let commits = outlet.commits();
+            let mut sent = vec![next];
             loop {
                 if let Err(error) = self.reach() {
                     assert_ne!(error.message, "panic");
@@ -128,7 +129,8 @@ impl Source for Server {
                     None => tokio::time::sleep(Duration::from_millis(20)).await,
                 }
                 sent.push(next);
-                let (position, is_at_end) = (next.to_string(), next == end);
+                let position = next.to_string();
+                let is_at_end = next == end;
                 outlet.send(Chunk { position, is_at_end, ..stored.unwrap_or_default() }).await;
             }
         })
@@ -171,7 +173,8 @@ impl FakeSink {
     /// Refuses the data `"bad"`. Without a guarantee, the data `"busy"` also fails in a first attempt.
     fn store(&self, batch: &[Delivery<'_>]) -> Result<Receipt, SinkError> {
         let has = |it: &Delivery<'_>, data: &[u8]| it.event.data.as_deref() == Some(data);
-        let (mut contents, mut receipt) = (self.0.0.lock(), Receipt::default());
+        let mut contents = self.0.0.lock();
+        let mut receipt = Receipt::default();
         if self.1 == Guarantee::AtLeastOnce {
             for (index, it) in batch.iter().enumerate() {
                 match () {
@@ -186,7 +189,8 @@ impl FakeSink {
             }
             return Ok(receipt);
         }
-        let (first, last) = (batch[0].place.unwrap(), batch[batch.len() - 1].place.unwrap());
+        let first = batch[0].place.unwrap();
+        let last = batch[batch.len() - 1].place.unwrap();
         let stored = contents.places.get(first.stream).copied();
         let new = || batch.iter().filter(|it| it.place.map(|place| place.offset) > stored);
         if new().any(|it| has(it, b"\"bad\"")) {

@@ -41,7 +41,8 @@ async fn commits(cluster: &Cluster) -> i64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_are_copied_once_and_in_order_although_a_proxy_is_killed() {
-    let ((cluster, first), source) = (start().await, server("killed"));
+    let (cluster, first) = start().await;
+    let source = server("killed");
     let append = |numbers: std::ops::Range<usize>| {
         for number in numbers {
             source.append(["a", "b c"][number % 2], [event(number, &json!(number))]);
@@ -82,7 +83,8 @@ async fn partitions_are_copied_once_and_in_order_although_a_proxy_is_killed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chunk_is_committed_whole_and_acknowledged_only_then() {
-    let ((cluster, proxy), source) = (start().await, server("whole"));
+    let (cluster, proxy) = start().await;
+    let source = server("whole");
     source.append("0", [event(0, &json!(0))]);
     // The output of this chunk is larger than a job, and its last event fails.
     source.append("0", (1..=30).map(|number| event(number, &json!(number))));
@@ -112,7 +114,8 @@ async fn a_chunk_is_committed_whole_and_acknowledged_only_then() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_and_panics_of_a_source_are_shown_and_retried() {
-    let ((cluster, proxy), source) = (start().await, server("failing"));
+    let (cluster, proxy) = start().await;
+    let source = server("failing");
     source.append("0", [event(0, &json!(0)), event(1, &json!(1))]);
     source.0.lock().outage = Some("panic");
     let flow = proxy.create(&definition("failing", "")).await;
@@ -136,7 +139,8 @@ async fn errors_and_panics_of_a_source_are_shown_and_retried() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_window_closes_when_all_partitions_are_at_their_ends() {
-    let ((cluster, proxy), source) = (start().await, server("windows"));
+    let (cluster, proxy) = start().await;
+    let source = server("windows");
     source.append("busy", (0..5).map(|number| event(number, &json!({"key": 1}))));
     source.append("silent", []);
     let steps = "partitions: 2\ntime: {idle: 200ms}\n\

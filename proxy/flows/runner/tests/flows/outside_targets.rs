@@ -18,7 +18,8 @@ fn definition(name: &str, kind: &str, settings: &str) -> String {
 
 /// The proxy is killed after a write that follows a refusal, and its successor has other batch settings.
 async fn check_exactly_once(kind: &str) {
-    let (cluster, server) = (Cluster::start(1).await, server(kind));
+    let cluster = Cluster::start(1).await;
+    let server = server(kind);
     let is_bad = |number: &usize| [3, 20].contains(number);
     let data = |number| if is_bad(&number) { json!("bad") } else { json!(number) };
     server.append("0", (0..30).map(|number| event(number, &data(number))));
@@ -56,8 +57,9 @@ async fn a_range_is_repeated_as_it_was_although_the_batch_settings_have_changed(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_failed_events_are_repeated_and_an_outage_makes_no_dead_letters() {
-    let (cluster, source, sink) =
-        (Cluster::start(1).await, server("single"), server("single-sink"));
+    let cluster = Cluster::start(1).await;
+    let source = server("single");
+    let sink = server("single-sink");
     cluster.create("out", 1).await;
     let mut unusual = Event { data: Some(Bytes::new().into()), ..event(3, &json!(0)) };
     unusual.others.push(("Trace-Id".to_owned(), "a\u{1}b".to_owned()));
@@ -89,7 +91,8 @@ targets:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_that_are_larger_than_a_message_arrive_whole_and_once() {
-    let (cluster, server) = (Cluster::start(1).await, server("large"));
+    let cluster = Cluster::start(1).await;
+    let server = server("large");
     let sizes = [10, 9 << 20, 4 << 20, 5 << 20, 10, 7 << 20];
     let of = |number: usize| event(number, &json!(number.to_string().repeat(sizes[number])));
     // The two tasks share an outbox, so their parts can alternate.
@@ -110,7 +113,8 @@ async fn events_that_are_larger_than_a_message_arrive_whole_and_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_skip_covers_only_the_events_that_waited_when_it_was_requested() {
-    let (cluster, server) = (Cluster::start(1).await, server("skipped"));
+    let cluster = Cluster::start(1).await;
+    let server = server("skipped");
     let of = |number, subject: &str, data| Event {
         subject: Some(subject.into()),
         ..event(number, &json!(data))

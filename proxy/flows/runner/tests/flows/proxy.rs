@@ -32,7 +32,8 @@ impl Proxy {
             .enable_all()
             .build()
             .unwrap();
-        let (shutdown, policy) = (Shutdown::new(), Policy { near: true, allowed: Vec::new() });
+        let shutdown = Shutdown::new();
+        let policy = Policy { near: true, allowed: Vec::new() };
         let backend = connect(&cluster.nameserver);
         let context = Context::new(backend, policy, None, Box::new(NoBuses), shutdown.clone());
         let settings = Settings {
@@ -48,7 +49,8 @@ impl Proxy {
 
     /// Creates a flow from one entry of `flows`, and runs it.
     pub(crate) async fn create(&self, yaml: &str) -> Arc<Flow> {
-        let (plan, runner) = (plan(yaml), self.runner.clone());
+        let plan = plan(yaml);
+        let runner = self.runner.clone();
         // The connections must belong to the proxy's runtime, so that they close when the proxy is killed.
         let creating = self.runtime.as_ref().unwrap().spawn(async move {
             Flow {
@@ -113,8 +115,8 @@ pub(crate) async fn serve(answer: impl Fn(&str, &str) -> (u16, String) + Send + 
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
         loop {
-            let (mut stream, mut head) =
-                (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
             while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap_or(0) > 0
             {
             }

@@ -17,7 +17,8 @@ async fn another_cluster_is_read_with_each_filter_and_start_position() {
     let queue = there.queues("orders").await.remove(0);
     let send = async |numbers: std::ops::Range<u32>| {
         for number in numbers {
-            let (tag, text) = (if number % 2 == 0 { "even" } else { "odd" }, number.to_string());
+            let tag = if number % 2 == 0 { "even" } else { "odd" };
+            let text = number.to_string();
             there.send_to(&queue, &[entry(&[("TAGS", tag), ("number", &text)], &text)]).await;
         }
         let sent_ms = clock::now_ms();
@@ -34,7 +35,9 @@ async fn another_cluster_is_read_with_each_filter_and_start_position() {
         ("start: latest".to_owned(), vec![4, 5]),
         ("start: earliest, group: old".to_owned(), vec![3, 4, 5]),
     ];
-    let (proxy, address, mut flows) = (Proxy::start(&here, "proxy"), &there.nameserver, Vec::new());
+    let proxy = Proxy::start(&here, "proxy");
+    let address = &there.nameserver;
+    let mut flows = Vec::new();
     for (number, (config, _)) in cases.iter().enumerate() {
         let topic = format!("out-{number}");
         tokio::join!(here.create(&topic, 1), there.create(&topic, 1));
@@ -121,7 +124,8 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]"
         )
     };
     cluster.send("in", (0..3).map(|number| (0, json!(number)))).await;
-    let (proxy, plan) = (Proxy::start(&cluster, "proxy"), crate::proxy::plan(&definition("")));
+    let proxy = Proxy::start(&cluster, "proxy");
+    let plan = crate::proxy::plan(&definition(""));
     let identity = proxy.runner.create(&plan).await.unwrap();
     let identity = proxy.runner.reset(&plan, &identity, Some(Start::Earliest)).await.unwrap();
     let group = format!("FLOW_GROUP_{}_1", identity.id);

@@ -113,7 +113,8 @@ pub(super) fn percentile(mut numbers: Vec<(Number, u64)>, percent: u32) -> Optio
         let position = numbers.iter().map(|(_, count)| *count).position(is_reached)?;
         Some(&numbers[position].0)
     };
-    let (index, weight) = ((rank / WHOLE) as u64, (rank % WHOLE) as i64);
+    let index = (rank / WHOLE) as u64;
+    let weight = (rank % WHOLE) as i64;
     let mut sum = at(index)?.times(WHOLE as i64 - weight);
     sum.add(&at(last.min(index + 1))?.times(weight));
     Some(sum.average(WHOLE as u64))

@@ -36,12 +36,14 @@ impl Grid {
     /// `every_ms` must be from 1 to `size_ms`.
     pub fn new(size_ms: i64, every_ms: i64, zone: Option<TimeZone>) -> Self {
         assert!((1..=size_ms).contains(&every_ms), "windows must not have gaps between them");
-        let (mut pane_ms, mut rest) = (size_ms, every_ms);
+        let mut pane_ms = size_ms;
+        let mut rest = every_ms;
         while rest > 0 {
             (pane_ms, rest) = (rest, pane_ms % rest);
         }
         let fixed_offset_ms = zone.as_ref().map_or(0, |zone| offset_ms(zone, REFERENCE_MS));
-        let (size, every) = (size_ms / pane_ms, every_ms / pane_ms);
+        let size = size_ms / pane_ms;
+        let every = every_ms / pane_ms;
         Self { pane_ms, size, every, zone, fixed_offset_ms, has_months: false, shift_ms: 0 }
     }
 

@@ -149,7 +149,9 @@ impl Content {
         sample: &Sample<'a>,
         order: &'a Order,
     ) -> Result<Addition, Error> {
-        let (mut items, is_total, pane) = (Vec::new(), pane.is_none(), pane.unwrap_or(TOTAL));
+        let mut items = Vec::new();
+        let is_total = pane.is_none();
+        let pane = pane.unwrap_or(TOTAL);
         let item = |list: usize, name: &[u8]| layout::item(context.key, pane, &[list as u8], name);
         for (index, aggregate) in self.aggregates().iter().enumerate() {
             // A sample from before the aggregate was added lacks its value.
@@ -159,8 +161,8 @@ impl Content {
         head.events += 1;
         head.partials.resize(self.aggregates().len(), Partial::Empty);
         for (index, aggregate) in self.aggregates().iter().enumerate() {
-            let (function, partial) =
-                (aggregate.function, aggregate.partial(&sample.values, order)?);
+            let function = aggregate.function;
+            let partial = aggregate.partial(&sample.values, order)?;
             let partial = if sample.subtracts { partial.negated() } else { partial };
             head.partials[index].merge(partial, function);
             let Some(json) = aggregate.value(&sample.values) else { continue };
@@ -230,13 +232,15 @@ impl<'a> Panes<'a> {
         let mut is_incomplete = vec![false; aggregates.len()];
         for pane in self.numbers {
             let head = self.store.get(&layout::head(self.key, *pane)).ok_or(Error::Damaged)?;
-            let (head, merged) = (Head::read(head)?, partials.iter_mut().zip(aggregates));
+            let head = Head::read(head)?;
+            let merged = partials.iter_mut().zip(aggregates);
             (0..).zip(&mut is_incomplete).for_each(|(index, it)| *it |= head.is_incomplete(index));
             for ((merged, aggregate), partial) in merged.zip(head.partials) {
                 merged.merge(partial, aggregate.function);
             }
         }
-        let (mut members, mut incomplete) = (String::new(), Vec::new());
+        let mut members = String::new();
+        let mut incomplete = Vec::new();
         let mut fields: Vec<_> = aggregates.iter().zip(partials).enumerate().collect();
         fields.sort_by_key(|(_, (aggregate, _))| aggregate.position);
         for (index, (aggregate, partial)) in fields {

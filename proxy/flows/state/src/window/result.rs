@@ -66,7 +66,8 @@ impl Extent<'_> {
         };
         // The last millisecond of a window belongs to it, so a later window of the same size contains the result.
         let stamp = Stamp::of_result(context.due_ms - 1, context.key.as_bytes());
-        let (common, due_ms) = (self.members(context.key), context.due_ms);
+        let common = self.members(context.key);
+        let due_ms = context.due_ms;
         let event = |context: &Context<'_>, kind: &str, index: usize, members: &str| {
             let closed_by = self.closed_by.unwrap_or_default();
             let identity = format!("{start_ms} {due_ms} {closed_by} {index} {first_id}");

@@ -29,7 +29,8 @@ impl Total<'_> {
             return Err(Error::UnknownRow);
         }
         let mut head = stored.unwrap_or_else(|| Head::new(time_ms, ""));
-        let (old_ms, last_ms) = (head.last_ms, head.last_ms.max(time_ms));
+        let old_ms = head.last_ms;
+        let last_ms = head.last_ms.max(time_ms);
         (head.first_ms, head.last_ms) = (head.first_ms.min(time_ms), last_ms);
         let addition = self.content.add(context, None, head, sample, order)?;
         // The next row may hide the fault, so its dead letter cannot wait for the next result.

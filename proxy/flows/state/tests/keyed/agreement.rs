@@ -45,7 +45,8 @@ fn random_kind(random: &mut StdRng) -> Kind {
 /// Queues with many equal times, times before 1970, and more disorder than the lateness allows.
 fn random_queues(random: &mut StdRng) -> Vec<VecDeque<Input>> {
     let queue = |queue| {
-        let (mut progress, mut clock_ms) = (Progress::default(), -50);
+        let mut progress = Progress::default();
+        let mut clock_ms = -50;
         let input = |offset| {
             clock_ms += if random.random_bool(0.05) { 60 } else { random.random_range(0..4) };
             let time_ms = clock_ms - random.random_range(0..LATENESS_MS + 8);
@@ -78,7 +79,8 @@ fn start(kind: Kind) -> Task {
 }
 
 fn encode(kind: Kind, input: &Input) -> Vec<u8> {
-    let (id, json) = (input.id(), input.json());
+    let id = input.id();
+    let json = input.json();
     let closes = match kind {
         Kind::Aligned { .. } => false,
         Kind::Session { until, .. } => until && input.closes,
@@ -137,7 +139,9 @@ fn run(
     mut queues: Vec<VecDeque<Input>>,
     mut random: Option<&mut StdRng>,
 ) -> Vec<Output> {
-    let (mut task, mut log, mut outputs) = (start(kind), Log::default(), Vec::new());
+    let mut task = start(kind);
+    let mut log = Log::default();
+    let mut outputs = Vec::new();
     let mut watermarks = Watermarks::new(5000, &vec![Progress::default(); queues.len()], i64::MIN);
     let mut promised_ms = i64::MIN;
     while !queues.is_empty() {
@@ -197,7 +201,8 @@ fn a_backlog_and_live_input_both_agree_with_the_plain_evaluator() {
     let first: u64 = std::env::var("FERROMQ_SEED").map_or(0, |seed| seed.parse().unwrap());
     for seed in first..first + SEEDS {
         let random = &mut StdRng::seed_from_u64(seed);
-        let (kind, queues) = (random_kind(random), random_queues(random));
+        let kind = random_kind(random);
+        let queues = random_queues(random);
         println!("seed {seed}: {kind:?}");
         let mut expected = plain::evaluate(kind, &Vec::from_iter(queues.iter().flatten().cloned()));
         // A late event can repeat the early result of a later sliding window.

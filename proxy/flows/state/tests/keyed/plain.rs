@@ -39,7 +39,8 @@ impl Input {
 
 /// The data of all results and a line for each dead letter, sorted.
 pub(crate) fn evaluate(kind: Kind, inputs: &[Input]) -> Vec<String> {
-    let (mut results, mut by_key) = (Vec::new(), BTreeMap::<u8, Vec<&Input>>::new());
+    let mut results = Vec::new();
+    let mut by_key = BTreeMap::<u8, Vec<&Input>>::new();
     for input in inputs {
         let Stamp { time_ms, watermark_ms, .. } = input.stamp;
         let is_late = match kind {
@@ -119,9 +120,11 @@ fn sessions(
 ) -> Vec<String> {
     let mut results = Vec::new();
     while let Some(first) = rest.first() {
-        let (start, mut count) = (first.stamp.time_ms, 0);
+        let start = first.stamp.time_ms;
+        let mut count = 0;
         let closing = loop {
-            let (last, next) = (rest[count], rest.get(count + 1));
+            let last = rest[count];
+            let next = rest.get(count + 1);
             count += 1;
             let by_gap = limits.gap_ms.map(|gap_ms| (last.stamp.time_ms + gap_ms, "gap"));
             let by_size = limits.size_ms.map(|size_ms| (start + size_ms, "size"));
@@ -201,7 +204,8 @@ fn debounce(events: &[&Input], delay_ms: i64) -> Vec<String> {
     let bursts = events.chunk_by(|a, b| b.stamp.time_ms < a.stamp.time_ms + delay_ms);
     let describe = |burst: &[&Input]| {
         let list: Vec<String> = burst.iter().map(|input| format!("{:?}", input.id())).collect();
-        let (key, at) = (burst[0].key, burst[burst.len() - 1].stamp.time_ms + delay_ms);
+        let key = burst[0].key;
+        let at = burst[burst.len() - 1].stamp.time_ms + delay_ms;
         format!(r#"{{"key":{key},"at":{at},"list":[{}]}}"#, list.join(","))
     };
     bursts.map(describe).collect()
@@ -252,7 +256,8 @@ fn decimal(hundredths: i64) -> String {
 }
 
 fn average(hundredths: i64, count: usize) -> String {
-    let (unit, count) = (10_i128.pow(18), count as i128);
+    let unit = 10_i128.pow(18);
+    let count = count as i128;
     let rounded = (i128::from(hundredths.abs()) * unit / 100 * 2 + count) / (2 * count);
     let sign = if hundredths < 0 { "-" } else { "" };
     let text = format!("{sign}{}.{:018}", rounded / unit, rounded % unit);

@@ -45,8 +45,8 @@ fn start(name: &str) -> Task {
 
 /// Sends an event to a join. Negative values are on the left side.
 fn join(task: &mut Task, key: &str, time_ms: i64, data: &str) -> Vec<Output> {
-    let (side, mut outputs) =
-        (if data.starts_with('-') { Side::Left } else { Side::Right }, Vec::new());
+    let side = if data.starts_with('-') { Side::Left } else { Side::Right };
+    let mut outputs = Vec::new();
     task.process(
         key.as_bytes(),
         &side.encode(&event("id", data), &stamp(time_ms), false),

@@ -29,7 +29,8 @@ fn dedupe_passes_the_first_copy_at_once_and_forgets_it_after_the_ttl() {
 fn dedupe_needs_little_memory_for_keys_of_any_length() {
     for length in [8, 36, 46, 500] {
         let start = || Task::dedupe(origin(), Dedupe { ttl_ms: 86_400_000, ordered: false });
-        let (mut task, key) = (start(), |id: i64| format!("\"{id:0length$}\""));
+        let mut task = start();
+        let key = |id: i64| format!("\"{id:0length$}\"");
         assert!((0..20_000).all(|id| send(&mut task, &key(id), id * 100, "1").len() == 1));
         assert!(
             task.state_bytes() as u64 <= 20_000 * ID_BYTES_MAX,
@@ -48,7 +49,8 @@ fn dedupe_needs_little_memory_for_keys_of_any_length() {
 #[test]
 fn an_event_with_many_partners_meets_each_once_in_bounded_calls() {
     let within = Some(Within { before_ms: 10, after_ms: 10 });
-    let (mut task, mut outputs) = (Task::join(origin(), Join { within }), Vec::new());
+    let mut task = Task::join(origin(), Join { within });
+    let mut outputs = Vec::new();
     let sides = [(Side::Right, 3000), (Side::Left, 2), (Side::Right, 5)];
     for (id, side) in sides.into_iter().flat_map(|(side, count)| vec![side; count]).enumerate() {
         let payload = side.encode(&event(&id.to_string(), "1"), &stamp(0), false);
@@ -71,8 +73,8 @@ fn an_event_passes_the_shuffle_unchanged() {
     original.subject = Some("中文".to_owned());
     original.extensions.push(("tags".to_owned(), String::new()));
     original.others.push(("orderId".to_owned(), "7".to_owned()));
-    let (mut task, mut outputs) =
-        (Task::dedupe(origin(), Dedupe { ttl_ms: 1, ordered: false }), Vec::new());
+    let mut task = Task::dedupe(origin(), Dedupe { ttl_ms: 1, ordered: false });
+    let mut outputs = Vec::new();
     task.process(b"1", &payload::encode_event(&original, &stamp(-7)), &mut outputs);
     assert_eq!(outputs, [Output::Event { event: original, stamp: stamp(-7) }]);
 }

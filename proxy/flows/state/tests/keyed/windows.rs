@@ -79,7 +79,8 @@ fn values_pass_unchanged_and_sums_are_exact() {
 #[test]
 fn the_last_window_closes_without_more_input() {
     let mut task = window(tumbling(60_000), &[Count]);
-    let (mut busy, mut empty) = (Progress::default(), Progress::default());
+    let mut busy = Progress::default();
+    let mut empty = Progress::default();
     add(&mut task, "1", 50_000, "1");
     busy.observe(50_000, 9_000_000, 2000);
     let mut results_at = |now_ms| {

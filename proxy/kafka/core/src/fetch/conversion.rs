@@ -22,14 +22,16 @@ pub(super) fn encode(
     (room, mut needs_one): (usize, bool),
     codec: Codec,
 ) -> Result<(Vec<Bytes>, usize), Refusal> {
-    let (has_append_time, is_compacted) = (topic.has_append_time(), topic.config.is_compacted());
+    let has_append_time = topic.has_append_time();
+    let is_compacted = topic.config.is_compacted();
     let begin = |offset, capacity| {
         let mut builder = Builder::new(offset, capacity);
         builder.has_append_time = has_append_time;
         builder
     };
-    let (mut builder, mut earlier, mut done) =
-        (begin(from, slice.bytes().min(room)), Vec::<u8>::new(), 0);
+    let mut builder = begin(from, slice.bytes().min(room));
+    let mut earlier = Vec::<u8>::new();
+    let mut done = 0;
     let mut is_empty = true;
     let next = take_while(slice, from, &mut |stored| {
         let mut record = match records::to_record(stored, is_compacted) {
@@ -54,7 +56,8 @@ pub(super) fn encode(
         return Ok((Vec::new(), 0));
     }
     // A batch without records takes the consumer over a gap.
-    let (bytes, last) = (done + builder.bytes(), builder.finish(next, codec)?);
+    let bytes = done + builder.bytes();
+    let last = builder.finish(next, codec)?;
     // It must not count, or a large record of a later partition would never be the first of a response.
     Ok((vec![earlier.into(), last.into()], if is_empty { 0 } else { bytes }))
 }

@@ -28,8 +28,12 @@ impl Encode for Response {
             true => put_unsigned(out, length as u64 + 1),
             false => out.put_uint(length as u64, width),
         };
-        let (throttle_ms, session, aborted_transactions, preferred_replica) = (0, 0, 0, -1);
-        let (mut frame, mut out) = (Frame::new(), Vec::with_capacity(512));
+        let throttle_ms = 0;
+        let session = 0;
+        let aborted_transactions = 0;
+        let preferred_replica = -1;
+        let mut frame = Frame::new();
+        let mut out = Vec::with_capacity(512);
         out.put_i32(correlation);
         put_tags(&mut out);
         out.put_i32(throttle_ms);

@@ -152,7 +152,8 @@ mod tests {
     fn only_the_next_batch_is_appended() {
         use Verdict::{Append, OldEpoch, OutOfOrder, Stored};
         let of = |batches| State { topic: 1, epoch: 3, batches, ..State::default() };
-        let (none, two) = (State::default(), of(vec![(0, 2, 70), (2, 2, 90)]));
+        let none = State::default();
+        let two = of(vec![(0, 2, 70), (2, 2, 90)]);
         let wrapping = of(vec![(i32::MAX, 2, 0)]);
         for (state, topic, epoch, first, is_complete, verdict) in [
             (&none, 1, 0, 0, true, Append),

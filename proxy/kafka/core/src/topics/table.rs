@@ -51,7 +51,8 @@ pub type Groups = BTreeMap<String, bool>;
 
 impl Topic {
     pub fn new(record: TopicRecord, config: TopicConfig, route: &Route, groups: &Groups) -> Self {
-        let (name, is_static) = (config.topic_name.clone(), !route.leaders.is_empty());
+        let name = config.topic_name.clone();
+        let is_static = !route.leaders.is_empty();
         let partition = |(broker, id): (String, i32)| {
             let state = match route.holder(&broker) {
                 Some(_) if route.leader(id) == Some(&broker) => State::Online,

@@ -102,7 +102,9 @@ pub(super) async fn delete(mirrors: Arc<Mirrors>, call: Call) -> Result<Deleted<
         return Err(mirrors.store.records.contended(name));
     }
     mirrors.refresh();
-    let (name, id, mirror) = (name.to_owned(), record.identity.id.clone(), record.mirror());
+    let name = name.to_owned();
+    let id = record.identity.id.clone();
+    let mirror = record.mirror();
     // The task continues if the client disconnects.
     let cleanup = tokio::spawn(async move {
         let warnings = match mirror {
@@ -176,7 +178,8 @@ pub(super) async fn promote(
         let message = format!("the timeout must be between 1 and {TIMEOUT_SECONDS_MAX} seconds");
         return Err(Error::invalid_parameter("timeoutSeconds", message));
     }
-    let (timeout_ms, force) = (i64::from(seconds) * 1000, call.query.force);
+    let timeout_ms = i64::from(seconds) * 1000;
+    let force = call.query.force;
     let promoted = |record| switched(record, Action::Promote, timeout_ms, force);
     let Json(mut answer) = change(&mirrors, &call, promoted).await?;
     // Only a dry run has a status. A switch that has begun keeps its own report.
@@ -224,7 +227,8 @@ pub(super) async fn restart(mirrors: Arc<Mirrors>, call: Call) -> Result<Json<Mi
         let active = mirrors.store.all().into_iter().filter(|(_, it)| !it.phase.has_ended());
         let active: Vec<_> =
             active.filter_map(|(_, it)| Some(it.mirror().ok()?.definition)).collect();
-        let (kind, since_ms) = (ProblemKind::Warning, clock::now_ms());
+        let kind = ProblemKind::Warning;
+        let since_ms = clock::now_ms();
         let warning = |message| Problem { kind, topic: None, message, since_ms };
         status.problems.extend(definition.warnings(&active).into_iter().map(warning));
     }
@@ -253,7 +257,8 @@ fn after(record: Record, action: Action) -> Result<Record> {
 /// Begins a switch. A repeated request continues the same switch, and gives a promotion the new timeout.
 fn switched(record: Record, action: Action, timeout_ms: i64, force: bool) -> Result<Record> {
     record.mirror()?;
-    let (before, now_ms) = (record.phase, clock::now_ms());
+    let before = record.phase;
+    let now_ms = clock::now_ms();
     let record = after(record, action)?;
     let switch = match record.switch {
         Some(Switch { requested_ms, .. })
@@ -272,7 +277,8 @@ fn switched(record: Record, action: Action, timeout_ms: i64, force: bool) -> Res
 }
 
 pub(super) async fn skip_gap(mirrors: Arc<Mirrors>, call: Call<GapQuery>) -> Result<Json<Mirror>> {
-    let (name, topic) = (call.param("mirror"), call.query.topic.as_deref());
+    let name = call.param("mirror");
+    let topic = call.query.topic.as_deref();
     let record = mirrors.store.get(name)?;
     let mirror = record.mirror()?;
     let (mut plan, missing) = tokio::join!(

@@ -141,8 +141,10 @@ impl<'t> Writer<'t> {
         batch: &Batch<'_>,
         count: usize,
     ) -> Result<Result<(), AppendError>, Fault> {
-        let (table, key) = (&slot.table, slot.key.as_str());
-        let (backend, broker) = (table.site.backend().map_err(Fault::state)?, &table.stored.broker);
+        let table = &slot.table;
+        let key = slot.key.as_str();
+        let backend = table.site.backend().map_err(Fault::state)?;
+        let broker = &table.stored.broker;
         let checkpoint = self.dated(batch.checkpoint(count));
         let value = checkpoint.encode();
         let mut arrivals = Arrivals::new(&self.link.source.broker);

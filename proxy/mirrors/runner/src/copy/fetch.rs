@@ -183,7 +183,8 @@ impl<'t> Fetcher<'t> {
     }
 
     fn send(&self, pull: Pull, is_poll: bool, lease: Option<Lease<'t>>) {
-        let (source, budget) = (self.source, self.budget);
+        let source = self.source;
+        let budget = self.budget;
         let wait = if is_poll { source.poll_time() } else { Duration::ZERO };
         self.pulls.push(Box::pin(async move {
             budget.bandwidth().pace(pull.bytes).await;
@@ -258,7 +259,9 @@ impl<'t> Fetcher<'t> {
             return (response.records.clone(), response.next, false);
         }
         // RocketMQ deletes a log file before it raises the oldest offset, and meanwhile leaves out those messages.
-        let (mut until, mut length, mut found) = (from, 0, response.next);
+        let mut until = from;
+        let mut length = 0;
+        let mut found = response.next;
         while let Ok((record, bytes)) = Record::decode(&response.records[length..]) {
             if record.queue_offset > until {
                 found = record.queue_offset;

@@ -70,13 +70,17 @@ async fn newest_copy(context: &Context, link: &Link) -> Result<Option<Found>, Fa
     let Queue { topic, broker, id } = &link.target;
     let request = GetMaxOffset { topic: topic.clone(), queue_id: *id, committed: true };
     let end = context.target.ask(broker, &request).await?.0.offset;
-    let (target, created_ms) = (Source::target(context, link), context.mirror.identity.created_ms);
+    let target = Source::target(context, link);
+    let created_ms = context.mirror.identity.created_ms;
     let own = (context.source.name(), link.source.broker.as_str(), link.source.id);
     // For a new mirror, the last message is usually old enough to end the search.
-    let (mut until, mut count) = (end, 1);
+    let mut until = end;
+    let mut count = 1;
     while until > (end - SEARCHED_MAX).max(0) {
         let from = (until - count).max(0);
-        let (mut next, mut found, mut is_complete) = (from, None, false);
+        let mut next = from;
+        let mut found = None;
+        let mut is_complete = false;
         while next < until {
             let response = target.pull(next, until - next, PULL_BYTES, Duration::ZERO).await?;
             for record in topics::decode(&response.records) {

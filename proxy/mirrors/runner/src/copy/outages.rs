@@ -48,7 +48,8 @@ impl Outages {
 }
 
 async fn follow(table: Arc<Table>, failed: watch::Sender<()>) {
-    let (mut known_end, mut has_failed) = (None, false);
+    let mut known_end = None;
+    let mut has_failed = false;
     loop {
         let started = clock::instant();
         let mut request = PullMessage::everything(

@@ -59,7 +59,8 @@ impl Sender {
         broker: &str,
         copies: &[CopyEntry<'_>],
     ) -> (usize, Option<Failure>) {
-        let (started, mut sent) = (clock::instant(), 0);
+        let started = clock::instant();
+        let mut sent = 0;
         for run in copies.chunk_by(fit_one_request) {
             let asked = clock::instant();
             if asked - started > ROUND {
@@ -112,7 +113,8 @@ pub(crate) async fn send_run(
 }
 
 fn command(run: &[CopyEntry<'_>]) -> Result<Command<'static>, Failed> {
-    let (first, is_batch) = (&run[0], run.len() > 1);
+    let first = &run[0];
+    let is_batch = run.len() > 1;
     let text = String::from_utf8_lossy(first.message.properties);
     let header = Send {
         // The topic must not be created with the default number of queues.

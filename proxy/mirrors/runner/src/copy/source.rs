@@ -96,7 +96,8 @@ impl<'t> Source<'t> {
         bytes_max: usize,
         wait: Duration,
     ) -> Result<Response, Failed> {
-        let (Queue { topic, broker, id }, group) = (self.queue, self.site.reader_group());
+        let Queue { topic, broker, id } = self.queue;
+        let group = self.site.reader_group();
         let mut request =
             PullMessage::everything(&group, topic, *id, from, count as i32).with_replaced();
         request.max_msg_bytes = i32::try_from(bytes_max).ok();
@@ -188,12 +189,14 @@ impl<'t> Source<'t> {
     /// Whether the queue ends at `offset` or earlier on all brokers but its leader. A mapping has no empty segments, so it
     /// does not tell whether there were messages.
     async fn has_ended_elsewhere(&self, offset: i64) -> Result<bool, Failed> {
-        let (backend, queue) = (self.site.backend().map_err(unusable)?, self.queue);
+        let backend = self.site.backend().map_err(unusable)?;
+        let queue = self.queue;
         let header =
             GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
         let mut request = Command::request(RequestCode::GetMaxOffset.to_wire(), &header);
         request.fields = Fields::of(&header).with("ownSegments", "true");
-        let (leader, mut has_answer) = (self.site.current_broker(queue), false);
+        let leader = self.site.current_broker(queue);
+        let mut has_answer = false;
         for broker in self.site.brokers().await?.into_iter().filter(|it| *it != leader) {
             let end = match backend.command(&broker, request.clone()).await {
                 Ok(reply) => reply.fields.get("offset").and_then(|it| it.parse::<i64>().ok()),

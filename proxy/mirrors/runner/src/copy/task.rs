@@ -83,7 +83,8 @@ impl From<Fault> for Exit {
 impl<'t> Task<'t> {
     pub(super) async fn run(self) {
         let mut writer = Writer::new(self.context, self.link, self.budget, self.status);
-        let (mut sizes, mut is_compacted) = (Sizes::default(), false);
+        let mut sizes = Sizes::default();
+        let mut is_compacted = false;
         loop {
             let pause = match self.session(&mut writer, &mut sizes, &mut is_compacted).await {
                 Ok(()) => SESSION_PAUSE,
@@ -189,8 +190,10 @@ impl<'t> Task<'t> {
             History::Replaced(offset) => {
                 Box::pin(self.require_master()).await?;
                 if slot.write(checkpoint.restarted_at(offset)).await.map_err(Fault::state)? {
-                    let (mirror, source) = (&self.context.definition().name, &self.link.source);
-                    let (topic, queue) = (&source.topic, source.text());
+                    let mirror = &self.context.definition().name;
+                    let source = &self.link.source;
+                    let topic = &source.topic;
+                    let queue = source.text();
                     warn!(
                         mirror,
                         topic, queue, offset, "the source queue has new messages at old offsets"
@@ -202,7 +205,8 @@ impl<'t> Task<'t> {
     }
 
     async fn first_checkpoint(self) -> Result<Checkpoint, Fault> {
-        let (site, change) = (&self.context.source, registration::description(self.context));
+        let site = &self.context.source;
+        let change = registration::description(self.context);
         let broker = site.current_broker(&self.link.source);
         // After the registration, a retirement moves only the messages that the mirror has passed.
         match Box::pin(registration::send(site, &broker, change, false)).await {
@@ -232,7 +236,8 @@ impl<'t> Task<'t> {
 
     fn source_fault(self, failed: Failed) -> Fault {
         if failed.has_code(ReplyCode::TopicNotExist) {
-            let (topic, broker) = (&self.link.source.topic, &self.link.source.broker);
+            let topic = &self.link.source.topic;
+            let broker = &self.link.source.broker;
             let message = format!("the source broker `{broker}` no longer has the topic `{topic}`");
             return Fault { kind: ProblemKind::Warning, message };
         }
@@ -263,7 +268,8 @@ impl<'t> Session<'_, 't> {
         &mut self,
         mut receiver: UnboundedReceiver<Result<Piece<'t>, End>>,
     ) -> Result<std::convert::Infallible, Exit> {
-        let (mut end, mut outages) = (None, self.task.outages.of(&self.slot.table));
+        let mut end = None;
+        let mut outages = self.task.outages.of(&self.slot.table);
         loop {
             while let Ok(item) = receiver.try_recv() {
                 end = self.take(item).or(end);
@@ -314,8 +320,10 @@ impl<'t> Session<'_, 't> {
 
     /// Copies the first pieces.
     async fn commit(&mut self) -> Result<(), Exit> {
-        let (task, first) = (self.task, &self.pieces[0]);
-        let (epoch, asked) = (first.epoch, first.asked);
+        let task = self.task;
+        let first = &self.pieces[0];
+        let epoch = first.epoch;
+        let asked = first.asked;
         // A blocked queue continues, because the source may have its missing messages again.
         if self.position.blocked.is_none() && gaps::is_stopped(task.context, task.link) {
             return Err(Exit::TopicStopped);
@@ -325,8 +333,10 @@ impl<'t> Session<'_, 't> {
             self.epoch = epoch;
         }
         let rename = |topic: &str| rename(task.context, &task.link.source, topic);
-        let (definition, Link { source, target, .. }) = (task.context.definition(), task.link);
-        let (from_site, to_site) = (&definition.from.site, &definition.to.site);
+        let definition = task.context.definition();
+        let Link { source, target, .. } = task.link;
+        let from_site = &definition.from.site;
+        let to_site = &definition.to.site;
         let is_of_group = mirror::map::is_of_group(&source.topic);
         let route = Route {
             hop: Hop { from_site, to_site, hops: definition.hops },
@@ -421,7 +431,8 @@ impl<'t> Session<'_, 't> {
     }
 
     async fn meet_gap(mut self, until: i64) -> Result<(), Fault> {
-        let (Task { context, link, .. }, gap) = (self.task, Block::Gap { until });
+        let Task { context, link, .. } = self.task;
+        let gap = Block::Gap { until };
         if context.definition().on_gap == OnGap::Skip {
             self.slot.checkpoint = Some(Checkpoint { blocked: Some(gap), ..self.position });
             let skipping = checkpoints::skip(context, link, &mut self.slot);

@@ -58,7 +58,8 @@ impl Catalog {
     }
 
     async fn read(&mut self, site: &Site) -> Result<(), Failed> {
-        let (brokers, backend) = (site.brokers().await?, site.backend().map_err(site::unusable)?);
+        let brokers = site.brokers().await?;
+        let backend = site.backend().map_err(site::unusable)?;
         let groups = site.broker_groups().await?;
         let mut old = std::mem::take(&mut self.tables);
         // The masters' tables lack the queues of a group that has only slaves.
@@ -194,7 +195,8 @@ impl Found {
         // A topic that has moved stays on its former broker without any permission.
         let present = self.holders.iter().filter(|it| it.1.perm & perm::READ_WRITE != 0);
         let layout = present.map(|(broker, config)| (broker.clone(), config.read_queue_nums));
-        let (mut places, open) = (map::places(&layout.collect()), self.writable_layout());
+        let mut places = map::places(&layout.collect());
+        let open = self.writable_layout();
         places.sort_by_key(|(broker, id)| open.get(broker).is_none_or(|count| id >= count));
         places
     }

@@ -27,10 +27,13 @@ pub(super) async fn warning(context: &Context, found: &Found, map: &QueueMap) ->
     if found.is_static() {
         return None;
     }
-    let (topic, mut places) = (&map.source, closed(found, map));
-    let (is_shrunk, mut has_fewer_writes) = (!places.is_empty(), false);
+    let topic = &map.source;
+    let mut places = closed(found, map);
+    let is_shrunk = !places.is_empty();
+    let mut has_fewer_writes = false;
     for (broker, config) in found.holders.iter().filter(|it| perm::may_write(it.1.perm)) {
-        let (read, write) = (config.read_queue_nums, config.write_queue_nums);
+        let read = config.read_queue_nums;
+        let write = config.write_queue_nums;
         places.extend((read..write).map(|id| (broker.clone(), id)));
         has_fewer_writes |= write < read;
     }

@@ -67,7 +67,8 @@ pub(super) async fn follow(
         return Ok(readable);
     }
     Box::pin(follow_compacted(context, found, map, &mut readable)).await?;
-    let (unmapped, open) = (map.unmapped(&readable, false), found.writable_layout());
+    let unmapped = map.unmapped(&readable, false);
+    let open = found.writable_layout();
     let is_doubtful = |it: &&Place| map.retired.contains_key(&it.0) || unmapped.contains(it);
     let brokers: BTreeSet<String> =
         readable.iter().filter(is_doubtful).map(|it| it.0.clone()).collect();
@@ -121,7 +122,8 @@ async fn follow_compacted(
     map: &mut QueueMap,
     readable: &mut Vec<Place>,
 ) -> worker::Result<()> {
-    let (site, unmapped) = (&context.source, map.unmapped(readable, false));
+    let site = &context.source;
+    let unmapped = map.unmapped(readable, false);
     let Some((broker, _)) = unmapped.first() else { return Ok(()) };
     if map.pairs.iter().all(|it| it.0.0 == *broker) {
         return Ok(());

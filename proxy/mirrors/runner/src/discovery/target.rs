@@ -28,7 +28,8 @@ pub(super) async fn prepare(
     map: &mut QueueMap,
     more: usize,
 ) -> worker::Result<Vec<Place>> {
-    let (site, topic) = (&context.target, &map.target.clone());
+    let site = &context.target;
+    let topic = &map.target.clone();
     let mut found = catalog.find(site, topic).await.map_err(|failed| site.describe(&failed))?;
     if found.is_none() && catalog.has_tables() {
         // A request to create a topic would change one that a user has just created.
@@ -38,7 +39,8 @@ pub(super) async fn prepare(
     if found.is_static() {
         Box::pin(moves::follow_target(context, &found, map)).await?;
     }
-    let (unused, map) = (map.unused(&found.writable()), &*map);
+    let unused = map.unused(&found.writable());
+    let map = &*map;
     // The topic may have been deleted at the target, or may have lost queues.
     let mut missing = map.target_layout();
     missing.retain(|broker, count| {

@@ -136,7 +136,8 @@ async fn remove_denied(
     listed: &mut Arc<Source>,
 ) -> worker::Result<()> {
     let [of_rules, at_source, at_target] = &context.configurations.permitted;
-    let (mut outcome, retries) = (Ok(()), retry_group());
+    let mut outcome = Ok(());
+    let retries = retry_group();
     for (site, known) in [(&context.source, at_source), (&context.target, at_target)] {
         if !listed.flows.is_empty() && !may_read(site, FLOW_PROBE, known).await {
             Arc::make_mut(listed).flows.clear();
@@ -167,7 +168,8 @@ fn denial(subject: &str, followers: &str) -> worker::Error {
 
 /// The store of a FerroMQ target that has no records yet. The first write creates its topic.
 async fn empty_target(context: &Context) -> worker::Result<Option<Arc<ConfigStore>>> {
-    let (source, target) = (&context.source, &context.target);
+    let source = &context.source;
+    let target = &context.target;
     if source.namespace().or_else(|| target.namespace()).is_some()
         || context.configurations.is_target_closed.load(Ordering::Relaxed)
         || target.capable_brokers().await.unwrap_or_default().is_empty()
@@ -230,7 +232,8 @@ async fn store(context: &Context, target: &ConfigStore, listed: &Source) -> work
 
 fn describe(context: &Context, records: &ConfigStore) -> Described {
     let definition = context.definition();
-    let (mut rules, mut outputs) = (BTreeMap::new(), BTreeSet::new());
+    let mut rules = BTreeMap::new();
+    let mut outputs = BTreeSet::new();
     for (path, value) in records.entries_under("rule/") {
         let topic = bus_topic(records, path.split_once('/').map_or("", |it| it.0));
         if !definition.has_topic(&topic) {
@@ -251,7 +254,8 @@ fn describe(context: &Context, records: &ConfigStore) -> Described {
         };
         rules.insert(path, SourceRule { topic, readers });
     }
-    let (from, to) = (&definition.from.site, &definition.to.site);
+    let from = &definition.from.site;
+    let to = &definition.to.site;
     let source = Source {
         mirror: definition.name.clone(),
         site: from.clone(),

@@ -36,9 +36,11 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
     let Some(target) = configuration::of_target(context).await? else { return Ok(true) };
     let mut stored = read(context).await?;
     let returning = configuration::lists_of_target(context, &source);
-    let (mut copied, mut changes) = (stored.clone(), Vec::new());
+    let mut copied = stored.clone();
+    let mut changes = Vec::new();
     for (key, value) in wanted(context, &source, &listed) {
-        let (digest, exists) = (digest(&key, &value), target.get(&key).is_some());
+        let digest = digest(&key, &value);
+        let exists = target.get(&key).is_some();
         // The target has just deleted it, and a mirror in the other direction is about to delete it at the source.
         if !exists && !copied.contains_key(&key) && returning.iter().any(|it| lists(it, &key)) {
             continue;
@@ -53,7 +55,8 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
         copied.keys().filter(|it| matches!(kind(it), "rule" | "flow") && source.get(it).is_none());
     changes.extend(gone.map(|key| (key.clone(), None, 0)));
     store(context, &mut stored, &copied).await?;
-    let (mut failures, has_deletions) = (Vec::new(), changes.iter().any(|it| it.1.is_none()));
+    let mut failures = Vec::new();
+    let has_deletions = changes.iter().any(|it| it.1.is_none());
     for (key, value, digest) in changes {
         let is_deleted = value.is_none();
         let is_done = is_deleted && target.get(&key).is_none();
@@ -133,7 +136,8 @@ fn wanted(context: &Context, source: &ConfigStore, listed: &Source) -> Vec<(Stri
     let flows = listed.flows.iter().filter(|it| selects(&definition.flows, it));
     let mut open: Vec<String> =
         rules.map(|it| format!("rule/{it}")).chain(flows.map(|it| format!("flow/{it}"))).collect();
-    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
     while let Some(key) = open.pop() {
         if !seen.insert(key.clone()) {
             continue;

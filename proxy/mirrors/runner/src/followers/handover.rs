@@ -41,7 +41,8 @@ impl Stopper {
             false => configuration::of_source(context).await?,
         };
         let Some(records) = records else { return Ok(None) };
-        let (key, buses) = (key(standby::HANDOVER, context), buses_of(&rules));
+        let key = key(standby::HANDOVER, context);
+        let buses = buses_of(&rules);
         let is_stopped =
             get::<Handover>(&records, &key).is_some_and(|it| it.stopped_buses == buses);
         let stop = |it: &mut Handover| it.stopped_buses.clone_from(&buses);
@@ -158,7 +159,8 @@ fn buses_of(rules: &BTreeSet<String>) -> BTreeSet<String> {
 
 /// Counts the stored dead letters of a bus at the source, including those that were redriven.
 async fn dead_letters(context: &Context, bus: &str) -> Result<i64, Failed> {
-    let (site, topic) = (&context.source, events::rule::dead_letter_topic(bus));
+    let site = &context.source;
+    let topic = events::rule::dead_letter_topic(bus);
     let mut count = 0;
     for queues in site.route_data(&topic).await?.iter().flat_map(|it| &it.queue_datas) {
         for queue_id in 0..queues.read_queue_nums {

@@ -61,12 +61,14 @@ impl Positions {
 
     /// Asks the source. The retries come last, because a retry that is added meanwhile lies behind their position.
     pub(super) async fn read(context: &Context, source: &Source) -> worker::Result<Self> {
-        let (topics, retries) = (context.topics(), retry_group());
+        let topics = context.topics();
+        let retries = retry_group();
         let mut readers = BTreeSet::from([(&*retries, EVENT_RETRY_TOPIC)]);
         for rule in source.rules.values() {
             readers.extend(rule.readers.values().map(|group| (group.as_str(), &*rule.topic)));
         }
-        let (mut reads, mut removed) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut removed = Vec::new();
         for (group, topic) in readers {
             let Some(topic) = topics.get(topic) else { continue };
             for link in &topic.links {

@@ -49,7 +49,8 @@ impl Work {
             return Ok(work);
         }
         discovery::load(context).await?;
-        let (topics, positions) = (context.topics(), Positions::stored(context).await?);
+        let topics = context.topics();
+        let positions = Positions::stored(context).await?;
         let mut checkpoints = checkpoints::read_all(context).await?;
         for link in topics.values().flat_map(|it| &it.removed) {
             let is_known = checkpoints.contains_key(&link.source);

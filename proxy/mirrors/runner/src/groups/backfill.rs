@@ -80,7 +80,9 @@ impl Backfill {
         checkpoints: &HashMap<Queue, Checkpoint>,
         writes: bool,
     ) -> worker::Result<Refused> {
-        let (topics, mut all, mut failure) = (context.topics(), Refused::new(), None);
+        let topics = context.topics();
+        let mut all = Refused::new();
+        let mut failure = None;
         for (name, topic) in &*topics {
             let Some(group) = retry_group(name).or_else(|| name.strip_prefix(DEAD_LETTER_PREFIX))
             else {
@@ -125,7 +127,8 @@ async fn complete(
     consumer: Option<&str>,
     writes: bool,
 ) -> worker::Result<BTreeMap<String, u64>> {
-    let (slot, definition) = (Slot::read(context, link).await?, context.definition());
+    let slot = Slot::read(context, link).await?;
+    let definition = context.definition();
     let checkpoint = slot.checkpoint.clone().unwrap_or_default();
     let stored_form = |list: &[String]| mirror::pattern::Kind::Topic.all_stored(list).join(" ");
     let patterns =
@@ -187,9 +190,12 @@ impl Pass<'_> {
         checkpoint: &Checkpoint,
     ) -> worker::Result<(Vec<Range<i64>>, i64, u64)> {
         let mut oldest = checkpoint.sequence;
-        let (site, source) = (&self.context.target, &self.link.source);
+        let site = &self.context.target;
+        let source = &self.link.source;
         let own = (self.context.source.name(), &*source.broker, source.id, checkpoint.generation);
-        let (mut copied, mut offset, mut later) = (Vec::new(), self.cursor.target, None);
+        let mut copied = Vec::new();
+        let mut offset = self.cursor.target;
+        let mut later = None;
         loop {
             let pulled = pull(site, &self.link.target, offset, READ_MESSAGES).await;
             let Ok(records) = pulled.map_err(|it| site.describe(&it))? else { break };
@@ -225,7 +231,9 @@ impl Pass<'_> {
         missing: &[Range<i64>],
         refused: &mut BTreeMap<String, u64>,
     ) -> worker::Result<()> {
-        let (context, mut read_until, mut elsewhere) = (self.context, 0, None);
+        let context = self.context;
+        let mut read_until = 0;
+        let mut elsewhere = None;
         for range in missing {
             while range.start.max(read_until) < range.end {
                 let offset = range.start.max(read_until);
@@ -265,7 +273,9 @@ impl Pass<'_> {
 
     /// Returns the [`identity`] of each copy in the topic. A message may have moved several times.
     async fn read_all_targets(&self) -> worker::Result<HashSet<u64>> {
-        let (site, topics, mut all) = (&self.context.target, self.context.topics(), HashSet::new());
+        let site = &self.context.target;
+        let topics = self.context.topics();
+        let mut all = HashSet::new();
         let topic = topics.values().find(|it| it.links.contains(self.link));
         let links: Vec<&Link> = topic.map(|it| it.all_links().collect()).unwrap_or_default();
         let mut add = |record: &Record<'_>| {
@@ -279,9 +289,12 @@ impl Pass<'_> {
 
     /// Returns false if the target refuses the copies for good. RocketMQ gets one at a time.
     async fn store(&mut self, records: &[Record<'_>]) -> worker::Result<bool> {
-        let (context, Link { source, target, .. }) = (self.context, self.link);
-        let (definition, rename) = (context.definition(), |it: &str| rename(context, source, it));
-        let (from_site, to_site) = (&definition.from.site, &definition.to.site);
+        let context = self.context;
+        let Link { source, target, .. } = self.link;
+        let definition = context.definition();
+        let rename = |it: &str| rename(context, source, it);
+        let from_site = &definition.from.site;
+        let to_site = &definition.to.site;
         let route = Route {
             hop: Hop { from_site, to_site, hops: definition.hops },
             source_broker: &source.broker,
@@ -300,7 +313,8 @@ impl Pass<'_> {
         }
         let outcome = if self.slot.is_atomic {
             let value = serde_json::to_vec(&self.cursor).map_err(|error| error.to_string())?;
-            let (table, output) = (&self.slot.table, Output::Copies(&entries));
+            let table = &self.slot.table;
+            let output = Output::Copies(&entries);
             let commit = Commit { output, ..Commit::new(&self.key, self.offset, &value) };
             let committed = table.stored.commit(&*table.site.backend()?, commit).await;
             committed.map(|it| self.offset = Some(it.offset)).map_err(|error| error.cause)

@@ -128,7 +128,8 @@ impl Barrier {
 
     /// Returns the end of a retry queue, if the queue has messages that the group has not passed.
     async fn open_end(&self, site: &Site, queue: &Queue) -> Result<Option<i64>, Failed> {
-        let (topic, queue_id) = (queue.topic.clone(), queue.id);
+        let topic = queue.topic.clone();
+        let queue_id = queue.id;
         let request = GetMaxOffset { topic: topic.clone(), queue_id, committed: true };
         let end = match site.ask(&queue.broker, &request).await {
             Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => 0,

@@ -60,7 +60,8 @@ impl Catalog {
         let brokers: BTreeSet<String> =
             links.map(|it| context.source.current_broker(&it.source)).collect();
         let lists: Vec<_> = brokers.iter().map(|it| list(context, &context.source, it)).collect();
-        let (mut all, mut is_denied) = (Configs::new(), false);
+        let mut all = Configs::new();
+        let mut is_denied = false;
         let mut failure = None;
         for configs in join_all(lists).await.into_iter().rev() {
             match configs {

@@ -41,7 +41,8 @@ pub(super) async fn warnings(context: &Context, is_failover: bool) -> worker::Re
 
 /// RocketMQ has the messages that stay invisible only in its revive log.
 async fn invisible(context: &Context) -> worker::Result<Vec<String>> {
-    let (mut warnings, seconds) = (Vec::new(), context.definition().pop_safety.ms / 1000);
+    let mut warnings = Vec::new();
+    let seconds = context.definition().pop_safety.ms / 1000;
     for (key, row) in context.home.scan(setback::KEY_PREFIX).await? {
         let group = &key[setback::KEY_PREFIX.len()..];
         let mut topics: Vec<String> = serde_json::from_slice(&row.value).unwrap_or_default();
@@ -78,7 +79,8 @@ fn removed(context: &Context, groups: &[String]) -> Option<String> {
 }
 
 async fn replaced(context: &Context) -> worker::Result<Option<String>> {
-    let (all, topics) = (checkpoints::read_all(context).await?, context.topics());
+    let all = checkpoints::read_all(context).await?;
+    let topics = context.topics();
     let mut copies = Count::default();
     for link in topics.values().flat_map(|topic| &topic.links) {
         if let Some(checkpoint) = all.get(&link.source).filter(|it| it.generation > 0) {
@@ -94,7 +96,9 @@ async fn replaced(context: &Context) -> worker::Result<Option<String>> {
 }
 
 async fn stock_target(context: &Context) -> worker::Result<Option<String>> {
-    let (target, topics, mut stock) = (&context.target, context.topics(), Vec::new());
+    let target = &context.target;
+    let topics = context.topics();
+    let mut stock = Vec::new();
     let links = topics.values().flat_map(|topic| &topic.links);
     for broker in links.map(|link| &link.target.broker).collect::<BTreeSet<_>>() {
         let kind = site::unless_denied(target.kind(broker).await);

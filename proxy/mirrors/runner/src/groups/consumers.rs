@@ -61,7 +61,8 @@ async fn pops(site: &Site, queues: Vec<&Queue>, group: &str) -> bool {
         queues.iter().map(|it| (&*it.broker, &*it.topic)).collect();
     let mut asks = Vec::new();
     for (broker, topic) in places.into_iter().filter(|it| !it.1.starts_with(RETRY_PREFIX)) {
-        let (consumer_group, topic) = (site.full_name(group), topic.to_owned());
+        let consumer_group = site.full_name(group);
+        let topic = topic.to_owned();
         let request = PollingInfo { consumer_group, topic, queue_id: -1 };
         asks.push(async move {
             site.kind(broker).await.is_ok_and(|kind| kind.version >= version::V5_0_0)
@@ -115,7 +116,9 @@ async fn connections(
 ) -> Result<(Option<ConsumerConnection>, bool), Failed> {
     let request = GetConsumerConnectionList { consumer_group: site.full_name(group) };
     let asks: Vec<_> = brokers.into_iter().map(|broker| site.ask(broker, &request)).collect();
-    let (mut lists, mut failure, mut is_hidden) = (Vec::new(), None, !asks.is_empty());
+    let mut lists = Vec::new();
+    let mut failure = None;
+    let mut is_hidden = !asks.is_empty();
     for outcome in join_all(asks).await {
         let outcome = unless_denied(outcome);
         is_hidden &= matches!(outcome, Ok(None));

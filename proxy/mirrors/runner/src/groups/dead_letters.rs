@@ -46,10 +46,12 @@ impl DeadLetters {
         round: &Round<'_>,
         purges: bool,
     ) -> (Vec<String>, Option<String>) {
-        let (mut warnings, mut failure) = (Vec::new(), None);
+        let mut warnings = Vec::new();
+        let mut failure = None;
         for (name, topic) in round.topics {
             let Some(group) = name.strip_prefix(DEAD_LETTER_PREFIX) else { continue };
-            let (mut early, mut settled) = (0, 0);
+            let mut early = 0;
+            let mut settled = 0;
             for link in &topic.links {
                 match Box::pin(self.follow_queue(round, group, link, purges)).await {
                     Ok(counts) => (early, settled) = (early + counts[0], settled + counts[1]),
@@ -82,7 +84,8 @@ impl DeadLetters {
         link: &Link,
         purges: bool,
     ) -> worker::Result<[i64; 2]> {
-        let (source, target) = (&round.context.source, &round.context.target);
+        let source = &round.context.source;
+        let target = &round.context.target;
         let progress = round.progress(link, 0).await?;
         if progress.copied == 0 {
             return Ok([0; 2]);
@@ -166,7 +169,8 @@ async fn find_copies(
     listed: &[Range<i64>],
     known: &mut Ids,
 ) -> Result<Ranges, String> {
-    let (mut read, mut copies) = (Vec::new(), Vec::new());
+    let mut read = Vec::new();
+    let mut copies = Vec::new();
     known.retain(|offset, _| {
         let index = listed.partition_point(|range| range.end <= *offset);
         listed.get(index).is_some_and(|range| range.contains(offset))
@@ -240,7 +244,8 @@ fn id_at((site, broker, queue): (&str, &str, i32), offset: i64, born_ms: i64) ->
 
 /// Whether the mirror has passed the end of the queue to which a broker redrives. Until then, a failover needs the dead letters.
 async fn has_redriven_copies(round: &Round<'_>, group: &str, broker: &str) -> worker::Result<bool> {
-    let (source, name) = (&round.context.source, retry_topic(group));
+    let source = &round.context.source;
+    let name = retry_topic(group);
     let queue = Queue { topic: source.full_name(&name), broker: broker.to_owned(), id: 0 };
     let end = gauge::end(source, &queue).await.map_err(|it| source.describe(&it))?;
     let mut links = round.topics.get(&name).into_iter().flat_map(|topic| &topic.links);

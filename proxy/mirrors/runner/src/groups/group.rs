@@ -276,7 +276,8 @@ impl Group {
     }
 
     async fn move_offsets(&mut self, round: &Round<'_>) -> worker::Result<()> {
-        let (name, now_ms) = (&self.name, round.now_ms);
+        let name = &self.name;
+        let now_ms = round.now_ms;
         let mut steps = Vec::new();
         let links = self.links.iter().map(|link| (link, false));
         for (link, is_former) in links.chain(self.former.iter().map(|link| (link, true))) {
@@ -288,7 +289,8 @@ impl Group {
                 (link, track.due_ms(round.mode, goal), track, placed, outcome)
             });
         }
-        let (mut follow_ms, mut failure) = (i64::MAX, None);
+        let mut follow_ms = i64::MAX;
+        let mut failure = None;
         for (link, due_ms, track, placed, outcome) in concurrently(steps).await {
             follow_ms = follow_ms.min(due_ms);
             self.tracks.insert(link.source.clone(), track);
@@ -331,7 +333,8 @@ impl Group {
         };
         let notes: Vec<String> = self.unread_note(round).into_iter().chain(note).collect();
         let note = (!notes.is_empty()).then(|| notes.join(" "));
-        let (group, topics) = (self.name.clone(), self.topics.clone());
+        let group = self.name.clone();
+        let topics = self.topics.clone();
         GroupStatus { group, state, topics, updated_ms: self.updated_ms, note }
     }
 

@@ -49,8 +49,9 @@ struct Survey {
 
 /// Runs until it is dropped.
 pub(super) async fn run(context: &Context) {
-    let (mut survey, mut stored, mut topics) =
-        (Survey::default(), None, context.topics.subscribe());
+    let mut survey = Survey::default();
+    let mut stored = None;
+    let mut topics = context.topics.subscribe();
     loop {
         if !topics.borrow_and_update().is_empty() {
             let leftovers = Box::pin(survey.pass(context, true)).await;
@@ -123,7 +124,8 @@ async fn load(context: &Context) -> worker::Result<Leftovers> {
 
 impl Survey {
     async fn pass(&mut self, context: &Context, writes: bool) -> Leftovers {
-        let (topics, catalog) = (context.topics(), Catalog::default());
+        let topics = context.topics();
+        let catalog = Catalog::default();
         let mut leftovers = Leftovers::default();
         let copied = self.copy_retries(context, writes, &mut leftovers).await;
         if std::mem::replace(&mut self.is_backfill_pending, copied.is_err()) && copied.is_ok() {

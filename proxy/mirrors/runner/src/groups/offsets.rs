@@ -66,7 +66,8 @@ impl Poller {
         let at_target = mode == Mode::Failover;
         self.site = Some(if at_target { &context.target } else { &context.source }.clone());
         for broker in self.brokers.values_mut() {
-            let (offsets, search) = (broker.offsets.take(), std::mem::take(&mut broker.search));
+            let offsets = broker.offsets.take();
+            let search = std::mem::take(&mut broker.search);
             *broker = Broker { offsets, search, ..Broker::default() };
             broker.search.hurry();
         }
@@ -158,7 +159,8 @@ impl Broker {
         name: &str,
         groups: &[String],
     ) -> Result<Option<ByGroup>, Failed> {
-        let (now_ms, mut table) = (clock::now_ms(), None);
+        let now_ms = clock::now_ms();
+        let mut table = None;
         if now_ms >= self.refused_until_ms && !self.has_moved(site, name) {
             let command = Command::request(RequestCode::GetAllConsumerOffset.to_wire(), &Empty {});
             table = unless_denied(site.call(name, command, TIMEOUT).await.and_then(successful))?;
@@ -229,7 +231,8 @@ impl Broker {
         groups: &[String],
         topics: &BTreeSet<String>,
     ) -> Result<ByGroup, Failed> {
-        let (queues, mut known) = (&self.queues, BTreeMap::<Pair, Offsets>::new());
+        let queues = &self.queues;
+        let mut known = BTreeMap::<Pair, Offsets>::new();
         for (group, offsets) in self.offsets.iter().flatten() {
             for (queue, offset) in offsets.iter().filter(|it| topics.contains(&it.0.topic)) {
                 if queues[&queue.topic].contains(&queue.id) {

@@ -83,7 +83,9 @@ impl PopCopy {
         round: &Round<'_>,
         job: &Job<'_>,
     ) -> worker::Result<Option<MergePopStateReply>> {
-        let (target, link, ledger) = (&round.context.target, job.link, job.ledger);
+        let target = &round.context.target;
+        let link = job.link;
+        let ledger = job.ledger;
         let repeat_ms = Some(round.now_ms + PAUSE_MS);
         let refused = Self { is_refused: true, repeat_ms, ..Self::default() };
         let kind = target.kind(&link.target.broker).await;
@@ -157,7 +159,8 @@ impl PopCopy {
         job: &Job<'_>,
         may_replace: bool,
     ) -> Result<Option<MergePopStateReply>, Failed> {
-        let (context, broker) = (round.context, &job.link.target.broker);
+        let context = round.context;
+        let broker = &job.link.target.broker;
         let popped = context.source.short_name(job.topic).unwrap_or_default();
         let request = MergePopState {
             consumer_group: context.target.full_name(job.group),

@@ -25,7 +25,8 @@ pub(super) struct PopRetries {
 impl PopRetries {
     /// Moves the retries behind the group's offset. A cursor in the same append makes sure that each is moved once.
     pub(super) async fn hand_over(&self, round: &Round<'_>, group: &str) -> worker::Result<()> {
-        let (site, broker) = (&round.context.target, &self.original.broker);
+        let site = &round.context.target;
+        let broker = &self.original.broker;
         if !site.kind(broker).await.map_err(|it| round.context.target.describe(&it))?.stores_copies
         {
             return Ok(());
@@ -62,7 +63,8 @@ impl PopRetries {
         records: &[u8],
         cursor: Commit<'_>,
     ) -> worker::Result<()> {
-        let (site, broker) = (&round.context.target, &self.original.broker);
+        let site = &round.context.target;
+        let broker = &self.original.broker;
         let topic = site.full_name(&retry_topic(group));
         if site.ask(broker, &GetTopicConfig { topic: topic.clone() }).await.is_err() {
             let created = site.ask(broker, &CreateTopic::plain(&topic, 1)).await;
@@ -77,7 +79,8 @@ impl PopRetries {
         }
         let copies: Vec<_> =
             retries.iter().map(|(it, kept)| CopyEntry::of(it, &topic, 0, kept)).collect();
-        let (table, output) = (round.context.target_table(broker), Output::Copies(&copies));
+        let table = round.context.target_table(broker);
+        let output = Output::Copies(&copies);
         match table.stored.commit(&*site.backend()?, Commit { output, ..cursor }).await {
             Err(error) if error.outcome != Outcome::Conflict => {
                 Err(format!("cannot store retries in `{topic}`: {error}").into())

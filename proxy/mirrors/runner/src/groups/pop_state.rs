@@ -62,7 +62,8 @@ impl PartialEq for Ledger {
 impl Ledger {
     /// Whether every acknowledgement of `earlier` still holds.
     pub(super) fn continues(&self, earlier: &Self) -> bool {
-        let (known, next) = (&earlier.state.unacknowledged, earlier.state.next);
+        let known = &earlier.state.unacknowledged;
+        let next = earlier.state.next;
         let mut old = self.state.unacknowledged.iter().take_while(|it| it.offset < next);
         self.state.next >= next
             && old.all(|it| known.binary_search_by_key(&it.offset, |it| it.offset).is_ok())
@@ -90,7 +91,8 @@ impl PopReader {
 
     /// Reads the topics that are due. Returns whether a ledger has changed, and the last failure.
     pub(super) async fn read(&mut self, site: &Site, group: &str) -> (bool, Option<Failed>) {
-        let (now_ms, mut reads) = (clock::now_ms(), Vec::new());
+        let now_ms = clock::now_ms();
+        let mut reads = Vec::new();
         for ((topic, broker), place) in self.places.iter_mut().filter(|it| it.1.due_ms <= now_ms) {
             reads.push(Box::pin(place.read(site, group, topic, broker)));
         }
@@ -108,7 +110,8 @@ impl PopReader {
                 mapped.insert(Queue { broker, ..queue.clone() }, queue);
             }
         }
-        let (retries, mut all) = (site.full_name(&retry_topic(group)), Ledgers::new());
+        let retries = site.full_name(&retry_topic(group));
+        let mut all = Ledgers::new();
         for ((popped, broker), place) in &self.places {
             for ledger in &place.ledgers {
                 let topic = if ledger.state.is_retry { &retries } else { popped }.clone();
@@ -140,7 +143,8 @@ impl Place {
         self.free_ms = clock::now_ms() + FAILURE_PAUSE_MS;
         self.due_ms = self.free_ms;
         let state = read(site, group, topic, broker, self.version).await?;
-        let (version, now_ms) = (state.as_ref().map(|it| it.version), clock::now_ms());
+        let version = state.as_ref().map(|it| it.version);
+        let now_ms = clock::now_ms();
         let is_changed = version != self.version;
         match state {
             Some(PopState { ledgers, is_redriven, .. }) if is_changed => {
@@ -183,7 +187,8 @@ pub(super) async fn read(
     if !site.kind(broker).await?.stores_copies {
         return Ok(None);
     }
-    let (consumer_group, topic) = (site.full_name(group), topic.to_owned());
+    let consumer_group = site.full_name(group);
+    let topic = topic.to_owned();
     let mut request = GetPopState { consumer_group, topic, skip: 0, known_version };
     let mut all: Option<PopState> = None;
     loop {
@@ -211,7 +216,8 @@ async fn delivered(site: &Site, group: &str, topic: &str, broker: &str) -> Resul
     if !site.kind(broker).await?.stores_copies {
         return Ok(0);
     }
-    let (consumer_group, topic) = (site.full_name(group), Some(topic.to_owned()));
+    let consumer_group = site.full_name(group);
+    let topic = Some(topic.to_owned());
     let request = GetConsumeStats { consumer_group, topic, topic_list: None };
     let reply = match site.ask(broker, &request).await {
         // A missing count must not prevent a switch.

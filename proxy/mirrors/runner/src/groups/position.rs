@@ -19,7 +19,9 @@ pub(crate) async fn translate(
     mut from: i64,
     own_offset: i64,
 ) -> worker::Result<(i64, bool)> {
-    let (topics, catalog, mut scans) = (context.topics(), Catalog::default(), Scans::default());
+    let topics = context.topics();
+    let catalog = Catalog::default();
+    let mut scans = Scans::default();
     let round = Round::new(context, Mode::Running, &topics, &catalog);
     let progress = Progress { newest_ms, ..round.progress(link, committed).await? };
     let mut translator = Translator::new(LinkReader { round: &round, link });

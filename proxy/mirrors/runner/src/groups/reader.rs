@@ -32,7 +32,8 @@ impl Reader for LinkReader<'_> {
     type Error = String;
 
     async fn read(&mut self, side: Side, offset: i64, count: i64) -> Result<Page, String> {
-        let (round, link) = (self.round, self.link);
+        let round = self.round;
+        let link = self.link;
         if side == Side::Source && super::moved::is_retired(round, &link.source) {
             return Ok(Page::End(offset));
         }
@@ -56,7 +57,9 @@ impl Reader for LinkReader<'_> {
 
 impl LinkReader<'_> {
     fn describe(&self, side: Side, site: &Site, queue: &Queue, record: &Record<'_>) -> Message {
-        let (context, source, mark) = (self.round.context, &self.link.source, Mark::of(record));
+        let context = self.round.context;
+        let source = &self.link.source;
+        let mark = Mark::of(record);
         let hop = mark.filter(|Mark { from, .. }| {
             side == Side::Target
                 && (from.site, from.broker, from.queue)
@@ -128,13 +131,15 @@ pub(super) async fn pull(
     mut offset: i64,
     count: i64,
 ) -> Result<Result<Bytes, i64>, Failed> {
-    let (group, count) = (site.reader_group(), i32::try_from(count).unwrap_or(i32::MAX));
+    let group = site.reader_group();
+    let count = i32::try_from(count).unwrap_or(i32::MAX);
     loop {
         let request =
             PullMessage::everything(&group, &queue.topic, queue.id, offset, count).with_replaced();
         let reply = site.pull(&queue.broker, &request, TIMEOUT).await?;
         let field = |key| reply.fields.get(key).and_then(|it| it.parse::<i64>().ok());
-        let (next, end) = (field("nextBeginOffset"), field("maxOffset"));
+        let next = field("nextBeginOffset");
+        let end = field("maxOffset");
         let empty =
             [ReplyCode::PullNotFound, ReplyCode::PullRetryImmediately, ReplyCode::PullOffsetMoved];
         if !empty.iter().any(|code| code.to_wire() == reply.code) {

@@ -196,7 +196,8 @@ async fn is_untouched(
 
 /// The group's pop ledger in the target queue.
 async fn ledger(round: &Round<'_>, group: &str, link: &Link) -> worker::Result<Option<PopLedger>> {
-    let (site, queue) = (&round.context.target, &link.target);
+    let site = &round.context.target;
+    let queue = &link.target;
     let state = pop_state::read(site, group, &queue.topic, &queue.broker, None).await;
     let ledgers = state.map_err(|it| site.describe(&it))?.unwrap_or_default().ledgers;
     Ok(ledgers.into_iter().find(|it| !it.is_retry && it.queue_id == queue.id))

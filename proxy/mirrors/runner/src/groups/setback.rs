@@ -88,7 +88,8 @@ impl Setback {
         group: &str,
         offsets: &Offsets,
     ) -> worker::Result<()> {
-        let (home, key) = (&round.context.home, format!("{KEY_PREFIX}{group}"));
+        let home = &round.context.home;
+        let key = format!("{KEY_PREFIX}{group}");
         if self.stored.is_none() {
             let row = home.read(&key).await?;
             self.popped =

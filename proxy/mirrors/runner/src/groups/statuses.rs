@@ -58,7 +58,8 @@ impl Statuses {
         current: Vec<GroupStatus>,
         is_complete: bool,
     ) -> worker::Result<()> {
-        let (home, now_ms) = (&round.context.home, round.now_ms);
+        let home = &round.context.home;
+        let now_ms = round.now_ms;
         if !self.is_loaded {
             let all = load(round.context).await?;
             self.stored = all.into_iter().map(|it| (it.group.clone(), (it, 0))).collect();

@@ -105,7 +105,8 @@ impl Track {
         goal: Goal<'_>,
         placed: &mut Placed,
     ) -> worker::Result<bool> {
-        let (has_work, mut is_changed) = (self.due_ms(round.mode, goal) <= round.now_ms, false);
+        let has_work = self.due_ms(round.mode, goal) <= round.now_ms;
+        let mut is_changed = false;
         if round.mode != Mode::Failover
             && Box::pin(self.comparison.check(round, (group, link), goal.current, placed)).await?
         {
@@ -155,7 +156,8 @@ impl Track {
     ) -> worker::Result<bool> {
         let copy = self.copies.entry(job.topic.to_owned()).or_default();
         let Some(reply) = copy.copy(round, job).await? else { return Ok(false) };
-        let (state, is_own) = (&job.ledger.state, reply.changed && reply.ahead == 0);
+        let state = &job.ledger.state;
+        let is_own = reply.changed && reply.ahead == 0;
         if is_own {
             placed.ledgers.insert(job.topic.to_owned(), reply.ledger_version);
         }

@@ -53,11 +53,14 @@ impl Found {
 }
 
 pub(super) async fn warnings(round: &Round<'_>) -> Result<Found, Failed> {
-    let (context, links) = (round.context, round.topics.values().flat_map(|it| &it.links));
+    let context = round.context;
+    let links = round.topics.values().flat_map(|it| &it.links);
     let names: BTreeSet<_> = links.map(|it| context.source.current_broker(&it.source)).collect();
     let brokers: BTreeSet<&str> = names.iter().map(String::as_str).collect();
     let mut warnings = Vec::from_iter(delayed(round, &brokers).await?);
-    let (mut with_offsets, mut idle, mut hidden) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut with_offsets = BTreeSet::new();
+    let mut idle = Vec::new();
+    let mut hidden = Vec::new();
     warnings.extend(light_queues(context, &brokers, &mut with_offsets).await?);
     let groups = catalog::all_names(context, &brokers).await?;
     let asks: Vec<_> =
@@ -94,7 +97,8 @@ async fn light_queues(
     brokers: &BTreeSet<&str>,
     with_offsets: &mut BTreeSet<String>,
 ) -> Result<Vec<String>, Failed> {
-    let (site, definition) = (&context.source, context.definition());
+    let site = &context.source;
+    let definition = context.definition();
     // The number of queues of each group, and the sum of its offsets.
     let mut groups = BTreeMap::<String, (i64, i64)>::new();
     for broker in brokers {
@@ -134,7 +138,8 @@ async fn delayed(round: &Round<'_>, brokers: &BTreeSet<&str>) -> Result<Option<S
     if context.definition().delayed {
         return Ok(None);
     }
-    let (mut by_topic, mut is_exact) = (BTreeMap::new(), true);
+    let mut by_topic = BTreeMap::new();
+    let mut is_exact = true;
     for broker in brokers {
         if let Some(is_whole) = count_timers(context, broker, None, &mut by_topic).await? {
             is_exact &= is_whole;
@@ -176,7 +181,8 @@ async fn count_timers(
     topic: Option<String>,
     by_topic: &mut BTreeMap<String, i64>,
 ) -> Result<Option<bool>, Failed> {
-    let (site, (from_ms, until_ms, after, key)) = (&context.source, Default::default());
+    let site = &context.source;
+    let (from_ms, until_ms, after, key) = Default::default();
     let mut request = ListTimers { topic, from_ms, until_ms, max_num: TIMER_PAGES.1, after, key };
     for _ in 0..TIMER_PAGES.0 {
         let Some((page, reply)) = unless_denied(site.ask(broker, &request).await)? else {

@@ -55,7 +55,8 @@ enum Found {
 impl<'a> Follower<'a> {
     pub(super) fn new(holder: &'a mut Holder) -> Self {
         holder.adopt_selection();
-        let (timers, arrivals) = (mpsc::channel(EVENTS_MAX), mpsc::channel(EVENTS_MAX));
+        let timers = mpsc::channel(EVENTS_MAX);
+        let arrivals = mpsc::channel(EVENTS_MAX);
         Self {
             holder,
             tasks: JoinSet::new(),
@@ -97,8 +98,8 @@ impl<'a> Follower<'a> {
             let mut is_behind = false;
             let waiting = std::iter::from_fn(|| self.timers.1.try_recv().ok()).take(EVENTS_MAX);
             for event in event.into_iter().chain(waiting).collect::<Vec<_>>() {
-                let (key, has_arrivals) =
-                    (feeds::refusal_key(&event.feed.queue), event.feed.has_arrivals);
+                let key = feeds::refusal_key(&event.feed.queue);
+                let has_arrivals = event.feed.has_arrivals;
                 let kind = if has_arrivals { ProblemKind::Target } else { ProblemKind::Source };
                 is_behind |= event.read.as_ref().is_ok_and(|batch| batch.complete_ms.is_none());
                 show(&context, &format!("held/{key}"), kind, self.apply(event));
@@ -171,9 +172,11 @@ impl<'a> Follower<'a> {
                 continue;
             }
             let events = if feed.has_arrivals { &self.arrivals.0 } else { &self.timers.0 }.clone();
-            let (feed, state) = (Arc::new(feed), &self.holder.state);
+            let feed = Arc::new(feed);
+            let state = &self.holder.state;
             let position = state.positions.get(&key).copied().unwrap_or_default();
-            let (context, horizon_ms) = (context.clone(), state.horizon_ms);
+            let context = context.clone();
+            let horizon_ms = state.horizon_ms;
             let reader = Reader { context, feed: feed.clone(), position, horizon_ms, events };
             let reader = self.tasks.spawn(reader.run());
             self.feeds.insert(key, Followed { feed, reader, reading: None });
@@ -198,8 +201,8 @@ impl<'a> Follower<'a> {
     /// Fails with the reason why the reader has failed, unless the source refuses the topic.
     fn apply(&mut self, Event { feed, read }: Event) -> worker::Result<()> {
         let Some(followed) = self.feeds.get_mut(&feed.key()) else { return Ok(()) };
-        let (refusal_key, unreadable) =
-            (feeds::refusal_key(&feed.queue), &mut self.holder.state.unreadable);
+        let refusal_key = feeds::refusal_key(&feed.queue);
+        let unreadable = &mut self.holder.state.unreadable;
         let complete_ms = match read {
             Ok(batch) => {
                 unreadable.remove(&refusal_key);

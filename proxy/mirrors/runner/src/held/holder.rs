@@ -56,7 +56,8 @@ impl Holder {
     pub(super) async fn load(context: &Arc<Context>) -> worker::Result<Self> {
         let log = Log::new(context);
         let (state, offset) = log.state().await?;
-        let (mut ledger, mut queues) = (Ledger::default(), BTreeSet::new());
+        let mut ledger = Ledger::default();
+        let mut queues = BTreeSet::new();
         let mut scan = log.scan(state.floor, offset.unwrap_or(0));
         while let Some(entries) = scan.next().await? {
             let now_ms = clock::now_ms();
@@ -67,14 +68,16 @@ impl Holder {
                 }
             }
         }
-        let (context, stored) = (context.clone(), state.clone());
+        let context = context.clone();
+        let stored = state.clone();
         context.counters.held_messages.set(ledger.counts().0);
         Ok(Self { context, log, ledger, state, queues, stored, offset })
     }
 
     /// Begins at the start of the delay queues if the mirror is new, or selects other messages than before.
     pub(super) fn adopt_selection(&mut self) {
-        let (state, selection) = (&mut self.state, selection::fingerprint(&self.context));
+        let state = &mut self.state;
+        let selection = selection::fingerprint(&self.context);
         if state.selection != selection {
             let is_new = state.horizon_ms == 0;
             let created_ms = self.context.mirror.identity.created_ms;

@@ -41,7 +41,8 @@ pub(super) struct Scan<'a> {
 
 impl Log {
     pub(super) fn new(context: &Context) -> Self {
-        let (site, broker) = (context.home.site.clone(), context.home.stored.broker.clone());
+        let site = context.home.site.clone();
+        let broker = context.home.stored.broker.clone();
         let topic = names::held_topic(context.id(), &broker);
         Self { site, table: CheckpointTable { broker, topic, queues: 1 } }
     }
@@ -64,13 +65,15 @@ impl Log {
         state: &State,
     ) -> worker::Result<Option<Appended>> {
         let state = serde_json::to_vec(state).map_err(|it| self.describe("write", it))?;
-        let (mut messages, mut firsts) = (Vec::new(), Vec::new());
+        let mut messages = Vec::new();
+        let mut firsts = Vec::new();
         for write in writes {
             firsts.push(messages.len());
             messages.extend(write.messages());
         }
         let others: Vec<_> = messages.iter().map(|(key, value)| (key.as_str(), *value)).collect();
-        let (backend, output) = (self.site.backend()?, Output::Copies(&[]));
+        let backend = self.site.backend()?;
+        let output = Output::Copies(&[]);
         let commit = Commit { key: STATE_KEY, expected, value: &state, others: &others, output };
         match creating(&self.table, &backend, || self.table.commit(&backend, commit)).await {
             Ok(done) => {

@@ -56,7 +56,8 @@ async fn destination(context: &Context, source: &Queue) -> worker::Result<Destin
         return Ok(Destination { topic, broker, queue: id });
     }
     // The topic is newer than the last discovery. The retry topic of a group appears with its first retry.
-    let (target, topic) = (&context.target, context.target.full_name(&name));
+    let target = &context.target;
+    let topic = context.target.full_name(&name);
     topics::ensure(&*target.backend()?, &topic, 1).await.map_err(|it| target.describe(&it))?;
     let route = target.route_data(&topic).await.map_err(|it| target.describe(&it))?;
     let holders = route.into_iter().flat_map(|route| route.queue_datas);

@@ -84,10 +84,15 @@ impl Reader {
     async fn follow(&mut self) -> Result<(), Failed> {
         // The end that the broker has reported, and the time of that request.
         let mut goal: Option<(i64, i64)> = None;
-        let (mut end, mut step, mut pulls, mut waits, mut level_ms) = (0, 1, 1, false, None);
+        let mut end = 0;
+        let mut step = 1;
+        let mut pulls = 1;
+        let mut waits = false;
+        let mut level_ms = None;
         self.rewind().await?;
         loop {
-            let (asked_ms, first) = (clock::now_ms(), self.position.next);
+            let asked_ms = clock::now_ms();
+            let first = self.position.next;
             let starts = (0..pulls as i64)
                 .map(|at| first + at * step)
                 .filter(|it| *it == first || *it < end);
@@ -171,7 +176,8 @@ impl Reader {
         let Position { next, newest_ms } = self.position;
         if next > 0 && newest_ms > 0 {
             let backend = self.feed.site.backend().map_err(|it| Failed::Unreadable(it.into()))?;
-            let (group, queue) = (self.group(), &self.feed.queue);
+            let group = self.group();
+            let queue = &self.feed.queue;
             let replaced = worker::first_replaced(&backend, &group, queue, next, newest_ms).await?;
             self.position.next = replaced.unwrap_or(next);
         }

@@ -112,7 +112,8 @@ async fn attempt(context: &Arc<Context>) -> Result<(), Interruption> {
 }
 
 async fn send_all(holder: &Holder, plan: &Plan) -> Result<Scheduled, Interruption> {
-    let (context, mut targets) = (&*holder.context, BTreeMap::new());
+    let context = &*holder.context;
+    let mut targets = BTreeMap::new();
     for Destination { broker, .. } in plan.values() {
         if !targets.contains_key(broker) {
             targets.insert(broker.clone(), Target::open(context, broker).await?);
@@ -120,7 +121,8 @@ async fn send_all(holder: &Holder, plan: &Plan) -> Result<Scheduled, Interruptio
     }
     let first = targets.values().map(|it| it.cursor.next).min().unwrap_or(i64::MAX);
     let mut scan = holder.log.scan(first.max(holder.state.floor), holder.end());
-    let (mut values, mut bytes) = (Vec::new(), 0);
+    let mut values = Vec::new();
+    let mut bytes = 0;
     while let Some(entries) = scan.next().await? {
         for (_, offset, value) in
             entries.into_iter().filter(|it| holder.ledger.is_current(&it.0, it.1))
@@ -228,7 +230,8 @@ impl Target {
             copy.message.sys_flag = kept_sys_flag(it.record.sys_flag);
             CopyEntry { due_ms: Some(it.due_ms), ..copy }
         });
-        let (copies, Table { site, stored, .. }) = (Vec::from_iter(copies), &*self.table);
+        let copies = Vec::from_iter(copies);
+        let Table { site, stored, .. } = &*self.table;
         let commit = Commit {
             output: Output::Copies(&copies),
             ..Commit::new(&self.key, self.offset, &value)
@@ -268,7 +271,8 @@ impl Target {
                     properties,
                 ));
             }
-            let (mut cursor, mut failure) = (self.cursor.clone(), None);
+            let mut cursor = self.cursor.clone();
+            let mut failure = None;
             for (message, outcome) in messages.iter().zip(join_all(sends).await) {
                 match outcome {
                     Err(failed) if !FINAL.into_iter().any(|code| failed.has_code(code)) => {

@@ -25,7 +25,8 @@ pub(super) fn has_topic(context: &Context, topic: &str) -> bool {
 /// Whether the mirror will copy a waiting message once it is delivered.
 pub(super) fn has_message(context: &Context, record: &Record<'_>) -> bool {
     let definition = context.definition();
-    let (from_site, to_site) = (definition.from.site.as_str(), definition.to.site.as_str());
+    let from_site = definition.from.site.as_str();
+    let to_site = definition.to.site.as_str();
     let is_mirrored =
         |topic| context.source.short_name(topic).is_some_and(|it| definition.has_topic(&it));
     has_topic(context, record.topic)

@@ -82,7 +82,8 @@ impl Replica {
             }
             outcome => outcome.map_err(|it| site.describe(&it))?,
         };
-        let (is_allowed, store) = (outcome.is_some(), outcome.flatten());
+        let is_allowed = outcome.is_some();
+        let store = outcome.flatten();
         if store.as_ref().map(Arc::as_ptr) != self.store.as_ref().map(Arc::as_ptr) {
             (self.registry, self.store, self.is_changed) = (Arc::default(), store, true);
         }

@@ -64,7 +64,8 @@ impl Access {
         secrets: Secrets,
         shutdown: &Shutdown,
     ) -> worker::Result<Self> {
-        let (closed, routed) = (shutdown.child_token(), Mutex::default());
+        let closed = shutdown.child_token();
+        let routed = Mutex::default();
         if side.is_local() {
             let backend = connectors.backend.clone();
             return Ok(Self { backend, secrets, closed, liveness: None, routed });
@@ -76,7 +77,8 @@ impl Access {
         let tls = tls.map_err(|reason| {
             format!("cannot use the certificates for the site `{}`: {reason}", side.site)
         })?;
-        let (signer, finds) = (secrets.signer.clone(), address_check(connectors.policy.clone()));
+        let signer = secrets.signer.clone();
+        let finds = address_check(connectors.policy.clone());
         let addresses = side.addresses().map(str::to_owned).collect();
         let mut cluster = Cluster::new(addresses, closed.clone(), |_, _| {})
             .with_tls(tls)

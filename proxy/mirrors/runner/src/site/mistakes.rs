@@ -47,7 +47,8 @@ impl Site {
     /// Returns `None` unless the site has refused the signature of a request.
     pub(super) fn describe_credentials(&self, failed: &Failed) -> Option<String> {
         let Failed::Refused { remark, .. } = failed else { return None };
-        let (site, lower) = (self.name(), remark.to_lowercase());
+        let site = self.name();
+        let lower = remark.to_lowercase();
         let is_unknown = lower.contains("user:")
             && (lower.contains(" is not found") || lower.contains(" is disabled"));
         let is_unproven = is_unknown || UNPROVEN.iter().any(|part| lower.contains(part));

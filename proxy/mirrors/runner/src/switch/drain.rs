@@ -222,7 +222,8 @@ impl<'a> Drain<'a> {
     }
 
     fn lagging(&self, positions: &Positions) -> Option<String> {
-        let (mut names, mut total) = (Vec::new(), 0);
+        let mut names = Vec::new();
+        let mut total = 0;
         self.gauge.with(|known| {
             for topic in positions.topics.values() {
                 let before = total;
@@ -241,7 +242,9 @@ impl<'a> Drain<'a> {
     /// Counts copies instead of comparing ends, because a mirror in the other direction also writes to the source.
     /// The store times only choose the words, because the clock of the source may be wrong.
     fn producers(&mut self, positions: &Positions) -> Option<String> {
-        let (now_ms, mut names, mut backlogs) = (clock::now_ms(), Vec::new(), Vec::new());
+        let now_ms = clock::now_ms();
+        let mut names = Vec::new();
+        let mut backlogs = Vec::new();
         // The retries of rules end only when the rules are stopped, which comes last.
         for topic in positions.topics.values().filter(|it| it.name != EVENT_RETRY_TOPIC) {
             let checkpoints = || topic.links.iter().filter_map(|link| positions.checkpoint(link));
@@ -259,7 +262,8 @@ impl<'a> Drain<'a> {
             busy.extend((now_ms - known.1 < QUIET_MS).then(|| topic.name.clone()));
         }
         if names.is_empty() && !backlogs.is_empty() {
-            let (names, seconds) = (list(&backlogs), QUIET_MS / 1000);
+            let names = list(&backlogs);
+            let seconds = QUIET_MS / 1000;
             return Some(format!(
                 "the mirror has just copied older messages of {names}, and waits until none follows for {seconds} s"
             ));

@@ -32,8 +32,10 @@ pub(crate) struct Journal<'c> {
 impl<'c> Journal<'c> {
     /// Continues the stored report, or begins a new one.
     pub(crate) async fn open(context: &'c Context) -> worker::Result<Self> {
-        let (entry, mirror) = (read(context).await?, &context.mirror);
-        let (offset, new) = (entry.as_ref().and_then(|it| it.offset), begin(mirror));
+        let entry = read(context).await?;
+        let mirror = &context.mirror;
+        let offset = entry.as_ref().and_then(|it| it.offset);
+        let new = begin(mirror);
         let stored = match entry {
             Some(entry) if is_same(&entry.report, &new) => Some(entry.report),
             Some(entry) if entry.revision > mirror.revision => {
@@ -49,7 +51,8 @@ impl<'c> Journal<'c> {
         if self.stored.as_ref() == Some(&self.report) {
             return Ok(());
         }
-        let (revision, report) = (self.context.mirror.revision, self.report.clone());
+        let revision = self.context.mirror.revision;
+        let report = self.report.clone();
         let entry = Entry { revision, report, offset: None };
         let value = serde_json::to_vec(&entry).expect("a report has no maps");
         let written = self.context.home.write(KEY, self.offset, &value).await?;

@@ -33,12 +33,14 @@ pub(super) async fn open(
     context: &Context,
     warnings: &mut Vec<String>,
 ) -> worker::Result<Vec<String>> {
-    let (source, topics) = (&context.source, context.topics());
+    let source = &context.source;
+    let topics = context.topics();
     let mut brokers = BTreeMap::<String, BTreeSet<&str>>::new();
     for link in topics.values().filter(|it| !it.name.starts_with('%')).flat_map(|it| &it.links) {
         brokers.entry(source.current_broker(&link.source)).or_default().insert(&link.source.topic);
     }
-    let (mut blockers, mut outcomes) = (Vec::new(), Vec::new());
+    let mut blockers = Vec::new();
+    let mut outcomes = Vec::new();
     for (broker, topics) in &brokers {
         outcomes.push((broker.clone(), of_broker(source, broker, topics).await));
     }

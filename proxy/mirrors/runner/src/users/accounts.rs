@@ -41,7 +41,8 @@ impl Broker<'_> {
         let mut acls: BTreeMap<_, _> =
             acls.into_iter().map(|it| (it.subject.clone(), it)).collect();
         let account = |user: UserInfo| {
-            let (name, subject) = (&user.username, format!("User:{}", user.username));
+            let name = &user.username;
+            let subject = format!("User:{}", user.username);
             let mut account = Account {
                 kind: user.user_type.as_deref().and_then(UserType::named).unwrap_or_default(),
                 // An unknown status disables the user.
@@ -80,7 +81,8 @@ impl Broker<'_> {
             user_status: Some(it.status.name().to_owned()),
             roles: Vec::new(),
         };
-        let (username, body) = (Some(name.to_owned()), json::write(&user, Dialect::Fastjson));
+        let username = Some(name.to_owned());
+        let body = json::write(&user, Dialect::Fastjson);
         match is_new {
             true => self.call(&CreateUser { username }, body).await.map(drop),
             false => self.call(&UpdateUser { username }, body).await.map(drop),
@@ -90,7 +92,8 @@ impl Broker<'_> {
     /// Turns the permissions `old` into `new`. The entries that both have stay in effect all the time.
     pub(super) async fn put_acl(self, name: &str, new: &Acl, old: &Acl) -> Result<(), Failed> {
         let subject = || Some(format!("User:{name}"));
-        let (wanted, present): (Vec<_>, Vec<_>) = (entries(new).collect(), entries(old).collect());
+        let wanted: Vec<_> = entries(new).collect();
+        let present: Vec<_> = entries(old).collect();
         let is_replaced = |(kind, entry): &(PolicyType, &Entry)| {
             wanted
                 .iter()
@@ -109,7 +112,8 @@ impl Broker<'_> {
         // Without a denial, a wider entry that is about to be removed too would apply.
         removed.sort_by_key(|it| it.1.decision == auth::Decision::Deny);
         for (kind, entry) in removed {
-            let (policy_type, resource) = (Some(format!("{kind:?}")), Some(entry.resource.clone()));
+            let policy_type = Some(format!("{kind:?}"));
+            let resource = Some(entry.resource.clone());
             match self
                 .call(&DeleteAcl { subject: subject(), policy_type, resource }, Vec::new())
                 .await

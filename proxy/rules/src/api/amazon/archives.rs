@@ -215,7 +215,8 @@ fn list_replays(bridge: &Arc<Bridge>, input: &Input, all: &[Replay]) -> Result<V
 
 /// A time after the store times of all events of a bus so far. The clocks of its brokers may be ahead.
 async fn stored_until_ms(bridge: &Bridge, bus: &str) -> Result<i64> {
-    let (backend, mut newest_ms) = (&bridge.buses.backend, remoting::clock::now_ms());
+    let backend = &bridge.buses.backend;
+    let mut newest_ms = remoting::clock::now_ms();
     for queue in bridge.buses.queues(bus).await? {
         let last = search::last(backend, &queue, i64::MAX).await?;
         newest_ms = newest_ms.max(last.map_or(0, |it| it.stored_ms));

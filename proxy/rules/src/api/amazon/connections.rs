@@ -142,8 +142,10 @@ pub(super) async fn connections(
             // In an update, omitted members keep their stored values, and so do masked secrets.
             let mut connection = match (operation, bridge.configuration.connection(name)) {
                 ("CreateConnection", _) => {
-                    let (name, description) = (name.to_owned(), String::new());
-                    let (auth, invocation) = (auth_in(input, None)?, Invocation::default());
+                    let name = name.to_owned();
+                    let description = String::new();
+                    let auth = auth_in(input, None)?;
+                    let invocation = Invocation::default();
                     Connection {
                         name,
                         description,

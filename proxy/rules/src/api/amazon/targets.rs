@@ -49,7 +49,8 @@ fn check_input(given: &Input) -> Result<()> {
     let id = given.text("Id").unwrap_or_default();
     let bad = |reason: &str| Err(Error::invalid(format!("target `{id}`: {reason}")));
     let transformer = given.0.get("InputTransformer").filter(|value| !value.is_null());
-    let (constant, path) = (given.text("Input"), given.text("InputPath"));
+    let constant = given.text("Input");
+    let path = given.text("InputPath");
     if constant.iter().chain(&path).count() + usize::from(transformer.is_some()) > 1 {
         return bad("only one of `Input`, `InputPath` and `InputTransformer` is allowed");
     }
@@ -71,7 +72,8 @@ fn check_input(given: &Input) -> Result<()> {
 
 /// Converts a target from Amazon's format.
 fn target_in(given: &Input) -> Result<Target> {
-    let (id, arn) = (given.need("Id")?, given.need("Arn")?);
+    let id = given.need("Id")?;
+    let arn = given.need("Arn")?;
     let constant = |text: &str| Parameter::Constant(text.into());
     let mut config: BTreeMap<String, Parameter> = BTreeMap::new();
     let parts: Vec<&str> = arn.splitn(6, ':').collect();

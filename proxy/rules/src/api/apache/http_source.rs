@@ -122,7 +122,8 @@ pub(super) fn check_sender(
         return refuse(format!("the method {}", request.method));
     }
     // Apache trusts the header `X-Real-IP`. It is ignored here, because any sender can set it.
-    let (networks, address) = (values(config, "Ip"), request.peer.ip().to_canonical());
+    let networks = values(config, "Ip");
+    let address = request.peer.ip().to_canonical();
     if !networks.is_empty() && !is_peer_verified {
         return Err(Failure::new(CHECK_FAILED, Rejection::UnverifiedAddress.to_string()));
     }
@@ -130,7 +131,8 @@ pub(super) fn check_sender(
     if !networks.is_empty() && !networks.iter().any(contains) {
         return refuse(format!("the address {address}"));
     }
-    let (referers, referer) = (values(config, "Referer"), request.header("referer"));
+    let referers = values(config, "Referer");
+    let referer = request.header("referer");
     if !referers.is_empty() && !referer.is_some_and(|referer| referers.contains(&referer)) {
         return refuse("this Referer header".to_owned());
     }

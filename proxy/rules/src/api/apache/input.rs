@@ -34,8 +34,8 @@ pub(super) fn page(name: &str, all: Vec<Value>, input: &Input) -> Value {
             .or_else(|| value.as_str()?.parse().ok())
             .and_then(|n| usize::try_from(n).ok())
     };
-    let (from, count) =
-        (number("nextToken").unwrap_or(0), number("maxResults").unwrap_or(10).max(1));
+    let from = number("nextToken").unwrap_or(0);
+    let count = number("maxResults").unwrap_or(10).max(1);
     let total = all.len();
     let next = from.saturating_add(count);
     let page: Vec<Value> = all.into_iter().skip(from).take(count).collect();

@@ -108,7 +108,9 @@ fn new_source(bus: &str, name: &str, class: Option<&str>) -> Result<Source, Fail
         );
         return Err(Failure::new("EventSourceTypeOrClassInvalid", message));
     }
-    let (bus, name, class_name) = (bus.to_owned(), name.to_owned(), class.map(str::to_owned));
+    let bus = bus.to_owned();
+    let name = name.to_owned();
+    let class_name = class.map(str::to_owned);
     Ok(Source { bus, name, class_name, created_ms: clock::now_ms(), ..Source::default() })
 }
 
@@ -137,7 +139,8 @@ fn source_out(source: &Source) -> Value {
 
 /// Lists the types of the recent events on a bus, with their sources.
 pub(super) async fn types(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Failure> {
-    let (bus, source) = (input.need("eventBusName")?, input.text("eventSourceName"));
+    let bus = input.need("eventBusName")?;
+    let source = input.text("eventSourceName");
     bridge.configuration.bus(bus).code("EventBusNotExist")?;
     let until_ms = clock::now_ms() + 1000;
     let range = TimeRange { from_ms: until_ms - TYPES_WINDOW_MS, until_ms };

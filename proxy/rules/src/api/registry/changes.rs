@@ -67,10 +67,8 @@ pub(super) async fn register(session: Session<'_>, name: &str) -> Result {
 }
 
 pub(super) async fn delete(session: Session<'_>, name: &str, version: Option<&str>) -> Result {
-    let (is_permanent, stored) = (
-        session.flag("permanent"),
-        session.bridge.registry().subject(name).cloned().unwrap_or_default(),
-    );
+    let is_permanent = session.flag("permanent");
+    let stored = session.bridge.registry().subject(name).cloned().unwrap_or_default();
     let newest =
         stored.versions.iter().rfind(|it| is_permanent || !it.deleted).map_or(1, |it| it.version);
     let number = version.map(version_number).transpose()?.map(|it| it.unwrap_or(newest));
@@ -126,8 +124,8 @@ pub(super) fn setting(session: Session<'_>, setting: Setting, name: &str) -> Res
 }
 
 pub(super) async fn set(session: Session<'_>, setting: Setting, name: &str) -> Result {
-    let (mut given, mut document) =
-        (body::<Map<String, Value>>(&session.call.request)?, session.document(name));
+    let mut given = body::<Map<String, Value>>(&session.call.request)?;
+    let mut document = session.document(name);
     if let Some(field) = UNSUPPORTED.iter().find(|it| given.get(**it).is_some_and(is_set)) {
         return Err(refuse(42205, format!("the setting `{field}` is not supported; remove it")));
     }

@@ -21,7 +21,8 @@ fn listed<'r>(
 }
 
 pub(super) fn subjects(session: Session<'_>) -> Result {
-    let (registry, only_deleted) = (session.bridge.registry(), session.flag("deletedOnly"));
+    let registry = session.bridge.registry();
+    let only_deleted = session.flag("deletedOnly");
     let is_selected =
         |it: &Subject| !(session.versions(it).is_empty() || only_deleted && it.newest().is_some());
     Ok(session
@@ -30,7 +31,8 @@ pub(super) fn subjects(session: Session<'_>) -> Result {
 }
 
 pub(super) fn schemas(session: Session<'_>) -> Result {
-    let (registry, only_newest) = (session.bridge.registry(), session.flag("latestOnly"));
+    let registry = session.bridge.registry();
+    let only_newest = session.flag("latestOnly");
     let all = listed(session, &registry).flat_map(|(_, subject)| {
         let versions = session.versions(subject);
         let skipped = if only_newest { versions.len().saturating_sub(1) } else { 0 };
@@ -98,7 +100,8 @@ pub(super) fn versions(session: Session<'_>, name: &str) -> Result {
 
 pub(super) fn version(session: Session<'_>, name: &str, number: &str) -> Result {
     let registry = session.bridge.registry();
-    let (version, request) = (session.version(&registry, name, number)?, &session.call.request);
+    let version = session.version(&registry, name, number)?;
+    let request = &session.call.request;
     let mut shown = session.shown(&registry, name, version)?;
     // The deserializer for JavaScript reads only descriptors, but omits `format` when it asks for an indirect import.
     if request.header("confluent-client-version").is_some_and(|it| it.starts_with("javascript/"))
@@ -123,7 +126,8 @@ pub(super) fn referrers(session: Session<'_>, name: &str, number: &str) -> Resul
 
 /// The newest version whose metadata has the properties in the parameters `key` and `value`.
 pub(super) fn by_metadata(session: Session<'_>, name: &str) -> Result {
-    let (registry, query) = (session.bridge.registry(), &session.call.request.query);
+    let registry = session.bridge.registry();
+    let query = &session.call.request.query;
     let all = |name: &'static str| query.iter().filter(move |it| it.0 == name).map(|it| &it.1);
     if all("key").count() != all("value").count() {
         return Err(refuse(INVALID, "each parameter `key` needs one parameter `value`"));
@@ -181,8 +185,8 @@ pub(super) async fn compatibility(
     };
     let definition = session.submitted()?.definition;
     let faults = compiling(move || {
-        let (new, level) =
-            (registry.compile_for(&name, definition)?, registry.compatibility(&name));
+        let new = registry.compile_for(&name, definition)?;
+        let level = registry.compatibility(&name);
         match (old, registry.subject(&name)) {
             (Some(old), _) => registry::compare(&registry, level, &old, &new),
             (None, Some(subject)) => Ok(registry::check_next(&registry, subject, level, &new)?

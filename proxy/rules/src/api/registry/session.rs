@@ -155,7 +155,8 @@ impl<'a> Session<'a> {
 
     /// The versions that the parameters `deleted` and `deletedOnly` select.
     pub(super) fn versions(self, subject: &Subject) -> Vec<&Version> {
-        let (with_deleted, only_deleted) = (self.flag("deleted"), self.flag("deletedOnly"));
+        let with_deleted = self.flag("deleted");
+        let only_deleted = self.flag("deletedOnly");
         let is_selected =
             |it: &&Version| if it.deleted { with_deleted || only_deleted } else { !only_deleted };
         subject.versions.iter().filter(|it| it.version > 0).filter(is_selected).collect()
@@ -179,7 +180,8 @@ impl<'a> Session<'a> {
         name: &str,
         text: &str,
     ) -> Result<&'r Version> {
-        let (number, versions) = (version_number(text)?, self.subject(registry, name)?);
+        let number = version_number(text)?;
+        let versions = self.subject(registry, name)?;
         let found =
             versions.into_iter().rfind(|it| number.is_none_or(|number| it.version == number));
         Ok(found.ok_or_else(|| {

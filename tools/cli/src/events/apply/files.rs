@@ -28,7 +28,8 @@ pub(in crate::events) struct Files(Vec<File>);
 
 impl Files {
     pub(in crate::events) fn read(given: &[PathBuf]) -> Result<Self> {
-        let (mut paths, mut files) = (Vec::new(), Vec::new());
+        let mut paths = Vec::new();
+        let mut files = Vec::new();
         for path in given {
             match path.is_dir() {
                 true => add_folder(path, 0, &mut paths)?,

@@ -62,7 +62,8 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
     let exported = exported(dir).with_context(unusable)?;
     let number = |value: &Value| value.as_i64().unwrap_or(0);
     if let Some(missing) = status["missing"].get(0) {
-        let (broker, reason) = (text(&missing["broker"]), text(&missing["error"]));
+        let broker = text(&missing["broker"]);
+        let reason = text(&missing["error"]);
         return Err(anyhow::Error::from(admin::Error::BrokerUnavailable { broker, reason })
             .context("the export would be incomplete"));
     }
@@ -71,9 +72,11 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
     let is_exact = status["isExact"] == true;
     let mut export = Export { server, dir, table, span, is_exact, events: 0, files: 0 };
     for queue in list(&status["queues"]) {
-        let (broker, id) = (text(&queue["broker"]), number(&queue["queue"]));
+        let broker = text(&queue["broker"]);
+        let id = number(&queue["queue"]);
         let done = exported.get(&stem(&broker, id)).copied().unwrap_or(0);
-        let (start, end) = (number(&queue["start"]), number(&queue["end"]));
+        let start = number(&queue["start"]);
+        let end = number(&queue["end"]);
         ensure!(
             done <= end,
             "queue {id} of the broker `{broker}` is shorter than its exported part; export to a new folder"
@@ -95,8 +98,8 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
         ));
     }
     let result = json!({"events": export.events, "files": export.files});
-    let (events, files) =
-        (counted(&result["events"], "event"), counted(&result["files"], "new file"));
+    let events = counted(&result["events"], "event");
+    let files = counted(&result["files"], "new file");
     server.out.tell(&result, || say(&format!("exported {events} to {files} in {}", dir.display())))
 }
 
@@ -143,7 +146,8 @@ impl Export<'_> {
 
 /// A repeated export does not read a file's events again, so each file is reported as soon as it is complete.
 fn warn_of_damage(Summary { damaged, first_damage, unreadable, .. }: &Summary, file: &Path) {
-    let (file, events) = (file.display(), |count: &u64| counted(&json!(count), "event"));
+    let file = file.display();
+    let events = |count: &u64| counted(&json!(count), "event");
     if *damaged > 0 {
         notice(&format!(
             "warning: {file}: `data` is NULL where it does not fit its format ({}), and `text` or `bytes` has the \

@@ -114,7 +114,8 @@ pub(super) fn import(server: &Server, args: &ImportArgs) -> Result<()> {
         answer = server.ask("POST", IMPORT, JSON, &body)?;
     }
     let count = |verb: &str| list(&answer["changes"]).filter(|it| it["change"] == verb).count();
-    let ([created, updated], unchanged) = (["create", "update"].map(count), &answer["unchanged"]);
+    let [created, updated] = ["create", "update"].map(count);
+    let unchanged = &answer["unchanged"];
     let summary = match server.is_dry_run() {
         true => format!(
             "dry run, nothing was changed: would create {created} and update {updated} resources"
@@ -158,7 +159,8 @@ fn read(path: &Path) -> Result<(String, String, BTreeMap<String, String>)> {
     };
     let name =
         path.file_name().filter(|it| *it != "-").unwrap_or_default().to_string_lossy().into_owned();
-    let (document, mut files) = (load(path)?, BTreeMap::new());
+    let document = load(path)?;
+    let mut files = BTreeMap::new();
     let mut pending = asyncapi::referenced_files(&name, &document)?;
     while let Some(next) = pending.pop_first() {
         let file = path.with_file_name(&next);

@@ -84,7 +84,8 @@ impl Subject {
     }
 
     fn stored(&self, server: &Server) -> Result<Option<Value>> {
-        let (all, key) = (server.get(PATH)?, (json!(self.channel()), json!(self.r#type)));
+        let all = server.get(PATH)?;
+        let key = (json!(self.channel()), json!(self.r#type));
         let found = list(&all["items"]).find(|it| it["channel"] == key.0 && it["type"] == key.1);
         Ok(found.map(|it| it["format"].clone()))
     }
@@ -108,7 +109,8 @@ pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
 }
 
 fn update(server: &Server, args: &UpdateArgs) -> Result<()> {
-    let (subject, format) = (&args.subject, Value::Object(read(args)?));
+    let subject = &args.subject;
+    let format = Value::Object(read(args)?);
     let body =
         json!({"channel": subject.channel(), "type": subject.r#type, "format": format}).to_string();
     let kept = avro_schemas(&format);
@@ -128,8 +130,8 @@ fn update(server: &Server, args: &UpdateArgs) -> Result<()> {
 
 fn delete(server: &Server, subject: &Subject) -> Result<()> {
     let only = super::requests::parameter("type", subject.r#type.as_deref());
-    let (path, name) =
-        (format!("{PATH}?channel={}{only}", encoded(&subject.channel())), subject.name());
+    let path = format!("{PATH}?channel={}{only}", encoded(&subject.channel()));
+    let name = subject.name();
     server.validate("DELETE", &path, JSON, "")?;
     server.confirm(&format!(
         "discard the format of {name}, and stop decoding its messages with it"
@@ -155,7 +157,8 @@ fn row(it: &Value) -> [String; 5] {
         Some("") => "(no tag)",
         Some(name) => name,
     };
-    let (format, channel) = (&it["format"], text(&it["channel"]));
+    let format = &it["format"];
+    let channel = text(&it["channel"]);
     let framing = format["framing"].as_str().unwrap_or("auto");
     [channel, name.into(), kind(format).into(), text(&format["message"]), framing.into()]
 }

@@ -76,7 +76,8 @@ impl Diagram {
             let [from, to] = ["from", "to"]
                 .map(|end| list(&graph["nodes"]).position(|it| it["id"] == edge[end]).unwrap_or(0));
             let words = format!("{} {}", types(edge), rate(edge));
-            let (label, is_seen) = (self.quoted(words.trim()), !edge["traffic"].is_null());
+            let label = self.quoted(words.trim());
+            let is_seen = !edge["traffic"].is_null();
             let (style, arrow) = if is_seen { ("solid", "-->") } else { ("dashed", "-.->") };
             lines.push(match self {
                 Self::Dot => format!("  n{from} -> n{to} [label={label}, style={style}]"),

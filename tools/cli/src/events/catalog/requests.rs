@@ -35,7 +35,9 @@ pub(super) fn get(server: &Server, path: &str) -> Result<Value> {
 /// The items of all pages of a list, and whether all brokers have contributed.
 pub(crate) fn all(server: &Server, path: &str, query: &str) -> Result<(Value, bool)> {
     let path = format!("{path}?limit=1000{query}");
-    let (mut page, mut items, mut is_complete) = (get(server, &path)?, Vec::new(), true);
+    let mut page = get(server, &path)?;
+    let mut items = Vec::new();
+    let mut is_complete = true;
     loop {
         items.extend(list(&page["items"]).cloned());
         is_complete &= list(&page["missing"]).next().is_none();

@@ -13,7 +13,9 @@ use crate::resources::kind::{KINDS, Kind, Place};
 use crate::resources::stored::warn_of_unreadable;
 
 pub(super) fn print(it: &Value) -> Result<()> {
-    let (declaration, traffic, shape) = (&it["declaration"], &it["traffic"], &it["shape"]);
+    let declaration = &it["declaration"];
+    let traffic = &it["traffic"];
+    let shape = &it["shape"];
     let hidden = it["consumerCount"]
         .as_u64()
         .unwrap_or(0)

@@ -90,7 +90,8 @@ pub(super) fn snapshot(server: &Server, args: &SnapshotArgs) -> Result<()> {
     if args.wait {
         await_snapshots(server, &args.name, &tables)?;
     }
-    let (name, tables) = (&args.name, tables.join(", "));
+    let name = &args.name;
+    let tables = tables.join(", ");
     server.out.tell(&answer, || match args.wait {
         true => say(&format!("the flow `{name}` has read {tables} again")),
         false => say(&format!(
@@ -104,7 +105,8 @@ fn request_snapshot(
     name: &str,
     request: &FlowSnapshotRequest,
 ) -> Result<(Value, Vec<String>)> {
-    let (path, body) = (format!("{}/snapshot", flow_path(name)), json!(request).to_string());
+    let path = format!("{}/snapshot", flow_path(name));
+    let body = json!(request).to_string();
     let plan: FlowSnapshotPlan =
         exact::send(server, "POST", &format!("{path}?dryRun=true"), &body)?.read()?;
     if !plan.losses.is_empty() {
@@ -145,8 +147,10 @@ fn await_snapshots(server: &Server, name: &str, tables: &[String]) -> Result<()>
 pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
     let name = &args.name;
     let (tables, targets) = tables_and_targets(server, args)?;
-    let (mut results, mut listed, mut lines, mut failures) =
-        (Vec::new(), Vec::new(), Vec::new(), 0);
+    let mut results = Vec::new();
+    let mut listed = Vec::new();
+    let mut lines = Vec::new();
+    let mut failures = 0;
     for (table, target) in tables.iter().flat_map(|table| targets.iter().map(move |it| (table, it)))
     {
         let mut outcome = compare(server, args, table, target);
@@ -211,7 +215,8 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
 fn tables_and_targets(server: &Server, args: &VerifyArgs) -> Result<(Vec<String>, Vec<String>)> {
     let queries: Vec<String> =
         args.tables.iter().map(|it| format!("?table={}", encoded(it))).collect();
-    let (mut tables, mut targets) = (Vec::new(), Vec::new());
+    let mut tables = Vec::new();
+    let mut targets = Vec::new();
     for query in if queries.is_empty() { vec![String::new()] } else { queries } {
         let path = format!("{}/tables{query}", flow_path(&args.name));
         let mut list: FlowTableList = exact::send(server, "GET", &path, "")?.read()?;
@@ -238,7 +243,8 @@ fn compare(
 ) -> Result<Option<Compared>> {
     let mut request =
         FlowVerifyRequest { table: table.to_owned(), target: target.to_owned(), cursor: None };
-    let (path, mut found) = (format!("{}/verify", flow_path(&args.name)), Compared::default());
+    let path = format!("{}/verify", flow_path(&args.name));
+    let mut found = Compared::default();
     loop {
         let part: FlowVerification =
             exact::send(server, "POST", &path, &json!(request).to_string())?.read()?;
@@ -274,7 +280,8 @@ fn repair_and_compare(
 ) -> Result<usize> {
     let Some(found) = outcome.iter().flatten().find(|it| it.differing > 0) else { return Ok(0) };
     repair(server, &args.name, table, found)?;
-    let (before, mut last) = (found.differing, usize::MAX);
+    let before = found.differing;
+    let mut last = usize::MAX;
     loop {
         *outcome = compare(server, args, table, target);
         let Ok(Some(left)) = &outcome else { return Ok(0) };
@@ -306,7 +313,8 @@ fn repair(server: &Server, name: &str, table: &str, found: &Compared) -> Result<
 
 pub(super) fn skip(server: &Server, SkipArgs { name, target, subject }: &SkipArgs) -> Result<()> {
     let request = FlowSkipRequest { target: target.clone(), subject: subject.clone() };
-    let (path, body) = (format!("{}/skip", flow_path(name)), json!(request).to_string());
+    let path = format!("{}/skip", flow_path(name));
+    let body = json!(request).to_string();
     let FlowLosses { losses } =
         exact::send(server, "POST", &format!("{path}?dryRun=true"), &body)?.read()?;
     let action = format!("skip {}", losses.join(" and "));

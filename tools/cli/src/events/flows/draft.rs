@@ -76,7 +76,8 @@ impl Subject {
             }
         };
         let text = read_text(path)?;
-        let (file, connections) = (FlowFile::parse(path, &text)?, connections_in(path, &text)?);
+        let file = FlowFile::parse(path, &text)?;
+        let connections = connections_in(path, &text)?;
         let selected =
             file.definitions.iter().filter(|it| only.is_none_or(|name| it.name == *name));
         let send = |it: &Definition| {
@@ -99,8 +100,8 @@ fn draft(definition: &Definition, connections: &[Value]) -> String {
     let users = list(&flow["targets"]).chain(list(&flow["steps"]).map(|step| &step["call"]));
     let used: Vec<_> = users.chain([&flow["source"]]).map(|it| &it["connection"]).collect();
     let is_sent = |it: &&Value| used.contains(&&it["name"]) && !it.to_string().contains(HIDDEN);
-    let (sent, json) =
-        (Value::from_iter(connections.iter().filter(is_sent).cloned()), definition.to_json());
+    let sent = Value::from_iter(connections.iter().filter(is_sent).cloned());
+    let json = definition.to_json();
     match json.strip_prefix('{') {
         Some(fields) if list(&sent).next().is_some() => {
             format!("{{\"connections\":{sent},{fields}")
@@ -129,7 +130,8 @@ pub(super) fn new(server: &Server, name: Option<&str>) -> Result<()> {
 }
 
 pub(super) fn test(server: &Server, files: &[PathBuf]) -> Result<()> {
-    let (mut results, mut flows) = (Vec::new(), 0);
+    let mut results = Vec::new();
+    let mut flows = 0;
     for path in files {
         for definition in FlowFile::parse(path, &read_text(path)?)?.definitions {
             let plan = Plan::compile(&definition).with_context(|| path.display().to_string())?;
@@ -207,7 +209,9 @@ fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<(
 }
 
 pub(super) fn check(server: &Server, subject: &Subject) -> Result<()> {
-    let (mut checks, mut items, mut refusal) = (Vec::new(), Vec::new(), None);
+    let mut checks = Vec::new();
+    let mut items = Vec::new();
+    let mut refusal = None;
     for (flow, response) in subject.send(server, "check")? {
         let response = match response {
             Ok(response) => response.value,

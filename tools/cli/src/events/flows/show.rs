@@ -37,7 +37,8 @@ pub(super) fn flows(server: &Server) -> Result<()> {
             [format!("{:.1}s", it.lag_seconds), it.lag_messages.to_string(), read, written, dead]
         });
         let [lag, backlog, read, written, dead] = figures.unwrap_or_default();
-        let (state, reason) = (words(status.state), or_empty(status.waiting.first()));
+        let state = words(status.state);
+        let reason = or_empty(status.waiting.first());
         [flow.summary.name, state, lag, backlog, read, written, dead, reason]
     };
     table(server, (&response, "flows"), head, flows.into_iter().map(row))
@@ -122,8 +123,8 @@ fn print_tasks(server: &Server, tasks: Vec<TaskStatus>) -> Result<()> {
     let row = |task: TaskStatus| {
         let unread: i64 = task.positions.iter().map(|it| (it.end - it.offset).max(0)).sum();
         let backlog = task.source.map_or_else(|| unread.to_string(), |it| or_empty(it.backlog));
-        let (lag, watermark) =
-            (format!("{:.1}s", task.lag_seconds), time(&task.watermark_ms.into()));
+        let lag = format!("{:.1}s", task.lag_seconds);
+        let watermark = time(&task.watermark_ms.into());
         [task.name, or_empty(task.proxy), lag, backlog, watermark, or_empty(task.waiting)]
     };
     let head = ["TASK", "PROXY", "LAG", "BACKLOG", "WATERMARK", "WAITING FOR"];
@@ -167,7 +168,8 @@ pub(super) fn dead_letters(server: &Server, name: &str, limit: usize) -> Result<
         let place = place(step, &kind, target.as_deref(), line);
         [time(&stored_ms.into()), place, or_empty(position), reason, data]
     };
-    let (head, shown) = (["TIME", "FAILED AT", "SOURCE", "REASON", "DATA"], dead_letters.len());
+    let head = ["TIME", "FAILED AT", "SOURCE", "REASON", "DATA"];
+    let shown = dead_letters.len();
     let mut rows = Vec::from_iter(dead_letters.into_iter().map(row));
     named::show(server, rows.iter_mut().map(|[_, _, source, ..]| source).collect());
     table(server, (&response, "deadLetters"), head, rows)?;

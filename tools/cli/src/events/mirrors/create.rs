@@ -130,7 +130,8 @@ fn position(text: &str) -> Result<String, String> {
 
 fn definition(it: &CreateArgs) -> Result<Value> {
     let read = |file: &Option<PathBuf>| file.as_deref().map(read_text).transpose();
-    let (from_trust, to_trust) = (read(&it.from_trust)?, read(&it.to_trust)?);
+    let from_trust = read(&it.from_trust)?;
+    let to_trust = read(&it.to_trust)?;
     let mut definition = json!({
         "from": {"site": it.from_site, "nameserver": it.from_nameserver, "proxy": it.from_proxy,
             "connection": it.from_connection, "namespace": it.from_namespace, "tls": it.from_tls,

@@ -32,8 +32,10 @@ pub(super) fn mirrors(server: &Server) -> Result<()> {
     let response = server.get("/v1/mirrors")?;
     let head = ["MIRROR", "FROM", "TO", "STATE", "TOPICS", "LAG", "BACKLOG", "COPIED", "PROBLEM"];
     let rows = read::<MirrorList>(&response)?.mirrors.into_iter().map(|mirror| {
-        let (Outline { from, to, .. }, state) = (mirror.outline(), state(&mirror));
-        let (status, topics) = (mirror.status.as_ref(), or_empty(mirror.topic_count));
+        let Outline { from, to, .. } = mirror.outline();
+        let state = state(&mirror);
+        let status = mirror.status.as_ref();
+        let topics = or_empty(mirror.topic_count);
         let lag = status.filter(|it| it.state != State::Ended).map(|it| {
             let mark = if it.is_lag_current { "" } else { "?" };
             (format!("{}s{mark}", it.lag_seconds), format!("{}{mark}", it.lag_messages))
@@ -81,7 +83,8 @@ pub(super) fn mirror(server: &Server, response: &Value, all: bool, limit: usize)
     server.out.tell(response, || {
         let mirror: Mirror = read(response)?;
         let line = |label: &str, value: &str| say(&format!("{:10}{value}", format!("{label}:")));
-        let (outline, modified) = (mirror.outline(), rfc3339(mirror.modified_ms));
+        let outline = mirror.outline();
+        let modified = rfc3339(mirror.modified_ms);
         line(
             "mirror",
             &format!("{} (revision {}, changed {modified})", mirror.name, mirror.revision),
@@ -132,7 +135,8 @@ fn table<T, const N: usize>(
     head: [&str; N],
     row: impl Fn(T) -> [String; N],
 ) -> Result<()> {
-    let (format, count) = (server.out.format(), items.len());
+    let format = server.out.format();
+    let count = items.len();
     if format.is_for_people() {
         if count == 0 {
             return Ok(());
@@ -156,7 +160,8 @@ fn topics(server: &Server, mut topics: Vec<TopicStatus>, all: bool, limit: usize
     table(server, (topics, limit), head, |it| {
         let [backlog, copied, skipped] =
             [it.lag_messages, it.copied_messages, it.skipped_messages].map(|it| it.to_string());
-        let (queues, lag) = (it.queues.len().to_string(), format!("{}s", it.lag_seconds));
+        let queues = it.queues.len().to_string();
+        let lag = format!("{}s", it.lag_seconds);
         let stopped = if it.is_stopped { "yes" } else { "no" };
         [it.topic, queues, lag, backlog, copied, skipped, stopped.to_owned()]
     })
@@ -199,7 +204,8 @@ fn queues(server: &Server, mut queues: Vec<QueueStatus>, all: bool, limit: usize
     let head = ["TOPIC", "BROKER", "QUEUE", "COPIED UP TO", "SOURCE END", "KNOWN AT", "NOT COPIED"];
     table(server, (queues, limit), head, |it| {
         let [position, end] = [it.position, it.source_end].map(or_empty);
-        let (id, known) = (it.queue_id.to_string(), or_empty(it.source_end_ms.map(rfc3339)));
+        let id = it.queue_id.to_string();
+        let known = or_empty(it.source_end_ms.map(rfc3339));
         [it.topic, it.broker, id, position, end, known, it.lag_messages.to_string()]
     })
 }

@@ -42,7 +42,9 @@ pub(super) fn restart(server: &Server, name: &str) -> Result<()> {
         return server.out.tell(&response, || say(&format!("the mirror `{name}` already runs")));
     }
     let Outline { from, to, .. } = mirror.outline();
-    let (from, to, status) = (from.site, to.site, mirror.status.unwrap_or_default());
+    let from = from.site;
+    let to = to.site;
+    let status = mirror.status.unwrap_or_default();
     let scheduled = status.switch.map_or(0, |it| it.scheduled_messages);
     let mut plan = vec![
         format!(
@@ -99,8 +101,8 @@ fn switch(
         response = follow(server, &read(&begun)?)?;
     }
     let Mirror { phase, status, .. } = read(&response)?;
-    let (report, has_ended) =
-        (status.and_then(|it| it.switch), phase.is_some_and(Phase::has_ended));
+    let report = status.and_then(|it| it.switch);
+    let has_ended = phase.is_some_and(Phase::has_ended);
     server.out.tell(&response, || {
         if has_ended {
             say(&format!("{} the mirror `{name}`", words(phase)))?;
@@ -125,7 +127,8 @@ fn switch(
 
 /// Describes the state from which a switch would begin, and the reasons why a promotion would wait.
 fn plan(server: &Server, mirror: Mirror, goal: Phase) -> Vec<String> {
-    let (Outline { from, to, .. }, status) = (mirror.outline(), mirror.status.unwrap_or_default());
+    let Outline { from, to, .. } = mirror.outline();
+    let status = mirror.status.unwrap_or_default();
     let topics = counted(&mirror.topic_count.into(), "topic");
     let groups = counted(&mirror.group_count.into(), "group");
     let mut lines = vec![
@@ -149,8 +152,10 @@ fn plan(server: &Server, mirror: Mirror, goal: Phase) -> Vec<String> {
 
 /// Waits until the switch that `begun` describes has ended or timed out, and returns the last response.
 fn follow(server: &Server, begun: &Mirror) -> Result<Value> {
-    let (progress, mut label) = (Progress::start("waiting for a proxy to begin"), String::new());
-    let (name, mut seen) = (&begun.name, clock::instant());
+    let progress = Progress::start("waiting for a proxy to begin");
+    let mut label = String::new();
+    let name = &begun.name;
+    let mut seen = clock::instant();
     let pending =
         format!("the request stays in effect, and `ferromq mirror show {name}` follows it");
     loop {
@@ -170,7 +175,8 @@ fn follow(server: &Server, begun: &Mirror) -> Result<Value> {
             };
         let Status { state, switch, problems, .. } = mirror.status.unwrap_or_default();
         let report = switch.filter(|it| Some(it.requested_ms) == mirror.switch_requested_ms);
-        let (step, is_switching) = (report.as_ref().map(|it| it.step), state == State::Switching);
+        let step = report.as_ref().map(|it| it.step);
+        let is_switching = state == State::Switching;
         let is_final = matches!(step, Some(SwitchStep::Done | SwitchStep::TimedOut));
         if !is_switching && (is_final || seen.elapsed() > PATIENCE) {
             return Ok(response);

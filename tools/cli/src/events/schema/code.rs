@@ -91,7 +91,8 @@ struct Plan<'a> {
 pub(super) fn run(on: &OnBus, args: &CodeArgs) -> Result<()> {
     let CodeArgs { types, topic, framing, message, language, out, package, version, library_only } =
         args;
-    let (server, mut path) = (&on.server, format!("/v1/buses/{}/code", on.bus));
+    let server = &on.server;
+    let mut path = format!("/v1/buses/{}/code", on.bus);
     let mut body =
         json!({"types": types, "language": language, "package": package, "version": version});
     if let Some(topic) = topic {
@@ -199,7 +200,8 @@ mod tests {
     #[test]
     fn a_path_that_could_leave_the_folder_is_refused() {
         let root = tempfile::tempdir().unwrap();
-        let (folder, outside) = (root.path().join("out"), root.path().join("outside"));
+        let folder = root.path().join("out");
+        let outside = root.path().join("outside");
         let absolute = outside.join("a").display().to_string();
         for path in ["../a", "a/../../a", &absolute, "", "a//b", "a\\b", "a\nb"] {
             let error = plan(&folder, path).unwrap_err().to_string();

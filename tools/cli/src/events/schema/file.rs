@@ -51,7 +51,8 @@ pub(in crate::events) fn format_of(file: &Path, text: &str) -> Option<&'static s
 impl FileFlags {
     /// The fields `format`, `schema` and `references` of a subject, and the imported files as subjects in `imports`.
     pub(in crate::events) fn read(&self, file: &Path) -> Result<Value> {
-        let (name, text) = (file.display().to_string(), read_text(file)?.replace("\r\n", "\n"));
+        let name = file.display().to_string();
+        let text = read_text(file)?.replace("\r\n", "\n");
         let format = self.format.as_deref().or_else(|| format_of(file, &text));
         if format != Some("protobuf") {
             ensure!(self.import_path.is_empty(), "import paths apply only to a .proto file");

@@ -115,8 +115,8 @@ impl Stream {
     /// Reads the first line, which has the columns or an error.
     pub(super) fn open(status: u16, input: impl BufRead + 'static) -> Result<(Self, Vec<Column>)> {
         let progress = Progress::start("reading messages");
-        let (mut stream, mut text) =
-            (Self { input: Box::new(input), width: 0, progress }, Vec::new());
+        let mut stream = Self { input: Box::new(input), width: 0, progress };
+        let mut text = Vec::new();
         stream.read(&mut text)?;
         match serde_json::from_slice::<Line<'_>>(&text) {
             Ok(Line { columns: Some(columns), .. }) if status == 200 => {

@@ -69,10 +69,12 @@ impl Arguments {
 
     /// The rate of copying beside that of sending, and the rate over a slow link beside that over a fast one.
     fn backlog(&self) -> Result<()> {
-        let (messages, source) = (self.size(500_000, 8_000), self.source()?);
+        let messages = self.size(500_000, 8_000);
+        let source = self.source()?;
         println!("backlog: {messages} messages of 1 KiB in {QUEUES} queues; messages a second");
         source.bench_send(messages)?;
-        let (mut to_sending, mut to_fast_link) = (Vec::new(), Vec::new());
+        let mut to_sending = Vec::new();
+        let mut to_fast_link = Vec::new();
         for _ in 0..self.size(3, 1) {
             let sent = Site::ours()?.bench_send(messages)?;
             let copied = copy(&source, source.nameserver)?;
@@ -81,7 +83,8 @@ impl Arguments {
                 let link = Link::new(source.nameserver, round_trip)?;
                 copy(&source, link.address)
             };
-            let (fast, slow) = (over(Duration::ZERO)?, over(ROUND_TRIP)?);
+            let fast = over(Duration::ZERO)?;
+            let slow = over(ROUND_TRIP)?;
             println!(
                 "  sent {sent:.0}, copied {copied:.0}; over a link {fast:.0} without delay, {slow:.0} with {ROUND_TRIP:?}"
             );
@@ -95,10 +98,13 @@ impl Arguments {
 
     /// The time from a send at the source until a consumer at the target has the copy, at 1,000 messages a second.
     fn lag(&self, round_trip: Duration) -> Result<()> {
-        let (warm, counted) = (self.size(3_000, 200), self.size(12_000, 800));
+        let warm = self.size(3_000, 200);
+        let counted = self.size(12_000, 800);
         println!("lag: {counted} messages at 1,000 a second, round trip {round_trip:?}");
-        let (source, target) = (self.source()?, Site::ours()?);
-        let (mut wire, link) = (source.wire()?, Link::new(source.nameserver, round_trip)?);
+        let source = self.source()?;
+        let target = Site::ours()?;
+        let mut wire = source.wire()?;
+        let link = Link::new(source.nameserver, round_trip)?;
         wire.ask(&ask::topic("bench", QUEUES))?;
         ask::make_group(&mut wire, GROUP)?;
         ask::make_group(&mut target.wire()?, queues::GROUP)?;
@@ -108,7 +114,8 @@ impl Arguments {
         offset_lag(&source, &target, 1)?;
 
         let per_queue = (warm + counted) / QUEUES as u64;
-        let (mut lags, mut offset_lags) = (Vec::new(), Vec::new());
+        let mut lags = Vec::new();
+        let mut offset_lags = Vec::new();
         scope(|scope| -> Result<()> {
             let mut consumers = Vec::new();
             for queue in 0..QUEUES {
@@ -144,7 +151,8 @@ impl Arguments {
         let topics: Vec<String> =
             (0..self.size(2_000, 20)).map(|it| format!("bench-{it}")).collect();
         println!("idle: {} topics with {IDLE_QUEUES} queues each, for {period:?}", topics.len());
-        let (source, target) = (self.source()?, Site::ours()?);
+        let source = self.source()?;
+        let target = Site::ours()?;
         let mut wire = source.wire()?;
         ask::make_group(&mut wire, GROUP)?;
         for topic in &topics {
@@ -176,11 +184,13 @@ impl Arguments {
 
 /// Copies the topic `bench` into a new cluster. Returns the rate from the topic's creation until the last copy.
 fn copy(source: &Site, nameserver: SocketAddr) -> Result<f64> {
-    let (messages, target) = (site::messages(&mut source.wire()?, "bench", QUEUES)?, Site::ours()?);
+    let messages = site::messages(&mut source.wire()?, "bench", QUEUES)?;
+    let target = Site::ours()?;
     let mut wire = target.wire()?;
     target.mirror(nameserver)?;
     until_ok("the topic at the target", || target.route("bench"))?;
-    let (started, before) = (clock::instant(), site::messages(&mut wire, "bench", QUEUES)?);
+    let started = clock::instant();
+    let before = site::messages(&mut wire, "bench", QUEUES)?;
     ensure!(before < messages, "the backlog is too small to measure");
     loop {
         let copied = site::messages(&mut wire, "bench", QUEUES)?;
@@ -199,7 +209,8 @@ fn copy(source: &Site, nameserver: SocketAddr) -> Result<f64> {
 /// Sends one message each millisecond. Its body has the time at which it was due, so a late send counts as lag.
 /// Returns the longest time from then until the acknowledgement.
 fn produce(mut wire: Wire, count: u64) -> Result<Duration> {
-    let (started, mut late) = (now(), Duration::ZERO);
+    let started = now();
+    let mut late = Duration::ZERO;
     for index in 0..count {
         let due = started + Duration::from_millis(index);
         sleep(due.saturating_sub(now()));
@@ -212,7 +223,8 @@ fn produce(mut wire: Wire, count: u64) -> Result<Duration> {
 
 /// Returns the lag in milliseconds of `count` messages that follow the first one of a queue.
 fn consume(mut wire: Wire, queue: i32, count: u64) -> Result<Vec<f64>> {
-    let (mut reader, mut lags) = (Reader::new("bench", queue), Vec::new());
+    let mut reader = Reader::new("bench", queue);
+    let mut lags = Vec::new();
     while lags.len() as u64 <= count {
         let pulled = reader.pull(&mut wire, Duration::from_secs(20), |record| {
             let due = String::from_utf8_lossy(record.body).trim_end().parse().unwrap_or_default();
@@ -225,7 +237,8 @@ fn consume(mut wire: Wire, queue: i32, count: u64) -> Result<Vec<f64>> {
 
 /// Commits an offset at the source, and returns the milliseconds until the target has it.
 fn offset_lag(source: &Site, target: &Site, offset: i64) -> Result<f64> {
-    let (queue, mut wire) = ((GROUP.to_owned(), "bench".to_owned(), 0), target.wire()?);
+    let queue = (GROUP.to_owned(), "bench".to_owned(), 0);
+    let mut wire = target.wire()?;
     source.wire()?.ask(&ask::update_offset(&queue, offset))?;
     let started = clock::instant();
     until_ok("the translated offset", || {

@@ -24,7 +24,8 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn ours() -> Result<Self> {
-        let (data, settings) = (tempfile::tempdir()?, [("httpPort", "off")]);
+        let data = tempfile::tempdir()?;
+        let settings = [("httpPort", "off")];
         let (nameserver_process, nameserver) =
             cluster::nameserver_with(&data.path().join("nameserver"), &settings)?;
         let named = [settings[0], ("brokerName", "broker-a")];

@@ -66,7 +66,8 @@ pub(super) fn kill_master(world: &mut World) -> Result<()> {
 
 /// A broker group is down while the proxy starts. A query must fail or be complete.
 pub(super) fn outage(world: &mut World) -> Result<()> {
-    let (chosen, site) = (choose(world), &world.sites[world.active]);
+    let chosen = choose(world);
+    let site = &world.sites[world.active];
     let last = &site.groups[site.groups.len() - 1];
     let group = if site.is_replicated(&chosen) { last.clone() } else { chosen };
     let mut before = Vec::new();

@@ -124,7 +124,8 @@ pub(super) fn restore_to_time(world: &mut World) -> Result<()> {
     }
     let (location, model) = back_up(world)?;
     let tier = world.site().data("tier");
-    let (time_ms, bytes) = (clock::now_ms(), size(&tier));
+    let time_ms = clock::now_ms();
+    let bytes = size(&tier);
     until("a later time", || (clock::now_ms() > time_ms).then_some(()))?;
     let name = world.topics[world.random.random_range(0..world.topics.len())].kind.name;
     world.run(Clients::Stopped, &format!("topic delete {name} --yes"))?;

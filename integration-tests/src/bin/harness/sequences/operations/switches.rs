@@ -47,7 +47,8 @@ pub(super) fn promote(world: &mut World) -> Result<()> {
 }
 
 pub(super) fn fail_over(world: &mut World) -> Result<()> {
-    let (from, to) = (world.active, 1 - world.active);
+    let from = world.active;
+    let to = 1 - world.active;
     if world.random.random() {
         world.pause_mirror(i64::MAX)?;
         world.produce(2);

@@ -61,7 +61,8 @@ pub(super) fn change_queues(world: &mut World) -> Result<()> {
 }
 
 pub(super) fn move_queue(world: &mut World) -> Result<()> {
-    let ((_, name), group) = (choose(world, is_static)?, groups::choose(world));
+    let (_, name) = choose(world, is_static)?;
+    let group = groups::choose(world);
     let queue = world.random.random_range(0..2);
     world
         .run(Clients::Running, &format!("topic move {name} --queue {queue} --to {group} --yes"))?;
@@ -97,7 +98,8 @@ pub(super) fn reset_group(world: &mut World) -> Result<()> {
     let (index, name) = choose(world, has_group)?;
     let paths = &world.topics[index].paths;
     let at = paths.iter().position(Path::is_group).context("the topic has no group")?;
-    let (group, is_to_start) = (paths[at].name, world.random.random_ratio(2, 3));
+    let group = paths[at].name;
+    let is_to_start = world.random.random_ratio(2, 3);
     let to = if is_to_start { "start" } else { "end" };
     let readable = world.site().client.numbers(name)?;
     let line = format!("group reset {group} -t {name} --to {to}");

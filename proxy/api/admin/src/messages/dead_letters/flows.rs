@@ -84,7 +84,8 @@ pub(crate) async fn export(
     state: Arc<State>,
     call: Call<DeadLetterQuery>,
 ) -> Result<Lines<DeadLetterItem>> {
-    let (limit, slot) = (export_limit(&call.query)?, state.transfers.take().await?);
+    let limit = export_limit(&call.query)?;
+    let slot = state.transfers.take().await?;
     let (letters, total, searched) =
         selected(&state, call.param("flow"), &call.query, LISTED_MAX).await?;
     let count = letters.len();
@@ -108,8 +109,10 @@ pub(crate) async fn settle(
     purges: bool,
 ) -> Result<Json<SettledEvents>> {
     let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
-    let (name, query) = (call.param("flow"), query_of(&call.body)?);
-    let (mut only, mut searched) = (None, None);
+    let name = call.param("flow");
+    let query = query_of(&call.body)?;
+    let mut only = None;
+    let mut searched = None;
     if !EventSelection::new(&query)?.is_all() {
         // The count would reveal the contents.
         if query.q.is_some() {
@@ -123,7 +126,9 @@ pub(crate) async fn settle(
         }
     }
     let done = flows.settle(name, Settlement { only, purges, dry_run: call.dry_run }).await?;
-    let (count, failed, late) = (done.redriven, done.failed, done.late);
+    let count = done.redriven;
+    let failed = done.failed;
+    let late = done.late;
     Ok(Json(SettledEvents { count, failed, late, losses: done.losses, searched }))
 }
 

@@ -51,8 +51,10 @@ pub(crate) async fn list(
     state: Arc<State>,
     call: Call<DeadLetterQuery>,
 ) -> Result<Json<DeadLetterPage>> {
-    let (admin, group) = (state.context.admin()?, call.param("group"));
-    let (after, limit) = (call.query.after.as_deref(), view::limit(call.query.limit)?);
+    let admin = state.context.admin()?;
+    let group = call.param("group");
+    let after = call.query.after.as_deref();
+    let limit = view::limit(call.query.limit)?;
     let selection = selection(&state, &call.caller, group, of_query(&call.query)).await?;
     let after = after.filter(|it| !it.is_empty());
     let reading =
@@ -72,8 +74,10 @@ pub(crate) async fn export(
     state: Arc<State>,
     call: Call<DeadLetterQuery>,
 ) -> Result<Lines<Message>> {
-    let (admin, group) = (state.context.admin()?.clone(), call.param("group").to_owned());
-    let (limit, slot) = (export_limit(&call.query)?, state.transfers.take().await?);
+    let admin = state.context.admin()?.clone();
+    let group = call.param("group").to_owned();
+    let limit = export_limit(&call.query)?;
+    let slot = state.transfers.take().await?;
     let mut selection = selection(&state, &call.caller, &group, of_query(&call.query)).await?;
     // With the filter, each page would read all dead letters, so it is applied to the pages instead.
     let filter = selection.filter.take();
@@ -82,7 +86,8 @@ pub(crate) async fn export(
     if let Some((_, error)) = first.missing.first() {
         return Err(error.clone().into());
     }
-    let (file_name, left) = (format!("{group}-dead-letters.jsonl"), first.total);
+    let file_name = format!("{group}-dead-letters.jsonl");
+    let left = first.total;
     let shared = Arc::new((admin, group, selection, filter, view, slot));
     let pages = stream::try_unfold((Some(first), left), move |(page, left)| {
         let shared = shared.clone();
@@ -92,8 +97,8 @@ pub(crate) async fn export(
                 return Err(Error::from(error));
             }
             // The count ends the export of a group whose messages keep failing.
-            let (left, (admin, group, selection, ..)) =
-                (left - page.letters.len() as i64, &*shared);
+            let left = left - page.letters.len() as i64;
+            let (admin, group, selection, ..) = &*shared;
             let next = match page.next.as_deref().filter(|_| left > 0) {
                 None => None,
                 after => {
@@ -121,7 +126,8 @@ fn whole(letters: &[Located], filter: Option<&LetterFilter>, view: &View) -> Vec
 
 fn of_query(query: &DeadLetterQuery) -> DeadLetterSelection {
     let DeadLetterQuery { from_ms, to_ms, topic, q, id, .. } = query.clone();
-    let (ids, topic) = ((!id.is_empty()).then_some(id), topic.filter(|it| !it.is_empty()));
+    let ids = (!id.is_empty()).then_some(id);
+    let topic = topic.filter(|it| !it.is_empty());
     DeadLetterSelection { ids, from_ms, to_ms, topic, q }
 }
 
@@ -131,7 +137,8 @@ async fn selection(
     group: &str,
     DeadLetterSelection { ids, from_ms, to_ms, topic, q }: DeadLetterSelection,
 ) -> Result<Selection> {
-    let (filter, mut content) = (Filter::of_request(q.as_deref())?, None::<Arc<Select<()>>>);
+    let filter = Filter::of_request(q.as_deref())?;
+    let mut content = None::<Arc<Select<()>>>;
     if !filter.is_empty() {
         let view = state.view(View::PREVIEW, &dead_letter_topic(group), caller).await;
         let filter = filter.with_key_forms(|key| view.key_forms(key));
@@ -188,14 +195,17 @@ async fn settle(
     call: Call<(), DeadLetterSelection>,
     redrive: bool,
 ) -> Result<Json<DeadLetterChange>> {
-    let (admin, group) = (state.context.admin()?, call.param("group"));
+    let admin = state.context.admin()?;
+    let group = call.param("group");
     refuse_empty_fields(&call.body)?;
     let selection = selection(state, &call.caller, group, call.body.clone()).await?;
     let planning =
         async { Ok(Box::pin(admin.plan_dead_letters(group, &selection, redrive)).await?) };
     let plan = limited(state, selection.filter.is_some(), planning).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.dry_run)?;
-    let (selected, pending, mut warnings) = (plan.selected, plan.pending, plan.warnings.clone());
+    let selected = plan.selected;
+    let pending = plan.pending;
+    let mut warnings = plan.warnings.clone();
     let (count, outcome) =
         if call.dry_run { (selected, Outcome::default()) } else { plan.apply(&|_| ()).await };
     if let Some(error) = outcome.errors.into_iter().next() {

@@ -75,7 +75,8 @@ pub(crate) async fn list(
     state: Arc<State>,
     call: Call<DeadLetterQuery>,
 ) -> Result<Json<DeadLetterPage>> {
-    let (query, limit) = (&call.query, view::limit(call.query.limit)?);
+    let query = &call.query;
+    let limit = view::limit(call.query.limit)?;
     let (topic, mut letters, searched) = selected(&state, &call, query).await?;
     let total = letters.len() as i64;
     if let Some(after) = query.after.as_deref().filter(|it| !it.is_empty()) {
@@ -87,7 +88,8 @@ pub(crate) async fn list(
             (*died_ms, &*queue.broker, queue.id, *offset) > after
         });
     }
-    let (mut items, mut next) = (Vec::new(), None);
+    let mut items = Vec::new();
+    let mut next = None;
     for place in letters.iter().take(limit) {
         next = (letters.len() > limit).then(|| format!("{},{}", place.0, position(place)));
         items.extend(
@@ -101,7 +103,8 @@ pub(crate) async fn export(
     state: Arc<State>,
     call: Call<DeadLetterQuery>,
 ) -> Result<Lines<DeadLetterItem>> {
-    let (limit, slot) = (export_limit(&call.query)?, state.transfers.take().await?);
+    let limit = export_limit(&call.query)?;
+    let slot = state.transfers.take().await?;
     let (topic, letters, searched) = selected(&state, &call, &call.query).await?;
     let cut = searched.filter(|_| letters.len() < limit).map(|it| Err(item::partly_searched(it)));
     let shared = Arc::new((state, topic, slot));
@@ -122,10 +125,12 @@ pub(crate) async fn settle(
     purges: bool,
 ) -> Result<Json<SettledEvents>> {
     let (_, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
-    let (bus, rule, target) =
-        (call.param("bus"), Some(call.param("rule")), call.query.target.as_deref());
+    let bus = call.param("bus");
+    let rule = Some(call.param("rule"));
+    let target = call.query.target.as_deref();
     let query = DeadLetterQuery { target: call.query.target.clone(), ..query_of(&call.body)? };
-    let (mut only, mut searched) = (None, None);
+    let mut only = None;
+    let mut searched = None;
     if !EventSelection::new(&query)?.is_all() {
         // The count would reveal the contents.
         if query.q.is_some() {
@@ -151,7 +156,8 @@ async fn selected<Q: Sync, B: Sync>(
     query: &DeadLetterQuery,
 ) -> Result<(String, Vec<Place>, Option<usize>)> {
     let (bridge, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
-    let (bus, selection) = (call.param("bus"), EventSelection::new(query)?);
+    let bus = call.param("bus");
+    let selection = EventSelection::new(query)?;
     let topic = bridge.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
     let (mut targets, is_complete) = of_bus(index, bus).await.map_err(Error::unavailable)?;
     targets.retain(|it| {

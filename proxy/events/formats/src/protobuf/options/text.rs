@@ -90,7 +90,8 @@ struct Aggregate {
 /// Reads the tokens of a message value, as the parser of `.proto` files has joined them.
 fn scan(mut rest: &str) -> Aggregate {
     let mut tokens = Vec::new();
-    let (mut open, mut depth) = (0_usize, 0);
+    let mut open = 0_usize;
+    let mut depth = 0;
 
     while !rest.is_empty() {
         let through = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
