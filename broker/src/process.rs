@@ -83,7 +83,7 @@ async fn start_as_master(config: Config, shutdown: Shutdown) -> anyhow::Result<R
     let is_master = config.replicas.role != BrokerRole::Slave && !config.replicas.by_controller;
     ensure!(
         is_master,
-        "a slave, or a broker with a controller, must run in its own process; use `ferromq broker`"
+        "a slave, or a broker with a controller, must run in its own process; use `ferromq server broker`"
     );
     let (config, ports) = prepare(config)?;
     let store = open_store(&config, &ports).await?;

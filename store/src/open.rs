@@ -70,7 +70,7 @@ impl Core {
         }
         let lock = stock::Lock::take(&config.root)?;
         if config.root.join(RESTORING).exists() {
-            let why = "`ferromq store restore` has not finished; run it again";
+            let why = "`ferromq server store restore` has not finished; run it again";
             return Err(OpenError::io("open", &config.root)(std::io::Error::other(why)));
         }
         let abort = Abort::read(&config.root);

@@ -14,7 +14,7 @@ class Layout(Enum):
 
 @dataclass(frozen=True)
 class Row:
-    """The commands are arguments of `ferromq bench`, with placeholders for the addresses."""
+    """The commands are arguments of `ferromq tools bench`, with placeholders for the addresses."""
 
     name: str
     # The command ends with the flag that takes the size.

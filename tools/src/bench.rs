@@ -1,4 +1,4 @@
-//! `ferromq bench`: loads a server over remoting, gRPC or Kafka's protocol, and compares FerroMQ with RocketMQ.
+//! `ferromq tools bench`: loads a server over remoting, gRPC or Kafka's protocol, and compares FerroMQ with RocketMQ.
 
 use anyhow::Result;
 

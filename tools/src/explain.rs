@@ -1,4 +1,4 @@
-//! `ferromq explain`, shell completions and man pages.
+//! `ferromq tools explain`, shell completions and man pages.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -94,7 +94,7 @@ fn proxy_key(word: &str) -> Option<explain::Entry> {
 /// Print a shell completion script for commands, topics and groups.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "To enable completion in bash, add this line to ~/.bashrc: source <(ferromq completions bash)"
+    after_help = "To enable completion in bash, add this line to ~/.bashrc: source <(ferromq tools completions bash)"
 )]
 pub(crate) struct Completions {
     /// The shell to print the script for

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::Args;
 
-/// The flags of `ferromq standalone`, which runs all roles in one process.
+/// The flags of `ferromq server standalone`, which runs all roles in one process.
 #[derive(Debug, Args)]
 pub(crate) struct Standalone {
     /// Data directory.

@@ -1,4 +1,4 @@
-//! The configuration of the broker whose store `ferromq store restore` or `ferromq backup restore` writes.
+//! The configuration of the broker whose store `ferromq server store restore` or `ferromq backup restore` writes.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use broker::config::Config;
 use crate::config::Given;
 use crate::flags::{BrokerSettings, flag_pairs};
 
-/// The name of the broker of `ferromq standalone`, unless its configuration has one.
+/// The name of the broker of `ferromq server standalone`, unless its configuration has one.
 pub(crate) const STANDALONE_NAME: &str = "broker-a";
 
 /// The flags with which the restored broker will be started.
@@ -16,7 +16,7 @@ pub(crate) const STANDALONE_NAME: &str = "broker-a";
 pub(crate) struct RestoredBroker {
     #[command(flatten)]
     settings: BrokerSettings,
-    /// Restore into the data directory of `ferromq standalone`, unless the configuration sets storePathRootDir.
+    /// Restore into the data directory of `ferromq server standalone`, unless the configuration sets storePathRootDir.
     #[arg(short, long, value_name = "DIRECTORY")]
     data: Option<PathBuf>,
 }
@@ -52,6 +52,7 @@ impl RestoredBroker {
 
 /// Advice for a store that was restored under a name that its configuration does not set.
 pub(crate) fn name_advice(name: &str) -> String {
-    let exception = if name == STANDALONE_NAME { ", or with `ferromq standalone`" } else { "" };
+    let exception =
+        if name == STANDALONE_NAME { ", or with `ferromq server standalone`" } else { "" };
     format!("start the broker with brokerName={name}{exception}")
 }

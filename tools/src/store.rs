@@ -51,7 +51,7 @@ enum Command {
     },
 }
 
-/// The flags of `ferromq store restore`.
+/// The flags of `ferromq server store restore`.
 #[derive(Debug, ClapArgs)]
 struct Restore {
     #[command(flatten)]

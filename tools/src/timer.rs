@@ -1,4 +1,4 @@
-//! `ferromq timer`: lists and cancels pending delayed messages.
+//! `ferromq message timer`: lists and cancels pending delayed messages.
 
 use std::io::Write;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-<!-- The stock server that `ferromq bench compare` measures against, from Maven Central. Tests also use it with -Drocketmq=5.5.1. -->
+<!-- The stock server that `ferromq tools bench compare` measures against, from Maven Central. Tests also use it with -Drocketmq=5.5.1. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ferromq.bench</groupId>

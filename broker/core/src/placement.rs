@@ -104,7 +104,7 @@ fn refuse_claimed(claims: &Claims, topics: &[String], own: &str) -> Result<(), R
             return Err(invalid(format_args!(
                 "topic {topic} is a compacted topic on broker {other} and cannot also be created on {own}, \
                  because a key could then have a different last value on each. Send the request to {other} only. \
-                 If {other} has been removed, run `ferromq admin deleteKvConfig -s {NAMESPACE} -k {}`",
+                 If {other} has been removed, run `ferromq tools admin deleteKvConfig -s {NAMESPACE} -k {}`",
                 claims::key(topic, other)
             )));
         }

@@ -68,7 +68,7 @@ pub fn recall(context: &Context<'_>) -> Outcome {
         let is_here = page.sends.iter().any(|it| it.due_ms == sent.due_ms);
         if !is_here && broker.state.scaling.status().has_released_timers {
             return Err(refused(
-                "recall failed, the message may have moved to another broker group; use `ferromq timer cancel`",
+                "recall failed, the message may have moved to another broker group; use `ferromq message timer cancel`",
             ));
         }
         let group = request.producer_group.unwrap_or_default();

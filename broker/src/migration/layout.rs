@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use store::stock::files::{NumberedFile, entries, numbered};
 
-/// Exists in the new store while `ferromq store import` has not finished.
+/// Exists in the new store while `ferromq server store import` has not finished.
 pub(super) const UNFINISHED_IMPORT: &str = "import.unfinished";
 
 /// Where a broker's configuration puts its data.

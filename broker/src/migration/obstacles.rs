@@ -14,7 +14,7 @@ use store::stock::files::gap;
 use super::layout::{Finding, Layout, Status, UNFINISHED_IMPORT};
 use super::{compacted, rocksdb};
 
-/// The items that `ferromq store import` resolves.
+/// The items that `ferromq server store import` resolves.
 pub(super) const DLEDGER: &str = "DLedger log";
 pub(super) const SEVERAL_LOGS: &str = "commit log in several folders";
 
@@ -23,7 +23,7 @@ pub(super) fn find(layout: &Layout, opened: bool) -> io::Result<Vec<Finding>> {
     let root = &layout.root;
     let unfinished = root.join(UNFINISHED_IMPORT);
     if unfinished.exists() {
-        let detail = "`ferromq store import` has not finished. Run the same command again.";
+        let detail = "`ferromq server store import` has not finished. Run the same command again.";
         return Ok(vec![Finding::new(Status::Refused, "import", &unfinished, detail)]);
     }
     let unfinished = root.join(store::UNFINISHED_RESTORE);
@@ -54,7 +54,7 @@ pub(super) fn find(layout: &Layout, opened: bool) -> io::Result<Vec<Finding>> {
 
 fn dledger(layout: &Layout) -> io::Result<Vec<Finding>> {
     let steps = format!(
-        "Stop all members of the group and convert the store of the last leader with `ferromq store import {} NEW -c \
+        "Stop all members of the group and convert the store of the last leader with `ferromq server store import {} NEW -c \
          broker.conf`, which leaves it unchanged. Then remove enableDLegerCommitLog and storePathCommitLog from \
          broker.conf, set storePathRootDir to NEW, and start the other members with empty stores.",
         layout.root.display()
@@ -67,7 +67,7 @@ fn dledger(layout: &Layout) -> io::Result<Vec<Finding>> {
 fn log(layout: &Layout) -> io::Result<Option<Finding>> {
     let files = layout.log_files()?;
     let folder = &layout.logs[0];
-    let steps = "Move all log files into one folder and set storePathCommitLog to it, or copy the store with `ferromq store \
+    let steps = "Move all log files into one folder and set storePathCommitLog to it, or copy the store with `ferromq server store \
      import STORE NEW -c broker.conf`, using the RocketMQ broker's broker.conf.";
     let end = files.last().map_or(0, |last| last.end());
     let missing = if let Some((one, next)) = gap(&files) {

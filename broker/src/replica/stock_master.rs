@@ -54,7 +54,10 @@ const TOPICS_PER_CHECKPOINT: usize = 1000;
 
 /// Settings of a master with which a slave cannot replace it, and the steps to take.
 const REFUSED: [(&str, &str); 3] = [
-    ("enableDLegerCommitLog", "stop the group and convert its store with `ferromq store import`"),
+    (
+        "enableDLegerCommitLog",
+        "stop the group and convert its store with `ferromq server store import`",
+    ),
     (
         "timerRocksDBEnable",
         "run `mqadmin switchTimerEngine -n NAMESERVER -b BROKER -e F`, wait until earlier delayed messages are \

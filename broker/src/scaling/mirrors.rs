@@ -41,7 +41,7 @@ pub fn register(context: &Context<'_>) -> Outcome {
         if state.mirrors.get(&id).is_none() && state.mirrors.count() >= REGISTRATIONS_MAX {
             return Err(invalid(format_args!(
                 "the broker has reached its limit of {REGISTRATIONS_MAX} mirrors; remove those that no longer exist \
-                 with `ferromq broker forget-mirror`"
+                 with `ferromq cluster broker forget-mirror`"
             )));
         }
         broker.record(&[Event::Mirror(Box::new(news))])?;

@@ -454,7 +454,7 @@ impl Config {
         }
         unsupported::check(&read, &replicas)?;
         // Directories that are not opened hold messages that nobody would see.
-        let one_log = "FerroMQ keeps its log in one directory; move all log files into one, or copy the store with `ferromq store import STORE NEW -c broker.conf`";
+        let one_log = "FerroMQ keeps its log in one directory; move all log files into one, or copy the store with `ferromq server store import STORE NEW -c broker.conf`";
         if values["storePathCommitLog"].contains(',') {
             return Err(read.bad("storePathCommitLog", one_log));
         }

@@ -547,7 +547,7 @@ fn safety(info: &ClusterInfo, reports: &[BrokerReport]) -> Vec<Finding> {
         if group.broker_addrs.is_empty() {
             let message = "the broker group is missing: none of its brokers is registered, so its messages cannot be read";
             let advice = format!(
-                "start its brokers; if it will not return, run `ferromq broker forget {name}`"
+                "start its brokers; if it will not return, run `ferromq cluster broker forget {name}`"
             );
             findings
                 .push(Finding::problem(subject, message, &advice).coded(Code::NoMaster, values));

@@ -203,7 +203,7 @@ impl MissingBroker {
             return Self::new(name, &"it has no master");
         }
         let reason = format!(
-            "it has left the nameservers (if it will not return, run `ferromq broker forget {name}`)"
+            "it has left the nameservers (if it will not return, run `ferromq cluster broker forget {name}`)"
         );
         Self::new(name, &reason)
     }

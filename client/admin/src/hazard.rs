@@ -220,7 +220,7 @@ impl Hazard {
             Self::LeftRetained { broker, topics } => ("leavesRetainedMessages", Confirmation,
                 format!("leave messages of {} on {broker} before their retention ends, because those of lite topics, priority topics and archived buses cannot move with their offsets", listed(topics, ", "))),
             Self::InterruptedSends { topics } => ("interruptsSends", Confirmation,
-                format!("refuse RocketMQ's sends to {} until each producer refreshes its route; `ferromq broker add` for the target avoids that, but adds Kafka partitions", listed(topics, ", "))),
+                format!("refuse RocketMQ's sends to {} until each producer refreshes its route; `ferromq cluster broker add` for the target avoids that, but adds Kafka partitions", listed(topics, ", "))),
             Self::StoppedSends { broker, topics } => ("stopsSends", Warning,
                 format!("make sends fail for the topics that exist only on {broker}: {}", listed(topics, ", "))),
             Self::InternalObject { kind, name, contents } => ("systemObject", Repair,

@@ -238,7 +238,7 @@ impl Admin {
             if registered.is_ok_and(|it| it.broker_addr_table.contains_key(broker)) {
                 return Err(Error::Invalid(format!(
                     "{broker} is registered with the nameserver {nameserver}; stop all its brokers first, or move \
-                     its data with `ferromq broker retire {broker}`"
+                     its data with `ferromq cluster broker retire {broker}`"
                 )));
             }
         }

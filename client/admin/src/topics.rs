@@ -223,7 +223,7 @@ impl Admin {
         let is_static =
             crate::cluster::static_leaders(&self.cluster.route(&spec.name).await?).is_some();
         if is_static && spec.queues.is_some() {
-            let text = "add queues to a static topic with `ferromq admin updateStaticTopic`";
+            let text = "add queues to a static topic with `ferromq tools admin updateStaticTopic`";
             return Err(Error::Invalid(text.to_owned()));
         }
         let mut open = Vec::new();

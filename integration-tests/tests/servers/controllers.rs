@@ -73,7 +73,7 @@ fn our_tool_prints_of_our_controller_what_the_stock_tool_prints_of_a_stock_one()
     }
 }
 
-/// What `ferromq admin` prints, with names in place of addresses.
+/// What `ferromq tools admin` prints, with names in place of addresses.
 fn admin(command: &str, names: &[(&str, SocketAddr)]) -> String {
     let mut line = command.to_owned();
     for &(name, address) in names {

@@ -68,7 +68,7 @@ pub(crate) fn explanation(
         "group {name} has no master: its running replicas have restarted and may have lost messages. The election \
          waits for {awaited}, for at most {seconds} s more ({TIMEOUT_KEY}), or longer while an awaited replica is \
          starting. The awaited replicas may have more messages. To discard the messages that exist only on those \
-         replicas, run `ferromq admin electMaster -a CONTROLLER -c {cluster} -bn {name} -b {best}`"
+         replicas, run `ferromq tools admin electMaster -a CONTROLLER -c {cluster} -bn {name} -b {best}`"
     )
 }
 

@@ -64,7 +64,7 @@ pub enum Wrong {
     #[error("user {0} is unknown or disabled, or the secret key is wrong")]
     Unfitting(String),
     #[error(
-        "the temporary keys have expired; get new ones with `ferromq login` or POST /v1/credentials"
+        "the temporary keys have expired; get new ones with `ferromq context login` or POST /v1/credentials"
     )]
     Expired,
     #[error("{0} has no role in this cluster, or is blocked; ask an administrator for a role")]

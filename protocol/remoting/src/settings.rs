@@ -17,7 +17,7 @@ pub struct Setting {
     pub default: Option<&'static str>,
     /// Whether the key has an effect in FerroMQ. Keys that only tune a JVM or its thread pools have none.
     pub honoured: bool,
-    /// The description for the manual and `ferromq explain`. It is empty if `explain.tsv` has the description.
+    /// The description for the manual and `ferromq tools explain`. It is empty if `explain.tsv` has the description.
     pub help: &'static str,
 }
 

@@ -27,7 +27,7 @@ test("a setting that differs is shown, and four clicks change it on every replic
   await tab.page.getByRole("dialog").getByRole("alert").waitFor();
   await tab.fill("fileReservedTime", "24");
   await tab.page.getByRole("dialog").getByRole("alert").waitFor({ state: "detached" });
-  assert.equal(await tab.command(), "ferromq broker config broker-a fileReservedTime 24");
+  assert.equal(await tab.command(), "ferromq cluster broker config broker-a fileReservedTime 24");
   await tab.audit("broker-setting", { english: /fileReservedTime/ });
   await tab.enter();
   await tab.see("The setting fileReservedTime was saved.");

@@ -197,7 +197,7 @@ test("a group behind a Kafka transaction names it under Kafka's names, and can a
   await tab.audit("group-transaction");
   await tab.click("Abort transaction");
   await tab.see("The consumers of shop.billing continue at their last committed offsets.");
-  await tab.see("ferromq transaction abort billing-tx-0");
+  await tab.see("ferromq message transaction abort billing-tx-0");
   assert.deepEqual(aborts, []);
   await tab.click("Abort transaction");
   await tab.see("Aborted the transaction billing-tx-0.");

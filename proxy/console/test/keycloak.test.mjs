@@ -103,7 +103,7 @@ test("a subgroup of the same name has no role", async (t) => {
   await tab.see(/bob@example.com has no role.*\/guests\/platform/);
 });
 
-test("ferromq login gets keys", async (t) => {
+test("ferromq context login gets keys", async (t) => {
   const ann = await connect(cluster.nameserver, cluster.proxy);
   const login = startProcess(["login"], { env: ann.env });
   const tab = await open(t, cluster);

@@ -66,8 +66,8 @@ const [first, second, brief] = [await startProxy(), await startProxy(), await st
 provider.redirects = [first.url, second.url, brief.url];
 await provider.start();
 await until("the broker", () => first.cli(["role", "grant", "viewer", "--group", "staff"]));
-await first.shell(`ferromq role grant admin --group platform &&
-  ferromq role create shop --base operator --names 'shop-*' --group '${SHOP}' &&
+await first.shell(`ferromq user role grant admin --group platform &&
+  ferromq user role create shop --base operator --names 'shop-*' --group '${SHOP}' &&
   ferromq topic create shop-orders && ferromq topic create salaries`);
 
 const bearer = (token) => ({ authorization: `Bearer ${token}` });
@@ -334,7 +334,7 @@ test("a standalone server verifies the certificate of the provider", async () =>
   await Promise.all([trusting.stop(), doubting.stop(), secure.stop()]);
 });
 
-test("ferromq login saves keys, and the broker's audit log names the person", async (t) => {
+test("ferromq context login saves keys, and the broker's audit log names the person", async (t) => {
   await assert.rejects(first.cli(["login"]), /replace the saved secret key/);
   const person = await connect(namesrvAddr, second.address);
   const login = startProcess(["login"], { env: person.env });
@@ -387,7 +387,7 @@ test("official clients and mqadmin work with a temporary pair", { timeout: 600_0
   };
   assert.match(await mqadmin(keys, "updateTopic -t shop-by-mqadmin"), /success/);
   assert.match(await mqadmin(keys, "updateTopic -t salaries"), /sso:robot has no permission/);
-  await first.shell("echo secret | ferromq user create app && ferromq role grant shop --user app");
+  await first.shell("echo secret | ferromq user create app && ferromq user role grant shop --user app");
   const root = await keysOf(provider.token("root"));
   for (const words of [
     "updateUser -u app -p changed",

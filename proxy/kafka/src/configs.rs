@@ -183,7 +183,8 @@ async fn change(
     dry_run: bool,
 ) -> Result<(), Refusal> {
     if *kind != TOPIC {
-        let message = "Kafka clients can change only topics; use `ferromq broker` for brokers";
+        let message =
+            "Kafka clients can change only topics; use `ferromq cluster broker config` for brokers";
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     }
     names::check_writable(name)?;

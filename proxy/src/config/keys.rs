@@ -120,7 +120,7 @@ static KEYS: &[Setting] = &[
     Setting::new("namesrvAddr", Text, "")
         .help("The nameservers, as a semicolon-separated list of host:port"),
     Setting::new("proxyMode", Text, "CLUSTER")
-        .help("Accepted with any value; `ferromq proxy` always runs in cluster mode, and `ferromq standalone` in local mode"),
+        .help("Accepted with any value; `ferromq server proxy` always runs in cluster mode, and `ferromq server standalone` in local mode"),
     Setting::new("proxyName", Text, "")
         .help("The name of this proxy; the default is the host name"),
     Setting::new("quotas", Text, "")

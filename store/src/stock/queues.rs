@@ -137,7 +137,7 @@ impl Store {
             }
             Ok(())
         })?;
-        // A queue that `ferromq store import` wrote contains only empty entries, which mark its end offset.
+        // A queue that `ferromq server store import` wrote contains only empty entries, which mark its end offset.
         if let Some(queue) = queue
             && only_holes != Some(true)
             && let Some((offset, ours)) =

@@ -83,7 +83,7 @@ impl Core {
         let refusal = || {
             io::Error::other(format!(
                 "the log in {} (ending at {end}) differs from the log uploaded to {} (ending at {}); recreate the store \
-                 with `ferromq store restore`, or give this broker a separate location in the object store",
+                 with `ferromq server store restore`, or give this broker a separate location in the object store",
                 self.config.root.display(),
                 tier.settings.remote.location(),
                 manifest.end

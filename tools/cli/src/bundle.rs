@@ -1,4 +1,4 @@
-//! `ferromq debug bundle`: collects diagnostic data of a cluster into one file without secrets.
+//! `ferromq cluster bundle`: collects diagnostic data of a cluster into one file without secrets.
 
 use std::collections::BTreeMap;
 use std::io::Write;

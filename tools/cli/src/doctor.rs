@@ -78,9 +78,9 @@ fn command_for(remedy: &Remedy) -> String {
     match remedy {
         Remedy::UseAdminCredentials => "`ferromq context create`".to_owned(),
         Remedy::UseTls => "add --tls".to_owned(),
-        Remedy::CompareSettings => "`ferromq broker config ADDRESS KEY`".to_owned(),
-        Remedy::ShowSyncStateSet => "`ferromq admin getSyncStateSet`".to_owned(),
-        Remedy::ResumeBroker(name) => format!("`ferromq broker resume {name}`"),
+        Remedy::CompareSettings => "`ferromq cluster broker config ADDRESS KEY`".to_owned(),
+        Remedy::ShowSyncStateSet => "`ferromq tools admin getSyncStateSet`".to_owned(),
+        Remedy::ResumeBroker(name) => format!("`ferromq cluster broker resume {name}`"),
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) fn with_advice(error: &Error) -> String {
         Error::AlreadyExists { kind, .. } => &format!("use `ferromq {kind} update` to change it"),
         Error::NoRoute { .. } => "run `ferromq doctor` to see why",
         Error::NoAutoCreation(topic) => &format!("create it with `ferromq topic create {topic}`"),
-        Error::NotAMaster(_) => "`ferromq broker list` shows the masters",
+        Error::NotAMaster(_) => "`ferromq cluster broker list` shows the masters",
         _ => return one_line(&error.to_string()),
     };
     one_line(&format!("{error}; {advice}"))

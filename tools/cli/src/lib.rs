@@ -144,7 +144,7 @@ pub fn run_simply(command: impl AsyncFnOnce(&mut dyn Write) -> Result<()>) -> Ex
     exit_code(on_runtime(async |out| command(out).await.map(|()| None)))
 }
 
-/// Runs a subcommand of `ferromq broker`. It is separate from [`run`] because `ferromq broker` alone starts a broker.
+/// Runs a subcommand of `ferromq server broker`. It is separate from [`run`] because `ferromq server broker` alone starts a broker.
 pub fn run_broker(command: manage::broker::Command) -> ExitCode {
     exit_code(on_runtime(async |out| Ok(manage::broker::run(command, out).await.map(|()| None)?)))
 }

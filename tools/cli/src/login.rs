@@ -1,4 +1,4 @@
-//! `ferromq login` and `logout`, which keep a temporary key pair in a context.
+//! `ferromq context login` and `logout`, which keep a temporary key pair in a context.
 
 use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
@@ -170,5 +170,5 @@ async fn with_browser(server: &Server) -> Result<Value> {
             result => return result,
         }
     }
-    bail!("the code has expired; run `ferromq login` again")
+    bail!("the code has expired; run `ferromq context login` again")
 }

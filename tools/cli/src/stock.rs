@@ -1,6 +1,6 @@
 //! The commands of RocketMQ's `mqadmin` with the same flags and output, because scripts parse it.
 //!
-//! They run as `ferromq admin NAME FLAGS`, or as `mqadmin NAME FLAGS` if the program is started under that name.
+//! They run as `ferromq tools admin NAME FLAGS`, or as `mqadmin NAME FLAGS` if the program is started under that name.
 
 use std::io::Write;
 

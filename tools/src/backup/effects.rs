@@ -73,7 +73,7 @@ pub(super) fn notes(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String> {
     }
     let encrypted = keys(&|_, it| it.is_encrypted).map(|keys| format!(". It encrypts {keys}"));
     all.push(format!(
-        "{EVENT_KEY}; put your copy in place before you start a proxy or `ferromq standalone`{}",
+        "{EVENT_KEY}; put your copy in place before you start a proxy or `ferromq server standalone`{}",
         encrypted.unwrap_or_default()
     ));
     all

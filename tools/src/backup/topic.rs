@@ -145,7 +145,7 @@ fn remarks(report: &TopicReport, options: &TopicOptions) -> Vec<String> {
         ));
         if *delayed > 0 && !options.with_delayed {
             let delayed = count(*delayed as usize, "pending delayed message");
-            all.push(format!("warning: not restored from {source}: {delayed}; add --with-delayed, unless the cluster still has them (`ferromq timer list`)"));
+            all.push(format!("warning: not restored from {source}: {delayed}; add --with-delayed, unless the cluster still has them (`ferromq message timer list`)"));
         }
         if *open_transactions > 0 {
             let open = count(*open_transactions as usize, "open transaction");

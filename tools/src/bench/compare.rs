@@ -1,4 +1,4 @@
-//! `ferromq bench compare`: the same loads on FerroMQ and on the stock server, and their ratios.
+//! `ferromq tools bench compare`: the same loads on FerroMQ and on the stock server, and their ratios.
 //!
 //! All servers of a row are up at once, but only the one being measured runs: the others are
 //! stopped by a signal. So one warm-up serves all pairs, and runs alternate within seconds.

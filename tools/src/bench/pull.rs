@@ -170,7 +170,7 @@ impl Reader {
                 }
                 ensure!(
                     !queues.is_empty(),
-                    "fewer than {streams} queues of the topic `{}` have messages; run `ferromq bench send` first, \
+                    "fewer than {streams} queues of the topic `{}` have messages; run `ferromq tools bench send` first, \
                      or reduce --connections or --depth",
                     args.topic
                 );

@@ -1,4 +1,4 @@
-//! `ferromq config`: checks, shows and converts the configuration of roles.
+//! `ferromq server config`: checks, shows and converts the configuration of roles.
 
 use std::collections::BTreeMap;
 use std::io::Write;

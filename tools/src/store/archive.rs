@@ -1,4 +1,4 @@
-//! Finds the uploaded log files of the broker that `ferromq store restore` restores.
+//! Finds the uploaded log files of the broker that `ferromq server store restore` restores.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use store::tier::{Remote, folder_name};
 use crate::restored::{RestoredBroker, STANDALONE_NAME};
 
 /// Returns the broker's configuration and its object store. If `brokerName` is not set, the files are looked for under
-/// the name of this machine, and then under the name that `ferromq standalone` uses.
+/// the name of this machine, and then under the name that `ferromq server standalone` uses.
 pub(super) fn find(broker: &RestoredBroker) -> Result<(Config, Arc<dyn Remote>)> {
     let config = broker.config(None)?;
     let (remote, has_files) = open(&config)?;

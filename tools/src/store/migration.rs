@@ -1,4 +1,4 @@
-//! `ferromq store inspect` and `ferromq store import`: the commands that prepare a move from a stock broker.
+//! `ferromq server store inspect` and `ferromq server store import`: the commands that prepare a move from a stock broker.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

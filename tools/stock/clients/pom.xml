@@ -1,4 +1,4 @@
-<!-- One official client for `ferromq bench compare`, which sets both properties. -->
+<!-- One official client for `ferromq tools bench compare`, which sets both properties. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ferromq.bench</groupId>

@@ -53,7 +53,7 @@ pub fn keys() -> impl Iterator<Item = Key> {
     })
 }
 
-const ROCKSDB: &str = "RocksDB storage is not supported; follow the steps that `ferromq store inspect STORE` lists, then remove this key";
+const ROCKSDB: &str = "RocksDB storage is not supported; follow the steps that `ferromq server store inspect STORE` lists, then remove this key";
 
 /// Settings that promise something to whoever made them, with the value that does; to go on without it
 /// would harm them unseen.
@@ -67,7 +67,7 @@ pub(super) const PROMISES: [(&str, &str, &str); 7] = [
     (
         "enableDLegerCommitLog",
         "true",
-        "DLedger is not supported; convert the store with `ferromq store import STORE NEW`, set storePathRootDir \
+        "DLedger is not supported; convert the store with `ferromq server store import STORE NEW`, set storePathRootDir \
          to NEW and remove this key. For automatic failover, set enableControllerMode=true and controllerAddr",
     ),
     ("storeType", "defaultRocksDB", ROCKSDB),

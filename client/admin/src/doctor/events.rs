@@ -137,7 +137,8 @@ pub fn flow_finding(flow: &Value) -> Option<Finding> {
                 .coded(Code::FlowBehind, json!({"flow": name, "waitMs": (lag * 1000.0) as i64}))
         }
         _ if dead > 0 => {
-            let advice = format!("run `ferromq flow dead {name}`, fix the cause, and redrive them");
+            let advice =
+                format!("run `ferromq dead list --flow {name}`, fix the cause, and redrive them");
             Finding::warning(subject, format!("has {dead} dead letters"), &advice)
                 .coded(Code::FlowDeadLetters, json!({"flow": name, "count": dead}))
         }

@@ -17,7 +17,7 @@ use crate::mirrors::{self, NO_TOPIC, needs, position};
 use crate::static_topics::mappings::Mappings;
 use crate::static_topics::uncopied;
 
-const ADVICE: &str = "it must copy the rest and release the group; resume it if it is paused, or run `ferromq broker \
+const ADVICE: &str = "it must copy the rest and release the group; resume it if it is paused, or run `ferromq cluster broker \
                       forget-mirror` if its site is lost";
 
 /// The mirrors that are registered at a group.

@@ -24,7 +24,7 @@ pub(crate) fn check(new: &Topic, old: Option<&Topic>) -> Result<(), String> {
             .to_owned()),
         (wanted, Some(present)) if wanted != present => Err(format!(
             "`staticQueues` has {wanted} entries, but the topic has {present} queues; add queues with \
-             `ferromq admin updateStaticTopic`"
+             `ferromq tools admin updateStaticTopic`"
         )),
         _ => Ok(()),
     }

@@ -43,7 +43,7 @@ const GIVEN: [(&str, &str); 9] = [
     (
         "catalog.md",
         r#"ferromq pub orders -t paid '{"coupon": "spring"}'
-        ferromq bus create shop
+        ferromq event bus create shop
         echo '{"services": [{"name": "billing", "owner": "finance"}]}' | ferromq apply -f -"#,
     ),
     (
@@ -132,7 +132,7 @@ fn steps(page: &str) -> Vec<Step> {
 
 fn starts_server(arguments: &[&str]) -> bool {
     match arguments {
-        // `ferromq broker list` is no server.
+        // `ferromq cluster broker list` is no server.
         ["standalone" | "nameserver" | "broker" | "proxy", flag, ..] => flag.starts_with('-'),
         others => others.is_empty(),
     }
@@ -234,7 +234,7 @@ impl Terminal {
             (8081, proxy),
         ]);
         self.use_context();
-        let in_sync = "ferromq admin getSyncStateSet -a 127.0.0.1:9878 -b broker-a";
+        let in_sync = "ferromq tools admin getSyncStateSet -a 127.0.0.1:9878 -b broker-a";
         until("two brokers in sync", || {
             let said = self.shell(in_sync).output().unwrap().stdout;
             (String::from_utf8_lossy(&said).matches("\nInSyncReplica").count() == 2).then_some(())
@@ -256,7 +256,7 @@ impl Terminal {
         self.run(&format!("ferromq pub orders hello -n {}", server.nameserver), None);
         server.process.terminate().unwrap();
         server.process.ended().unwrap();
-        self.run("ferromq store export ROOT", None);
+        self.run("ferromq server store export ROOT", None);
     }
 
     fn enter(&mut self, Step { line, error }: &Step) {

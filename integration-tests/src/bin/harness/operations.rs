@@ -294,7 +294,7 @@ impl Server {
         Ok(server)
     }
 
-    /// One figure of `ferromq bench send`, by its JSON pointer.
+    /// One figure of `ferromq tools bench send`, by its JSON pointer.
     fn bench(&self, flags: &str, figure: &str) -> Result<f64> {
         self.bench_with(&format!("--warmup 0.5 --duration {} {flags}", RUN.as_secs()), figure)
     }

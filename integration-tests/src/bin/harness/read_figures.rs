@@ -73,7 +73,7 @@ pub(crate) fn main(arguments: &[String]) -> Result<()> {
 }
 
 impl Servers {
-    /// Runs `ferromq bench`, and returns the server's CPU time for a message in microseconds.
+    /// Runs `ferromq tools bench`, and returns the server's CPU time for a message in microseconds.
     fn on_ferromq(&self, line: &str) -> Result<f64> {
         let mut command = ferromq();
         command.arg("bench").args(line.split(' ')).arg("--json");

@@ -38,7 +38,10 @@ fn findings_about_servers_come_and_go() {
     site.set("brokerPermission=4\nfileReservedTime=48");
     let differing = site.finding("settingsDiffer", "settings");
     assert!(differing["values"]["keys"].as_str().unwrap().contains("fileReservedTime"));
-    assert_eq!(site.finding("brokerDrained", "a")["action"]["command"], "ferromq broker resume a");
+    assert_eq!(
+        site.finding("brokerDrained", "a")["action"]["command"],
+        "ferromq cluster broker resume a"
+    );
     site.wait_for("overview", |it| it["brokers"][0]["state"] == "drained");
     site.set("brokerPermission=6\nfileReservedTime=72");
     freeze(&[&slave]).unwrap();

@@ -28,7 +28,7 @@ use remoting::clock;
 
 use roles::{admin, files, pairs, wire};
 
-/// What `ferromq admin` prints when this user calls it.
+/// What `ferromq tools admin` prints when this user calls it.
 fn tool(user: &Credentials, nameserver: SocketAddr, args: &[&str]) -> String {
     let mut command = ferromq();
     command.arg("admin").args(args).arg("-n").arg(nameserver.to_string());

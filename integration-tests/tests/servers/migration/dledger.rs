@@ -1,4 +1,4 @@
-//! The store of a real DLedger broker is refused in place, and served after `ferromq store import`.
+//! The store of a real DLedger broker is refused in place, and served after `ferromq server store import`.
 
 use integration_tests::cluster;
 use integration_tests::cluster::wait_until;

@@ -86,7 +86,7 @@ pub(crate) fn stop(mut process: Process) {
     process.ended().unwrap();
 }
 
-/// Runs `ferromq store COMMAND FOLDERS`, and returns whether it succeeded and all that it printed.
+/// Runs `ferromq server store COMMAND FOLDERS`, and returns whether it succeeded and all that it printed.
 pub(crate) fn store(command: &str, folders: &[&Path]) -> (bool, String) {
     let Output { status, stdout, stderr } =
         cluster::ferromq().arg("store").args(command.split(' ')).args(folders).output().unwrap();

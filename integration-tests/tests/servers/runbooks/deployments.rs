@@ -233,10 +233,10 @@ fn tls_in_the_jvm_options_is_enforced() {
         home.start(&server, &format!("mqbroker -c local.conf -n {address}"), "boot success");
     let broker_address = broker.line(|line| logged_address(line, "broker ready")).unwrap();
     let line = format!(
-        "ferromq proxy -n {address} --set grpcServerPort=0 --set remotingListenPort=0 --set httpPort=off"
+        "ferromq server proxy -n {address} --set grpcServerPort=0 --set remotingListenPort=0 --set httpPort=off"
     );
     let proxy = home.start(&server, &line, "proxy ready");
-    let line = "ferromq standalone -c local.conf --nameserver-port 0 --proxy-port 0";
+    let line = "ferromq server standalone -c local.conf --nameserver-port 0 --proxy-port 0";
     let standalone = Process::start(home.command(&server, line)).unwrap();
     let standalone = integration_tests::cluster::Standalone::ready(standalone).unwrap();
 
@@ -273,7 +273,7 @@ fn tls_options_that_cannot_take_effect_prevent_the_start() {
         (&format!("{enforcing} -Dtls.config.file=tls.properties"), "different values"),
         ("@jvm.options", "does not read"),
     ] {
-        for line in ["mqnamesrv -c local.conf", "ferromq broker -c local.conf"] {
+        for line in ["mqnamesrv -c local.conf", "ferromq server broker -c local.conf"] {
             home.assert_refused(&[("JAVA_OPT_EXT", options)], line, advice);
         }
     }
@@ -335,8 +335,8 @@ fn a_container_runs_its_brokers_and_ends_with_them() {
     );
     for line in [
         "mqbroker -c container.conf",
-        "ferromq broker -c container.conf",
-        "ferromq config check container.conf",
+        "ferromq server broker -c container.conf",
+        "ferromq server config check container.conf",
     ] {
         home.assert_refused(&[], line, "mqbrokercontainer -c container.conf");
     }

@@ -17,7 +17,7 @@ impl Shell {
         let program = cluster::ferromq().get_program().to_owned();
         std::os::unix::fs::symlink(program, folder.path().join("ferromq")).unwrap();
         let shell = Self { server: start_server(&folder), folder };
-        shell.wait_for("ferromq broker list", "broker-a");
+        shell.wait_for("ferromq cluster broker list", "broker-a");
         shell
     }
 
@@ -25,7 +25,7 @@ impl Shell {
         self.server.process.kill();
         self.server.process.ended().unwrap();
         self.server = start_server(&self.folder);
-        self.wait_for("ferromq broker list", "broker-a");
+        self.wait_for("ferromq cluster broker list", "broker-a");
     }
 
     fn command(&self, script: &str) -> Command {

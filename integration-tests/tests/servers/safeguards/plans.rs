@@ -102,7 +102,7 @@ async fn only_the_command_line_gives_advice_on_commands() {
         (
             admin.plan_broker_writable("127.0.0.1:0", false).await.unwrap_err(),
             "broker drain 127.0.0.1:0",
-            "`ferromq broker list`",
+            "`ferromq cluster broker list`",
         ),
         (
             admin.cluster().route_for_sending("new").await.unwrap_err(),

@@ -100,7 +100,7 @@ fn a_lost_group_is_missed_after_all_restarts_until_it_is_forgotten() {
     stage.add("c");
     let shell = stage.site.shell;
     let backup = format!("backup create {}", stage.path("backups"));
-    let advice = "ferromq broker forget b";
+    let advice = "ferromq cluster broker forget b";
     assert!(stage.site.try_sql(COUNT).unwrap_err().contains(advice));
     assert_eq!(stage.state("b").unwrap(), "missing");
     for line in ["doctor", &backup, "topic purge orders --yes"] {

@@ -183,7 +183,7 @@ types: [{channel: 'bus:shop', type: order.paid, summary: Paid}]",
 
     let applied = to.run("apply -f -", &file);
     let said = printed(&applied);
-    for words in ["ferromq user create checkout", "ferromq webhook create w --bus shop"] {
+    for words in ["ferromq user create checkout", "ferromq event webhook create w --bus shop"] {
         assert!(applied.status.success() && said.contains(words), "{said}");
     }
     assert_eq!(to.json("flow show copy")["paused"], true);

@@ -146,7 +146,7 @@ impl<'a> Files<'a> {
         };
         if !path.is_empty() && bases.iter().all(Option::is_none) {
             return Err(refuse(if is_relative(&path) {
-                "names a file that is missing; `ferromq catalog import` reads the `.json`, `.yaml` and `.yml` files that a document refers to"
+                "names a file that is missing; `ferromq event catalog import` reads the `.json`, `.yaml` and `.yml` files that a document refers to"
             } else {
                 "is remote or absolute, and nothing is fetched; save its target beside the document, and use a relative path"
             }));

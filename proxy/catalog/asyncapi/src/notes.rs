@@ -71,7 +71,7 @@ fn message(kind: Kind, subject: &str) -> String {
             "the address is not the name of a topic, so the channel becomes `{}`, without parameters"
         }
         Kind::SchemaFormat => {
-            "a schema in the format `{}` is left out; only JSON Schema is read, and `ferromq catalog format update` adds Protobuf or Avro"
+            "a schema in the format `{}` is left out; only JSON Schema is read, and `ferromq schema create --topic` adds Protobuf or Avro"
         }
         Kind::ContentType => "the schema for the content type `{}` is left out, as it is not JSON",
         Kind::InvalidSchema => "a schema is left out, because it cannot be used: {}",
@@ -84,7 +84,7 @@ fn message(kind: Kind, subject: &str) -> String {
             "draft 7 cannot express this `{}`, so the schema is in draft 2020-12, which not all tools read"
         }
         Kind::BinaryFormat => {
-            "the format for the content type `{}` is not exported; `ferromq catalog format show` prints it"
+            "the format for the content type `{}` is not exported; `ferromq schema show --topic` prints it"
         }
         Kind::Duplicate => "a second, different definition of `{}` is left out",
         Kind::Unused => "a message that belongs to no channel is left out",

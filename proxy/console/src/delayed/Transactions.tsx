@@ -59,7 +59,7 @@ export function Transactions() {
       ]}
       filter={t.transactionFilter}
       empty={
-        <Empty icon={Hourglass} command="ferromq transaction list">
+        <Empty icon={Hourglass} command="ferromq message transaction list">
           {t.noTransactions}
         </Empty>
       }

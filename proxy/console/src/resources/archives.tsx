@@ -51,7 +51,7 @@ export const archives: Resource = {
   needs: (action, archive) => onBus(action === "Delete" ? "Delete" : "Update", archive),
   saveCommand: (archive) => applyCommand("archives", archive),
   deleteCommand: (archive) => ferromq("archive delete", [archive.name]),
-  example: "ferromq archive create audit --days 3",
+  example: "ferromq event archive create audit --days 3",
   loss: async (method, archive, signal) => {
     const { route, path } = routeOf(archives, archive);
     const options = { path, query: { dryRun: true }, json: method === "PUT" ? archive : undefined, signal };

@@ -121,7 +121,7 @@ export const connections: Resource = {
       tls: connection.tls && withoutSecrets(connection.tls),
     }),
   deleteCommand: (connection) => ferromq("connection delete", [connection.name]),
-  example: `echo '{"type": "bearer", "token": "SECRET"}' | ferromq connection create crm`,
+  example: `echo '{"type": "bearer", "token": "SECRET"}' | ferromq connector connection create crm`,
   showsUsers: true,
   users: (connection, signal) => usersOf("connection", connection, signal),
 };

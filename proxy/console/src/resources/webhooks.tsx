@@ -49,7 +49,7 @@ export const webhooks: Resource = {
   needs: (_, source) => onBus("Update", source),
   saveCommand: (source) => applyCommand("webhooks", { ...source, verify: withoutSecrets(source.verify) }),
   deleteCommand: (source) => ferromq("webhook delete", [source.name], { bus: textOf(source.bus) }),
-  example: "echo SECRET | ferromq webhook create repo --verify github --secret-file -",
+  example: "echo SECRET | ferromq event webhook create repo --verify github --secret-file -",
   Actions: ({ item }) => (
     <Button
       compact

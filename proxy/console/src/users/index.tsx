@@ -36,7 +36,7 @@ export default function Users({ path: [name] }: PageProps) {
         <Empty
           icon={ShieldOff}
           action={<Button href={href(["users"], { prepare: true })}>{t.prepare}</Button>}
-          command="ferromq standalone --set auth.enabled=true"
+          command="ferromq server standalone --set auth.enabled=true"
         >
           {t.accessControlOff}
         </Empty>

@@ -94,7 +94,7 @@ export function startProcess(words, { env = {}, program = BINARY } = {}) {
 }
 
 /**
- * Starts `ferromq standalone`. `settings` are keys of the broker, and `proxy` are keys of the proxy.
+ * Starts `ferromq server standalone`. `settings` are keys of the broker, and `proxy` are keys of the proxy.
  * With `auth`, access control is on, and `cli` and `api` act as the user ADMIN.
  */
 export async function startCluster({ settings = {}, proxy = {}, auth = false, command = "standalone" } = {}) {

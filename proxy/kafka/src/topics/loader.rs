@@ -334,7 +334,7 @@ fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicReco
 pub(crate) fn require_masters(groups: &Groups) -> Result<(), Refusal> {
     let Some((group, _)) = groups.iter().find(|it| !it.1) else { return Ok(()) };
     Err(Refusal::unavailable(format!(
-        "the broker group {group} has no master; start it, or run `ferromq broker forget {group}` if it is lost"
+        "the broker group {group} has no master; start it, or run `ferromq cluster broker forget {group}` if it is lost"
     )))
 }
 

@@ -130,7 +130,7 @@ pub(crate) async fn remove(context: &Context) -> Option<String> {
     let outcomes = join_all(removals).await;
     (listed.is_none() || outcomes.iter().any(Result::is_err)).then(|| {
         format!(
-            "the mirror may remain registered at the site `{}`; if that runs FerroMQ, run `ferromq broker \
+            "the mirror may remain registered at the site `{}`; if that runs FerroMQ, run `ferromq cluster broker \
              forget-mirror {}` there",
             source.name(),
             context.definition().name

@@ -137,7 +137,7 @@ async fn problems(context: &Context, local: &Backend) -> Vec<Problem> {
     let mirror = &context.mirror;
     if let Some(broker) = &mirror.identity.moving {
         let message = format!(
-            "the retirement of `{broker}` is moving the mirror's state; if that command has ended, run `ferromq broker \
+            "the retirement of `{broker}` is moving the mirror's state; if that command has ended, run `ferromq cluster broker \
              retire {broker}` again, or add --cancel"
         );
         return vec![problem(ProblemKind::Stopped, message)];

@@ -177,7 +177,7 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
         "PutPermission" | "RemovePermission" => {
             let message = format!(
                 "{operation} is not supported because FerroMQ has no AWS accounts; grant access to a bus \
-                 with `ferromq admin createAcl`"
+                 with `ferromq tools admin createAcl`"
             );
             Err(Error::unsupported(message))
         }

@@ -38,7 +38,7 @@ pub struct Archive {
     pub copy_topic: Option<String>,
     #[serde(default)]
     pub created_ms: i64,
-    /// The events that have left a retired broker group. `ferromq broker retire` sets this field.
+    /// The events that have left a retired broker group. `ferromq cluster broker retire` sets this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<Value>")]
     pub moved: Vec<Part>,

@@ -78,7 +78,7 @@ impl Control {
         let name = name::of_type(&saving.bus, &saving.kind);
         match self.configuration.registry().subject(&name) {
             Some(subject) if subject.of_topic => Err(Error::conflict(format!(
-                "the subject `{name}` describes a topic, not an event type; change it with `ferromq subject`"
+                "the subject `{name}` describes a topic, not an event type; change it with `ferromq schema update --subject`"
             ))),
             subject if saving.schema.is_none() && subject.and_then(Subject::newest).is_none() => {
                 Err(Invalid::new("schema", "required, because this event type has no schema yet")

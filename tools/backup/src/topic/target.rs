@@ -50,7 +50,7 @@ pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candid
     if let Some(hazard) = plan.hazards.first() {
         let effect = hazard.summary().effect;
         return Err(Error::Interrupted(format!(
-            "nothing was changed, because the restore would {effect}. Remove a group that will not return with `ferromq broker forget`"
+            "nothing was changed, because the restore would {effect}. Remove a group that will not return with `ferromq cluster broker forget`"
         )));
     }
     let mut candidates = Vec::new();

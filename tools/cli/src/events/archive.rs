@@ -153,7 +153,7 @@ fn body(
 ) -> Result<String> {
     if pattern.as_deref().is_some_and(|it| json_of(it, "pattern").is_ok_and(|it| it == json!({}))) {
         let message = "the pattern is empty; to archive all events, leave out --pattern, \
-                       or run `ferromq archive update NAME --no-pattern`";
+                       or run `ferromq event archive update NAME --no-pattern`";
         return Err(Failure::Wrong(message.to_owned()).into());
     }
     days.iter().for_each(|days| archive["retentionDays"] = json!(days));
@@ -176,7 +176,7 @@ fn create(server: &Server, name: &str, before: Option<&Value>, body: &str) -> Re
         let after = server.validate("PUT", &path(name), JSON, body)?.unwrap_or_default();
         if !diff::lines(before, &after).is_empty() {
             let message = format!(
-                "the archive {name} already exists with other settings; change it with `ferromq archive update`"
+                "the archive {name} already exists with other settings; change it with `ferromq event archive update`"
             );
             return Err(Failure::Wrong(message).into());
         }

@@ -1,4 +1,4 @@
-//! The command `ferromq connection`, and the PEM files that connections refer to.
+//! The command `ferromq connector connection`, and the PEM files that connections refer to.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! The `ferromq broker` subcommands, which manage running brokers.
+//! The `ferromq server broker` subcommands, which manage running brokers.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::output::{Format, Table};
 use crate::terminal::report;
 
-/// The subcommands for running brokers. Without a subcommand, `ferromq broker` starts a broker.
+/// The subcommands for running brokers. Without a subcommand, `ferromq server broker` starts a broker.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List brokers with their state, replication lag, throughput and disk usage
@@ -45,7 +45,7 @@ pub enum Command {
     Retire(scaling::RetireArgs),
     /// Stop expecting a broker group that is lost, or was removed without a retirement
     Forget {
-        /// Name of the broker group, as `ferromq broker list` shows it
+        /// Name of the broker group, as `ferromq cluster broker list` shows it
         #[arg(value_name = "GROUP")]
         broker: String,
         #[command(flatten)]
@@ -53,7 +53,7 @@ pub enum Command {
     },
     /// Remove the registration of a mirror whose site is lost, so that no plan waits for it
     ForgetMirror {
-        /// Name of the mirror, as `ferromq broker retire` shows it
+        /// Name of the mirror, as `ferromq cluster broker retire` shows it
         mirror: String,
         /// Site that receives the copies; needed if several mirrors have this name
         #[arg(long)]
@@ -71,7 +71,7 @@ pub enum Command {
         /// Name of the broker group
         #[arg(add = ArgValueCompleter::new(complete::brokers))]
         broker: String,
-        /// Address (host:port) of the replica, as `ferromq broker replicas` shows it
+        /// Address (host:port) of the replica, as `ferromq cluster broker replicas` shows it
         address: String,
         #[command(flatten)]
         common: Common,

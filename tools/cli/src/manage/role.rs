@@ -1,4 +1,4 @@
-//! The `ferromq role` commands.
+//! The `ferromq user role` commands.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! The commands `ferromq broker add`, `ferromq broker retire` and `ferromq broker forget-mirror`.
+//! The commands `ferromq cluster broker add`, `ferromq cluster broker retire` and `ferromq cluster broker forget-mirror`.
 
 use std::io::Write;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The `ferromq transaction` commands, which list open transactions, ask their producers for the outcome, and abort
+//! The `ferromq message transaction` commands, which list open transactions, ask their producers for the outcome, and abort
 //! those of Kafka producers.
 
 use std::io::Write;

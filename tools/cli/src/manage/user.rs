@@ -222,7 +222,7 @@ async fn show(admin: &Admin, user: &str) -> Result<Output, Failure> {
     }
     let mut warnings = unread(&stored.copies.missing);
     warnings.extend(stored.existing()?.roles.iter().map(|it| {
-        format!("the user also has the role `{0}`; see `ferromq role show {0}`", it.name)
+        format!("the user also has the role `{0}`; see `ferromq user role show {0}`", it.name)
     }));
     warnings.extend(stored.differing().into_iter().map(|(_, sentence)| sentence));
     Ok(Output::Table(table, warnings))

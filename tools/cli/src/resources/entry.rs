@@ -82,7 +82,7 @@ impl Entry {
         }
         let name = self.fields["name"].as_str()?;
         let bus = self.bus().unwrap_or("default");
-        Some(format!("ferromq webhook create {name} --bus {bus} --verify {kind}{flags}"))
+        Some(format!("ferromq event webhook create {name} --bus {bus} --verify {kind}{flags}"))
     }
 }
 

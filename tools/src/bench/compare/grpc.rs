@@ -1,4 +1,4 @@
-//! `ferromq bench compare-grpc`: the same gRPC loads on FerroMQ as two processes, as one, and on the stock
+//! `ferromq tools bench compare-grpc`: the same gRPC loads on FerroMQ as two processes, as one, and on the stock
 //! nameserver, broker and proxy; and their ratios.
 //!
 //! As with the rows over remoting, all servers of a row are up at once, and all but the one that is measured

@@ -82,7 +82,10 @@ impl Connection {
             first_error(it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code))
         })?;
         let found = response.topics.first().map_or(0, |it| it.partitions.len());
-        ensure!(found > 0, "cannot find the topic {name}; `ferromq bench kafka-send` creates it");
+        ensure!(
+            found > 0,
+            "cannot find the topic {name}; `ferromq tools bench kafka-send` creates it"
+        );
         ensure!(
             found >= count as usize,
             "--partitions must be at most {found} for the topic {name}"

@@ -35,7 +35,10 @@ pub(in crate::bench) fn run(args: &Args) -> Result<Figures> {
     connection.find_partitions(topic, target.partitions)?;
     let starts = offsets(connection, target, EARLIEST)?;
     let ends = offsets(connection, target, LATEST)?;
-    ensure!(starts != ends, "the topic {topic} is empty; fill it with `ferromq bench kafka-send`");
+    ensure!(
+        starts != ends,
+        "the topic {topic} is empty; fill it with `ferromq tools bench kafka-send`"
+    );
     let join = |group| Member::join(connection, group, topic, target.partitions);
     let member = args.group.as_deref().map(join).transpose()?;
     let mut positions = starts.clone();

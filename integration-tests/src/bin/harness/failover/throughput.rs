@@ -1,4 +1,4 @@
-//! What two more copies cost: `ferromq bench send` against one broker and against three, with `ASYNC_FLUSH`.
+//! What two more copies cost: `ferromq tools bench send` against one broker and against three, with `ASYNC_FLUSH`.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

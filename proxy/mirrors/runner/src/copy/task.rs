@@ -213,7 +213,7 @@ impl<'t> Task<'t> {
             Ok(Some(answer)) if answer.is_copying => {
                 let message = format!(
                     "new queues wait while the retirement of the source broker `{broker}` moves messages; if that \
-                     command has ended, run `ferromq broker retire {broker}` there again"
+                     command has ended, run `ferromq cluster broker retire {broker}` there again"
                 );
                 return Err(Fault { kind: ProblemKind::Warning, message });
             }

@@ -1,4 +1,4 @@
-//! `ferromq archive export`: writes an archive as `day=DATE/BROKER-QUEUE-FIRST-LAST.parquet`.
+//! `ferromq event archive export`: writes an archive as `day=DATE/BROKER-QUEUE-FIRST-LAST.parquet`.
 //!
 //! A file appears only when it is complete, and its name has its offsets. The names are therefore the whole progress, and
 //! an export continues exactly, whatever the clocks of the brokers say and however far the copying lags.

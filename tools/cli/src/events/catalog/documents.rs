@@ -1,4 +1,4 @@
-//! `ferromq catalog export` and `ferromq catalog import`: AsyncAPI and OpenAPI documents.
+//! `ferromq event catalog export` and `ferromq event catalog import`: AsyncAPI and OpenAPI documents.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
