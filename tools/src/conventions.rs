@@ -3,6 +3,7 @@
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::Cli;
+use crate::spelling::normalize;
 
 /// The short flags that have one meaning in all commands.
 const SHORT_FLAGS: [(char, &str); 3] = [('n', "namesrv"), ('o', "output"), ('y', "yes")];
@@ -95,7 +96,8 @@ fn released_commands_and_flags_keep_working() {
     root.build();
     for line in include_str!("conventions/released.txt").lines().skip(1) {
         let (path, flags) = line.split_once(':').unwrap();
-        let command = path.split(' ').try_fold(&root, |parent, name| parent.find_subcommand(name));
+        let words = normalize(&root, ["ferromq"].into_iter().chain(path.split(' ')));
+        let command = words[1..].iter().try_fold(&root, Command::find_subcommand);
         let command = command.unwrap_or_else(|| panic!("`{path}` is missing"));
         for flag in flags.split_whitespace() {
             let name = flag.trim_end_matches('=');
@@ -131,7 +133,7 @@ fn released_values_without_a_unit_keep_working() {
         "demo cluster --again 0",
         "bench send --duration 0.5 --warmup 0 --count 5 --delays 10,20 --json",
     ] {
-        let words = ["ferromq"].into_iter().chain(line.split(' '));
+        let words = normalize(&Cli::command(), ["ferromq"].into_iter().chain(line.split(' ')));
         Cli::command()
             .try_get_matches_from(words)
             .unwrap_or_else(|error| panic!("{line}: {error}"));

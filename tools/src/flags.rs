@@ -77,16 +77,6 @@ pub(crate) struct ControllerRole {
     pub(crate) settings: Vec<String>,
 }
 
-/// How to start a broker.
-#[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct BrokerRole {
-    #[command(subcommand)]
-    pub(crate) manage: Option<cli::manage::broker::Command>,
-    #[command(flatten)]
-    pub(crate) said: BrokerSettings,
-}
-
 /// The settings of a broker.
 #[derive(Debug, Args)]
 pub(crate) struct BrokerSettings {

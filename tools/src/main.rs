@@ -20,11 +20,12 @@ mod monitoring;
 mod reload;
 mod restored;
 mod roles;
+mod spelling;
 mod stock;
 mod store;
 mod timer;
 
-use flags::{BrokerRole, ControllerRole, ProxyRole, Role, Standalone};
+use flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone};
 
 /// Such as `0.5.0 (1a2b3c4d)`. `build.rs` finds the commit.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SOURCE_COMMIT"), ")");
@@ -39,49 +40,68 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a nameserver, a broker and a proxy in one process (the default).
-    Standalone(Standalone),
-    /// Run a nameserver, which provides topic routes to clients.
-    Nameserver(Role),
-    /// Run a controller, which elects masters. A nameserver can also embed a controller.
-    Controller(ControllerRole),
-    /// Run a broker, or manage running brokers.
-    Broker(BrokerRole),
-    /// Run a stateless proxy for gRPC, remoting, Kafka and HTTP clients.
-    Proxy(ProxyRole),
+    /// Run a server, and check its configuration or its store
+    #[command(subcommand)]
+    Server(ServerCommand),
+    /// Run a small shop to explore, or a cluster to try failover
+    Demo(demo::Args),
     #[command(flatten)]
     Clusters(Box<cli::Command>),
-    /// Check, show and convert configuration files.
-    Config(config::command::Args),
-    /// Explain a response code, a configuration key or a metric.
-    Explain(explain::Args),
-    /// Print a shell completion script for commands, topics and groups.
-    Completions(explain::Completions),
-    /// Write a man page for each command to a directory.
-    Man(explain::Man),
+    /// Find and track messages; delayed messages, open transactions
+    #[command(subcommand)]
+    Message(MessageCommand),
     #[command(flatten)]
     Events(Box<cli::events::Command>),
-    /// Run a small shop to explore in the console, or a cluster to try failover.
-    Demo(demo::Args),
-    /// Run benchmarks.
-    Bench(bench::Args),
-    /// Back up a running cluster, and restore its brokers.
+    /// Back up a running cluster, and restore it
     Backup(backup::Args),
-    /// Inspect, import, export or restore the store of a stopped broker.
-    Store(store::Args),
-    /// List and cancel pending delayed messages.
-    Timer(timer::Args),
+    /// Shell completion, man pages, benchmarks, mqadmin, error codes
+    #[command(subcommand)]
+    Tools(ToolsCommand),
 }
 
-/// A query that begins with a comment gets a leading space, so that it is not taken for a flag.
-fn arguments() -> impl Iterator<Item = std::ffi::OsString> {
-    let is_sql = std::env::args_os().nth(1).is_some_and(|it| it == "sql");
-    std::env::args_os().map(move |word| match word.to_str() {
-        Some(text) if is_sql && text.starts_with("--") && text.contains(['\n', '\r']) => {
-            format!(" {text}").into()
-        }
-        _ => word,
-    })
+#[derive(Debug, Subcommand)]
+enum ServerCommand {
+    /// Run a nameserver, a broker and a proxy in one process, as `ferromq` does without a command
+    Standalone(Standalone),
+    /// Run a nameserver, which provides topic routes to clients
+    Nameserver(Role),
+    /// Run a controller, which elects masters. A nameserver can also embed a controller
+    Controller(ControllerRole),
+    /// Run a broker; `ferromq cluster broker` manages running brokers
+    Broker(BrokerSettings),
+    /// Run a stateless proxy for gRPC, remoting, Kafka and HTTP clients
+    Proxy(ProxyRole),
+    /// Check, show and convert configuration files
+    Config(config::command::Args),
+    /// Inspect, import, export or restore the store of a stopped broker
+    Store(store::Args),
+}
+
+#[derive(Debug, Subcommand)]
+enum MessageCommand {
+    #[command(flatten)]
+    Stored(Box<cli::manage::message::Command>),
+    /// List and cancel pending delayed messages
+    Timer(Box<timer::Args>),
+}
+
+#[derive(Debug, Subcommand)]
+enum ToolsCommand {
+    /// Explain a response code, a configuration key or a metric
+    Explain(explain::Args),
+    /// Print a shell completion script
+    Completions(explain::Completions),
+    /// Write a man page for each command to a directory
+    Man(explain::Man),
+    /// Run benchmarks
+    Bench(Box<bench::Args>),
+    /// Run a command of RocketMQ's mqadmin, with the same flags
+    #[command(disable_help_flag = true)]
+    Admin {
+        /// The command and its flags, such as `topicRoute -t orders`; omit them to list all commands
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND FLAGS")]
+        words: Vec<String>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -91,44 +111,53 @@ fn main() -> ExitCode {
     }
     // A shell that completes a command line asks the program itself.
     CompleteEnv::with_factory(Cli::command).complete();
-    let mut matches = help::with_headings(Cli::command()).get_matches_from(arguments());
-    let cli = Cli::from_arg_matches_mut(&mut matches);
+
+    let program = help::with_headings(Cli::command());
+    let words = spelling::normalize(&program, std::env::args_os());
+    let cli = Cli::from_arg_matches_mut(&mut program.get_matches_from(words));
     let cli = cli.unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
-    let outcome = match cli.command.unwrap_or_else(|| Command::Standalone(Standalone::default())) {
-        Command::Standalone(args) => roles::run(roles::standalone(args)),
-        Command::Nameserver(args) => roles::run(roles::nameserver(args)),
-        Command::Controller(args) => roles::run(roles::controller(args)),
-        Command::Broker(BrokerRole { manage: Some(command), .. }) => {
-            return cli::run_broker(command);
+
+    match cli.command {
+        None => run_server(ServerCommand::Standalone(Standalone::default())),
+        Some(Command::Server(command)) => run_server(command),
+        Some(Command::Demo(args)) => exit_code(roles::run(demo::run(args))),
+        Some(Command::Clusters(command)) => cli::run(*command),
+        Some(Command::Message(MessageCommand::Stored(command))) => cli::run_message(*command),
+        Some(Command::Message(MessageCommand::Timer(args))) => {
+            cli::run_simply(async |out| timer::run(*args, out).await)
         }
-        Command::Broker(BrokerRole { manage: None, said }) => roles::run(roles::broker(said)),
-        Command::Proxy(args) => roles::run(roles::proxy(args)),
-        Command::Clusters(command) => return cli::run(*command),
-        Command::Config(args) => {
-            return cli::run_simply(async |out| config::command::run(args, out));
-        }
-        Command::Explain(args) => return cli::run_simply(async |out| explain::run(args, out)),
-        Command::Completions(args) => {
-            return cli::run_simply(async |out| explain::completions(args, out));
-        }
-        Command::Man(args) => {
-            return cli::run_simply(async |_| explain::man(args, Cli::command()));
-        }
-        Command::Events(command) => {
-            return cli::run_simply(async |_| cli::events::run(*command));
-        }
-        Command::Demo(args) => roles::run(demo::run(args)),
-        Command::Backup(args) => return cli::run_simply(async |out| backup::run(args, out).await),
-        Command::Bench(args) => bench::run(args),
-        Command::Store(args) => store::run(args),
-        Command::Timer(args) => {
-            return cli::run_simply(async |out| timer::run(args, out).await);
-        }
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => log::failure(&error),
+        Some(Command::Events(command)) => cli::run_simply(async |_| cli::events::run(*command)),
+        Some(Command::Backup(args)) => cli::run_simply(async |out| backup::run(args, out).await),
+        Some(Command::Tools(command)) => run_tool(command),
     }
+}
+
+fn run_server(command: ServerCommand) -> ExitCode {
+    match command {
+        ServerCommand::Standalone(args) => exit_code(roles::run(roles::standalone(args))),
+        ServerCommand::Nameserver(args) => exit_code(roles::run(roles::nameserver(args))),
+        ServerCommand::Controller(args) => exit_code(roles::run(roles::controller(args))),
+        ServerCommand::Broker(args) => exit_code(roles::run(roles::broker(args))),
+        ServerCommand::Proxy(args) => exit_code(roles::run(roles::proxy(args))),
+        ServerCommand::Config(args) => cli::run_simply(async |out| config::command::run(args, out)),
+        ServerCommand::Store(args) => exit_code(store::run(args)),
+    }
+}
+
+fn run_tool(command: ToolsCommand) -> ExitCode {
+    match command {
+        ToolsCommand::Explain(args) => cli::run_simply(async |out| explain::run(args, out)),
+        ToolsCommand::Completions(args) => {
+            cli::run_simply(async |out| explain::completions(args, out))
+        }
+        ToolsCommand::Man(args) => cli::run_simply(async |_| explain::man(args, Cli::command())),
+        ToolsCommand::Bench(args) => exit_code(bench::run(*args)),
+        ToolsCommand::Admin { words } => cli::run_admin(&words),
+    }
+}
+
+fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
+    outcome.map_or_else(|error| log::failure(&error), |()| ExitCode::SUCCESS)
 }
 
 #[cfg(test)]

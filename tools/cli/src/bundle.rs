@@ -17,29 +17,12 @@ use crate::target::Target;
 use crate::terminal::notice;
 use crate::{time, transfer};
 
-/// Collect data for troubleshooting.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Command {
-    /// Write the settings, statistics, topics, groups and clients of a cluster to one JSON file, without secrets or messages
-    Bundle {
-        /// File to write [default: standard output]
-        file: Option<PathBuf>,
-        /// Format of the confirmation message; the bundle itself is always JSON
-        #[arg(short, long, value_enum, default_value_t)]
-        output: Format,
-        #[command(flatten)]
-        target: Target,
-    },
-}
-
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let Command::Bundle { file, output, target } = args.command;
+pub(crate) async fn run(
+    target: &Target,
+    file: Option<PathBuf>,
+    output: Format,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let (bundle, failure) = collect(&target.cluster()?).await;
     let text = serde_json::to_string_pretty(&bundle).map_err(std::io::Error::from)?;
     match file {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::failure::Failure;
+use crate::login;
 use crate::output::{Format, Table};
 
 /// All contexts of a user.
@@ -146,8 +147,24 @@ pub struct Args {
     command: Command,
 }
 
+impl Args {
+    pub(crate) fn signs_in(&self) -> bool {
+        matches!(self.command, Command::Login(_))
+    }
+}
+
 #[derive(Debug, clap::Subcommand)]
 enum Command {
+    #[command(flatten)]
+    Saved(Saved),
+    /// Sign in through the identity provider, and save temporary keys
+    Login(login::Login),
+    /// Remove the temporary keys from a context
+    Logout(login::Logout),
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Saved {
     /// List contexts; secrets are not shown
     #[command(visible_alias = "ls")]
     List,
@@ -194,10 +211,18 @@ enum Command {
     },
 }
 
-pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let mut all = Contexts::load()?;
+pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
     match args.command {
-        Command::List => {
+        Command::Saved(command) => Ok(manage(command, args.output, out)?),
+        Command::Login(args) => login::login(args, out).await,
+        Command::Logout(args) => login::logout(args),
+    }
+}
+
+fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Result<(), Failure> {
+    let mut all = Contexts::load()?;
+    match command {
+        Saved::List => {
             let mut table = Table::new("name current namesrv accessKey | tls cluster proxy");
             for (name, it) in &all.contexts {
                 let current = all.current.as_ref() == Some(name);
@@ -212,10 +237,10 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
                     json!(it.proxy),
                 ]);
             }
-            table.print(args.output, out)?;
+            table.print(output, out)?;
             return Ok(());
         }
-        Command::Create {
+        Saved::Create {
             name,
             namesrv,
             cluster,
@@ -253,11 +278,11 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
                 },
             );
         }
-        Command::Use { name } => {
+        Saved::Use { name } => {
             all.find(Some(&name))?;
             all.current = Some(name);
         }
-        Command::Delete { name } => {
+        Saved::Delete { name } => {
             all.find(Some(&name))?;
             all.contexts.remove(&name);
             all.current.take_if(|current| *current == name);

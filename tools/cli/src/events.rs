@@ -32,68 +32,80 @@ use serde_json::{Value, json};
 
 use apply::ApplyArgs;
 use change::Resource;
-use event::EventArgs;
 use print::text;
-use rule::{RuleArgs, TargetArgs};
+use rule::RuleArgs;
 use server::Server;
 
 /// The event commands.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
-    /// Manage and test flows, which read a source, transform its events and write them to targets
-    Flow(flows::FlowArgs),
-    /// Manage mirrors, which copy topics and consumer offsets between clusters, and switch to the copy
-    Mirror(Box<mirrors::MirrorArgs>),
-    /// Query topics, buses and archives with SQL, or export the result as JSON lines, CSV or Parquet
-    Sql(sql::SqlArgs),
-    /// Show which event types exist, who owns, sends and receives them, and where they differ from their declarations
-    Catalog(catalog::CatalogArgs),
-    /// Publish events, trace their delivery, and replay them
-    Event(EventArgs),
-    /// Manage event buses, which are topics whose messages are events
-    Bus(BusArgs),
-    /// Manage archives, which keep events of a bus for their own retention time, and export them
-    Archive(archive::ArchiveArgs),
-    /// Manage rules, which route matching events to targets
-    Rule(RuleArgs),
-    /// Manage the targets to which a rule delivers events
-    Target(TargetArgs),
-    /// Manage connections, the named credentials that sources and targets use
-    Connection(connection::ConnectionArgs),
-    /// Show the types of sources and targets, and their parameters
-    Connector(connector::ConnectorArgs),
-    /// Manage the JSON Schemas that validate event data
+    /// Register and check JSON Schemas, Avro schemas and Protobuf files
     Schema(schema::SchemaArgs),
     /// Manage the schema registry, which has the versions of JSON Schemas, Avro schemas and Protobuf files
+    #[command(hide = true)]
     Subject(Box<subject::SubjectArgs>),
+    /// Query topics and buses with SQL
+    Sql(sql::SqlArgs),
+    /// Publish and trace events; buses, webhooks, archives, the catalog
+    Event(Box<EventArgs>),
+    /// Route the matching events of a bus to targets
+    Rule(RuleArgs),
+    /// Filter, transform, join and aggregate streams
+    Flow(flows::FlowArgs),
+    /// Copy topics to another cluster, and switch to the copy
+    Mirror(Box<mirrors::MirrorArgs>),
+    /// Show the types of sources and targets; save their connections
+    Connector(connector::ConnectorArgs),
+    /// Create or update the resources that files define
+    Apply(ApplyArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct EventArgs {
+    #[command(subcommand)]
+    command: EventCommand,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum EventCommand {
+    #[command(flatten)]
+    Events(event::EventCommand),
+    /// Manage event buses, which are topics whose messages are events
+    Bus(BusArgs),
     /// Manage webhook sources, the URLs that verify requests from services such as GitHub and Stripe
     Webhook(Box<webhook::WebhookArgs>),
-    /// Create or update the topics, groups, users, buses, rules, flows and other resources defined in files
-    Apply(ApplyArgs),
+    /// Manage archives, which keep events of a bus for their own retention time, and export them
+    Archive(archive::ArchiveArgs),
+    /// Show which event types exist, who owns, sends and receives them, and where they differ from their declarations
+    Catalog(Box<catalog::CatalogArgs>),
 }
 
 pub fn run(command: Command) -> Result<()> {
     match command {
-        Command::Flow(args) => args.server.watching(|| flows::run(&args)),
-        Command::Mirror(args) => args.server.watching(|| mirrors::run(&args)),
-        Command::Sql(args) => sql::run(&args),
-        Command::Catalog(args) => args.server.watching(|| catalog::run(&args)),
-        Command::Event(args) => args.on.server.watching(|| event::run(args.clone())),
-        Command::Bus(args) => args.server.watching(|| bus(args.clone())),
-        Command::Archive(args) => args.server.watching(|| archive::run(&args)),
-        Command::Rule(args) => args.on.server.watching(|| rule::run(args.clone())),
-        Command::Target(args) => args.on.server.watching(|| rule::run_target(args.clone())),
-        Command::Connection(args) => args.server.watching(|| connection::run(args.clone())),
-        Command::Connector(args) => args.server.watching(|| connector::run(&args)),
         Command::Schema(args) => args.on.server.watching(|| schema::run(args.clone())),
         Command::Subject(args) => args.server.watching(|| subject::run(&args)),
-        Command::Webhook(args) => args.on.server.watching(|| webhook::run(&args)),
+        Command::Sql(args) => sql::run(&args),
+        Command::Event(args) => run_event(args.command),
+        Command::Rule(args) => args.on.server.watching(|| rule::run(args.clone())),
+        Command::Flow(args) => args.server.watching(|| flows::run(&args)),
+        Command::Mirror(args) => args.server.watching(|| mirrors::run(&args)),
+        Command::Connector(args) => args.server.watching(|| connector::run(&args)),
         Command::Apply(args) => args.server.watching(|| apply::run(&args)),
     }
 }
 
+fn run_event(command: EventCommand) -> Result<()> {
+    match command {
+        EventCommand::Events(command) => command.on().server.watching(|| event::run(&command)),
+        EventCommand::Bus(args) => args.server.watching(|| bus(args.clone())),
+        EventCommand::Webhook(args) => args.on.server.watching(|| webhook::run(&args)),
+        EventCommand::Archive(args) => args.server.watching(|| archive::run(&args)),
+        EventCommand::Catalog(args) => args.server.watching(|| catalog::run(&args)),
+    }
+}
+
 #[derive(Debug, Clone, Args)]
-pub struct BusArgs {
+struct BusArgs {
     #[command(flatten)]
     server: Server,
     #[command(subcommand)]

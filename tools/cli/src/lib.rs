@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-pub mod bundle;
+mod bundle;
 mod complete;
 pub mod context;
 mod discovery;
@@ -45,47 +45,30 @@ pub use watch::{Rounds, Watch};
 /// The commands that work on a cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Publish a message from the command line, or one message for each line of standard input
+    /// Publish messages from the command line, a file or a pipe
     Pub(publish::Args),
-    /// Print the last messages of a topic, then print new messages until Ctrl-C
+    /// Print the messages of a topic, and follow new ones
     Sub(subscribe::Args),
     /// List, show, create, change and delete topics
     Topic(Args<manage::topic::Command>),
     /// Manage consumer groups, show their lag and reset their offsets
     Group(Args<manage::group::Command>),
-    /// Find, track, read and send messages
-    Message(manage::message::Args),
-    /// List open transactions, and ask their producers for the outcome
-    Transaction(Args<manage::transaction::Command>),
-    /// List clusters, nameservers, controllers, proxies and clients
-    Cluster(Args<manage::cluster::Command>),
-    /// Manage users and their permissions
-    User(Args<manage::user::Command>),
-    /// Manage the roles of users and of an identity provider's groups
-    Role(Args<manage::role::Command>),
-    /// Sign in through the identity provider, and save temporary keys
-    Login(login::Login),
-    /// Remove the temporary keys from a context
-    Logout(login::Logout),
-    /// Save the addresses and credentials of clusters under a name
-    Context(context::Args),
-    /// Show the brokers, traffic, lag and problems of a cluster on one screen
+    /// Show brokers, traffic, lag and problems on one screen
     Status(manage::status::Args),
-    /// Check a cluster for problems and suggest how to fix them
+    /// Check a cluster for problems, and suggest how to fix them
     Doctor(doctor::Args),
-    /// Collect diagnostic data of a cluster, without secrets
-    Debug(bundle::Args),
-    /// Export topics, groups, users and event rules to one file
+    /// Manage brokers; list nameservers, proxies and clients
+    #[command(alias = "debug")]
+    Cluster(Args<manage::cluster::Command>),
+    /// Manage users, their permissions and roles
+    User(Args<manage::user::Command>),
+    /// Write topics, groups, users, rules and flows to a file
     Export(transfer::Export),
     /// Change a cluster to match an exported file, or compare it with the file
+    #[command(hide = true)]
     Import(transfer::Import),
-    /// Run a command of RocketMQ's mqadmin, with the same flags
-    #[command(disable_help_flag = true)]
-    Admin {
-        /// The command and its flags, such as `topicRoute -t orders`; omit them to list all commands
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND FLAGS")]
-        words: Vec<String>,
-    },
+    /// Save the address and credentials of a cluster; sign in
+    Context(context::Args),
 }
 
 impl Command {
@@ -93,17 +76,16 @@ impl Command {
     fn writes_data(&self) -> bool {
         match self {
             Self::Sub(args) => args.output == subscribe::Shape::Body,
-            Self::Message(args) => args.writes_bodies(),
             Self::Export(_) => true,
             _ => false,
         }
     }
 
-    /// Whether the command waits for messages or input by design, or must print exactly what `mqadmin` prints.
+    /// Whether the command waits for messages or input by design.
     fn streams(&self) -> bool {
         match self {
-            Self::Pub(_) | Self::Sub(_) | Self::Login(_) | Self::Admin { .. } => true,
-            Self::Message(args) => args.streams(),
+            Self::Pub(_) | Self::Sub(_) => true,
+            Self::Context(args) => args.signs_in(),
             _ => false,
         }
     }
@@ -115,27 +97,15 @@ pub fn run(command: Command) -> ExitCode {
     exit_code(on_runtime_as(is_data, command.streams(), async |out| match command {
         Command::Pub(args) => publish::run(args, out).await.map(|()| None),
         Command::Sub(args) => subscribe::run(args, out).await.map(|()| None),
-        Command::Message(args) => manage::message::run(args, out).await.map(|()| None),
         Command::Topic(args) => Ok(manage::topic::run(args, out).await.map(|()| None)?),
         Command::Group(args) => Ok(manage::group::run(args, out).await.map(|()| None)?),
-        Command::Transaction(args) => {
-            Ok(manage::transaction::run(args, out).await.map(|()| None)?)
-        }
         Command::Cluster(args) => Ok(manage::cluster::run(args, out).await.map(|()| None)?),
         Command::User(args) => Ok(manage::user::run(args, out).await.map(|()| None)?),
-        Command::Role(args) => Ok(manage::role::run(args, out).await.map(|()| None)?),
-        Command::Login(args) => login::login(args, out).await.map(|()| None),
-        Command::Logout(args) => login::logout(args).map(|()| None),
-        Command::Context(args) => Ok(context::run(args, out).map(|()| None)?),
         Command::Status(args) => Ok(manage::status::run(args, out).await.map(|()| None)?),
         Command::Doctor(args) => Ok(doctor::run(args, out).await?),
-        Command::Debug(args) => Ok(bundle::run(args, out).await.map(|()| None)?),
+        Command::Context(args) => context::run(args, out).await.map(|()| None),
         Command::Export(args) => transfer::export(args, out).await.map(|()| None),
         Command::Import(args) => transfer::import(args, out).await.map(|()| None),
-        Command::Admin { words } => {
-            Ok(stock::run(&words, &Target::default(), out, &mut Printable(std::io::stderr()))
-                .await?)
-        }
     }))
 }
 
@@ -144,9 +114,19 @@ pub fn run_simply(command: impl AsyncFnOnce(&mut dyn Write) -> Result<()>) -> Ex
     exit_code(on_runtime(async |out| command(out).await.map(|()| None)))
 }
 
-/// Runs a subcommand of `ferromq server broker`. It is separate from [`run`] because `ferromq server broker` alone starts a broker.
-pub fn run_broker(command: manage::broker::Command) -> ExitCode {
-    exit_code(on_runtime(async |out| Ok(manage::broker::run(command, out).await.map(|()| None)?)))
+/// Runs a subcommand of `ferromq message`. It is separate from [`run`] because the binary adds `message timer`.
+pub fn run_message(command: manage::message::Command) -> ExitCode {
+    let is_data = command.writes_bodies() && !std::io::stdout().is_terminal();
+    exit_code(on_runtime_as(is_data, command.streams(), async |out| {
+        manage::message::run(command, out).await.map(|()| None)
+    }))
+}
+
+/// Runs a command of `mqadmin`, with the exit statuses of the other commands.
+pub fn run_admin(words: &[String]) -> ExitCode {
+    exit_code(on_runtime_as(false, true, async |out| {
+        Ok(stock::run(words, &Target::default(), out, &mut Printable(std::io::stderr())).await?)
+    }))
 }
 
 /// Runs these arguments as `mqadmin`. As in RocketMQ, a failed command exits with 0, and a usage error with 1.
@@ -219,44 +199,4 @@ fn is_closed_pipe(error: &anyhow::Error) -> bool {
         };
         io.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::{CommandFactory as _, Parser};
-
-    use super::*;
-
-    #[derive(Debug, Parser)]
-    struct All {
-        #[command(subcommand)]
-        _command: Command,
-    }
-
-    #[test]
-    fn every_command_is_in_its_page() {
-        const PAGE: &str = include_str!("../../../docs/command-line.md");
-        let all = All::command();
-        all.clone().debug_assert();
-        for command in all.get_subcommands() {
-            let name = command.get_name();
-            let row = PAGE.lines().find(|line| line.contains(&format!("`ferromq {name}")));
-            let row = row.unwrap_or_else(|| panic!("`ferromq {name}` is missing"));
-            let rows: Vec<&str> =
-                PAGE.lines().filter(|line| line.contains(&format!("`ferromq {name} "))).collect();
-            for below in command.get_subcommands() {
-                let below = below.get_name();
-                let there = |row: &&str| {
-                    row.contains(&format!("`{below}`")) || row.contains(&format!(" {below}`"))
-                };
-                assert!(
-                    rows.iter().any(there) || there(&row),
-                    "`ferromq {name} {below}` is missing"
-                );
-            }
-        }
-        for command in stock::COMMANDS {
-            assert!(PAGE.contains(&format!("`{}`", command.name)), "{} is missing", command.name);
-        }
-    }
 }

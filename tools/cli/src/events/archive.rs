@@ -16,7 +16,7 @@ use super::server::{JSON, Server, encoded};
 use crate::failure::Failure;
 
 #[derive(Debug, Clone, Args)]
-pub struct ArchiveArgs {
+pub(super) struct ArchiveArgs {
     #[command(flatten)]
     pub(super) server: Server,
     #[command(subcommand)]

@@ -22,7 +22,7 @@ use crate::progress::Progress;
 use crate::terminal::notice;
 
 #[derive(Debug, Clone, Args)]
-pub struct CatalogArgs {
+pub(super) struct CatalogArgs {
     #[command(flatten)]
     pub(super) server: Server,
     #[command(subcommand)]

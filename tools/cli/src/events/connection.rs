@@ -16,15 +16,7 @@ use super::server::Server;
 const TLS_FIELDS: [&str; 3] = ["authority", "certificate", "privateKey"];
 
 #[derive(Debug, Clone, Args)]
-pub struct ConnectionArgs {
-    #[command(flatten)]
-    pub(super) server: Server,
-    #[command(subcommand)]
-    command: ConnectionCommand,
-}
-
-#[derive(Debug, Clone, Args)]
-struct ConnectionSettings {
+pub(super) struct ConnectionSettings {
     /// The name of the connection.
     name: String,
     /// Replace an existing connection completely; by default, its description, request parameters and TLS settings are kept.
@@ -42,7 +34,7 @@ struct ConnectionSettings {
 }
 
 #[derive(Debug, Clone, Subcommand)]
-enum ConnectionCommand {
+pub(super) enum ConnectionCommand {
     /// List the connections, without their secrets.
     #[command(visible_alias = "ls")]
     List,
@@ -65,12 +57,11 @@ enum ConnectionCommand {
     },
 }
 
-pub(super) fn run(args: ConnectionArgs) -> Result<()> {
-    let server = &args.server;
+pub(super) fn run(server: &Server, command: ConnectionCommand) -> Result<()> {
     let resource =
         |name: &str| Resource::new(server, format!("/v1/connections/{name}"), "connection", name);
-    let is_update = matches!(args.command, ConnectionCommand::Update(_));
-    match args.command {
+    let is_update = matches!(command, ConnectionCommand::Update(_));
+    match command {
         ConnectionCommand::List => {
             let answer = server.get("/v1/connections")?;
             let row = |one: &Value| {

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
+use super::connection;
 use super::print::{list, say, text};
 use super::server::Server;
 
@@ -26,9 +27,16 @@ enum ConnectorCommand {
         #[arg(value_name = "TYPE")]
         kind: String,
     },
+    /// Manage connections, the named credentials that sources and targets use.
+    #[command(subcommand)]
+    Connection(connection::ConnectionCommand),
 }
 
 pub(super) fn run(args: &ConnectorArgs) -> Result<()> {
+    if let ConnectorCommand::Connection(command) = &args.command {
+        return connection::run(&args.server, command.clone());
+    }
+
     let out = &args.server.out;
     let mut rows = rows(&args.server.get("/v1/connectors")?);
     let ConnectorCommand::Show { kind } = &args.command else {

@@ -15,17 +15,9 @@ use super::server::{DryRun, JSON, Server, encoded};
 use crate::terminal::notice;
 use crate::time::Moment;
 
-#[derive(Debug, Clone, Args)]
-pub struct EventArgs {
-    #[command(flatten)]
-    pub(super) on: OnBus,
-    #[command(subcommand)]
-    command: EventCommand,
-}
-
 /// The attributes and data of an event to publish.
 #[derive(Debug, Clone, Args)]
-struct PutArgs {
+pub(super) struct PutArgs {
     /// The event type, such as `order.created`.
     #[arg(short, long)]
     r#type: String,
@@ -46,10 +38,12 @@ struct PutArgs {
     /// Read the event data from this file; `-` reads standard input.
     #[arg(short, long, conflicts_with = "data")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    on: OnBus,
 }
 
 #[derive(Debug, Clone, Subcommand)]
-enum EventCommand {
+pub(super) enum EventCommand {
     /// Publish an event to a bus.
     Put(PutArgs),
     /// Show which rules match an event, and every attempt to deliver it.
@@ -59,6 +53,8 @@ enum EventCommand {
         /// Show only the event from this source [default: the events of all sources with this id]
         #[arg(short, long)]
         source: Option<String>,
+        #[command(flatten)]
+        on: OnBus,
     },
     /// List events, oldest first; by default those of the last 24 hours.
     #[command(visible_alias = "ls")]
@@ -74,6 +70,8 @@ enum EventCommand {
         /// The maximum number of events to list.
         #[arg(long, short_alias = 'n', default_value_t = 20)]
         limit: usize,
+        #[command(flatten)]
+        on: OnBus,
     },
     /// List dead letters, the events that could not be delivered; by default those of the last 24 hours.
     Dead {
@@ -82,6 +80,8 @@ enum EventCommand {
         /// The maximum number of dead letters to list.
         #[arg(long, short_alias = 'n', default_value_t = 20)]
         limit: usize,
+        #[command(flatten)]
+        on: OnBus,
     },
     /// Retry the delivery of dead letters. Dead letters that were already retried with this command are skipped.
     Redrive {
@@ -91,6 +91,8 @@ enum EventCommand {
         /// Retry only the dead letters of this target.
         #[arg(long)]
         target: Option<String>,
+        #[command(flatten)]
+        on: OnBus,
     },
     /// Deliver stored events again; by default those of the last hour.
     Replay {
@@ -110,19 +112,37 @@ enum EventCommand {
         /// End at this time, or this long ago
         #[arg(long, value_name = "TIME", default_value = "now", value_parser = Moment::parse_or_hours)]
         until: Moment,
+        #[command(flatten)]
+        on: OnBus,
     },
     /// Show the delivery counters of each target since the proxy started.
-    Counters,
+    Counters {
+        #[command(flatten)]
+        on: OnBus,
+    },
 }
 
-pub(super) fn run(args: EventArgs) -> Result<()> {
-    let server = &args.on.server;
-    let bus = &args.on.bus;
+impl EventCommand {
+    pub(super) fn on(&self) -> &OnBus {
+        match self {
+            Self::Put(PutArgs { on, .. })
+            | Self::Show { on, .. }
+            | Self::List { on, .. }
+            | Self::Dead { on, .. }
+            | Self::Redrive { on, .. }
+            | Self::Replay { on, .. }
+            | Self::Counters { on } => on,
+        }
+    }
+}
+
+pub(super) fn run(command: &EventCommand) -> Result<()> {
+    let OnBus { bus, server } = command.on();
     let base = format!("/v1/buses/{bus}");
-    match args.command {
+    match command.clone() {
         EventCommand::Put(put) => put_event(server, &base, put),
-        EventCommand::Show { id, source } => show(server, &base, &id, source.as_deref()),
-        EventCommand::List { r#type, source, since, limit } => {
+        EventCommand::Show { id, source, .. } => show(server, &base, &id, source.as_deref()),
+        EventCommand::List { r#type, source, since, limit, .. } => {
             let mut path = format!("{base}/events?limit={limit}&fromMs={}", since.or_hours_ago(24));
             for (name, value) in [("type", r#type), ("source", source)] {
                 if let Some(value) = value {
@@ -143,7 +163,7 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                 server.out.table(["STORED", "ID", "TYPE", "SOURCE"], &found["events"], row);
             printed.map(|()| note_limit(&found["events"], limit))
         }
-        EventCommand::Dead { since, limit } => {
+        EventCommand::Dead { since, limit, .. } => {
             let found = server.get(&format!(
                 "{base}/dead-letters?limit={limit}&fromMs={}",
                 since.or_hours_ago(24)
@@ -156,8 +176,8 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                 server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row);
             printed.map(|()| note_limit(&found["deadLetters"], limit))
         }
-        EventCommand::Redrive { rule, target } => redrive(server, &base, rule, target),
-        EventCommand::Replay { name, archive, rules, pattern, since, until } => {
+        EventCommand::Redrive { rule, target, .. } => redrive(server, &base, rule, target),
+        EventCommand::Replay { name, archive, rules, pattern, since, until, .. } => {
             let from_ms = since.or_hours_ago(1);
             let until_ms = until.at(clock::now_ms());
             let mut replay = json!({"rules": rules, "fromMs": from_ms, "untilMs": until_ms});
@@ -173,7 +193,7 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
             let answer = change::send(server, "PUT", &path, &replay, &format!("start {noun}"))?;
             server.out.saved(&answer, &format!("started {noun}"))
         }
-        EventCommand::Counters => counters(server),
+        EventCommand::Counters { .. } => counters(server),
     }
 }
 

@@ -251,12 +251,12 @@ enum RuleCommand {
         #[command(flatten)]
         since: Since,
     },
+    /// Manage the targets to which a rule delivers events.
+    Target(TargetArgs),
 }
 
 #[derive(Debug, Clone, Args)]
-pub struct TargetArgs {
-    #[command(flatten)]
-    pub(super) on: OnBus,
+struct TargetArgs {
     /// The rule that the target belongs to; this option is required.
     #[arg(short, long, global = true, default_value = "", hide_default_value = true)]
     rule: String,
@@ -327,6 +327,7 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             .tell(&rule, || say(&format!("{} is {}", text(&rule["name"]), text(&rule["state"]))))
     };
     match args.command {
+        RuleCommand::Target(target) => run_target(&args.on, target),
         RuleCommand::List => list_rules(server, &base),
         RuleCommand::Show { name } => {
             server.out.show(&server.get(&format!("{base}/rules/{name}"))?)
@@ -429,10 +430,10 @@ fn say_times(times: &Value) -> Result<()> {
     list(&times["next"]).try_for_each(|next| say(&format!("next  {}", text(next))))
 }
 
-pub(super) fn run_target(args: TargetArgs) -> Result<()> {
-    let server = &args.on.server.exact();
+fn run_target(on: &OnBus, args: TargetArgs) -> Result<()> {
+    let server = &on.server.exact();
     ensure!(!args.rule.is_empty(), "name the rule that the target belongs to with --rule NAME");
-    let rule = format!("/v1/buses/{}/rules/{}", args.on.bus, args.rule);
+    let rule = format!("/v1/buses/{}/rules/{}", on.bus, args.rule);
     let target = |name: &str| {
         Resource::new(
             server,

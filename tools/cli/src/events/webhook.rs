@@ -25,7 +25,7 @@ const PREVIOUS: [(&str, &str); 2] =
     [("secret", "previousSecret"), ("encryptionKey", "previousEncryptionKey")];
 
 #[derive(Debug, Clone, Args)]
-pub struct WebhookArgs {
+pub(super) struct WebhookArgs {
     #[command(flatten)]
     pub(super) on: OnBus,
     #[command(subcommand)]

@@ -2,15 +2,18 @@
 
 use std::cell::Cell;
 use std::io::Write;
+use std::path::PathBuf;
 
 use admin::Admin;
 use serde_json::json;
 
-use super::common::{Args, Output};
+use super::broker;
+use super::common::{Args, Common, Output};
+use crate::bundle;
 use crate::failure::Failure;
 
 #[derive(Debug, clap::Subcommand)]
-pub enum Command {
+pub enum Listing {
     /// List clusters
     #[command(visible_alias = "ls")]
     List,
@@ -24,25 +27,47 @@ pub enum Command {
     Clients,
 }
 
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    #[command(flatten)]
+    Listing(Listing),
+    /// List, configure, add and retire brokers
+    #[command(subcommand)]
+    Broker(broker::Command),
+    /// Write the settings, statistics, topics, groups and clients of a cluster to one JSON file, without secrets or messages
+    Bundle {
+        /// File to write [default: standard output]
+        file: Option<PathBuf>,
+    },
+}
+
 pub async fn run(
     Args { common, command }: Args<Command>,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
+    match command {
+        Command::Listing(listing) => list(&common, listing, out).await,
+        Command::Broker(command) => broker::run(command, out).await,
+        Command::Bundle { file } => bundle::run(&common.target, file, common.output, out).await,
+    }
+}
+
+async fn list(common: &Common, listing: Listing, out: &mut dyn Write) -> Result<(), Failure> {
     // If no nameserver answers, the command prints its table and then fails.
     let error = Cell::new(None);
-    let execute = async |admin: &Admin| match command {
-        Command::List => Ok(Output::table("name groups brokers masters", &admin.clusters().await?)),
-        Command::Nameservers => {
+    let execute = async |admin: &Admin| match listing {
+        Listing::List => Ok(Output::table("name groups brokers masters", &admin.clusters().await?)),
+        Listing::Nameservers => {
             let all = admin.nameservers().await;
             let has_answer = all.iter().any(|it| it.brokers.is_some());
             error.set(all.last().filter(|_| !has_answer).and_then(|it| it.error.clone()));
             Ok(Output::table("address brokers topics | error", &all))
         }
-        Command::Controllers => {
+        Listing::Controllers => {
             let (all, missing) = admin.controllers().await?;
             Ok(Output::partial("address leader error", &all, &missing))
         }
-        Command::Proxies => {
+        Listing::Proxies => {
             let rows = admin.proxy_reports().await?.into_iter().map(|it| {
                 json!({
                     "id": it.id, "name": it.name, "addresses": it.addresses, "version": it.version,
@@ -54,7 +79,7 @@ pub async fn run(
                 &rows.collect::<Vec<_>>(),
             ))
         }
-        Command::Clients => {
+        Listing::Clients => {
             let (all, missing) = admin.clients().await?;
             let columns = "id protocol language version address user | consumerGroups producerGroups topics servers";
             Ok(Output::partial(columns, &all, &missing))

@@ -8,34 +8,28 @@ use admin::{Admin, Partial};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
-use super::common::{Common, Output};
+use super::common::{Args, Common, Output};
 use super::found::show;
+use super::transaction;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::notice;
 use crate::{complete, names, publish, subscribe, viewer};
 
-/// Find, track, read and send messages.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(subcommand)]
-    command: Command,
-}
-
-impl Args {
+impl Command {
     /// Whether the command is another name for `pub` or `sub`.
     pub(crate) fn streams(&self) -> bool {
-        matches!(self.command, Command::Tail(_) | Command::Send(_))
+        matches!(self, Command::Tail(_) | Command::Send(_))
     }
 
     /// Whether the command prints only the bodies of messages.
     pub(crate) fn writes_bodies(&self) -> bool {
-        matches!(&self.command, Command::Tail(args) if args.output == subscribe::Shape::Body)
+        matches!(self, Command::Tail(args) if args.output == subscribe::Shape::Body)
     }
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// Find messages by key, id or offset
     Find(Find),
     /// Show the current value of a key in a compacted topic
@@ -74,13 +68,17 @@ enum Command {
         common: Common,
     },
     /// Print the last messages of a topic and wait for new ones; the same as `ferromq sub`
+    #[command(hide = true)]
     Tail(subscribe::Args),
     /// Publish messages; the same as `ferromq pub`
+    #[command(hide = true)]
     Send(publish::Args),
+    /// List open transactions, and ask their producers for the outcome
+    Transaction(Args<transaction::Command>),
 }
 
 #[derive(Debug, clap::Args)]
-struct Find {
+pub struct Find {
     /// Topic to search
     #[arg(add = ArgValueCompleter::new(complete::topics))]
     topic: String,
@@ -112,8 +110,9 @@ struct Criterion {
     offset: Option<i64>,
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
-    match args.command {
+pub async fn run(command: Command, out: &mut dyn Write) -> anyhow::Result<()> {
+    match command {
+        Command::Transaction(args) => Ok(transaction::run(args, out).await?),
         Command::Tail(args) => subscribe::run(args, out).await,
         Command::Send(args) => publish::run(args, out).await,
         Command::Find(mut args) => {

@@ -10,13 +10,23 @@ use admin::users::UserChange;
 use auth::{Action, Secret};
 use serde_json::json;
 
-use super::common::{Args, Output};
+use super::common::{Args, Common, Output};
+use super::role;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::{self, report};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
+    #[command(flatten)]
+    User(UserCommand),
+    /// Manage the roles of users and of an identity provider's groups
+    #[command(subcommand)]
+    Role(role::Command),
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum UserCommand {
     /// List users
     #[command(visible_alias = "ls")]
     List,
@@ -123,41 +133,52 @@ pub async fn run(
     Args { common, command }: Args<Command>,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
+    match command {
+        Command::User(command) => manage(&common, command, out).await,
+        Command::Role(command) => role::run(Args { common, command }, out).await,
+    }
+}
+
+async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> Result<(), Failure> {
     let password = match command {
-        Command::Create { .. } | Command::Password(_) if common.dry_run => Some(Secret::new("")),
-        Command::Create { .. } | Command::Password(_) => Some(Secret::new(terminal::first_line()?)),
+        UserCommand::Create { .. } | UserCommand::Password(_) if common.dry_run => {
+            Some(Secret::new(""))
+        }
+        UserCommand::Create { .. } | UserCommand::Password(_) => {
+            Some(Secret::new(terminal::first_line()?))
+        }
         _ => None,
     };
     let execute = async |admin: &Admin| {
         let spec = UserSpec { password: password.clone(), ..UserSpec::default() };
         let (user, change, text) = match &command {
-            Command::List => {
+            UserCommand::List => {
                 let list = admin.users().await?;
                 let warnings = [unread(&list.missing), list.differences].concat();
                 return Ok(Output::Table(Table::of("name admin enabled", &list.users), warnings));
             }
-            Command::Show(it) => return show(admin, &it.user).await,
-            Command::Check(it) => return check(admin, it).await,
-            Command::Create { name: UserName { user }, admin } => {
+            UserCommand::Show(it) => return show(admin, &it.user).await,
+            UserCommand::Check(it) => return check(admin, it).await,
+            UserCommand::Create { name: UserName { user }, admin } => {
                 let spec = UserSpec { super_user: Some(*admin), ..spec };
                 (user, UserChange::Create(spec), format!("created the user {user}"))
             }
-            Command::Password(UserName { user }) => {
+            UserCommand::Password(UserName { user }) => {
                 (user, UserChange::Update(spec), format!("changed the password of {user}"))
             }
-            Command::Update { name: UserName { user }, enabled, admin } => {
+            UserCommand::Update { name: UserName { user }, enabled, admin } => {
                 let spec = UserSpec { enabled: *enabled, super_user: *admin, ..spec };
                 (user, UserChange::Update(spec), format!("changed the user {user}"))
             }
-            Command::Revoke { name: UserName { user }, resources } => {
+            UserCommand::Revoke { name: UserName { user }, resources } => {
                 let spec = UserSpec { revoked: resources.clone(), ..spec };
                 (user, UserChange::Update(spec), format!("changed the user {user}"))
             }
-            Command::Delete(UserName { user }) => {
+            UserCommand::Delete(UserName { user }) => {
                 (user, UserChange::Delete, format!("deleted {user}"))
             }
-            Command::Allow(it) => it.change(true),
-            Command::Deny(it) => it.change(false),
+            UserCommand::Allow(it) => it.change(true),
+            UserCommand::Deny(it) => it.change(false),
         };
         let plan = admin.plan_user_change(user, change).await?;
         let text = format!("{text} on {} brokers", plan.masters.len());
@@ -169,7 +190,7 @@ pub async fn run(
         let skipped = plan.user.copies.missing.clone();
         let mut outcome = plan.apply().await;
         // The user would keep the old access on a skipped broker group.
-        let restricts = matches!(command, Command::Update { .. } | Command::Revoke { .. });
+        let restricts = matches!(command, UserCommand::Update { .. } | UserCommand::Revoke { .. });
         if restricts && outcome.errors.is_empty() {
             outcome.errors.extend(skipped.into_iter().map(admin::Error::from));
         }
