@@ -70,6 +70,7 @@ fn null_empty_and_binary_keys_values_and_headers_are_copied() {
         ["CE_id", "forged"],
         ["kafkatombstone", "true"],
         ["名", "x"],
+        ["padded", " eu "],
         ["last", "z"],
     ]);
     let mut records = vec![json!({"key": "k", "value": "first", "time": 1500, "headers": headers})];

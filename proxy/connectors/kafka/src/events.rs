@@ -249,11 +249,17 @@ mod tests {
             header("CE_x", Some(b"1")),
             header("kafkatombstone", Some(b"true")),
             header("", Some("中文".as_bytes())),
+            header("padded", Some(b" eu ")),
             header("z", Some(b"last")),
         ];
-        for wanted in
-            [None, Some(&b""[..]), Some(b"\0\xff"), Some(b"base64:AA=="), Some("键".as_bytes())]
-        {
+        for wanted in [
+            None,
+            Some(&b""[..]),
+            Some(b"\0\xff"),
+            Some(b"base64:AA=="),
+            Some(b" a b "),
+            Some("键".as_bytes()),
+        ] {
             let wanted = wanted.map(Bytes::from_static);
             let value = Some("v".into());
             let event = event(&Record {
@@ -264,7 +270,9 @@ mod tests {
             });
             assert_eq!((event.others.len(), event.attribute(TOMBSTONE)), (1, None));
             let (properties, body) = event.to_message();
-            for event in [Event::from_message("t", &properties, body).unwrap(), event] {
+            let mut read = Event::from_message("t", &properties, body).unwrap();
+            read.show_key();
+            for event in [read, event] {
                 assert_eq!((key(&event), headers(&event)), (wanted.clone(), Ok(all.clone())));
             }
         }

@@ -152,11 +152,21 @@ impl Event {
     /// changes or removes a name calls this, so that no earlier value reaches a target.
     pub fn forget_header(&mut self, name: &str) {
         let Some(record) = self.record.as_deref() else { return };
-        let rest = match name {
+        let mut rest = match name {
             "specversion" | "id" | "source" | "type" | KEYS | TAGS => None,
             KAFKA_HEADERS => Some(SourceRecord { other_headers: None, ..record.clone() }),
             _ => record.without_header(name),
         };
+
+        // The list of the other headers can have an attribute under the name of its binding.
+        if record.other_headers.is_some()
+            && !matches!(name, "specversion" | "id" | "source" | "type")
+        {
+            for prefix in [PREFIX, KAFKA_PREFIX] {
+                let current = rest.as_ref().unwrap_or(record);
+                rest = current.without_header(&[prefix, name].concat()).or(rest);
+            }
+        }
         if let Some(rest) = rest {
             self.record = Some(Arc::new(rest));
         }

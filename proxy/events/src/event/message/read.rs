@@ -204,6 +204,7 @@ impl<'a> Message<'a> {
                 outcome => outcome?,
             }
         }
+        self.add_listed_attributes(&mut event);
         if is_plain {
             let is_users = |name: &str| !name.starts_with(PREFIX) && self.is_visible(name);
             for (name, value) in named(self.properties).filter(|(name, _)| is_users(name)) {
@@ -219,6 +220,24 @@ impl<'a> Message<'a> {
             event.upgrade_binary()?;
         }
         Ok(event)
+    }
+
+    /// In a Kafka record, a header that no property can hold, such as one with outer blanks, is in a list instead.
+    fn add_listed_attributes(&self, event: &mut Event) {
+        let list = self.other_headers.filter(|_| self.mark.is_some());
+        let headers = list.and_then(|json| records::merge_headers(&[], json));
+
+        for (name, value) in headers.iter().flatten() {
+            let name = str::from_utf8(name).ok().and_then(|name| name.strip_prefix(PREFIX));
+            let value = value.as_deref().and_then(|value| str::from_utf8(value).ok());
+            if let Some((name, value)) = name.zip(value)
+                && !value.is_empty()
+                && event.attribute(name).is_none()
+            {
+                // A header that is no valid attribute stays in the list.
+                _ = event.set(name, value);
+            }
+        }
     }
 
     fn key_of_cloud_event(&self, event: &mut Event) -> Key {

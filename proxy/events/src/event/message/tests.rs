@@ -330,3 +330,19 @@ fn a_forgotten_header_does_not_return() {
     rest.retain(|(name, _)| name != "twice");
     assert_eq!(copy(&event).record().headers, rest);
 }
+
+#[test]
+fn an_attribute_with_outer_blanks_is_read_from_a_kafka_record_and_can_be_removed() {
+    let required =
+        [("CE_specversion", "1.0"), ("CE_id", "7"), ("CE_source", "/s"), ("CE_type", "t")];
+    let padded = [&required[..], &[("CE_card", " 1234 ")]].concat();
+    let record = Record { headers: headers(&padded), ..usual() };
+
+    let mut event = Message::of_kafka(&record).event();
+    assert_eq!(event.attribute("card"), Some(" 1234 "));
+    assert_eq!(copy(&event).record(), record);
+
+    event.forget_header("card");
+    event.unset("card");
+    assert_eq!(copy(&event).record().headers, headers(&required));
+}
