@@ -1,13 +1,15 @@
 //! Limits on the events that one input can turn into.
 
 use events::event::Event;
+use events::failure::VALUE_BYTES_MAX;
+pub(crate) use events::failure::check_length;
 
 use crate::error::Failure;
 
 /// The number of events that `split`, `parse` and `js` can create from one input, over all steps.
 pub const OUTPUT_EVENTS_MAX: usize = 10_000;
 /// The size of all outputs of one input. They are committed together, so they must fit into one request.
-pub const OUTPUT_BYTES_MAX: usize = 6 << 20;
+pub const OUTPUT_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// The size of all events that steps create from one input, including those that later steps drop.
 const CREATED_BYTES_MAX: usize = 32 << 20;
 /// An allowance for the header and the system properties of a stored message.
@@ -69,13 +71,4 @@ pub(crate) fn size_of_event(event: &Event) -> usize {
         + pairs.map(|(name, value)| name.len() + value.len()).sum::<usize>()
         + event.record.as_ref().map_or(0, |record| record.bytes())
         + event.data.as_ref().map_or(0, |data| data.len())
-}
-
-/// Stops a value that is being written from growing beyond what could be stored.
-pub(crate) fn check_length(text: &str) -> Result<(), Failure> {
-    if text.len() > OUTPUT_BYTES_MAX {
-        let limit = OUTPUT_BYTES_MAX >> 20;
-        return Err(Failure::new(format!("the result is larger than the limit of {limit} MiB")));
-    }
-    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub use events::failure::Failure;
 use json::node::ReadError;
 use serde::Serialize;
 
@@ -58,28 +59,3 @@ impl fmt::Display for DefinitionError {
 }
 
 impl std::error::Error for DefinitionError {}
-
-/// The reason why a step cannot process an event.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
-    pub reason: String,
-    /// The line in the step's JavaScript or SQL, counted from 1.
-    pub line: Option<u32>,
-}
-
-impl Failure {
-    pub fn new(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string(), line: None }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.line {
-            Some(line) => write!(f, "line {line}: {}", self.reason),
-            None => f.write_str(&self.reason),
-        }
-    }
-}
-
-impl std::error::Error for Failure {}

@@ -52,7 +52,7 @@ impl Expression {
             return Ok(Self::Constant(constant.to_json()));
         }
         Ok(match &field.node.value {
-            Value::Text(text) if text.starts_with("$.") => Self::Path(Path::compile(field)?),
+            Value::Text(text) if text.starts_with("$.") => Self::Path(field.as_path()?),
             Value::Text(text) if text.starts_with("$data.") => {
                 return Err(field.error(
                     "a path begins with `$.`, as in `$.data.id`; to keep the text as it is, write \

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use events::path::Path;
 use json::node::{Node, Value};
 use protocol::spelling::suggestion;
 
@@ -110,6 +111,10 @@ impl<'a> Field<'a> {
 
     pub(crate) fn string(&self) -> Checked<String> {
         self.text().map(str::to_owned)
+    }
+
+    pub(crate) fn as_path(&self) -> Checked<Path> {
+        Path::parse(self.text()?).map_err(|reason| self.error(reason))
     }
 
     pub(crate) fn boolean(&self) -> Checked<bool> {

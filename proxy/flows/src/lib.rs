@@ -15,15 +15,12 @@ mod operator;
 mod options;
 mod outline;
 mod output;
-mod path;
 mod pause;
 mod plan;
-mod regexes;
 mod services;
 mod sides;
 mod source;
 mod spelling;
-mod sql;
 mod stage;
 mod stateful;
 mod steps;
@@ -36,6 +33,8 @@ mod topic_mark;
 mod trace;
 mod turn;
 mod warnings;
+
+use events::{path, regexes, sql};
 
 pub use budget::{OUTPUT_BYTES_MAX, OUTPUT_EVENTS_MAX};
 pub use definition::{AddedField, DEFINITION_BYTES_MAX, Definition, STATEFUL_KINDS, read_file};

@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use events::event::Event;
+use events::time_format::TimeFormat;
 use jiff::Timestamp;
 use jiff::fmt::strtime;
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::TimeZone;
 use json::number::{self, LongDecimal};
 
 use crate::error::Failure;
@@ -16,8 +17,6 @@ use crate::path::{Path, View};
 const UNITS: [(&str, i64); 4] = [("s", 3), ("ms", 0), ("us", -3), ("ns", -6)];
 /// The seconds from 1985 to 2128. As milliseconds, they are all in the first weeks of 1970.
 const LIKELY_SECONDS: Range<i64> = 500_000_000..5_000_000_000;
-/// 2026-11-23T14:35:46.123Z, in which no field needs padding.
-const SAMPLE_MS: i64 = 1_795_444_546_123;
 
 /// The location and the notation of the event time.
 #[derive(Debug, Clone)]
@@ -34,7 +33,7 @@ impl EventTime {
     /// Returns `None` if the flow uses the store time.
     pub(crate) fn compile(field: &Field<'_>) -> Checked<Option<Self>> {
         field.only(&["path", "unit", "format", "timeZone", "lateness", "idle"])?;
-        let Some(path) = field.optional("path", Path::compile)? else {
+        let Some(path) = field.optional("path", Field::as_path)? else {
             let stray = ["unit", "format", "timeZone"].iter().find_map(|key| field.get(key));
             return stray.map_or(Ok(None), |it| Err(it.error("requires the field `path`")));
         };
@@ -118,61 +117,6 @@ impl EventTime {
             LongDecimal::parse(text)?.truncated(shift)?.parse().ok()
         } else {
             Some(self.zone.as_ref()?.to_timestamp(text.parse().ok()?).ok()?.as_millisecond())
-        }
-    }
-}
-
-/// A `strftime` format for reading times.
-#[derive(Debug, Clone)]
-pub(crate) struct TimeFormat {
-    text: String,
-    /// The format for each other notation of its offset, and the offset that the notation implies.
-    variants: Vec<(String, Option<Offset>)>,
-    /// The zone of a time without an offset.
-    zone: Option<TimeZone>,
-}
-
-impl TimeFormat {
-    pub(crate) fn new(text: &str, zone: Option<TimeZone>) -> Self {
-        // As in C and Python, `%z` reads `+0800`, `+08:00`, `+08` and `Z`.
-        let variant = |(notation, offset): (&str, _)| {
-            let pieces = text.split("%%").map(|it| it.replace("%:z", "%z").replace("%z", notation));
-            (pieces.collect::<Vec<_>>().join("%%"), offset)
-        };
-        let notations = [("%z", None), ("%:::z", None), ("Z", Some(Offset::UTC))];
-        let variants = notations.into_iter().map(variant).filter(|(it, _)| it != text).collect();
-        Self { text: text.to_owned(), variants, zone }
-    }
-
-    pub(crate) fn read(&self, text: &str) -> Option<i64> {
-        let variant = |(format, offset): &(String, Option<Offset>)| {
-            let mut parsed = strtime::parse(format, text).ok()?;
-            parsed.set_offset(offset.or_else(|| parsed.offset()));
-            Some(parsed)
-        };
-        let parsed = strtime::parse(&self.text, text).ok();
-        let parsed = parsed.or_else(|| self.variants.iter().find_map(variant))?;
-        let time = parsed.to_timestamp().ok().or_else(|| {
-            let named = parsed.iana_time_zone().and_then(|name| TimeZone::get(name).ok());
-            named.as_ref().or(self.zone.as_ref())?.to_timestamp(parsed.to_datetime().ok()?).ok()
-        });
-        time.map(Timestamp::as_millisecond)
-    }
-
-    /// Checks that the format reads a time that it has written.
-    pub(crate) fn check(&self) -> Result<(), &'static str> {
-        let sample = Timestamp::from_millisecond(SAMPLE_MS).unwrap_or_default();
-        let text = strtime::format(&self.text, &sample.to_zoned_datetime(TimeZone::UTC));
-        let text = text.unwrap_or_default();
-        if self.read(&text).is_some() {
-            Ok(())
-        } else if Self::new(&self.text, Some(TimeZone::UTC)).read(&text).is_some() {
-            Err("the format has no offset (`%z`), so it needs `timeZone`")
-        } else {
-            Err(
-                "the format can never match; it needs a whole date in the notation of `strftime`, such as \
-                 `%Y-%m-%d %H:%M:%S`, and cannot read `%Z`, `%c`, `%r`, `%x` or `%X`",
-            )
         }
     }
 }

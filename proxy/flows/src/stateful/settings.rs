@@ -3,7 +3,7 @@
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
-use crate::path::{Path, View};
+use crate::path::View;
 
 /// The expression that groups events.
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ impl Key {
 /// Reads an expression that depends on the event. A constant is usually a path without its `$.`.
 pub(super) fn value(field: &Field<'_>) -> Checked<Expression> {
     let expression = match field.node.as_str() {
-        Some("$") => Expression::Path(Path::compile(field)?),
+        Some("$") => Expression::Path(field.as_path()?),
         _ => Expression::compile(field)?,
     };
     if expression.paths().is_empty() {

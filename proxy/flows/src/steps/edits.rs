@@ -12,7 +12,7 @@ use crate::data;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
-use crate::path::{Found, Path, View, not_json};
+use crate::path::{Found, View, not_json};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Edits(Vec<Edit>);
@@ -142,7 +142,7 @@ impl Edit {
 
 impl Location {
     fn compile(field: &Field<'_>) -> Checked<Self> {
-        let path = Path::compile(field)?;
+        let path = field.as_path()?;
         let keys = path.keys().ok_or_else(|| {
             field.error(
                 "must consist only of keys; an array on the way is edited element by element",

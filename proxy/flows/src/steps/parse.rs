@@ -65,7 +65,7 @@ impl Parse {
         if !is_short {
             field.only(&[&["format", "charset", "path", "into"][..], own_fields].concat())?;
         }
-        let path = field.optional("path", Path::compile)?.filter(|path| path.text() != "$.data");
+        let path = field.optional("path", Field::as_path)?.filter(|path| path.text() != "$.data");
         let charset = field.optional("charset", |charset| match path {
             Some(_) => {
                 Err(charset.error("applies only to the whole data; a field is already Unicode"))

@@ -21,11 +21,11 @@ pub(crate) struct Split {
 impl Split {
     pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
         if field.node.as_str().is_some() {
-            return Ok(Self { path: Path::compile(field)?, separator: None, with: None });
+            return Ok(Self { path: field.as_path()?, separator: None, with: None });
         }
         field.only(&["path", "separator", "with"])?;
         let path = match field.get("path") {
-            Some(path) => Path::compile(&path)?,
+            Some(path) => path.as_path()?,
             None => Path::parse("$.data").map_err(|reason| field.error(reason))?,
         };
         let separator = field.optional("separator", |separator| match separator.text()? {

@@ -10,48 +10,48 @@ mod value;
 
 use std::sync::Arc;
 
-use crate::error::Failure;
+use crate::failure::Failure;
 use crate::path::{Found, Path, View};
 use node::{Evaluator, Node, Operation};
 
 /// A compiled SQL expression. Its value depends only on the event.
 #[derive(Debug, Clone)]
-pub(crate) struct Sql {
+pub struct Sql {
     text: Arc<str>,
     root: Arc<Node>,
 }
 
 impl Sql {
     /// Reads the expression at the start of `text`, which `end` must follow. Returns the text after `end`.
-    pub(crate) fn parse<'t>(text: &'t str, end: &str) -> Result<(Self, &'t str), String> {
+    pub fn parse<'t>(text: &'t str, end: &str) -> Result<(Self, &'t str), String> {
         let (root, length) = parser::parse(text, end)?;
         let sql = Self { text: text[..length].trim().into(), root: root.into() };
         Ok((sql, &text[length + end.len()..]))
     }
 
-    pub(crate) fn evaluate(&self, view: &View<'_>) -> Result<Found<'static>, Failure> {
+    pub fn evaluate(&self, view: &View<'_>) -> Result<Found<'static>, Failure> {
         let value = Evaluator::new(view).value(&self.root).map_err(|why| self.failure(&why))?;
         Ok(Found::Json(value.to_json().into()))
     }
 
     /// Like [`Self::evaluate`], but NULL is a failure.
-    pub(crate) fn require(&self, view: &View<'_>) -> Result<Found<'static>, Failure> {
+    pub fn require(&self, view: &View<'_>) -> Result<Found<'static>, Failure> {
         let found = Some(self.evaluate(view)?).filter(|found| !found.is_null());
         found.ok_or_else(|| self.failure(&Failure::new("the value is NULL; use `coalesce`")))
     }
 
     /// Whether the value is true. NULL is not.
-    pub(crate) fn holds(&self, view: &View<'_>) -> Result<bool, Failure> {
+    pub fn holds(&self, view: &View<'_>) -> Result<bool, Failure> {
         let truth = Evaluator::new(view).truth(&self.root).map_err(|why| self.failure(&why))?;
         Ok(truth == Some(true))
     }
 
     /// Whether the value could be true if the event had fields in its data.
-    pub(crate) fn may_hold(&self, view: &View<'_>) -> Result<bool, Failure> {
+    pub fn may_hold(&self, view: &View<'_>) -> Result<bool, Failure> {
         may_hold(&self.root, &mut Evaluator::new(view)).map_err(|why| self.failure(&why))
     }
 
-    pub(crate) fn paths(&self) -> Vec<&Path> {
+    pub fn paths(&self) -> Vec<&Path> {
         self.root.paths()
     }
 

@@ -5,8 +5,7 @@ use std::cmp::Ordering;
 use regex::Regex;
 
 use super::value::Value;
-use crate::budget::check_length;
-use crate::error::Failure;
+use crate::failure::{Failure, check_length};
 use crate::path::{Path, View};
 
 /// The bytes that one evaluation may read and write. Unlike a limit on time, it gives the same result on every proxy.

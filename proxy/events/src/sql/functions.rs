@@ -12,9 +12,9 @@ use super::decimal::{Decimal, Rounding};
 use super::node::Operation::{self, Nullable, Strict};
 use super::node::{Computed, Node};
 use super::value::Value;
-use crate::error::Failure;
+use crate::failure::Failure;
 use crate::regexes;
-use crate::time::TimeFormat;
+use crate::time_format::TimeFormat;
 
 const ANY: usize = usize::MAX;
 const FORMAT_BYTES_MAX: usize = 256;

@@ -2,12 +2,12 @@
 
 use regex::{Regex, RegexBuilder};
 
-use crate::budget::{OUTPUT_BYTES_MAX, check_length};
+use crate::failure::{VALUE_BYTES_MAX, check_length};
 
 const REGEX_BYTES_MAX: usize = 4096;
 const COMPILED_REGEX_BYTES_MAX: usize = 2 << 20;
 
-pub(crate) fn compile(text: &str) -> Result<Regex, String> {
+pub fn compile(text: &str) -> Result<Regex, String> {
     if text.len() > REGEX_BYTES_MAX {
         return Err(format!(
             "a regular expression must not be longer than {REGEX_BYTES_MAX} bytes"
@@ -22,7 +22,7 @@ pub(crate) fn compile(text: &str) -> Result<Regex, String> {
 }
 
 /// Checks the replacement of a match. A reference to an unknown group would silently insert nothing.
-pub(crate) fn check_replacement(regex: &Regex, text: &str) -> Result<(), String> {
+pub fn check_replacement(regex: &Regex, text: &str) -> Result<(), String> {
     for reference in text.replace("$$", "").split('$').skip(1) {
         let mut words = reference
             .trim_start_matches('{')
@@ -40,13 +40,13 @@ pub(crate) fn check_replacement(regex: &Regex, text: &str) -> Result<(), String>
     Ok(())
 }
 
-pub(crate) fn replace(regex: &Regex, with: &str, text: &str) -> Result<String, String> {
+pub fn replace(regex: &Regex, with: &str, text: &str) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut done = 0;
     let references = with.matches('$').count();
     for captures in regex.captures_iter(text) {
         let Some(whole) = captures.get(0) else { continue };
-        if whole.len().saturating_mul(references) > 16 * OUTPUT_BYTES_MAX {
+        if whole.len().saturating_mul(references) > 16 * VALUE_BYTES_MAX {
             return Err("the replacement repeats a long match too often".to_owned());
         }
         out.push_str(&text[done..whole.start()]);

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::decimal::{Decimal, Rounding};
-use crate::error::Failure;
+use crate::failure::Failure;
 use crate::path::Found;
 
 #[derive(Debug, Clone)]

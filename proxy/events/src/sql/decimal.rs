@@ -5,7 +5,7 @@ use std::fmt;
 
 use num_bigint::{BigInt, Sign};
 
-use crate::error::Failure;
+use crate::failure::Failure;
 
 /// The digits that a number may have on each side of its point. Every 64-bit float fits.
 const DIGITS_MAX: u32 = 400;

@@ -5,14 +5,12 @@ use std::cell::OnceCell;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use events::event::{DataForm, Event};
 use jiff::Timestamp;
 use json::path::{self as syntax, Selector, Step};
 use json::scan::{self, Member};
 
-use crate::budget::check_length;
-use crate::error::Failure;
-use crate::field::{Checked, Field};
+use crate::event::{DataForm, Event};
+use crate::failure::{Failure, check_length};
 
 /// The number of values that a path with wildcards can select.
 const SELECTED_MAX: usize = 100_000;
@@ -21,24 +19,24 @@ const SCANNED_BYTES_MAX: usize = 256 << 20;
 
 /// An event that is prepared for several paths. The top level of its data is scanned only once.
 #[derive(Debug)]
-pub(crate) struct View<'e> {
-    pub(crate) event: &'e Event,
+pub struct View<'e> {
+    pub event: &'e Event,
     form: OnceCell<DataForm<'e>>,
     members: OnceCell<Vec<Member<'e>>>,
 }
 
 impl<'e> View<'e> {
-    pub(crate) fn new(event: &'e Event) -> Self {
+    pub fn new(event: &'e Event) -> Self {
         Self { event, form: OnceCell::new(), members: OnceCell::new() }
     }
 
     /// A view of the event with other data, which must be valid JSON.
-    pub(crate) fn with_json(event: &'e Event, json: &'e str) -> Self {
+    pub fn with_json(event: &'e Event, json: &'e str) -> Self {
         Self { event, form: DataForm::Json(json).into(), members: OnceCell::new() }
     }
 
     /// The data of the event. JSON has no white space around it.
-    pub(crate) fn data(&self) -> DataForm<'e> {
+    pub fn data(&self) -> DataForm<'e> {
         *self.form.get_or_init(|| match self.event.data_form() {
             DataForm::Json(json) => DataForm::Json(json.trim_ascii()),
             other => other,
@@ -81,7 +79,7 @@ impl<'e> View<'e> {
 
 /// A value of an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Found<'e> {
+pub enum Found<'e> {
     /// Valid JSON, exactly as the event has it.
     Json(Cow<'e, str>),
     /// An attribute, or data that is text.
@@ -90,38 +88,38 @@ pub(crate) enum Found<'e> {
 
 impl Found<'_> {
     /// The text of a string, or the JSON of any other value.
-    pub(crate) fn text(&self) -> Cow<'_, str> {
+    pub fn text(&self) -> Cow<'_, str> {
         match self {
             Self::Json(json) => scan::string(json).unwrap_or(Cow::Borrowed(json)),
             Self::Text(text) => Cow::Borrowed(text),
         }
     }
 
-    pub(crate) fn json(&self) -> Cow<'_, str> {
+    pub fn json(&self) -> Cow<'_, str> {
         match self {
             Self::Json(json) => Cow::Borrowed(json),
             Self::Text(text) => json::quoted(text).into(),
         }
     }
 
-    pub(crate) fn write_json(&self, out: &mut String) {
+    pub fn write_json(&self, out: &mut String) {
         match self {
             Self::Json(json) => out.push_str(json),
             Self::Text(text) => json::write_text(text, out),
         }
     }
 
-    pub(crate) fn is_null(&self) -> bool {
+    pub fn is_null(&self) -> bool {
         matches!(self, Self::Json(json) if json == "null")
     }
 
-    pub(crate) fn is_string(&self) -> bool {
+    pub fn is_string(&self) -> bool {
         !matches!(self, Self::Json(json) if !json.starts_with('"'))
     }
 }
 
 /// The failure of a step that needs a field of data that is not JSON.
-pub(crate) fn not_json(path: &str, event: &Event) -> Failure {
+pub fn not_json(path: &str, event: &Event) -> Failure {
     if let Some(reason) = event.decode_error() {
         return Failure::new(format!(
             "`{path}` needs JSON, but the data cannot be decoded: {reason}"
@@ -138,17 +136,13 @@ pub(crate) fn not_json(path: &str, event: &Event) -> Failure {
 
 /// A path such as `$.data.items[0].sku`.
 #[derive(Debug, Clone)]
-pub(crate) struct Path {
+pub struct Path {
     syntax: syntax::Path,
     is_singular: bool,
 }
 
 impl Path {
-    pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
-        Self::parse(field.text()?).map_err(|reason| field.error(reason))
-    }
-
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let syntax = syntax::Path::parse(text).map_err(|error| error.to_string())?;
         if let [first, _, ..] = syntax.steps()
             && let Some(name) = first.key().filter(|name| *name != "data")
@@ -161,23 +155,23 @@ impl Path {
         Ok(Self { is_singular: syntax.is_singular(), syntax })
     }
 
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         self.syntax.text()
     }
 
     /// The keys of a path that consists only of keys.
-    pub(crate) fn keys(&self) -> Option<Vec<&str>> {
+    pub fn keys(&self) -> Option<Vec<&str>> {
         self.syntax.keys()
     }
 
     /// Whether the value can depend on the data, and not only on attributes.
-    pub(crate) fn reads_data(&self) -> bool {
+    pub fn reads_data(&self) -> bool {
         let first = self.syntax.steps().first().and_then(Step::key);
         matches!(first, None | Some("data" | "data_base64"))
     }
 
     /// Returns `None` if the value is absent. A path that can select several values always returns an array.
-    pub(crate) fn find<'e>(&self, view: &View<'e>) -> Result<Option<Found<'e>>, Failure> {
+    pub fn find<'e>(&self, view: &View<'e>) -> Result<Option<Found<'e>>, Failure> {
         let steps = self.syntax.steps();
         let rest = match steps.first().and_then(Step::key) {
             Some("data") => &steps[1..],
@@ -205,7 +199,7 @@ impl Path {
     }
 
     /// Fails if the data lacks the top-level field in which the path begins.
-    pub(crate) fn require_column(&self, view: &View<'_>) -> Result<(), Failure> {
+    pub fn require_column(&self, view: &View<'_>) -> Result<(), Failure> {
         let mut keys = self.syntax.steps().iter().map(Step::key);
         match (keys.next().flatten(), keys.next().flatten(), view.data()) {
             (Some("data"), Some(column), DataForm::Json(json))
@@ -218,7 +212,7 @@ impl Path {
     }
 
     /// Like [`Self::find`], but an absent value is a failure.
-    pub(crate) fn require<'e>(&self, view: &View<'e>) -> Result<Found<'e>, Failure> {
+    pub fn require<'e>(&self, view: &View<'e>) -> Result<Found<'e>, Failure> {
         let missing = || Failure::new(format!("the event has no value at `{}`", self.text()));
         self.find(view)?.ok_or_else(missing)
     }
@@ -252,7 +246,7 @@ impl Path {
 }
 
 /// The first `bracket` that is not inside a quoted key of a path.
-pub(crate) fn closing(text: &str, bracket: u8) -> Option<usize> {
+pub fn closing(text: &str, bracket: u8) -> Option<usize> {
     let mut quote = None;
     let mut bytes = text.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
