@@ -54,6 +54,25 @@ fn an_export_gives_an_empty_cluster_the_same_catalogue() {
 }
 
 #[test]
+fn a_topic_keeps_its_kafka_name_in_an_export_and_its_import() {
+    let (_server, shell) = shell::start(&[]);
+    shell.ok("topic create shop.orders", "");
+    shell.ok("pub shop.orders 1", "");
+    let export = "event catalog export --topic shop.orders -o json";
+    becomes(true, || shell.run(export, "").status.success());
+
+    let document = shell.ok(export, "");
+    let channels = &serde_json::from_str::<Value>(&document).unwrap()["channels"];
+    assert_eq!(channels["shop.orders"]["address"], "shop.orders");
+    assert!(!document.contains('%'), "{document}");
+
+    let (_empty, other) = shell::start(&[]);
+    becomes(true, || other.run("catalog import - --create --dry-run", &document).status.success());
+    other.ok("catalog import - --create", &document);
+    assert_eq!(other.json("topic list")[0]["kafkaName"], "shop.orders");
+}
+
+#[test]
 fn an_import_reads_local_files_and_changes_nothing_if_it_is_refused() {
     let (_server, api) = start();
     let folder = tempfile::tempdir().unwrap();

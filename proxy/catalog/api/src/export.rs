@@ -89,7 +89,7 @@ pub(crate) async fn export(
 async fn topics(catalogs: &Catalogs) -> Result<BTreeMap<String, TopicSettings>> {
     let topics = catalogs.context.admin()?.topics().await?.into_iter().map(|it| {
         let queues = it.queues.unsigned_abs().div_ceil(it.brokers.len().max(1) as u32);
-        (it.name, TopicSettings { queues, message_type: it.kind })
+        (it.name, TopicSettings { queues, message_type: it.kind, kafka_name: it.kafka_name })
     });
     Ok(topics.collect())
 }

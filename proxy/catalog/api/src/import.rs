@@ -166,7 +166,7 @@ async fn to_create(admin: &Admin, channels: Vec<NewChannel>) -> Result<(Vec<Topi
         let kind = message_type.iter().map(|it| (format!("+{MESSAGE_TYPE}"), it.to_uppercase()));
         attributes::alter(&attributes::TOPIC, None, &kind.collect())
             .map_err(|reason| refuse(format!("`x-rocketmq.messageType` is invalid: {reason}")))?;
-        let name = name.to_owned();
+        let name = topic.unwrap_or_else(|| name.to_owned());
         let queues = queues.map(|it| it as i32);
         topics.push(TopicSpec { name, queues, kind: message_type, ..TopicSpec::default() });
     }

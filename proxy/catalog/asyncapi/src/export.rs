@@ -66,6 +66,7 @@ pub fn export(
         return Err(Error::new(&"", reason));
     }
     let ending = if syntax == Syntax::Json { "json" } else { "yaml" };
-    let file_name = format!("{}.{kind}.{ending}", Keys::default().add(scope.title()));
+    let title = Keys::default().add(asyncapi::title(scope, topics));
+    let file_name = format!("{title}.{kind}.{ending}");
     Ok(Exported { file_name, content, notes: schemas.notes.finish() })
 }

@@ -29,7 +29,8 @@ pub(super) fn document(
     let mut keys = ChannelKeys::new();
     for (&channel, names) in &selection.channels {
         let entry = &selection.catalog.channels[channel];
-        let key = channel_keys.add(channel.name());
+        let kafka_name = kafka_name(channel, topics);
+        let key = channel_keys.add(kafka_name.unwrap_or_else(|| channel.name()));
         let mut listed = Map::new();
         let mut type_keys = HashMap::new();
         for &name in names {
@@ -39,20 +40,23 @@ pub(super) fn document(
             listed.insert(key.clone(), json!({"$ref": format!("#/components/messages/{key}")}));
             type_keys.insert(name, key);
         }
-        let settings = match (channel, topics.get(channel.name())) {
+        let mut settings = match (channel, topics.get(channel.name())) {
             (Channel::Bus(bus), _) => json!({"bus": bus}),
             (_, Some(it)) => json!({"queues": it.queues, "messageType": it.message_type}),
             _ => Value::Null,
         };
+        if kafka_name.is_some() {
+            settings["kafka"] = true.into();
+        }
         let (description, extension) = parts::channel(entry);
         let described = json!({
-            "address": entry.topic, "description": description, "messages": listed,
+            "address": kafka_name.unwrap_or(&entry.topic), "description": description, "messages": listed,
             "x-rocketmq": settings, "x-ferromq": extension,
         });
         channels.insert(key.clone(), without_empty(described));
         keys.insert(channel, (key, type_keys));
     }
-    let mut info = json!({"title": selection.scope.title(), "version": VERSION});
+    let mut info = json!({"title": title(selection.scope, topics), "version": VERSION});
     let mut extension = without_empty(json!({"teams": parts::teams(selection)}));
     if let (Scope::Service(_), [only]) = (selection.scope, &selection.services[..]) {
         info["description"] = only.description.as_str().into();
@@ -77,6 +81,22 @@ pub(super) fn document(
         "servers": {"cluster": server}, "channels": channels, "operations": operations(selection, &keys),
         "components": without_empty(components), "x-ferromq": extension,
     })))
+}
+
+/// The title of a document, and the start of its file name.
+pub(super) fn title<'a>(scope: &'a Scope, topics: &'a BTreeMap<String, TopicSettings>) -> &'a str {
+    match scope {
+        Scope::Channel(channel) => kafka_name(channel, topics).unwrap_or_else(|| scope.title()),
+        _ => scope.title(),
+    }
+}
+
+fn kafka_name<'a>(
+    channel: &Channel,
+    topics: &'a BTreeMap<String, TopicSettings>,
+) -> Option<&'a str> {
+    let Channel::Topic(stored) = channel else { return None };
+    topics.get(stored)?.kafka_name.as_deref()
 }
 
 fn is_event(channel: &Channel, name: &str) -> bool {

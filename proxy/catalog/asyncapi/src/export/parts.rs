@@ -28,6 +28,8 @@ pub struct TopicSettings {
     pub queues: u32,
     /// Such as `normal` or `fifo`.
     pub message_type: String,
+    /// The Kafka name, if it differs from the stored name.
+    pub kafka_name: Option<String>,
 }
 
 /// Collects `components/schemas`.

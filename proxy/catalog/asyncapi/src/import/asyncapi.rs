@@ -85,9 +85,12 @@ impl<'a> Walk<'_, '_, 'a> {
         let title = self.reader.files.main.value["info"]["title"].as_str().unwrap_or_default();
         let mut names = [address, key, title].into_iter().map(topic_name);
         let name = names.find(|it| !it.is_empty()).unwrap_or_else(|| "unnamed".to_owned());
-        // The documents of other brokers have dots in their addresses too, so a Kafka name must be that of a topic.
+        // The documents of other brokers have dots in their addresses too, so a Kafka name must be marked, or be that
+        // of a topic.
+        let is_kafka = settings["kafka"] == true;
         let topic = format!("topic:{address}").parse::<Channel>().ok();
-        let topic = topic.filter(|topic| topic.name() == address || (self.reader.exists)(topic));
+        let topic = topic
+            .filter(|topic| is_kafka || topic.name() == address || (self.reader.exists)(topic));
         let is_renamed = topic.is_none();
         let channel = match bus {
             Some(bus) => {
@@ -99,10 +102,12 @@ impl<'a> Walk<'_, '_, 'a> {
         if bus.is_none() && is_renamed && !is_moved {
             self.reader.notes.add(Kind::Renamed, &channel.to_string(), place);
         }
+        let has_other_name = match bus {
+            Some(bus) => bus != address && !address.is_empty(),
+            None => !is_renamed && channel.name() != address,
+        };
         let new = NewChannel {
-            topic: bus
-                .filter(|it| *it != address && !address.is_empty())
-                .map(|_| address.to_owned()),
+            topic: has_other_name.then(|| address.to_owned()),
             queues: settings["queues"].as_u64(),
             message_type: settings["messageType"].as_str().map(str::to_owned),
             channel,

@@ -32,7 +32,7 @@ pub struct Options {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewChannel {
     pub channel: Channel,
-    /// The topic of a bus, if it has another name.
+    /// The topic of a bus if it has another name, or the Kafka name of a topic.
     pub topic: Option<String>,
     pub queues: Option<u64>,
     pub message_type: Option<String>,
