@@ -28,8 +28,24 @@ pub trait Answer: Send + 'static {
     /// Adds the description of this answer to its route.
     fn describe(route: &mut Route);
 
-    /// Converts the answer. For a stream, `revoked` resolves when the stream must end.
-    fn into_reply(self, revoked: Option<BoxFuture<'static, Error>>) -> Result<Reply>;
+    /// Converts the answer. Only a stream uses `ending`.
+    fn into_reply(self, ending: Ending) -> Result<Reply>;
+}
+
+/// How a stream ends if it cannot be completed.
+#[derive(Default)]
+pub struct Ending {
+    /// Resolves when the stream must end.
+    pub(crate) revoked: Option<BoxFuture<'static, Error>>,
+    /// Whether the response ends normally after the line with the error. A browser discards the lines that a page has
+    /// not read yet when a connection is aborted, and with them the error.
+    pub(crate) is_orderly: bool,
+}
+
+impl fmt::Debug for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ending").field("is_orderly", &self.is_orderly).finish_non_exhaustive()
+    }
 }
 
 /// A JSON answer with the status 200, or with the status that [`Route::status`] sets.
@@ -41,7 +57,7 @@ impl<T: Serialize + JsonSchema + Send + 'static> Answer for Json<T> {
         route.answers::<T>(StatusCode::OK);
     }
 
-    fn into_reply(self, _: Option<BoxFuture<'static, Error>>) -> Result<Reply> {
+    fn into_reply(self, _: Ending) -> Result<Reply> {
         Ok(Reply::new(StatusCode::OK, JSON, serde_json::to_vec(&self.0).map_err(unserializable)?))
     }
 }
@@ -55,7 +71,7 @@ impl Answer for NoContent {
         route.answers_empty(StatusCode::NO_CONTENT);
     }
 
-    fn into_reply(self, _: Option<BoxFuture<'static, Error>>) -> Result<Reply> {
+    fn into_reply(self, _: Ending) -> Result<Reply> {
         Ok(Reply::empty(StatusCode::NO_CONTENT))
     }
 }
@@ -74,10 +90,12 @@ impl<T: Serialize + JsonSchema + Send + 'static> Answer for Deleted<T> {
         route.answers_empty(StatusCode::NO_CONTENT).answers::<T>(StatusCode::OK).dry_run();
     }
 
-    fn into_reply(self, _: Option<BoxFuture<'static, Error>>) -> Result<Reply> {
+    fn into_reply(self, _: Ending) -> Result<Reply> {
         match self {
-            Self::Done => NoContent.into_reply(None),
-            Self::DryRun(effect) | Self::Partly(effect) => Json(effect).into_reply(None),
+            Self::Done => NoContent.into_reply(Ending::default()),
+            Self::DryRun(effect) | Self::Partly(effect) => {
+                Json(effect).into_reply(Ending::default())
+            }
         }
     }
 }
@@ -101,7 +119,7 @@ impl Answer for Download {
         route.is_download = true;
     }
 
-    fn into_reply(self, _: Option<BoxFuture<'static, Error>>) -> Result<Reply> {
+    fn into_reply(self, _: Ending) -> Result<Reply> {
         Ok(as_attachment(Reply::new(StatusCode::OK, BYTES, self.bytes), &self.file_name))
     }
 }
@@ -110,6 +128,7 @@ impl Answer for Download {
 ///
 /// The stream ends early if an item is an error, if the caller loses the route's permission, or if the proxy shuts
 /// down. The last line is then the error, and the connection is aborted, so that the output cannot seem complete.
+/// The console looks for that line, so its connection is not aborted.
 pub struct Lines<T> {
     lines: BoxStream<'static, Result<Bytes>>,
     file_name: Option<String>,
@@ -144,9 +163,8 @@ impl<T: JsonSchema + 'static> Answer for Lines<T> {
         (route.is_download, route.is_stream) = (true, true);
     }
 
-    fn into_reply(self, revoked: Option<BoxFuture<'static, Error>>) -> Result<Reply> {
-        let revoked = revoked.unwrap_or_else(|| Box::pin(std::future::pending()));
-        Ok(stream_reply(self.lines, revoked, self.file_name.as_deref()))
+    fn into_reply(self, ending: Ending) -> Result<Reply> {
+        Ok(stream_reply(self.lines, ending, self.file_name.as_deref()))
     }
 }
 
@@ -154,18 +172,38 @@ impl<T: JsonSchema + 'static> Answer for Lines<T> {
 impl Answer for Reply {
     fn describe(_: &mut Route) {}
 
-    fn into_reply(self, _: Option<BoxFuture<'static, Error>>) -> Result<Reply> {
+    fn into_reply(self, _: Ending) -> Result<Reply> {
         Ok(self)
     }
 }
 
 fn stream_reply(
     lines: BoxStream<'static, Result<Bytes>>,
-    revoked: BoxFuture<'static, Error>,
+    ending: Ending,
     file_name: Option<&str>,
 ) -> Reply {
-    let pieces = stream::unfold(Some((lines, revoked)), |state| async move {
+    // Without this header, nginx holds back the lines until its buffer is full.
+    let reply = Reply::stream(StatusCode::OK, LINES, pieces(lines, ending))
+        .with_header(HeaderName::from_static("x-accel-buffering"), "no");
+    match file_name {
+        Some(file_name) => as_attachment(reply, file_name),
+        None => reply,
+    }
+}
+
+/// The body of a stream. An item that is an error aborts the connection.
+fn pieces(
+    lines: BoxStream<'static, Result<Bytes>>,
+    ending: Ending,
+) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
+    let Ending { revoked, is_orderly } = ending;
+    let revoked = revoked.unwrap_or_else(|| Box::pin(std::future::pending()));
+
+    stream::unfold(Some((lines, revoked)), move |state| async move {
         let Some((mut lines, mut revoked)) = state else {
+            if is_orderly {
+                return None;
+            }
             tokio::time::sleep(FLUSH_TIME).await;
             return Some((Err(io::Error::other("the stream failed")), None));
         };
@@ -178,14 +216,7 @@ fn stream_reply(
             Ok(line) => (Ok(line), Some((lines, revoked))),
             Err(error) => (Ok(Bytes::from(format!("{}\n", serde_json::json!(error)))), None),
         })
-    });
-    // Without this header, nginx holds back the lines until its buffer is full.
-    let reply = Reply::stream(StatusCode::OK, LINES, pieces)
-        .with_header(HeaderName::from_static("x-accel-buffering"), "no");
-    match file_name {
-        Some(file_name) => as_attachment(reply, file_name),
-        None => reply,
-    }
+    })
 }
 
 fn as_attachment(reply: Reply, file_name: &str) -> Reply {
@@ -201,4 +232,23 @@ fn as_attachment(reply: Reply, file_name: &str) -> Reply {
 
 fn unserializable(error: serde_json::Error) -> Error {
     Error::internal(format!("cannot serialize the response as JSON: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_stream_is_aborted_after_its_error_unless_it_ends_orderly() {
+        for is_orderly in [false, true] {
+            let lines = [Ok(Bytes::from("1\n")), Err(Error::internal("broken"))];
+            let ending = Ending { revoked: None, is_orderly };
+            let pieces: Vec<_> = pieces(stream::iter(lines).boxed(), ending).collect().await;
+
+            let last_line = String::from_utf8_lossy(pieces[1].as_ref().unwrap());
+            assert!(last_line.contains("broken"), "{last_line}");
+            let is_aborted = pieces.last().unwrap().is_err();
+            assert_eq!(is_aborted, !is_orderly);
+        }
+    }
 }

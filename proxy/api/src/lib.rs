@@ -26,7 +26,7 @@ mod sign_in;
 mod single_sign_on;
 mod table;
 
-pub use answer::{Answer, Deleted, Download, Json, Lines, NoContent};
+pub use answer::{Answer, Deleted, Download, Ending, Json, Lines, NoContent};
 pub use auth::copies::Lineage;
 pub use auth::{Action, Kind};
 pub use body::check_fields;

@@ -10,10 +10,11 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::answer::Answer;
+use crate::answer::{Answer, Ending};
 use crate::body;
 use crate::call::Call;
 use crate::error::{Error, Result};
+use crate::origin;
 use crate::permission::Permission;
 use crate::route::{Handler, Input, Route};
 
@@ -119,7 +120,10 @@ impl<S: Send + Sync + 'static> Routes<S> {
         let state = self.state.clone();
         let each = self.each;
         let erased: Handler = Box::new(move |mut input| {
-            let revoked = input.revoked.take();
+            let ending = Ending {
+                revoked: input.revoked.take(),
+                is_orderly: origin::is_from_console(&input.request),
+            };
             match call(input) {
                 Ok(call) => {
                     // The box keeps the handler's future from being stored twice in the future below.
@@ -128,7 +132,7 @@ impl<S: Send + Sync + 'static> Routes<S> {
                         OptionFuture::from(each.map(|(_, prepare)| prepare(state.clone())));
                     Box::pin(async move {
                         preparing.await;
-                        answering.await?.into_reply(revoked)
+                        answering.await?.into_reply(ending)
                     })
                 }
                 Err(error) => Box::pin(std::future::ready(Err(error))),

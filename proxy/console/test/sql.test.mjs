@@ -88,3 +88,14 @@ test("a link runs nothing, and a result that is not complete says so", async (t)
   await tab.see("Incomplete");
   assert.equal(await tab.control("Download").count(), 0);
 });
+
+test("a query that fails after many rows shows its error, also in a page that reads slowly", async (t) => {
+  const sql = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)
+    SELECT i, printf('%.500c', 'x'), CASE WHEN i > 9000 THEN json('{') END FROM n`;
+  const tab = await open(t, cluster, address(sql));
+  const devTools = await tab.page.context().newCDPSession(tab.page);
+  await tab.control("Run").waitFor();
+  await devTools.send("Emulation.setCPUThrottlingRate", { rate: 2 });
+  await tab.click("Run");
+  assert.match(await tab.page.locator(".sql-result .notice").innerText(), /The query failed: malformed JSON/);
+});
