@@ -69,7 +69,10 @@ pub(crate) fn normalize(
     }
 
     let (own, escaped) = rest.split_at(rest.iter().take_while(|word| *word != "--").count());
-    let own = own.iter().map(|word| protect_query(command, word)).collect();
+    let mut own: Vec<_> = own.iter().map(|word| protect_query(command, word)).collect();
+    if command.get_arguments().any(|flag| flag.get_long() == Some("limit")) {
+        rename_limit(&mut own);
+    }
     [vec![name.clone()], path, own, flags, escaped.to_vec()].concat()
 }
 
@@ -112,6 +115,24 @@ fn count_global_words(words: &[OsString]) -> usize {
     count.min(words.len())
 }
 
+/// `-n NUMBER` was the short form of `--limit`. The address of a nameserver is never a bare number.
+fn rename_limit(words: &mut [OsString]) {
+    let is_number = |text: &str| text.parse::<u64>().is_ok();
+    for index in 0..words.len() {
+        let Some(attached) = words[index].to_str().and_then(|word| word.strip_prefix("-n")) else {
+            continue;
+        };
+        let value = attached.trim_start_matches('=');
+        let next = words.get(index + 1).and_then(|word| word.to_str());
+
+        if is_number(value) {
+            words[index] = format!("--limit={value}").into();
+        } else if attached.is_empty() && next.is_some_and(is_number) {
+            words[index] = "--limit".into();
+        }
+    }
+}
+
 /// A query that begins with a comment gets a leading space, so that it is not taken for a flag.
 fn protect_query(command: &Command, word: &OsString) -> OsString {
     let is_comment = |text: &&str| text.starts_with("--") && text.contains(['\n', '\r']);
@@ -149,6 +170,11 @@ mod tests {
             ("--tls pub orders -- -1", "pub orders --tls -- -1"),
             ("pub bus -n", "pub bus -n"),
             ("-n", "-n"),
+            ("event list -n 3 -n a:1", "event list --limit 3 -n a:1"),
+            ("rule times big -n3", "rule times big --limit=3"),
+            ("rule times big -n=3", "rule times big --limit=3"),
+            ("event list -n10.0.0.1:9876", "event list -n10.0.0.1:9876"),
+            ("topic list -n 3", "topic list -n 3"),
         ] {
             let words = normalize(&Cli::command(), ["ferromq"].into_iter().chain(typed.split(' ')));
             assert_eq!(words[1..].join(" ".as_ref()), parsed, "{typed}");

@@ -34,8 +34,31 @@ pub(crate) fn nameservers(
     Ok(nameservers)
 }
 
+/// Fails if the proxy is known to belong to another cluster than the client that `connect` creates.
+pub(crate) fn require_same_cluster(
+    proxy: &Endpoint<'_>,
+    connect: impl Fn() -> Result<Cluster, Failure> + Sync,
+) -> Result<(), Failure> {
+    // A user without the permission to list proxies, or with RocketMQ's brokers, must be trusted with both addresses.
+    let ids = proxy_ids(proxy).unwrap_or_default();
+    if ids.is_empty() {
+        return Ok(());
+    }
+
+    let foreign = block_on(async || {
+        let cluster = connect()?;
+        let is_same = has_any_proxy(&cluster, &ids).await?;
+        Ok((!is_same).then(|| cluster.nameservers.join(";")))
+    });
+    let Ok(Some(nameservers)) = foreign else { return Ok(()) };
+    Err(Failure::Wrong(format!(
+        "the proxy {} and the nameservers {nameservers} belong to different clusters; give --namesrv and --proxy of one cluster",
+        proxy.address
+    )))
+}
+
 /// The ids of the proxies in the cluster of this proxy. The list is empty with RocketMQ's brokers.
-pub(crate) fn proxy_ids(proxy: &Endpoint<'_>) -> Result<Vec<String>> {
+fn proxy_ids(proxy: &Endpoint<'_>) -> Result<Vec<String>> {
     for _ in 0..REPORT_PAUSES_MAX {
         let ids = column(proxy, "/v1/proxies", "id")?;
         if !ids.is_empty() {
@@ -47,7 +70,7 @@ pub(crate) fn proxy_ids(proxy: &Endpoint<'_>) -> Result<Vec<String>> {
 }
 
 /// Whether one of these proxies uses the nameservers of `cluster`. Clusters that share them also share the event bridge.
-pub(crate) async fn has_any_proxy(cluster: &Cluster, ids: &[String]) -> Result<bool, Failure> {
+async fn has_any_proxy(cluster: &Cluster, ids: &[String]) -> Result<bool, Failure> {
     Ok(Admin::from(cluster.with_scope(Scope::All)).has_any_proxy(ids).await?)
 }
 

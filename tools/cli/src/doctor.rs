@@ -22,24 +22,20 @@ pub struct Args {
     /// Also measure the time to write and sync 4 KiB in this local folder
     #[arg(long, value_name = "FOLDER")]
     disk: Option<PathBuf>,
-    /// Proxy (host:port) through which flows and mirrors are checked [default: the context's proxy, or one that the brokers know]
-    #[arg(long)]
-    proxy: Option<String>,
     #[command(flatten)]
     common: Common,
 }
 
 /// Prints the findings. The exit status is 1 if any of them is a problem.
 pub async fn run(
-    Args { disk, proxy, mut common }: Args,
+    Args { disk, common }: Args,
     out: &mut dyn Write,
 ) -> Result<Option<Exit>, Failure> {
     let mut rounds = common.watch.rounds();
-    common.target.proxy.clone_from(&proxy);
-    let mut admin = Server::brokers(&common.target).await?;
+    let mut admin = Server::brokers(&common.target)?;
     loop {
         let mut findings = admin.doctor().await;
-        flows::check(&admin, &common.target, proxy.clone(), &mut findings).await?;
+        flows::check(&admin, &common.target, &mut findings).await?;
         if common.target.encryption.accepts_any_server(&common.target.context()?)? {
             let message =
                 "this command connects with TLS, but without `--trust` accepts any server";
@@ -70,7 +66,7 @@ pub async fn run(
         tokio::time::sleep(pause).await;
 
         // While a server restarts, the addresses of the last round remain, and the findings report the failure.
-        admin = Server::brokers(&common.target).await.unwrap_or(admin);
+        admin = Server::brokers(&common.target).unwrap_or(admin);
     }
 }
 

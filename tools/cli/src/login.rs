@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::context::Contexts;
 use crate::events::server::{JSON, Server, has_status, read};
 use crate::printable::one_line;
-use crate::target::Encryption;
+use crate::target::{Encryption, Target};
 use crate::terminal::{notice, require_confirmation};
 
 const TOKEN_BYTES_MAX: u64 = 32 * 1024;
@@ -91,7 +91,9 @@ pub async fn login(args: Login, out: &mut dyn Write) -> Result<()> {
             require_confirmation(&format!("replace the saved secret key of the user {user}"))?;
         }
     }
-    let server = Server::at(args.proxy, name.clone(), args.encryption);
+    let Login { proxy, encryption, .. } = args;
+    let target = Target { proxy, context: name.clone(), encryption, ..Target::default() };
+    let server = Server::with_target(target);
     let Keys { access_key, secret_key, user, roles, expires_ms } = read(&match args.token_file {
         Some(path) => exchange(&server, &json!({"token": token(&path)?}))?,
         None => with_browser(&server).await?,

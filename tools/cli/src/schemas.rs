@@ -37,9 +37,9 @@ pub(crate) struct Schemas {
 }
 
 impl Schemas {
-    pub(crate) fn new(target: &Target, proxy: Option<String>, topic: &str) -> Self {
+    pub(crate) fn new(target: &Target, topic: &str) -> Self {
         Self {
-            server: Server::with_target(Target { proxy, ..target.clone() }),
+            server: Server::with_target(target.clone()),
             topic: topic.to_owned(),
             registry: Registry::default(),
             declared: Vec::new(),

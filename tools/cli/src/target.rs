@@ -17,6 +17,9 @@ pub struct Target {
     /// Nameserver addresses (host:port), separated by semicolons [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
     #[arg(short, long, global = true, value_name = "ADDRESSES", help_heading = "Cluster")]
     pub namesrv: Option<String>,
+    /// Address (host:port) of a proxy, which also tells its nameservers [default: the context's proxy, or one of the cluster's]
+    #[arg(long, global = true, value_name = "ADDRESS", help_heading = "Cluster")]
+    pub proxy: Option<String>,
     /// Use the cluster that is saved under this name; see `ferromq context`
     #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
     pub context: Option<String>,
@@ -25,9 +28,6 @@ pub struct Target {
     pub cluster: Option<String>,
     #[command(flatten)]
     pub encryption: Encryption,
-    /// The value of `--proxy`, in the commands that have this flag.
-    #[arg(skip)]
-    pub proxy: Option<String>,
 }
 
 /// The flags that configure TLS.
@@ -126,9 +126,28 @@ pub(crate) fn set(name: &str) -> Option<String> {
 }
 
 impl Target {
-    /// A client for the selected cluster. Its nameservers come from the flags, the environment or the current context, in
-    /// this order, or else from its proxy. The local default applies only if no address is named at all.
+    /// A client for the selected cluster. A command with `--proxy` never works on another cluster than that proxy's.
     pub fn cluster(&self) -> Result<Cluster, Failure> {
+        let context = self.context()?;
+        let Some(proxy) = self.proxy.as_ref().filter(|_| self.proxy != context.proxy) else {
+            return self.cluster_of_nameservers();
+        };
+
+        // The flag overrides the current context, whose credentials belong to another cluster.
+        if self.given().is_none() && self.context.is_none() {
+            let context = Context::default();
+            return self.connect(&self.nameservers_of(proxy, &context)?, &context);
+        }
+        if self.given().is_some() || !context.namesrv.is_empty() {
+            let endpoint = self.encryption.endpoint(proxy, &context)?;
+            discovery::require_same_cluster(&endpoint, || self.cluster_of_nameservers())?;
+        }
+        self.cluster_of_nameservers()
+    }
+
+    /// A client whose nameservers come from the flags, the environment or the current context, in this order, or else
+    /// from the proxy. The local default applies only if no address is named at all.
+    pub(crate) fn cluster_of_nameservers(&self) -> Result<Cluster, Failure> {
         let context = self.context()?;
         let of_context = Some(context.namesrv.clone()).filter(|it| !it.is_empty());
         let proxy = self.proxy.as_ref().or(context.proxy.as_ref());

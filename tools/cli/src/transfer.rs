@@ -38,11 +38,8 @@ pub struct Export {
     /// Write a YAML file for `ferromq apply`; this is the default for a file whose name ends in .yaml or .yml
     #[arg(long)]
     manifest: bool,
-    /// Proxy (host:port) to read event buses, destinations, rules, flows and mirrors from [default: the context's proxy, or one of the cluster's]
-    #[arg(long)]
-    proxy: Option<String>,
     /// Leave out event buses, destinations, rules, archives, flows, mirrors, webhook sources and declarations
-    #[arg(long, conflicts_with = "proxy")]
+    #[arg(long)]
     no_events: bool,
     #[command(flatten)]
     common: Common,
@@ -65,19 +62,15 @@ pub struct Import {
     /// Allow changes to the stateful steps of flows, and discard the state of these flows
     #[arg(long)]
     reset_state: bool,
-    /// Proxy (host:port) to send event buses, destinations, rules, flows and mirrors to [default: the context's proxy, or one of the cluster's]
-    #[arg(long)]
-    proxy: Option<String>,
     /// Ignore the event buses, destinations, rules, archives, flows, mirrors, webhook sources and declarations in the file
-    #[arg(long, conflicts_with = "proxy")]
+    #[arg(long)]
     no_events: bool,
     #[command(flatten)]
     common: Common,
 }
 
-pub async fn export(mut args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
-    args.common.target.proxy.clone_from(&args.proxy);
-    let admin = Server::brokers(&args.common.target).await?;
+pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
+    let admin = Server::brokers(&args.common.target)?;
     let setup = load(&admin).await?;
     if !setup.users.is_empty() {
         notice(
@@ -86,7 +79,7 @@ pub async fn export(mut args: Export, out: &mut dyn Write) -> anyhow::Result<()>
     }
     let mut snapshot = Snapshot { setup, ..Snapshot::default() };
     if !args.no_events {
-        snapshot.events = load_events(&admin, &args.common, args.proxy).await?;
+        snapshot.events = load_events(&admin, &args.common).await?;
     }
     // `-o yaml` selects the JSON form, which is also valid YAML.
     let as_json = matches!(args.common.output, Format::Json | Format::Yaml);
@@ -127,18 +120,14 @@ async fn with_kafka_names(admin: &Admin, setup: Setup) -> Setup {
 }
 
 /// Reads the event definitions. If no proxy is named and none of the cluster's can be used, it warns instead.
-async fn load_events(
-    admin: &Admin,
-    common: &Common,
-    proxy: Option<String>,
-) -> anyhow::Result<Lists> {
-    if let Some(named) = Server::of(&common.target, proxy)? {
+async fn load_events(admin: &Admin, common: &Common) -> anyhow::Result<Lists> {
+    if let Some(named) = Server::of(&common.target)? {
         return export_events(&named);
     }
     if admin.cluster().route_if_any(protocol::name::EVENT_RULES_TOPIC).await?.is_none() {
         return Ok(Lists::default());
     }
-    let reason = match Server::discovered(admin, &common.target, None).await? {
+    let reason = match Server::discovered(admin, &common.target).await? {
         None => "no proxy of the cluster can be reached".to_owned(),
         Some(proxy) => match export_events(&proxy) {
             Ok(events) => return Ok(events),
@@ -208,18 +197,17 @@ fn read(file: &Path) -> Result<Option<Snapshot>, Failure> {
     }
 }
 
-pub async fn import(mut args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
-    args.common.target.proxy.clone_from(&args.proxy);
+pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     let Some(Snapshot { setup, events: mut desired }) = read(&args.file)? else {
         return import_manifest(args);
     };
     let Import { prune, every_broker, reset_state, no_events, ref common, .. } = args;
-    let admin = Server::brokers(&common.target).await?;
+    let admin = Server::brokers(&common.target)?;
     // If a file has no event definitions, the existing ones must not be pruned.
     let mut proxy = None;
     if !no_events && !desired.is_empty() {
         let message = "the file contains event buses, rules or flows, which need a proxy; add --proxy HOST:PORT, or --no-events to ignore them";
-        let found = Server::discovered(&admin, &common.target, args.proxy.clone()).await?;
+        let found = Server::discovered(&admin, &common.target).await?;
         proxy = Some(found.ok_or_else(|| Failure::Wrong(message.to_owned()))?);
     }
     let stored = match &proxy {
@@ -299,14 +287,14 @@ fn import_manifest(args: Import) -> anyhow::Result<()> {
         let message = "with a YAML file, --prune also deletes rules and flows; add --proxy HOST:PORT, or use `ferromq apply --prune`";
         return Err(Failure::Wrong(message.to_owned()).into());
     }
-    let Import { file, prune, every_broker, reset_state, proxy, no_events, common } = args;
+    let Import { file, prune, every_broker, reset_state, no_events, common } = args;
     if no_events {
         let message =
             "--no-events does not apply to a YAML file; export the file with --no-events instead";
         return Err(Failure::Wrong(message.to_owned()).into());
     }
     crate::events::run(crate::events::Command::Apply(ApplyArgs {
-        server: Server::with_flags(&common, proxy),
+        server: Server::with_flags(&common),
         files: vec![file],
         prune,
         every_broker,
@@ -318,7 +306,7 @@ fn import_manifest(args: Import) -> anyhow::Result<()> {
 
 /// Without a named proxy, released versions never pruned event definitions, and scripts rely on that.
 fn is_proxy_named(args: &Import) -> Result<bool, Failure> {
-    Ok(Server::of(&args.common.target, args.proxy.clone())?.is_some())
+    Ok(Server::of(&args.common.target)?.is_some())
 }
 
 /// Lists the stored resources, and adjusts `desired` to them.

@@ -30,9 +30,6 @@ pub struct Flags {
     /// Show the keys of Kafka records as the numbers that Java's serializers have written: int32 or int64
     #[arg(long, value_name = "FORMAT", value_parser = key_format)]
     pub key_format: Option<KeyFormat>,
-    /// Address of the proxy with the schema registry [default: the context's proxy, or one of the cluster's]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub proxy: Option<String>,
 }
 
 pub(crate) fn key_format(text: &str) -> Result<KeyFormat, String> {
@@ -78,7 +75,7 @@ impl Viewer {
         flags: &Flags,
         decodes: bool,
     ) -> Self {
-        let schemas = || RefCell::new(Schemas::new(target, flags.proxy.clone(), topic));
+        let schemas = || RefCell::new(Schemas::new(target, topic));
         // The formats that are not decoded by default show no partitions.
         let reading =
             tokio::time::timeout(PARTITIONS_WAIT_MAX, Box::pin(KafkaTopic::read(cluster, topic)));

@@ -33,6 +33,9 @@ pub(super) struct Flags {
     /// Leave out the messages of this broker group; repeat the flag for several groups
     #[arg(long, value_name = "GROUP", requires = "topic", help_heading = "One topic")]
     without: Vec<String>,
+    /// Address (host:port) of a proxy, which also tells its nameservers
+    #[arg(long, value_name = "ADDRESS", requires = "topic", help_heading = "Cluster")]
+    proxy: Option<String>,
     /// Use the cluster that is saved under this name; see `ferromq context`
     #[arg(long, value_name = "NAME", requires = "topic", help_heading = "Cluster")]
     context: Option<String>,
@@ -65,7 +68,8 @@ impl Flags {
         let context = self.context.clone();
         let encryption = self.encryption.clone();
         let cluster = self.cluster.clone();
-        Ok(cli::Target { namesrv, context, cluster, encryption, proxy: None }.cluster()?)
+        let proxy = self.proxy.clone();
+        Ok(cli::Target { namesrv, context, cluster, encryption, proxy }.cluster()?)
     }
 }
 

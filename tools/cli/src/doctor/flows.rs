@@ -15,12 +15,11 @@ use crate::target::Target;
 pub(super) async fn check(
     admin: &Admin,
     target: &Target,
-    proxy: Option<String>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
     // Flows are stored with the rules. Their heartbeat topic exists only after one of them has run.
     let has_run = admin.cluster().route(FLOW_HEARTBEAT_TOPIC).await.is_ok();
-    let is_expected = has_run || proxy.is_some();
+    let is_expected = has_run || target.proxy.is_some();
     if !is_expected && admin.cluster().route(EVENT_RULES_TOPIC).await.is_err() {
         return Ok(());
     }
@@ -28,10 +27,10 @@ pub(super) async fn check(
     let topics = admin.cluster().topic_names().await.unwrap_or_default();
     let has_mirrored = topics.iter().any(|topic| mirror_id(topic).is_some())
         || admin.cluster().route(MIRROR_HEARTBEAT_TOPIC).await.is_ok();
-    let proxy = match Server::discovered(admin, target, proxy).await? {
+    let proxy = match Server::discovered(admin, target).await? {
         Some(proxy) => Some(proxy),
         // The default nameserver and the default proxy belong to the same local server.
-        None if target.is_default()? => Some(Server::at(None, None, target.encryption.clone())),
+        None if target.is_default()? => Some(Server::with_target(target.clone())),
         None => None,
     };
     if let Some(proxy) = proxy.as_ref().filter(|_| has_mirrored) {

@@ -38,7 +38,6 @@ use files::Files;
 const PATH: &str = "/v1/apply";
 
 #[derive(Debug, Clone, Args)]
-#[command(mut_arg("namesrv", |flag| flag.short('n')))]
 pub struct ApplyArgs {
     #[command(flatten)]
     pub(crate) server: Server,
@@ -69,7 +68,7 @@ pub(super) fn run(args: &ApplyArgs) -> Result<()> {
 
 async fn apply(args: &ApplyArgs) -> Result<()> {
     let mut files = Files::read(&args.files)?;
-    let common = args.server.common();
+    let common = args.server.common.clone();
     let wanted = files.lists()?;
     let setup = brokers::setup(&files)?;
     let progress = Progress::start("validating the files");
@@ -142,7 +141,7 @@ async fn connect(
     wanted: &Lists,
 ) -> Result<(Option<Admin>, Option<Server>)> {
     let needs_brokers = KINDS.iter().any(|kind| kind.is_of_brokers() && wanted.has(kind.list));
-    if !needs_brokers && args.server.namesrv.is_none() && !args.is_import {
+    if !needs_brokers && target.namesrv.is_none() && !args.is_import {
         return Ok((None, Some(args.server.clone())));
     }
     let uses_current = target.given().is_none() && !target.context()?.namesrv.is_empty();
@@ -151,7 +150,7 @@ async fn connect(
                        add --namesrv with the nameservers of the cluster of --proxy, or add --context";
         return Err(Failure::Wrong(message.to_owned()).into());
     }
-    let admin = Server::brokers(target).await?;
+    let admin = Server::brokers(target)?;
     let reason = if files.need_route() || wanted.has("flows") || wanted.has(subjects::LIST) {
         "the files have resources that need a proxy"
     } else if args.prune

@@ -68,7 +68,7 @@ pub(super) enum EventCommand {
         #[command(flatten)]
         since: Since,
         /// The maximum number of events to list.
-        #[arg(long, short_alias = 'n', default_value_t = 20)]
+        #[arg(long, default_value_t = 20)]
         limit: usize,
         #[command(flatten)]
         on: OnBus,
@@ -78,7 +78,7 @@ pub(super) enum EventCommand {
         #[command(flatten)]
         since: Since,
         /// The maximum number of dead letters to list.
-        #[arg(long, short_alias = 'n', default_value_t = 20)]
+        #[arg(long, default_value_t = 20)]
         limit: usize,
         #[command(flatten)]
         on: OnBus,

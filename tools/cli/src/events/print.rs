@@ -11,11 +11,10 @@ use crate::output::{Format, Table, title};
 use crate::printable::{Printable, csv_cell, one_line};
 use crate::progress::Stdout;
 
-/// The output flag. The machine-readable formats use the field names of the HTTP API.
-#[derive(Debug, Clone, Default, clap::Args)]
+/// The output of an event command. The machine-readable formats use the field names of the HTTP API.
+#[derive(Debug, Clone, Default)]
 pub(super) struct Output {
-    /// Output format [default: table]
-    #[arg(short, long, global = true, value_enum, help_heading = "Output")]
+    /// The value of `-o`, if it was given.
     pub(super) output: Option<Format>,
 }
 

@@ -231,7 +231,7 @@ enum RuleCommand {
         /// The name of the rule.
         name: String,
         /// The number of future times to show.
-        #[arg(long, short_alias = 'n', default_value_t = 5)]
+        #[arg(long, default_value_t = 5)]
         limit: usize,
     },
     /// Test whether a filter matches an event and explain why, or list the times of a schedule.

@@ -112,7 +112,7 @@ enum SchemaCommand {
         #[command(flatten)]
         since: Since,
         /// The maximum number of events to sample.
-        #[arg(long, short_alias = 'n', default_value_t = 1000)]
+        #[arg(long, default_value_t = 1000)]
         limit: usize,
         /// Save the schema instead of printing it.
         #[arg(long)]

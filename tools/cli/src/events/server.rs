@@ -5,7 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use admin::Admin;
 use anyhow::{Context as _, Result, bail};
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -20,51 +21,49 @@ use crate::manage::common::Common;
 use crate::output::{Format, Table};
 use crate::printable::Printable;
 use crate::progress::Stdout;
-use crate::target::{Encryption, Target, credentials};
+use crate::target::{Target, credentials};
 use crate::terminal;
-use crate::watch::Watch;
 
 /// The proxy of a local server. It is used only with the default nameserver.
 const DEFAULT_PROXY: &str = "127.0.0.1:8081";
 
-/// The flags that all event commands share: the proxy, TLS, the output format and confirmations.
-#[derive(Debug, Clone, Default, Args)]
+/// A proxy, with the flags that all commands share.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Server {
-    /// Address of a proxy, as `host:port` [default: the context's proxy, or one of the cluster's]
-    #[arg(long, global = true)]
-    proxy: Option<String>,
-    /// Nameserver addresses (host:port), separated by semicolons [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
-    #[arg(long, global = true, value_name = "ADDRESSES", help_heading = "Cluster")]
-    pub(super) namesrv: Option<String>,
-    /// Use only this cluster, if several share the nameservers; `*` selects all [default: $FERROMQ_CLUSTER, then the current context's cluster]
-    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
-    cluster: Option<String>,
-    /// Use the cluster saved under this name; see `ferromq context`
-    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
-    context: Option<String>,
-    #[command(flatten)]
-    encryption: Encryption,
-    #[command(flatten)]
+    pub(super) common: Common,
     pub(super) out: Output,
-    #[command(flatten)]
-    watch: Watch,
-    /// Show what would change, without changing anything
-    #[arg(long, global = true, help_heading = "Changes")]
-    dry_run: bool,
-    /// Do not ask for confirmation before deleting anything or dropping undelivered events
-    #[arg(short, long, global = true, help_heading = "Changes")]
-    yes: bool,
     /// True once a request other than GET was sent, so that `--watch` does not repeat a change. Clones share this flag.
-    #[arg(skip)]
     has_sent: Arc<AtomicBool>,
-    #[arg(skip)]
     is_exact: bool,
     /// The proxy that was found through the nameservers, if none is named. Clones share it.
-    #[arg(skip)]
     found: Arc<OnceLock<Server>>,
     /// Whether the brokers have named this proxy, so that their credentials apply to it.
-    #[arg(skip)]
     is_reported: bool,
+}
+
+impl Args for Server {
+    fn augment_args(command: Command) -> Command {
+        Common::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Common::augment_args_for_update(command)
+    }
+}
+
+/// Written by hand, because the output to a pipe depends on whether `-o` was given.
+impl FromArgMatches for Server {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let common = Common::from_arg_matches(matches)?;
+        let is_given = matches.value_source("output") == Some(ValueSource::CommandLine);
+        let out = Output { output: is_given.then_some(common.output) };
+        Ok(Self { common, out, ..Self::default() })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
 }
 
 /// Ends a command with `--dry-run` after its change was validated.
@@ -115,45 +114,37 @@ pub(super) fn refusal(status: u16, response: &Value) -> anyhow::Error {
 
 impl Server {
     /// The brokers for a command that also uses a proxy. Fails if the named proxy belongs to another cluster.
-    pub(crate) async fn brokers(target: &Target) -> Result<Admin, Failure> {
-        let cluster = target.cluster()?;
-        // A user without the permission to list proxies, or with RocketMQ's brokers, must be trusted with both addresses.
-        if let Some(named) = Self::of(target, target.proxy.clone())?
-            && let Ok(ids) = named.with_endpoint(discovery::proxy_ids)
-            && !ids.is_empty()
-            && matches!(discovery::has_any_proxy(&cluster, &ids).await, Ok(false))
+    pub(crate) fn brokers(target: &Target) -> Result<Admin, Failure> {
+        let cluster = target.cluster_of_nameservers()?;
+        if let Some(named) = Self::of(target)?
+            && let Ok(verdict) = named.with_endpoint(|proxy| {
+                Ok(discovery::require_same_cluster(proxy, || target.cluster_of_nameservers()))
+            })
         {
-            return Err(Failure::Wrong(format!(
-                "the proxy {} and the nameservers {} belong to different clusters; give --namesrv and --proxy of one cluster",
-                named.proxy.unwrap_or_default(),
-                cluster.nameservers.join(";")
-            )));
+            verdict?;
         }
         Ok(Admin::from(cluster))
     }
 
     /// The proxy for a command that otherwise talks to brokers; `None` if neither the flag nor the context names one.
-    pub(crate) fn of(target: &Target, proxy: Option<String>) -> Result<Option<Self>, Failure> {
+    pub(crate) fn of(target: &Target) -> Result<Option<Self>, Failure> {
         let known = target.context()?;
         let is_current = target.context.is_none() && known != Context::default();
         let context = if is_current { Contexts::load()?.current } else { target.context.clone() };
-        let proxy = proxy.or(known.proxy);
-        Ok(proxy.is_some().then(|| Self {
-            proxy,
-            context,
-            encryption: target.encryption.clone(),
-            yes: true,
-            ..Self::default()
-        }))
+        let Some(proxy) = target.proxy.clone().or(known.proxy) else { return Ok(None) };
+
+        let encryption = target.encryption.clone();
+        let target = Target { proxy: Some(proxy), context, encryption, ..Target::default() };
+        let common = Common { target, yes: true, ..Common::default() };
+        Ok(Some(Self { common, ..Self::default() }))
     }
 
     /// Like [`Self::of`], but otherwise the first reachable one of the proxies that report to the cluster's brokers.
     pub(crate) async fn discovered(
         admin: &Admin,
         target: &Target,
-        proxy: Option<String>,
     ) -> Result<Option<Self>, Failure> {
-        if let Some(named) = Self::of(target, proxy)? {
+        if let Some(named) = Self::of(target)? {
             return Ok(Some(named));
         }
         // The credentials for a remote cluster must not be sent to a server on this machine.
@@ -161,7 +152,8 @@ impl Server {
         // A cluster whose brokers do not list proxies has none to offer.
         for report in admin.proxy_reports().await.unwrap_or_default() {
             for url in report.urls.into_iter().filter(|it| is_local || !discovery::is_local(it)) {
-                let Some(mut server) = Self::of(target, Some(url))? else { continue };
+                let at_url = Target { proxy: Some(url), ..target.clone() };
+                let Some(mut server) = Self::of(&at_url)? else { continue };
                 server.is_reported = true;
                 if server.is_proxy(&report.id) {
                     return Ok(Some(server));
@@ -177,26 +169,14 @@ impl Server {
     }
 
     /// The flags of a command for brokers as those of an event command.
-    pub(crate) fn with_flags(common: &Common, proxy: Option<String>) -> Self {
-        let Common { target, output, dry_run, yes, .. } = common.clone();
-        let out = Output { output: Some(output) };
-        Self { out, dry_run, yes, ..Self::with_target(Target { proxy, ..target }) }
+    pub(crate) fn with_flags(common: &Common) -> Self {
+        let out = Output { output: Some(common.output) };
+        Self { common: common.clone(), out, ..Self::default() }
     }
 
+    /// The proxy of a command that has its own output flags.
     pub(crate) fn with_target(target: Target) -> Self {
-        let Target { namesrv, context, cluster, encryption, proxy } = target;
-        Self { namesrv, cluster, ..Self::at(proxy, context, encryption) }
-    }
-
-    fn target(&self) -> Target {
-        let Self { namesrv, context, cluster, encryption, proxy, .. } = self.clone();
-        Target { namesrv, context, cluster, encryption, proxy }
-    }
-
-    /// The reverse of [`Self::with_flags`].
-    pub(super) fn common(&self) -> Common {
-        let Self { watch, dry_run, yes, .. } = self.clone();
-        Common { target: self.target(), output: self.out.format(), watch, dry_run, yes }
+        Self { common: Common { target, ..Common::default() }, ..Self::default() }
     }
 
     /// These flags with a proxy of the cluster, unless they name a proxy; `None` if there is none.
@@ -205,19 +185,22 @@ impl Server {
         admin: &Admin,
         target: &Target,
     ) -> Result<Option<Self>, Failure> {
-        if self.proxy.is_some() {
+        if self.common.target.proxy.is_some() {
             return Ok(Some(self.clone()));
         }
-        let Some(found) = Self::discovered(admin, target, None).await? else {
+        let Some(found) = Self::discovered(admin, target).await? else {
             return Ok(target.is_default()?.then(|| self.clone()));
         };
-        let Self { proxy, context, is_reported, .. } = found;
-        Ok(Some(Self { proxy, context, is_reported, ..self.clone() }))
+
+        let mut server = Self { is_reported: found.is_reported, ..self.clone() };
+        server.common.target.proxy = found.common.target.proxy;
+        server.common.target.context = found.common.target.context;
+        Ok(Some(server))
     }
 
     /// Whether `--proxy` names a proxy that belongs to no context.
     pub(super) fn is_outside_contexts(&self) -> Result<bool, Failure> {
-        Ok(self.proxy.is_some() && self.context()? == Context::default())
+        Ok(self.common.target.proxy.is_some() && self.context()? == Context::default())
     }
 
     /// Keeps `--watch` from repeating a change that does not go through the proxy.
@@ -234,17 +217,17 @@ impl Server {
     /// The context whose settings apply. Unless `--context` is given, the current context's credentials are sent only
     /// to that context's own proxy.
     fn context(&self) -> Result<Context, Failure> {
-        let saved = Contexts::load()?.find(self.context.as_deref())?.cloned().unwrap_or_default();
-        if self.proxy.is_some() {
-            let applies = self.context.is_some() || self.proxy == saved.proxy;
+        let target = &self.common.target;
+        let saved = Contexts::load()?.find(target.context.as_deref())?.cloned().unwrap_or_default();
+        if target.proxy.is_some() {
+            let applies = target.context.is_some() || target.proxy == saved.proxy;
             return Ok(if applies { saved } else { Context::default() });
         }
 
         // The current context knows the proxy of its own nameservers, even if `$NAMESRV_ADDR` repeats them.
-        let target = self.target();
         let is_repeated =
-            self.context.is_none() && target.given().is_some_and(|it| saved.has_any_of(&it));
-        if is_repeated && saved.proxy.is_some() && self.cluster.is_none() {
+            target.context.is_none() && target.given().is_some_and(|it| saved.has_any_of(&it));
+        if is_repeated && saved.proxy.is_some() && target.cluster.is_none() {
             Ok(saved)
         } else {
             target.context()
@@ -260,20 +243,21 @@ impl Server {
             return Ok(found);
         }
 
-        let target = self.target();
+        let target = &self.common.target;
         let found = discovery::block_on(async || {
             let admin = Admin::from(target.cluster()?);
             admin.cluster().require_one_cluster(None).await?;
             discovery::wait_for_proxies(&admin).await?;
-            let found = Self::discovered(&admin, &target, None).await?;
+            let found = Self::discovered(&admin, target).await?;
             Ok(found.ok_or_else(|| Failure::Wrong(REASON.to_owned()))?)
         });
         let found = match found {
             Ok(found) => found,
             // The default nameserver and the default proxy belong to the same local server.
             Err(_) if target.has_default_nameserver()? => {
-                let proxy = Some(DEFAULT_PROXY.to_owned());
-                Self { proxy, found: Arc::default(), ..self.clone() }
+                let mut local = Self { found: Arc::default(), ..self.clone() };
+                local.common.target.proxy = Some(DEFAULT_PROXY.to_owned());
+                local
             }
             Err(error) => return Err(error.context(REMEDY)),
         };
@@ -282,12 +266,12 @@ impl Server {
 
     /// Runs a command. With `--watch`, a read-only command is repeated.
     pub(super) fn watching(&self, command: impl Fn() -> Result<()>) -> Result<()> {
-        let mut rounds = self.watch.rounds();
+        let mut rounds = self.common.watch.rounds();
         let mut has_failed = false;
         loop {
             // The notice of an outage stays on the screen.
             if !has_failed {
-                self.watch.clear(&mut Stdout)?;
+                self.common.watch.clear(&mut Stdout)?;
             }
             let outcome = command();
             has_failed = outcome.is_err();
@@ -326,16 +310,16 @@ impl Server {
     }
 
     pub(super) fn is_confirmed(&self) -> bool {
-        self.yes
+        self.common.yes
     }
 
     pub(super) fn is_dry_run(&self) -> bool {
-        self.dry_run
+        self.common.dry_run
     }
 
     /// Asks for confirmation before a change that loses data. `what` completes "this change will …".
     pub(super) fn confirm(&self, what: &str) -> Result<()> {
-        if self.yes || self.dry_run {
+        if self.common.yes || self.common.dry_run {
             terminal::notice(&format!("warning: this change will {what}"));
             return Ok(());
         }
@@ -367,7 +351,7 @@ impl Server {
 
     /// Sends a request. With `--dry-run`, it refuses every method but GET.
     pub(crate) fn ask(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
-        if self.dry_run && method != "GET" {
+        if self.common.dry_run && method != "GET" {
             return Err(DryRun::new(format!("send {method} {path}")).into());
         }
         self.exchange(method, path, kind, body)
@@ -384,27 +368,19 @@ impl Server {
         self.with_endpoint(|endpoint| endpoint.send(method, path, kind, body))
     }
 
-    /// The proxy of a command that has its own output flags.
-    pub(crate) fn at(
-        proxy: Option<String>,
-        context: Option<String>,
-        encryption: Encryption,
-    ) -> Self {
-        Self { proxy, context, encryption, ..Self::default() }
-    }
-
     pub(super) fn with_endpoint<T>(
         &self,
         call: impl FnOnce(&Endpoint<'_>) -> Result<T>,
     ) -> Result<T> {
         let context = self.context()?;
-        let address = match self.proxy.as_deref().or(context.proxy.as_deref()) {
+        let target = &self.common.target;
+        let address = match target.proxy.as_deref().or(context.proxy.as_deref()) {
             Some(address) => address,
-            None if self.target().is_default()? => DEFAULT_PROXY,
+            None if target.is_default()? => DEFAULT_PROXY,
             None => return self.found()?.with_endpoint(call),
         };
 
-        let mut endpoint = self.encryption.endpoint(address, &context)?;
+        let mut endpoint = target.encryption.endpoint(address, &context)?;
         if self.is_reported {
             endpoint.user =
                 credentials(&context).map(|it| (it.access_key, it.secret.reveal().to_owned()));

@@ -45,9 +45,6 @@ pub struct SqlArgs {
     /// Read all messages instead of using indexes and filters
     #[arg(long)]
     no_pushdown: bool,
-    /// Address of a proxy, as `host:port` [default: the context's proxy, or one of the cluster's]
-    #[arg(long)]
-    proxy: Option<String>,
     #[command(flatten)]
     target: Target,
 }
@@ -104,7 +101,7 @@ pub(super) fn run(args: &SqlArgs) -> Result<()> {
         "pushdown": !args.no_pushdown,
     });
     let mut destination = Destination::open(args.file.as_deref())?;
-    let server = Server::with_target(Target { proxy: args.proxy.clone(), ..args.target.clone() });
+    let server = Server::with_target(args.target.clone());
     let summary = send(&server, &request, |response| write(response, format, &mut destination))?;
     if summary.truncated {
         destination.flush()?;

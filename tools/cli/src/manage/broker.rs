@@ -1,4 +1,4 @@
-//! The `ferromq server broker` subcommands, which manage running brokers.
+//! The `ferromq cluster broker` subcommands, which manage running brokers.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,15 +15,12 @@ use crate::failure::Failure;
 use crate::output::{Format, Table};
 use crate::terminal::report;
 
-/// The subcommands for running brokers. Without a subcommand, `ferromq server broker` starts a broker.
+/// The subcommands for running brokers.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List brokers with their state, replication lag, throughput and disk usage
     #[command(visible_alias = "ls")]
-    List {
-        #[command(flatten)]
-        common: Common,
-    },
+    List,
     /// Show the runtime statistics of a broker
     Show(BrokerArgs),
     /// Show the settings of a broker, or change one
@@ -48,8 +45,6 @@ pub enum Command {
         /// Name of the broker group, as `ferromq cluster broker list` shows it
         #[arg(value_name = "GROUP")]
         broker: String,
-        #[command(flatten)]
-        common: Common,
     },
     /// Remove the registration of a mirror whose site is lost, so that no plan waits for it
     ForgetMirror {
@@ -58,14 +53,9 @@ pub enum Command {
         /// Site that receives the copies; needed if several mirrors have this name
         #[arg(long)]
         site: Option<String>,
-        #[command(flatten)]
-        common: Common,
     },
     /// List the replicas of each broker group, and show which ones are in sync
-    Replicas {
-        #[command(flatten)]
-        common: Common,
-    },
+    Replicas,
     /// Make an in-sync replica the master of its broker group; this requires a controller
     Elect {
         /// Name of the broker group
@@ -73,8 +63,6 @@ pub enum Command {
         broker: String,
         /// Address (host:port) of the replica, as `ferromq cluster broker replicas` shows it
         address: String,
-        #[command(flatten)]
-        common: Common,
     },
 }
 
@@ -83,42 +71,33 @@ pub struct BrokerArgs {
     /// Name or address (host:port) of the broker
     #[arg(add = ArgValueCompleter::new(complete::brokers))]
     broker: String,
-    #[command(flatten)]
-    common: Common,
 }
 
-pub async fn run(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
-    let common = match &command {
-        Command::Add(args) => return scaling::add(args, out).await,
-        Command::Retire(args) => return scaling::retire(args, out).await,
-        Command::Forget { common, .. }
-        | Command::ForgetMirror { common, .. }
-        | Command::List { common }
-        | Command::Replicas { common }
-        | Command::Elect { common, .. } => common,
-        Command::Show(args)
-        | Command::Config { args, .. }
-        | Command::Drain(args)
-        | Command::Resume(args) => &args.common,
-    };
+pub async fn run(common: &Common, command: Command, out: &mut dyn Write) -> Result<(), Failure> {
+    match &command {
+        Command::Add(args) => return scaling::add(common, args, out).await,
+        Command::Retire(args) => return scaling::retire(common, args, out).await,
+        _ => {}
+    }
+
     let execute = async |admin: &Admin| match &command {
-        Command::List { .. } => Ok(Output::table(columns(common.output), &admin.brokers().await?)),
+        Command::List => Ok(Output::table(columns(common.output), &admin.brokers().await?)),
         Command::Show(args) => Ok(pairs(admin.broker_stats(&args.broker).await?)),
         Command::Config { args, key: Some(key), value: Some(value) } => {
-            set(admin, args, key, value).await
+            set(admin, common, args, key, value).await
         }
         Command::Config { args, key, .. } => settings(admin, &args.broker, key.as_deref()).await,
-        Command::Drain(args) => set_writable(admin, args, false).await,
-        Command::Resume(args) => set_writable(admin, args, true).await,
+        Command::Drain(args) => set_writable(admin, common, args, false).await,
+        Command::Resume(args) => set_writable(admin, common, args, true).await,
         Command::Add(_) | Command::Retire(_) => {
             unreachable!("these commands print their own output")
         }
-        Command::Forget { broker, .. } => forget(admin, common, broker).await,
-        Command::ForgetMirror { mirror, site, .. } => {
+        Command::Forget { broker } => forget(admin, common, broker).await,
+        Command::ForgetMirror { mirror, site } => {
             scaling::forget_mirror(admin, common, mirror, site.as_deref()).await
         }
-        Command::Replicas { .. } => replicas(admin).await,
-        Command::Elect { broker, address, .. } => elect(admin, common, broker, address).await,
+        Command::Replicas => replicas(admin).await,
+        Command::Elect { broker, address } => elect(admin, common, broker, address).await,
     };
     common.run(out, execute).await
 }
@@ -171,10 +150,16 @@ async fn settings(admin: &Admin, broker: &str, key: Option<&str>) -> Result<Outp
     Ok(Output::Table(table, Vec::from_iter(warning)))
 }
 
-async fn set(admin: &Admin, args: &BrokerArgs, key: &str, value: &str) -> Result<Output, Failure> {
+async fn set(
+    admin: &Admin,
+    common: &Common,
+    args: &BrokerArgs,
+    key: &str,
+    value: &str,
+) -> Result<Output, Failure> {
     let plan = admin.plan_broker_setting(&args.broker, key, value).await?;
     let change = format!("set {key}={value} on {} ({})", args.broker, plan.addresses.join(", "));
-    if !args.common.guard(None, &plan.hazards)? {
+    if !common.guard(None, &plan.hazards)? {
         plan.validate().await?;
         return Ok(Output::dry_run(&change, &plan.hazards));
     }
@@ -182,15 +167,20 @@ async fn set(admin: &Admin, args: &BrokerArgs, key: &str, value: &str) -> Result
     Ok(Output::Change(change))
 }
 
-async fn set_writable(admin: &Admin, args: &BrokerArgs, writable: bool) -> Result<Output, Failure> {
+async fn set_writable(
+    admin: &Admin,
+    common: &Common,
+    args: &BrokerArgs,
+    writable: bool,
+) -> Result<Output, Failure> {
     let plan = admin.plan_broker_writable(&args.broker, writable).await?;
-    args.common.look_up_names(admin).await;
+    common.look_up_names(admin).await;
     let broker = plan.broker.clone();
     let action = match writable {
         true => format!("let producers send to {broker} again"),
         false => format!("stop producers from sending to {broker}"),
     };
-    if !args.common.guard((!writable).then_some(&action), &plan.hazards)? {
+    if !common.guard((!writable).then_some(&action), &plan.hazards)? {
         return Ok(Output::dry_run(&action, &plan.hazards));
     }
     let (outcome, topics) = plan.apply().await;

@@ -47,7 +47,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::Listing(listing) => list(&common, listing, out).await,
-        Command::Broker(command) => broker::run(command, out).await,
+        Command::Broker(command) => broker::run(&common, command, out).await,
         Command::Bundle { file } => bundle::run(&common.target, file, common.output, out).await,
     }
 }

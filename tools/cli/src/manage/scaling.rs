@@ -31,8 +31,6 @@ pub struct AddArgs {
     /// Leave the topics with ordered messages on their current broker groups
     #[arg(long)]
     skip_ordered: bool,
-    #[command(flatten)]
-    common: Common,
 }
 
 #[derive(Debug, clap::Args)]
@@ -58,13 +56,14 @@ pub struct RetireArgs {
     /// Return the group to service; data that has moved stays on the target
     #[arg(long, conflicts_with_all = ["wait", "target", "grace", "skip_unconsumed"])]
     cancel: bool,
-    #[command(flatten)]
-    common: Common,
 }
 
-pub(super) async fn add(args: &AddArgs, out: &mut dyn Write) -> Result<(), Failure> {
-    let common = &args.common;
-    let admin = Admin::from(args.common.target.cluster()?);
+pub(super) async fn add(
+    common: &Common,
+    args: &AddArgs,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let admin = Admin::from(common.target.cluster()?);
     let options = AddOptions { skip_ordered: args.skip_ordered };
     let plan = Box::pin(admin.plan_add_broker(&args.broker, options)).await?;
     common.look_up_names(&admin).await;
@@ -100,9 +99,12 @@ pub(super) async fn add(args: &AddArgs, out: &mut dyn Write) -> Result<(), Failu
     }
 }
 
-pub(super) async fn retire(args: &RetireArgs, out: &mut dyn Write) -> Result<(), Failure> {
-    let common = &args.common;
-    let admin = Admin::from(args.common.target.cluster()?);
+pub(super) async fn retire(
+    common: &Common,
+    args: &RetireArgs,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let admin = Admin::from(common.target.cluster()?);
     let target = args.target.clone();
     let grace = args.grace.unwrap_or(DEFAULT_GRACE);
     let options =

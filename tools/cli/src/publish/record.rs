@@ -41,9 +41,6 @@ pub struct Flags {
     /// Encode each key as Java's serializers encode a number: int32 or int64
     #[arg(long, value_name = "FORMAT", value_parser = key_format, conflicts_with = "key_subject")]
     pub key_format: Option<KeyFormat>,
-    /// Address of the proxy with the schema registry [default: the context's proxy, or one of the cluster's]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub proxy: Option<String>,
 }
 
 fn timestamp(text: &str) -> Result<i64, String> {
@@ -63,7 +60,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(flags: &Flags, target: &Target, topic: &str) -> Result<Self> {
-        let mut schemas = Schemas::new(target, flags.proxy.clone(), topic);
+        let mut schemas = Schemas::new(target, topic);
         let mut encoder = |subject: &Option<String>| {
             subject.as_deref().map(|name| schemas.encoder(name)).transpose()
         };
