@@ -60,6 +60,15 @@ impl Message {
         }
     }
 
+    /// Copies a record that a scan has selected. A Kafka record without a value has its stored body there.
+    pub fn of_scanned(record: &Record<'_>) -> Self {
+        let mut message = Self::new(record, 0);
+        if !record.body.is_empty() && crate::record::value(record).is_empty() {
+            message.stand_in = Some(std::mem::take(&mut message.body));
+        }
+        message
+    }
+
     /// Keeps the part of a body that decompression drops. `stored` begins with the message as the broker has sent it.
     pub(crate) fn with_stand_in(mut self, stored: &[u8]) -> Self {
         if self.body.is_empty() && self.property(kafka::PROPERTY).is_some() {

@@ -11,7 +11,6 @@ mod resend;
 mod state;
 mod syntax;
 mod tail;
-mod text;
 mod trace;
 mod types;
 mod view;

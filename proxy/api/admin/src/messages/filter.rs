@@ -3,17 +3,17 @@
 use std::cell::LazyCell;
 
 use admin::key_search::has_any_key;
+use admin::text_search::{Body, Phrase};
 use events::pattern::{Dialect, Pattern};
 use json::Json;
 use json::path::Path;
 use protocol::id::encode_offset_id;
 use protocol::properties::{self, name};
 use protocol::record::Record;
-use regex::bytes::{Regex, RegexBuilder};
 use serde_json::json;
 
 use crate::messages::path::{document, read_path};
-use crate::messages::{syntax, text};
+use crate::messages::syntax;
 
 const BYTES_MAX: usize = 4096;
 const TERMS_MAX: usize = 32;
@@ -36,8 +36,7 @@ enum Term {
     /// A key as it was given, and then its other stored forms.
     Key(Vec<String>),
     Id(String),
-    /// Text in the body, the tag, a key or a user's property. `NAME=VALUE` also matches that property.
-    Text(String, Regex),
+    Text(Phrase),
     /// A value at the path matches the pattern as `{"v": VALUE}`. Without a pattern, the path only has to exist.
     Field(Path, Option<Pattern>),
 }
@@ -111,7 +110,9 @@ impl Filter {
         };
         self.terms.iter().find_map(|term| match term {
             Term::Id(id) => Some((&**id, true)),
-            Term::Text(text, _) if self.terms.len() == 1 && is_id(text) => Some((&**text, false)),
+            Term::Text(phrase) if self.terms.len() == 1 && is_id(phrase.text()) => {
+                Some((phrase.text(), false))
+            }
             _ => None,
         })
     }
@@ -125,20 +126,13 @@ impl Filter {
         if !self.tags.is_empty() && !has_tag(&self.tags) {
             return false;
         }
-        let gbk = LazyCell::new(|| text::gbk(record.body));
-        let shown = || gbk.as_deref().map_or(record.body, str::as_bytes);
-        let unescaped = LazyCell::new(|| text::unescaped(shown()));
-        let body = LazyCell::new(|| document(shown()));
+        let text = Body::new(record.body);
+        let body = LazyCell::new(|| document(text.shown()));
         let holds = |term: &Term| match term {
             Term::Tags(tags) => has_tag(tags),
             Term::Key(forms) => has_any_key(record.properties, forms),
             Term::Id(id) => is_named(broker, record, id),
-            Term::Text(text, regex) => {
-                regex.is_match(record.body)
-                    || has_property(record, text, regex)
-                    || gbk.is_some() && regex.is_match(shown())
-                    || unescaped.as_deref().is_some_and(|it| regex.is_match(it))
-            }
+            Term::Text(phrase) => phrase.is_in(record.properties, &text),
             Term::Field(path, pattern) => body.as_ref().is_some_and(|body| {
                 path.search(body)
                     .iter()
@@ -189,8 +183,7 @@ fn read_term(text: &str, follows: bool) -> Result<(Term, &str), String> {
     if !is_quoted && !is_position(&value) {
         syntax::check_text(text, follows)?;
     }
-    let regex = RegexBuilder::new(&text::pattern(&value)).case_insensitive(true).build();
-    Ok((Term::Text(value, regex.map_err(|error| error.to_string())?), rest))
+    Ok((Term::Text(Phrase::parse(&value)?), rest))
 }
 
 /// Whether a text is `BROKER:QUEUE:OFFSET`, and not a time of day.
@@ -204,19 +197,6 @@ fn is_named(broker: &str, record: &Record<'_>, id: &str) -> bool {
     properties::get_str(record.properties, name::UNIQ_KEY) == Some(id)
         || admin::locate::Position::parse(id) == Some(position)
         || encode_offset_id(record.store_host, record.physical_offset).eq_ignore_ascii_case(id)
-}
-
-fn has_property(record: &Record<'_>, text: &str, regex: &Regex) -> bool {
-    let pair = text.split_once('=').map(|(name, value)| (name.as_bytes(), value.as_bytes()));
-    properties::pairs(record.properties).any(|(name, value)| {
-        // Brokers add the same properties to all messages, so a word in them would match everything.
-        let is_own = || match std::str::from_utf8(name) {
-            Ok(name::UNIQ_KEY) => value == text.as_bytes(),
-            Ok(name::TAGS | name::KEYS) | Err(_) => true,
-            Ok(name) => !properties::is_reserved(name),
-        };
-        pair == Some((name, value)) || regex.is_match(value) && is_own()
-    })
 }
 
 fn accepts(pattern: &Pattern, value: &Json<'_>) -> bool {

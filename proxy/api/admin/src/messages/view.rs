@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use admin::locate::{Located, Position, is_held};
 use admin::record::Contents;
+use admin::text_search;
 use admin::topics::KafkaTopic;
 use api::{Error, Readable, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -18,7 +19,6 @@ use registry::{KeyFormat, Reading, Registry, TopicFormats};
 
 use crate::messages::filter::Filter;
 use crate::messages::path::{document, read_path};
-use crate::messages::text;
 use crate::messages::types::messages::{Held, Message};
 
 /// The part of a body or a field that a list includes.
@@ -211,7 +211,7 @@ impl View {
 
     fn fields(&self, body: &[u8]) -> BTreeMap<String, String> {
         let mut fields = BTreeMap::new();
-        let gbk = self.fields.first().and_then(|_| text::gbk(body));
+        let gbk = self.fields.first().and_then(|_| text_search::gbk(body));
         let body = gbk.as_deref().map_or(body, str::as_bytes);
         let Some(document) = self.fields.first().and_then(|_| document(body)) else {
             return fields;
