@@ -19,6 +19,7 @@ use worker::{Queue, offsets, topics};
 
 use crate::bridge::Bridge;
 use crate::bus::Buses;
+use crate::bus::decoder::Decoder;
 use crate::bus::past::queues_of;
 use crate::bus::stored::read_event;
 use crate::control::dead_letters::{Settlement, redriven, settle};
@@ -132,6 +133,7 @@ impl DeadLetterIndex {
         Ok(record.and_then(|record| {
             let delivery = StoredDelivery::read(record.properties)?;
             let event = read_event(&queue.topic, &record, &records).ok()?;
+            let event = Decoder::new(&self.buses.configuration, &delivery.bus).attach(event);
             let reason = reason(&delivery, &record).to_owned();
             Some(RuleDeadLetter {
                 target: delivery.target,

@@ -186,6 +186,8 @@ fn of_letter(
         topic,
         reason: Some(failure.reason),
         stage: Some(stage),
+        origin: failure.position,
+        line: failure.line,
         ..item::of_event(position(&id).to_string(), stored_ms, &event, bytes_max)
     }
 }

@@ -171,6 +171,9 @@ fn item(letter: &Located, caller: &Caller) -> DeadLetterItem {
         truncated: message.body.len() > PREVIEW_BYTES,
         body,
         body_base64,
+        decoded: None,
+        origin: None,
+        line: None,
         tombstone: contents.as_ref().and_then(|contents| contents.is_tombstone.then_some(true)),
         record: contents.and_then(|contents| contents.parts(None, PREVIEW_BYTES)),
     }

@@ -22,6 +22,7 @@ pub(super) fn of_event(
 ) -> DeadLetterItem {
     let data: &[u8] = event.data.as_ref().map_or(&[], |data| data);
     let (body, body_base64) = view::body(data, bytes_max);
+    let decoded = event.decoded_json().map(str::as_bytes);
     DeadLetterItem {
         position,
         id: event.id.clone(),
@@ -33,9 +34,12 @@ pub(super) fn of_event(
         tag: Some(event.kind.clone()),
         keys: view::keys(event.attribute("keys")),
         size: data.len(),
-        truncated: data.len() > bytes_max,
+        truncated: data.len().max(decoded.map_or(0, <[u8]>::len)) > bytes_max,
         body,
         body_base64,
+        decoded: decoded.and_then(|json| view::body(json, bytes_max).0),
+        origin: None,
+        line: None,
         tombstone: None,
         record: None,
     }

@@ -129,7 +129,7 @@ impl EventSelection {
         if !self.has_terms() {
             return true;
         }
-        let (mut stored, body) = event.to_message();
+        let (mut stored, body) = event.decoded().to_message();
         for (name, value) in
             [(name::UNIQ_KEY, &*event.id), (name::TAGS, &*event.kind), ("reason", reason)]
         {

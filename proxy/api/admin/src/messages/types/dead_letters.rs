@@ -122,6 +122,15 @@ pub(crate) struct DeadLetterItem {
     pub(crate) body: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) body_base64: Option<String>,
+    /// The data of an event as JSON, if a schema has decoded it. It is shortened like the body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded: Option<String>,
+    /// The source message of a flow, as `TOPIC/BROKER/QUEUE/OFFSET`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<String>,
+    /// The line in the JavaScript or SQL of the flow's step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) line: Option<u32>,
     /// True if the value of a group's dead letter is null.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tombstone: Option<bool>,
