@@ -6,6 +6,7 @@ pub(crate) mod catalog;
 pub(crate) mod change;
 mod connection;
 mod connector;
+pub(crate) mod dead;
 mod diff;
 mod event;
 mod flags;

@@ -8,6 +8,7 @@ use anyhow::Result;
 mod bundle;
 mod complete;
 pub mod context;
+pub mod dead;
 mod discovery;
 pub mod doctor;
 pub mod events;
@@ -53,6 +54,8 @@ pub enum Command {
     Topic(Args<manage::topic::Command>),
     /// Manage consumer groups, show their lag and reset their offsets
     Group(Args<manage::group::Command>),
+    /// List, redrive and purge dead letters
+    Dead(Box<dead::Args>),
     /// Show brokers, traffic, lag and problems on one screen
     Status(manage::status::Args),
     /// Check a cluster for problems, and suggest how to fix them
@@ -99,6 +102,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Sub(args) => subscribe::run(args, out).await.map(|()| None),
         Command::Topic(args) => Ok(manage::topic::run(args, out).await.map(|()| None)?),
         Command::Group(args) => Ok(manage::group::run(args, out).await.map(|()| None)?),
+        Command::Dead(args) => dead::run(*args, out).await.map(|()| None),
         Command::Cluster(args) => Ok(manage::cluster::run(args, out).await.map(|()| None)?),
         Command::User(args) => Ok(manage::user::run(args, out).await.map(|()| None)?),
         Command::Status(args) => Ok(manage::status::run(args, out).await.map(|()| None)?),

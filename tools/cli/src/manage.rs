@@ -4,7 +4,7 @@ pub mod broker;
 pub mod cluster;
 pub mod common;
 mod contents;
-mod dead_letters;
+pub(crate) mod dead_letters;
 mod found;
 pub mod group;
 pub mod message;

@@ -6,6 +6,8 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
+use crate::failure::Failure;
+
 /// An absolute time, or a duration before now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
@@ -50,6 +52,19 @@ impl Moment {
             Self::Ago(ms) => now_ms.saturating_sub(ms),
         }
     }
+}
+
+/// The values of `--since` and `--until` in milliseconds since 1970.
+pub(crate) fn period(
+    since: Option<Moment>,
+    until: Option<Moment>,
+) -> Result<[Option<i64>; 2], Failure> {
+    let now_ms = remoting::clock::now_ms();
+    let [from_ms, to_ms] = [since, until].map(|moment| Some(moment?.at(now_ms)));
+    if to_ms.is_some() && from_ms > to_ms {
+        return Err(Failure::Wrong("--since must be earlier than --until".to_owned()));
+    }
+    Ok([from_ms, to_ms])
 }
 
 /// Parses a duration such as `500ms`, `10s`, `1h30m` or `7d` into milliseconds.

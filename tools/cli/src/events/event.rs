@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::change;
 use super::flags::{OnBus, Since, json_of, read_text, with_json, with_pattern};
-use super::print::{list, say, text, time};
+use super::print::{counted, list, say, text, time};
 use super::server::{DryRun, JSON, Server, encoded};
 use crate::terminal::notice;
 use crate::time::Moment;
@@ -74,6 +74,7 @@ pub(super) enum EventCommand {
         on: OnBus,
     },
     /// List dead letters, the events that could not be delivered; by default those of the last 24 hours.
+    #[command(hide = true)]
     Dead {
         #[command(flatten)]
         since: Since,
@@ -84,6 +85,7 @@ pub(super) enum EventCommand {
         on: OnBus,
     },
     /// Retry the delivery of dead letters. Dead letters that were already retried with this command are skipped.
+    #[command(hide = true)]
     Redrive {
         /// Retry only the dead letters of this rule.
         #[arg(long)]
@@ -176,7 +178,9 @@ pub(super) fn run(command: &EventCommand) -> Result<()> {
                 server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row);
             printed.map(|()| note_limit(&found["deadLetters"], limit))
         }
-        EventCommand::Redrive { rule, target, .. } => redrive(server, &base, rule, target),
+        EventCommand::Redrive { rule, target, .. } => {
+            redrive(server, bus, rule.as_deref(), target.as_deref())
+        }
         EventCommand::Replay { name, archive, rules, pattern, since, until, .. } => {
             let from_ms = since.or_hours_ago(1);
             let until_ms = until.at(clock::now_ms());
@@ -225,16 +229,16 @@ fn replay_archive(server: &Server, bus: &str, archive: &str, replay: &mut Value)
     Ok(format!("/v1/buses/{}", encoded(&bus)))
 }
 
-fn redrive(
+pub(super) fn redrive(
     server: &Server,
-    base: &str,
-    rule: Option<String>,
-    target: Option<String>,
+    bus: &str,
+    rule: Option<&str>,
+    target: Option<&str>,
 ) -> Result<()> {
-    let mut path = format!("{base}/redrive?");
+    let mut path = format!("/v1/buses/{}/redrive?", encoded(bus));
     for (name, value) in [("rule", rule), ("target", target)] {
         if let Some(value) = value {
-            let _ = write!(path, "{name}={}&", encoded(&value));
+            let _ = write!(path, "{name}={}&", encoded(value));
         }
     }
     if server.is_dry_run() {
@@ -243,9 +247,12 @@ fn redrive(
         return Err(DryRun::new(format!("redrive {count} dead letters")).into());
     }
     let answer = server.ask("POST", &path, JSON, "")?;
-    server
-        .out
-        .tell(&answer, || say(&format!("{} events queued for redelivery", answer["redriven"])))
+    tell_redrive(server, &answer)
+}
+
+pub(super) fn tell_redrive(server: &Server, answer: &Value) -> Result<()> {
+    let events = counted(&answer["redriven"], "event");
+    server.out.tell(answer, || say(&format!("{events} queued for redelivery")))
 }
 
 /// Warns if a list was cut off at the limit, because the newest events are then missing.

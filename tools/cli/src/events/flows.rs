@@ -13,10 +13,10 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use flow::api::{FlowLosses, FlowRedrive};
 use remoting::clock;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::change;
-use super::print::say;
+use super::print::{counted, say};
 use super::server::{DryRun, JSON, Server, read};
 use crate::time::Moment;
 use draft::Subject;
@@ -91,6 +91,7 @@ enum Command {
         force: bool,
     },
     /// List the oldest dead letters of a flow.
+    #[command(hide = true)]
     Dead {
         /// The name of the flow.
         name: String,
@@ -99,6 +100,7 @@ enum Command {
         limit: usize,
     },
     /// Process the dead letters of a flow again, each from the step or target that failed.
+    #[command(hide = true)]
     Redrive {
         /// The name of the flow.
         name: String,
@@ -151,19 +153,29 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
     }
 }
 
-fn redrive(server: &Server, name: &str) -> Result<()> {
+pub(super) fn redrive(server: &Server, name: &str) -> Result<()> {
     let path = format!("{}/redrive", flow_path(name));
     let planned: Option<FlowRedrive> = read(&change::dry_run(server, "POST", &path, JSON, "")?)?;
-    for loss in planned.iter().flat_map(|it| &it.losses) {
+    confirm_redrive(server, planned.as_ref())?;
+    tell_redrive(server, name, &server.ask("POST", &path, JSON, "")?)
+}
+
+/// Asks before a redrive that loses data, and ends a dry run. An earlier proxy has no plan.
+pub(super) fn confirm_redrive(server: &Server, planned: Option<&FlowRedrive>) -> Result<()> {
+    for loss in planned.iter().flat_map(|plan| &plan.losses) {
         server.confirm(&format!("apply old changes, which overwrite {loss}"))?;
     }
     if server.is_dry_run() {
-        let count = planned.map_or_else(|| "the".to_owned(), |it| it.redriven.to_string());
-        return Err(DryRun::new(format!("redrive {count} dead letters")).into());
+        let letters = planned.map(|plan| counted(&plan.redriven.into(), "dead letter"));
+        let letters = letters.as_deref().unwrap_or("the dead letters");
+        return Err(DryRun::new(format!("redrive {letters}")).into());
     }
-    let answer = server.ask("POST", &path, JSON, "")?;
-    let FlowRedrive { redriven, failed, late, .. } = read(&answer)?;
-    let mut text = format!("redrove {redriven} dead letters");
+    Ok(())
+}
+
+pub(super) fn tell_redrive(server: &Server, name: &str, answer: &Value) -> Result<()> {
+    let FlowRedrive { redriven, failed, late, .. } = read(answer)?;
+    let mut text = format!("redrove {}", counted(&redriven.into(), "dead letter"));
     if failed > 0 {
         text += &format!("; {failed} failed again and are still dead letters");
     }
@@ -173,7 +185,7 @@ fn redrive(server: &Server, name: &str) -> Result<()> {
              reset {name} --to TIME` with an earlier time, which computes all later results again"
         );
     }
-    server.out.tell(&answer, || text.lines().try_for_each(say))
+    server.out.tell(answer, || text.lines().try_for_each(say))
 }
 
 fn post(server: &Server, name: &str, action: &str, done: &str) -> Result<()> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use admin::cluster::Cluster;
 use admin::hazard::{Hazard, Severity, Summary};
 use admin::masters::{MissingBroker, QUERY_TIMEOUT};
+use admin::text_search::Phrase;
 use admin::{Admin, ErrorKind};
 use serde::Serialize;
 
@@ -55,6 +56,11 @@ fn attribute(text: &str) -> Result<(String, String), &'static str> {
         Some(("", _)) | None => Err("expected NAME=VALUE"),
         Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
     }
+}
+
+/// The value parser of `--text`. An empty text would select everything, as after an unset variable in a script.
+pub(super) fn phrase(text: &str) -> Result<Phrase, String> {
+    if text.trim().is_empty() { Err("the text is empty".to_owned()) } else { Phrase::parse(text) }
 }
 
 /// The result of a command.

@@ -1,4 +1,4 @@
-//! The `ferromq group` commands that list, redrive and purge dead letters.
+//! Lists, redrives and purges the dead letters of consumer groups.
 
 use std::sync::Arc;
 
@@ -8,19 +8,16 @@ use admin::groups::GroupSummary;
 use admin::hazard::Hazard;
 use admin::locate::{Located, Position};
 use admin::scan::Select;
+use admin::text_search::{Body, Phrase};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCompleter;
-use protocol::properties::{
-    self,
-    name::{KEYS, RETRY_TOPIC, TAGS},
-};
+use protocol::properties::name::RETRY_TOPIC;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
-use remoting::clock;
 use serde_json::json;
 
-use super::common::{Common, Output};
+use super::common::{Common, Output, phrase};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::progress::Progress;
@@ -31,46 +28,69 @@ use crate::{complete, names};
 #[derive(Debug, clap::Args)]
 pub struct List {
     /// Consumer group name
-    #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
+    #[arg(id = "consumer", value_name = "GROUP", value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     group: Option<String>,
     #[command(flatten)]
     selection: Criteria,
+    #[command(flatten)]
+    limit: Limit,
+}
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct Limit {
     /// Maximum number of dead letters to show
-    #[arg(long, value_name = "N", default_value_t = 50, requires = "group", value_parser = clap::value_parser!(u32).range(1..))]
-    limit: u32,
+    #[arg(long, value_name = "N", default_value_t = 50, requires = "consumer", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) limit: u32,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Action {
+    List(Limit),
+    Redrive,
+    Purge,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Change {
     /// Consumer group name
-    #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
+    #[arg(id = "consumer", value_name = "GROUP", value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     group: String,
     #[command(flatten)]
     selection: Criteria,
 }
 
+// The flags that select dead letters. A command names their owner with the argument or group `consumer`.
 #[derive(Debug, clap::Args)]
-struct Criteria {
-    /// Select the dead letter with this message id or position; the flag can be repeated
-    #[arg(long = "id", value_name = "ID", requires = "group")]
-    ids: Vec<String>,
+pub(crate) struct Criteria {
+    /// Select the dead letter with this id or position; the flag can be repeated
+    #[arg(long = "id", value_name = "ID", requires = "consumer")]
+    pub(crate) ids: Vec<String>,
     /// Select the dead letters since a time such as 2026-07-30T12:00:00, or an age such as 10m
-    #[arg(long, alias = "from", value_name = "TIME", requires = "group", value_parser = Moment::parse)]
+    #[arg(long, alias = "from", value_name = "TIME", requires = "consumer", value_parser = Moment::parse)]
     since: Option<Moment>,
     /// Select the dead letters up to this time
-    #[arg(long, alias = "to", value_name = "TIME", requires = "group", value_parser = Moment::parse)]
+    #[arg(long, alias = "to", value_name = "TIME", requires = "consumer", value_parser = Moment::parse)]
     until: Option<Moment>,
     /// Select the dead letters that were consumed from this topic
-    #[arg(long, requires = "group", value_parser = NonEmptyStringValueParser::new(), add = ArgValueCompleter::new(complete::topics))]
-    topic: Option<String>,
+    #[arg(short, long, requires = "consumer", value_parser = NonEmptyStringValueParser::new(), add = ArgValueCompleter::new(complete::topics))]
+    pub(crate) topic: Option<String>,
     /// Select the dead letters that have this text in the body, the tag, a key or a user property, in any case
-    #[arg(long, requires = "group", value_parser = NonEmptyStringValueParser::new())]
-    text: Option<String>,
+    #[arg(long, requires = "consumer", value_parser = phrase)]
+    pub(crate) text: Option<Phrase>,
 }
 
 impl List {
     pub(super) fn topic(&mut self) -> Option<&mut String> {
         self.selection.topic.as_mut()
+    }
+
+    pub(super) async fn run(&self, admin: &Admin, common: &Common) -> Result<Output, Failure> {
+        match &self.group {
+            Some(group) => {
+                run(admin, common, group, &self.selection, Action::List(self.limit)).await
+            }
+            None => counts(admin).await,
+        }
     }
 }
 
@@ -78,25 +98,28 @@ impl Change {
     pub(super) fn topic(&mut self) -> Option<&mut String> {
         self.selection.topic.as_mut()
     }
-}
 
-/// `text` must be in lower case.
-fn contains(record: &Record<'_>, text: &str) -> bool {
-    let is_own = |name: &str| [TAGS, KEYS].contains(&name) || !admin::send::is_managed(name);
-    let pairs = properties::pairs(record.properties);
-    let values = pairs.filter(|(name, _)| is_own(&String::from_utf8_lossy(name))).map(|it| it.1);
-    values.chain([record.body]).any(|it| String::from_utf8_lossy(it).to_lowercase().contains(text))
+    pub(super) async fn run(
+        &self,
+        admin: &Admin,
+        common: &Common,
+        action: Action,
+    ) -> Result<Output, Failure> {
+        run(admin, common, &self.group, &self.selection, action).await
+    }
 }
 
 impl Criteria {
+    pub(crate) fn period(&self) -> Result<[Option<i64>; 2], Failure> {
+        time::period(self.since, self.until)
+    }
+
     fn selection(&self) -> Result<Selection, Failure> {
-        let now_ms = clock::now_ms();
-        let [from_ms, to_ms] = [self.since, self.until].map(|it| Some(it?.at(now_ms)));
-        if to_ms.is_some() && from_ms > to_ms {
-            return Err(Failure::Wrong("--since must be earlier than --until".to_owned()));
-        }
-        let content = self.text.as_deref().map(str::to_lowercase).map(|text| -> Arc<Select<()>> {
-            Arc::new(move |_: &str, record: &Record<'_>| contains(record, &text).then_some(()))
+        let [from_ms, to_ms] = self.period()?;
+        let content = self.text.clone().map(|phrase| -> Arc<Select<()>> {
+            Arc::new(move |_: &str, record: &Record<'_>| {
+                phrase.is_in(record.properties, &Body::new(record.body)).then_some(())
+            })
         });
         let ids = Some(self.ids.clone()).filter(|ids| !ids.is_empty());
         Ok(Selection {
@@ -128,24 +151,43 @@ pub(super) async fn with_counts(admin: &Admin, common: &Common, groups: &[GroupS
     Output::Table(table, warnings)
 }
 
-pub(super) async fn list(admin: &Admin, args: &List) -> Result<Output, Failure> {
-    let Some(group) = &args.group else {
-        let counts = admin.dead_letter_counts().await?;
-        let mut table = Table::new("group count oldest newest");
-        for (group, it) in counts.value {
-            let [oldest, newest] = [it.oldest_ms, it.newest_ms].map(|ms| json!(ms.map(time::text)));
-            table.row([json!(group), json!(it.count), oldest, newest]);
-        }
-        return Ok(Output::Table(table, counts.warnings));
-    };
+pub(crate) async fn run(
+    admin: &Admin,
+    common: &Common,
+    group: &str,
+    criteria: &Criteria,
+    action: Action,
+) -> Result<Output, Failure> {
+    let selection = criteria.selection()?;
+    match action {
+        Action::List(Limit { limit }) => list(admin, group, &selection, limit as usize).await,
+        Action::Redrive => settle(admin, common, group, &selection, true).await,
+        Action::Purge => settle(admin, common, group, &selection, false).await,
+    }
+}
+
+async fn counts(admin: &Admin) -> Result<Output, Failure> {
+    let counts = admin.dead_letter_counts().await?;
+    let mut table = Table::new("group count oldest newest");
+    for (group, it) in counts.value {
+        let [oldest, newest] = [it.oldest_ms, it.newest_ms].map(|ms| json!(ms.map(time::text)));
+        table.row([json!(group), json!(it.count), oldest, newest]);
+    }
+    Ok(Output::Table(table, counts.warnings))
+}
+
+async fn list(
+    admin: &Admin,
+    group: &str,
+    selection: &Selection,
+    limit: usize,
+) -> Result<Output, Failure> {
     let mut table =
         Table::new("died position id topic attempts tag keys body | properties bodyBase64");
-    let selection = args.selection.selection()?;
-    let limit = args.limit as usize;
     let mut after = None;
     loop {
         let page =
-            admin.dead_letters(group, &selection, after.as_deref(), limit - table.len()).await?;
+            admin.dead_letters(group, selection, after.as_deref(), limit - table.len()).await?;
         for Located { broker, message } in &page.letters {
             table.row([
                 json!(time::text(message.store_timestamp)),
@@ -175,15 +217,15 @@ pub(super) async fn list(admin: &Admin, args: &List) -> Result<Output, Failure> 
     }
 }
 
-pub(super) async fn settle(
+async fn settle(
     admin: &Admin,
     common: &Common,
-    args: &Change,
+    group: &str,
+    selection: &Selection,
     redrive: bool,
 ) -> Result<Output, Failure> {
-    let group = &args.group;
     let verb = if redrive { "redrive" } else { "purge" };
-    let plan = admin.plan_dead_letters(group, &args.selection.selection()?, redrive).await?;
+    let plan = admin.plan_dead_letters(group, selection, redrive).await?;
     plan.warnings.iter().for_each(|warning| notice(warning));
     let is_incomplete = plan.hazards.iter().any(|it| matches!(it, Hazard::SkippedBrokers { .. }));
     let action = format!(

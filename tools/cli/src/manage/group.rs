@@ -10,7 +10,8 @@ use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::name::retry_group;
 
 use super::common::{Args, Attributes, Common, Output};
-use super::{dead_letters, reset};
+use super::dead_letters::{self, Action};
+use super::reset;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::report;
@@ -53,10 +54,13 @@ pub enum Command {
         topic: String,
     },
     /// List the dead letters of a group, oldest first; without a group, count them for all groups
+    #[command(hide = true)]
     Dead(dead_letters::List),
     /// Deliver dead letters to their group again; each is delivered once, and other groups do not receive it
+    #[command(hide = true)]
     Redrive(dead_letters::Change),
     /// Discard dead letters of a group
+    #[command(hide = true)]
     PurgeDead(dead_letters::Change),
     /// Delete a group and its offsets
     #[command(visible_alias = "rm")]
@@ -138,9 +142,9 @@ pub async fn run(
         }
         Command::Reset(args) => reset::run(admin, &common, args).await,
         Command::Forget { name, topic } => forget(admin, &common, &name.group, topic).await,
-        Command::Dead(args) => dead_letters::list(admin, args).await,
-        Command::Redrive(args) => dead_letters::settle(admin, &common, args, true).await,
-        Command::PurgeDead(args) => dead_letters::settle(admin, &common, args, false).await,
+        Command::Dead(args) => args.run(admin, &common).await,
+        Command::Redrive(args) => args.run(admin, &common, Action::Redrive).await,
+        Command::PurgeDead(args) => args.run(admin, &common, Action::Purge).await,
         Command::Delete(GroupName { group }) => delete(admin, &common, group).await,
     };
     common.run_on(&admin, out, execute).await

@@ -1,0 +1,253 @@
+//! Lists, redrives and purges the dead letters of buses and flows for `ferromq dead`.
+
+mod letters;
+mod sources;
+
+use admin::locate::Position;
+use anyhow::{Result, ensure};
+use flow::api::FlowRedrive;
+use serde_json::{Map, Value, json};
+
+use super::flows;
+use super::print::{counted, list, text};
+use super::server::{JSON, Server, encoded};
+use super::waiting::rule_path;
+use super::{change, event};
+use crate::failure::Failure;
+use crate::manage::common::Output;
+use crate::manage::dead_letters::{Action, Criteria};
+use crate::names;
+use crate::printable::Printable;
+use crate::progress::{Progress, Stdout};
+use letters::Route;
+pub(crate) use sources::overview;
+
+/// The rules of a bus, or a flow.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Owner<'a> {
+    Bus { bus: &'a str, rule: Option<&'a str>, target: Option<&'a str> },
+    Flow(&'a str),
+}
+
+impl std::fmt::Display for Owner<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match *self {
+            Self::Flow(flow) => write!(f, "the flow {flow}"),
+            Self::Bus { bus, rule, target } => {
+                if let Some(target) = target {
+                    write!(f, "the target {target} of ")?;
+                }
+                match rule {
+                    Some(rule) => write!(f, "the rule {rule}"),
+                    None => write!(f, "the bus {bus}"),
+                }
+            }
+        }
+    }
+}
+
+pub(crate) fn run(
+    server: &Server,
+    owner: Owner<'_>,
+    criteria: &Criteria,
+    action: Action,
+) -> Result<()> {
+    server.watching(|| {
+        let selection = selection(criteria)?;
+        match action {
+            Action::List(limit) => {
+                let routes = routes(server, owner)?;
+                letters::print(server, &routes, &selection, limit.limit as usize)
+            }
+            Action::Redrive => redrive(server, owner, &selection),
+            Action::Purge => purge(server, owner, &selection),
+        }
+    })
+}
+
+/// The criteria as the body of a redrive or a purge.
+fn selection(criteria: &Criteria) -> Result<Map<String, Value>> {
+    let mut terms =
+        Vec::from_iter(criteria.text.iter().map(|phrase| json!(phrase.text()).to_string()));
+    let mut positions = None;
+    match &criteria.ids[..] {
+        [] => {}
+        ids if ids.iter().all(|id| Position::parse(id).is_some()) => positions = Some(ids),
+        [id] => terms.push(format!("id:{}", json!(id))),
+        _ => {
+            let reason = "for a bus or a flow, --id takes one event id, or several positions from `ferromq dead list`";
+            return Err(Failure::Wrong(reason.to_owned()).into());
+        }
+    }
+
+    let [from_ms, to_ms] = criteria.period()?;
+    let fields = [
+        ("ids", json!(positions)),
+        ("fromMs", json!(from_ms)),
+        ("toMs", json!(to_ms)),
+        ("topic", json!(criteria.topic.as_deref().map(names::topic).transpose()?)),
+        ("q", json!((!terms.is_empty()).then(|| terms.join(" ")))),
+    ];
+    let given = fields.into_iter().filter(|(_, value)| !value.is_null());
+    Ok(given.map(|(name, value)| (name.to_owned(), value)).collect())
+}
+
+/// The route of a flow, or one for each rule that has dead letters.
+fn routes(server: &Server, owner: Owner<'_>) -> Result<Vec<Route>> {
+    let (bus, rule, target) = match owner {
+        Owner::Bus { bus, rule, target } => (bus, rule, target),
+        Owner::Flow(flow) => {
+            let path = format!("/v1/dead-letters/flows/{}", encoded(flow));
+            return Ok(vec![Route { path, rule: None, target: None }]);
+        }
+    };
+
+    server.get(&format!("/v1/buses/{}", encoded(bus)))?;
+    let mut found = sources::read(server, "rule", bus)?;
+    // The warnings name their bus. Without this check, a bus that cannot be read would seem to have no dead letters.
+    found.warnings.retain(|warning| warning.contains(&format!("`{bus}`")));
+    found.items.retain(|source| source["bus"] == bus);
+    ensure!(!found.items.is_empty() || found.warnings.is_empty(), "{}", found.warnings.join("; "));
+    change::warn(&json!({ "warnings": found.warnings }));
+
+    found.items.retain(|source| {
+        rule.is_none_or(|rule| source["name"] == rule)
+            && target.is_none_or(|target| source["target"] == target)
+    });
+    // A deleted rule can still have dead letters, so its name is checked only if there are none.
+    if let Some(rule) = rule.filter(|_| found.items.is_empty()) {
+        server.get(&rule_path(bus, rule))?;
+    }
+
+    let mut rules = Vec::from_iter(found.items.iter().map(|source| text(&source["name"])));
+    rules.sort();
+    rules.dedup();
+    let route = |rule: String| Route {
+        path: format!("/v1/dead-letters/rules/{}/{}", encoded(bus), encoded(&rule)),
+        rule: Some(rule),
+        target: target.map(str::to_owned),
+    };
+    Ok(rules.into_iter().map(route).collect())
+}
+
+fn redrive(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) -> Result<()> {
+    // These requests reach any number of dead letters, while a selection covers only the oldest.
+    if selection.is_empty() {
+        return match owner {
+            Owner::Bus { bus, rule, target } => event::redrive(server, bus, rule, target),
+            Owner::Flow(flow) => flows::redrive(server, flow),
+        };
+    }
+
+    let change = Change::new(server, owner, "redrive", selection)?;
+    let planned = change.plan()?;
+    flows::confirm_redrive(server, Some(&planned.sum))?;
+
+    let done = change.apply(planned.sum.redriven)?;
+    match owner {
+        Owner::Bus { .. } => {
+            event::tell_redrive(server, &json!({ "redriven": done.sum.redriven }))?
+        }
+        Owner::Flow(flow) => flows::tell_redrive(server, flow, &json!(done.sum))?,
+    }
+    done.require_complete()
+}
+
+fn purge(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) -> Result<()> {
+    let common = &server.common;
+    let letters = |count: u64| format!("{} of {owner}", counted(&count.into(), "dead letter"));
+    let change = Change::new(server, owner, "purge", selection)?;
+
+    let count = change.plan()?.sum.redriven;
+    let action = format!("purge {}", letters(count));
+    if !common.guard((count > 0).then_some(action.as_str()), &[])? {
+        return Ok(common.print(&Output::dry_run(&action, &[]), &mut Printable(Stdout))?);
+    }
+
+    let done = change.apply(count)?;
+    let sentence = format!("purged {}", letters(done.sum.redriven));
+    common.print(&Output::Change(sentence), &mut Printable(Stdout))?;
+    done.require_complete()
+}
+
+/// A redrive or a purge, which takes one request for each rule.
+struct Change<'a> {
+    server: &'a Server,
+    verb: &'static str,
+    paths: Vec<String>,
+    body: String,
+}
+
+/// The sum of the responses to a [`Change`].
+#[derive(Default)]
+struct Settled {
+    sum: FlowRedrive,
+    /// Set if the selection was applied to only this many of the oldest dead letters.
+    searched: Option<u64>,
+}
+
+impl<'a> Change<'a> {
+    fn new(
+        server: &'a Server,
+        owner: Owner<'_>,
+        verb: &'static str,
+        selection: &Map<String, Value>,
+    ) -> Result<Self> {
+        let path = |route: &Route| format!("{}/{verb}?{}", route.path, route.query(&Map::new()));
+        let paths = routes(server, owner)?.iter().map(path).collect();
+        Ok(Self { server, verb, paths, body: json!(selection).to_string() })
+    }
+
+    fn plan(&self) -> Result<Settled> {
+        let mut planned = Settled::default();
+        for path in &self.paths {
+            planned.add(&change::dry_run(self.server, "POST", path, JSON, &self.body)?);
+        }
+        Ok(planned)
+    }
+
+    fn apply(&self, total: u64) -> Result<Settled> {
+        self.server.note_change();
+        let is_purge = self.verb == "purge";
+        let progress = Progress::start(if is_purge {
+            "purging dead letters"
+        } else {
+            "redriving dead letters"
+        });
+
+        let mut done = Settled::default();
+        for path in &self.paths {
+            let count = done.sum.redriven;
+            progress.set(count, Some(total));
+            match self.server.ask("POST", path, JSON, &self.body) {
+                Ok(response) => done.add(&response),
+                Err(error) if count == 0 => return Err(error),
+                Err(error) => {
+                    let verb = self.verb;
+                    return Err(error.context(format!(
+                        "the {verb} failed after {count} of {total} dead letters"
+                    )));
+                }
+            }
+        }
+        Ok(done)
+    }
+}
+
+impl Settled {
+    fn add(&mut self, response: &Value) {
+        let number = |name: &str| response[name].as_u64().unwrap_or(0);
+        self.sum.redriven += number("count");
+        self.sum.failed += number("failed");
+        self.sum.late += number("late");
+        self.sum.losses.extend(list(&response["losses"]).map(text));
+        self.searched = self.searched.or(response["searched"].as_u64());
+    }
+
+    fn require_complete(&self) -> Result<()> {
+        match self.searched {
+            Some(count) => Err(Failure::Unfinished(letters::partly_searched(count)).into()),
+            None => Ok(()),
+        }
+    }
+}
