@@ -11,6 +11,7 @@ use cli::output::{Format, Table};
 use serde_json::json;
 
 use crate::config;
+use crate::help::completion;
 
 /// Explain a response code, a configuration key or a metric.
 #[derive(Debug, clap::Args)]
@@ -91,11 +92,8 @@ fn proxy_key(word: &str) -> Option<explain::Entry> {
     })
 }
 
-/// Print a shell completion script for commands, topics and groups.
+/// Print a shell completion script.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "To enable completion in bash, add this line to ~/.bashrc: source <(ferromq tools completions bash)"
-)]
 pub(crate) struct Completions {
     /// The shell to print the script for
     #[arg(value_parser = ["bash", "zsh", "fish", "elvish", "powershell"])]
@@ -106,7 +104,7 @@ pub(crate) fn completions(args: Completions, out: &mut dyn Write) -> Result<()> 
     let shells = Shells::builtins();
     let shell = shells.completer(&args.shell).context("no such shell")?;
     // The program itself is asked at every Tab: it knows the cluster.
-    shell.write_registration("COMPLETE", "ferromq", "ferromq", "ferromq", out)?;
+    shell.write_registration(completion::VARIABLE, "ferromq", "ferromq", "ferromq", out)?;
     Ok(())
 }
 

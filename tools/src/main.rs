@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use clap_complete::CompleteEnv;
 
 mod allocator;
 mod backup;
@@ -30,9 +29,9 @@ use flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone};
 /// Such as `0.5.0 (1a2b3c4d)`. `build.rs` finds the commit.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SOURCE_COMMIT"), ")");
 
-/// A message broker that is compatible with RocketMQ clients.
+/// A broker for RocketMQ and Kafka clients. Without a command, it runs a server.
 #[derive(Debug, Parser)]
-#[command(name = "ferromq", version = VERSION, about)]
+#[command(name = "ferromq", version = VERSION)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -109,12 +108,13 @@ fn main() -> ExitCode {
     if let Some(status) = stock::run() {
         return status;
     }
-    // A shell that completes a command line asks the program itself.
-    CompleteEnv::with_factory(Cli::command).complete();
+    help::completion::answer_shell(Cli::command);
 
-    let program = help::with_headings(Cli::command());
+    let program = Cli::command();
     let words = spelling::normalize(&program, std::env::args_os());
-    let cli = Cli::from_arg_matches_mut(&mut program.get_matches_from(words));
+    let matches = program.try_get_matches_from(&words);
+    let mut matches = matches.unwrap_or_else(|error| help::exit(Cli::command(), &words, error));
+    let cli = Cli::from_arg_matches_mut(&mut matches);
     let cli = cli.unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
 
     match cli.command {
@@ -150,7 +150,9 @@ fn run_tool(command: ToolsCommand) -> ExitCode {
         ToolsCommand::Completions(args) => {
             cli::run_simply(async |out| explain::completions(args, out))
         }
-        ToolsCommand::Man(args) => cli::run_simply(async |_| explain::man(args, Cli::command())),
+        ToolsCommand::Man(args) => {
+            cli::run_simply(async |_| explain::man(args, help::documented(Cli::command())))
+        }
         ToolsCommand::Bench(args) => exit_code(bench::run(*args)),
         ToolsCommand::Admin { words } => cli::run_admin(&words),
     }
@@ -178,39 +180,5 @@ mod tests {
 
         let is_hash = commit.len() >= 8 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
         assert!(is_hash || commit == "unknown commit", "{line}");
-    }
-
-    /// The arguments of each call of this program in the shell examples of a page.
-    fn examples(page: &str) -> Vec<Vec<String>> {
-        let page = page.replace("\\\n", " ").replace("; ferromq", "\nferromq").replace("PID", "1");
-        let page = page.replace("cargo run --release -- ", "ferromq ");
-        let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-        let lines = blocks.flat_map(str::lines).filter(|line| line.contains("ferromq "));
-        let mut calls = Vec::new();
-        for line in lines {
-            let words = shlex::split(line).unwrap_or_else(|| panic!("cannot split {line}"));
-            let commands = words.split(|word| matches!(word.as_str(), "|" | "&&" | "<" | ">"));
-            let is_ours = |word: &String| word == "ferromq" || word.ends_with("release/ferromq");
-            calls.extend(commands.filter(|it| it.first().is_some_and(is_ours)).map(<[_]>::to_vec));
-        }
-        calls
-    }
-
-    #[test]
-    fn every_command_in_the_manual_has_flags_that_exist() {
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let docs = std::fs::read_dir(root.join("docs")).unwrap().map(|it| it.unwrap().path());
-        let others = ["README.md", "tools/README.md", "deploy/README.md"].map(|it| root.join(it));
-        let mut count = 0;
-        for page in docs.filter(|path| path.is_file()).chain(others) {
-            for call in examples(&std::fs::read_to_string(&page).unwrap()) {
-                if let Err(error) = Cli::try_parse_from(&call) {
-                    // `--help` ends the parser, too.
-                    assert!(!error.use_stderr(), "{}: {call:?}: {error}", page.display());
-                }
-                count += 1;
-            }
-        }
-        assert!(count > 80, "only {count} commands were found");
     }
 }

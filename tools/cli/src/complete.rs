@@ -1,22 +1,25 @@
-//! Shell completion for the names of topics, groups and brokers.
+//! The names that shell completion offers: those of a cluster's resources, and of contexts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::time::Duration;
 
+use admin::Admin;
 use admin::cluster::Cluster;
 use admin::names::candidates;
 use admin::query::is_internal;
 use clap_complete::engine::CompletionCandidate;
 
+use crate::context::Contexts;
+use crate::events::server::{Server, encoded};
 use crate::failure::Failure;
 use crate::target::{Encryption, Target};
 
 /// How long shell completion waits for the cluster. It is short, so that an unreachable cluster does not block Tab.
 const PATIENCE: Duration = Duration::from_millis(800);
 
-pub(crate) fn topics(begun: &OsStr) -> Vec<CompletionCandidate> {
-    names(begun, async |cluster| {
+pub fn topics(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_brokers(begun, async |cluster, begun| {
         let mut topics = cluster.topic_names().await?;
         let info = cluster.info().await?;
         topics.retain(|topic| !is_internal(&info, topic));
@@ -24,8 +27,8 @@ pub(crate) fn topics(begun: &OsStr) -> Vec<CompletionCandidate> {
     })
 }
 
-pub(crate) fn groups(begun: &OsStr) -> Vec<CompletionCandidate> {
-    names(begun, async |cluster| {
+pub fn groups(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_brokers(begun, async |cluster, begun| {
         let mut groups = BTreeSet::new();
         for master in cluster.masters().await? {
             groups.extend(
@@ -36,8 +39,76 @@ pub(crate) fn groups(begun: &OsStr) -> Vec<CompletionCandidate> {
     })
 }
 
-pub(crate) fn brokers(begun: &OsStr) -> Vec<CompletionCandidate> {
-    names(begun, async |cluster| Ok(cluster.info().await?.broker_addr_table.into_keys().collect()))
+pub fn brokers(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_brokers(begun, async |cluster, _| {
+        Ok(cluster.info().await?.broker_addr_table.into_keys().collect())
+    })
+}
+
+pub fn users(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_brokers(begun, async |cluster, _| {
+        let list = Admin::from(cluster).users().await?;
+        Ok(list.users.into_iter().map(|user| user.name).collect())
+    })
+}
+
+pub fn roles(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_brokers(begun, async |cluster, _| {
+        let (roles, _) = Admin::from(cluster).roles().await?;
+        Ok(roles.into_iter().map(|role| role.name).collect())
+    })
+}
+
+pub fn contexts(begun: &OsStr) -> Vec<CompletionCandidate> {
+    offer(begun, |_| Some(Contexts::load().ok()?.contexts.into_keys().collect()))
+}
+
+pub fn buses(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/buses", "buses")
+}
+
+pub fn rules(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/buses/{bus}/rules", "rules")
+}
+
+pub fn webhooks(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/buses/{bus}/webhooks", "webhooks")
+}
+
+pub fn archives(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/archives?visible=true", "archives")
+}
+
+pub fn flows(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/flows", "flows")
+}
+
+pub fn mirrors(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/mirrors", "mirrors")
+}
+
+pub fn connections(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/connections", "connections")
+}
+
+pub fn subjects(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/subjects?limit=1000", "items")
+}
+
+/// Undoes the splitting of bash, which passes `a:1` and `--context=a` as three words each.
+pub fn rejoined(words: &[String]) -> Vec<String> {
+    let mut joined: Vec<String> = Vec::new();
+    let mut continues = false;
+    for word in words {
+        let is_separator = word == ":" || word == "=";
+        match joined.last_mut() {
+            Some(flag) if word == "=" && flag.starts_with("--") => continue,
+            Some(last) if is_separator || continues => last.push_str(word),
+            _ => joined.push(word.clone()),
+        }
+        continues = is_separator;
+    }
+    joined
 }
 
 /// Replaces stored names by their Kafka names, unless the user has begun to type the stored form.
@@ -55,41 +126,66 @@ async fn spelled(
     stored.into_iter().map(|name| kafka_names.remove(&name).unwrap_or(name)).collect()
 }
 
-fn names(
+fn of_brokers(
     begun: &OsStr,
-    ask: impl AsyncFn(&Cluster) -> Result<BTreeSet<String>, Failure>,
+    ask: impl AsyncFnOnce(Cluster, &OsStr) -> Result<BTreeSet<String>, Failure> + Send + 'static,
 ) -> Vec<CompletionCandidate> {
-    let words: Vec<String> = std::env::args().collect();
-    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
-        return Vec::new();
-    };
-    let found = runtime.block_on(async {
-        let cluster = target(&words).cluster().ok()?;
-        tokio::time::timeout(PATIENCE, ask(&cluster)).await.ok()?.ok()
-    });
+    let prefix = begun.to_owned();
+    offer(begun, move |words| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+        runtime.block_on(async { ask(target(words).cluster().ok()?, &prefix).await.ok() })
+    })
+}
+
+/// The names of the items in a `field` of a proxy's response. `{bus}` in the path stands for the selected bus.
+fn of_proxy(begun: &OsStr, path: &'static str, field: &'static str) -> Vec<CompletionCandidate> {
+    offer(begun, move |words| {
+        let bus = value_of(words, &["-b", "--bus"]);
+        let path = path.replace("{bus}", &encoded(bus.as_deref().unwrap_or("default")));
+        let response = Server::with_target(target(words)).get(&path).ok()?;
+
+        let names = response[field].as_array()?.iter().filter_map(|item| item["name"].as_str());
+        Some(names.map(str::to_owned).collect())
+    })
+}
+
+/// The names with the typed prefix that `look_up` finds in time. It gets the words of the command line.
+fn offer(
+    begun: &OsStr,
+    look_up: impl FnOnce(&[String]) -> Option<BTreeSet<String>> + Send + 'static,
+) -> Vec<CompletionCandidate> {
+    let words = Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let (sender, receiver) = std::sync::mpsc::channel();
+    // Name resolution and requests to a proxy block. A thread that is late ends with the process.
+    std::thread::spawn(move || sender.send(look_up(&rejoined(&words))));
+    let found = receiver.recv_timeout(PATIENCE).ok().flatten().unwrap_or_default();
+
     let begun = begun.to_string_lossy();
-    let found = found.unwrap_or_default().into_iter().filter(|name| name.starts_with(&*begun));
+    let found = found.into_iter().filter(|name| name.starts_with(&*begun));
     found.map(CompletionCandidate::new).collect()
+}
+
+/// The value of a flag that has one of these names.
+fn value_of(words: &[String], flags: &[&str]) -> Option<String> {
+    words.iter().enumerate().find_map(|(at, word)| match word.split_once('=') {
+        Some((flag, value)) => flags.contains(&flag).then(|| value.to_owned()),
+        None => words.get(at + 1).filter(|_| flags.contains(&word.as_str())).cloned(),
+    })
 }
 
 /// The cluster that the flags typed so far on the command line select.
 fn target(words: &[String]) -> Target {
-    let after = |flags: [&str; 2]| {
-        words.iter().enumerate().find_map(|(at, word)| match word.split_once('=') {
-            Some((flag, value)) => flags.contains(&flag).then(|| value.to_owned()),
-            None => words.get(at + 1).filter(|_| flags.contains(&word.as_str())).cloned(),
-        })
-    };
+    let after = |flag: &str| value_of(words, &[flag]);
     Target {
-        namesrv: after(["-n", "--namesrv"]),
-        context: after(["--context", "--context"]),
-        cluster: after(["--cluster"; 2]),
-        proxy: after(["--proxy"; 2]),
+        namesrv: value_of(words, &["-n", "--namesrv"]),
+        context: after("--context"),
+        cluster: after("--cluster"),
+        proxy: after("--proxy"),
         encryption: Encryption {
             tls: words.iter().any(|word| word == "--tls"),
-            trust: after(["--trust", "--trust"]).map(Into::into),
-            tls_cert: after(["--tls-cert"; 2]).map(Into::into),
-            tls_key: after(["--tls-key"; 2]).map(Into::into),
+            trust: after("--trust").map(Into::into),
+            tls_cert: after("--tls-cert").map(Into::into),
+            tls_key: after("--tls-key").map(Into::into),
             tls_key_password: None,
         },
     }
@@ -105,5 +201,12 @@ mod tests {
             "ferromq topic show -n a:1 --context".split(' ').map(str::to_owned).collect::<Vec<_>>();
         let target = target(&words);
         assert_eq!((target.namesrv.as_deref(), target.context), (Some("a:1"), None));
+    }
+
+    #[test]
+    fn the_words_that_bash_splits_are_joined_again() {
+        let words = "ferromq --proxy a : 1 --context = prod flow show".split(' ');
+        let words = Vec::from_iter(words.map(str::to_owned));
+        assert_eq!(rejoined(&words).join(" "), "ferromq --proxy a:1 --context prod flow show");
     }
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 mod bundle;
-mod complete;
+pub mod complete;
 pub mod context;
 pub mod dead;
 mod discovery;
@@ -70,7 +70,7 @@ pub enum Command {
     /// Change a cluster to match an exported file, or compare it with the file
     #[command(hide = true)]
     Import(transfer::Import),
-    /// Save the address and credentials of a cluster; sign in
+    /// Save the address and credentials of a cluster; login and logout
     Context(context::Args),
 }
 

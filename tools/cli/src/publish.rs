@@ -34,14 +34,6 @@ const READ_AHEAD_BYTES: usize = 4 * BATCH_BYTES_MAX;
 
 /// Publish messages: one from the command line or a file, or one for each line of the input.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:
-  ferromq pub orders 'hello'
-  ferromq pub orders -t created -k order-17 '{\"id\": 17}'
-  ferromq pub invoices --file invoice.pdf
-  ferromq pub shop.orders -k order-17 --subject shop.orders-value -H source=web '{\"id\": 17}'
-  tail -F access.log | ferromq pub access
-  ferromq pub orders --key-field id --order-by-key < orders.jsonl
-  ferromq sub orders --since start --no-follow -o json | ferromq pub copy --input json")]
 pub struct Args {
     /// The topic; it is created if the brokers allow automatic topic creation
     #[arg(add = ArgValueCompleter::new(complete::topics))]

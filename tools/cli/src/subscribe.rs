@@ -50,12 +50,6 @@ const INVISIBLE: std::ops::RangeInclusive<Duration> =
 
 /// Print the last messages of a topic, and then new messages until you press Ctrl-C.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:
-  ferromq sub orders
-  ferromq sub orders --since start --no-follow | wc -l
-  ferromq sub orders --since 10m -t 'created || paid' -o json
-  ferromq sub orders --queue 3 --offset 120 --limit 1
-  ferromq sub orders --group billing --exec './bill.sh'")]
 pub struct Args {
     /// The topic; if it does not exist yet, the command waits for it
     #[arg(add = ArgValueCompleter::new(complete::topics))]

@@ -1,0 +1,166 @@
+//! Suggests commands for a mistyped or guessed word. Clap compares a word only with its siblings, hidden ones included.
+
+use std::ffi::OsString;
+
+use clap::Command;
+use clap::builder::StyledStr;
+use clap::error::{ContextKind, ContextValue};
+use protocol::spelling::distance;
+
+use super::{path_of, visible_commands};
+
+const SUGGESTIONS_MAX: usize = 3;
+const WORD_CHARS_MAX: usize = 32;
+
+/// The end of a command's path, and the words that other tools use for that command.
+const SYNONYMS: [(&str, &str); 24] = [
+    ("pub", "produce producer publish send write"),
+    ("sub", "consume subscribe receive read tail peek"),
+    ("group", "consumer consumer-group subscription"),
+    ("group reset", "offset seek rewind"),
+    ("topic", "queue partition stream retention"),
+    ("dead", "dlq dead-letter deadletter retry"),
+    ("user allow", "acl permission auth security"),
+    ("message find", "search grep"),
+    ("message timer", "delay delayed scheduled"),
+    ("schema", "registry subject format"),
+    ("sql", "query select"),
+    ("flow", "pipeline transform"),
+    ("connector", "connect source sink"),
+    ("mirror", "replicate replication"),
+    ("context", "ctx profile"),
+    ("status", "health info stats top"),
+    ("server standalone", "start run serve"),
+    ("nameserver", "namesrv"),
+    ("tools admin", "mqadmin"),
+    ("list", "ls"),
+    ("show", "describe get info inspect view"),
+    ("create", "add new register"),
+    ("update", "alter edit set"),
+    ("delete", "remove rm del drop"),
+];
+
+/// Replaces the suggestions in the error for an unknown command.
+pub(super) fn add_to(error: &mut clap::Error, program: &Command, words: &[OsString]) {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
+        return;
+    };
+
+    let mut parent = program;
+    let mut parent_path = String::new();
+    for earlier in words.iter().skip(1).take_while(|earlier| *earlier != word.as_str()) {
+        if let Some(below) = parent.find_subcommand(earlier).filter(|it| it.get_name() != "help") {
+            parent_path = path_of(&parent_path, below);
+            parent = below;
+        }
+    }
+
+    let tips = Vec::from_iter(tips(program, &parent_path, word).into_iter().map(StyledStr::from));
+    error.remove(ContextKind::SuggestedSubcommand);
+    error.remove(ContextKind::Suggested);
+    if !tips.is_empty() {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    }
+}
+
+/// A line for each of the best matches. Among equal matches, subcommands of `parent` win, and then short paths.
+fn tips(program: &Command, parent: &str, word: &str) -> Vec<String> {
+    if word == "version" {
+        return vec!["`ferromq --version`: Print the version".to_owned()];
+    }
+
+    let word = String::from_iter(word.chars().take(WORD_CHARS_MAX)).to_lowercase();
+    let mut matches = Vec::new();
+    for (path, command) in visible_commands(program, "") {
+        if let Some(edits) = edits_to_command(&word, &path, command) {
+            let is_elsewhere = path != path_of(parent, command);
+            matches.push(((edits, is_elsewhere), path, command));
+        }
+    }
+
+    let best = matches.iter().map(|(rank, ..)| *rank).min();
+    matches.retain(|(rank, ..)| Some(*rank) == best);
+    matches.sort_by_key(|(_, path, _)| path.matches(' ').count());
+    let tips = matches.into_iter().take(SUGGESTIONS_MAX).map(|(_, path, command)| {
+        format!("`ferromq {path}`: {}", command.get_about().cloned().unwrap_or_default())
+    });
+    tips.collect()
+}
+
+/// The number of typing errors between a word and the name or a synonym of a command, if they are few.
+fn edits_to_command(word: &str, path: &str, command: &Command) -> Option<usize> {
+    let is_meant = |end: &str| path == end || path.ends_with(&format!(" {end}"));
+    let synonyms = SYNONYMS.iter().filter(|(end, _)| is_meant(end));
+    let names = synonyms.flat_map(|(_, words)| words.split(' ')).chain([command.get_name()]);
+
+    let close = names.map(|name| (edits(word, name), name.len().div_ceil(5)));
+    close.filter(|(edits, edits_max)| edits <= edits_max).map(|(edits, _)| edits).min()
+}
+
+/// The edit distance, in which a plural costs nothing, and two swapped letters or an abbreviation cost one edit.
+fn edits(word: &str, name: &str) -> usize {
+    let is_plural = |long: &str, short: &str| matches!(long.strip_prefix(short), Some("s" | "es"));
+    if word == name || is_plural(word, name) || is_plural(name, word) {
+        return 0;
+    }
+
+    let letters = Vec::from_iter(word.chars());
+    let is_swapped = (1..letters.len()).any(|index| {
+        let mut swapped = letters.clone();
+        swapped.swap(index - 1, index);
+        name.chars().eq(swapped)
+    });
+    let is_abbreviated = letters.len() >= 3 && name.starts_with(word);
+    if is_swapped || is_abbreviated { 1 } else { distance(&letters, name) }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::Cli;
+
+    #[test]
+    fn a_guessed_or_mistyped_word_leads_to_its_command() {
+        for (typed, expected) in [
+            ("topics", "topic"),
+            ("Topic", "topic"),
+            ("produce", "pub"),
+            ("consume orders", "sub"),
+            ("dlq", "dead"),
+            ("acls", "user allow"),
+            ("lag", "group lag"),
+            ("bsu", "event bus"),
+            ("buses", "event bus"),
+            ("roles", "user role"),
+            ("brokers", "server broker, cluster broker"),
+            ("subjects", "schema"),
+            ("version", "--version"),
+            ("help flwo", "flow"),
+            ("topic lag", "group lag"),
+            ("topic craete", "topic create"),
+            ("event bus remove", "event bus delete"),
+            ("xylophone", ""),
+        ] {
+            let mut program = Cli::command();
+            let words = Vec::from_iter(format!("ferromq {typed}").split(' ').map(OsString::from));
+            let mut error = program.try_get_matches_from_mut(&words).unwrap_err();
+            add_to(&mut error, &program, &words);
+
+            let text = error.to_string();
+            let tips = text.split("tip: ").skip(1);
+            let commands = tips.map(|tip| tip.split('`').nth(1).unwrap().replace("ferromq ", ""));
+            assert_eq!(Vec::from_iter(commands).join(", "), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn every_synonym_belongs_to_a_visible_command() {
+        let program = Cli::command();
+        let commands = visible_commands(&program, "");
+        for (end, _) in SYNONYMS {
+            assert!(commands.iter().any(|(path, _)| path.ends_with(end)), "{end}");
+        }
+    }
+}
