@@ -1,7 +1,6 @@
 //! `ferromq tools explain`, shell completions and man pages.
 
 use std::io::Write;
-use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap_complete::env::Shells;
@@ -111,13 +110,14 @@ pub(crate) fn completions(args: Completions, out: &mut dyn Write) -> Result<()> 
 /// Write a man page for each command to a directory.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Man {
-    /// The directory for the man pages
-    folder: PathBuf,
+    #[command(flatten)]
+    folder: cli::file_flags::OutputFolder,
 }
 
 pub(crate) fn man(args: Man, cli: clap::Command) -> Result<()> {
-    std::fs::create_dir_all(&args.folder)?;
-    clap_mangen::generate_to(cli, &args.folder)
-        .with_context(|| format!("cannot write to {}", args.folder.display()))?;
+    let folder = args.folder.path();
+    std::fs::create_dir_all(folder)?;
+    clap_mangen::generate_to(cli, folder)
+        .with_context(|| format!("cannot write to {}", folder.display()))?;
     Ok(())
 }

@@ -45,9 +45,13 @@ enum Command {
     /// Convert a tiered storage object back to the original commit log file.
     Unpack {
         /// A local copy of the object.
-        object: PathBuf,
+        #[arg(short, long, value_name = "FILE", required_unless_present = "arguments")]
+        file: Option<PathBuf>,
         /// The log file to write.
-        file: PathBuf,
+        #[arg(long, value_name = "FILE", required_unless_present = "arguments")]
+        out: Option<PathBuf>,
+        #[arg(hide = true, num_args = 2, value_names = ["OBJECT", "FILE"], conflicts_with_all = ["file", "out"])]
+        arguments: Vec<PathBuf>,
     },
 }
 
@@ -106,8 +110,12 @@ pub(crate) fn run(args: Args) -> Result<()> {
             }
         }
         Command::Restore(args) => changed(restore(&args, output)?)?,
-        Command::Unpack { object, file } => {
-            ::store::tier::unpack_file(&object, &file)?;
+        Command::Unpack { file, out, arguments } => {
+            let paths = Vec::from_iter(file.into_iter().chain(out).chain(arguments));
+            let [object, file] = &paths[..] else {
+                anyhow::bail!("name one object with -f FILE, and the log file with --out FILE");
+            };
+            ::store::tier::unpack_file(object, file)?;
             changed(format!("the commit log file was written to {}", file.display()))?;
         }
     }

@@ -282,7 +282,7 @@ impl Admin {
         if leads || !layout.moving().is_empty() {
             return Err(Error::Invalid(format!(
                 "{group} still leads a queue of `{topic}`, or a move is incomplete; run `ferromq topic move {topic} \
-                 --from {group}` first"
+                 --from-broker {group}` first"
             )));
         }
         for items in layout.queues.values_mut() {

@@ -1,6 +1,6 @@
 //! The results of checking the server of a source or a target.
 
-/// One problem that `flow check` reports.
+/// One problem that `flow test --connections` reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// What is wrong. It must not contain secrets.

@@ -134,7 +134,7 @@ impl Backup<'_> {
             if let Some(name) = earlier.find(|it| is_wanted(it) && !registered.contains_key(*it)) {
                 return Err(Error::NotFound(format!(
                     "the backup {} contains the broker group {name}, which is not running. Start it; if it was \
-                     retired, add --without {name}; if this is another cluster, use another location",
+                     retired, add --without-broker {name}; if this is another cluster, use another location",
                     previous.id
                 )));
             }
@@ -158,7 +158,7 @@ impl Backup<'_> {
         let Some(MissingBroker { broker, error }) = missing.first() else { return Ok(()) };
         Err(Error::NotFound(format!(
             "the backup would lack the broker group {broker}, which is not running: {error}. Start it, or add \
-             --without {broker}"
+             --without-broker {broker}"
         )))
     }
 

@@ -134,7 +134,7 @@ impl Link {
             Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => {
                 Err(Error::Invalid(format!(
                     "the master of {name} at {address} does not support backups; it is a RocketMQ broker or an earlier \
-                 release of FerroMQ. Upgrade it, or add --without {name}"
+                 release of FerroMQ. Upgrade it, or add --without-broker {name}"
                 )))
             }
             Err(source) => Err(Error::Broker { broker: name.clone(), source }),

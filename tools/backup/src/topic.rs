@@ -103,7 +103,7 @@ fn restore_stored(
         }
         None if options.without.is_empty() => {}
         None => {
-            let warning = "if a group in --without stored the schema registry, the schemas of the messages are not restored";
+            let warning = "if a group in --without-broker stored the schema registry, the schemas of the messages are not restored";
             report.differences.insert(warning.to_owned());
         }
     }
@@ -177,12 +177,14 @@ fn sources<'a>(
     if let Some(unknown) = options.without.iter().find(|it| !groups.contains(it.as_str())) {
         let known = Vec::from_iter(groups).join(", ");
         return Err(Error::Invalid(format!(
-            "--without {unknown}: the backup has the groups {known}"
+            "--without-broker {unknown}: the backup has the groups {known}"
         )));
     }
     groups.retain(|group| !options.without.iter().any(|it| it == group));
     if groups.is_empty() {
-        return Err(Error::Invalid("--without leaves out all groups of the backup".to_owned()));
+        return Err(Error::Invalid(
+            "--without-broker leaves out all groups of the backup".to_owned(),
+        ));
     }
     let mut refusal = None;
     for group in groups {
@@ -194,7 +196,8 @@ fn sources<'a>(
     }
     if let Some((group, mut text)) = refusal {
         if !images.is_empty() {
-            text += &format!(". To restore the topic without that group, add --without {group}");
+            text +=
+                &format!(". To restore the topic without that group, add --without-broker {group}");
         }
         return Err(Error::Invalid(text));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::Path;
 
 use admin::Error;
 use admin::cluster::Cluster;
@@ -19,7 +19,7 @@ use crate::{time, transfer};
 
 pub(crate) async fn run(
     target: &Target,
-    file: Option<PathBuf>,
+    file: Option<&Path>,
     output: Format,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
@@ -27,7 +27,7 @@ pub(crate) async fn run(
     let text = serde_json::to_string_pretty(&bundle).map_err(std::io::Error::from)?;
     match file {
         Some(file) => {
-            std::fs::write(&file, text)
+            std::fs::write(file, text)
                 .map_err(|error| Failure::Wrong(format!("{}: {error}", file.display())))?;
             output.print_change(true, &format!("wrote {}", file.display()), out)?;
         }

@@ -118,7 +118,7 @@ struct BusSettings {
     /// The name of the bus.
     name: String,
     /// The topic that stores the events [default: the name of the bus]
-    #[arg(long)]
+    #[arg(short, long)]
     topic: Option<String>,
     /// A description of the bus.
     #[arg(long)]

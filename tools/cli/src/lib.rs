@@ -14,6 +14,7 @@ pub mod doctor;
 pub mod events;
 pub mod explain;
 pub mod failure;
+pub mod file_flags;
 mod interrupt;
 pub mod login;
 pub mod manage;

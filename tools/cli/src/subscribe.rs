@@ -55,7 +55,13 @@ pub struct Args {
     #[arg(add = ArgValueCompleter::new(complete::topics))]
     pub topic: String,
     /// Number of existing messages to print first
-    #[arg(short, long, value_name = "N", default_value_t = 10, conflicts_with = "since")]
+    #[arg(
+        long,
+        short_alias = 'l',
+        value_name = "N",
+        default_value_t = 10,
+        conflicts_with = "since"
+    )]
     pub last: usize,
     /// Start position: `start`, `end`, a time such as 2026-07-30T12:00:00, or an age such as 10m
     #[arg(long, alias = "from", value_name = "TIME", value_parser = From::parse)]
@@ -77,7 +83,7 @@ pub struct Args {
     #[arg(long, alias = "count", short_alias = 'c', value_name = "N")]
     pub limit: Option<u64>,
     /// Print only messages with these tags, such as 'a || b'; a group skips the others permanently
-    #[arg(short, long, default_value = "*")]
+    #[arg(long, short_alias = 't', default_value = "*")]
     pub tags: String,
     /// Consume as a member of this group, and acknowledge each message; a new group starts at the first message
     #[arg(short, long, help_heading = "Consumer group", value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]

@@ -14,6 +14,7 @@ use crate::events::apply::{self, ApplyArgs};
 use crate::events::print::{counted, list, text};
 use crate::events::server::Server;
 use crate::failure::Failure;
+use crate::file_flags::OutputFile;
 use crate::manage::common::Common;
 use crate::output::{Format, Table};
 use crate::resources::entry::Lists;
@@ -33,8 +34,8 @@ const LISTED_MAX: usize = 50;
 /// Write the topics, groups, users, schemas, event rules, flows, mirrors and declarations of a cluster to one file.
 #[derive(Debug, clap::Args)]
 pub struct Export {
-    /// File to write [default: standard output]
-    file: Option<PathBuf>,
+    #[command(flatten)]
+    file: OutputFile,
     /// Write a YAML file for `ferromq apply`; this is the default for a file whose name ends in .yaml or .yml
     #[arg(long)]
     manifest: bool,
@@ -86,7 +87,7 @@ pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
     if args.manifest || !as_json {
         snapshot.setup = with_kafka_names(&admin, snapshot.setup).await;
     }
-    let text = if args.manifest || !as_json && args.file.as_deref().is_some_and(is_yaml) {
+    let text = if args.manifest || !as_json && args.file.path().is_some_and(is_yaml) {
         for (name, _) in snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched) {
             notice(&format!(
                 "warning: the mirror `{name}` was promoted or failed over; where the file creates it again, do not resume it"
@@ -96,7 +97,7 @@ pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
     } else {
         snapshot.write(as_json)?
     };
-    match args.file {
+    match args.file.path() {
         Some(file) if args.common.dry_run => {
             let action = format!("would write {} bytes to {}", text.len(), file.display());
             args.common.output.print_change(
@@ -105,7 +106,7 @@ pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
                 out,
             )?;
         }
-        Some(file) => std::fs::write(&file, text)
+        Some(file) => std::fs::write(file, text)
             .map_err(|error| Failure::Wrong(format!("{}: {error}", file.display())))?,
         None => out.write_all(text.as_bytes())?,
     }

@@ -16,7 +16,7 @@ use super::terminal::{count, observed, size};
 #[group(id = "topic-flags")]
 pub(super) struct Flags {
     /// Copy only this topic, from all broker groups of the backup, into a running cluster
-    #[arg(long, help_heading = "One topic", conflicts_with_all = ["config", "settings", "data", "without_archive"])]
+    #[arg(short, long, help_heading = "One topic", conflicts_with_all = ["config", "settings", "data", "without_archive"])]
     topic: Option<String>,
     /// The name of the topic in the cluster [default: its name in the backup]
     #[arg(long = "as", value_name = "TOPIC", requires = "topic", help_heading = "One topic")]
@@ -31,7 +31,13 @@ pub(super) struct Flags {
     #[arg(long, requires = "topic", help_heading = "One topic")]
     without_schemas: bool,
     /// Leave out the messages of this broker group; repeat the flag for several groups
-    #[arg(long, value_name = "GROUP", requires = "topic", help_heading = "One topic")]
+    #[arg(
+        long = "without-broker",
+        alias = "without",
+        value_name = "GROUP",
+        requires = "topic",
+        help_heading = "One topic"
+    )]
     without: Vec<String>,
     /// Address (host:port) of a proxy, which also tells its nameservers
     #[arg(long, value_name = "ADDRESS", requires = "topic", help_heading = "Cluster")]

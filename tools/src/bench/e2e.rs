@@ -46,7 +46,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]
     pub(super) size: usize,
     /// Topic name
-    #[arg(long, default_value = "bench-e2e", value_parser = cli::names::topic)]
+    #[arg(short, long, default_value = "bench-e2e", value_parser = cli::names::topic)]
     pub(super) topic: String,
     /// Number of queues
     #[arg(long, default_value_t = 1)]

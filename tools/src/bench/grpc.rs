@@ -26,13 +26,13 @@ pub(crate) struct Target {
     #[arg(long)]
     pub(super) broker: Option<String>,
     /// Topic name
-    #[arg(long, default_value = "bench-grpc", value_parser = cli::names::topic)]
+    #[arg(short, long, default_value = "bench-grpc", value_parser = cli::names::topic)]
     pub(super) topic: String,
     /// Number of queues if the topic is created
     #[arg(long, default_value_t = 8)]
     pub(super) queues: i32,
     /// The consumer group
-    #[arg(long, default_value = "bench-grpc", value_parser = cli::names::group)]
+    #[arg(short, long, default_value = "bench-grpc", value_parser = cli::names::group)]
     pub(super) group: String,
     /// Also report the total CPU and memory use of these server processes
     #[arg(long, value_name = "PID", value_delimiter = ',')]

@@ -19,7 +19,7 @@ pub(crate) struct Target {
     #[arg(long, default_value = "127.0.0.1:8081")]
     proxy: String,
     /// Topic name
-    #[arg(long, default_value = "bench-kafka")]
+    #[arg(short, long, default_value = "bench-kafka")]
     topic: String,
     /// Number of partitions to use, and to create if the topic is missing
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(i32).range(1..=1024))]

@@ -40,7 +40,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 32)]
     pub(super) batch: i32,
     /// Topic name
-    #[arg(long, default_value = "bench", value_parser = cli::names::topic)]
+    #[arg(short, long, default_value = "bench", value_parser = cli::names::topic)]
     pub(super) topic: String,
     /// Number of queues
     #[arg(long, default_value_t = 8)]

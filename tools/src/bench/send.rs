@@ -49,7 +49,7 @@ pub(crate) struct Load {
     #[arg(long, default_value_t = 1)]
     pub(super) batch: usize,
     /// Topic name
-    #[arg(long, default_value = "bench", value_parser = cli::names::topic)]
+    #[arg(short, long, default_value = "bench", value_parser = cli::names::topic)]
     pub(super) topic: String,
     /// Spread the messages over this number of topics, named TOPIC-0, TOPIC-1 and so on
     #[arg(long, default_value_t = 1)]

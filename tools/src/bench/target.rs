@@ -25,7 +25,7 @@ pub(crate) struct Target {
     #[arg(long, default_value = "127.0.0.1:10911")]
     pub(super) broker: String,
     /// Look up the broker at this nameserver (host:port) instead of using --broker
-    #[arg(long)]
+    #[arg(short, long)]
     pub(super) namesrv: Option<String>,
     /// Encoding of the request headers
     #[arg(long, value_enum, default_value_t = Header::Json)]

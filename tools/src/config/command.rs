@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use broker::config::SECRETS;
+use cli::file_flags::InputFile;
 use cli::output::{Format, Table};
 use protocol::java_properties;
 
@@ -22,8 +23,8 @@ pub(crate) struct Args {
 enum Command {
     /// Check a configuration file, and the certificates and keys that it names
     Check {
-        /// The configuration file
-        file: PathBuf,
+        #[command(flatten)]
+        file: InputFile,
         /// The role that a RocketMQ configuration file belongs to; a TOML file is checked for all roles
         #[arg(long, value_parser = SECTIONS)]
         role: Option<String>,
@@ -34,7 +35,10 @@ enum Command {
     /// Show the effective settings and the source of each value
     Show {
         /// The configuration file; without it, only the environment and the defaults apply
+        #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
+        #[arg(hide = true, value_name = "FILE", conflicts_with = "file")]
+        argument: Option<PathBuf>,
         /// Show only the settings of this role
         #[arg(long, value_parser = SECTIONS)]
         role: Option<String>,
@@ -48,15 +52,20 @@ enum Command {
     /// Convert RocketMQ configuration files to one TOML file, and print it
     Convert {
         /// The files to convert, such as broker.conf, namesrv.conf and rmq-proxy.json
-        #[arg(required = true)]
+        #[arg(short, long = "file", value_name = "FILE", num_args = 1.., required_unless_present = "arguments")]
         files: Vec<PathBuf>,
+        #[arg(hide = true, value_name = "FILE")]
+        arguments: Vec<PathBuf>,
     },
 }
 
 pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
     match args.command {
-        Command::Check { file, role, output } => check_file(&file, role.as_deref(), output, out),
-        Command::Show { file, role, all, output } => {
+        Command::Check { file, role, output } => {
+            check_file(file.path(), role.as_deref(), output, out)
+        }
+        Command::Show { file, argument, role, all, output } => {
+            let file = file.or(argument);
             let mut table = Table::new("role key value from");
             let sections = match (&file, &role) {
                 (None, None) => SECTIONS.to_vec(),
@@ -88,7 +97,7 @@ pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             }
             Ok(table.print(output, out)?)
         }
-        Command::Convert { files } => convert(&files, out),
+        Command::Convert { files, arguments } => convert(&[arguments, files].concat(), out),
     }
 }
 

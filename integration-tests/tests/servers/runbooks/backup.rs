@@ -333,7 +333,7 @@ fn back_up_under_load_and_restore_elsewhere() {
     producer.stop();
     old_brokers[1].kill();
     wait_until("the end of broker-b", || !machine.run("admin clusterList").contains("broker-b"));
-    machine.fails(3, "backup create backups", "--without broker-b");
+    machine.fails(3, "backup create backups", "--without-broker broker-b");
     drop((old_nameserver, old_brokers));
 
     machine.run("backup verify backups");

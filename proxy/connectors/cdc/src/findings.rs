@@ -1,4 +1,4 @@
-//! Reports for `flow check` what keeps a table from being a correct copy.
+//! Reports for `flow test --connections` what keeps a table from being a correct copy.
 
 use std::collections::BTreeMap;
 

@@ -29,7 +29,7 @@ use crate::topics::{Topics, check_pattern};
 
 /// The shortest interval between two reports of a partition's offset to the group.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-/// The number of topics that match a pattern and on which `flow check` tests the rights.
+/// The number of topics that match a pattern and on which `flow test --connections` tests the rights.
 const CHECKED_TOPICS_MAX: usize = 100;
 
 pub const SOURCE: SourceConnector = SourceConnector {

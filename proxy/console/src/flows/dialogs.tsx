@@ -72,7 +72,7 @@ export function CheckDialog({ flow, draft, onClose }: Props & { draft?: JsonObje
           </ul>
         )}
       </Loaded>
-      {!draft && <Command text={ferromq("flow check", [flow])} />}
+      {!draft && <Command text={ferromq("flow test --connections", [flow])} />}
     </Dialog>
   );
 }

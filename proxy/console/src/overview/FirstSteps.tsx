@@ -38,7 +38,7 @@ export function FirstSteps() {
         <li>
           <h3>{t.ruleTitle}</h3>
           <p class="muted">{t.ruleText}</p>
-          <Command bare text={`ferromq rule create all --topic ${TOPIC}`} />
+          <Command bare text={`ferromq rule create all --to-topic ${TOPIC}`} />
           <Button href={href(["rules", "new"])}>{t.ruleAction}</Button>
         </li>
       </ol>

@@ -139,7 +139,7 @@ export function List() {
       rowHref={(rule) => ruleHref(rule)}
       tools={<BusFilter bus={bus} onChange={setBus} />}
       empty={
-        <Empty icon={Split} action={<NewRule bus={bus} />} command="ferromq rule create audit --topic audit">
+        <Empty icon={Split} action={<NewRule bus={bus} />} command="ferromq rule create audit --to-topic audit">
           {t.noRules}
         </Empty>
       }

@@ -39,6 +39,6 @@ export function Options({ settings, onChange }: { settings: Settings; onChange: 
 
 /** The command that writes the whole result to a file. */
 export function exportCommand({ sql, withoutBrokers, pushdown }: SqlRequest): string {
-  const command = ferromq("sql", [sql], { file: "result.csv", "without-broker": withoutBrokers });
+  const command = ferromq("sql", [sql], { out: "result.csv", "without-broker": withoutBrokers });
   return pushdown === false ? command.replace("ferromq sql", "$& --no-pushdown") : command;
 }

@@ -69,12 +69,12 @@ function command(role: string, create: boolean, body: ReturnType<typeof changes>
   const { base, names, policies, grant } = body;
   if (base === "" || (create ? policies?.length : policies)) return curl("PUT", ROLE, { path: { role }, body });
   const flags = { base, names: names?.join() };
-  if (create) return ferromq("role create", [role], { ...flags, user: grant.users, group: grant.groups });
+  if (create) return ferromq("role create", [role], { ...flags, user: grant.users, "sso-group": grant.groups });
   const update =
     (base || names) && ferromq(names?.length === 0 ? "role update --all-names" : "role update", [role], flags);
   const members = (verb: "grant" | "revoke") => {
     const { users, groups } = body[verb];
-    return users.length + groups.length > 0 && ferromq(`role ${verb}`, [role], { user: users, group: groups });
+    return users.length + groups.length > 0 && ferromq(`role ${verb}`, [role], { user: users, "sso-group": groups });
   };
   return [members("revoke"), update, members("grant")].filter(Boolean).join("\n");
 }

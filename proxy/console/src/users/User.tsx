@@ -191,7 +191,7 @@ function Check({ user }: { user: User }) {
           <p class="muted">{t.checkHint}</p>
         )}
       </div>
-      {complete && <Command text={ferromq("user check", [user.name, named, action], { from: source.trim() })} />}
+      {complete && <Command text={ferromq("user check", [user.name, named, action], { "source-ip": source.trim() })} />}
     </Card>
   );
 }

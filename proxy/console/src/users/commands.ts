@@ -14,7 +14,10 @@ export function policyCommands(user: string, before: Entry[], after: Entry[]): s
   const grants = after
     .filter((entry) => revoked.has(entry.resource) || !old.has(entryText(entry)))
     .map(({ allow, resource, actions, sourceIps }) =>
-      ferromq(allow ? "user allow" : "user deny", [user, resource], { actions: actions.join(), from: sourceIps }),
+      ferromq(allow ? "user allow" : "user deny", [user, resource], {
+        actions: actions.join(),
+        "source-ip": sourceIps,
+      }),
     );
   return revoked.size > 0 ? [ferromq("user revoke", [user, ...revoked]), ...grants] : grants;
 }

@@ -1,4 +1,4 @@
-//! Tests everything that a flow needs, for `flow check`. No event is sent.
+//! Tests everything that a flow needs, for `flow test --connections`. No event is sent.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Looks at sources and state without changing them: for `flow preview` and `flow state`.
+//! Looks at sources and state without changing them: for `flow test --stored` and `flow state`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,6 @@
 
 mod export;
 
-use std::path::PathBuf;
-
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -14,6 +12,7 @@ use super::flags::{Since, json_of, with_pattern};
 use super::print::{counted, list, say, text, time};
 use super::server::{JSON, Server, encoded};
 use crate::failure::Failure;
+use crate::file_flags::OutputFolder;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ArchiveArgs {
@@ -31,7 +30,7 @@ struct Settings {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     days: Option<u32>,
     /// Archive only the events that match this pattern.
-    #[arg(short, long)]
+    #[arg(long, short_alias = 'p')]
     pattern: Option<String>,
     /// A description of the archive.
     #[arg(long)]
@@ -76,8 +75,8 @@ enum ArchiveCommand {
     Export {
         /// The name of the archive.
         name: String,
-        /// The folder, which is created if necessary.
-        dir: PathBuf,
+        #[command(flatten)]
+        dir: OutputFolder,
     },
 }
 
@@ -132,7 +131,7 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
             change::warn(&change::send(server, "DELETE", &path(name), "", &action)?);
             server.out.deleted(&format!("deleted the archive {name}"))
         }
-        ArchiveCommand::Export { name, dir } => export::run(server, name, dir),
+        ArchiveCommand::Export { name, dir } => export::run(server, name, dir.path()),
     }
 }
 

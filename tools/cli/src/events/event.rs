@@ -19,10 +19,10 @@ use crate::time::Moment;
 #[derive(Debug, Clone, Args)]
 pub(super) struct PutArgs {
     /// The event type, such as `order.created`.
-    #[arg(short, long)]
+    #[arg(long, short_alias = 't')]
     r#type: String,
     /// The event source, as a URI reference.
-    #[arg(short, long, default_value = "/ferromq/cli")]
+    #[arg(long, short_alias = 's', default_value = "/ferromq/cli")]
     source: String,
     /// The event id [default: a generated id]
     #[arg(long)]
@@ -31,7 +31,7 @@ pub(super) struct PutArgs {
     #[arg(long)]
     subject: Option<String>,
     /// Set another CloudEvents attribute. Can be repeated.
-    #[arg(short, long = "attribute", value_name = "NAME=VALUE")]
+    #[arg(long = "attribute", short_alias = 'a', value_name = "NAME=VALUE")]
     attributes: Vec<String>,
     /// The event data, as JSON or plain text.
     data: Option<String>,
@@ -51,7 +51,7 @@ pub(super) enum EventCommand {
         /// The event id.
         id: String,
         /// Show only the event from this source [default: the events of all sources with this id]
-        #[arg(short, long)]
+        #[arg(long, short_alias = 's')]
         source: Option<String>,
         #[command(flatten)]
         on: OnBus,
@@ -60,10 +60,10 @@ pub(super) enum EventCommand {
     #[command(visible_alias = "ls")]
     List {
         /// List only events of this type.
-        #[arg(short, long)]
+        #[arg(long, short_alias = 't')]
         r#type: Option<String>,
         /// List only events from this source.
-        #[arg(short, long)]
+        #[arg(long, short_alias = 's')]
         source: Option<String>,
         #[command(flatten)]
         since: Since,
@@ -107,7 +107,7 @@ pub(super) enum EventCommand {
         #[arg(long = "rule")]
         rules: Vec<String>,
         /// Replay only events that match this pattern.
-        #[arg(short, long)]
+        #[arg(long, short_alias = 'p')]
         pattern: Option<String>,
         #[command(flatten)]
         since: Since,

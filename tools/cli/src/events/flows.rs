@@ -7,7 +7,6 @@ pub(crate) mod exact;
 mod show;
 
 use std::io::IsTerminal as _;
-use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -35,24 +34,22 @@ enum Command {
     /// Print a template for a new flow, or list the templates. This needs no server.
     New {
         /// The name of the template.
-        #[arg(short, long, value_name = "NAME")]
+        #[arg(long, short_alias = 't', value_name = "NAME")]
         template: Option<String>,
     },
-    /// Validate the flows in a file and run their `tests`. This needs no server.
-    Test {
-        /// YAML or JSON files with `flows`; `-` reads standard input.
-        #[arg(required = true)]
-        files: Vec<PathBuf>,
-    },
-    /// Show the output of each step for the newest source messages. Nothing is written to the targets.
+    /// Run a flow on the samples in its `tests` or on stored messages, or try its connections. Nothing is written.
+    Test(draft::TestArgs),
+    /// The same as `ferromq flow test --stored`.
+    #[command(hide = true)]
     Preview {
         #[command(flatten)]
         subject: Subject,
         /// The number of source messages.
-        #[arg(long, default_value_t = 10)]
+        #[arg(long, default_value_t = draft::PREVIEW_MESSAGES)]
         limit: usize,
     },
-    /// Test the sources, targets, connections and permissions that a flow needs.
+    /// The same as `ferromq flow test --connections`.
+    #[command(hide = true)]
     Check(Subject),
     /// List the flows with their state and lag.
     #[command(visible_alias = "ls")]
@@ -135,7 +132,7 @@ fn position(text: &str) -> Result<String, String> {
 pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
     match command {
         Command::New { template } => draft::new(server, template.as_deref()),
-        Command::Test { files } => draft::test(server, files),
+        Command::Test(args) => draft::test(server, args),
         Command::Preview { subject, limit } => draft::preview(server, subject, *limit),
         Command::Check(subject) => draft::check(server, subject),
         Command::List => show::flows(server),

@@ -38,20 +38,27 @@ enum Command {
         /// The name of the mirror.
         name: String,
         /// Also list the retry and dead-letter topics that do not lag.
-        #[arg(long)]
+        #[arg(short, long)]
         all: bool,
         /// The maximum number of rows in each table, beginning with the largest lag.
         #[arg(long, default_value_t = show::ROWS_DEFAULT)]
         limit: usize,
     },
-    /// Test the addresses, credentials and permissions that a mirror needs.
+    /// Check the addresses, credentials and permissions of a saved mirror.
     Check {
-        /// The name of a saved mirror, or of one mirror in the file.
+        /// The name of the mirror.
         #[arg(required_unless_present = "file")]
+        name: Option<String>,
+        #[arg(short, long, hide = true)]
+        file: Option<PathBuf>,
+    },
+    /// Try the addresses, credentials and permissions of the mirrors in a file, without saving them.
+    Test {
+        /// Test only the mirror with this name.
         name: Option<String>,
         /// A YAML or JSON file with `mirrors`; `-` reads standard input.
         #[arg(short, long, value_name = "FILE")]
-        file: Option<PathBuf>,
+        file: PathBuf,
     },
     /// Create a mirror. To change one, use `ferromq apply`.
     Create(Box<create::CreateArgs>),
@@ -93,7 +100,7 @@ enum Command {
         /// The name of the mirror.
         name: String,
         /// The topic, without a namespace [default: every stopped topic]
-        #[arg(long)]
+        #[arg(short, long)]
         topic: Option<String>,
     },
     /// Delete a mirror with its checkpoints and held messages. The copied topics and groups are kept.
@@ -115,6 +122,7 @@ pub(super) fn run(MirrorArgs { server, command }: &MirrorArgs) -> Result<()> {
             show::mirror(server, &server.get(&mirror_path(name))?, *all, *limit)
         }
         Command::Check { name, file } => check(server, name.as_deref(), file.as_deref()),
+        Command::Test { name, file } => check(server, name.as_deref(), Some(file.as_path())),
         Command::Create(args) => create::run(server, args, &mirror_path(&args.name)),
         Command::Pause { name } => set_phase(server, name, "pause"),
         Command::Resume { name } => set_phase(server, name, "resume"),

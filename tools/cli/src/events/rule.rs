@@ -24,7 +24,7 @@ pub struct RuleArgs {
 #[derive(Debug, Clone, Args)]
 struct Filter {
     /// Match events with an event pattern, such as `{"type": ["order.created"]}`. Without a filter, all events match.
-    #[arg(short, long)]
+    #[arg(long, short_alias = 'p')]
     pattern: Option<String>,
     /// Match events with a CloudEvents SQL expression, such as `type LIKE 'order.%'`.
     #[arg(long)]
@@ -81,19 +81,19 @@ struct Receiver {
     #[arg(long, value_name = "URL")]
     http: Option<String>,
     /// Deliver events as messages to this topic.
-    #[arg(long, value_name = "TOPIC")]
+    #[arg(long = "to-topic", alias = "topic", value_name = "TOPIC")]
     topic: Option<String>,
     /// Forward events to another bus.
     #[arg(long, value_name = "BUS")]
     to_bus: Option<String>,
     /// Append events as lines to this file in the proxy's directory for file targets.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "to-file", alias = "file", value_name = "NAME")]
     file: Option<String>,
     /// Write events as lines to the proxy's standard output.
     #[arg(long)]
     stdout: bool,
     /// The type of the target, such as http, rocketmq, bus, file or stdout; give its parameters with --set.
-    #[arg(long = "type", value_name = "NAME")]
+    #[arg(long = "target-type", alias = "type", value_name = "NAME")]
     kind: Option<String>,
 }
 
@@ -234,17 +234,24 @@ enum RuleCommand {
         #[arg(long, default_value_t = 5)]
         limit: usize,
     },
-    /// Test whether a filter matches an event and explain why, or list the times of a schedule.
+    /// Run a filter on one event or on the stored events, or list the times of a schedule. No rule is created.
     Test {
         #[command(flatten)]
         filter: Filter,
         #[command(flatten)]
         timing: Timing,
         /// The event to test, as JSON.
-        #[arg(required_unless_present = "schedule", conflicts_with = "schedule")]
+        #[arg(required_unless_present_any = ["schedule", "stored", "since", "hours"])]
+        #[arg(conflicts_with_all = ["schedule", "stored", "since", "hours"])]
         event: Option<String>,
+        /// Count the stored events that match, by default those of the last 24 hours; --since implies it.
+        #[arg(long, conflicts_with = "schedule")]
+        stored: bool,
+        #[command(flatten)]
+        since: Since,
     },
-    /// Count the stored events that a filter matches, by default in the last 24 hours, without creating a rule.
+    /// The same as `ferromq rule test --stored`.
+    #[command(hide = true)]
     DryRun {
         #[command(flatten)]
         filter: Filter,
@@ -258,7 +265,7 @@ enum RuleCommand {
 #[derive(Debug, Clone, Args)]
 struct TargetArgs {
     /// The rule that the target belongs to; this option is required.
-    #[arg(short, long, global = true, default_value = "", hide_default_value = true)]
+    #[arg(long, short_alias = 'r', global = true, default_value = "", hide_default_value = true)]
     rule: String,
     #[command(subcommand)]
     command: TargetCommand,
@@ -351,7 +358,7 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             let times = server.get(&format!("{base}/rules/{name}/times?limit={limit}"))?;
             server.out.tell(&times, || say_times(&times))
         }
-        RuleCommand::Test { timing, event: None, .. } => {
+        RuleCommand::Test { timing, .. } if timing.schedule.is_some() => {
             let mut test = json!({});
             timing.write(&mut test);
             let times = server.query("/v1/test-schedule", &test.to_string())?;
@@ -368,7 +375,7 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             let verdict = if answer["matched"] == true { "yes" } else { "no" };
             server.out.tell(&answer, || say(&format!("{verdict}: {}", text(&answer["reason"]))))
         }
-        RuleCommand::DryRun { filter, since } => {
+        RuleCommand::Test { filter, since, .. } | RuleCommand::DryRun { filter, since } => {
             let path = format!("{base}/dry-run?limit=5&fromMs={}", since.or_hours_ago(24));
             let answer = server.query(&path, &filter.request(json!({}))?)?;
             server.out.tell(&answer, || {
@@ -490,7 +497,7 @@ fn save_target(
     merge::fields(&mut target, more);
     ensure!(
         !target["type"].is_null(),
-        "a new target needs one of --http, --topic, --to-bus, --file, --stdout or --type"
+        "a new target needs one of --http, --to-topic, --to-bus, --to-file, --stdout or --target-type"
     );
     // The proxy responds with the whole rule, so the stored rule is the version to compare with.
     resource.save(rule.as_ref().filter(|_| known.is_some()), &numbers::to_json(&target)).map(drop)

@@ -30,11 +30,11 @@ const EXPORT_TIMEOUT_MS: i64 = 3_600_000;
 pub struct SqlArgs {
     /// A SELECT statement, such as "SELECT tag, count(*) FROM topic('orders') GROUP BY tag"; `-` reads standard input
     query: String,
-    /// Output format [default: from the extension of --file, or table]
+    /// Output format [default: from the extension of --out, or table]
     #[arg(short, long, value_enum, help_heading = "Output")]
     output: Option<Format>,
     /// Write the result to this file, which is created only if the query succeeds; CSV gets a byte-order mark
-    #[arg(long, value_name = "PATH", help_heading = "Output")]
+    #[arg(long = "out", alias = "file", value_name = "FILE", help_heading = "Output")]
     file: Option<PathBuf>,
     /// Time limit, at most 1h [default: 1m for a table, otherwise 1h]
     #[arg(long, value_name = "DURATION", value_parser = time::duration_ms)]
@@ -55,9 +55,12 @@ enum Format {
     Table,
     /// Aligned columns, with whole values
     Wide,
-    /// One JSON object for each row
+    /// One JSON array, with an object for each row
+    Json,
+    /// One line with a JSON object for each row
     #[value(alias = "ndjson")]
     Jsonl,
+    Yaml,
     Csv,
     Parquet,
 }
@@ -70,7 +73,7 @@ impl SqlArgs {
             (None, Some(file)) => {
                 let extension = file.extension().and_then(|it| it.to_str()).unwrap_or_default();
                 Format::from_str(extension, true).map_err(|_| {
-                    let advice = "end it with .jsonl, .csv or .parquet, or add -o";
+                    let advice = "end it with .json, .jsonl, .yaml, .csv or .parquet, or add -o";
                     Failure::Wrong(format!(
                         "the name of the file does not tell the format; {advice}"
                     ))
@@ -78,7 +81,7 @@ impl SqlArgs {
             }
         };
         if format == Format::Parquet && self.file.is_none() && std::io::stdout().is_terminal() {
-            return Err(Failure::Wrong("Parquet is binary; add --file PATH".to_owned()));
+            return Err(Failure::Wrong("Parquet is binary; add --out FILE".to_owned()));
         }
         Ok(format)
     }
@@ -148,7 +151,7 @@ fn send(
 
 fn write(response: Response, format: Format, out: &mut Destination) -> Result<Summary> {
     let (stream, columns) = Stream::open(response.status().as_u16(), BufReader::new(response))?;
-    if matches!(format, Format::Jsonl | Format::Parquet) {
+    if matches!(format, Format::Json | Format::Jsonl | Format::Yaml | Format::Parquet) {
         check_names(&columns)?;
     }
     // Without the mark, Excel reads the file in the local code page.
@@ -157,7 +160,9 @@ fn write(response: Response, format: Format, out: &mut Destination) -> Result<Su
     }
     match format {
         Format::Table | Format::Wide => text::table(stream, &columns, format == Format::Wide, out),
-        Format::Jsonl => text::json_lines(stream, &columns, out),
+        Format::Json => text::objects(stream, &columns, &text::JSON, out),
+        Format::Jsonl => text::objects(stream, &columns, &text::JSON_LINES, out),
+        Format::Yaml => text::objects(stream, &columns, &text::YAML, out),
         Format::Csv => text::csv(stream, &columns, out),
         Format::Parquet => parquet::write(stream, &columns, out),
     }

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::io::Write;
-use std::path::PathBuf;
 
 use admin::Admin;
 use serde_json::json;
@@ -11,6 +10,7 @@ use super::broker;
 use super::common::{Args, Common, Output};
 use crate::bundle;
 use crate::failure::Failure;
+use crate::file_flags::OutputFile;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Listing {
@@ -35,10 +35,7 @@ pub enum Command {
     #[command(subcommand)]
     Broker(broker::Command),
     /// Write the settings, statistics, topics, groups and clients of a cluster to one JSON file, without secrets or messages
-    Bundle {
-        /// File to write [default: standard output]
-        file: Option<PathBuf>,
-    },
+    Bundle(OutputFile),
 }
 
 pub async fn run(
@@ -48,7 +45,7 @@ pub async fn run(
     match command {
         Command::Listing(listing) => list(&common, listing, out).await,
         Command::Broker(command) => broker::run(&common, command, out).await,
-        Command::Bundle { file } => bundle::run(&common.target, file, common.output, out).await,
+        Command::Bundle(file) => bundle::run(&common.target, file.path(), common.output, out).await,
     }
 }
 

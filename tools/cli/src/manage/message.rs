@@ -62,7 +62,7 @@ pub enum Command {
         /// Message id, offset id or position (BROKER:QUEUE:OFFSET)
         id: String,
         /// Consumer group that receives the message
-        #[arg(long, value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
+        #[arg(short, long, value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
         group: String,
         #[command(flatten)]
         common: Common,
@@ -103,7 +103,7 @@ struct Criterion {
     #[arg(short, long)]
     key: Option<String>,
     /// Find the message with this id, offset id or position (BROKER:QUEUE:OFFSET)
-    #[arg(short, long)]
+    #[arg(long, short_alias = 'i')]
     id: Option<String>,
     /// Show the messages of a queue, starting at this offset
     #[arg(long)]

@@ -71,7 +71,7 @@ pub struct Members {
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
     /// A group of the identity provider; can be repeated
-    #[arg(long = "group", value_name = "NAME")]
+    #[arg(long = "sso-group", alias = "group", value_name = "NAME")]
     provider_groups: Vec<String>,
 }
 

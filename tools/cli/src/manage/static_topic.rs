@@ -19,10 +19,10 @@ pub struct MoveArgs {
     #[arg(long = "queue", value_name = "N", value_delimiter = ',')]
     queues: Vec<i32>,
     /// Move all queues that this broker group leads
-    #[arg(long, value_name = "GROUP")]
+    #[arg(long = "from-broker", alias = "from", value_name = "GROUP")]
     from: Option<String>,
     /// Broker group that takes the queues; can be repeated [default: the groups with the fewest queues]
-    #[arg(long, value_name = "GROUP", value_delimiter = ',')]
+    #[arg(long = "to-broker", alias = "to", value_name = "GROUP", value_delimiter = ',')]
     to: Vec<String>,
     /// Stop serving the earlier messages that this broker group stores, so that it can be switched off
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["queues", "from", "to"])]
@@ -56,7 +56,7 @@ pub(super) async fn run(
         return forget(admin, common, topic, group).await;
     }
     if !to.is_empty() && queues.is_empty() && from.is_none() {
-        let text = "--to needs --queue N or --from GROUP to select the queues";
+        let text = "--to-broker needs --queue N or --from-broker GROUP to select the queues";
         return Err(admin::Error::Invalid(text.to_owned()).into());
     }
     let selection = Selection { queues: queues.clone(), from: from.clone(), to: to.clone() };

@@ -88,13 +88,13 @@ pub struct Settings {
     #[command(flatten)]
     name: TopicName,
     /// Number of queues on each broker
-    #[arg(short, long, value_parser = clap::value_parser!(i32).range(topics::QUEUES))]
+    #[arg(long, short_alias = 'q', value_parser = clap::value_parser!(i32).range(topics::QUEUES))]
     queues: Option<i32>,
     /// Type of the topic's messages
-    #[arg(short, long, value_enum)]
+    #[arg(long, short_alias = 'k', value_enum)]
     kind: Option<Kind>,
     /// Whether clients may consume from the topic (read) and send to it (write)
-    #[arg(short, long, value_enum)]
+    #[arg(long, short_alias = 'a', value_enum)]
     access: Option<Access>,
     /// How long messages are kept, such as 30m or 7d; `unlimited`; or `default` for the time of the broker
     #[arg(long, value_name = "DURATION")]

@@ -83,7 +83,7 @@ pub struct CheckArgs {
     #[arg(value_parser = action)]
     action: Action,
     /// IP address of the user's client
-    #[arg(long, default_value = "127.0.0.1")]
+    #[arg(long = "source-ip", alias = "from", value_name = "IP", default_value = "127.0.0.1")]
     from: IpAddr,
 }
 
@@ -106,10 +106,10 @@ pub struct GrantArgs {
     #[arg(required = true, value_delimiter = ',')]
     resources: Vec<String>,
     /// Actions, separated by commas: Pub, Sub, Get, List, View, Create, Update, Delete or All
-    #[arg(short, long, value_delimiter = ',', default_value = "Pub,Sub")]
+    #[arg(long, short_alias = 'a', value_delimiter = ',', default_value = "Pub,Sub")]
     actions: Vec<String>,
     /// Apply the permission or denial only to clients with these IP addresses
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long = "source-ip", alias = "from", value_name = "IP", value_delimiter = ',')]
     from: Option<Vec<String>>,
 }
 

@@ -21,6 +21,7 @@ pub enum Shape {
     Body,
     #[value(alias = "table")]
     Wide,
+    #[value(alias = "jsonl")]
     Json,
     Yaml,
     Csv,

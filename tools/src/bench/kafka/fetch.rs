@@ -24,7 +24,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) target: Target,
     /// Join this consumer group, which must have no other member, and commit the offsets after each fetch
-    #[arg(long)]
+    #[arg(short, long)]
     group: Option<String>,
 }
 

@@ -318,7 +318,7 @@ async fn missing_gtid(
     Ok(needed.iter().find(|it| !is_known(it)).map(|it| Domains([*it].into())))
 }
 
-/// An account without `XA_RECOVER_ADMIN` sees none, and `flow check` warns about that.
+/// An account without `XA_RECOVER_ADMIN` sees none, and `flow test --connections` warns about that.
 async fn prepared_transactions(session: &mut Session) -> Result<Vec<[String; 4]>, Failure> {
     match session.select("XA RECOVER", &[]).await {
         Err(failure) if failure.code.is_some() => Ok(Vec::new()),

@@ -8,7 +8,7 @@ use super::slot::{self, Slot};
 use crate::client::Result;
 use crate::sql::{identifier, literal};
 
-/// Everything that `flow check` reports.
+/// Everything that `flow test --connections` reports.
 pub(super) async fn all(config: &Config) -> Result<Vec<Finding>> {
     let mut session = config.connect().await?;
     let mut findings = server(&mut session, config).await?;

@@ -99,6 +99,8 @@ fn fail_on(findings: &[Finding]) -> Result<()> {
     match (errors.next(), errors.count()) {
         (None, _) => Ok(()),
         (Some(first), 0) => Err(Error::new(first)),
-        (Some(first), more) => Err(Error::new(format!("{first} (`flow check` lists {more} more)"))),
+        (Some(first), more) => {
+            Err(Error::new(format!("{first} (`flow test --connections` lists {more} more)")))
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! `ferromq event catalog export` and `ferromq event catalog import`: AsyncAPI and OpenAPI documents.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use asyncapi::{DOCUMENT_BYTES_MAX, FILES_MAX};
@@ -12,10 +12,13 @@ use crate::events::apply::describe;
 use crate::events::flags::read_text;
 use crate::events::print::{counted, list, say, say_lines, text};
 use crate::events::server::{JSON, Server, encoded};
+use crate::file_flags::InputFile;
 use crate::output::Format;
 use crate::progress::Progress;
 use crate::terminal::notice;
 
+const DOCUMENT_HELP: &str =
+    "An AsyncAPI 2 or 3, or OpenAPI 3.0 or 3.1 document in YAML or JSON; `-` reads standard input";
 const IMPORT: &str = "/v1/catalog/import";
 /// The places that a note lists, unless the format is `wide`.
 const PLACES_MAX: usize = 3;
@@ -37,10 +40,10 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "NAME", conflicts_with_all = ["bus", "topic"])]
     service: Option<String>,
     /// Only this bus.
-    #[arg(long, value_name = "NAME", conflicts_with = "topic")]
+    #[arg(short, long, value_name = "NAME", conflicts_with = "topic")]
     bus: Option<String>,
     /// Only this topic.
-    #[arg(long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME")]
     topic: Option<String>,
     /// The kind of document.
     #[arg(long, alias = "format", value_enum, default_value = "asyncapi")]
@@ -48,17 +51,18 @@ pub(super) struct ExportArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("file", |flag| flag.help(DOCUMENT_HELP)))]
 pub(super) struct ImportArgs {
-    /// An AsyncAPI 2 or 3, or OpenAPI 3.0 or 3.1 document in YAML or JSON; `-` reads standard input.
-    file: PathBuf,
+    #[command(flatten)]
+    file: InputFile,
     /// The name of the service [default: the document's title]
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
     /// Put all types on this bus, instead of the document's channels.
-    #[arg(long, value_name = "NAME", conflicts_with = "topic")]
+    #[arg(short, long, value_name = "NAME", conflicts_with = "topic")]
     bus: Option<String>,
     /// Put all types on this topic, instead of the document's channels.
-    #[arg(long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME")]
     topic: Option<String>,
     /// Create the topics and buses that do not exist.
     #[arg(long)]
@@ -93,7 +97,7 @@ pub(super) fn export(server: &Server, args: &ExportArgs) -> Result<()> {
 }
 
 pub(super) fn import(server: &Server, args: &ImportArgs) -> Result<()> {
-    let (name, document, files) = read(&args.file)?;
+    let (name, document, files) = read(args.file.path())?;
     let body = json!({
         "document": document, "fileName": name, "files": files, "service": args.service,
         "channel": channel(args.bus.as_deref(), args.topic.as_deref()),

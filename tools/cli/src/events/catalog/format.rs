@@ -47,7 +47,7 @@ pub(super) struct UpdateArgs {
     #[arg(long, value_name = "NAME")]
     message: Option<String>,
     /// A folder with imported .proto files. The file's folder and the current folder are searched too. Can be repeated.
-    #[arg(short = 'I', long, value_name = "FOLDER")]
+    #[arg(long, short_alias = 'I', value_name = "FOLDER")]
     import_path: Vec<PathBuf>,
     /// An Avro schema that defines named types which the file uses. Can be repeated.
     #[arg(long, value_name = "FILE")]

@@ -1,4 +1,4 @@
-//! The commands that help to write a flow: `new`, `test`, `preview` and `check`.
+//! The commands that help to write a flow: `new` and `test`.
 
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,34 @@ use crate::events::server::{Server, has_status, read};
 use crate::failure::Failure;
 use crate::output::Format;
 use crate::terminal::notice;
+
+/// The number of stored messages on which a flow is tested by default.
+pub(super) const PREVIEW_MESSAGES: usize = 10;
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct TestArgs {
+    /// A saved flow, for --stored and --connections. With --file, test only this flow of the file.
+    #[arg(value_name = "FLOW", required_unless_present = "files")]
+    words: Vec<String>,
+    /// A YAML or JSON file with `flows`; `-` reads standard input. Running its `tests` needs no server.
+    #[arg(short, long = "file", value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Show the output of each step for the newest messages of the source.
+    #[arg(long)]
+    stored: bool,
+    /// The number of messages for --stored [default: 10]
+    #[arg(long, value_name = "N", requires = "stored", conflicts_with = "connections")]
+    limit: Option<usize>,
+    /// Try the sources, targets, connections and permissions that the flow needs.
+    #[arg(long, conflicts_with = "stored")]
+    connections: bool,
+}
+
+/// Whether an argument names a file, as earlier releases allowed, and not a flow.
+fn is_file(word: &str) -> bool {
+    let extension = Path::new(word).extension().unwrap_or_default().to_ascii_lowercase();
+    word == "-" || word.contains('/') || ["yaml", "yml", "json"].iter().any(|it| extension == *it)
+}
 
 /// A saved flow, or the flows in a file.
 #[derive(Debug, Clone, Args)]
@@ -61,12 +89,6 @@ impl FlowFile {
 impl Subject {
     /// Posts to an action of each selected flow, and returns the names with the responses.
     fn send(&self, server: &Server, action: &str) -> Result<Vec<(String, Result<Response>)>> {
-        let is_file = |name: &str| {
-            let extension = Path::new(name).extension().unwrap_or_default().to_ascii_lowercase();
-            name == "-"
-                || name.contains('/')
-                || ["yaml", "yml", "json"].iter().any(|it| extension == *it)
-        };
         let url = |name: &str| format!("{}/{action}", flow_path(name));
         let (path, only) = match (&self.file, self.name.as_deref().unwrap_or_default()) {
             (Some(file), _) => (file.as_path(), self.name.as_ref()),
@@ -129,11 +151,51 @@ pub(super) fn new(server: &Server, name: Option<&str>) -> Result<()> {
     }
 }
 
-pub(super) fn test(server: &Server, files: &[PathBuf]) -> Result<()> {
+pub(super) fn test(server: &Server, args: &TestArgs) -> Result<()> {
+    let uses_samples = !args.stored && !args.connections;
+    let mut files = args.files.clone();
+    let mut names = Vec::new();
+    for word in &args.words {
+        if is_file(word) || uses_samples && args.files.is_empty() && Path::new(word).exists() {
+            files.push(word.into());
+        } else {
+            names.push(word.clone());
+        }
+    }
+
+    if uses_samples {
+        ensure!(
+            !files.is_empty(),
+            "there is no file `{}`; name a file with -f, or test a saved flow with --stored or --connections",
+            names.join(" ")
+        );
+        return run_samples(server, &files, &names);
+    }
+
+    ensure!(
+        files.len() <= 1 && names.len() <= 1,
+        "--stored and --connections take one flow or one file"
+    );
+    let subject = Subject { name: names.pop(), file: files.pop() };
+    if args.stored {
+        preview(server, &subject, args.limit.unwrap_or(PREVIEW_MESSAGES))
+    } else {
+        check(server, &subject)
+    }
+}
+
+/// Runs the `tests` of the flows in these files. If there are `names`, the other flows are left out.
+fn run_samples(server: &Server, files: &[PathBuf], names: &[String]) -> Result<()> {
+    let mut missing = names.to_vec();
     let mut results = Vec::new();
     let mut flows = 0;
     for path in files {
         for definition in FlowFile::parse(path, &read_text(path)?)?.definitions {
+            if !names.is_empty() && !names.contains(&definition.name) {
+                continue;
+            }
+            missing.retain(|name| *name != definition.name);
+
             let plan = Plan::compile(&definition).with_context(|| path.display().to_string())?;
             flows += 1;
             for warning in plan.warnings() {
@@ -145,6 +207,10 @@ pub(super) fn test(server: &Server, files: &[PathBuf]) -> Result<()> {
             }));
         }
     }
+    if let Some(name) = missing.first() {
+        return Err(Failure::NotFound(format!("the files have no flow `{name}`")).into());
+    }
+
     let failed = results.iter().filter(|result| result["passed"] == false).count();
     let passed = results.len() - failed;
     server.out.tell(&json!({"passed": passed, "failed": failed, "tests": results}), || {

@@ -1,4 +1,4 @@
-//! Writes a result as a table, as JSON lines or as CSV.
+//! Writes a result as a table, as JSON objects or as CSV.
 
 use std::io::Write;
 
@@ -55,12 +55,38 @@ pub(super) fn table(
     Ok(summary)
 }
 
-pub(super) fn json_lines(
+/// The text around the objects of a result. Each object has its own line.
+#[derive(Debug)]
+pub(super) struct Layout {
+    before_first: &'static str,
+    before_next: &'static str,
+    after_each: &'static str,
+    end: &'static str,
+    /// The whole output if there is no row.
+    empty: &'static str,
+}
+
+pub(super) const JSON: Layout = Layout {
+    before_first: "[\n  ",
+    before_next: ",\n  ",
+    after_each: "",
+    end: "\n]\n",
+    empty: "[]\n",
+};
+pub(super) const JSON_LINES: Layout =
+    Layout { before_first: "", before_next: "", after_each: "\n", end: "", empty: "" };
+/// JSON is valid YAML.
+pub(super) const YAML: Layout =
+    Layout { before_first: "- ", before_next: "- ", after_each: "\n", end: "", empty: "[]\n" };
+
+pub(super) fn objects(
     stream: Stream,
     columns: &[Column],
+    layout: &Layout,
     out: &mut dyn Write,
 ) -> Result<Summary> {
     let mut line = String::new();
+    let mut has_rows = false;
     let written = stream.rows(|row| {
         line.clear();
         for (column, value) in columns.iter().zip(row) {
@@ -73,9 +99,14 @@ pub(super) fn json_lines(
                 _ => line.push_str(value.get()),
             }
         }
-        Ok(writeln!(out, "{line}}}")?)
+        let before = if has_rows { layout.before_next } else { layout.before_first };
+        has_rows = true;
+        Ok(write!(out, "{before}{line}}}{}", layout.after_each)?)
     });
-    marked(written, out)
+
+    let summary = marked(written, out)?;
+    write!(out, "{}", if has_rows { layout.end } else { layout.empty })?;
+    Ok(summary)
 }
 
 pub(super) fn csv(stream: Stream, columns: &[Column], out: &mut dyn Write) -> Result<Summary> {
