@@ -4,18 +4,18 @@ mod exec;
 mod format;
 mod group;
 mod pipe;
+mod stored;
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::io::{IsTerminal as _, Write};
-use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
 use admin::cluster::{BrokerQueue, Cluster, queues};
 use admin::message::Message;
 use admin::pull::{Pull, PullResult, Status};
-use admin::scan::{Direction, Messages, ReadOptions, Reader};
+use admin::scan::{Direction, ReadOptions, Reader};
 use admin::{Admin, Error};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap_complete::engine::ArgValueCompleter;
@@ -37,6 +37,7 @@ use crate::viewer::{self, Viewer};
 use crate::{complete, names, progress};
 use format::CSV_HEADER;
 pub use format::Shape;
+use stored::{Merge, Reading};
 
 /// How long a broker holds a pull request while there are no new messages.
 const SUSPEND: Duration = Duration::from_secs(15);
@@ -130,15 +131,6 @@ impl From {
     }
 }
 
-/// The read state of one queue.
-#[derive(Debug, Clone)]
-struct Reading {
-    broker_queue: BrokerQueue,
-    next: i64,
-    /// The offset at which reading stops, unless the command follows new messages.
-    end: i64,
-}
-
 /// Prints the messages of a topic until a limit is reached or the user interrupts the command.
 pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let cluster = args.target.cluster()?;
@@ -158,6 +150,11 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let mut printer =
         Printer { out, shape: args.output, viewer: &viewer, left: args.limit.unwrap_or(u64::MAX) };
     let since = if waited || args.offset.is_some() { Some(From::Start) } else { args.since };
+    // An age must mean the same time in all queues.
+    let since = since.map(|since| match since {
+        From::At(moment) => From::At(Moment::At(moment.at(clock::now_ms()))),
+        other => other,
+    });
     let mut readings = Vec::new();
     for broker_queue in selected(broker_queues, &args)? {
         let mut reading = start_of(&cluster, broker_queue, since).await?;
@@ -172,11 +169,11 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
             printer.print(&message, reading)?;
         }
     }
+    print_stored(&cluster, &mut readings, &args, &mut printer).await?;
     if args.no_follow {
-        read_to_end(&cluster, readings, &args, &mut printer).await
-    } else {
-        follow(&cluster, readings, &args, &mut printer).await
+        return Ok(());
     }
+    follow(&cluster, readings, &args, &mut printer).await
 }
 
 async fn consume(
@@ -218,22 +215,6 @@ async fn consume(
         invisible: args.invisible,
     };
     group::run(&consumer, &options, out).await
-}
-
-impl Reading {
-    /// Moves from the start of the queue to `offset`.
-    fn skip_to(&mut self, offset: i64) -> Result<(), Failure> {
-        let Self { next, end, .. } = *self;
-        if offset > end {
-            let text = format!("--offset {offset} is beyond the end of the queue, which is {end}");
-            return Err(Failure::NotFound(text));
-        }
-        if offset < next {
-            notice(&format!("the messages before offset {next} are deleted; starting there"));
-        }
-        self.next = next.max(offset);
-        Ok(())
-    }
 }
 
 fn is_selected(it: &BrokerQueue, args: &Args) -> bool {
@@ -328,46 +309,37 @@ async fn last_messages<'r>(
     let mut found: Vec<(Message, &Reading)> = Vec::new();
     for reading in readings.iter().filter(|it| it.end > 0 && args.last > 0) {
         let start = start_of(cluster, reading.broker_queue.clone(), Some(From::Start)).await?.next;
-        let mut messages =
-            matching(cluster, reading, start..reading.end, Direction::Backward, args);
+        let options = ReadOptions { tags: args.tags.as_str().into(), ..Direction::Backward.into() };
+        let source = cluster.source(&reading.broker_queue);
+        let mut messages = Reader::new(source, start..reading.end, options).messages();
         for _ in 0..args.last {
             let Some(message) = messages.next().await? else { break };
             found.push((message, reading));
         }
-        // The messages of a stored batch differ only in their queue offsets.
-        found.sort_by_key(|(it, _)| (it.store_timestamp, it.physical_offset, it.queue_offset));
+        found.sort_by_key(|(message, _)| stored::rank(message));
         found.drain(..found.len().saturating_sub(args.last));
     }
     Ok(found)
 }
 
-async fn read_to_end(
+/// Prints the messages from the position of each queue to its end, in the order of time.
+async fn print_stored(
     cluster: &Cluster,
-    readings: Vec<Reading>,
+    readings: &mut [Reading],
     args: &Args,
     printer: &mut Printer<'_>,
 ) -> Result<()> {
-    for reading in &readings {
-        let mut messages =
-            matching(cluster, reading, reading.next..reading.end, Direction::Forward, args);
-        while printer.left > 0
-            && let Some(message) = messages.next().await?
-        {
-            printer.print(&message, reading)?;
+    let mut merge = Merge::new(cluster, readings, &args.tags);
+    while printer.left > 0 {
+        match merge.next().await {
+            Ok(Some((message, reading))) => printer.print(&message, reading)?,
+            Ok(None) => break,
+            Err(error) if args.no_follow => return Err(error.into()),
+            // `follow` continues the queue at its position, and decides whether the error ends the command.
+            Err(error) => notice(&format!("the rest of a queue will be out of order: {error}")),
         }
     }
     Ok(())
-}
-
-fn matching(
-    cluster: &Cluster,
-    reading: &Reading,
-    offsets: Range<i64>,
-    direction: Direction,
-    args: &Args,
-) -> Messages {
-    let options = ReadOptions { tags: args.tags.as_str().into(), ..direction.into() };
-    Reader::new(cluster.source(&reading.broker_queue), offsets, options).messages()
 }
 
 type Pulled = (Reading, Result<PullResult, Error>);
