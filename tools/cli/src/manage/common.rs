@@ -230,7 +230,7 @@ async fn pause_after(
     pause.ok_or(failure)
 }
 
-fn cannot_read(group: &MissingBroker) -> String {
+pub(super) fn cannot_read(group: &MissingBroker) -> String {
     format!("cannot read {}: {}", group.broker, group.error)
 }
 

@@ -1,4 +1,4 @@
-//! `ferromq topic list`, `describe` and `purge`.
+//! `ferromq topic list` and `purge`, and the settings in `topic show`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use admin::topics::contents::TopicDescription;
 use admin::topics::{KafkaTopic, TopicSummary};
 use serde_json::json;
 
-use super::common::{Common, Output};
+use super::common::{Common, Output, cannot_read};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::{notice, report};
@@ -46,11 +46,12 @@ pub(super) async fn list(
     Ok(output)
 }
 
+/// The settings and the size of a topic on each broker group, and warnings about the groups that are missing.
 pub(super) async fn describe(
     admin: &Admin,
     common: &Common,
     topic: &str,
-) -> Result<Output, Failure> {
+) -> Result<(Table, Vec<String>), Failure> {
     let answers = admin.describe_topic(topic).await?;
     let mut rows = Vec::new();
     for (master, found) in &answers.found {
@@ -68,16 +69,16 @@ pub(super) async fn describe(
     let Some(kafka) = kafka else {
         let columns = "broker kind queues access messages bytes retention lastStored attributes estimated \
                        | readQueues compacted retentionMs tieredRetentionMs retentionBytes";
-        return Ok(Output::partial(columns, &rows, &answers.missing));
+        return Ok((Table::of(columns, &rows), answers.missing.iter().map(cannot_read).collect()));
     };
 
     let columns = "broker kind partitions access messages bytes retention lastStored estimated \
                    | queues compacted retentionMs tieredRetentionMs retentionBytes attributes";
     let table = Table::of(columns, &rows).above(settings_table(admin, &kafka).await);
-    Ok(Output::Table(table, Vec::new()))
+    Ok((table, Vec::new()))
 }
 
-pub(super) async fn settings_table(admin: &Admin, topic: &KafkaTopic) -> Table {
+async fn settings_table(admin: &Admin, topic: &KafkaTopic) -> Table {
     let mut table = Table::new("kafkaSetting value");
     for (key, value) in Box::pin(topic.settings(admin.cluster())).await {
         table.row([json!(key), json!(value)]);

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use admin::Admin;
 use admin::retention::{RetentionBytes, RetentionChange, RetentionTime};
-use admin::topics::{self, KafkaTopic, Placement, TopicPlan, TopicSpec};
+use admin::topics::{self, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
@@ -27,9 +27,10 @@ pub enum Command {
         #[arg(long)]
         size: bool,
     },
-    /// Show the offsets, the number of messages and the retention of each queue of a topic
+    /// Show the queues of a topic with their offsets, and its settings, size and retention
     Show(TopicName),
     /// Show the settings, size and retention of a topic on each broker group
+    #[command(hide = true)]
     Describe(TopicName),
     /// Show the groups that consume a topic, with their lag
     Groups(TopicName),
@@ -174,7 +175,10 @@ pub async fn run(
             let plan = admin.plan_update_topic(&spec).await?;
             save(&common, &settings.name.topic, plan, "changed").await
         }
-        Command::Describe(TopicName { topic }) => contents::describe(admin, &common, topic).await,
+        Command::Describe(TopicName { topic }) => {
+            let (table, warnings) = contents::describe(admin, &common, topic).await?;
+            Ok(Output::Table(table, warnings))
+        }
         Command::Purge(TopicName { topic }) => contents::purge(admin, &common, topic).await,
         Command::Delete(TopicName { topic }) => delete(admin, &common, topic).await,
     };
@@ -184,8 +188,7 @@ pub async fn run(
 async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
     let mut queues = admin.topic(topic).await?;
     let is_of_kafka = queues.iter().any(|queue| queue.kafka_name.is_some());
-    let shows_partitions = is_of_kafka && common.output.is_for_people();
-    if shows_partitions {
+    if is_of_kafka && common.output.is_for_people() {
         queues.sort_by_key(|queue| queue.partition);
     }
 
@@ -198,7 +201,7 @@ async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Fai
         row["retention"] = json!(applied.map(|applied| contents::retention_text(topic, applied)));
         rows.push(row);
     }
-    if !shows_partitions {
+    if !common.output.is_for_people() {
         let columns = match is_of_kafka {
             true => "broker queue start end messages lastStored kafkaName partition retention",
             false => "broker queue start end messages lastStored retention",
@@ -208,14 +211,15 @@ async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Fai
 
     // The flag `--queue` of other commands needs the queue, so it is shown unless it equals the partition.
     let columns = match queues.iter().all(|queue| queue.partition == Some(queue.queue)) {
+        _ if !is_of_kafka => "broker queue start end messages lastStored retention",
         true => "partition broker start end messages lastStored retention | queue kafkaName",
         false => "partition broker queue start end messages lastStored retention | kafkaName",
     };
-    let mut table = Table::of(columns, &rows);
-    if let Some(kafka) = Box::pin(KafkaTopic::read(admin.cluster(), topic)).await {
-        table = table.above(contents::settings_table(admin, &kafka).await);
-    }
-    Ok(Output::Table(table, Vec::new()))
+    let table = Table::of(columns, &rows);
+    Ok(match Box::pin(contents::describe(admin, common, topic)).await {
+        Ok((settings, warnings)) => Output::Table(table.above(settings), warnings),
+        Err(error) => Output::Table(table, vec![format!("the settings are not shown: {error}")]),
+    })
 }
 
 async fn save(
