@@ -13,6 +13,7 @@ pub mod role;
 pub mod scaling;
 mod static_topic;
 pub mod status;
+mod text_search;
 pub mod topic;
 pub mod transaction;
 pub mod user;

@@ -1,6 +1,7 @@
 //! Shows the keys, values and headers of messages, decoded with the registry.
 
-use std::cell::RefCell;
+use std::borrow::Cow;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use admin::cluster::Cluster;
@@ -8,6 +9,7 @@ use admin::message::Message;
 use admin::record::{Contents, Parts, escaped, is_text};
 use admin::topics::KafkaTopic;
 use formats::split_prefix;
+use protocol::record::Record;
 use registry::{KeyFormat, Reading, Registry};
 use serde_json::{Map, Value, json};
 
@@ -45,7 +47,7 @@ pub(crate) fn plain_key_forms(key: &str) -> Vec<String> {
 #[derive(Debug)]
 pub(crate) struct Viewer {
     /// `None` if nothing is decoded.
-    schemas: Option<RefCell<Schemas>>,
+    schemas: Option<Mutex<Schemas>>,
     key_format: KeyFormat,
     kafka: Option<KafkaTopic>,
 }
@@ -75,7 +77,7 @@ impl Viewer {
         flags: &Flags,
         decodes: bool,
     ) -> Self {
-        let schemas = || RefCell::new(Schemas::new(target, topic));
+        let schemas = || Mutex::new(Schemas::new(target, topic));
         // The formats that are not decoded by default show no partitions.
         let reading =
             tokio::time::timeout(PARTITIONS_WAIT_MAX, Box::pin(KafkaTopic::read(cluster, topic)));
@@ -97,10 +99,9 @@ impl Viewer {
 
     /// The forms in which a key can be stored, and the reason if those with a schema are unknown.
     pub(crate) fn key_forms(&self, key: &str) -> (Vec<String>, Option<String>) {
-        let Some(schemas) = &self.schemas else {
+        let Some(mut schemas) = self.schemas() else {
             return (plain_key_forms(key), None);
         };
-        let mut schemas = schemas.borrow_mut();
         let failure = schemas.need_topic().err();
         (schemas.formats().key_forms(key), failure)
     }
@@ -134,8 +135,19 @@ impl Viewer {
         }
     }
 
+    /// The decoded body of a record that a scan reads, or else its stored value.
+    pub(crate) fn readable_body<'r>(&self, record: &Record<'r>) -> Cow<'r, [u8]> {
+        let value = admin::record::value(record);
+        let json = self.read_value(record.properties, value).and_then(|reading| reading.json);
+        json.map_or(Cow::Borrowed(value), |json| Cow::Owned(json.into_bytes()))
+    }
+
+    fn schemas(&self) -> Option<MutexGuard<'_, Schemas>> {
+        Some(self.schemas.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn read_value(&self, properties: &[u8], value: &[u8]) -> Option<Reading> {
-        let mut schemas = self.schemas.as_ref().filter(|_| !is_text(value))?.borrow_mut();
+        let mut schemas = self.schemas().filter(|_| !is_text(value))?;
         let failure = fetch(&mut schemas, value);
         with_reason(schemas.formats().read_value(properties, value), failure)
     }
@@ -144,8 +156,7 @@ impl Viewer {
         if self.key_format != KeyFormat::Auto {
             return Reading::of_key(Registry::default().decode_key("", key, self.key_format));
         }
-        let mut schemas =
-            self.schemas.as_ref().filter(|_| split_prefix(key).is_some())?.borrow_mut();
+        let mut schemas = self.schemas().filter(|_| split_prefix(key).is_some())?;
         let failure = fetch(&mut schemas, key);
         let reading =
             Reading::of_key(schemas.formats().decode_key(properties, key, KeyFormat::Auto));

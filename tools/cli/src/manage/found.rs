@@ -1,8 +1,12 @@
 //! Finds the messages of `ferromq message find` and `message value`, and puts them in a table.
 
+use std::sync::Arc;
+
 use admin::message::Message;
 use admin::query::broker_at;
+use admin::scan::Scope;
 use admin::search::{MessageView, Selector};
+use admin::text_search::Phrase;
 use admin::{Admin, ErrorKind};
 use protocol::kafka::records::is_shared;
 use protocol::kafka::{HEADERS_PROPERTY, PROPERTY};
@@ -10,8 +14,9 @@ use protocol::properties::name::KEYS;
 use serde_json::{Value, json};
 
 use super::common::{Common, Output};
+use super::text_search::{self, Matches};
 use crate::failure::Failure;
-use crate::output::Format;
+use crate::output::{Format, Table};
 use crate::terminal::notice;
 use crate::viewer::{self, Shown, Viewer};
 
@@ -34,12 +39,36 @@ pub(super) async fn show(
     let viewer =
         Viewer::new(admin.cluster(), &common.target, topic, flags, format != Format::Csv).await;
     let messages = select(admin, &viewer, topic, selector, limit).await?;
+    Ok(Output::Table(table(admin, &viewer, format, &messages).await, Vec::new()))
+}
 
+/// Like [`show`], for the newest messages that have a text.
+pub(super) async fn show_matches(
+    admin: &Admin,
+    common: &Common,
+    flags: &viewer::Flags,
+    scope: Scope,
+    phrase: &Phrase,
+    limit: i32,
+) -> Result<Output, Failure> {
+    let viewer = async |decodes| {
+        Arc::new(Viewer::new(admin.cluster(), &common.target, &scope.topic, flags, decodes).await)
+    };
+    let decoding = viewer(true).await;
+    // CSV has the stored bodies, but must list the same messages as the other formats.
+    let showing = if common.output == Format::Csv { viewer(false).await } else { decoding.clone() };
+
+    let search = text_search::search(admin, decoding, scope, phrase.clone(), limit);
+    let Matches { messages, warnings } = Box::pin(search).await?;
+    Ok(Output::Table(table(admin, &showing, common.output, &messages).await, warnings))
+}
+
+async fn table(admin: &Admin, viewer: &Viewer, format: Format, messages: &[Message]) -> Table {
     let has_records = messages.iter().any(|message| message.property(PROPERTY).is_some());
     let info = if has_records { admin.cluster().info().await.ok() } else { None };
     let mut has_fields = false;
     let mut rows = Vec::new();
-    for message in &messages {
+    for message in messages {
         let broker =
             info.as_ref().and_then(|info| broker_at(info, &message.store_host.to_string()));
         let shown = viewer.show(message, broker.map_or("", |broker| &broker.broker_name));
@@ -56,7 +85,7 @@ pub(super) async fn show(
         Format::Json | Format::Yaml if has_fields => ALL_COLUMNS,
         _ => COLUMNS,
     };
-    Ok(Output::table(columns, &rows))
+    Table::of(columns, &rows)
 }
 
 /// Finds a key in all its stored forms. A topic that Kafka's clients do not use seldom has keys with a schema, so the

@@ -2,18 +2,21 @@
 
 use std::io::Write;
 
+use admin::scan::Scope;
 use admin::search::Selector;
+use admin::text_search::Phrase;
 use admin::trace::{GroupTrace, State};
 use admin::{Admin, Partial};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
-use super::common::{Args, Common, Output};
-use super::found::show;
+use super::common::{Args, Common, Output, phrase};
+use super::found::{show, show_matches};
 use super::transaction;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::notice;
+use crate::time::{self, Moment};
 use crate::{complete, names, publish, subscribe, viewer};
 
 impl Command {
@@ -30,7 +33,7 @@ impl Command {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Find messages by key, id or offset
+    /// Find messages by text, key, id or offset
     Find(Find),
     /// Show the current value of a key in a compacted topic
     Value {
@@ -84,10 +87,16 @@ pub struct Find {
     topic: String,
     #[command(flatten)]
     by: Criterion,
-    /// Queue to read when --offset is given
-    #[arg(long, default_value_t = 0)]
-    queue: i32,
-    /// Maximum number of messages from each broker
+    /// Search only the messages since a time such as 2026-07-30T12:00:00, or an age such as 10m
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse, conflicts_with_all = ["key", "id", "offset"])]
+    since: Option<Moment>,
+    /// Search only the messages up to this time
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse, conflicts_with_all = ["key", "id", "offset"])]
+    until: Option<Moment>,
+    /// Queue to search for --text [default: all], or to read at --offset [default: 0]
+    #[arg(long)]
+    queue: Option<i32>,
+    /// Maximum number of messages; for --key and --offset, from each broker
     #[arg(long, alias = "max", short_alias = 'm', value_name = "N", default_value_t = 32)]
     limit: i32,
     #[command(flatten)]
@@ -99,6 +108,9 @@ pub struct Find {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Criterion {
+    /// Find the newest messages that have this text in the body, the tag, a key or a user property, in any case
+    #[arg(long, value_parser = phrase)]
+    text: Option<Phrase>,
     /// Find the messages with this key; give an integer key or a key with a schema as text or JSON
     #[arg(short, long)]
     key: Option<String>,
@@ -140,11 +152,18 @@ pub async fn run(command: Command, out: &mut dyn Write) -> anyhow::Result<()> {
 }
 
 async fn find(admin: &Admin, args: &Find) -> Result<Output, Failure> {
+    if let Some(phrase) = &args.by.text {
+        let [from_ms, to_ms] = time::period(args.since, args.until)?;
+        let topic = args.topic.clone();
+        let scope = Scope { topic, queue: args.queue, from_ms, to_ms, ..Scope::default() };
+        return show_matches(admin, &args.common, &args.decoding, scope, phrase, args.limit).await;
+    }
+
     let selector = match &args.by {
         Criterion { key: Some(key), .. } => Selector::Key(key),
         Criterion { id: Some(id), .. } => Selector::Id(id),
         Criterion { offset, .. } => {
-            Selector::Offset { queue: args.queue, offset: offset.unwrap_or_default() }
+            Selector::Offset { queue: args.queue.unwrap_or(0), offset: offset.unwrap_or_default() }
         }
     };
     show(admin, &args.common, &args.decoding, &args.topic, selector, args.limit).await
