@@ -3,6 +3,7 @@
 mod archive;
 mod migration;
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -124,6 +125,7 @@ pub(crate) fn run(args: Args) -> Result<()> {
 
 /// Prepares the store for a stock broker, and returns the warnings.
 fn export(config: Config) -> Result<Vec<String>> {
+    let progress = cli::progress::Progress::start("opening the store");
     let store = open(&config)?;
     let mut files = layout(&config).log_files()?;
     // A preallocated file is removed when the store closes.
@@ -133,7 +135,9 @@ fn export(config: Config) -> Result<Vec<String>> {
         store.close()?;
     }
     let mut warnings = Vec::from_iter(size_warning?);
+    progress.label("returning retained messages to the log");
     let (store, not_returned) = store.return_kept()?;
+    progress.label("writing the consume queues");
     warnings.extend(broker::migration::export::export(config, &store, not_returned)?);
     Ok(warnings)
 }
@@ -143,7 +147,9 @@ fn verify(config: &Config) -> Result<Comparison> {
     let root = &config.store_root;
     let current = root.join("consumequeue");
     let aside = root.join(::store::STOCK_QUEUES);
+    let progress = cli::progress::Progress::start("building the queues from the log");
     let compare = |store: Arc<Store>, queues: &Path| {
+        progress.label("comparing the queues");
         let comparison = store.verify_against_stock_queues(queues)?;
         store.close()?;
         Ok(comparison)
@@ -177,6 +183,8 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
     broker::migration::check(&config)?;
     let settings = config.store_settings();
     let since_ms = args.since.map(|since| since.at(settings.clock.now_ms()));
+    let bar = cli::progress::Progress::start("restoring indexes and log files");
+    let prints_lines = output.is_for_people() && !std::io::stdout().is_terminal();
     let mut told = 0;
     let done = restore_store(
         &settings.root,
@@ -184,10 +192,12 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
         &*remote,
         since_ms,
         |progress| {
-            let step = progress.indexes / 100 + progress.files;
-            if step > told && output.is_for_people() {
+            let Progress { indexes, objects, files, files_wanted, bytes, .. } = progress;
+            bar.set((indexes + files) as u64, Some((objects + files_wanted) as u64));
+
+            let step = indexes / 100 + files;
+            if step > told && prints_lines {
                 told = step;
-                let Progress { indexes, objects, files, files_wanted, bytes, .. } = progress;
                 println!(
                     "{indexes} of {objects} objects indexed, {files} of {files_wanted} log files downloaded ({} MiB)",
                     bytes >> 20

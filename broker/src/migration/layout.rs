@@ -74,7 +74,7 @@ impl Layout {
     }
 
     /// The folders of DLedger members that have a log, each with its data files.
-    pub(super) fn dledger(&self) -> io::Result<Vec<(PathBuf, Vec<NumberedFile>)>> {
+    pub fn dledger(&self) -> io::Result<Vec<(PathBuf, Vec<NumberedFile>)>> {
         let mut found = Vec::new();
         for member in members(&self.root)? {
             let files = match self.dledger_data.as_slice() {

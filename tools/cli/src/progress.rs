@@ -1,7 +1,8 @@
 //! Reports on standard error the progress of work that takes more than two seconds.
 //!
-//! A terminal shows one line that is updated in place and erased at the end. A pipe or a file gets a line every ten
-//! seconds. A thread does the reporting, so it continues while the command computes or blocks.
+//! A terminal shows one line that is updated in place and erased at the end; it has a bar if the total is known. A pipe
+//! or a file gets a line every ten seconds. A thread does the reporting, so it continues while the command computes or
+//! blocks.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
@@ -13,13 +14,17 @@ use crate::printable::one_line;
 
 /// Work that ends sooner than this prints no progress.
 const SILENCE: Duration = Duration::from_secs(2);
+/// A bar tells how long the work will take, so it appears sooner.
+const BAR_SILENCE: Duration = Duration::from_millis(500);
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between lines if standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// A longer line would wrap on a terminal, and could not be erased.
+/// A line fits a terminal of the usual width.
 const LINE_CHARS_MAX: usize = 79;
+const BAR_CELLS: usize = 20;
 
-/// A step of a command. It is reported until it is dropped. If several steps exist, the newest one is reported.
+/// A step of a command. It is reported until it is dropped. Of several steps, the first one with a total is
+/// reported, or else the newest.
 #[derive(Debug)]
 #[must_use = "the step ends when this value is dropped"]
 pub struct Progress(u64);
@@ -151,8 +156,8 @@ fn report() {
         let Some(line) = board.due(clock::instant(), is_terminal) else { continue };
         board.is_drawn = is_terminal;
         let text = if is_terminal {
-            let short: String = line.chars().take(LINE_CHARS_MAX).collect();
-            format!("\r\x1b[2m{short}\x1b[0m\x1b[K")
+            // Wrapping is switched off, because a line that wraps in a narrow window could not be erased.
+            format!("\r\x1b[?7l\x1b[2m{line}\x1b[0m\x1b[K\x1b[?7h")
         } else {
             format!("{line}\n")
         };
@@ -167,6 +172,29 @@ struct Step {
     label: String,
     done: Option<u64>,
     total: Option<u64>,
+}
+
+impl Step {
+    fn line(&self, elapsed: Duration, is_terminal: bool) -> String {
+        let count = match (self.done, self.total) {
+            (Some(done), Some(total)) if is_terminal && total > 0 => {
+                // More items than expected can arrive while the work runs.
+                let percent = (u128::from(done.min(total)) * 100 / u128::from(total)) as usize;
+                let filled = "#".repeat(percent * BAR_CELLS / 100);
+                format!(" [{filled:-<BAR_CELLS$}] {percent:>3}% {done} of {total}")
+            }
+            (Some(done), Some(total)) => format!(": {done} of {total}"),
+            (Some(done), None) => format!(": {done}"),
+            (None, _) => String::new(),
+        };
+        let elapsed = crate::time::duration_text(Duration::from_secs(elapsed.as_secs()));
+        let figures = format!("{count} ({elapsed})");
+
+        let room =
+            if is_terminal { LINE_CHARS_MAX.saturating_sub(figures.len()) } else { usize::MAX };
+        let label: String = one_line(&self.label).chars().take(room).collect();
+        label + &figures
+    }
 }
 
 /// The running steps, and the state of their report.
@@ -204,20 +232,16 @@ impl Board {
 
     /// The line to print at this time, if one is due.
     fn due(&mut self, now: Instant, is_terminal: bool) -> Option<String> {
-        let step = self.steps.last()?;
+        let measured = self.steps.iter().find(|step| step.total.is_some_and(|total| total > 0));
+        let step = measured.or_else(|| self.steps.last())?;
+        let silence = if is_terminal && measured.is_some() { BAR_SILENCE } else { SILENCE };
         let elapsed = now.duration_since(self.since?);
         let is_recent = self.last_report.is_some_and(|at| now.duration_since(at) < LOG_INTERVAL);
-        if elapsed < SILENCE || self.suspensions > 0 || (is_recent && !is_terminal) {
+        if elapsed < silence || self.suspensions > 0 || (is_recent && !is_terminal) {
             return None;
         }
         self.last_report = Some(now);
-        let count = match (step.done, step.total) {
-            (Some(done), Some(total)) => format!(": {done} of {total}"),
-            (Some(done), None) => format!(": {done}"),
-            (None, _) => String::new(),
-        };
-        let elapsed = crate::time::duration_text(Duration::from_secs(elapsed.as_secs()));
-        Some(format!("{}{count} ({elapsed})", one_line(&step.label)))
+        Some(step.line(elapsed, is_terminal))
     }
 
     fn erase(&mut self) {
@@ -252,9 +276,30 @@ mod tests {
         board.start("copying\nmessages".to_owned(), later);
         (board.steps[1].done, board.steps[1].total) = (Some(3), Some(8));
         for _ in 0..2 {
-            assert_eq!(board.due(later, true).as_deref(), Some("copying messages: 3 of 8 (2s)"));
+            assert_eq!(
+                board.due(later, true).as_deref(),
+                Some("copying messages [#######-------------]  37% 3 of 8 (2s)")
+            );
         }
         board.suspensions = 1;
         assert_eq!(board.due(later, true), None);
+    }
+
+    #[test]
+    fn only_a_terminal_gets_a_bar_and_it_shows_the_whole_work() {
+        let mut board = Board::new();
+        let start = clock::instant();
+        board.start("x".repeat(100), start);
+        board.start("reading one part".to_owned(), start);
+        (board.steps[0].done, board.steps[0].total) = (Some(9), Some(8));
+        (board.steps[1].done, board.steps[1].total) = (Some(1), Some(2));
+
+        assert_eq!(board.due(start + BAR_SILENCE, false), None);
+        let logged = format!("{}: 9 of 8 (2s)", "x".repeat(100));
+        assert_eq!(board.due(start + SILENCE, false), Some(logged));
+
+        let line = board.due(start + Duration::from_secs(1), true).unwrap();
+        assert!(line.ends_with("x [####################] 100% 9 of 8 (1s)"), "{line}");
+        assert_eq!(line.len(), LINE_CHARS_MAX);
     }
 }

@@ -176,9 +176,16 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let is_json = input == Input::Json;
     let is_file = args.file.as_ref().is_some_and(|path| path.is_file());
     // Standard input may be silent for a long time, which is no reason to report progress.
-    let progress = is_file.then(|| Progress::start("sending messages"));
-    if is_file {
-        template.read(args.open()?, is_json, |_| true).context("nothing was sent")?;
+    let progress = is_file.then(|| Progress::start("checking the file"));
+    if let Some(progress) = &progress {
+        let mut total = 0;
+        let count = |_| {
+            total += 1;
+            true
+        };
+        template.read(args.open()?, is_json, count).context("nothing was sent")?;
+        progress.label("sending messages");
+        progress.set(0, Some(total));
     }
     let sent = send_lines(&mut producer, template, args.open()?, is_json, progress).await;
     let skipped = sent.with_context(|| format!("after {} messages", producer.sent))?;
@@ -246,7 +253,7 @@ async fn send_lines(
         producer.follow_route().await;
         let messages: Vec<_> = arrived.drain(..).map(|draft| producer.prepare(draft)).collect();
         producer.send_all(&messages).await?;
-        progress.iter().for_each(|it| it.set(producer.sent, None));
+        progress.iter().for_each(|progress| progress.add(messages.len() as u64));
     }
     reader.await?
 }

@@ -3,18 +3,22 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use broker::migration::import::Imported;
 use broker::migration::layout::{Finding, Layout, Status};
 use clap::Args;
 use cli::output::{Format, Table};
+use cli::progress::Progress;
 use protocol::java_properties;
 use remoting::settings::file::text_of;
 use serde_json::json;
 
 use crate::monitoring;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The store of a stock broker, and how that broker is configured.
 #[derive(Debug, Args)]
@@ -91,10 +95,30 @@ fn check_config(text: &str) -> Result<()> {
     Ok(())
 }
 
+/// Imports a store, and reports the size of the new log while it grows.
+fn copy(source: &Layout, target: &Path) -> Result<Imported> {
+    // The import itself explains a store that cannot be read.
+    let converted = source.dledger().unwrap_or_default().into_iter().flat_map(|(_, files)| files);
+    let files = source.log_files().unwrap_or_default().into_iter().chain(converted);
+    let total: u64 =
+        files.filter(|file| file.is_written().unwrap_or(false)).map(|file| file.bytes).sum();
+
+    let progress = Progress::start("copying the log, in MiB");
+    std::thread::scope(|threads| {
+        let import = threads.spawn(|| broker::migration::import::import(source, target));
+        while !import.is_finished() {
+            let files = std::fs::read_dir(target.join("commitlog")).into_iter().flatten().flatten();
+            let copied: u64 = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
+            progress.set(copied >> 20, Some(total >> 20));
+            std::thread::sleep(PROGRESS_INTERVAL);
+        }
+        import.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
 /// Returns the report for the operator.
 pub(super) fn import(args: &Import) -> Result<String> {
-    let Imported { copied_files, dledger } =
-        broker::migration::import::import(&args.source.layout()?, &args.new)?;
+    let Imported { copied_files, dledger } = copy(&args.source.layout()?, &args.new)?;
     let mut said =
         format!("{} is ready; commit log files copied: {copied_files}", args.new.display());
     if let Some(converted) = dledger {

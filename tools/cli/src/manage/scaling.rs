@@ -157,6 +157,8 @@ pub(super) async fn forget_mirror(
 
 /// Runs one round, or with `--wait` as many as it takes.
 async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, Failure> {
+    let waiting = Progress::start("waiting for messages to leave");
+    let mut most_left = 0;
     let progress = Progress::start("retiring the broker group");
     let started = clock::instant();
     let mut shown = String::new();
@@ -167,6 +169,10 @@ async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, F
         let reason = match outcome {
             Ok(report) if report.ready || is_last => return Ok(report),
             Ok(report) => {
+                let left = messages_left(&report);
+                most_left = most_left.max(left);
+                waiting.set(most_left - left, Some(most_left).filter(|_| left > 0));
+
                 let name = |it: &admin::scaling::Dependent| {
                     // The name of a registered mirror begins with its kind.
                     let kind = format!("{} ", text(&json!(it.kind)));
@@ -190,6 +196,14 @@ async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, F
         progress.label("waiting");
         tokio::time::sleep(ROUND_PAUSE.max(round.elapsed().min(10 * ROUND_PAUSE))).await;
     }
+}
+
+/// The messages that must be consumed or moved before the broker group can be switched off.
+fn messages_left(report: &RetireReport) -> u64 {
+    use admin::scaling::DependentKind::{DeadLetters, Timers, Unconsumed, Unread};
+    let kinds = [Unread, Timers, DeadLetters, Unconsumed];
+    let of_messages = report.dependents.iter().filter(|dependent| kinds.contains(&dependent.kind));
+    of_messages.filter_map(|dependent| dependent.count).map(i64::unsigned_abs).sum()
 }
 
 async fn cancel(plan: &RetirePlan, common: &Common, out: &mut dyn Write) -> Result<(), Failure> {

@@ -17,6 +17,7 @@ use crate::events::change::warn;
 use crate::events::print::{counted, list, say, text};
 use crate::events::server::{DryRun, Server, encoded};
 use crate::events::sql::{Summary, first_row, write_parquet};
+use crate::progress::Progress;
 use crate::terminal::notice;
 
 const DAY_MS: i64 = 86_400_000;
@@ -35,6 +36,8 @@ struct Export<'a> {
     span: i64,
     /// Every stored message is an event of the archive.
     is_exact: bool,
+    /// Counts offsets.
+    progress: Progress,
     events: u64,
     files: u64,
 }
@@ -70,7 +73,10 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
     let event_bytes = (number(&status["bytes"]) / number(&status["events"]).max(1)).max(1);
     let span = (QUERY_BYTES / event_bytes).clamp(1, QUERY_OFFSETS_MAX);
     let is_exact = status["isExact"] == true;
-    let mut export = Export { server, dir, table, span, is_exact, events: 0, files: 0 };
+    let progress = Progress::start("exporting events");
+    let mut export = Export { server, dir, table, span, is_exact, progress, events: 0, files: 0 };
+
+    let mut parts = Vec::new();
     for queue in list(&status["queues"]) {
         let broker = text(&queue["broker"]);
         let id = number(&queue["queue"]);
@@ -88,7 +94,15 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
                 counted(&json!(start - done), "event")
             ));
         }
-        export.queue(&broker, id, start.max(done)..end)?;
+        parts.push((broker, id, start.max(done)..end));
+    }
+
+    let total = parts.iter().map(|(_, _, offsets)| offsets.end.abs_diff(offsets.start)).sum();
+    let mut finished = 0;
+    for (broker, id, offsets) in parts {
+        export.progress.set(finished, Some(total));
+        finished += offsets.end.abs_diff(offsets.start);
+        export.queue(&broker, id, offsets)?;
     }
     warn(&status);
     if number(&status["waiting"]) > 0 {
@@ -139,6 +153,7 @@ impl Export<'_> {
             warn_of_damage(&written, &file);
             self.events += written.rows;
             self.files += 1;
+            self.progress.add(start.abs_diff(first));
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use crate::events::change;
 use crate::events::print::{self, say, words};
 use crate::events::server::{Server, encoded};
 use crate::output::Format;
+use crate::progress::Progress;
 use crate::terminal::notice;
 
 /// A table with more differences than this is repaired by a snapshot of all its rows.
@@ -121,15 +122,25 @@ fn request_snapshot(
 }
 
 fn await_snapshots(server: &Server, name: &str, tables: &[String]) -> Result<()> {
+    let progress = Progress::start("waiting for the snapshot");
     let mut shown = Vec::new();
     loop {
         let flow: Flow<Raw> = exact::send(server, "GET", &flow_path(name), "")?.read()?;
         let status = flow.status.unwrap_or_default();
-        if status
-            .figures
-            .is_some_and(|it| it.snapshots.iter().all(|it| !tables.contains(&it.table)))
-        {
-            return Ok(());
+        if let Some(figures) = status.figures {
+            let mut running = figures.snapshots;
+            running.retain(|snapshot| tables.contains(&snapshot.table));
+            if running.is_empty() {
+                return Ok(());
+            }
+
+            // The number of a table's rows is not known in advance.
+            let rows: u64 = running.iter().map(|snapshot| snapshot.rows).sum();
+            progress.label(format!("reading tables, at row {rows}"));
+            if tables.len() > 1 {
+                let finished = tables.len().saturating_sub(running.len());
+                progress.set(finished as u64, Some(tables.len() as u64));
+            }
         }
         if flow.summary.paused {
             bail!("the flow `{name}` is paused; the snapshot continues when it is resumed");
@@ -151,6 +162,8 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
     let mut listed = Vec::new();
     let mut lines = Vec::new();
     let mut failures = 0;
+    let progress = Progress::start("comparing tables");
+    progress.set(0, Some((tables.len() * targets.len()) as u64));
     for (table, target) in tables.iter().flat_map(|table| targets.iter().map(move |it| (table, it)))
     {
         let mut outcome = compare(server, args, table, target);
@@ -159,6 +172,7 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
         } else {
             0
         };
+        progress.add(1);
         let mut found = match outcome {
             Ok(Some(found)) => found,
             Ok(None) => continue,
@@ -187,6 +201,7 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
         };
         listed.extend(differences.into_iter().map(row));
     }
+    drop(progress);
     server.out.tell(&json!({ "tables": results }), || {
         let is_csv = server.out.format() == Format::Csv;
         if is_csv || !listed.is_empty() {
