@@ -102,7 +102,6 @@ fn routes(server: &Server, owner: Owner<'_>) -> Result<Vec<Route>> {
         }
     };
 
-    server.get(&format!("/v1/buses/{}", encoded(bus)))?;
     let mut found = sources::read(server, "rule", bus)?;
     // The warnings name their bus. Without this check, a bus that cannot be read would seem to have no dead letters.
     found.warnings.retain(|warning| warning.contains(&format!("`{bus}`")));
@@ -114,9 +113,10 @@ fn routes(server: &Server, owner: Owner<'_>) -> Result<Vec<Route>> {
         rule.is_none_or(|rule| source["name"] == rule)
             && target.is_none_or(|target| source["target"] == target)
     });
-    // A deleted rule can still have dead letters, so its name is checked only if there are none.
-    if let Some(rule) = rule.filter(|_| found.items.is_empty()) {
-        server.get(&rule_path(bus, rule))?;
+    // A deleted rule can still have dead letters, so the names are checked only if there are none.
+    if found.items.is_empty() {
+        let bus_path = format!("/v1/buses/{}", encoded(bus));
+        server.get(&rule.map_or(bus_path, |rule| rule_path(bus, rule)))?;
     }
 
     let mut rules = Vec::from_iter(found.items.iter().map(|source| text(&source["name"])));

@@ -12,9 +12,9 @@ use crate::printable::Printable;
 use crate::progress::Stdout;
 
 const RULE_COLUMNS: &str =
-    "died position id rule target attempts reason body | type topic keys bodyBase64";
+    "died position id rule target attempts reason body | type topic keys attributes bodyBase64";
 const FLOW_COLUMNS: &str =
-    "died position id failedAt origin reason body | type topic keys bodyBase64";
+    "died position id failedAt origin reason body | type topic keys attributes bodyBase64";
 /// The most items that a proxy puts on a page.
 const PAGE_ITEMS_MAX: usize = 1000;
 /// The positions in one request. Its URL must stay short.
@@ -65,7 +65,7 @@ pub(super) fn print(
 
     let format = server.out.format();
     if format != Format::Table {
-        routes.iter().try_for_each(|route| listing.complete_bodies(server, route))?;
+        routes.iter().try_for_each(|route| listing.complete(server, route))?;
     }
 
     let Listing { letters, total, mut warnings } = listing;
@@ -116,11 +116,10 @@ impl<'a> Listing<'a> {
         Ok(())
     }
 
-    /// A list has only the start of a long body, so such dead letters are read again from the export.
-    fn complete_bodies(&mut self, server: &Server, route: &Route) -> Result<()> {
+    /// A list lacks the attributes and the end of a long body, so the dead letters are read again from the export.
+    fn complete(&mut self, server: &Server, route: &Route) -> Result<()> {
         let of_route = self.letters.iter_mut().filter(|(own, _)| own.path == route.path);
         let mut shortened = Vec::from_iter(of_route.map(|(_, letter)| letter));
-        shortened.retain(|letter| letter["truncated"] == true);
 
         for letters in shortened.chunks_mut(REQUEST_POSITIONS_MAX) {
             let positions = letters.iter().map(|letter| letter["position"].clone()).collect();
@@ -171,6 +170,7 @@ fn row(route: &Route, letter: &Value, format: Format) -> Value {
         "type": letter["tag"],
         "topic": letter["topic"],
         "keys": letter["keys"],
+        "attributes": letter["attributes"],
         "bodyBase64": letter["bodyBase64"],
     })
 }

@@ -172,6 +172,7 @@ fn item(letter: &Located, caller: &Caller) -> DeadLetterItem {
         body,
         body_base64,
         decoded: None,
+        attributes: None,
         origin: None,
         line: None,
         tombstone: contents.as_ref().and_then(|contents| contents.is_tombstone.then_some(true)),

@@ -23,6 +23,7 @@ pub(super) fn of_event(
     let data: &[u8] = event.data.as_ref().map_or(&[], |data| data);
     let (body, body_base64) = view::body(data, bytes_max);
     let decoded = event.decoded_json().map(str::as_bytes);
+    let attributes = event.attributes().map(|(name, value)| (name.to_owned(), value.to_owned()));
     DeadLetterItem {
         position,
         id: event.id.clone(),
@@ -38,6 +39,7 @@ pub(super) fn of_event(
         body,
         body_base64,
         decoded: decoded.and_then(|json| view::body(json, bytes_max).0),
+        attributes: (bytes_max == usize::MAX).then(|| attributes.collect()),
         origin: None,
         line: None,
         tombstone: None,

@@ -1,5 +1,7 @@
 //! The types of the routes for dead letters.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -125,6 +127,9 @@ pub(crate) struct DeadLetterItem {
     /// The data of an event as JSON, if a schema has decoded it. It is shortened like the body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) decoded: Option<String>,
+    /// The attributes of an event. Only an export has them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) attributes: Option<BTreeMap<String, String>>,
     /// The source message of a flow, as `TOPIC/BROKER/QUEUE/OFFSET`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<String>,
