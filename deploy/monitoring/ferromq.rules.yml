@@ -145,7 +145,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The flow {{ $labels.flow }} has new dead letters"
-          description: "Run ferromq flow dead {{ $labels.flow }}, fix the cause, and redrive them."
+          description: "Run ferromq dead list --flow {{ $labels.flow }}, fix the cause, and redrive them."
       - alert: FerroMQFlowSourceLog
         expr: max by (cluster, flow) (ferromq_flow_source_log_at_risk) > 0
         for: 10m

@@ -166,7 +166,7 @@ tests:
           - exp_labels: {severity: ticket, flow: slow}
             exp_annotations:
               summary: "The flow slow has new dead letters"
-              description: "Run ferromq flow dead slow, fix the cause, and redrive them."
+              description: "Run ferromq dead list --flow slow, fix the cause, and redrive them."
   - interval: 1m
     input_series:
       - series: 'ferromq_mirror_stopped_topics{mirror="gap"}'

@@ -64,7 +64,7 @@ pub struct Args {
         conflicts_with = "since"
     )]
     pub last: usize,
-    /// Start position: `start`, `end`, a time such as 2026-07-30T12:00:00, or an age such as 10m
+    /// Print the messages from here on in the order of time: `start`, `end`, a time such as 2026-07-30T12:00:00, or an age such as 10m
     #[arg(long, alias = "from", value_name = "TIME", value_parser = From::parse)]
     pub since: Option<From>,
     /// Read only the queue with this number

@@ -126,7 +126,7 @@ fn findings_about_rules_and_flows_come_and_go() {
     assert!(failing["values"]["error"].as_str().unwrap().contains("401"), "{failing}");
     assert_eq!(
         site.finding("ruleDeadLetters", "default")["action"]["command"],
-        "ferromq event dead --bus default"
+        "ferromq dead list --bus default"
     );
     site.finding("flowDeadLetters", "f");
     site.wait_for("overview", |it| it["counts"]["deadLetters"] == 5);

@@ -12,8 +12,8 @@ import {
   toast,
 } from "../kit";
 import { reportText } from "../texts/reports";
-import { type Consumer, listRequest } from "./consumer";
-import { isAll, type Selection } from "./selection";
+import { type Consumer, flagsOf, listRequest } from "./consumer";
+import type { Selection } from "./selection";
 import { t } from "./texts";
 
 interface Props {
@@ -43,17 +43,12 @@ async function run(props: Props, dryRun?: boolean): Promise<Change> {
 }
 
 function command(props: Props): string {
-  const { verb, selection } = props;
-  const { kind, name, bus, target } = props.consumer;
-  if (verb === "redrive" && isAll(selection)) {
-    if (kind === "flow") return ferromq("flow redrive", [name]);
-    if (kind === "rule") return ferromq("event redrive", [], { bus, rule: name, target });
-  }
+  const { consumer, verb, selection } = props;
   const { ids, topic, q, fromMs, toMs } = selection;
-  // The command line selects only the dead letters of groups, and searches only for plain text.
-  if (q || kind !== "group") return curl("POST", ...request(props));
+  // The command line searches only for plain text.
+  if (q) return curl("POST", ...request(props));
   const [since, until] = [fromMs, toMs].map((ms) => (ms === undefined ? ms : new Date(ms).toISOString()));
-  return ferromq(verb === "purge" ? "group purge-dead" : "group redrive", [name], { id: ids, topic, since, until });
+  return ferromq(`dead ${verb}`, [], { ...flagsOf(consumer), id: ids, topic, since, until });
 }
 
 export function ChangeDialog(props: Props) {

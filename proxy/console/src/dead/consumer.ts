@@ -19,9 +19,12 @@ export function consumerHref({ kind, name, bus }: Consumer): string {
   return href({ group: ["groups", name], rule: ["rules", bus ?? "", name], flow: ["flows", name, "steps"] }[kind]);
 }
 
-export function listCommand({ kind, name, bus }: Consumer): string {
-  return kind === "rule" ? ferromq("event dead", [], { bus }) : ferromq(`${kind} dead`, [name]);
+/** The flags of `ferromq dead` that name a consumer. */
+export function flagsOf({ kind, name, bus, target }: Consumer) {
+  return { bus, [kind]: name, target };
 }
+
+export const listCommand = (consumer: Consumer) => ferromq("dead list", [], flagsOf(consumer));
 
 /** The route that lists some dead letters of a consumer, and its parameters. */
 export function listRequest(

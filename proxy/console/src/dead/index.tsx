@@ -146,7 +146,7 @@ export default function DeadLetters() {
                 onSort={setSort}
               />
             ) : (
-              <Empty icon={CircleCheck} command="ferromq group dead">
+              <Empty icon={CircleCheck} command="ferromq dead list">
                 {q ? common.noMatch(q) : t.none}
               </Empty>
             )

@@ -107,12 +107,12 @@ fn describe(finding: &doctor::Finding) -> Finding {
 
 fn action(finding: &doctor::Finding) -> Action {
     let (open, key, command) = match finding.code {
-        Code::GroupDeadLetters => (Place::GroupDeadLetters, "group", "group dead"),
+        Code::GroupDeadLetters => (Place::GroupDeadLetters, "group", "dead list --group"),
         Code::SubscriptionsDiffer | Code::GroupMixesProtocols => {
             (Place::Group, "group", "group members")
         }
         Code::GroupAwaitsTransaction => (Place::Group, "group", "transaction list"),
-        Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "event dead --bus"),
+        Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "dead list --bus"),
         Code::TargetFailing => {
             let [bus, rule] = ["bus", "rule"].map(|key| finding.name(key).unwrap_or_default());
             let command = format!("ferromq rule show {} --bus {}", quoted(rule), quoted(bus));
@@ -127,7 +127,7 @@ fn action(finding: &doctor::Finding) -> Action {
                 command: command.to_owned(),
             };
         }
-        Code::FlowDeadLetters => (Place::FlowDeadLetters, "flow", "flow dead"),
+        Code::FlowDeadLetters => (Place::FlowDeadLetters, "flow", "dead list --flow"),
         Code::FlowPaused => (Place::Flow, "flow", "flow resume"),
         Code::MirrorPaused => (Place::Mirror, "mirror", "mirror resume"),
         Code::BrokerDrained => (Place::Broker, "broker", "broker resume"),

@@ -337,7 +337,7 @@ pub(super) fn skip(server: &Server, SkipArgs { name, target, subject }: &SkipArg
     let answer = change::send(server, "POST", &path, &body, &action)?;
     server.out.tell(&answer, || {
         say(&format!(
-            "the skipped events become dead letters; `ferromq flow dead {name}` lists them"
+            "the skipped events become dead letters; `ferromq dead list --flow {name}` lists them"
         ))
     })
 }
