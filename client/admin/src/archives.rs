@@ -23,6 +23,7 @@ pub(crate) struct Archive {
     pub(crate) name: String,
     bus: String,
     pattern: Option<Value>,
+    expr: Option<String>,
     retention_days: i64,
     from_ms: Option<i64>,
     copy_topic: Option<String>,
@@ -65,9 +66,9 @@ impl Archive {
         self.topic() == config.topic_name && own_ms.is_some_and(|own_ms| own_ms <= archived_ms)
     }
 
-    /// Whether a count of stored messages includes no events that the pattern leaves out.
+    /// Whether a count of stored messages includes no events that the filter leaves out.
     pub(crate) fn is_exact(&self) -> bool {
-        self.copy_topic.is_some() || self.pattern.is_none()
+        self.copy_topic.is_some() || (self.pattern.is_none() && self.expr.is_none())
     }
 
     fn oldest_ms(&self, now_ms: i64) -> i64 {

@@ -198,19 +198,21 @@ impl Consumer {
 
     /// `url_of` returns the URL of an API destination. A rule that has only a schedule selects no type.
     pub fn of_rule(rule: &Rule, url_of: &dyn Fn(&str) -> Option<String>) -> Self {
-        let (filter, selector) =
-            match (&rule.pattern, &rule.tags, rule.cesql.as_ref().or(rule.sql.as_ref())) {
-                (Some(pattern), ..) => {
-                    (pattern.to_string(), Selector::of_pattern(pattern, rule.dialect))
-                }
-                (_, Some(tags), _) => (tags.clone(), Selector::of_tags(tags)),
-                (.., Some(expression)) => (expression.clone(), Selector::ANY),
-                _ if rule.schedule.is_some() => (
-                    String::new(),
-                    Selector { types: Types::Tags(BTreeSet::new()), is_exact: true },
-                ),
-                _ => (String::new(), Selector::of_tags("")),
-            };
+        let (filter, selector) = match (
+            &rule.pattern,
+            &rule.tags,
+            rule.expr.as_ref().or(rule.cesql.as_ref()).or(rule.sql.as_ref()),
+        ) {
+            (Some(pattern), ..) => {
+                (pattern.to_string(), Selector::of_pattern(pattern, rule.dialect))
+            }
+            (_, Some(tags), _) => (tags.clone(), Selector::of_tags(tags)),
+            (.., Some(expression)) => (expression.clone(), Selector::ANY),
+            _ if rule.schedule.is_some() => {
+                (String::new(), Selector { types: Types::Tags(BTreeSet::new()), is_exact: true })
+            }
+            _ => (String::new(), Selector::of_tags("")),
+        };
         let output = |it: &events::rule::Target| {
             let target = json!({"name": it.name, "type": it.kind, "config": it.config, "edits": it.edits, "destination": it.destination});
             Output::of(&target, Writes::Same, url_of)

@@ -52,7 +52,10 @@ impl<'a> SchemaChange<'a> {
             steps.iter().position(|step| REPLACING_STEPS.iter().any(|it| step.get(it).is_some()));
         let mut open = Vec::from_iter(steps.iter().take(last.map_or(usize::MAX, |at| at + 1)));
         open.extend(
-            last.is_none().then(|| &definition["targets"]).into_iter().chain([&definition["time"]]),
+            last.is_none()
+                .then(|| &definition["targets"])
+                .into_iter()
+                .chain([&definition["time"], &definition["expr"]]),
         );
         let mut found = self.of_pattern(definition).unwrap_or_default();
         while let Some(value) = open.pop() {

@@ -14,6 +14,7 @@ use crate::settings;
 use crate::sink::{Guarantee, Sink};
 use crate::target::CompiledTarget;
 use crate::tls::plain_text_refused;
+use crate::written;
 
 /// A permission: one of the actions on the resource with this kind and name.
 pub type Need = (Kind, String, &'static [Action]);
@@ -162,7 +163,10 @@ pub fn check_credentials(
         .map_err(|why| Invalid::new("connection", why))?;
     let url = match target.config.get("url") {
         Some(rule::Parameter::Constant(url)) => url.as_str(),
-        Some(rule::Parameter::Made(made)) => made.template.as_deref().or(made.value.as_deref()),
+        Some(rule::Parameter::Made(made)) => match &made.written {
+            Some(json) => json.strip_prefix('"'),
+            None => made.template.as_deref().or(made.value.as_deref()),
+        },
         None => None,
     };
     let is_http =
@@ -187,7 +191,8 @@ pub fn permissions(table: &[Connector], target: &Value) -> Option<Vec<Need>> {
     }
     let config = target["config"].as_object().cloned().unwrap_or_default();
     let target = json!({"name": "", "type": connector.name, "config": config});
-    let target: Target = serde_json::from_value(target).ok()?;
+    let mut target: Target = serde_json::from_value(target).ok()?;
+    written::interpret(table, &mut target, None);
     if let Some(name) = target.config.get(REGISTRY_CONNECTION) {
         needs.push((Kind::Connection, name.constant()?.into(), PUBLISH));
     }

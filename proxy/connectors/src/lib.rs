@@ -28,6 +28,7 @@ mod tables;
 mod target;
 mod tls;
 pub mod tombstone;
+pub mod written;
 
 pub use address::Address;
 pub use client::percent_encode;

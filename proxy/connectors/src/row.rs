@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use events::rule::{self, AuthKind, Connection, Invalid};
+use events::unknown::NO_JAVASCRIPT;
 
 use crate::parameter::Parameter;
 
@@ -56,6 +57,7 @@ pub(crate) fn check_keys(
 ) -> Result<(), Invalid> {
     for (key, value) in config {
         let reason = match Parameter::find(parameters, key) {
+            Err(_) if key == "js" => format!("unknown parameter: {NO_JAVASCRIPT}"),
             Err(known) => format!("unknown parameter; the type `{name}` has {known}"),
             Ok(parameter)
                 if is_constant(parameter) && matches!(value, rule::Parameter::Made(_)) =>

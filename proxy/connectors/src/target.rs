@@ -30,6 +30,8 @@ pub struct CompiledTarget {
     /// The unique name of the target: `BUS/RULE/TARGET`.
     pub path: String,
     pub connector: &'static Connector,
+    /// Whether the filter of the rule is `expr`, which can fail for an event.
+    pub has_expr: bool,
     /// Whether the target is an API destination in a rule of Amazon's dialect, which follows Amazon's rules for retries.
     pub(crate) is_amazon_destination: bool,
     edits: Edits,
@@ -78,6 +80,7 @@ impl CompiledTarget {
             rule: rule.name.clone(),
             path: format!("{}/{}/{}", rule.bus, rule.name, target.name),
             connector,
+            has_expr: rule.expr.is_some(),
             is_amazon_destination: rule.dialect == Dialect::Aws && target.destination.is_some(),
             edits: Edits::parse(&target.edits).map_err(|why| Invalid::new("edits", why))?,
             rule_arn: rule_arn(&rule.bus, &rule.name),

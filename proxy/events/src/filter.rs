@@ -8,11 +8,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::cesql::{CesqlError, Expression};
 use crate::event::Event;
+use crate::failure::Failure;
+use crate::path::View;
 use crate::pattern::{Dialect, Explanation, Pattern, PatternError};
+
+/// An explanation shows the values of this many paths.
+const EXPLAINED_PATHS_MAX: usize = 8;
 
 #[derive(Debug, Clone)]
 pub enum Filter {
     Pattern(Pattern),
+    Expr(crate::sql::Sql),
     Cesql(Expression),
     Sql(Sql),
     Tags(Tags),
@@ -26,6 +32,8 @@ pub enum Language {
     Pattern,
     /// Amazon's patterns.
     Aws,
+    /// The expressions that flows use too: `$.data.total > 100`.
+    Expr,
     Cesql,
     /// RocketMQ's SQL92 expressions, over attributes and properties: `type = 'order.paid' AND sum > 5`.
     Sql,
@@ -37,6 +45,8 @@ pub enum Language {
 pub enum FilterError {
     #[error("invalid pattern at {0}")]
     Pattern(#[from] PatternError),
+    #[error("{0}")]
+    Expr(String),
     #[error("invalid CESQL expression at {0}")]
     Cesql(#[from] CesqlError),
     #[error("invalid SQL92 expression: {0}")]
@@ -50,14 +60,24 @@ impl Filter {
         Ok(match language {
             Language::Pattern => Self::Pattern(Pattern::parse(text, Dialect::Ferro)?),
             Language::Aws => Self::Pattern(Pattern::parse(text, Dialect::Aws)?),
+            Language::Expr => {
+                Self::Expr(crate::sql::Sql::parse_condition(text).map_err(FilterError::Expr)?)
+            }
             Language::Cesql => Self::Cesql(Expression::parse(text)?),
             Language::Sql => Self::Sql(Sql::parse(text)?),
             Language::Tag => Self::Tags(text.parse()?),
         })
     }
 
+    /// An event for which `expr` fails counts as a match, so that it is not lost. See [`Self::failure`].
     pub fn matches(&self, event: &Event) -> bool {
         self.matches_with(event, &OnceCell::new())
+    }
+
+    /// The reason why `expr` cannot be evaluated. The event must then become a dead letter instead of being delivered.
+    pub fn failure(&self, event: &Event) -> Option<Failure> {
+        let Self::Expr(expr) = self else { return None };
+        expr.holds(&View::new(event)).err()
     }
 
     /// Like `matches`, but caches the event's encoded properties, so that many filters can share
@@ -65,6 +85,7 @@ impl Filter {
     pub(crate) fn matches_with(&self, event: &Event, properties: &OnceCell<Vec<u8>>) -> bool {
         match self {
             Self::Pattern(pattern) => pattern.matches(event),
+            Self::Expr(expr) => expr.holds(&View::new(event)).unwrap_or(true),
             Self::Cesql(expression) => expression.matches(event),
             Self::Sql(sql) => sql.wants(properties.get_or_init(|| event.properties())),
             Self::Tags(tags) => tags.matches(event),
@@ -76,6 +97,7 @@ impl Filter {
     pub fn explain(&self, event: &Event) -> Explanation {
         let (matched, reason) = match self {
             Self::Pattern(pattern) => return pattern.explain(event),
+            Self::Expr(expr) => explain_expr(expr, &View::new(event)),
             Self::Cesql(expression) => {
                 let outcome = expression.evaluate(event);
                 let reason = match outcome.fault {
@@ -96,6 +118,31 @@ impl Filter {
         };
         Explanation { matched, reason, predicates: Vec::new() }
     }
+}
+
+/// Whether an expression holds, and a sentence with the values that it has read.
+fn explain_expr(expr: &crate::sql::Sql, view: &View<'_>) -> (bool, String) {
+    let holds = match expr.holds(view) {
+        Ok(holds) => holds,
+        Err(failure) => {
+            return (
+                false,
+                format!("The event becomes a dead letter, because the expression fails {failure}."),
+            );
+        }
+    };
+
+    let mut values = Vec::new();
+    for path in expr.paths().into_iter().take(EXPLAINED_PATHS_MAX) {
+        let found = path.find(view).ok().flatten();
+        let json = found.as_ref().map(|found| found.json());
+        let value = format!("; `{}` is {:.64}", path.text(), json.as_deref().unwrap_or("absent"));
+        if !values.contains(&value) {
+            values.push(value);
+        }
+    }
+    let truth = if holds { "true" } else { "not true" };
+    (holds, format!("The expression is {truth}{}.", values.concat()))
 }
 
 impl From<&Pattern> for Filter {
@@ -158,6 +205,18 @@ mod tests {
                 r#"{"detail":{"sum":[6]}}"#,
                 false,
                 "`detail.sum` is 5; the pattern requires [6].",
+            ),
+            (
+                Language::Expr,
+                "$.data.sum * 2 = 10",
+                true,
+                "The expression is true; `$.data.sum` is 5.",
+            ),
+            (
+                Language::Expr,
+                "${{ $.data.vat > 1 }}",
+                false,
+                "The expression is not true; `$.data.vat` is absent.",
             ),
             (Language::Cesql, "type LIKE 'order.%'", true, "The expression evaluates to true."),
             (

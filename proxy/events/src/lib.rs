@@ -5,6 +5,7 @@ pub mod cesql;
 pub mod delivery;
 pub mod encoding;
 pub mod event;
+pub mod expression;
 pub mod failure;
 pub mod filter;
 mod hash;

@@ -159,6 +159,10 @@ impl Path {
         self.syntax.text()
     }
 
+    pub(crate) fn syntax(&self) -> &syntax::Path {
+        &self.syntax
+    }
+
     /// The keys of a path that consists only of keys.
     pub fn keys(&self) -> Option<Vec<&str>> {
         self.syntax.keys()

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::filter::{Filter, Language};
 use crate::pattern::Dialect;
 use crate::schedule::{Missed, Schedule};
 use crate::standby::Copies;
@@ -120,6 +121,9 @@ pub struct Rule {
     pub pattern: Option<Value>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub dialect: Dialect,
+    /// A condition such as `$.data.total > 100`, in the place of a pattern.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expr: Option<String>,
     /// A CloudEvents SQL expression, in the place of a pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cesql: Option<String>,
@@ -229,6 +233,9 @@ pub struct Replay {
     pub pattern: Option<Value>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub dialect: Dialect,
+    /// Only events for which this condition is true, in the place of a pattern.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expr: Option<String>,
     #[serde(default)]
     pub state: Progress,
     #[serde(default)]
@@ -285,6 +292,25 @@ impl Replay {
     }
 }
 
+/// Parses the filter of an archive or a replay, which is a pattern or an expression.
+pub fn optional_filter(
+    pattern: Option<&Value>,
+    dialect: Dialect,
+    expr: Option<&str>,
+) -> Result<Option<Filter>, Invalid> {
+    let (field, filter) = match (pattern, expr) {
+        (None, None) => return Ok(None),
+        (Some(_), Some(_)) => return invalid("expr", "cannot be combined with `pattern`"),
+        (None, Some(expr)) => ("expr", Filter::parse(expr, Language::Expr)),
+        (Some(pattern), None) => {
+            let text = pattern.as_str().map_or_else(|| pattern.to_string(), str::to_owned);
+            let language = if dialect == Dialect::Aws { Language::Aws } else { Language::Pattern };
+            ("pattern", Filter::parse(&text, language))
+        }
+    };
+    filter.map(Some).map_err(|error| Invalid::new(field, error))
+}
+
 /// The consumer group of one of the event bridge's readers. Clusters store these names, so they must not change.
 pub fn reader_group(parts: &[&str]) -> String {
     // Group names cannot contain dots. A dot becomes `|`, which rule names cannot contain.
@@ -319,7 +345,7 @@ impl Rule {
 
     /// Whether it picks events: all, or those that a filter matches. One with nothing but a schedule picks none.
     pub fn sees_events(&self) -> bool {
-        let expressions = [&self.cesql, &self.sql, &self.tags];
+        let expressions = [&self.expr, &self.cesql, &self.sql, &self.tags];
         self.schedule.is_none()
             || self.pattern.is_some()
             || expressions.iter().any(|filter| filter.is_some())
@@ -346,12 +372,12 @@ impl Rule {
         check_bus_name("bus", &self.bus)?;
         check_name("name", &self.name)?;
         check_labels(&self.labels)?;
-        let expressions = [&self.cesql, &self.sql, &self.tags];
+        let expressions = [&self.expr, &self.cesql, &self.sql, &self.tags];
         let filters = expressions.iter().filter(|filter| filter.is_some()).count();
         if filters + usize::from(self.pattern.is_some()) > 1 {
             return invalid(
                 "pattern",
-                "a rule can have only one of `pattern`, `cesql`, `sql` and `tags`",
+                "a rule can have only one of `pattern`, `expr`, `cesql`, `sql` and `tags`",
             );
         }
         self.schedule()?;

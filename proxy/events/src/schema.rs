@@ -5,7 +5,7 @@ mod compatible;
 mod document;
 pub mod impact;
 pub mod infer;
-mod webhook;
+pub(crate) mod webhook;
 mod work;
 
 use json::Exact;

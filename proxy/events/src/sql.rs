@@ -29,6 +29,20 @@ impl Sql {
         Ok((sql, &text[length + end.len()..]))
     }
 
+    /// Reads the field `expr`. Its text may be enclosed in `${{` and `}}`.
+    pub fn parse_condition(text: &str) -> Result<Self, String> {
+        let Some(inner) = text.strip_prefix("${{") else { return Ok(Self::parse(text, "")?.0) };
+        let (sql, rest) = Self::parse(inner, "}}")?;
+        if !rest.trim().is_empty() {
+            return Err("a condition must be one `${{ … }}` without other text".to_owned());
+        }
+        Ok(sql)
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
     pub fn evaluate(&self, view: &View<'_>) -> Result<Found<'static>, Failure> {
         let value = Evaluator::new(view).value(&self.root).map_err(|why| self.failure(&why))?;
         Ok(Found::Json(value.to_json().into()))

@@ -3,6 +3,7 @@
 pub mod edit;
 mod template;
 mod webhook;
+pub mod written;
 
 use std::collections::BTreeMap;
 
@@ -13,13 +14,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::{Place, UnfitValue};
 use crate::event::Event;
+use crate::failure::Failure;
+use crate::path::View;
 use crate::pattern::Dialect;
+use crate::sql::Sql;
 use crate::view;
 use template::Template;
 
 pub use template::{OUTPUT_BYTES_MAX, TEMPLATE_BYTES_MAX, VARIABLES_MAX, undefined_aws_variable};
 
-/// A parameter of a target as users write it: `{"form": "JSONPATH", "value": "$.data.id"}`.
+/// A computed parameter of a target in its explicit form: `{"form": "JSONPATH", "value": "$.data.id"}`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Transform")]
 pub struct Parameter {
@@ -31,6 +35,9 @@ pub struct Parameter {
     /// Text with `${name}` where values go.
     #[serde(default, alias = "Template", skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,
+    /// The JSON of a value that was written with paths or expressions. The proxy sets this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub written: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -42,9 +49,6 @@ pub enum Form {
     JsonPath,
     Constant,
     Template,
-    /// A template whose result is text even if it looks like JSON. Only flows create this form.
-    #[serde(skip_deserializing)]
-    Text,
 }
 
 /// How an event becomes what a target gets.
@@ -62,6 +66,8 @@ enum Body {
     PathAsJson(Path),
     /// The path `$.data.Body`, which gives the exact body of a webhook event.
     WebhookPath(Path),
+    /// An expression, whose result is used like that of `Path`.
+    Sql(Sql),
     Constant(Output),
     Template(Template),
 }
@@ -107,6 +113,8 @@ pub enum TransformError {
     Missing(String),
     #[error("{0}")]
     Undecodable(String),
+    #[error("{0}")]
+    Expression(String),
     #[error("the result would be longer than {max} bytes", max = OUTPUT_BYTES_MAX)]
     TooLong,
     #[error("{0}")]
@@ -117,16 +125,26 @@ pub enum TransformError {
     Event(#[from] crate::event::EventError),
 }
 
+impl From<Failure> for TransformError {
+    fn from(failure: Failure) -> Self {
+        Self::Expression(failure.reason)
+    }
+}
+
 impl Transform {
     /// Reads a parameter of a target.
     pub fn parse(parameter: &Parameter) -> Result<Self, TransformError> {
+        if let Some(json) = &parameter.written {
+            return written::transform(parameter, json);
+        }
+
         let missing = |name| TransformError::Parameter(parameter.form, name);
         let value = parameter.value.as_deref();
         match parameter.form {
             Form::Original => Ok(Self::original(Dialect::Ferro)),
             Form::JsonPath => Self::path(value.ok_or_else(|| missing("value"))?, Dialect::Ferro),
             Form::Constant => Ok(Self::constant(value.ok_or_else(|| missing("value"))?)),
-            Form::Template | Form::Text => {
+            Form::Template => {
                 let template = parameter.template.as_deref().ok_or_else(|| missing("template"))?;
                 let paths: BTreeMap<String, String> = match value {
                     None | Some("") => BTreeMap::new(),
@@ -134,9 +152,7 @@ impl Transform {
                         serde_json::from_str(paths).map_err(|_| TransformError::Variables)?
                     }
                 };
-                let may_be_json = parameter.form == Form::Template;
-                let template = Template::parse(&paths, template, Dialect::Ferro, may_be_json)?;
-                Ok(Self { dialect: Dialect::Ferro, body: Body::Template(template) })
+                Self::template(&paths, template, Dialect::Ferro)
             }
         }
     }
@@ -194,6 +210,7 @@ impl Transform {
         let paths: Vec<&Path> = match &self.body {
             Body::Original | Body::Constant(_) => Vec::new(),
             Body::Path(path) | Body::PathAsJson(path) | Body::WebhookPath(path) => vec![path],
+            Body::Sql(sql) => sql.paths().into_iter().map(|path| path.syntax()).collect(),
             Body::Template(template) => template.paths().collect(),
         };
         let data = match self.dialect {
@@ -225,6 +242,10 @@ impl Transform {
                 let event = self.view(event)?;
                 let found = path.find(&event);
                 found.map(|json| output(&json)).ok_or_else(|| missing(path))
+            }
+            Body::Sql(sql) => {
+                let found = sql.require(&View::new(event))?;
+                Ok(Output { text: found.text().into_owned(), is_json: !found.is_string() })
             }
             Body::PathAsJson(path) => {
                 let text = path.find(&self.view(event)?).map(|json| json.to_text());

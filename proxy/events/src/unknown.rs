@@ -21,6 +21,10 @@ const TRANSFORM_FIELDS: [&str; 3] = ["form", "value", "template"];
 /// RocketMQ's EventBridge spells the fields of a transform in this way.
 const TRANSFORM_ALIASES: [&str; 3] = ["Form", "Value", "Template"];
 
+/// The answer to JavaScript in a rule, a target, an archive or a replay.
+pub const NO_JAVASCRIPT: &str = "JavaScript runs only in the step `js` of a flow; use `expr` or `${{ … }}` here, or write \
+    `flows: [{name: NAME, source: {type: bus, config: {bus: BUS}}, steps: [{js: CODE}], targets: [TARGET]}]`";
+
 /// A field that a definition cannot have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownField {
@@ -41,8 +45,9 @@ pub fn check<T: JsonSchema>(given: &Value) -> Result<(), UnknownField> {
 /// Like [`check`], for the value of one parameter of a target.
 pub fn check_parameter(given: &Value) -> Result<(), UnknownField> {
     let Some(fields) = given.as_object() else { return Ok(()) };
-    let is_known =
-        |name: &str| TRANSFORM_FIELDS.contains(&name) || TRANSFORM_ALIASES.contains(&name);
+    let is_known = |name: &str| {
+        TRANSFORM_FIELDS.contains(&name) || TRANSFORM_ALIASES.contains(&name) || name == "written"
+    };
     match fields.iter().find(|(name, _)| !is_known(name)) {
         Some((name, value)) if matches!(Parameter::from(given.clone()), Parameter::Made(_)) => {
             Err(UnknownField::new(name, value, TRANSFORM_FIELDS.map(str::to_owned).into()))
@@ -79,6 +84,11 @@ impl UnknownField {
             return format!(
                 "unknown field without a value, expected one of `{known}`; put a secret that contains a comma in quotes"
             );
+        }
+        let computes =
+            self.known.iter().any(|name| matches!(name.as_str(), "expr" | "edits" | "op"));
+        if computes && matches!(self.name.as_str(), "js" | "javascript") {
+            return format!("unknown field `{}`: {NO_JAVASCRIPT}", self.name);
         }
         let meant = suggestion(self.known.iter().map(String::as_str), &self.name);
         format!("unknown field `{}`, expected one of `{known}`{meant}", self.name)

@@ -71,11 +71,12 @@ pub fn receive(
         request.replace_body(content);
     }
     remove_secrets(verify, &mut request);
-    let (kind, id) = mapping::type_and_id(source, &request, context.unique_id);
-    let body = answer.unwrap_or_else(|| serde_json::json!({ "id": id }).to_string());
+    let path = format!("/webhooks/{}/{}", source.bus, source.name);
+    let mut event = request.to_event(String::new(), path, String::new());
+    mapping::set_type_and_id(source, &request, context.unique_id, &mut event);
+    let body = answer.unwrap_or_else(|| serde_json::json!({ "id": event.id }).to_string());
     // HTTP forbids a body with these statuses.
     let body = if matches!(source.status, 204 | 205) { String::new() } else { body };
-    let event = request.to_event(id, format!("/webhooks/{}/{}", source.bus, source.name), kind);
     Ok(Receipt { event: Some(event), answer: Answer { status: source.status, header: None, body } })
 }
 

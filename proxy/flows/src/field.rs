@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use events::expression::Written;
 use events::path::Path;
 use json::node::{Node, Value};
 use protocol::spelling::suggestion;
@@ -48,6 +49,9 @@ impl<'a> Field<'a> {
     pub(crate) fn only(&self, known: &[&str]) -> Checked<()> {
         match self.entries()?.into_iter().find(|(key, _)| !known.contains(key)) {
             None => Ok(()),
+            Some(("js", field)) if known.contains(&"expr") || known.contains(&"when") => Err(field.error(
+                "JavaScript is a step of its own; compute the value in a step `js`, and use its path here",
+            )),
             Some((key, field)) => {
                 let meant = suggestion(known.iter().copied(), key);
                 Err(field.error(format!("unknown field; the fields are {}{meant}", listed(known))))
@@ -160,6 +164,25 @@ impl<'a> Field<'a> {
 
     fn child(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
+    }
+}
+
+impl Written for Field<'_> {
+    type Error = DefinitionError;
+
+    fn node(&self) -> &Node {
+        self.node
+    }
+
+    fn children(&self) -> Vec<Self> {
+        match self.entries() {
+            Ok(entries) => entries.into_iter().map(|(_, value)| value).collect(),
+            Err(_) => self.items().unwrap_or_default(),
+        }
+    }
+
+    fn mistake(&self, reason: &str) -> DefinitionError {
+        self.error(reason)
     }
 }
 

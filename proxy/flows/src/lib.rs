@@ -8,9 +8,9 @@ mod definition;
 mod dropped;
 mod error;
 mod evaluator;
-mod expression;
 mod field;
 mod message_key;
+mod operand;
 mod operator;
 mod options;
 mod outline;
@@ -34,7 +34,7 @@ mod trace;
 mod turn;
 mod warnings;
 
-use events::{path, regexes, sql};
+use events::{expression, path, regexes, sql};
 
 pub use budget::{OUTPUT_BYTES_MAX, OUTPUT_EVENTS_MAX};
 pub use definition::{AddedField, DEFINITION_BYTES_MAX, Definition, STATEFUL_KINDS, read_file};

@@ -84,6 +84,9 @@ impl Source {
             other => return Self::outside(other, field),
         };
         let config = field.required("config")?;
+        if let Some(expr) = config.get("expr") {
+            return Err(expr.error("write the condition as the first step: `- filter: {expr: …}`"));
+        }
         let (names, spellings) = if kind == SourceKind::Bus {
             config.only(&["bus", "tags", "sql", "group", "start"])?;
             names(&config.required("bus")?, bus_name)?

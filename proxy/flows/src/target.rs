@@ -1,20 +1,17 @@
 //! The targets of a flow: their conditions, their edits, and their parameters in the form that connectors use.
 
-use std::collections::BTreeMap;
-
 use events::pattern::Dialect;
 use events::rule::{self, Parameter};
-use events::transform::{self, Form};
+use events::transform::written;
 use json::node::Value;
-use json::scan;
 use serde::Deserialize as _;
 
 use crate::condition::Gate;
 use crate::error::DefinitionError;
-use crate::expression::{Expression, Part, escaped_constant};
+use crate::expression::{Expression, escaped_constant};
 use crate::field::{Checked, Field};
 use crate::options::OnError;
-use crate::path::{Path, View};
+use crate::path::View;
 use crate::source::{Source, SourceKind};
 use crate::spelling;
 use crate::steps::Edits;
@@ -31,8 +28,6 @@ const SETTINGS: [&str; 8] = [
     "ratePerSecond",
     "timeoutMs",
 ];
-const NO_SQL: &str = "a parameter of a target cannot contain `${{ … }}`; compute the value in a `set` or `map` step, \
-                      and use its path here";
 
 #[derive(Debug, Clone)]
 pub struct Target {
@@ -212,122 +207,18 @@ fn loop_parameter(target: &rule::Target, source: &Source) -> Option<&'static str
     (is_same_cluster && source.names.contains(&name)).then_some(key)
 }
 
-/// Converts a value with paths and templates to a computed parameter.
+/// Converts a value with paths, templates or expressions to a computed parameter.
 fn parameter(field: &Field<'_>) -> Checked<Parameter> {
     let has_form = field.node.get("form").or_else(|| field.node.get("Form")).is_some();
     let parameter = if has_form && escaped_constant(field.node).is_none() {
         Parameter::from(field.node.to_serde())
     } else {
-        let mut template = Template::default();
-        let refuse = |reason| field.error(reason);
-        match Expression::compile(field)? {
-            Expression::Path(path) => Parameter::Made(transform::Parameter {
-                form: Form::JsonPath,
-                value: Some(path.text().to_owned()),
-                template: None,
-            }),
-            Expression::Constant(json) => {
-                constant(&scan::string(&json).unwrap_or_else(|| json.as_str().into()))
-            }
-            Expression::Template(parts) => {
-                template.add_parts(&parts, |text, out| out.push_str(text)).map_err(refuse)?;
-                template.into_text_parameter()
-            }
-            structure => {
-                template.add_json(&structure).map_err(refuse)?;
-                template.into_json_parameter()
-            }
+        match written::constant_text(&Expression::compile(field)?) {
+            Some(text) => Parameter::Constant(text.into()),
+            None => Parameter::Made(written::parameter(field.node.to_json())),
         }
     };
     parameter.check_form().map_err(|reason| field.error(reason))?;
     parameter.transform(Dialect::Ferro).map_err(|error| field.error(error))?;
     Ok(parameter)
-}
-
-fn constant(text: &str) -> Parameter {
-    Parameter::Constant(text.into())
-}
-
-/// A template in the syntax of rules: text with named variables.
-#[derive(Default)]
-struct Template {
-    text: String,
-    variables: BTreeMap<String, String>,
-}
-
-impl Template {
-    fn add_path(&mut self, path: &Path) {
-        let name = format!("v{}", self.variables.len());
-        self.text.push_str(&format!("${{{name}}}"));
-        self.variables.insert(name, path.text().to_owned());
-    }
-
-    fn add_parts(
-        &mut self,
-        parts: &[Part],
-        write: fn(&str, &mut String),
-    ) -> Result<(), &'static str> {
-        for part in parts {
-            match part {
-                Part::Text(text) => write(text, &mut self.text),
-                Part::Path(path) => self.add_path(path),
-                Part::Sql(_) => return Err(NO_SQL),
-            }
-        }
-        Ok(())
-    }
-
-    fn add_json(&mut self, expression: &Expression) -> Result<(), &'static str> {
-        // In JSON, `${` can occur only inside a string, where an escape hides it from the template.
-        let literal = |json: &str| json.replace("${", "\\u0024{");
-        match expression {
-            Expression::Constant(json) => self.text.push_str(&literal(json)),
-            Expression::Path(path) => self.add_path(path),
-            Expression::Sql(_) => return Err(NO_SQL),
-            Expression::Template(parts) => {
-                self.text.push('"');
-                self.add_parts(parts, json::escape)?;
-                self.text.push('"');
-            }
-            Expression::List(items) => {
-                self.text.push('[');
-                for item in items {
-                    scan::separate(&mut self.text);
-                    self.add_json(item)?;
-                }
-                self.text.push(']');
-            }
-            Expression::Map(members) => {
-                self.text.push('{');
-                for (key, value) in members {
-                    scan::separate(&mut self.text);
-                    self.text.push_str(&literal(key));
-                    self.add_json(value)?;
-                }
-                self.text.push('}');
-            }
-        }
-        Ok(())
-    }
-
-    /// A string that spells a JSON object or array is filled in as JSON, so that values cannot break its syntax.
-    fn into_text_parameter(self) -> Parameter {
-        let as_json = self.parameter(Form::Template);
-        let is_json = self.text.trim_start().starts_with(['{', '['])
-            && as_json.transform(Dialect::Ferro).is_ok();
-        if is_json { as_json } else { self.parameter(Form::Text) }
-    }
-
-    fn into_json_parameter(self) -> Parameter {
-        if self.variables.is_empty() {
-            constant(&self.text)
-        } else {
-            self.parameter(Form::Template)
-        }
-    }
-
-    fn parameter(&self, form: Form) -> Parameter {
-        let value = serde_json::to_string(&self.variables).ok();
-        Parameter::Made(transform::Parameter { form, value, template: Some(self.text.clone()) })
-    }
 }

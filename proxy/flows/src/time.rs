@@ -11,7 +11,8 @@ use json::number::{self, LongDecimal};
 
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::path::{Path, View};
+use crate::operand::Operand;
+use crate::path::View;
 
 /// The powers of ten that convert each unit to milliseconds.
 const UNITS: [(&str, i64); 4] = [("s", 3), ("ms", 0), ("us", -3), ("ns", -6)];
@@ -21,7 +22,7 @@ const LIKELY_SECONDS: Range<i64> = 500_000_000..5_000_000_000;
 /// The location and the notation of the event time.
 #[derive(Debug, Clone)]
 pub(crate) struct EventTime {
-    pub(crate) path: Path,
+    pub(crate) path: Operand,
     /// The attribute in `path`, if the timestamp of a record takes its place in an event without it.
     timestamp_name: Option<&'static str>,
     unit_shift: Option<i64>,
@@ -33,7 +34,7 @@ impl EventTime {
     /// Returns `None` if the flow uses the store time.
     pub(crate) fn compile(field: &Field<'_>) -> Checked<Option<Self>> {
         field.only(&["path", "unit", "format", "timeZone", "lateness", "idle"])?;
-        let Some(path) = field.optional("path", Field::as_path)? else {
+        let Some(path) = field.optional("path", Operand::compile)? else {
             let stray = ["unit", "format", "timeZone"].iter().find_map(|key| field.get(key));
             return stray.map_or(Ok(None), |it| Err(it.error("requires the field `path`")));
         };

@@ -37,9 +37,9 @@ pub struct ArchiveContents {
 impl ArchiveContents {
     /// Like `CompiledArchive::includes`, for an event whose data has not been decoded.
     pub fn includes<'e>(&self, event: impl FnOnce() -> Option<Cow<'e, Event>>) -> bool {
-        match self.compiled.archive.pattern {
-            Some(_) => self.compiled.includes(|| Some(self.decoder.attach(event()?.into_owned()))),
-            None => self.compiled.includes(event),
+        match self.compiled.archive.has_filter() {
+            true => self.compiled.includes(|| Some(self.decoder.attach(event()?.into_owned()))),
+            false => self.compiled.includes(event),
         }
     }
 

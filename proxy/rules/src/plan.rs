@@ -15,10 +15,12 @@ use std::sync::Arc;
 
 use connector::{CompiledTarget, Connector};
 use events::event::{Event, REPLAY};
-use events::filter::{Filter, Language};
+use events::failure::Failure;
+use events::filter::Filter;
 use events::matcher::Matcher;
-use events::pattern::Dialect;
-use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State};
+use events::rule::{
+    Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State, optional_filter,
+};
 use events::standby::{HANDOVER, SOURCE, TAKEOVER};
 use json::Exact;
 use registry::Registry;
@@ -387,6 +389,31 @@ impl Plan {
         Some(&self.buses.get(&target.bus)?.rules.get(&target.rule)?.rule)
     }
 
+    /// The reason why the `expr` of a target's rule, or of the replay that `reader` runs, fails for an event. Such an event
+    /// is among the matches, and must become a dead letter. `replay` is the name with which the target would get it.
+    pub(crate) fn failure(
+        &self,
+        reader: &Reader,
+        target: &CompiledTarget,
+        event: &Event,
+        replay: Option<&str>,
+    ) -> Option<Failure> {
+        if let Reader::Replay { bus, replay } = reader
+            && let Some(compiled) = self.replays.get(&(bus.clone(), replay.clone()))
+            && let Some(failure) = compiled.filter.as_ref().and_then(|filter| filter.failure(event))
+        {
+            return Some(failure);
+        }
+        if !target.has_expr {
+            return None;
+        }
+
+        let compiled =
+            self.rule(&target.bus, &target.rule).filter(|compiled| !compiled.has_fired(event))?;
+        let marked = replay.map(|replay| replayed(event, replay));
+        compiled.filter.failure(marked.as_ref().unwrap_or(event))
+    }
+
     /// The targets to which `reader` must deliver an event.
     pub(crate) fn matching(&self, reader: &Reader, event: &Event) -> Vec<Arc<CompiledTarget>> {
         match reader {
@@ -437,17 +464,9 @@ pub(crate) fn replayed(event: &Event, replay: &str) -> Event {
     event
 }
 
-/// Parses the optional event pattern of a replay.
+/// Parses the optional filter of a replay.
 pub(crate) fn filter_of(replay: &Replay) -> Result<Option<Filter>, Invalid> {
-    let Some(pattern) = &replay.pattern else { return Ok(None) };
-    let text = pattern.as_str().map_or_else(|| pattern.to_string(), str::to_owned);
-    let language = match replay.dialect {
-        Dialect::Ferro => Language::Pattern,
-        Dialect::Aws => Language::Aws,
-    };
-    let filter = Filter::parse(&text, language);
-    let invalid = |reason: String| Invalid { field: "pattern".to_owned(), reason };
-    filter.map(Some).map_err(|error| invalid(error.to_string()))
+    optional_filter(replay.pattern.as_ref(), replay.dialect, replay.expr.as_deref())
 }
 
 #[cfg(test)]

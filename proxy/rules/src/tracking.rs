@@ -147,6 +147,8 @@ impl Bridge {
 
 fn mismatch(rule: &CompiledRule, event: &Result<Event, String>) -> Option<String> {
     match event {
+        // The dead letter of a failed expression belongs to the history.
+        Ok(event) if rule.filter.failure(event).is_some() => None,
         Ok(event) => Some(rule.explain(event)).filter(|why| !why.matched).map(|why| why.reason),
         Err(reason) => Some(format!("All rules skip this event: {reason}.")),
     }

@@ -11,10 +11,7 @@ rules:
         type: http
         config:
           url: http://CRM_ADDRESS/orders
-          body:
-            form: TEMPLATE
-            value: '{"order": "$.data.orderId", "customer": "$.data.customer", "total": "$.data.total"}'
-            template: '{"order": "${order}", "customer": "${customer}", "total": ${total}}'
+          body: {order: $.data.orderId, customer: $.data.customer, total: $.data.total}
 flows:
   - name: sales-by-country
     source: {type: rocketmq, config: {topic: orders, start: earliest}}

@@ -122,7 +122,7 @@ fn files_manage_archives_and_no_command_drops_events_unasked() {
     let narrow = format!("archive update whole --pattern {PAID}");
     site.shell.fails(&narrow, "", &["up to 10 events", "new pattern does not match", "--yes"]);
     site.shell.ok(&format!("{narrow} --yes"), "");
-    site.shell.fails("archive update whole --pattern {}", "", &["--no-pattern"]);
+    site.shell.fails("archive update whole --pattern {}", "", &["--no-filter"]);
     site.shell.ok("archive update whole --no-pattern", "");
     assert_eq!(site.totals("archive('whole')"), json!([[10, 10, 45]]));
     for command in ["topic purge shop", "topic delete shop"] {

@@ -11,9 +11,10 @@ use serde_json::Value;
 
 use super::{Invalid, check_name, invalid, is_default};
 use crate::delivery::Retry;
+use crate::expression::is_computed;
 use crate::pattern::Dialect;
 use crate::transform::edit::{Edit, read_exactly};
-use crate::transform::{self, Form, Transform, TransformError};
+use crate::transform::{self, Form, Transform, TransformError, written};
 
 /// The maximum number of parameters of one target.
 pub const PARAMETERS_MAX: usize = 100;
@@ -139,7 +140,8 @@ fn default_window_ms() -> u64 {
     100
 }
 
-/// A parameter of a target: a constant, or a transform that computes a value from each event.
+/// A parameter of a target: a constant, a path such as `$.data.id`, an expression in `${{ }}`, a text or a structure that
+/// contains these, or a transform.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, from = "Exact")]
 #[schemars(!from)]
@@ -153,6 +155,8 @@ impl From<Exact> for Parameter {
     /// so the string has the same meaning, also for older releases.
     fn from(given: Exact) -> Self {
         match given.long_text().filter(|_| Self::made(&given).is_none()) {
+            // In a string, the paths of a structure would not be recognized.
+            Some(text) if is_computed(&given) => Self::Made(written::parameter(text.to_owned())),
             Some(text) => Self::Constant(text.into()),
             None => given.rounded.into(),
         }
@@ -183,6 +187,42 @@ impl Parameter {
         }
     }
 
+    /// The parameter to store for one that a user has written. A stored constant is never interpreted.
+    pub fn interpreted(&self) -> Self {
+        match self {
+            Self::Constant(value) if self.looks_computed() => {
+                Self::Made(written::parameter(value.to_string()))
+            }
+            other => other.clone(),
+        }
+    }
+
+    /// The reverse of [`Self::interpreted`]. A constant that looks like a path is escaped.
+    pub fn as_written(&self) -> Self {
+        match self {
+            Self::Made(transform::Parameter { written: Some(json), .. }) => {
+                // A `Value` would round a long number.
+                let value =
+                    Exact::parse(json.as_bytes()).ok().filter(|value| value.long_text().is_none());
+                value.map_or_else(|| self.clone(), |value| Self::Constant(value.rounded))
+            }
+            _ if self.looks_computed() => {
+                let value = self.constant().map(Cow::into_owned);
+                Self::Made(transform::Parameter {
+                    form: Form::Constant,
+                    value,
+                    ..Default::default()
+                })
+            }
+            other => other.clone(),
+        }
+    }
+
+    /// Whether this is a constant that contains a path or an expression.
+    pub fn looks_computed(&self) -> bool {
+        matches!(self, Self::Constant(value) if is_computed(value) && Self::made(value).is_none())
+    }
+
     /// The text of a constant. Returns `None` for a transform.
     pub fn constant(&self) -> Option<Cow<'_, str>> {
         match self {
@@ -197,7 +237,9 @@ impl Parameter {
         match self {
             Self::Constant(Value::String(text)) => Ok(Transform::constant(text)),
             Self::Constant(value) => Ok(Transform::constant(&value.to_string())),
-            Self::Made(made) if dialect == Dialect::Ferro => Transform::parse(made),
+            Self::Made(made) if dialect == Dialect::Ferro || made.written.is_some() => {
+                Transform::parse(made)
+            }
             Self::Made(made) => amazon_transform(made),
         }
     }
@@ -210,7 +252,6 @@ fn amazon_transform(made: &transform::Parameter) -> Result<Transform, TransformE
         Form::Original => Ok(Transform::original(Dialect::Aws)),
         Form::JsonPath => Transform::path(value, Dialect::Aws),
         Form::Constant => Ok(Transform::constant(value)),
-        Form::Text => Transform::parse(made),
         Form::Template => {
             let paths =
                 if value.is_empty() { Ok(BTreeMap::new()) } else { serde_json::from_str(value) };

@@ -70,6 +70,7 @@ fn missed(schema: &Value, kind: &str, asks: &Asks<'_>) -> Missed {
             let named = !tags.is_everything();
             (Missed { named, faults: Vec::new() }, tags.matches(&event))
         }
+        Filter::Expr(expr) => (of_expr(schema, expr), true),
         // They see attributes alone, of which a schema says nothing.
         Filter::Cesql(_) | Filter::Sql(_) => (Missed::default(), true),
     };
@@ -79,6 +80,23 @@ fn missed(schema: &Value, kind: &str, asks: &Asks<'_>) -> Missed {
             keys.iter().for_each(|key| push_key(&mut path, key));
             let error = "is used by a target, but is not in the schema".to_owned();
             missed.faults.push(Fault { path, error });
+        }
+    }
+    missed
+}
+
+/// The fields of the data that an expression reads, and that the schema does not have.
+fn of_expr(schema: &Value, expr: &crate::sql::Sql) -> Missed {
+    let mut missed = Missed::default();
+    let document = Document::new(schema);
+    for fields in expr.paths().into_iter().filter_map(|path| path.syntax().fields()) {
+        let ["data", keys @ ..] = &fields[..] else { continue };
+        let mut path = "data".to_owned();
+        keys.iter().for_each(|key| push_key(&mut path, key));
+
+        let fault = Fault { path, error: "is not in the schema".to_owned() };
+        if matches!(find(&document, keys), Found::Unknown) && !missed.faults.contains(&fault) {
+            missed.faults.push(fault);
         }
     }
     missed

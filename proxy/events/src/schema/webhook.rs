@@ -8,7 +8,7 @@ use super::document::Document;
 use super::work::reference;
 
 /// The fields of the data that records a request.
-pub(super) const REQUEST_FIELDS: [&str; 7] =
+pub(crate) const REQUEST_FIELDS: [&str; 7] =
     ["Body", "BodyBase64", "Form", "Headers", "HttpMethod", "Path", "QueryString"];
 
 /// The field of a recorded request that the schema describes. Returns `None` if it describes the whole data.

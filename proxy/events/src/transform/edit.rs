@@ -11,6 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{OUTPUT_BYTES_MAX, TransformError};
 use crate::event::{DataForm, Event};
+use crate::expression::{Expression, is_computed};
+use crate::path::View;
 
 pub const EDITS_MAX: usize = 100;
 
@@ -24,12 +26,18 @@ pub enum Edit {
         path: String,
         #[serde(deserialize_with = "rounded")]
         value: Exact,
+        /// Whether `value` has paths or expressions. The proxy sets this field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        computed: bool,
     },
     /// Sets a field only where it is there.
     Update {
         path: String,
         #[serde(deserialize_with = "rounded")]
         value: Exact,
+        /// Whether `value` has paths or expressions. The proxy sets this field.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        computed: bool,
     },
     Delete {
         path: String,
@@ -83,6 +91,8 @@ struct Compiled {
     is_deep: bool,
     /// The value to insert or update, as JSON.
     value: String,
+    /// Computes the value for each event, in the place of `value`.
+    expression: Option<Expression>,
 }
 
 impl Edits {
@@ -101,11 +111,19 @@ impl Edits {
             if is_deep && matches!(edit, Edit::Insert { .. }) {
                 return Err(wrong(text, "an insertion cannot use `..`; use `update`"));
             }
+            let (value, expression) = match edit {
+                Edit::Insert { value, computed, .. } | Edit::Update { value, computed, .. } => {
+                    let json = value.to_string();
+                    let expression = computed.then(|| Expression::from_json(&json)).transpose();
+                    (json, expression.map_err(TransformError::Expression)?)
+                }
+                _ => (String::new(), None),
+            };
+            let compiled =
+                Compiled { edit: edit.clone(), keys: Vec::new(), is_deep, value, expression };
             // `$..email` covers the data and an extension, but `$..id` must not change the identity of the event.
             if let (true, &[name]) = (is_deep, &keys[..]) {
-                let edit = edit.clone();
-                let value = String::new();
-                let of_extension = Compiled { edit, keys: vec![name.to_owned()], is_deep, value };
+                let of_extension = Compiled { keys: vec![name.to_owned()], ..compiled.clone() };
                 read.extend((name != "data").then_some(of_extension));
                 keys.insert(0, "data");
             }
@@ -130,36 +148,52 @@ impl Edits {
                 }
                 _ => {}
             }
-            let value = match edit {
-                Edit::Insert { value, .. } | Edit::Update { value, .. } => value.to_string(),
-                _ => String::new(),
-            };
             let keys = keys.into_iter().map(Into::into).collect();
-            read.push(Compiled { edit: edit.clone(), keys, is_deep, value });
+            read.push(Compiled { keys, ..compiled });
         }
         Ok(Self(read))
     }
 
     /// The event with the changes, which is the event itself if there are none.
     pub fn apply<'e>(&self, event: &'e Event) -> Result<Cow<'e, Event>, TransformError> {
-        if self.0.is_empty() {
-            return Ok(Cow::Borrowed(event));
+        let mut changed = Cow::Borrowed(event);
+        // A computed value sees the results of the edits before it.
+        let are_constant =
+            |one: &Compiled, next: &Compiled| one.expression.is_none() && next.expression.is_none();
+        for edits in self.0.chunk_by(are_constant) {
+            changed = Cow::Owned(match &edits[0].expression {
+                Some(expression) => {
+                    Self::apply_all(edits[0].resolved(expression, &changed)?.as_slice(), &changed)?
+                }
+                None => Self::apply_all(edits, &changed)?,
+            });
         }
+        if !self.0.is_empty() {
+            changed.check()?;
+        }
+        Ok(changed)
+    }
+
+    fn apply_all(edits: &[Compiled], event: &Event) -> Result<Event, TransformError> {
         let mut changed = event.clone();
-        for Compiled { edit, keys, is_deep, .. } in self.0.iter().filter(|it| it.keys[0] != "data")
+        for Compiled { edit, keys, is_deep, value, .. } in
+            edits.iter().filter(|it| it.keys[0] != "data")
         {
             if !is_deep || changed.extensions.iter().any(|(name, _)| *name == keys[0]) {
-                attribute(&mut changed, &keys[0], edit)?;
+                attribute(&mut changed, &keys[0], edit, value)?;
             }
         }
-        self.change_data(event, &mut changed)?;
-        changed.check()?;
-        Ok(Cow::Owned(changed))
+        Self::change_data(edits, event, &mut changed)?;
+        Ok(changed)
     }
 
     /// Data that is not JSON can only be changed as a whole.
-    fn change_data(&self, event: &Event, changed: &mut Event) -> Result<(), TransformError> {
-        let mut edits = self.0.iter().filter(|it| it.keys[0] == "data").peekable();
+    fn change_data(
+        edits: &[Compiled],
+        event: &Event,
+        changed: &mut Event,
+    ) -> Result<(), TransformError> {
+        let mut edits = edits.iter().filter(|it| it.keys[0] == "data").peekable();
         let Some(first) = edits.peek() else { return Ok(()) };
         let event = event.decoded();
         if matches!(event, Cow::Owned(_)) {
@@ -181,7 +215,7 @@ impl Edits {
         };
         let bytes_max = data.len() + OUTPUT_BYTES_MAX;
         let mut next = String::new();
-        for Compiled { edit, keys, is_deep, value } in edits {
+        for Compiled { edit, keys, is_deep, value, .. } in edits {
             let change = match edit {
                 Edit::Delete { .. } if keys.len() == 1 => {
                     data.clear();
@@ -209,7 +243,61 @@ impl Edits {
     }
 }
 
+impl Compiled {
+    /// This edit with its value for one event. As in flows, an absent value changes nothing, and null removes an attribute.
+    fn resolved(
+        &self,
+        expression: &Expression,
+        event: &Event,
+    ) -> Result<Option<Self>, TransformError> {
+        let Some(found) = expression.evaluate(&View::new(event))? else { return Ok(None) };
+        let path = || self.edit.path().to_owned();
+        let edit = match self.keys[0].as_str() {
+            name if name == "data" || !found.is_null() => self.edit.clone(),
+            "id" | "source" | "type" => {
+                let what = "the value is null, and every event must have this attribute";
+                return Err(TransformError::Edit { path: path(), what });
+            }
+            _ => Edit::Delete { path: path() },
+        };
+        let value = found.json().into_owned();
+        Ok(Some(Self {
+            edit,
+            keys: self.keys.clone(),
+            is_deep: self.is_deep,
+            value,
+            expression: None,
+        }))
+    }
+}
+
 impl Edit {
+    /// The edit to store for one that a user has written. Earlier releases refuse a rule with the field `computed`.
+    pub fn interpreted(&self) -> Self {
+        let mut edit = self.clone();
+        if let Self::Insert { value, computed, .. } | Self::Update { value, computed, .. } =
+            &mut edit
+        {
+            *computed = is_computed(value);
+        }
+        edit
+    }
+
+    /// The reverse of [`Self::interpreted`]. A constant that looks like a path is escaped.
+    pub fn as_written(&self) -> Self {
+        let mut edit = self.clone();
+        if let Self::Insert { value, computed, .. } | Self::Update { value, computed, .. } =
+            &mut edit
+        {
+            if !*computed && is_computed(value) {
+                let escaped = format!(r#"{{"form":"CONSTANT","value":{value}}}"#);
+                *value = Exact::parse(escaped.as_bytes()).unwrap_or_else(|_| value.clone());
+            }
+            *computed = false;
+        }
+        edit
+    }
+
     fn path(&self) -> &str {
         match self {
             Self::Insert { path, .. }
@@ -230,15 +318,16 @@ fn keys_of(path: &Path) -> Option<(Vec<&str>, bool)> {
     Some((parents.iter().map(Step::key).chain([Some(&**last)]).collect::<Option<_>>()?, true))
 }
 
-fn attribute(event: &mut Event, name: &str, edit: &Edit) -> Result<(), TransformError> {
+fn attribute(event: &mut Event, name: &str, edit: &Edit, json: &str) -> Result<(), TransformError> {
+    let value = scan::string(json).unwrap_or(Cow::Borrowed(json));
     let old = event.attribute(name).map(str::to_owned);
     if old.is_some() || !matches!(edit, Edit::Rename { .. }) {
         event.forget_header(name);
     }
 
     match edit {
-        Edit::Insert { value, .. } => event.set(name, &plain(value))?,
-        Edit::Update { value, .. } if old.is_some() => event.set(name, &plain(value))?,
+        Edit::Insert { .. } => event.set(name, &value)?,
+        Edit::Update { .. } if old.is_some() => event.set(name, &value)?,
         Edit::Update { .. } => {}
         Edit::Delete { .. } => event.unset(name),
         Edit::Rename { to, .. } => {
@@ -254,10 +343,6 @@ fn attribute(event: &mut Event, name: &str, edit: &Edit) -> Result<(), Transform
         }
     }
     Ok(())
-}
-
-fn plain(value: &Exact) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 #[derive(Debug)]

@@ -10,7 +10,9 @@ use json::{Json, Value};
 use super::{Context, Output, TransformError};
 use crate::encoding::{Draft, Kind, Place};
 use crate::event::Event;
+use crate::path::View;
 use crate::pattern::Dialect;
+use crate::sql::Sql;
 use crate::view;
 
 pub const TEMPLATE_BYTES_MAX: usize = 64 * 1024;
@@ -35,6 +37,7 @@ enum Part {
 #[derive(Debug, Clone)]
 enum Variable {
     Path(Path),
+    Sql(Sql),
     Known(Known),
 }
 
@@ -73,9 +76,10 @@ pub fn undefined_aws_variable(template: &str, is_defined: impl Fn(&str) -> bool)
 
 impl Template {
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.variables.iter().filter_map(|variable| match variable {
-            Variable::Path(path) => Some(path),
-            Variable::Known(_) => None,
+        self.variables.iter().flat_map(|variable| match variable {
+            Variable::Path(path) => vec![path],
+            Variable::Sql(sql) => sql.paths().into_iter().map(|path| path.syntax()).collect(),
+            Variable::Known(_) => Vec::new(),
         })
     }
 
@@ -96,7 +100,12 @@ impl Template {
         }
         let mut variables = Vec::with_capacity(paths.len());
         for path in paths.values() {
-            variables.push(Variable::Path(Path::parse(path)?));
+            variables.push(match dialect == Dialect::Ferro && path.starts_with("${{") {
+                true => {
+                    Variable::Sql(Sql::parse_condition(path).map_err(TransformError::Expression)?)
+                }
+                false => Variable::Path(Path::parse(path)?),
+            });
         }
         let (open, close) = if dialect == Dialect::Aws { ("<", '>') } else { ("${", '}') };
         // The same text with values in place, to see whether it is JSON, and where the rest of it went.
@@ -161,7 +170,8 @@ impl Template {
         context: &Context<'_>,
         mut on_value: impl FnMut(Range<usize>),
     ) -> Result<Output, TransformError> {
-        let values = self.values(event, view, context);
+        let results = self.evaluate(event)?;
+        let values = self.values(event, view, context, &results);
         let mut out = String::new();
         for part in &self.parts {
             match part {
@@ -197,7 +207,8 @@ impl Template {
         let text = if self.is_json && (is_document || place.accepts_json()) {
             place.protect_json(self.apply(event, view, context, |_| {})?.text)
         } else {
-            self.draft(&self.values(event, view, context))?.encode(place)?
+            let results = self.evaluate(event)?;
+            self.draft(&self.values(event, view, context, &results))?.encode(place)?
         };
         if text.len() > OUTPUT_BYTES_MAX {
             return Err(TransformError::TooLong);
@@ -231,16 +242,39 @@ impl Template {
         Ok(draft)
     }
 
-    /// The value of each variable.
+    /// The JSON of each variable that is an expression, in their order.
+    fn evaluate(&self, event: &Event) -> Result<Vec<String>, TransformError> {
+        let view = View::new(event);
+        let mut results = Vec::new();
+        let mut bytes = 0;
+        for variable in &self.variables {
+            let Variable::Sql(sql) = variable else { continue };
+            let json = sql.evaluate(&view)?.json().into_owned();
+            bytes += json.len();
+            if bytes > OUTPUT_BYTES_MAX {
+                return Err(TransformError::TooLong);
+            }
+            results.push(json);
+        }
+        Ok(results)
+    }
+
+    /// The value of each variable. `results` come from [`Self::evaluate`], and NULL among them is a missing value.
     fn values<'a>(
         &self,
         event: &'a Event,
         view: &'a Json<'a>,
         context: &Context<'_>,
+        results: &'a [String],
     ) -> Vec<Option<Value<'a>>> {
+        let mut results = results.iter();
         let text = |text: &str| Some(Value::Text(text.to_owned().into()));
         let value = |variable: &Variable| match variable {
             Variable::Path(path) => path.find(view).map(|json| json.into_owned().value),
+            Variable::Sql(_) => {
+                let result = results.next().filter(|result| *result != "null")?;
+                json::parse(result.as_bytes()).ok().map(|json| json.value)
+            }
             Variable::Known(Known::RuleArn) => text(context.rule_arn),
             Variable::Known(Known::RuleName) => text(context.rule_name),
             Variable::Known(Known::IngestionTime) => text(context.ingestion_time),

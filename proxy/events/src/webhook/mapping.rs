@@ -7,9 +7,14 @@ use super::request::Request;
 use super::signature::{hex, sha256};
 use super::source::{Scheme, Source};
 use super::template::{self, Part};
+use crate::event::Event;
+use crate::path::View;
 
 /// A longer type is not used, and a longer id is replaced with its hash.
 const VALUE_BYTES_MAX: usize = 256;
+
+/// The attribute with the reason why the expression of the type or the id has failed.
+const FAILURE: &str = "expressionerror";
 
 /// The headers that keep their value when a sender repeats a delivery.
 const ID_HEADERS: [&str; 6] = [
@@ -27,7 +32,15 @@ pub fn delivery_id(request: &Request) -> Option<String> {
     values.find(|value| !value.is_empty()).map(usable_id)
 }
 
-pub(super) fn type_and_id(source: &Source, request: &Request, unique_id: &str) -> (String, String) {
+/// Sets the type and the id of the event that records a request.
+pub(super) fn set_type_and_id(
+    source: &Source,
+    request: &Request,
+    unique_id: &str,
+    event: &mut Event,
+) {
+    let view = View::new(event);
+    let mut failure = None;
     let form = request.form();
     let payload = form.as_ref().and_then(|form| form.get(PAYLOAD));
     let document = json::parse(payload.map_or(&*request.body, str::as_bytes)).ok();
@@ -38,12 +51,41 @@ pub(super) fn type_and_id(source: &Source, request: &Request, unique_id: &str) -
     let types = if is_command { &["slack.command"] } else { types };
     let is_usable =
         |kind: &String| kind.len() <= VALUE_BYTES_MAX && !kind.contains(char::is_control);
-    let kind = values.expand_all(source.event_type.as_deref(), types).into_iter().find(is_usable);
+    let mut own = |field: &str, template: Option<&str>| match template? {
+        text if template::is_expression(text) => compute(text, &view).unwrap_or_else(|reason| {
+            failure = Some(format!("{field}: {reason}"));
+            None
+        }),
+        text => values.expand(text),
+    };
+    let own_type = own("eventType", source.event_type.as_deref());
+    let own_id = own("eventId", source.event_id.as_deref());
+
+    let kind = own_type.into_iter().chain(values.expand_all(types)).find(is_usable);
     let kind = kind.unwrap_or_else(|| "webhook".to_owned());
-    let id = values.expand_all(source.event_id.as_deref(), ids).first().map(|id| usable_id(id));
+    let id = own_id.or_else(|| values.expand_all(ids).next()).map(|id| usable_id(&id));
     let id = id.or_else(|| delivery_id(request));
     let id = id.unwrap_or_else(|| content_id(source.verify.scheme, &kind, request));
-    (kind, id)
+
+    event.kind = kind;
+    event.id = id;
+    // Many senders never repeat a refused request, so the event is kept, and carries the reason.
+    if let Some(reason) = failure {
+        event.extensions.push((FAILURE.to_owned(), reason.replace(char::is_control, " ")));
+    }
+}
+
+/// Fills in a template with paths and expressions. Returns `None` if a value is absent, null or empty.
+fn compute(template: &str, view: &View<'_>) -> Result<Option<String>, String> {
+    let mut text = String::new();
+    for part in &template::parse_expression(template)? {
+        let found = part.find(view).map_err(|failure| failure.reason)?;
+        match found.filter(|found| !found.is_null() && !found.text().is_empty()) {
+            Some(found) => text.push_str(&found.text()),
+            None => return Ok(None),
+        }
+    }
+    Ok(Some(text))
 }
 
 /// The templates for the type and for the id. The first template whose values are all present is used.
@@ -96,9 +138,8 @@ struct Values<'a> {
 }
 
 impl Values<'_> {
-    fn expand_all(&self, own: Option<&str>, defaults: &[&str]) -> Vec<String> {
-        let all = own.into_iter().chain(defaults.iter().copied());
-        all.filter_map(|template| self.expand(template)).collect()
+    fn expand_all(&self, templates: &[&str]) -> impl Iterator<Item = String> {
+        templates.iter().filter_map(|template| self.expand(template))
     }
 
     /// Returns `None` if a variable is missing or empty.

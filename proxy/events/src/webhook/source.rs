@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::signature::base64;
 use super::template::{self, Part};
 use crate::address::parse_network;
+use crate::expression::is_computed_text;
 use crate::rule::{DEFAULT_BUS, HIDDEN, Invalid, check_bus_name, check_name};
 
 /// The prefix of a secret in Standard Webhooks.
@@ -34,12 +35,15 @@ pub struct Source {
     /// The load balancers whose `X-Forwarded-For` is believed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
-    /// A template for the type of the events.
+    /// The type of the events, such as `crm.${$.data.Body.action}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event_type: Option<String>,
-    /// A template for the id of the events.
+    /// The id of the events, such as `$.data.Body.id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event_id: Option<String>,
+    /// Whether the type or the id has paths or expressions. The proxy sets this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub computed: bool,
     /// The HTTP status that confirms a stored event.
     #[serde(default = "default_status")]
     pub status: u16,
@@ -147,6 +151,24 @@ impl Source {
         shown
     }
 
+    /// Prepares a source that a user has written for storing. A text that `stored` already has keeps its meaning.
+    /// Earlier releases would use the default in the place of an expression, so `computed` makes them refuse the source.
+    pub fn interpret(&mut self, stored: Option<&Self>) {
+        let stored_type = stored.and_then(|stored| stored.event_type.as_ref());
+        for (text, stored) in [(&mut self.event_type, stored_type), (&mut self.event_id, None)] {
+            if let Some(path) = text
+                && path.starts_with("$.")
+                && !path.contains("${")
+                && is_computed_text(path)
+                && stored != Some(&*path)
+            {
+                *path = format!("${{{path}}}");
+            }
+        }
+        self.computed =
+            self.event_type.iter().chain(&self.event_id).any(|text| template::is_expression(text));
+    }
+
     pub fn check(&self) -> Result<(), Invalid> {
         check_bus_name("bus", &self.bus)?;
         check_name("name", &self.name)?;
@@ -171,6 +193,10 @@ impl Source {
         ensure(!needs_addresses || !self.addresses.is_empty(), "addresses", reason)?;
         for (field, text) in [("eventType", &self.event_type), ("eventId", &self.event_id)] {
             let Some(text) = text else { continue };
+            if template::is_expression(text) {
+                template::parse_expression(text).map_err(|reason| Invalid::new(field, reason))?;
+                continue;
+            }
             let parts = template::parse(text).map_err(|reason| Invalid::new(field, reason))?;
             let is_allowed = !parts.contains(&Part::Body) && !parts.contains(&Part::Timestamp);
             ensure(is_allowed, field, "cannot use `${body}` or `${timestamp}`")?;

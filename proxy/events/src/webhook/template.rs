@@ -1,5 +1,8 @@
 //! Splits the templates of a source into text and `${…}` variables.
 
+use crate::expression;
+use crate::schema::webhook::REQUEST_FIELDS;
+
 const TEMPLATE_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +22,44 @@ pub(super) enum Part<'a> {
     Body,
     /// `${timestamp}`
     Timestamp,
+}
+
+/// Whether a template has paths or expressions in the place of variables.
+pub(super) fn is_expression(template: &str) -> bool {
+    template.contains("${$") || template.contains("${{")
+}
+
+/// Parses a template for which [`is_expression`] holds.
+pub(super) fn parse_expression(template: &str) -> Result<Vec<expression::Part>, String> {
+    if template.len() > TEMPLATE_BYTES_MAX {
+        return Err(format!("must have 1 to {TEMPLATE_BYTES_MAX} bytes"));
+    }
+
+    // A block of YAML ends with a line break.
+    let parts = expression::parse_template(template.trim_end_matches('\n'))?;
+    let mut paths = Vec::new();
+    for part in &parts {
+        match part {
+            expression::Part::Text(text) if text.contains(char::is_control) => {
+                return Err("contains a control character".to_owned());
+            }
+            expression::Part::Text(_) => {}
+            expression::Part::Path(path) => paths.push(path),
+            expression::Part::Sql(sql) => paths.extend(sql.paths()),
+        }
+    }
+
+    let reads_request = |path: &&crate::path::Path| {
+        let fields = path.syntax().fields().unwrap_or_default();
+        path.reads_data() && fields.get(1).is_none_or(|field| REQUEST_FIELDS.contains(field))
+    };
+    if paths.is_empty() || !paths.iter().all(reads_request) {
+        return Err(
+            "must read the request, as `$.data.Body.id` and `$.data.Headers['x-event']` do"
+                .to_owned(),
+        );
+    }
+    Ok(parts)
 }
 
 pub(super) fn parse(template: &str) -> Result<Vec<Part<'_>>, String> {

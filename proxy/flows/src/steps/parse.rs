@@ -15,7 +15,8 @@ use crate::budget::{Budget, check_length};
 use crate::data;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::path::{Found, Path, View};
+use crate::operand::Operand;
+use crate::path::{Found, View};
 
 const COLUMNS_MAX: usize = 1000;
 /// The delimiters that are detected, in the order of preference.
@@ -26,7 +27,7 @@ pub(crate) struct Parse {
     format: Format,
     charset: &'static Encoding,
     /// The field that has the text. Without it, the text is the data.
-    path: Option<Path>,
+    path: Option<Operand>,
     into: Option<Location>,
 }
 
@@ -65,7 +66,7 @@ impl Parse {
         if !is_short {
             field.only(&[&["format", "charset", "path", "into"][..], own_fields].concat())?;
         }
-        let path = field.optional("path", Field::as_path)?.filter(|path| path.text() != "$.data");
+        let path = field.optional("path", Operand::compile)?.filter(|path| path.text() != "$.data");
         let charset = field.optional("charset", |charset| match path {
             Some(_) => {
                 Err(charset.error("applies only to the whole data; a field is already Unicode"))

@@ -8,11 +8,12 @@ use crate::data;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
+use crate::operand::Operand;
 use crate::path::{Found, Path, View};
 
 #[derive(Debug)]
 pub(crate) struct Split {
-    path: Path,
+    path: Operand,
     separator: Option<String>,
     /// A mapping whose fields are computed from the input and added to each element.
     with: Option<Expression>,
@@ -21,12 +22,12 @@ pub(crate) struct Split {
 impl Split {
     pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
         if field.node.as_str().is_some() {
-            return Ok(Self { path: field.as_path()?, separator: None, with: None });
+            return Ok(Self { path: Operand::compile(field)?, separator: None, with: None });
         }
         field.only(&["path", "separator", "with"])?;
         let path = match field.get("path") {
-            Some(path) => path.as_path()?,
-            None => Path::parse("$.data").map_err(|reason| field.error(reason))?,
+            Some(path) => Operand::compile(&path)?,
+            None => Path::parse("$.data").map_err(|reason| field.error(reason))?.into(),
         };
         let separator = field.optional("separator", |separator| match separator.text()? {
             "" => Err(separator.error("must not be empty")),

@@ -154,7 +154,7 @@ fn a_wrong_expression_is_refused_with_its_field() {
     for (line, reason) in [
         ("steps: [filter: '${{ 1 }} x']", "without other text"),
         ("steps: [filter: {expr: '1 }}'}]", "or the end"),
-        ("targets: [{name: t, type: stdout, config: {body: ['a${{ 1 }}']}}]", "`set` or `map`"),
+        ("targets: [{name: t, type: stdout, config: {body: ['a${{ nope(1) }}']}}]", "nope"),
     ] {
         assert!(compile(&file(&[line])).unwrap_err().reason.contains(reason), "{line}");
     }

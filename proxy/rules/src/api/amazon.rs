@@ -328,7 +328,7 @@ async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
         rule.schedule = schedule.map(str::to_owned);
         rule.dialect = Dialect::Aws;
         // PutRule replaces the whole rule, so clear the settings that Amazon's API does not have.
-        (rule.cesql, rule.sql, rule.tags) = (None, None, None);
+        (rule.expr, rule.cesql, rule.sql, rule.tags) = (None, None, None, None);
         (rule.time_zone, rule.missed) = (None, Missed::default());
         rule.state = match state {
             Some("DISABLED") => State::Disabled,

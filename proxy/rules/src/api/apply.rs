@@ -198,13 +198,15 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
     let connections = &entries(&manifest, CONNECTIONS)?;
     let destinations = &entries(&manifest, DESTINATIONS)?;
     let references = References { configuration: &bridge.configuration, connections, destinations };
-    let rules = entries::<Rule>(&manifest, RULES)?;
+    let rules = interpreted_rules(&bridge, &manifest)?;
     let buses = entries(&manifest, BUSES)?;
     let mut plan = Plan::default();
     let mut path = paths(&bridge, &manifest, "rule");
     for rule @ Rule { bus, name, .. } in &rules {
         let trial = bridge.control.try_rule(rule, &references).map_err(|it| it.of("rule", name))?;
-        plan.changes.push(trial.change("rule", path(bus, name)?, Rule::clone));
+        plan.changes.push(
+            trial.change("rule", path(bus, name)?, |rule| bridge.configuration.as_written(rule)),
+        );
     }
     let checks = bridge.control.warnings(references, &buses);
     for (rule, text) in rules.iter().zip(Vec::from_iter(manifest.entries(RULES))) {
@@ -216,10 +218,15 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
 }
 
 async fn save_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
-    for rule in entries(&manifest, RULES)? {
+    for rule in interpreted_rules(&bridge, &manifest)? {
         bridge.control.save_rule(rule).await?;
     }
     Ok(())
+}
+
+fn interpreted_rules(bridge: &Bridge, manifest: &Manifest) -> Result<Vec<Rule>> {
+    let rules = entries::<Rule>(manifest, RULES)?;
+    Ok(rules.into_iter().map(|rule| bridge.configuration.interpreted(rule)).collect())
 }
 
 async fn plan_webhooks(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {

@@ -132,7 +132,11 @@ async fn rules(bridge: Arc<Bridge>, call: Call<RuleQuery>) -> api::Result<Json<P
             TargetCounters::new(target, bridge.deliveries.queues.get(target).as_deref())
         });
         let backlog = readers(&compiled).and_then(slowest);
-        RuleRow { rule: compiled.rule.clone(), backlog, counters: counters.collect() }
+        RuleRow {
+            rule: bridge.configuration.as_written(&compiled.rule),
+            backlog,
+            counters: counters.collect(),
+        }
     })))
 }
 

@@ -114,7 +114,8 @@ async fn dry_run(bridge: Arc<Bridge>, request: Request) -> Answer<RuleDryRun> {
     let name = request.query("rule").unwrap_or("dry-run");
     let rule: Rule = named(&request, &[("bus", request.param("bus")), ("name", name)])?;
     let samples = limit(&request)?.min(EVENTS_MAX);
-    let rule = CompiledRule::new(bridge.configuration.connectors, rule)?;
+    let rule =
+        CompiledRule::new(bridge.configuration.connectors, bridge.configuration.interpreted(rule))?;
     bridge.buses.dry_run(&rule, time_range(&request)?, samples).await.map(Json)
 }
 
@@ -165,7 +166,8 @@ fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule>
     if fields.get("name").is_none_or(|name| **name == "") {
         fields.insert("name".to_owned(), Value::from("preview").into());
     }
-    let mut rule = CompiledRule::new(bridge.configuration.connectors, from_fields(&fields)?)?;
+    let rule = bridge.configuration.interpreted(from_fields(&fields)?);
+    let mut rule = CompiledRule::new(bridge.configuration.connectors, rule)?;
     let stored = bridge.configuration.plan().rule(bus, &rule.rule.name);
     for (at, target) in rule.rule.targets.iter().enumerate() {
         let old = stored.iter().flat_map(|it| &it.rule.targets).find(|old| old.name == target.name);

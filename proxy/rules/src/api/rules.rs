@@ -89,12 +89,14 @@ fn list(bridge: &Bridge, Call { request, caller, .. }: &Call) -> Answer<RuleList
         |it| &it.rule.name,
         &[("modifiedMs", |it| it.rule.modified_ms.into())],
     )?;
-    let rules = page.items.iter().map(|compiled| compiled.rule.clone()).collect();
+    let rules =
+        page.items.iter().map(|compiled| bridge.configuration.as_written(&compiled.rule)).collect();
     Ok(Json(RuleList { rules, next: page.next, total: page.total }))
 }
 
 async fn show(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
-    Ok(Json(bridge.configuration.rule(request.param("bus"), request.param("rule"))?.rule.clone()))
+    let compiled = bridge.configuration.rule(request.param("bus"), request.param("rule"))?;
+    Ok(Json(bridge.configuration.as_written(&compiled.rule)))
 }
 
 async fn waiting(bridge: Arc<Bridge>, request: Request) -> Answer<Waiting> {
@@ -108,9 +110,9 @@ async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
     let mut given = named_fields(request, &names)?;
     // A program may send back the answer to its last change.
     given.remove("warnings");
-    let rule = from_fields(&given)?;
+    let rule = bridge.configuration.interpreted(from_fields(&given)?);
     let rule = match is_dry_run(request) {
-        true => try_saving(&bridge, rule)?.0,
+        true => try_saving(&bridge, rule)?,
         false => bridge.control.save_rule(rule).await?.rule.clone(),
     };
     with_warnings(&bridge, rule, &json!(given), &call).await
@@ -125,15 +127,15 @@ async fn with_warnings(
     let checks = bridge.control.warnings(References::stored(&bridge.configuration), &[]);
     let mut warnings = checks.of_rule(&rule, given).await;
     warnings.extend(bridge.rule_warnings(std::slice::from_ref(&rule), &[], Some(&call.caller)));
-    Ok(Json(SavedRule { rule, warnings }))
+    Ok(Json(SavedRule { rule: bridge.configuration.as_written(&rule), warnings }))
 }
 
 /// Returns the rule if it could be saved now.
-fn try_saving(bridge: &Bridge, rule: Rule) -> Answer<Rule> {
+fn try_saving(bridge: &Bridge, rule: Rule) -> Result<Rule> {
     // The bus is checked last, so that an import can validate the rules of a bus that it has yet to create.
     bridge.control.try_rule(&rule, &References::stored(&bridge.configuration))?;
     bridge.configuration.bus(&rule.bus)?;
-    Ok(Json(rule))
+    Ok(rule)
 }
 
 async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Waiting>> {
@@ -164,23 +166,25 @@ async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
     };
     let bus = request.param("bus");
     let rule = request.param("rule");
-    if is_dry_run(&request) {
-        return try_saving(
+    let rule = match is_dry_run(&request) {
+        true => try_saving(
             &bridge,
             Rule { state, ..bridge.configuration.rule(bus, rule)?.rule.clone() },
-        );
-    }
-    Ok(Json(bridge.control.set_state(bus, rule, state, skip).await?.rule.clone()))
+        )?,
+        false => bridge.control.set_state(bus, rule, state, skip).await?.rule.clone(),
+    };
+    Ok(Json(bridge.configuration.as_written(&rule)))
 }
 
 async fn save_target(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
     let request = &call.request;
-    let target: Target = named(request, &[("name", request.param("target"))])?;
+    let mut target: Target = named(request, &[("name", request.param("target"))])?;
+    bridge.configuration.interpret_target(request.param("bus"), request.param("rule"), &mut target);
     let set = |rule: &mut Rule| {
         rule.set_target(target.clone());
         Ok(())
     };
-    let Json(rule) = change(&bridge, request, &set).await?;
+    let rule = change(&bridge, request, &set).await?;
     with_warnings(&bridge, rule, &Value::Null, &call).await
 }
 
@@ -193,14 +197,15 @@ async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
         rule.targets.remove(at);
         Ok(())
     };
-    change(&bridge, &request, &remove).await
+    let rule = change(&bridge, &request, &remove).await?;
+    Ok(Json(bridge.configuration.as_written(&rule)))
 }
 
 async fn change(
     bridge: &Bridge,
     request: &Request,
     edit: &(dyn Fn(&mut Rule) -> Result<()> + Sync),
-) -> Answer<Rule> {
+) -> Result<Rule> {
     let bus = request.param("bus");
     let name = request.param("rule");
     if is_dry_run(request) {
@@ -208,7 +213,7 @@ async fn change(
         edit(&mut rule)?;
         return try_saving(bridge, rule);
     }
-    Ok(Json(bridge.control.change_rule(bus, name, edit).await?.rule.clone()))
+    Ok(bridge.control.change_rule(bus, name, edit).await?.rule.clone())
 }
 
 async fn replays(bridge: Arc<Bridge>, request: Request) -> Answer<ReplayList> {

@@ -39,6 +39,9 @@ struct Test {
     pattern: Option<Value>,
     #[serde(default)]
     dialect: Dialect,
+    /// A condition such as `$.data.total > 100`.
+    #[serde(default)]
+    expr: Option<String>,
     #[serde(default)]
     cesql: Option<String>,
     #[serde(default)]
@@ -58,6 +61,7 @@ async fn test_pattern(_: Arc<Bridge>, request: Request) -> Answer<Explanation> {
     let event =
         serde_json::from_str(test.event.get()).unwrap_or_else(|_| test.event.get().to_owned());
     let others = [
+        ("expr", test.expr, Language::Expr),
         ("cesql", test.cesql, Language::Cesql),
         ("sql", test.sql, Language::Sql),
         ("tags", test.tags, Language::Tag),
@@ -75,7 +79,7 @@ async fn test_pattern(_: Arc<Bridge>, request: Request) -> Answer<Explanation> {
         }
         _ => {
             return Err(Error::invalid(
-                "the request must have exactly one of `pattern`, `cesql`, `sql` and `tags`",
+                "the request must have exactly one of `pattern`, `expr`, `cesql`, `sql` and `tags`",
             ));
         }
     };

@@ -71,10 +71,7 @@ pub(crate) async fn try_save(
         let mut which = format!(" {older}");
         let mut is_exact = status::is_exact(before);
         // Only reading all events would show how many of them the new pattern leaves out.
-        if before.copy_topic.is_none()
-            && after.pattern.is_some()
-            && !has_same_pattern(before, &after)
-        {
+        if before.copy_topic.is_none() && after.has_filter() && !has_same_filter(before, &after) {
             let or_older = if from_ms < until_ms { format!(" or {older}") } else { String::new() };
             which = format!(" that the new pattern does not match{or_older}");
             (until_ms, is_exact) = (i64::MAX, false);
@@ -195,15 +192,17 @@ async fn check(buses: &Buses, before: Option<&Archive>, after: &Archive, bus: &B
     Ok(())
 }
 
-fn has_same_pattern(before: &Archive, after: &Archive) -> bool {
-    before.pattern == after.pattern && (before.dialect == after.dialect || after.pattern.is_none())
+fn has_same_filter(before: &Archive, after: &Archive) -> bool {
+    before.expr == after.expr
+        && before.pattern == after.pattern
+        && (before.dialect == after.dialect || after.pattern.is_none())
 }
 
 fn pattern_warning(before: &Archive, after: &Archive) -> Option<String> {
     let effect = match before.storage() {
-        _ if has_same_pattern(before, after) => return None,
+        _ if has_same_filter(before, after) => return None,
         Storage::None => return None,
-        Storage::Bus if after.pattern.is_none() => return None,
+        Storage::Bus if !after.has_filter() => return None,
         Storage::Bus => "also applies to earlier events, and hides those that it does not match",
         Storage::Copies => "applies only to events that have not been examined yet",
     };

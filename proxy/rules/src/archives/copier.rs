@@ -160,7 +160,7 @@ impl Copier<'_> {
                     &records,
                 );
                 let decoder =
-                    if compiled.archive.pattern.is_some() { Some(decoder.await) } else { None };
+                    if compiled.archive.has_filter() { Some(decoder.await) } else { None };
                 copies = self.select(&compiled, decoder.as_ref(), &records, next_offset);
             }
             PullResult::Nothing { next_offset } => self.position.next = next.max(next_offset),

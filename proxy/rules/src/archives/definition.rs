@@ -1,8 +1,9 @@
 //! The definition of an archive, its valid changes, and the events that it contains.
 
 use events::event::{Event, REPLAY};
-use events::pattern::{Dialect, Pattern};
-use events::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name};
+use events::filter::Filter;
+use events::pattern::Dialect;
+use events::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name, optional_filter};
 use protocol::archives::{self, Part};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,11 +23,14 @@ pub struct Archive {
     pub bus: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// An event pattern. Without it, every event matches.
+    /// An event pattern. Without it and `expr`, every event matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pattern: Option<Value>,
     #[serde(default)]
     pub dialect: Dialect,
+    /// A condition such as `$.data.total > 100`, in the place of a pattern. An event for which it fails is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expr: Option<String>,
     /// The number of days for which events are kept. With 0, the archive only selects events that its bus still has.
     #[serde(default)]
     pub retention_days: i64,
@@ -78,6 +82,10 @@ impl Archive {
         }
     }
 
+    pub fn has_filter(&self) -> bool {
+        self.pattern.is_some() || self.expr.is_some()
+    }
+
     pub fn retention_hours(&self) -> i64 {
         self.retention_days.saturating_mul(24)
     }
@@ -106,13 +114,13 @@ impl Archive {
             let reason = format!("the pattern and the description exceed {RULE_BYTES_MAX} bytes");
             return Err(Invalid::new("pattern", reason));
         }
-        self.parse_pattern()?;
+        self.parse_filter()?;
         before.map_or(Ok(()), |before| self.check_change(before))?;
         self.created_ms = before.map_or(now_ms, |before| before.created_ms);
         self.moved = before.map(|before| before.moved.clone()).unwrap_or_default();
         self.copy_topic = match before.filter(|before| before.retention_days > 0) {
             Some(before) => before.copy_topic.clone(),
-            None => (self.retention_days > 0 && self.pattern.is_some())
+            None => (self.retention_days > 0 && self.has_filter())
                 .then(|| archives::topic(&self.name, now_ms)),
         };
         Ok(self)
@@ -132,29 +140,31 @@ impl Archive {
         Err(Invalid::new(field, reason))
     }
 
-    fn parse_pattern(&self) -> Result<Option<Pattern>, Invalid> {
-        let pattern = self.pattern_text().map(|text| Pattern::parse(&text, self.dialect));
-        pattern.transpose().map_err(|error| Invalid::new("pattern", error))
+    fn parse_filter(&self) -> Result<Option<Filter>, Invalid> {
+        optional_filter(self.pattern.as_ref(), self.dialect, self.expr.as_deref())
     }
 }
 
-/// An archive with its parsed pattern.
+/// An archive with its parsed filter.
 #[derive(Debug)]
 pub struct CompiledArchive {
     pub archive: Archive,
-    pattern: Option<Pattern>,
+    filter: Option<Filter>,
 }
 
 impl CompiledArchive {
     pub fn new(archive: Archive) -> Result<Self, Invalid> {
-        Ok(Self { pattern: archive.parse_pattern()?, archive })
+        Ok(Self { filter: archive.parse_filter()?, archive })
     }
 
     /// Whether an event of the bus belongs in the archive. An event that a replay has published again does not.
     /// An event whose data cannot be decoded is kept, because its schema may be imported later.
     pub fn selects(&self, event: &Event) -> bool {
-        event.attribute(REPLAY).is_none()
-            && self.pattern.as_ref().is_none_or(|it| it.matches(event) || it.is_undecided(event))
+        let is_wanted = |filter: &Filter| {
+            filter.matches(event)
+                || matches!(filter, Filter::Pattern(pattern) if pattern.is_undecided(event))
+        };
+        event.attribute(REPLAY).is_none() && self.filter.as_ref().is_none_or(is_wanted)
     }
 
     /// Whether a message of the archive's topic belongs to the archive, apart from its time. `event` returns `None` if
@@ -164,6 +174,6 @@ impl CompiledArchive {
         event: impl FnOnce() -> Option<E>,
     ) -> bool {
         self.archive.copy_topic.is_some()
-            || event().map_or_else(|| self.pattern.is_none(), |event| self.selects(event.borrow()))
+            || event().map_or_else(|| self.filter.is_none(), |event| self.selects(event.borrow()))
     }
 }

@@ -53,7 +53,7 @@ struct ArchiveQueue {
 
 /// Whether all messages of an archive's topic that are new enough are its events.
 pub(super) fn is_exact(archive: &Archive) -> bool {
-    archive.copy_topic.is_some() || archive.pattern.is_none()
+    archive.copy_topic.is_some() || !archive.has_filter()
 }
 
 pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus> {

@@ -58,6 +58,11 @@ pub(crate) struct StoredEvent {
 pub(crate) struct RuleDryRun {
     events: u64,
     matched: u64,
+    /// The number of events for which `expr` fails. They would become dead letters.
+    failed: u64,
+    /// The reason for the first of these failures.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
     /// False if the scan stopped at its limit of messages or time.
     complete: bool,
     samples: Vec<StoredEvent>,
@@ -300,13 +305,18 @@ impl Buses {
         let decoder = Decoder::new(&self.configuration, &compiled.rule.bus);
         let mut events = 0u64;
         let mut matched = 0u64;
+        let mut failed = 0u64;
+        let mut error = None;
         let mut some = Vec::new();
         let queues = self.queues(&compiled.rule.bus).await?;
         let whole = self
             .scan(&queues, range, |queue, record, records| {
                 if let Ok(event) = decoder.read(record, records) {
                     events += 1;
-                    if compiled.matches(&event) {
+                    if let Some(failure) = compiled.filter.failure(&event) {
+                        failed += 1;
+                        error.get_or_insert(failure.reason);
+                    } else if compiled.matches(&event) {
                         matched += 1;
                         if some.len() < samples {
                             some.push(StoredEvent::new(record, &queue.broker, &event));
@@ -316,7 +326,7 @@ impl Buses {
                 Continue(())
             })
             .await?;
-        Ok(RuleDryRun { events, matched, complete: whole, samples: some })
+        Ok(RuleDryRun { events, matched, failed, error, complete: whole, samples: some })
     }
 
     /// Infers a schema from up to `events` stored events of one type, sampled evenly from all queues.

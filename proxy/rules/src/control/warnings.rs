@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use backend::Backend;
-use events::rule::{Bus, Parameter, Rule, Target};
+use connector::{Connector, written};
+use events::rule::{Bus, Rule, Target};
 use protocol::attributes::MESSAGE_TYPE;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
@@ -49,7 +50,7 @@ impl<'a> Warnings<'a> {
         }
         for target in &rule.targets {
             let found = self.of_target(target).await.into_iter().chain(self.missing_bus(target));
-            let found = found.chain(flow_syntax(target));
+            let found = found.chain(literal_path(self.references.configuration.connectors, target));
             let of = format!("the target `{}` of the rule `{name}`", target.name);
             warnings.extend(found.map(|it| format!("{of} {it}")));
         }
@@ -99,20 +100,22 @@ impl<'a> Warnings<'a> {
     }
 }
 
-/// Finds a constant that would be a path or a template in a flow.
-fn flow_syntax(target: &Target) -> Option<String> {
-    let is_computed = |text: &str| text.starts_with("$.") || text.contains("${$");
-    let (key, _) = target.config.iter().find(|(_, value)| {
-        matches!(value, Parameter::Constant(constant) if constant.as_str().is_some_and(is_computed))
-    })?;
-    Some(format!(
-        "sends the parameter `{key}` as it is written; in a rule, a path has the form {{form: JSONPATH, value: PATH}}"
-    ))
+/// Finds a constant that looks like a path or an expression, in a target as it is stored.
+fn literal_path(table: &[Connector], target: &Target) -> Option<String> {
+    let (key, _) = target.config.iter().find(|(_, value)| value.looks_computed())?;
+    let reason = match written::may_be_computed(table, &target.kind, key) {
+        true => {
+            "an earlier release has saved it so; to compute it, write it in another way, such as \
+             `${{ $.data.id }}`; to keep it, write `{form: CONSTANT, value: …}`"
+        }
+        false => "this parameter cannot depend on the event",
+    };
+    Some(format!("sends the parameter `{key}` as it is written, because {reason}"))
 }
 
 /// The key of a filter that was written without content, if the rule therefore matches every event.
 fn empty_filter(rule: &Rule, given: &Value) -> Option<&'static str> {
-    const KEYS: [&str; 4] = ["pattern", "cesql", "sql", "tags"];
+    const KEYS: [&str; 5] = ["pattern", "expr", "cesql", "sql", "tags"];
     let is_empty = |value: &Value| match value {
         // A scheduled rule without a filter matches no published event.
         Value::Null => rule.schedule.is_none(),

@@ -132,6 +132,7 @@ fn completed(source: &Source, before: Option<&Source>) -> Source {
         created_ms: before.map_or_else(clock::now_ms, |before| before.created_ms),
         ..source.clone()
     };
+    after.interpret(before);
     after.verify.keep_secrets(before.map(|before| &before.verify));
     after
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use connector::{CompiledTarget, Receipt, SinkError};
 use events::delivery::{Admission, DeadReason, NextStep, postponement_ms};
+use events::failure::Failure;
 use events::rule::Order;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -49,6 +50,25 @@ impl DeliveryQueue {
     pub(crate) fn submit_new(self: &Arc<Self>, deliveries: &Arc<Deliveries>, job: Job) {
         count(&self.counts.matched, 1);
         self.submit(deliveries, job);
+    }
+
+    /// Stores a dead letter for an event for which the filter has failed. The target is not contacted.
+    pub(crate) fn reject(
+        self: &Arc<Self>,
+        deliveries: &Arc<Deliveries>,
+        job: Job,
+        failure: &Failure,
+    ) {
+        let error = SinkError::refused(format!("expr: {failure}"));
+        let queue = self.clone();
+        let deliveries = deliveries.clone();
+        tokio::spawn(async move {
+            let target = queue.target_state().target.clone();
+            let mut jobs = vec![job];
+            let now_ms = clock::now_ms();
+            let next = record_failure(&deliveries, &target, &mut jobs, &error, now_ms, now_ms);
+            queue.store(&deliveries, &target, jobs, next, &error).await;
+        });
     }
 
     /// Starts a delivery, queues it behind the deliveries with the same ordering key, or adds it to a batch.

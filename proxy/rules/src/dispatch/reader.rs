@@ -243,7 +243,10 @@ impl Router<'_> {
             );
             let queue = self.deliveries.queues.get_or_create(&target);
             self.only_queue = (has_own_reader && job.replay.is_none()).then(|| queue.clone());
-            queue.submit_new(self.deliveries, job);
+            match plan.failure(&in_flight.reader, &target, &event, job.replay.as_deref()) {
+                Some(failure) => queue.reject(self.deliveries, job, &failure),
+                None => queue.submit_new(self.deliveries, job),
+            }
         }
     }
 
@@ -316,7 +319,12 @@ impl Router<'_> {
             in_flight: in_flight.clone(),
             offset,
         };
-        self.deliveries.resume(&target, state, job);
+        match plan.failure(&in_flight.reader, &target, &job.event, job.replay.as_deref()) {
+            Some(failure) => {
+                self.deliveries.queues.get_or_create(&target).reject(self.deliveries, job, &failure)
+            }
+            None => self.deliveries.resume(&target, state, job),
+        }
     }
 }
 

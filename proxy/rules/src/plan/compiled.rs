@@ -30,6 +30,7 @@ impl CompiledRule {
         let schedule = rule.schedule()?;
         let invalid = |field: &str, reason: String| Invalid { field: field.to_owned(), reason };
         let (field, text, language) = match &rule {
+            Rule { expr: Some(text), .. } => ("expr", text.clone(), Language::Expr),
             Rule { cesql: Some(text), .. } => ("cesql", text.clone(), Language::Cesql),
             Rule { sql: Some(text), .. } => ("sql", text.clone(), Language::Sql),
             Rule { tags: Some(text), .. } => ("tags", text.clone(), Language::Tag),
@@ -84,7 +85,7 @@ impl CompiledRule {
     }
 
     /// Whether this rule's schedule generated the event.
-    fn has_fired(&self, event: &Event) -> bool {
+    pub(crate) fn has_fired(&self, event: &Event) -> bool {
         self.schedule.is_some() && schedule::is_of(&self.rule, event)
     }
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use api::{Error, Result, owners};
 use backend::{Backend, Failed};
-use connector::{CompiledTarget, Connector};
-use events::rule::{Bus, Connection, Destination, Progress, Replay};
+use connector::{CompiledTarget, Connector, written};
+use events::rule::{Bus, Connection, Destination, Progress, Replay, Rule, Target};
 use events::standby::{self, Handover};
 use json::Exact;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -164,6 +164,30 @@ impl Configuration {
     pub(crate) fn rule(&self, bus: &str, name: &str) -> Result<Arc<CompiledRule>> {
         self.bus(bus)?;
         self.plan().rule(bus, name).ok_or_else(|| no_rule(bus, name))
+    }
+
+    /// Prepares a rule that a user has written for compiling and storing. See [`written::interpret`].
+    pub(crate) fn interpreted(&self, mut rule: Rule) -> Rule {
+        for target in &mut rule.targets {
+            self.interpret_target(&rule.bus, &rule.name, target);
+        }
+        rule
+    }
+
+    pub(crate) fn interpret_target(&self, bus: &str, rule: &str, target: &mut Target) {
+        let stored = self.plan().rule(bus, rule);
+        let mut known = stored.iter().flat_map(|compiled| &compiled.rule.targets);
+        let known = known.find(|known| known.name == target.name);
+        written::interpret(self.connectors, target, known);
+    }
+
+    /// A stored rule as users write it.
+    pub(crate) fn as_written(&self, rule: &Rule) -> Rule {
+        let mut rule = rule.clone();
+        for target in &mut rule.targets {
+            written::as_written(self.connectors, target);
+        }
+        rule
     }
 
     /// A connection with its secrets masked.

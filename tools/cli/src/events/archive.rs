@@ -32,6 +32,9 @@ struct Settings {
     /// Archive only the events that match this pattern.
     #[arg(long, short_alias = 'p')]
     pattern: Option<String>,
+    /// Archive only the events for which a condition is true, such as '$.data.total > 100'.
+    #[arg(long, value_name = "CONDITION", conflicts_with = "pattern")]
+    expr: Option<String>,
     /// A description of the archive.
     #[arg(long)]
     description: Option<String>,
@@ -57,13 +60,13 @@ enum ArchiveCommand {
         #[command(flatten)]
         since: Since,
     },
-    /// Change the retention, the pattern or the description of an archive.
+    /// Change the retention, the filter or the description of an archive.
     Update {
         #[command(flatten)]
         settings: Settings,
-        /// Remove the pattern, so that all events are archived.
-        #[arg(long, conflicts_with = "pattern")]
-        no_pattern: bool,
+        /// Remove the pattern or the condition, so that all events are archived.
+        #[arg(long, alias = "no-pattern", conflicts_with_all = ["pattern", "expr"])]
+        no_filter: bool,
     },
     /// Delete an archive with its events.
     #[command(visible_alias = "rm")]
@@ -97,11 +100,11 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
                     text(&it["name"]),
                     text(&it["bus"]),
                     days,
-                    text(&it["pattern"]),
+                    text(it.get("expr").unwrap_or_else(|| &it["pattern"])),
                     text(&it["description"]),
                 ]
             };
-            let head = ["ARCHIVE", "BUS", "DAYS", "PATTERN", "DESCRIPTION"];
+            let head = ["ARCHIVE", "BUS", "DAYS", "FILTER", "DESCRIPTION"];
             server.out.table(head, &server.get(VISIBLE)?["archives"], row)
         }
         ArchiveCommand::Show { name } => show(server, name),
@@ -120,7 +123,7 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
             since.given().into_iter().for_each(|from_ms| archive["fromMs"] = from_ms.into());
             create(server, &settings.name, before, &body(settings, archive)?)
         }
-        ArchiveCommand::Update { settings, no_pattern } => update(server, settings, *no_pattern),
+        ArchiveCommand::Update { settings, no_filter } => update(server, settings, *no_filter),
         ArchiveCommand::Delete { name } => {
             let planned = server.validate("DELETE", &path(name), JSON, "")?.unwrap_or_default();
             if !server.is_dry_run() {
@@ -147,25 +150,27 @@ fn confirm(server: &Server, planned: &Value) -> Result<()> {
 
 /// The request that saves `archive` with the given settings.
 fn body(
-    Settings { days, pattern, description, .. }: &Settings,
+    Settings { days, pattern, expr, description, .. }: &Settings,
     mut archive: Value,
 ) -> Result<String> {
     if pattern.as_deref().is_some_and(|it| json_of(it, "pattern").is_ok_and(|it| it == json!({}))) {
         let message = "the pattern is empty; to archive all events, leave out --pattern, \
-                       or run `ferromq event archive update NAME --no-pattern`";
+                       or run `ferromq event archive update NAME --no-filter`";
         return Err(Failure::Wrong(message.to_owned()).into());
     }
     days.iter().for_each(|days| archive["retentionDays"] = json!(days));
     description.iter().for_each(|description| archive["description"] = json!(description));
-    if pattern.is_some() {
-        remove_pattern(&mut archive);
+    if pattern.is_some() || expr.is_some() {
+        remove_filter(&mut archive);
     }
+    expr.iter().for_each(|expr| archive["expr"] = json!(expr));
     with_pattern(&archive, pattern.as_deref())
 }
 
-fn remove_pattern(archive: &mut Value) {
+fn remove_filter(archive: &mut Value) {
     if let Some(fields) = archive.as_object_mut() {
         fields.remove("pattern");
+        fields.remove("expr");
     }
 }
 
@@ -183,12 +188,12 @@ fn create(server: &Server, name: &str, before: Option<&Value>, body: &str) -> Re
     Resource::new(server, path(name), "archive", name).save(before, body).map(drop)
 }
 
-fn update(server: &Server, settings: &Settings, no_pattern: bool) -> Result<()> {
+fn update(server: &Server, settings: &Settings, no_filter: bool) -> Result<()> {
     let resource = Resource::new(server, path(&settings.name), "archive", &settings.name);
     let before = server.get(&resource.path)?;
     let mut archive = before.clone();
-    if no_pattern {
-        remove_pattern(&mut archive);
+    if no_filter {
+        remove_filter(&mut archive);
     }
     let body = body(settings, archive)?;
     confirm(server, &server.validate("PUT", &resource.path, JSON, &body)?.unwrap_or_default())?;
@@ -216,6 +221,7 @@ fn show(server: &Server, name: &str) -> Result<()> {
         ("description", text(&archive["description"])),
         ("bus", text(&archive["bus"])),
         ("pattern", text(&archive["pattern"])),
+        ("expr", text(&archive["expr"])),
         ("since", time(&archive["fromMs"])),
         ("retention", storage),
         ("events", format!("{bound}{} ({mebibytes:.1} MiB)", status["events"])),

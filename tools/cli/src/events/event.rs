@@ -109,6 +109,9 @@ pub(super) enum EventCommand {
         /// Replay only events that match this pattern.
         #[arg(long, short_alias = 'p')]
         pattern: Option<String>,
+        /// Replay only the events for which a condition is true, such as '$.data.total > 100'.
+        #[arg(long, value_name = "CONDITION", conflicts_with = "pattern")]
+        expr: Option<String>,
         #[command(flatten)]
         since: Since,
         /// End at this time, or this long ago
@@ -181,10 +184,13 @@ pub(super) fn run(command: &EventCommand) -> Result<()> {
         EventCommand::Redrive { rule, target, .. } => {
             redrive(server, bus, rule.as_deref(), target.as_deref())
         }
-        EventCommand::Replay { name, archive, rules, pattern, since, until, .. } => {
+        EventCommand::Replay { name, archive, rules, pattern, expr, since, until, .. } => {
             let from_ms = since.or_hours_ago(1);
             let until_ms = until.at(clock::now_ms());
             let mut replay = json!({"rules": rules, "fromMs": from_ms, "untilMs": until_ms});
+            if let Some(expr) = expr {
+                replay["expr"] = expr.into();
+            }
             let base = match archive {
                 Some(archive) => replay_archive(server, bus, &archive, &mut replay)?,
                 None => base,

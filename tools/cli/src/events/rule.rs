@@ -26,24 +26,33 @@ struct Filter {
     /// Match events with an event pattern, such as `{"type": ["order.created"]}`. Without a filter, all events match.
     #[arg(long, short_alias = 'p')]
     pattern: Option<String>,
+    /// Match the events for which a condition is true, such as '$.data.total > 100'.
+    #[arg(long, value_name = "CONDITION")]
+    expr: Option<String>,
     /// Match events with a CloudEvents SQL expression, such as `type LIKE 'order.%'`.
-    #[arg(long)]
+    #[arg(long, hide = true)]
     cesql: Option<String>,
     /// Match attributes and properties with RocketMQ's SQL92, such as `region = 'north' AND sum > 5`.
-    #[arg(long)]
+    #[arg(long, hide = true)]
     sql: Option<String>,
     /// Match event types with a RocketMQ tag expression, such as `order.created || order.paid`.
-    #[arg(long)]
+    #[arg(long, hide = true)]
     tags: Option<String>,
 }
 
 impl Filter {
     /// Serializes `rule`. If a filter flag was given, it replaces the rule's filter.
     fn request(&self, mut rule: Value) -> Result<String> {
-        if [&self.pattern, &self.cesql, &self.sql, &self.tags].iter().any(|it| it.is_some()) {
+        let texts = [
+            ("expr", &self.expr),
+            ("cesql", &self.cesql),
+            ("sql", &self.sql),
+            ("tags", &self.tags),
+        ];
+        if self.pattern.is_some() || texts.iter().any(|(_, text)| text.is_some()) {
             merge::remove(&mut rule, &FILTERS);
         }
-        for (name, text) in [("cesql", &self.cesql), ("sql", &self.sql), ("tags", &self.tags)] {
+        for (name, text) in texts {
             if let Some(text) = text {
                 rule[name] = text.as_str().into();
             }
@@ -99,8 +108,8 @@ struct Receiver {
 
 #[derive(Debug, Clone, Args)]
 struct Parameters {
-    /// Set a parameter of the target; can be repeated. A JSON object with the field `form` computes the value from
-    /// each event, and any other value is a constant.
+    /// Set a parameter of the target; can be repeated. The value is a constant, a path such as '$.data.id', or a text
+    /// with expressions, such as 'order-${{ $.data.id % 4 }}'.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_parameter)]
     set: Vec<(String, Value)>,
 }
@@ -134,7 +143,7 @@ struct CreateArgs {
     receiver: Receiver,
     #[command(flatten)]
     parameters: Parameters,
-    /// Send this text to the target instead of the event.
+    /// Send this text to the target instead of the event. It can be a path, or contain `${{ … }}`.
     #[arg(long, value_name = "TEXT")]
     body: Option<String>,
     /// Do not fire the rule for scheduled times that passed while no proxy was running.
@@ -380,6 +389,9 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             let answer = server.query(&path, &filter.request(json!({}))?)?;
             server.out.tell(&answer, || {
                 say(&format!("{} of {} events match", answer["matched"], answer["events"]))?;
+                if let Some(error) = answer["error"].as_str() {
+                    say(&format!("{} would become dead letters: {error}", answer["failed"]))?;
+                }
                 list(&answer["samples"])
                     .try_for_each(|found| say(&numbers::to_json(&found["event"])))
             })

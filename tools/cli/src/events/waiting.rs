@@ -95,4 +95,4 @@ fn reads_bus(rule: &Value) -> bool {
 }
 
 /// The fields of a rule that hold its filter.
-pub(super) const FILTERS: [&str; 4] = ["pattern", "cesql", "sql", "tags"];
+pub(super) const FILTERS: [&str; 5] = ["pattern", "expr", "cesql", "sql", "tags"];

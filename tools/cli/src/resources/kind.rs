@@ -8,7 +8,7 @@ use crate::events::server::encoded;
 
 /// The fields that a proxy sets. They would make equal clusters differ.
 const MAINTAINED: &[&str] =
-    &["copyTopic", "createdMs", "modifiedMs", "moved", "path", "scheduledMs"];
+    &["computed", "copyTopic", "createdMs", "modifiedMs", "moved", "path", "scheduledMs"];
 
 const BROKERS: Kind = Kind { form: Form::Absent, ..PROXY };
 const PROXY: Kind = Kind {

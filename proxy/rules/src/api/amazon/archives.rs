@@ -84,6 +84,7 @@ async fn save(bridge: &Bridge, operation: &str, name: &str, input: &Input) -> Re
         }
         if let Some(pattern) = input.text("EventPattern") {
             (archive.pattern, archive.dialect) = (Some(pattern.into()), Dialect::Aws);
+            archive.expr = None;
         }
         archive.retention_days = days.unwrap_or(archive.retention_days);
         Ok(archive)
@@ -153,7 +154,7 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
         let rules = destination["FilterArns"].as_array().into_iter().flatten();
         // An archive that is only a pattern can be deleted while its replay continues.
         let (archive, pattern, dialect) = match source_archive(bridge, source, &bus)? {
-            Some(it) if it.retention_days == 0 && it.from_ms.is_none() => {
+            Some(it) if it.retention_days == 0 && it.from_ms.is_none() && it.expr.is_none() => {
                 (None, it.pattern, it.dialect)
             }
             found => (found.map(|it| it.name), None, Dialect::Aws),
@@ -172,6 +173,7 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
             until_ms,
             pattern,
             dialect,
+            expr: None,
             state: Progress::Running,
             created_ms: 0,
         };

@@ -148,7 +148,7 @@ fn parameter_in(text: &str) -> Parameter {
         return Parameter::Constant(text.into());
     }
     let value = Some(text.to_owned());
-    Parameter::Made(transform::Parameter { form: Form::JsonPath, value, template: None })
+    Parameter::Made(transform::Parameter { form: Form::JsonPath, value, ..Default::default() })
 }
 
 fn parameter_out(parameter: &Parameter) -> Option<&str> {
@@ -159,8 +159,12 @@ fn parameter_out(parameter: &Parameter) -> Option<&str> {
 }
 
 fn body_in(given: &Input) -> transform::Parameter {
-    let made =
-        |form, value: Option<String>, template| transform::Parameter { form, value, template };
+    let made = |form, value: Option<String>, template| transform::Parameter {
+        form,
+        value,
+        template,
+        written: None,
+    };
     if let Some(input) = given.text("Input") {
         return made(Form::Constant, Some(input.to_owned()), None);
     }
@@ -220,6 +224,10 @@ pub(super) fn shown(target: &Target) -> Value {
     }
     if let Some(Parameter::Made(made)) = target.config.get("body") {
         match (made.form, &made.value) {
+            // Amazon's API has no expressions, so such a body is shown as it was written.
+            (_, None) if made.written.is_some() => {
+                out["InputTransformer"] = json!({"InputTemplate": made.written});
+            }
             (Form::Constant, value) => out["Input"] = json!(value),
             (Form::JsonPath, value) => out["InputPath"] = json!(value),
             (Form::Template, paths) => {
@@ -230,7 +238,7 @@ pub(super) fn shown(target: &Target) -> Value {
                     out["InputTransformer"]["InputPathsMap"] = paths;
                 }
             }
-            (Form::Original | Form::Text, _) => {}
+            (Form::Original, _) => {}
         }
     }
     if let Some(attempts) = target.retry.attempts {

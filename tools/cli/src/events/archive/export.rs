@@ -60,6 +60,9 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
         identity["pattern"] = archive["pattern"].clone();
         identity["dialect"] = archive["dialect"].clone();
     }
+    if archive["copyTopic"].is_null() && !archive["expr"].is_null() {
+        identity["expr"] = archive["expr"].clone();
+    }
     let unusable = || format!("cannot export to {}", dir.display());
     let _lock = claim(dir, &identity).with_context(unusable)?;
     let exported = exported(dir).with_context(unusable)?;

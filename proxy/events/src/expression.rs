@@ -2,18 +2,49 @@
 
 use std::borrow::Cow;
 
-use events::encoding::{Draft, Kind, Place};
 use json::node::{Node, Value};
 use json::{quoted, scan};
 
-use crate::budget::check_length;
-use crate::error::Failure;
-use crate::field::{Checked, Field};
+use crate::encoding::{Draft, Kind, Place};
+use crate::failure::{Failure, check_length};
 use crate::path::{Found, Path, View, closing};
 use crate::sql::Sql;
 
+/// A value in a definition, which can report a mistake with its position.
+pub trait Written: Sized {
+    type Error;
+
+    fn node(&self) -> &Node;
+
+    /// The items of a list or the values of a mapping, in their order.
+    fn children(&self) -> Vec<Self>;
+
+    fn mistake(&self, reason: &str) -> Self::Error;
+}
+
+impl Written for &Node {
+    type Error = String;
+
+    fn node(&self) -> &Node {
+        self
+    }
+
+    fn children(&self) -> Vec<Self> {
+        let node: Self = self;
+        match &node.value {
+            Value::List(items) => items.iter().collect(),
+            Value::Map(members) => members.iter().map(|(_, value)| value).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn mistake(&self, reason: &str) -> String {
+        reason.to_owned()
+    }
+}
+
 #[derive(Debug, Clone)]
-pub(crate) enum Expression {
+pub enum Expression {
     /// JSON text.
     Constant(String),
     Path(Path),
@@ -26,7 +57,7 @@ pub(crate) enum Expression {
 
 /// A part of a template.
 #[derive(Debug, Clone)]
-pub(crate) enum Part {
+pub enum Part {
     Text(String),
     Path(Path),
     Sql(Sql),
@@ -34,10 +65,7 @@ pub(crate) enum Part {
 
 impl Part {
     /// Returns `None` for an absent value, and for the NULL of an SQL expression.
-    pub(crate) fn find<'a, 'e: 'a>(
-        &'a self,
-        view: &View<'e>,
-    ) -> Result<Option<Found<'a>>, Failure> {
+    pub fn find<'a, 'e: 'a>(&'a self, view: &View<'e>) -> Result<Option<Found<'a>>, Failure> {
         match self {
             Self::Text(text) => Ok(Some(Found::Text(text))),
             Self::Path(path) => path.find(view),
@@ -47,20 +75,22 @@ impl Part {
 }
 
 impl Expression {
-    pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
-        if let Some(constant) = escaped_constant(field.node) {
+    pub fn compile<W: Written>(field: &W) -> Result<Self, W::Error> {
+        if let Some(constant) = escaped_constant(field.node()) {
             return Ok(Self::Constant(constant.to_json()));
         }
-        Ok(match &field.node.value {
-            Value::Text(text) if text.starts_with("$.") => Self::Path(field.as_path()?),
+        Ok(match &field.node().value {
+            Value::Text(text) if text.starts_with("$.") => {
+                Self::Path(Path::parse(text).map_err(|reason| field.mistake(&reason))?)
+            }
             Value::Text(text) if text.starts_with("$data.") => {
-                return Err(field.error(
+                return Err(field.mistake(
                     "a path begins with `$.`, as in `$.data.id`; to keep the text as it is, write \
                      `{form: CONSTANT, value: …}`",
                 ));
             }
             Value::Text(text) if text.contains("${") => {
-                let parts = parse_template(text).map_err(|reason| field.error(reason))?;
+                let parts = parse_template(text).map_err(|reason| field.mistake(&reason))?;
                 match &parts[..] {
                     [Part::Sql(sql)] => Self::Sql(sql.clone()),
                     // A block of YAML ends with a line break.
@@ -69,21 +99,32 @@ impl Expression {
                 }
             }
             Value::List(_) => {
-                Self::List(field.items()?.iter().map(Self::compile).collect::<Checked<_>>()?)
+                Self::List(field.children().iter().map(Self::compile).collect::<Result<_, _>>()?)
             }
-            Value::Map(_) => {
+            Value::Map(entries) => {
                 let mut members = Vec::new();
-                for (key, value) in field.entries()? {
+                for ((key, _), value) in entries.iter().zip(field.children()) {
                     members.push((quoted(key) + ":", Self::compile(&value)?));
                 }
                 Self::Map(members)
             }
-            _ => Self::Constant(field.node.to_json()),
+            _ => Self::Constant(field.node().to_json()),
+        })
+    }
+
+    /// Compiles a value of a rule or a webhook source, where a mistake may be a text that was meant literally.
+    pub(crate) fn from_json(json: &str) -> Result<Self, String> {
+        let node = Node::from_json(json).map_err(|error| error.to_string())?;
+        Self::compile(&&node).map_err(|reason| match reason.contains("CONSTANT") {
+            true => reason,
+            false => {
+                format!("{reason}; to keep the text as it is, write `{{form: CONSTANT, value: …}}`")
+            }
         })
     }
 
     /// All paths, including those in SQL.
-    pub(crate) fn paths(&self) -> Vec<&Path> {
+    pub fn paths(&self) -> Vec<&Path> {
         match self {
             Self::Constant(_) => Vec::new(),
             Self::Path(path) => vec![path],
@@ -101,12 +142,12 @@ impl Expression {
         }
     }
 
-    pub(crate) fn reads_data(&self) -> bool {
+    pub fn reads_data(&self) -> bool {
         self.paths().into_iter().any(Path::reads_data)
     }
 
     /// Fails if a path outside SQL is absent, or if an SQL expression is NULL.
-    pub(crate) fn check_complete(&self, view: &View<'_>) -> Result<(), Failure> {
+    pub fn check_complete(&self, view: &View<'_>) -> Result<(), Failure> {
         match self {
             Self::Constant(_) => Ok(()),
             Self::Path(path) => path.require(view).map(drop),
@@ -122,10 +163,7 @@ impl Expression {
     }
 
     /// Returns `None` only for a path whose value is absent.
-    pub(crate) fn evaluate<'a, 'e: 'a>(
-        &'a self,
-        view: &View<'e>,
-    ) -> Result<Option<Found<'a>>, Failure> {
+    pub fn evaluate<'a, 'e: 'a>(&'a self, view: &View<'e>) -> Result<Option<Found<'a>>, Failure> {
         match self {
             Self::Constant(json) => Ok(Some(Found::Json(Cow::Borrowed(json)))),
             Self::Path(path) => path.find(view),
@@ -139,7 +177,7 @@ impl Expression {
     }
 
     /// Like [`Self::evaluate`], but an absent value is a failure.
-    pub(crate) fn require<'a, 'e: 'a>(&'a self, view: &View<'e>) -> Result<Found<'a>, Failure> {
+    pub fn require<'a, 'e: 'a>(&'a self, view: &View<'e>) -> Result<Found<'a>, Failure> {
         match self {
             Self::Path(path) => path.require(view),
             _ => Ok(self.evaluate(view)?.unwrap_or(Found::Text(""))),
@@ -148,7 +186,7 @@ impl Expression {
 
     /// The text of the value for a body or a header, with the values of a template encoded for `place`. `found` is the
     /// result of [`Self::evaluate`].
-    pub(crate) fn encoded(
+    pub fn encoded(
         &self,
         found: &Found<'_>,
         place: Place<'_>,
@@ -217,14 +255,33 @@ impl Expression {
     }
 }
 
+/// Whether a text is a path, or contains a path or an expression. In a rule, any other text is a constant, because
+/// earlier releases accepted texts such as `${HOME}` and `$.50` there.
+pub fn is_computed_text(text: &str) -> bool {
+    let begins_key = |first: char| first.is_alphabetic() || "_.*".contains(first);
+    text.strip_prefix("$.").is_some_and(|rest| rest.starts_with(begins_key))
+        || text.contains("${$")
+        || text.contains("${{")
+}
+
+/// Whether [`is_computed_text`] holds for a string at any depth.
+pub fn is_computed(value: &serde_json::Value) -> bool {
+    match value {
+        serde_json::Value::String(text) => is_computed_text(text),
+        serde_json::Value::Array(items) => items.iter().any(is_computed),
+        serde_json::Value::Object(members) => members.values().any(is_computed),
+        _ => false,
+    }
+}
+
 /// The value of `{form: CONSTANT, value: …}`, in which paths and templates have no meaning.
-pub(crate) fn escaped_constant(node: &Node) -> Option<&Node> {
+pub fn escaped_constant(node: &Node) -> Option<&Node> {
     let is_pair = matches!(&node.value, Value::Map(entries) if entries.len() == 2);
     node.get("value")
         .filter(|_| is_pair && node.get("form").and_then(Node::as_str) == Some("CONSTANT"))
 }
 
-pub(crate) fn parse_template(text: &str) -> Result<Vec<Part>, String> {
+pub fn parse_template(text: &str) -> Result<Vec<Part>, String> {
     let mut parts = Vec::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {
