@@ -1,5 +1,6 @@
 //! The resources that `apply`, `export` and `import` handle, driven by one table of kinds.
 
+pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod entry;
 pub(crate) mod kind;

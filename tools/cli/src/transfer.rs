@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::file_flags::OutputFile;
 use crate::manage::common::Common;
 use crate::output::{Format, Table};
+use crate::resources::batch;
 use crate::resources::entry::Lists;
 use crate::resources::kind::{Form, KINDS};
 use crate::resources::prune::{Pruning, keeps_own_user};
@@ -25,8 +26,6 @@ use crate::resources::stored::{self, Purpose};
 use crate::resources::subjects::Requests;
 use crate::terminal::notice;
 use crate::{names, progress};
-
-mod events;
 
 /// The deletions that are named before the confirmation.
 const LISTED_MAX: usize = 50;
@@ -225,8 +224,8 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     let subjects = Requests::new(&desired, &stored)?;
     if let Some(proxy) = &proxy {
         rows = subject_rows(&subjects.send(proxy, false)?);
-        changes = events::changes(&desired, &stored, reset_state);
-        losses = events::validate(proxy, &changes, (&desired, &stored), common.dry_run)?;
+        changes = batch::changes(&desired, &stored, reset_state);
+        losses = batch::validate(proxy, &changes, (&desired, &stored), common.dry_run)?;
         if prune && is_proxy_named(&args)? {
             let pruning = Pruning::plan(proxy, &desired, &stored)?;
             changes.extend(pruning.deletions);
@@ -243,7 +242,7 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
         kind: it.kind.section().1.to_owned(),
         name: it.kind.key_of(&it.entry.fields),
         action: it.action,
-        advice: events::missing_secret(it).map(|it| format!("needs its secret: run `{it}`")),
+        advice: batch::missing_secret(it).map(|it| format!("needs its secret: run `{it}`")),
     }));
     plan.warnings.iter().for_each(|warning| notice(warning));
     let drops = losses.iter().map(|loss| format!("drop {loss}"));
@@ -252,7 +251,7 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     if !common.dry_run {
         apply::brokers::apply(&plan).await?;
         proxy.iter().try_for_each(|proxy| {
-            subjects.send(proxy, true).and_then(|_| events::send(proxy, &changes))
+            subjects.send(proxy, true).and_then(|_| batch::send(proxy, &changes))
         })?;
     }
     let mut table = Table::new("kind name change");
@@ -324,7 +323,7 @@ fn load_for_import(proxy: &Server, args: &Import, desired: &mut Lists) -> anyhow
     let stored = stored::load(proxy, Purpose::Transfer, &|kind| {
         desired.has(kind.list) || args.prune && kind.form != Form::Absent
     })?;
-    events::keep_switches(desired, &stored);
+    batch::keep_switches(desired, &stored);
     Ok(stored)
 }
 

@@ -1,4 +1,4 @@
-//! Plans, validates and sends the changes of an import that go to a proxy.
+//! Plans, validates and sends the changes of many resources of a proxy, with one request for each.
 
 use admin::import::Action;
 use anyhow::{Context as _, Result};
@@ -15,7 +15,7 @@ use crate::resources::snapshot::exported;
 use crate::terminal::notice;
 
 /// The resources other than subjects that are new or differ, in the order of saving.
-pub(super) fn changes<'a>(
+pub(crate) fn changes<'a>(
     desired: &'a Lists,
     stored: &Lists,
     reset_state: bool,
@@ -45,7 +45,7 @@ fn is_same(kind: &Kind, a: &Entry, b: &Entry) -> bool {
 
 /// Changes `desired` so that an import neither starts a mirror nor switches one. A file has no positions, and may come
 /// from another cluster, so only the operator knows whether a mirror may write to its target.
-pub(super) fn keep_switches(desired: &mut Lists, current: &Lists) {
+pub(crate) fn keep_switches(desired: &mut Lists, current: &Lists) {
     let Some(mirrors) = desired.0.get_mut("mirrors") else { return };
     mirrors.retain(|name, mirror| match current.get("mirrors", name) {
         None if mirror.switched => {
@@ -79,13 +79,13 @@ pub(super) fn keep_switches(desired: &mut Lists, current: &Lists) {
 }
 
 /// The command that the user must run if a change creates a webhook source whose secrets the file does not contain.
-pub(super) fn missing_secret(change: &Change<'_>) -> Option<String> {
+pub(crate) fn missing_secret(change: &Change<'_>) -> Option<String> {
     change.entry.secret_command().filter(|_| change.action == Action::Create)
 }
 
 /// Lets the proxy validate the changes that save resources, and returns the data that they would drop. Only a dry run
 /// `warns`, because saving repeats the warnings.
-pub(super) fn validate(
+pub(crate) fn validate(
     proxy: &Server,
     changes: &[Change<'_>],
     (desired, stored): (&Lists, &Lists),
@@ -121,7 +121,7 @@ pub(super) fn validate(
     Ok(dropped)
 }
 
-pub(super) fn send(proxy: &Server, changes: &[Change<'_>]) -> Result<()> {
+pub(crate) fn send(proxy: &Server, changes: &[Change<'_>]) -> Result<()> {
     for_each(changes, "saving", &|change| change.send(proxy).map(|()| Vec::new())).map(drop)
 }
 
