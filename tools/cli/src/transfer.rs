@@ -1,7 +1,7 @@
-//! `ferromq export` and `import`: a cluster's configuration as one file that can be compared and applied again.
+//! `ferromq export`, which writes a cluster's configuration to one file, and the hidden `import`, which `apply` replaces.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write};
+use std::io::{IsTerminal as _, Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use admin::import::{Action, ImportOptions};
@@ -35,7 +35,7 @@ const LISTED_MAX: usize = 50;
 pub struct Export {
     #[command(flatten)]
     file: OutputFile,
-    /// Write a YAML file for `ferromq apply`; this is the default for a file whose name ends in .yaml or .yml
+    /// Write YAML also to a pipe, or to a file whose name does not end in .yaml or .yml. Otherwise these get TOML, which `ferromq apply` reads too
     #[arg(long)]
     manifest: bool,
     /// Leave out event buses, destinations, rules, archives, flows, mirrors, webhook sources and declarations
@@ -86,7 +86,9 @@ pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
     if args.manifest || !as_json {
         snapshot.setup = with_kafka_names(&admin, snapshot.setup).await;
     }
-    let text = if args.manifest || !as_json && args.file.path().is_some_and(is_yaml) {
+    // Released scripts read TOML from a pipe.
+    let takes_yaml = args.file.path().map_or_else(|| std::io::stdout().is_terminal(), is_yaml);
+    let text = if args.manifest || !as_json && takes_yaml {
         for (name, _) in snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched) {
             notice(&format!(
                 "warning: the mirror `{name}` was promoted or failed over; where the file creates it again, do not resume it"
@@ -151,9 +153,10 @@ fn export_events(proxy: &Server) -> anyhow::Result<Lists> {
         (masked.count(), "webhook source", "has masks in their place"),
     ] {
         if count > 0 {
+            let parent = if noun == "connection" { "connector" } else { "event" };
             notice(&format!(
                 "the file lacks the secrets of {}, and each such {noun} {remark}; this cluster keeps the secrets, and \
-                 another cluster needs `ferromq {} create`",
+                 another cluster needs `ferromq {parent} {} create`",
                 counted(&count.into(), noun),
                 noun.trim_end_matches(" source")
             ));
@@ -191,7 +194,7 @@ fn read(file: &Path) -> Result<Option<Snapshot>, Failure> {
         // Earlier releases wrote the export format whatever the name of the file.
         Err(_) if is_yaml(file) && !text.trim_start().starts_with(['{', '[']) => Ok(None),
         Err(_) if KINDS.iter().any(|it| text.starts_with(&format!("{}:", it.list))) => {
-            Err(invalid(&"this is YAML; use `ferromq apply` for it"))
+            Err(invalid(&"this is YAML; use `ferromq apply -f` for it"))
         }
         snapshot => snapshot.map(Some).map_err(|error| invalid(&error)),
     }
@@ -288,11 +291,6 @@ fn import_manifest(args: Import) -> anyhow::Result<()> {
         return Err(Failure::Wrong(message.to_owned()).into());
     }
     let Import { file, prune, every_broker, reset_state, no_events, common } = args;
-    if no_events {
-        let message =
-            "--no-events does not apply to a YAML file; export the file with --no-events instead";
-        return Err(Failure::Wrong(message.to_owned()).into());
-    }
     crate::events::run(crate::events::Command::Apply(ApplyArgs {
         server: Server::with_flags(&common),
         files: vec![file],
@@ -300,6 +298,7 @@ fn import_manifest(args: Import) -> anyhow::Result<()> {
         every_broker,
         reset_state,
         reset_positions: false,
+        no_events,
         is_import: true,
     }))
 }

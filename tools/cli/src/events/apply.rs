@@ -1,7 +1,8 @@
-//! `ferromq apply`: makes a cluster match JSON or YAML files.
+//! `ferromq apply`: makes a cluster match YAML or JSON files, or an export.
 
 pub(crate) mod brokers;
 pub(super) mod files;
+mod singly;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::flows::apply::PendingFlows;
 use super::print::{counted, list, say, text};
-use super::server::{DryRun, JSON, Server, encoded};
+use super::server::{DryRun, JSON, Server, encoded, has_status};
 use super::waiting::{self, rule_path};
 use super::{change, diff};
 use crate::discovery;
@@ -34,14 +35,17 @@ use crate::resources::subjects::{self, Requests};
 use crate::terminal::notice;
 use brokers::BrokerChanges;
 use files::Files;
+use singly::Singly;
 
 const PATH: &str = "/v1/apply";
+/// The largest body that this route accepts.
+const BODY_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Args)]
 pub struct ApplyArgs {
     #[command(flatten)]
     pub(crate) server: Server,
-    /// A JSON or YAML file with `topics`, `groups`, `users`, `roles`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
+    /// A file that `ferromq export` has written, or a YAML or JSON file with `topics`, `groups`, `users`, `roles`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
@@ -57,6 +61,9 @@ pub struct ApplyArgs {
     /// Allow a flow to get another outside source, and discard the positions and the state of such flows.
     #[arg(long)]
     pub(crate) reset_positions: bool,
+    /// Apply only the topics, groups, users and roles of the files.
+    #[arg(long)]
+    pub(crate) no_events: bool,
     /// `ferromq import` always uses a nameserver, which may be that of the current context even with `--proxy`.
     #[arg(skip)]
     pub(crate) is_import: bool,
@@ -68,6 +75,10 @@ pub(super) fn run(args: &ApplyArgs) -> Result<()> {
 
 async fn apply(args: &ApplyArgs) -> Result<()> {
     let mut files = Files::read(&args.files)?;
+    if args.no_events {
+        files.ignore_events();
+    }
+
     let common = args.server.common.clone();
     let wanted = files.lists()?;
     let setup = brokers::setup(&files)?;
@@ -91,8 +102,9 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     let pruning = Pruning::plan(server, &wanted, &stored)?;
     let mut brokers = None;
     if let Some(admin) = &admin {
+        let is_export = files.are_exports();
         let options =
-            ImportOptions { prune: args.prune, every_broker: args.every_broker, is_export: false };
+            ImportOptions { prune: args.prune, every_broker: args.every_broker, is_export };
         let own = common.target.user()?;
         let kept = (&pruning, own.as_deref());
         brokers = Some(BrokerChanges::plan(admin, (&files, setup), options, kept).await?);
@@ -171,6 +183,8 @@ struct Pending {
     /// The body for `/v1/apply`, and the response to its dry run.
     body: Option<String>,
     planned: Value,
+    /// The requests that replace this body, if the route cannot take it.
+    singly: Option<Singly>,
     subjects: Requests,
     flows: PendingFlows,
     /// The new flows and mirrors that must not start.
@@ -200,22 +214,40 @@ impl Pending {
             args.reset_state,
             args.reset_positions,
         )?;
+        let paused = new_and_paused(server, files, wanted)?;
+
         let body = files.need_route().then(|| files.body()).transpose()?;
-        let planned = match &body {
+        let is_too_large = body.as_ref().is_some_and(|body| body.len() > BODY_BYTES_MAX);
+        let mut is_divided = is_too_large && files.are_divisible();
+        let planned = match body.as_ref().filter(|_| !is_divided) {
             None => Ok(Value::Null),
             Some(body) if server.is_dry_run() => change::dry_run(server, "POST", PATH, JSON, body),
             Some(body) => server.validate("POST", PATH, JSON, body).map(Option::unwrap_or_default),
         };
-        let mut planned = planned.map_err(|error| files.locate(error))?;
+        // The route needs a super user. Other users may have the permission for each resource.
+        is_divided |=
+            planned.as_ref().is_err_and(|error| has_status(error, &[403])) && files.are_divisible();
+        let singly = is_divided.then(|| Singly::check(server, files, &paused)).transpose();
+        let singly = singly.map_err(|error| match &planned {
+            Err(refusal) if has_status(&error, &[403]) => error.context(refusal.to_string()),
+            _ => error,
+        })?;
+        let mut planned = match &singly {
+            Some(singly) => singly.response(),
+            None => planned.map_err(|error| files.locate(error))?,
+        };
+
         let subjects = Requests::new(wanted, &Lists::default())?;
         let of_subjects = subjects.send(server, false).map_err(|error| files.locate(error))?;
         change::warn(&of_subjects);
         planned["changes"] =
             list(&of_subjects["changes"]).chain(list(&planned["changes"])).cloned().collect();
-        let losses =
-            [flows.losses(), losses_of_rules(server, files)?, super::archive::losses(&planned)];
-        let paused = new_and_paused(server, files, wanted)?;
-        Ok(Self { body, planned, subjects, flows, paused, losses: losses.concat() })
+        let of_rules = losses_of_rules(server, files)?;
+        let losses = match &singly {
+            Some(singly) => [flows.losses(), singly.losses.clone()].concat(),
+            None => [flows.losses(), of_rules, super::archive::losses(&planned)].concat(),
+        };
+        Ok(Self { body, planned, singly, subjects, flows, paused, losses })
     }
 
     /// Returns the response of `/v1/apply`, with the number of flows.
@@ -228,7 +260,12 @@ impl Pending {
         }
         let mut answer = json!({"applied": {}, "changes": []});
         if let Some(body) = &self.body {
-            answer = server.ask("POST", PATH, JSON, body).map_err(|error| files.locate(error))?;
+            answer = match &self.singly {
+                Some(singly) => singly.save(server)?,
+                None => {
+                    server.ask("POST", PATH, JSON, body).map_err(|error| files.locate(error))?
+                }
+            };
             describe(&answer, "").iter().for_each(|line| notice(line));
             change::warn(&answer);
         }
@@ -241,14 +278,15 @@ impl Pending {
     }
 }
 
-/// The flows and mirrors in the list `createPaused` that do not exist yet.
+/// The flows and mirrors in the list `createPaused` that do not exist yet. A switched mirror is removed from the files
+/// instead, because it would overwrite the cluster that took over.
 fn new_and_paused(
     server: &Server,
-    files: &Files,
+    files: &mut Files,
     wanted: &Lists,
 ) -> Result<Vec<(&'static Kind, Entry)>> {
     let mut paused = Vec::new();
-    for item in files.entries(CREATE_PAUSED) {
+    for item in Vec::from_iter(files.entries(CREATE_PAUSED).cloned()) {
         let mut kinds = KINDS.iter().filter(|kind| kind.form == Form::Definition);
         let Some((kind, name)) = kinds.find_map(|it| Some((it, item[it.name].as_str()?))) else {
             bail!("each entry of `{CREATE_PAUSED}` must be `flow: NAME` or `mirror: NAME`");
@@ -263,7 +301,16 @@ fn new_and_paused(
         let entry = entry.with_context(|| {
             format!("`{CREATE_PAUSED}` names the {noun} `{name}`, which the files lack")
         })?;
-        if server.existing(&kind.path(&entry.fields))?.is_none() {
+        if server.existing(&kind.path(&entry.fields))?.is_some() {
+            continue;
+        }
+
+        if noun == "mirror" && files.is_switched(name) {
+            notice(&format!(
+                "the mirror `{name}` is not created, because it was promoted or failed over before the export"
+            ));
+            files.remove(kind, name);
+        } else {
             notice(&format!(
                 "the new {noun} `{name}` is paused at first; `ferromq {noun} resume {name}` starts it"
             ));

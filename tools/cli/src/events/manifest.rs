@@ -1,4 +1,4 @@
-//! Parses one YAML or JSON file with lists of resources.
+//! Parses one YAML or JSON file with lists of resources, or converts an export in TOML or JSON to such lists.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use super::connection::include_files;
 use super::flags::json_of;
 use super::format_files;
 use super::print::list;
+use crate::resources::snapshot::{CREATE_PAUSED, Snapshot};
 
 #[derive(Debug)]
 pub(super) struct File {
@@ -24,12 +25,45 @@ pub(super) struct File {
     pub(super) lists: Value,
     /// Whether `lists` differs from `json`, for example by the contents of the PEM files of connections.
     pub(super) is_edited: bool,
+    /// Whether the file was converted from an export in TOML or JSON.
+    pub(super) is_export: bool,
+    /// The mirrors that were promoted or failed over before that export.
+    pub(super) switched: Vec<String>,
 }
 
 impl File {
     pub(super) fn parse(path: PathBuf, text: String) -> Result<Self> {
-        let unreadable = || format!("cannot read {}", path.display());
+        let is_toml = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("toml"));
+        if is_toml || Snapshot::is_format_of(&text) {
+            let unreadable = format!("cannot read {}", path.display());
+            return Self::from_export(path, &text).context(unreadable);
+        }
+
         let is_yaml = is_yaml(&path, &text);
+        Self::from_lists(path, text, is_yaml)
+    }
+
+    fn from_export(path: PathBuf, text: &str) -> Result<Self> {
+        let snapshot = Snapshot::read(text)?;
+        let switched = snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched);
+        let switched = switched.map(|(name, _)| name.clone()).collect();
+
+        let mut file = Self::from_lists(path, snapshot.manifest()?, true)?;
+        file.retain_lists(&|_| true);
+        Ok(Self { is_export: true, switched, ..file })
+    }
+
+    /// Removes the other lists. A file that has none left is valid, and needs no server.
+    pub(super) fn retain_lists(&mut self, is_kept: &dyn Fn(&str) -> bool) {
+        let Some(lists) = self.lists.as_object_mut() else { return };
+        lists.retain(|key, _| is_kept(key));
+        if lists.is_empty() {
+            lists.insert(CREATE_PAUSED.to_owned(), Value::Array(Vec::new()));
+        }
+    }
+
+    fn from_lists(path: PathBuf, text: String, is_yaml: bool) -> Result<Self> {
+        let unreadable = || format!("cannot read {}", path.display());
         let mut json =
             if is_yaml { from_yaml(&text).with_context(unreadable)? } else { text.clone() };
         let mut lists = match is_yaml {
@@ -45,7 +79,16 @@ impl File {
         if format_files::include(&mut lists, folder).with_context(unreadable)? {
             json = format_files::spliced(&json, &lists)?;
         }
-        Ok(Self { path, text, is_yaml, json, lists, is_edited })
+        Ok(Self {
+            path,
+            text,
+            is_yaml,
+            json,
+            lists,
+            is_edited,
+            is_export: false,
+            switched: Vec::new(),
+        })
     }
 }
 

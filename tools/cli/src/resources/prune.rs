@@ -62,7 +62,7 @@ impl<'a> Pruning<'a> {
         declared.extend(listed.filter(|it| it.0 == "bus").map(|it| it.1));
         if wanted.has(subjects::LIST) && !stored.0.is_empty() {
             notice(
-                "--prune keeps all subjects, because producers register them too; use `ferromq subject delete`",
+                "--prune keeps all subjects, because producers register them too; use `ferromq schema delete --subject`",
             );
         }
         for kind in KINDS.iter().rev().filter(|it| it.list != subjects::LIST) {

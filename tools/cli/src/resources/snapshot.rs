@@ -84,6 +84,23 @@ struct Definition {
 }
 
 impl Snapshot {
+    /// Whether a text is meant as the export format, which has tables where a manifest has lists.
+    pub(crate) fn is_format_of(text: &str) -> bool {
+        let text = text.trim_start();
+        if text.starts_with('{') {
+            let tables = scan::members(text).filter(|member| member.value.starts_with('{')).count();
+            // A manifest whose only list is written as a table by mistake must get the errors of a manifest.
+            let is_meant = || tables > 1 || Self::read(text).is_ok();
+            return tables > 0 && tables == scan::members(text).count() && is_meant();
+        }
+
+        let mut lines = text.lines().map(str::trim_start);
+        let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+        let header = first.and_then(|line| line.strip_prefix('['));
+        header.is_some_and(|name| name.trim_start_matches('[').starts_with(char::is_alphabetic))
+            || first.is_some_and(|line| line.contains('=')) && parse::<toml::Table>(text).is_ok()
+    }
+
     /// Reads the export format, as TOML or JSON.
     pub(crate) fn read(text: &str) -> Result<Self> {
         let Sections { topics, groups, users, roles, events: sections } = Sections::read(text)?;
@@ -99,7 +116,7 @@ impl Snapshot {
             };
             events.0.extend(kinds.iter().map(|kind| (kind.list, BTreeMap::new())));
             let entries = entries.as_object().with_context(|| {
-                format!("`{section}` must be a table; use `ferromq apply` for a file with lists")
+                format!("`{section}` must be a table; use `ferromq apply -f` for a file with lists")
             })?;
             for (key, value) in entries {
                 let read = read_entry(&kinds, key, value);
@@ -270,6 +287,25 @@ mod tests {
                     assert!(text.contains(part), "{text}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn an_export_is_told_from_a_manifest_by_its_content() {
+        for (text, is_export) in [
+            (FILE, true),
+            ("# note\n[[users.a.permissions]]\nbroken", true),
+            ("topics.orders.perm = 4", true),
+            (r#"{"topics": {"orders": {}}}"#, true),
+            (r#"{"topics": {}, "grups": {}}"#, true),
+            (r#"{"rules": {"name": "big"}}"#, false),
+            (r#"{"topics": [], "groups": {}}"#, false),
+            (r#"[{"name": "big"}]"#, false),
+            ("rules: [{name: a, sql: 'a = 1'}]", false),
+            ("{}", false),
+            ("", false),
+        ] {
+            assert_eq!(Snapshot::is_format_of(text), is_export, "{text}");
         }
     }
 

@@ -14,8 +14,8 @@ use crate::events::print::list;
 use crate::events::schema::file::format_of;
 use crate::failure::Failure;
 use crate::resources::entry::{Entry, Lists, elements};
-use crate::resources::kind::{KINDS, Kind};
-use crate::resources::snapshot::{CREATE_PAUSED, Snapshot};
+use crate::resources::kind::{Form, KINDS, Kind};
+use crate::resources::snapshot::CREATE_PAUSED;
 use crate::resources::subjects;
 use crate::terminal::notice;
 
@@ -38,11 +38,7 @@ impl Files {
         }
         ensure!(!paths.is_empty(), "the folder has no .yaml, .yml or .json file");
         for path in paths {
-            let mut text = read_text(&path)?;
-            if path.extension().is_some_and(|it| it.eq_ignore_ascii_case("toml")) {
-                let manifest = Snapshot::read(&text).and_then(Snapshot::manifest);
-                text = manifest.with_context(|| format!("cannot read {}", path.display()))?;
-            }
+            let text = read_text(&path)?;
             let file = File::parse(path, text)?;
             check_list_names(&file)?;
             if file.is_yaml
@@ -83,6 +79,36 @@ impl Files {
             }
         }
         Ok(())
+    }
+
+    /// Removes the lists of the kinds that proxies hold.
+    pub(super) fn ignore_events(&mut self) {
+        for file in &mut self.0 {
+            file.retain_lists(&|key| Kind::of_list(key).is_some_and(Kind::is_of_brokers));
+        }
+    }
+
+    /// Whether all files are exports in TOML or JSON.
+    pub(super) fn are_exports(&self) -> bool {
+        self.0.iter().all(|file| file.is_export)
+    }
+
+    /// Whether an export says that this mirror was promoted or failed over.
+    pub(super) fn is_switched(&self, mirror: &str) -> bool {
+        self.0.iter().any(|file| file.switched.iter().any(|name| name == mirror))
+    }
+
+    /// Whether each list for `/v1/apply` has a kind whose resources can also be compared and saved one by one.
+    pub(super) fn are_divisible(&self) -> bool {
+        let is_divisible = |(key, entries): (&String, &Value)| {
+            let is_known = Kind::of_list(key).is_some_and(|kind| kind.form != Form::Absent);
+            let is_entry = |entry: &Value| entry.is_object() || entry.is_null();
+            let is_list = entries.as_array().is_some_and(|entries| entries.iter().all(is_entry));
+            !is_for_route(key) || is_known && is_list
+        };
+        self.0
+            .iter()
+            .all(|file| file.lists.as_object().is_some_and(|lists| lists.iter().all(is_divisible)))
     }
 
     /// Whether a file lists this kind. A key without a value, as an empty template leaves it, is not a list.
@@ -168,13 +194,13 @@ impl Files {
             let keys = lists.as_object().filter(|lists| lists.values().all(Value::is_array));
             let keys = keys.with_context(|| {
                 format!(
-                    "{} must consist of lists under keys such as `buses` and `rules`; use `ferromq import` for an export in TOML or JSON",
+                    "{} must consist of lists under keys such as `buses` and `rules`",
                     path.display()
                 )
             })?;
             let written = json::scan::members(json.trim_start()).count();
             ensure!(
-                written == keys.len(),
+                written <= keys.len(),
                 "{} has the same key twice; merge its lists",
                 path.display()
             );
@@ -265,7 +291,7 @@ fn add_subjects(file: &File, kind: &Kind, lists: &mut Lists) -> Result<()> {
 }
 
 /// Whether the main request to `/v1/apply` has this list. It also has unknown lists, which a newer proxy may know.
-fn is_for_route(key: &str) -> bool {
+pub(super) fn is_for_route(key: &str) -> bool {
     !["flows", subjects::LIST, CREATE_PAUSED].contains(&key)
         && !Kind::of_list(key).is_some_and(Kind::is_of_brokers)
 }
