@@ -23,7 +23,6 @@ mod rule;
 mod schema;
 pub(crate) mod server;
 mod sql;
-mod subject;
 pub(crate) mod waiting;
 mod webhook;
 
@@ -41,10 +40,10 @@ use server::Server;
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     /// Register and check JSON Schemas, Avro schemas and Protobuf files
-    Schema(schema::SchemaArgs),
+    Schema(Box<schema::SchemaArgs>),
     /// Manage the schema registry, which has the versions of JSON Schemas, Avro schemas and Protobuf files
     #[command(hide = true)]
-    Subject(Box<subject::SubjectArgs>),
+    Subject(Box<schema::subject::SubjectArgs>),
     /// Query topics and buses with SQL
     Sql(sql::SqlArgs),
     /// Publish and trace events; buses, webhooks, archives, the catalog
@@ -83,8 +82,8 @@ enum EventCommand {
 
 pub fn run(command: Command) -> Result<()> {
     match command {
-        Command::Schema(args) => args.on.server.watching(|| schema::run(args.clone())),
-        Command::Subject(args) => args.server.watching(|| subject::run(&args)),
+        Command::Schema(args) => args.server.watching(|| schema::run(&args)),
+        Command::Subject(args) => args.server.watching(|| schema::subject::run(&args)),
         Command::Sql(args) => sql::run(&args),
         Command::Event(args) => run_event(args.command),
         Command::Rule(args) => args.on.server.watching(|| rule::run(args.clone())),

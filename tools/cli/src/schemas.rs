@@ -60,7 +60,7 @@ impl Schemas {
         let name = registry::name::canonical(subject);
         if !self.read_subject(&name).with_context(|| format!("cannot read the subject `{name}`"))? {
             bail!(Failure::NotFound(format!(
-                "the subject `{name}` does not exist; `ferromq subject list` shows the subjects"
+                "the subject `{name}` does not exist; `ferromq schema list` shows the subjects"
             )));
         }
         Ok(self.registry.encoder(&name)?)
@@ -99,6 +99,16 @@ impl Schemas {
         for topic in HashSet::from([self.topic.clone(), kafka_name(&self.topic)]) {
             self.read_subject(&format!("{topic}-key"))?;
             self.read_subject(&format!("{topic}-value"))?;
+        }
+
+        // A proxy of an earlier release has no subjects.
+        let of_tags = registry::name::of_tag(&self.topic, "");
+        let found = self.server.get(&format!("/v1/subjects?limit=1000&q={}", encoded(&of_tags)));
+        for row in found.unwrap_or_default()["items"].as_array().into_iter().flatten() {
+            let name = row["name"].as_str().unwrap_or_default();
+            if name.starts_with(&of_tags) && row["format"] != "json" {
+                self.read_subject(name)?;
+            }
         }
 
         // A proxy can run without the catalogue.

@@ -1,7 +1,7 @@
 //! The commands for the catalogue.
 
 mod documents;
-mod format;
+pub(super) mod format;
 mod graph;
 pub(super) mod impact;
 pub(crate) mod requests;
@@ -73,9 +73,10 @@ enum CatalogCommand {
         channel: Option<String>,
     },
     /// Print a JSON Schema that the newest messages of a type fit.
+    #[command(hide = true)]
     Infer(TypeName),
     /// Manage the Protobuf and Avro schemas with which SQL, exports and the console decode messages.
-    #[command(subcommand)]
+    #[command(subcommand, hide = true)]
     Format(format::FormatCommand),
     /// Print all declarations as a JSON file for `ferromq apply`.
     Declarations,
@@ -88,6 +89,7 @@ enum CatalogCommand {
     /// Show where the messages of a topic, bus, service, group, rule, flow or mirror come from, and where they go.
     Graph(GraphArgs),
     /// Show the consumers, owners and stored messages that a new schema affects, without saving it.
+    #[command(hide = true)]
     Impact {
         #[command(flatten)]
         name: TypeName,

@@ -1,4 +1,4 @@
-//! The commands for the Protobuf and Avro formats of types and channels.
+//! Prints, saves and deletes the Protobuf and Avro formats of types and channels. The hidden `catalog format` does no more.
 
 use std::path::{Path, PathBuf};
 
@@ -21,25 +21,26 @@ pub(super) enum FormatCommand {
     #[command(visible_alias = "ls")]
     List,
     /// Print the schema of a format.
-    Show(Subject),
+    Show(Place),
     /// Decode the messages of a type or a channel with a .proto or .avsc file.
     Update(Box<UpdateArgs>),
     /// Stop decoding. The rest of the declaration stays.
-    Delete(Subject),
+    Delete(Place),
 }
 
+/// A channel or one of its types, whose declaration can have a format.
 #[derive(Debug, Clone, Args)]
-pub(super) struct Subject {
+pub(in crate::events) struct Place {
     /// A topic or bus, as `topic:NAME`, `bus:NAME` or only the name of its topic.
-    channel: String,
+    pub(in crate::events) channel: String,
     /// The event type or the tag; `""` stands for messages without a tag [default: the whole channel]
-    r#type: Option<String>,
+    pub(in crate::events) r#type: Option<String>,
 }
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct UpdateArgs {
     #[command(flatten)]
-    subject: Subject,
+    place: Place,
     /// A Protobuf file whose name ends in .proto, or an Avro schema whose name ends in .avsc or .json.
     #[arg(short, long)]
     file: PathBuf,
@@ -60,7 +61,7 @@ pub(super) struct UpdateArgs {
     framing: Option<String>,
 }
 
-impl Subject {
+impl Place {
     fn channel(&self) -> String {
         super::requests::channel(&self.channel)
     }
@@ -70,20 +71,20 @@ impl Subject {
         format!("`{}{name}`", self.channel())
     }
 
-    /// A format may precede its channel, but the name may also be misspelled.
-    fn note_missing_channel(&self, server: &Server) {
+    /// A schema may precede its channel, but the name may also be misspelled.
+    pub(in crate::events) fn note_missing_channel(&self, server: &Server, noun: &str) {
         let channel = self.channel();
         let (kind, name) = channel.split_once(':').unwrap_or_default();
         let path =
             format!("/v1/{}/{}", if kind == "bus" { "buses" } else { "topics" }, encoded(name));
         if server.get(&path).is_err_and(|error| has_status(&error, &[404])) {
             notice(&format!(
-                "note: `{channel}` does not exist; the format applies once it is created"
+                "note: `{channel}` does not exist; the {noun} applies once it is created"
             ));
         }
     }
 
-    fn stored(&self, server: &Server) -> Result<Option<Value>> {
+    pub(in crate::events) fn stored(&self, server: &Server) -> Result<Option<Value>> {
         let all = server.get(PATH)?;
         let key = (json!(self.channel()), json!(self.r#type));
         let found = list(&all["items"]).find(|it| it["channel"] == key.0 && it["type"] == key.1);
@@ -97,41 +98,42 @@ pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
             let head = ["CHANNEL", "TYPE", "FORMAT", "MESSAGE", "FRAMING"];
             crate::events::named::table(server, head, &server.get(PATH)?["items"], row)
         }
-        FormatCommand::Show(subject) => {
-            let none = || Failure::NotFound(format!("{} has no format of its own", subject.name()));
-            let format = &subject.stored(server)?.ok_or_else(none)?;
-            let schema = text(&format[kind(format)]).replace("\r\n", "\n");
-            server.out.tell(format, || say_lines(schema.trim_end()))
+        FormatCommand::Show(place) => {
+            let none = || Failure::NotFound(format!("{} has no format of its own", place.name()));
+            print(server, &place.stored(server)?.ok_or_else(none)?)
         }
-        FormatCommand::Update(args) => update(server, args),
-        FormatCommand::Delete(subject) => delete(server, subject),
+        FormatCommand::Update(args) => save(server, &args.place, &read(args)?.into()),
+        FormatCommand::Delete(place) => delete(server, place),
     }
 }
 
-fn update(server: &Server, args: &UpdateArgs) -> Result<()> {
-    let subject = &args.subject;
-    let format = Value::Object(read(args)?);
+pub(in crate::events) fn print(server: &Server, format: &Value) -> Result<()> {
+    let schema = text(&format[kind(format)]).replace("\r\n", "\n");
+    server.out.tell(format, || say_lines(schema.trim_end()))
+}
+
+pub(in crate::events) fn save(server: &Server, place: &Place, format: &Value) -> Result<()> {
     let body =
-        json!({"channel": subject.channel(), "type": subject.r#type, "format": format}).to_string();
-    let kept = avro_schemas(&format);
-    let before = avro_schemas(&subject.stored(server)?.unwrap_or_default());
+        json!({"channel": place.channel(), "type": place.r#type, "format": format}).to_string();
+    let kept = avro_schemas(format);
+    let before = avro_schemas(&place.stored(server)?.unwrap_or_default());
     if before.iter().any(|it| !kept.contains(it)) {
         server.validate("PUT", PATH, JSON, &body)?;
         server.confirm(&format!(
             "remove an Avro schema of {} (messages that were written with it need its file in --earlier)",
-            subject.name()
+            place.name()
         ))?;
     }
-    subject.note_missing_channel(server);
-    let action = format!("set the format of {}", subject.name());
+    place.note_missing_channel(server, "format");
+    let action = format!("set the format of {}", place.name());
     let saved = change::send(server, "PUT", PATH, &body, &action)?;
     server.out.tell(&saved, || say_lines(&action))
 }
 
-fn delete(server: &Server, subject: &Subject) -> Result<()> {
-    let only = super::requests::parameter("type", subject.r#type.as_deref());
-    let path = format!("{PATH}?channel={}{only}", encoded(&subject.channel()));
-    let name = subject.name();
+pub(in crate::events) fn delete(server: &Server, place: &Place) -> Result<()> {
+    let only = super::requests::parameter("type", place.r#type.as_deref());
+    let path = format!("{PATH}?channel={}{only}", encoded(&place.channel()));
+    let name = place.name();
     server.validate("DELETE", &path, JSON, "")?;
     server.confirm(&format!(
         "discard the format of {name}, and stop decoding its messages with it"
@@ -141,7 +143,7 @@ fn delete(server: &Server, subject: &Subject) -> Result<()> {
 }
 
 /// `protobuf` or `avro`.
-pub(super) fn kind(format: &Value) -> &'static str {
+pub(in crate::events) fn kind(format: &Value) -> &'static str {
     ["protobuf", "avro"].into_iter().find(|it| format[it].is_string()).unwrap_or_default()
 }
 

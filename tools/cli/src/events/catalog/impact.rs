@@ -35,7 +35,7 @@ pub(in crate::events) fn report_check(server: &Server, impact: &Value) -> Result
     verdict
 }
 
-pub(super) fn lines(impact: &Value) -> Vec<String> {
+pub(in crate::events) fn lines(impact: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for it in list(&impact["consumers"]) {
         let services: String =

@@ -10,9 +10,10 @@ use machine::atomic_file::write_atomically;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::events::flags::OnBus;
+use super::name::{Name, NameFlags};
 use crate::events::print::{list, text};
-use crate::events::server::{DryRun, encoded};
+use crate::events::server::{DryRun, Server, encoded};
+use crate::failure::Failure;
 use crate::terminal::notice;
 
 /// This file in the folder has the checksums of the generated files, which tell whether a user has changed them.
@@ -21,17 +22,20 @@ const CHECKSUMS: &str = ".ferromq-code.json";
 #[derive(Debug, Clone, Args)]
 pub(super) struct CodeArgs {
     /// The event types, such as `order.created`. The examples use the first one. With --topic, tags [default: the whole topic]
-    #[arg(required_unless_present = "topic", value_name = "TYPE")]
+    #[arg(required_unless_present_any = ["topic", "subject"], value_name = "TYPE")]
     types: Vec<String>,
     /// Generate code for this topic, instead of a bus.
-    #[arg(long, conflicts_with = "bus")]
+    #[arg(short, long, conflicts_with = "bus")]
     topic: Option<String>,
+    /// Generate code for the event type, topic or tag that this subject describes.
+    #[arg(long, conflicts_with_all = ["bus", "topic", "types"])]
+    subject: Option<String>,
     /// Whether the producer's messages get Confluent's prefix [default: that of a declared format; otherwise `none` for
     /// JSON, and `confluent` for Avro and Protobuf]
-    #[arg(long, requires = "topic", value_parser = ["none", "confluent"])]
+    #[arg(long, value_parser = ["none", "confluent"])]
     framing: Option<String>,
     /// The Protobuf message of the bodies [default: that of a declared format, or the first]
-    #[arg(long, requires = "topic", value_name = "NAME")]
+    #[arg(long, value_name = "NAME")]
     message: Option<String>,
     /// The programming language.
     #[arg(long, value_parser = ["java", "go", "python", "typescript", "rust"])]
@@ -88,17 +92,34 @@ struct Plan<'a> {
     checksums: BTreeMap<String, String>,
 }
 
-pub(super) fn run(on: &OnBus, args: &CodeArgs) -> Result<()> {
-    let CodeArgs { types, topic, framing, message, language, out, package, version, library_only } =
-        args;
-    let server = &on.server;
-    let mut path = format!("/v1/buses/{}/code", on.bus);
+pub(super) fn run(server: &Server, bus: Option<&str>, args: &CodeArgs) -> Result<()> {
+    let CodeArgs { framing, message, language, out, package, version, library_only, .. } = args;
+    let flags = NameFlags {
+        r#type: args.types.first().cloned(),
+        topic: args.topic.clone(),
+        subject: args.subject.clone(),
+    };
+    let (name, types) = match flags.name(bus)? {
+        Name::Subject(subject) => {
+            let name = Name::described_by(server, &subject)?;
+            let types = Vec::from_iter(name.place().and_then(|place| place.r#type));
+            (name, types)
+        }
+        name => (name, args.types.clone()),
+    };
+
     let mut body =
         json!({"types": types, "language": language, "package": package, "version": version});
-    if let Some(topic) = topic {
-        path = format!("/v1/topics/{}/code", encoded(topic));
-        (body["framing"], body["message"]) = (json!(framing), json!(message));
-    }
+    let path = match name {
+        Name::Topic { topic, .. } => {
+            (body["framing"], body["message"]) = (json!(framing), json!(message));
+            format!("/v1/topics/{}/code", encoded(&topic))
+        }
+        Name::Bus { bus, .. } if framing.is_none() && message.is_none() => {
+            format!("/v1/buses/{bus}/code")
+        }
+        _ => bail!(Failure::Wrong("--framing and --message apply only to a topic".to_owned())),
+    };
     let mut answer = server.query(&path, &body.to_string())?;
     list(&answer["notes"]).for_each(|it| notice(&text(it)));
     let files = answer.get_mut("files").map(Value::take).unwrap_or_default();

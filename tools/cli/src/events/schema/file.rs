@@ -67,6 +67,10 @@ impl FileFlags {
         Ok(subject)
     }
 
+    pub(super) fn has_references(&self) -> bool {
+        !self.reference.is_empty()
+    }
+
     fn given(&self, name: &str) -> Option<&Value> {
         self.reference.iter().find(|it| it["name"] == name)
     }

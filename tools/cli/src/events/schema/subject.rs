@@ -1,4 +1,4 @@
-//! The commands for the subjects of the schema registry.
+//! Lists, prints, saves and deletes the subjects of the schema registry. The hidden `ferromq subject` names them directly.
 
 use std::path::PathBuf;
 
@@ -6,20 +6,20 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::catalog::{impact, requests};
-use super::change::{self, Resource};
-use super::diff;
-use super::print::{joined, list, say, say_lines, text, time};
-use super::schema::file::FileFlags;
-use super::schema::{CheckFlags, Settings};
-use super::server::{DryRun, JSON, Server, encoded, refusal};
+use super::file::FileFlags;
+use super::flags::{CheckFlags, Settings};
+use crate::events::catalog::{impact, requests};
+use crate::events::change::{self, Resource};
+use crate::events::print::{joined, list, say, say_lines, text, time};
+use crate::events::server::{DryRun, JSON, Server, encoded, refusal};
+use crate::events::{diff, named};
 use crate::failure::Failure;
 use crate::terminal::notice;
 
 #[derive(Debug, Clone, Args)]
 pub struct SubjectArgs {
     #[command(flatten)]
-    pub(super) server: Server,
+    pub(in crate::events) server: Server,
     #[command(subcommand)]
     command: SubjectCommand,
 }
@@ -92,87 +92,117 @@ struct SaveArgs {
     flags: FileFlags,
     #[command(flatten)]
     settings: Settings,
-    /// `readonly` refuses new versions and deletions. `import` accepts versions with given ids through Confluent's API.
-    #[arg(long, value_parser = ["readwrite", "readonly", "import"])]
-    mode: Option<String>,
 }
 
-fn path(subject: &str) -> String {
+pub(super) fn path(subject: &str) -> String {
     format!("/v1/subjects/{}", encoded(subject))
 }
 
-pub(super) fn run(SubjectArgs { server, command }: &SubjectArgs) -> Result<()> {
+pub(in crate::events) fn run(SubjectArgs { server, command }: &SubjectArgs) -> Result<()> {
     match command {
         SubjectCommand::List { subject: None, deleted } => {
-            let all = requests::all(server, "/v1/subjects", "")?.0;
-            let shown = list(&all)
-                .filter(|it| *deleted || it["liveVersions"] != 0 || it["deletedVersions"] == 0);
-            let row = |it: &Value| {
-                ["name", "format", "version", "id", "enforce", "compatibility", "channel"]
-                    .map(|field| text(&it[field]))
-            };
-            let head =
-                ["SUBJECT", "FORMAT", "VERSION", "ID", "ENFORCE", "COMPATIBILITY", "CHANNEL"];
-            super::named::table(server, head, &shown.cloned().collect(), row)
+            print_all(server, &all(server, *deleted)?)
         }
-        SubjectCommand::List { subject: Some(subject), .. } => {
-            let row = |it: &Value| {
-                let state = if it["deleted"] == true { "deleted" } else { "live" };
-                [
-                    text(&it["version"]),
-                    text(&it["id"]),
-                    text(&it["format"]),
-                    state.into(),
-                    time(&it["createdMs"]),
-                    references(it).join(", "),
-                ]
-            };
-            let versions = list(&server.get(&path(subject))?["versions"]).cloned().collect();
-            server.out.table(
-                ["VERSION", "ID", "FORMAT", "STATE", "CREATED", "REFERENCES"],
-                &versions,
-                row,
-            )
+        SubjectCommand::List { subject: Some(subject), .. } => list_versions(server, subject),
+        SubjectCommand::Show { subject: Some(subject), version, .. } => {
+            show(server, subject, *version)
         }
-        SubjectCommand::Show { subject, version: number, id } => {
-            let found = match subject {
-                Some(subject) => version(&server.get(&path(subject))?, *number, 0)?.clone(),
-                None => with_id(server, id.unwrap_or_default())?,
-            };
-            server.out.tell(&found, || say_lines(&layout(&found)))
+        SubjectCommand::Show { subject: None, id, .. } => show_id(server, id.unwrap_or_default()),
+        SubjectCommand::Create(args) | SubjectCommand::Update(args) => {
+            let body =
+                args.file.as_ref().map_or_else(|| Ok(json!({})), |file| args.flags.read(file))?;
+            let is_update = matches!(command, SubjectCommand::Update(_));
+            save(server, &args.subject, body, &args.settings, is_update)
         }
-        SubjectCommand::Create(args) => save(server, args, false),
-        SubjectCommand::Update(args) => save(server, args, args.subject != "__GLOBAL"),
-        SubjectCommand::Check { subject, flags } => {
-            let mut request = flags.request()?;
-            request["subject"] = subject.as_str().into();
-            if server.existing(&path(subject))?.is_none() {
-                notice(&format!(
-                    "note: the subject {subject} does not exist, so this would be its first version"
-                ));
-            }
-            impact::report_check(server, &impact::ask(server, &request)?)
-        }
-        SubjectCommand::Diff { subject, from, to } => {
-            let stored = server.get(&path(subject))?;
-            let [from, to] = [version(&stored, *from, 1)?, version(&stored, *to, 0)?];
-            let whole = |it: &Value| {
-                [vec![format!("version {}", it["version"])], references(it), vec![layout(it)]]
-                    .concat()
-                    .join("\n")
-            };
-            let lines = diff::of_texts(&whole(from), &whole(to));
-            server.out.tell(&json!({"from": from, "to": to, "lines": lines}), || {
-                say_lines(&lines.join("\n"))
-            })
-        }
+        SubjectCommand::Check { subject, flags } => check(server, subject, flags),
+        SubjectCommand::Diff { subject, from, to } => print_diff(server, subject, *from, *to),
         SubjectCommand::Delete { subject, version, permanent } => {
             delete(server, subject, *version, *permanent)
         }
     }
 }
 
-fn live(subject: &Value) -> Vec<&Value> {
+/// The subjects without their schemas.
+pub(super) fn all(server: &Server, with_deleted: bool) -> Result<Vec<Value>> {
+    let all = requests::all(server, "/v1/subjects", "")?.0;
+    let is_shown =
+        |row: &&Value| with_deleted || row["liveVersions"] != 0 || row["deletedVersions"] == 0;
+    Ok(list(&all).filter(is_shown).cloned().collect())
+}
+
+pub(super) fn print_all(server: &Server, subjects: &[Value]) -> Result<()> {
+    let row = |subject: &Value| {
+        ["name", "format", "version", "id", "enforce", "compatibility", "channel"]
+            .map(|field| text(&subject[field]))
+    };
+    let head = ["SUBJECT", "FORMAT", "VERSION", "ID", "ENFORCE", "COMPATIBILITY", "CHANNEL"];
+    named::table(server, head, &subjects.into(), row)
+}
+
+pub(super) fn list_versions(server: &Server, subject: &str) -> Result<()> {
+    let row = |version: &Value| {
+        let state = if version["deleted"] == true { "deleted" } else { "live" };
+        [
+            text(&version["version"]),
+            text(&version["id"]),
+            text(&version["format"]),
+            state.into(),
+            time(&version["createdMs"]),
+            references(version).join(", "),
+        ]
+    };
+    let versions = list(&server.get(&path(subject))?["versions"]).cloned().collect();
+    server.out.table(["VERSION", "ID", "FORMAT", "STATE", "CREATED", "REFERENCES"], &versions, row)
+}
+
+pub(super) fn show(server: &Server, subject: &str, number: Option<u32>) -> Result<()> {
+    let stored = server.get(&path(subject))?;
+    let found = version(&stored, number, 0)?;
+    server.out.tell(found, || say_lines(&layout(found)))
+}
+
+pub(super) fn show_id(server: &Server, id: u32) -> Result<()> {
+    let found = with_id(server, id)?;
+    server.out.tell(&found, || say_lines(&layout(&found)))
+}
+
+pub(super) fn check(server: &Server, subject: &str, flags: &CheckFlags) -> Result<()> {
+    let mut request = flags.request()?;
+    request["subject"] = subject.into();
+    if server.existing(&path(subject))?.is_none() {
+        notice(&format!(
+            "note: the subject {subject} does not exist, so this would be its first version"
+        ));
+    }
+    impact::report_check(server, &impact::ask(server, &request)?)
+}
+
+pub(super) fn print_diff(
+    server: &Server,
+    subject: &str,
+    old: Option<u32>,
+    new: Option<u32>,
+) -> Result<()> {
+    let stored = server.get(&path(subject))?;
+    let from = version(&stored, old, 1)?;
+    let to = version(&stored, new, 0)?;
+
+    let whole = |version: &Value| {
+        [
+            vec![format!("version {}", version["version"])],
+            references(version),
+            vec![layout(version)],
+        ]
+        .concat()
+        .join("\n")
+    };
+    let lines = diff::of_texts(&whole(from), &whole(to));
+    server
+        .out
+        .tell(&json!({"from": from, "to": to, "lines": lines}), || say_lines(&lines.join("\n")))
+}
+
+pub(super) fn live(subject: &Value) -> Vec<&Value> {
     list(&subject["versions"]).filter(|it| it["deleted"] != true).collect()
 }
 
@@ -191,7 +221,7 @@ fn version(subject: &Value, number: Option<u32>, back: usize) -> Result<&Value, 
     let name = text(&subject["name"]);
     found.ok_or_else(|| {
         Failure::NotFound(format!(
-            "the subject {name} has {wanted}; `ferromq subject list {name}` shows its versions"
+            "the subject {name} has {wanted}; `ferromq schema list --subject {name}` shows its versions"
         ))
     })
 }
@@ -228,15 +258,22 @@ fn references(version: &Value) -> Vec<String> {
     list(&version["references"]).map(one).collect()
 }
 
-fn save(server: &Server, args: &SaveArgs, is_update: bool) -> Result<()> {
-    let SaveArgs { subject, file, flags, settings, mode } = args.clone();
-    let resource = Resource::new(server, path(&subject), "subject", &subject);
-    let before = if is_update || server.is_dry_run() { resource.stored(is_update)? } else { None };
-    let mut body = file.map_or_else(|| Ok(json!({})), |it| flags.read(&it))?;
+/// `body` is empty, or has the fields that [`FileFlags::read`] returns.
+pub(super) fn save(
+    server: &Server,
+    subject: &str,
+    mut body: Value,
+    settings: &Settings,
+    is_update: bool,
+) -> Result<()> {
+    let must_exist = is_update && subject != registry::name::GLOBAL;
+    let resource = Resource::new(server, path(subject), "subject", subject);
+    let before =
+        if must_exist || server.is_dry_run() { resource.stored(must_exist)? } else { None };
     let imports = body.as_object_mut().and_then(|it| it.remove("imports")).unwrap_or_default();
     if list(&imports).next().is_some() {
         // No import is saved for a schema that is invalid or incompatible.
-        let mut request = body.clone();
+        let mut request = json!({"format": body["format"], "schema": body["schema"], "references": body["references"]});
         (request["subject"], request["imports"], request["compatibility"]) =
             (json!(subject), imports.clone(), json!(settings.compatibility));
         impact::require_compatible(&impact::ask(server, &request)?)?;
@@ -255,13 +292,12 @@ fn save(server: &Server, args: &SaveArgs, is_update: bool) -> Result<()> {
             &import.to_string(),
         )?));
     }
-    body["mode"] = mode.into();
     let body = settings.added_to(body);
-    let stored = server.existing(&path(&subject)).ok().flatten().unwrap_or_default();
+    let stored = server.existing(&path(subject)).ok().flatten().unwrap_or_default();
     if stored["ofTopic"] == false
         && stored["enforce"] != "off"
         && server
-            .validate("PUT", &path(&subject), JSON, &body.to_string())?
+            .validate("PUT", &path(subject), JSON, &body.to_string())?
             .is_some_and(|it| it["ofTopic"] == true)
     {
         server.confirm(&format!(
@@ -289,7 +325,12 @@ fn summary(subject: &Value) -> String {
     format!("{} has {newest}{settings}", text(&subject["name"]))
 }
 
-fn delete(server: &Server, subject: &str, number: Option<u32>, is_permanent: bool) -> Result<()> {
+pub(super) fn delete(
+    server: &Server,
+    subject: &str,
+    number: Option<u32>,
+    is_permanent: bool,
+) -> Result<()> {
     let (only, part) = number
         .map(|it| (format!("&version={it}"), format!("version {it} of ")))
         .unwrap_or_default();
