@@ -12,6 +12,7 @@ mod catalog;
 mod earlier_release;
 mod events;
 mod flows;
+mod message_commands;
 mod mirrors;
 mod schemas_in_transit;
 mod serializers;
