@@ -2,14 +2,14 @@
 services:
   nameserver:
     image: ferromq:0.5.0
-    command: [nameserver, --set, bindAddress=0.0.0.0]
+    command: [server, nameserver, --set, bindAddress=0.0.0.0]
     ports: ["9876:9876"]
     # What deploy/secrets has made, if FERROMQ_SECRETS names its folder.
     env_file: &secret [{path: "${FERROMQ_SECRETS:-.}/settings.env", required: false}]
     volumes: ["${FERROMQ_SECRETS:-secrets}${FERROMQ_SECRETS:+/files}:/run/secrets/ferromq:ro"]
   broker-a: &broker
     image: ferromq:0.5.0
-    command: [broker]
+    command: [server, broker]
     env_file: *secret
     environment: &settings
       FERROMQ_BROKER__BROKER_NAME: broker-a
@@ -29,7 +29,7 @@ services:
   # Clients outside Docker come in here: it tells them the address that they dialled.
   proxy:
     image: ferromq:0.5.0
-    command: [proxy, -n, "nameserver:9876", --set, bindAddress=0.0.0.0, --kafka-port, "9092"]
+    command: [server, proxy, -n, "nameserver:9876", --set, bindAddress=0.0.0.0, --kafka-port, "9092"]
     # A Kafka request has no host name, so clients on other machines need this machine's name here. Other containers use proxy:8081.
     environment: {FERROMQ_PROXY__KAFKA_ADVERTISE: "127.0.0.1:9092"}
     ports: ["8080:8080", "8081:8081", "9092:9092"]

@@ -47,9 +47,9 @@ def contents(inputs: Inputs) -> dict[str, bytes]:
         **inputs.licenses,
     }
     for shell, file in COMPLETIONS.items():
-        files[file] = subprocess.check_output([inputs.path, "completions", shell])
+        files[file] = subprocess.check_output([inputs.path, "tools", "completions", shell])
     with tempfile.TemporaryDirectory() as folder:
-        subprocess.check_output([inputs.path, "man", folder])
+        subprocess.check_output([inputs.path, "tools", "man", "--out", folder])
         for page in Path(folder).iterdir():
             files[f"share/man/man1/{page.name}"] = page.read_bytes()
     sums = (f"{hashlib.sha256(files[file]).hexdigest()}  {file}\n" for file in sorted(files))

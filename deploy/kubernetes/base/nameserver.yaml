@@ -56,7 +56,7 @@ spec:
       containers:
         - name: nameserver
           image: ferromq:0.5.0
-          args: [nameserver, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
+          args: [server, nameserver, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           ports: [{name: remoting, containerPort: 9876}, {name: http, containerPort: 5559}]
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}

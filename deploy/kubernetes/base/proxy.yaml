@@ -48,7 +48,7 @@ spec:
       containers:
         - name: proxy
           image: ferromq:0.5.0
-          args: [proxy, -c, /etc/ferromq/ferromq.toml]
+          args: [server, proxy, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}

@@ -65,7 +65,7 @@ spec:
       containers:
         - name: broker
           image: {{ $.Values.image }}
-          args: [broker, -c, /etc/ferromq/ferromq.toml]
+          args: [server, broker, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -53,7 +53,7 @@ spec:
       containers:
         - name: controller
           image: {{ .Values.image }}
-          args: [controller, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
+          args: [server, controller, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
           envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:
             - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
