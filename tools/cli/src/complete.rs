@@ -95,6 +95,11 @@ pub fn subjects(begun: &OsStr) -> Vec<CompletionCandidate> {
     of_proxy(begun, "/v1/subjects?limit=1000", "items")
 }
 
+/// The event types that have a schema.
+pub fn event_types(begun: &OsStr) -> Vec<CompletionCandidate> {
+    of_proxy(begun, "/v1/buses/{bus}/schemas", "schemas")
+}
+
 /// Undoes the splitting of bash, which passes `a:1` and `--context=a` as three words each.
 pub fn rejoined(words: &[String]) -> Vec<String> {
     let mut joined: Vec<String> = Vec::new();
@@ -144,7 +149,9 @@ fn of_proxy(begun: &OsStr, path: &'static str, field: &'static str) -> Vec<Compl
         let path = path.replace("{bus}", &encoded(bus.as_deref().unwrap_or("default")));
         let response = Server::with_target(target(words)).get(&path).ok()?;
 
-        let names = response[field].as_array()?.iter().filter_map(|item| item["name"].as_str());
+        let items = response[field].as_array()?.iter();
+        let names =
+            items.filter_map(|item| item["name"].as_str().or_else(|| item["type"].as_str()));
         Some(names.map(str::to_owned).collect())
     })
 }

@@ -16,7 +16,7 @@ pub(crate) const VARIABLE: &str = "COMPLETE";
 type Completer = fn(&OsStr) -> Vec<CompletionCandidate>;
 
 /// The kinds of names. An argument takes them if it has this name, or is the `name` of a subcommand of this command.
-const KINDS: [(&str, Completer); 14] = [
+const KINDS: [(&str, Completer); 15] = [
     ("topic", complete::topics),
     ("group", complete::groups),
     ("broker", complete::brokers),
@@ -31,11 +31,16 @@ const KINDS: [(&str, Completer); 14] = [
     ("mirror", complete::mirrors),
     ("connection", complete::connections),
     ("subject", complete::subjects),
+    ("type", complete::event_types),
 ];
 
 /// Commands and their arguments that have the name of a kind, but another meaning.
-const HOMONYMS: [(&str, &str); 3] =
-    [("event put", "subject"), ("user role", "group"), ("tools bench", "broker")];
+const HOMONYMS: [(&str, &str); 4] = [
+    ("event put", "subject"),
+    ("connector", "type"),
+    ("mirror create", "group"),
+    ("tools bench", "broker"),
+];
 
 /// If a shell has called the program to complete a word, prints the candidates and exits.
 pub(crate) fn answer_shell(program: fn() -> Command) {
@@ -116,9 +121,9 @@ fn kind_of(path: &str, arg: &Arg) -> Option<(&'static str, Completer)> {
     let name = match arg.get_long().unwrap_or_else(|| arg.get_id().as_str()) {
         _ if arg.is_positional() && path.ends_with(" create") => return None,
         "name" if arg.is_positional() => path.rsplit(' ').nth(1)?,
-        "to-bus" => "bus",
-        "key-subject" => "subject",
-        name => name,
+        name => {
+            ["to-", "from-", "key-"].iter().find_map(|it| name.strip_prefix(it)).unwrap_or(name)
+        }
     };
     let is_homonym = HOMONYMS.iter().any(|(start, word)| path.starts_with(start) && name == *word);
     KINDS.into_iter().find(|(kind, _)| *kind == name && !is_homonym)
@@ -173,6 +178,7 @@ mod tests {
             ("event bus delete", "name", Some("bus")),
             ("event bus create", "name", None),
             ("event put", "subject", None),
+            ("rule create", "to_bus", Some("bus")),
         ] {
             let command = path.split(' ').try_fold(&program, Command::find_subcommand).unwrap();
             let arg = command.get_arguments().find(|arg| arg.get_id() == id).expect(path);
