@@ -118,7 +118,8 @@ fn with_completers(parent: Command, parent_path: &str) -> Command {
 
 /// The kind of names that an argument of the command at `path` takes.
 fn kind_of(path: &str, arg: &Arg) -> Option<(&'static str, Completer)> {
-    let name = match arg.get_long().unwrap_or_else(|| arg.get_id().as_str()) {
+    let placeholder = arg.get_value_names()?.first()?.to_lowercase();
+    let name = match arg.get_long().unwrap_or(&placeholder) {
         _ if arg.is_positional() && path.ends_with(" create") => return None,
         "name" if arg.is_positional() => path.rsplit(' ').nth(1)?,
         name => {
@@ -164,6 +165,7 @@ mod tests {
         let program = documented(Cli::command());
         for (path, id, expected) in [
             ("flow show", "name", Some("flow")),
+            ("flow test", "words", Some("flow")),
             ("flow show", "context", Some("context")),
             ("context use", "name", Some("context")),
             ("rule pause", "name", Some("rule")),
