@@ -192,29 +192,13 @@ impl UserSpec {
             entry.check(old).map_err(|why| Error::Invalid(format!("policies[{index}]: {why}")))?;
         }
         self.granted.iter().try_for_each(|entry| entry.check(old).map_err(Error::Invalid))?;
-        for resource in &self.revoked {
-            if !old.iter().any(|it| auth::same_resource(resource, &it.resource)) {
-                let text = format!("the user `{name}` has no entry for `{resource}`");
-                return Err(Error::NotFound(text));
-            }
-        }
-        Ok(())
+        check_revoked(&format!("the user `{name}`"), old, &self.revoked)
     }
 
     pub(crate) fn applied_to(&self, name: &str, before: Option<&UserAccount>) -> UserAccount {
         let policies = self.policies.as_ref().or_else(|| before.map(|it| &it.policies));
-        let mut policies = policies.cloned().unwrap_or_default();
-        policies.retain(|old| {
-            let replaces =
-                |new: &UserPolicyEntry| new.has_place_of(old) && (new.allow || old.allow);
-            !self.granted.iter().any(replaces)
-                && !self.revoked.iter().any(|it| auth::same_resource(it, &old.resource))
-        });
-        for entry in &self.granted {
-            if !policies.contains(entry) {
-                policies.push(entry.clone());
-            }
-        }
+        let policies = policies.cloned().unwrap_or_default();
+        let policies = changed_entries(policies, &self.granted, &self.revoked);
         UserAccount {
             name: name.to_owned(),
             super_user: self.super_user.or_else(|| before.map(|it| it.super_user)).unwrap_or(false),
@@ -223,6 +207,39 @@ impl UserSpec {
             roles: before.map(|it| it.roles.clone()).unwrap_or_default(),
         }
     }
+}
+
+/// Fails if the `owner` of these entries has none for one of the `revoked` resources, which is probably misspelled.
+pub(crate) fn check_revoked(
+    owner: &str,
+    entries: &[UserPolicyEntry],
+    revoked: &[String],
+) -> Result<(), Error> {
+    for resource in revoked {
+        if !entries.iter().any(|entry| auth::same_resource(resource, &entry.resource)) {
+            return Err(Error::NotFound(format!("{owner} has no entry for `{resource}`")));
+        }
+    }
+    Ok(())
+}
+
+/// The entries of a user or a role after a change; see [`UserSpec`].
+pub(crate) fn changed_entries(
+    mut entries: Vec<UserPolicyEntry>,
+    granted: &[UserPolicyEntry],
+    revoked: &[String],
+) -> Vec<UserPolicyEntry> {
+    entries.retain(|old| {
+        let replaces = |new: &UserPolicyEntry| new.has_place_of(old) && (new.allow || old.allow);
+        !granted.iter().any(replaces)
+            && !revoked.iter().any(|resource| auth::same_resource(resource, &old.resource))
+    });
+    for entry in granted {
+        if !entries.contains(entry) {
+            entries.push(entry.clone());
+        }
+    }
+    entries
 }
 
 #[cfg(test)]

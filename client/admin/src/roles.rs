@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::MissingBroker;
-use crate::policies::UserPolicyEntry;
+use crate::policies::{UserPolicyEntry, changed_entries, check_revoked};
 
 /// The permissions and the members of a role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -61,6 +61,12 @@ pub struct RoleUpdate {
     pub grant: RoleMembers,
     /// The members to remove.
     pub revoke: RoleMembers,
+    /// Replace the entries for their resources, as for a user.
+    #[serde(skip)]
+    pub granted_entries: Vec<UserPolicyEntry>,
+    /// Removes the entries for these resources.
+    #[serde(skip)]
+    pub revoked_resources: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -116,14 +122,15 @@ impl RoleSpec {
 
 impl RoleUpdate {
     fn applied_to(&self, old: RoleSpec) -> RoleSpec {
-        let Self { base, names, policies, grant, revoke } = self.clone();
+        let Self { base, names, policies, grant, revoke, .. } = self.clone();
+        let policies = policies.unwrap_or(old.policies);
         // A role can have several spellings of an address, and one request can replace a spelling.
         let mut users = old.users;
         users.retain(|user| !has_member(&revoke.users, user));
         RoleSpec {
             base: base.or(old.base).filter(|it| !it.is_empty()),
             names: names.unwrap_or(old.names),
-            policies: policies.unwrap_or(old.policies),
+            policies: changed_entries(policies, &self.granted_entries, &self.revoked_resources),
             users: &(&users | &grant.users) - &revoke.users,
             groups: &(&old.groups | &grant.groups) - &revoke.groups,
         }
@@ -235,6 +242,9 @@ impl Admin {
             requests.push((master.clone(), Replacement { name: name.to_owned(), before, after }));
         }
         if let Some(update) = &update {
+            let entries =
+                Vec::from_iter(stored.iter().flat_map(|role| RoleSpec::from(*role).policies));
+            check_revoked(&format!("the role `{name}`"), &entries, &update.revoked_resources)?;
             Box::pin(update.check_members(self, &stored)).await?;
         }
         let after = changed(None);

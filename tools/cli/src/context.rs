@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::login;
 use crate::output::{Format, Table};
+use crate::{login, secret};
 
 /// All contexts of a user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -179,7 +179,7 @@ enum Saved {
         /// Name of the cluster, if several share the nameservers
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
-        /// Access key of the user that signs requests
+        /// Access key of the user that signs requests [default: the one in `< first-user.txt`]
         #[arg(long)]
         access_key: Option<String>,
         /// Encrypt connections with TLS
@@ -251,7 +251,9 @@ fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Result<(), Fai
             tls_key,
             proxy,
         } => {
-            let secret_key = access_key.is_some().then(crate::terminal::first_line).transpose()?;
+            let access_key = access_key.or_else(secret::offered_access_key);
+            let secret_key =
+                access_key.as_deref().map(|user| secret::read(Some(user))).transpose()?;
             // Store absolute paths, so that the context works from any working directory.
             let whole = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
             let trust = whole(trust)?;

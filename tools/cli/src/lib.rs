@@ -26,6 +26,7 @@ pub mod progress;
 pub mod publish;
 mod resources;
 mod schemas;
+mod secret;
 pub mod stock;
 pub mod subscribe;
 mod target;

@@ -8,6 +8,7 @@ pub(crate) mod dead_letters;
 mod found;
 pub mod group;
 pub mod message;
+mod permissions;
 mod reset;
 pub mod role;
 pub mod scaling;

@@ -8,3 +8,4 @@ pub(crate) mod prune;
 pub(crate) mod snapshot;
 pub(crate) mod stored;
 pub(crate) mod subjects;
+pub(crate) mod words;

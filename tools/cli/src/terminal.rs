@@ -35,22 +35,6 @@ pub(crate) fn report(outcome: Outcome) -> Result<(), admin::Error> {
     outcome.into_result()
 }
 
-/// Reads a secret from the first line of standard input. An argument would be visible to all users of the machine.
-pub(crate) fn first_line() -> Result<String, Failure> {
-    if std::io::stdin().is_terminal() {
-        notice("Type the password or secret key and press Enter:");
-    }
-    let mut line = String::new();
-    progress::prompting(|| std::io::stdin().read_line(&mut line))?;
-    let secret = line.trim_end_matches(['\r', '\n']);
-    if secret.is_empty() {
-        return Err(Failure::Wrong(
-            "expected a password or secret key on the first line of standard input, but the line is empty".to_owned(),
-        ));
-    }
-    Ok(secret.to_owned())
-}
-
 /// Asks for confirmation on a terminal. Without a terminal it fails, because a script must pass `--yes`.
 pub fn require_confirmation(action: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {

@@ -14,7 +14,6 @@ use super::merge;
 use super::print::{text, time};
 use super::server::encoded;
 use crate::failure::Failure;
-use crate::terminal;
 
 const TYPES: [&str; 11] = [
     "github", "gitlab", "stripe", "shopify", "slack", "feishu", "dingtalk", "standard", "hmac",
@@ -224,7 +223,11 @@ impl Secrets {
         }
         let read = |file: &Path| -> Result<String> {
             let is_typed = Some(file) == stdin && std::io::stdin().is_terminal();
-            let text = if is_typed { terminal::first_line()? } else { read_text(file)? };
+            let text = if is_typed { crate::secret::read(None)? } else { read_text(file)? };
+            if crate::secret::access_key(&text).is_some() {
+                let message = "the file has the keys of a user; it must contain only the secret of the webhook";
+                return Err(Failure::Wrong(message.to_owned()).into());
+            }
             Ok(text.trim().to_owned())
         };
         let secret = secret.map(read).transpose()?;

@@ -7,6 +7,7 @@ use admin::roles::{RoleChange, RoleMembers, RoleUpdate};
 use serde_json::json;
 
 use super::common::{Args, Output};
+use super::permissions::Permissions;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::report;
@@ -46,12 +47,22 @@ pub enum Command {
         #[arg(long, group = "change", conflicts_with = "names")]
         all_names: bool,
     },
+    /// Allow actions on resources, replacing the role's existing permissions and denials for those resources
+    Allow(EntryArgs),
+    /// Deny actions on resources. The role loses existing permissions for those resources; existing denials remain
+    Deny(EntryArgs),
     /// Give a role to users, or to persons and groups of the identity provider
     #[command(group = any_member())]
     Grant(Members),
-    /// Take a role from users, persons or groups
-    #[command(group = any_member())]
-    Revoke(Members),
+    /// Take a role from users, persons or groups, or remove its permissions and denials for resources
+    #[command(group = any_member().arg("resources"))]
+    Revoke {
+        #[command(flatten)]
+        members: Members,
+        /// Resources of earlier `allow` and `deny` commands
+        #[arg(value_delimiter = ',')]
+        resources: Vec<String>,
+    },
     /// Delete a role
     #[command(visible_alias = "rm")]
     Delete(RoleName),
@@ -61,6 +72,14 @@ pub enum Command {
 pub struct RoleName {
     /// Role name
     role: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct EntryArgs {
+    /// Role name
+    role: String,
+    #[command(flatten)]
+    permissions: Permissions,
 }
 
 #[derive(Debug, clap::Args)]
@@ -110,8 +129,18 @@ pub async fn run(
             Command::Grant(it) => {
                 (&it.role, RoleChange::Update(RoleUpdate { grant: it.into(), ..same }))
             }
-            Command::Revoke(it) => {
-                (&it.role, RoleChange::Update(RoleUpdate { revoke: it.into(), ..same }))
+            Command::Allow(args) | Command::Deny(args) => {
+                let granted_entries =
+                    args.permissions.entries(matches!(command, Command::Allow(_)));
+                (&args.role, RoleChange::Update(RoleUpdate { granted_entries, ..same }))
+            }
+            Command::Revoke { members, resources } => {
+                let revoke = members.into();
+                let revoked_resources = resources.clone();
+                (
+                    &members.role,
+                    RoleChange::Update(RoleUpdate { revoke, revoked_resources, ..same }),
+                )
             }
             Command::Delete(it) => (&it.role, RoleChange::Delete),
         };

@@ -5,16 +5,18 @@ use std::net::IpAddr;
 
 use admin::Admin;
 use admin::masters::MissingBroker;
-use admin::policies::{UserPolicyEntry, UserSpec};
+use admin::policies::UserSpec;
 use admin::users::UserChange;
 use auth::{Action, Secret};
 use serde_json::json;
 
 use super::common::{Args, Common, Output};
+use super::permissions::Permissions;
 use super::role;
 use crate::failure::Failure;
 use crate::output::Table;
-use crate::terminal::{self, report};
+use crate::secret;
+use crate::terminal::report;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -102,29 +104,16 @@ pub struct UserName {
 pub struct GrantArgs {
     /// User name
     user: String,
-    /// Resources, such as Topic:orders, Topic:or* or Group:*
-    #[arg(required = true, value_delimiter = ',')]
-    resources: Vec<String>,
-    /// Actions, separated by commas: Pub, Sub, Get, List, View, Create, Update, Delete or All
-    #[arg(long, short_alias = 'a', value_delimiter = ',', default_value = "Pub,Sub")]
-    actions: Vec<String>,
-    /// Apply the permission or denial only to clients with these IP addresses
-    #[arg(long = "source-ip", alias = "from", value_name = "IP", value_delimiter = ',')]
-    from: Option<Vec<String>>,
+    #[command(flatten)]
+    permissions: Permissions,
 }
 
 impl GrantArgs {
     fn change(&self, allow: bool) -> (&String, UserChange, String) {
-        let entry = |resource: &String| UserPolicyEntry {
-            resource: resource.clone(),
-            actions: self.actions.clone(),
-            allow,
-            source_ips: self.from.clone().unwrap_or_default(),
-            default: false,
-        };
-        let granted = self.resources.iter().map(entry).collect();
+        let granted = self.permissions.entries(allow);
         let verb = if allow { "allowed" } else { "denied" };
-        let text = format!("{verb} {} access to {}", self.user, self.resources.join(" "));
+        let text =
+            format!("{verb} {} access to {}", self.user, self.permissions.resources.join(" "));
         (&self.user, UserChange::Update(UserSpec { granted, ..UserSpec::default() }), text)
     }
 }
@@ -140,12 +129,12 @@ pub async fn run(
 }
 
 async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> Result<(), Failure> {
-    let password = match command {
+    let password = match &command {
         UserCommand::Create { .. } | UserCommand::Password(_) if common.dry_run => {
             Some(Secret::new(""))
         }
-        UserCommand::Create { .. } | UserCommand::Password(_) => {
-            Some(Secret::new(terminal::first_line()?))
+        UserCommand::Create { name, .. } | UserCommand::Password(name) => {
+            Some(Secret::new(secret::read(Some(&name.user))?))
         }
         _ => None,
     };

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::entry::{Entry, Lists, member};
 use super::kind::{Form, KINDS, Kind};
+use super::words;
 use crate::events::numbers;
 
 /// The list of a manifest that names the flows and mirrors that `apply` creates paused.
@@ -46,13 +47,19 @@ struct Sections {
 
 impl Sections {
     fn read(text: &str) -> Result<Self> {
-        let given: Value = parse(text)?;
+        let original: Value = parse(text)?;
+        let mut given = original.clone();
         for section in of_brokers() {
+            let entries = given.get_mut(section).and_then(Value::as_object_mut);
+            for (name, entry) in entries.into_iter().flatten() {
+                words::read(section, entry).with_context(|| format!("{section}.{name}"))?;
+            }
             unknown::check::<Setup>(&json!({section: given[section]}))?;
         }
 
-        // The text is parsed again, so that an error has its line.
-        let mut sections: Self = parse(text)?;
+        // If possible, the text is parsed again, so that an error has its line.
+        let mut sections =
+            if given == original { parse(text)? } else { Self::deserialize(&given)? };
         for (name, topic) in &mut sections.topics {
             topic.fit_omitted_queues(&given["topics"][name]);
         }
@@ -175,7 +182,8 @@ impl Snapshot {
         for kind in KINDS.iter().filter(|kind| kind.is_of_brokers()) {
             for it in scan::members(member(&setup, kind.list).unwrap_or_default()) {
                 let name = scan::string(it.raw_key).unwrap_or_default();
-                self.events.insert(kind, Entry::named(kind.identity, &name, it.value)?);
+                let fields = words::write(kind.list, it.value)?;
+                self.events.insert(kind, Entry::named(kind.identity, &name, &fields)?);
             }
         }
         for kind in &KINDS {
@@ -312,6 +320,7 @@ mod tests {
     #[test]
     fn an_omitted_number_of_queues_hides_no_messages() {
         for (given, expected) in [
+            ("queues = 2", (2, 2)),
             ("writeQueues = 16", (16, 16)),
             ("writeQueues = 4", (8, 4)),
             ("readQueues = 4", (4, 4)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use admin::Admin;
 use admin::import::{Action, Change, ImportOptions, ImportPlan};
-use admin::setup::{self, Setup};
+use admin::setup::{self, Account, Group, Setup};
 use anyhow::{Context as _, Result, ensure};
 use events::unknown;
 use protocol::attributes::RESERVE_TIME;
@@ -19,17 +19,18 @@ use crate::names;
 use crate::progress::Progress;
 use crate::resources::kind::{KINDS, Place};
 use crate::resources::prune::{Pruning, keeps_own_user};
+use crate::resources::words::{self, RoleWords, TopicWords};
 use crate::terminal::{notice, report};
 
 /// The topics, groups and users of the files.
 pub(super) fn setup(files: &Files) -> Result<Setup> {
     let mut setup = Setup {
-        topics: entries(files, "topics", &json!({}))?,
-        groups: entries(files, "groups", &json!({}))?,
-        users: entries(files, "users", &json!({"enabled": true}))?,
-        roles: entries(files, "roles", &json!({}))?,
+        topics: entries::<_, TopicWords>(files, "topics", &json!({}))?,
+        groups: entries::<_, Group>(files, "groups", &json!({}))?,
+        users: entries::<_, Account>(files, "users", &json!({"enabled": true}))?,
+        roles: entries::<_, RoleWords>(files, "roles", &json!({}))?,
     };
-    for entry in files.entries("topics") {
+    for entry in files.entries("topics").filter(|entry| entry["queues"].is_null()) {
         if let Some(topic) = entry["name"].as_str().and_then(|name| setup.topics.get_mut(name)) {
             topic.fit_omitted_queues(entry);
         }
@@ -46,7 +47,8 @@ struct Named<T> {
     settings: T,
 }
 
-fn entries<T: DeserializeOwned + JsonSchema>(
+/// `Words` describes the fields that an entry may have.
+fn entries<T: DeserializeOwned, Words: JsonSchema>(
     files: &Files,
     list: &str,
     defaults: &Value,
@@ -56,11 +58,12 @@ fn entries<T: DeserializeOwned + JsonSchema>(
         let name = entry["name"].as_str();
         let name = name.with_context(|| format!("{list}[{at}] needs a `name` that is text"))?;
         let place = || format!("{list}[{at}] `{name}`");
-        unknown::check::<Named<T>>(entry).with_context(place)?;
+        unknown::check::<Named<Words>>(entry).with_context(place)?;
 
         let mut fields = defaults.clone();
         merge::fields(&mut fields, entry.as_object().cloned().unwrap_or_default());
         merge::remove(&mut fields, &["name"]);
+        words::read(list, &mut fields).with_context(place)?;
         let settings = serde_json::from_value::<T>(fields).with_context(place)?;
         ensure!(
             all.insert(name.to_owned(), settings).is_none(),

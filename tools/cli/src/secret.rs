@@ -1,0 +1,110 @@
+//! Reads a secret from standard input, because an argument would be visible to all users of the machine.
+//!
+//! The input is one line with the secret, or a pair of keys as in the broker's `first-user.txt`.
+
+use std::fs::File;
+use std::io::{BufRead, IsTerminal as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::FileExt as _;
+
+use crate::failure::Failure;
+use crate::progress;
+use crate::terminal::notice;
+
+const INPUT_BYTES_MAX: u64 = 64 * 1024;
+/// The labels of the keys in `first-user.txt`, and in the output of `ferromq context login --print`.
+const ACCESS_KEY: [&str; 2] = ["accessKey: ", "FERROMQ_ACCESS_KEY="];
+const SECRET_KEY: [&str; 2] = ["secretKey: ", "FERROMQ_SECRET_KEY="];
+
+/// Reads the secret of a `user`. A pair of keys must belong to that user.
+pub(crate) fn read(user: Option<&str>) -> Result<String, Failure> {
+    if std::io::stdin().is_terminal() {
+        notice("Type the password or secret key and press Enter:");
+    }
+    progress::prompting(|| parse(std::io::stdin().lock(), user))
+}
+
+/// The access key, if standard input is a file with a pair of keys. It consumes nothing, because a script may be reading
+/// its own lines from there.
+pub(crate) fn offered_access_key() -> Option<String> {
+    let file = File::from(std::io::stdin().as_fd().try_clone_to_owned().ok()?);
+    file.metadata().ok().filter(std::fs::Metadata::is_file)?;
+
+    let mut start = [0; 4096];
+    let length = file.read_at(&mut start, 0).ok()?;
+    access_key(&String::from_utf8_lossy(&start[..length])).map(str::to_owned)
+}
+
+/// The access key of a text that begins with a pair of keys.
+pub(crate) fn access_key(text: &str) -> Option<&str> {
+    labelled(text.lines().next()?, ACCESS_KEY)
+}
+
+fn labelled<'a>(line: &'a str, labels: [&str; 2]) -> Option<&'a str> {
+    let line = line.trim_start_matches('\u{feff}');
+    let value = labels.iter().find_map(|label| line.strip_prefix(label))?;
+    Some(value.trim().trim_matches(['"', '\'']))
+}
+
+fn parse(input: impl BufRead, user: Option<&str>) -> Result<String, Failure> {
+    let wrong = |text: String| Err(Failure::Wrong(text));
+    let mut input = input.take(INPUT_BYTES_MAX);
+    let mut line = String::new();
+    input.read_line(&mut line)?;
+
+    if let Some(owner) = access_key(&line).map(str::to_owned) {
+        if let Some(user) = user.filter(|user| *user != owner) {
+            return wrong(format!(
+                "standard input has the keys of the user {owner}, not of {user}"
+            ));
+        }
+        line.clear();
+        input.read_line(&mut line)?;
+        if labelled(&line, SECRET_KEY).is_none() {
+            return wrong(
+                "standard input has an access key, but no secret key on the next line".to_owned(),
+            );
+        }
+    }
+    if input.limit() == 0 {
+        return wrong(format!(
+            "a secret must be shorter than {INPUT_BYTES_MAX} bytes; check the input"
+        ));
+    }
+
+    let plain = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    match labelled(&line, SECRET_KEY).unwrap_or(plain) {
+        "" => wrong(
+            "expected a password or secret key on the first line of standard input, but the line is empty".to_owned(),
+        ),
+        secret => Ok(secret.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_secret_is_a_line_or_part_of_a_pair_of_keys() {
+        let long = "x".repeat(70_000);
+        for (input, expected) in [
+            (" a b \r\nmore", Ok(" a b ")),
+            ("\u{feff}plain", Ok("plain")),
+            ("accessKey: admin\nsecretKey: s3\n", Ok("s3")),
+            ("\u{feff}accessKey: 'admin'\r\nsecretKey: \"s3\"\r\n", Ok("s3")),
+            ("FERROMQ_ACCESS_KEY=admin\nFERROMQ_SECRET_KEY=s3\n", Ok("s3")),
+            ("secretKey: s3\n", Ok("s3")),
+            ("accessKey: ann\nsecretKey: s3\n", Err("the user ann, not of admin")),
+            ("accessKey: admin\n", Err("no secret key")),
+            ("\n", Err("the line is empty")),
+            (long.as_str(), Err("shorter than 65536 bytes")),
+        ] {
+            match (parse(input.as_bytes(), Some("admin")), expected) {
+                (Ok(secret), Ok(expected)) => assert_eq!(secret, expected),
+                (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),
+                (result, _) => panic!("{input:.40}: {result:?}"),
+            }
+        }
+    }
+}
