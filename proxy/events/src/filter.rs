@@ -11,6 +11,7 @@ use crate::event::Event;
 use crate::failure::Failure;
 use crate::path::View;
 use crate::pattern::{Dialect, Explanation, Pattern, PatternError};
+use crate::sql::correction::corrected;
 
 /// An explanation shows the values of this many paths.
 const EXPLAINED_PATHS_MAX: usize = 8;
@@ -53,18 +54,33 @@ pub enum FilterError {
     Sql(#[from] SqlError),
     #[error("invalid tags: {0}")]
     Tags(&'static str),
+    /// The error of a filter that names a field of the data, and the same condition as an expression.
+    #[error("{0}; this language cannot read the data, so use `expr: \"{1}\"`")]
+    ReadsData(Box<FilterError>, String),
+}
+
+impl FilterError {
+    fn advised(self, text: &str) -> Self {
+        match text.contains("data.").then(|| corrected(text, &|_| true)).flatten() {
+            Some(expression) => Self::ReadsData(self.into(), expression),
+            None => self,
+        }
+    }
 }
 
 impl Filter {
     pub fn parse(text: &str, language: Language) -> Result<Self, FilterError> {
+        let advised = |error: FilterError| error.advised(text);
         Ok(match language {
             Language::Pattern => Self::Pattern(Pattern::parse(text, Dialect::Ferro)?),
             Language::Aws => Self::Pattern(Pattern::parse(text, Dialect::Aws)?),
             Language::Expr => {
                 Self::Expr(crate::sql::Sql::parse_condition(text).map_err(FilterError::Expr)?)
             }
-            Language::Cesql => Self::Cesql(Expression::parse(text)?),
-            Language::Sql => Self::Sql(Sql::parse(text)?),
+            Language::Cesql => {
+                Self::Cesql(Expression::parse(text).map_err(|error| advised(error.into()))?)
+            }
+            Language::Sql => Self::Sql(Sql::parse(text).map_err(|error| advised(error.into()))?),
             Language::Tag => Self::Tags(text.parse()?),
         })
     }

@@ -13,6 +13,7 @@ pub mod matcher;
 pub mod path;
 pub mod pattern;
 pub mod regexes;
+pub mod review;
 pub mod rule;
 pub mod schedule;
 pub mod schema;

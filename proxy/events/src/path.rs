@@ -143,7 +143,15 @@ pub struct Path {
 
 impl Path {
     pub fn parse(text: &str) -> Result<Self, String> {
-        let syntax = syntax::Path::parse(text).map_err(|error| error.to_string())?;
+        let syntax = syntax::Path::parse(text).map_err(|error| {
+            let has_operator = text.contains(['+', '/', '|', '<', '>', '='])
+                || text.contains(" * ")
+                || text.contains(" - ");
+            match has_operator {
+                true => format!("{error}; to compute a value, write `${{{{ {text:.200} }}}}`"),
+                false => error.to_string(),
+            }
+        })?;
         if let [first, _, ..] = syntax.steps()
             && let Some(name) = first.key().filter(|name| *name != "data")
         {

@@ -88,6 +88,11 @@ impl Pattern {
         &self.text
     }
 
+    /// Returns `None` for the pattern that every event matches.
+    pub(crate) fn expr(&self) -> Option<&Expr> {
+        self.expr.as_deref()
+    }
+
     pub fn matches(&self, event: &Event) -> bool {
         self.holds(&self.dialect.view(event))
     }

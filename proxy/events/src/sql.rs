@@ -2,10 +2,12 @@
 //!
 //! The syntax is SQLite's. The operators are evaluated here, because SQLite computes with floats.
 
+pub(crate) mod correction;
 mod decimal;
 mod functions;
 mod node;
 mod parser;
+pub(crate) mod tokens;
 mod value;
 
 use std::sync::Arc;
@@ -24,7 +26,13 @@ pub struct Sql {
 impl Sql {
     /// Reads the expression at the start of `text`, which `end` must follow. Returns the text after `end`.
     pub fn parse<'t>(text: &'t str, end: &str) -> Result<(Self, &'t str), String> {
-        let (root, length) = parser::parse(text, end)?;
+        let (root, length) = parser::parse(text, end).map_err(|reason| {
+            let meant = correction::corrected(text, &|_| false);
+            match meant.filter(|meant| !text.trim_start().starts_with(meant)) {
+                Some(meant) => format!("{reason}; did you mean `{meant}`?"),
+                None => reason,
+            }
+        })?;
         let sql = Self { text: text[..length].trim().into(), root: root.into() };
         Ok((sql, &text[length + end.len()..]))
     }

@@ -430,6 +430,8 @@ pub struct FlowPreview<J, R> {
     pub steps: Vec<StepPreview<J>>,
     pub targets: Vec<TargetPreview<J, R>>,
     pub dead_letters: Vec<DeadLetterPreview<J>>,
+    /// Likely mistakes in the definition.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]

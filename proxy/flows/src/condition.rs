@@ -13,7 +13,7 @@ use crate::path::{Path, View, not_json};
 use crate::sql::Sql;
 
 /// The languages of rules, and `expr`.
-const LANGUAGES: [(&str, Option<Language>); 5] = [
+pub(crate) const LANGUAGES: [(&str, Option<Language>); 5] = [
     ("expr", None),
     ("pattern", Some(Language::Pattern)),
     ("cesql", Some(Language::Cesql)),
@@ -41,6 +41,11 @@ impl Condition {
     pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
         if field.node.as_str().is_some_and(|text| text.starts_with("${{")) {
             return Self::sql(field);
+        }
+        if let Some(text) = field.node.as_str() {
+            return Err(
+                field.error(format!("must be a mapping, such as `{{expr: \"{text:.200}\"}}`"))
+            );
         }
         let keys = LANGUAGES.map(|(key, _)| key);
         field.only(&keys)?;

@@ -17,6 +17,7 @@ mod outline;
 mod output;
 mod pause;
 mod plan;
+mod review;
 mod services;
 mod sides;
 mod source;

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use events::event::Event;
+use events::review::Review;
 use protocol::naming::Name;
 
 use crate::definition::{DEFINITION_BYTES_MAX, Definition};
@@ -21,7 +22,7 @@ use crate::target::{self, Target};
 use crate::test_case::TestCase;
 use crate::time::EventTime;
 use crate::topic_mark;
-use crate::{spelling, warnings};
+use crate::{review, spelling, warnings};
 
 pub const STEPS_MAX: usize = 64;
 /// Each stateful step needs a shuffle topic and tasks of its own.
@@ -61,6 +62,7 @@ struct Compiled {
     options: Options,
     tests: Vec<TestCase>,
     warnings: Vec<String>,
+    review: Review,
 }
 
 /// The address that a `call` step uses.
@@ -118,6 +120,11 @@ impl Plan {
     /// The settings that are valid, but probably give other results than the user expects.
     pub fn warnings(&self) -> &[String] {
         &self.0.warnings
+    }
+
+    /// Tells which attributes the flow reads although its events lack them. [`Self::warnings`] has the other findings.
+    pub fn review(&self) -> &Review {
+        &self.0.review
     }
 
     /// The steps whose state grows with the rate of events, each with its number.
@@ -356,6 +363,12 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     }
     let targets = target::compile_all(&flow.required("targets")?, &source, &definition.bus_topics)?;
     let tests = flow.optional("tests", |tests| TestCase::compile_all(tests, &targets))?;
+    let tests = tests.unwrap_or_default();
+
+    let review = review::of(&flow, &tests);
+    let mut warnings = warnings::of(&source, &steps, &fields);
+    warnings.extend(spelling::warnings(&source, &json));
+    warnings.extend_from_slice(review.mistakes());
 
     // Only `dedupe` passes the events of the source on as they are.
     let first = steps.iter().position(|step| step.stateful().is_some() && step.kind != "dedupe");
@@ -365,8 +378,8 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     Ok(Compiled {
         topic_join: first.filter(|_| sides.is_some()),
         name: definition.name.clone(),
-        warnings: [warnings::of(&source, &steps, &fields), spelling::warnings(&source, &json)]
-            .concat(),
+        warnings,
+        review,
         source,
         time,
         steps,
@@ -374,6 +387,6 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
         stateful,
         targets,
         options,
-        tests: tests.unwrap_or_default(),
+        tests,
     })
 }

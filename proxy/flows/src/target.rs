@@ -155,9 +155,9 @@ impl Target {
             Some(when) => match when.node.as_str() {
                 Some("otherwise") => When::Otherwise,
                 Some(text) if !text.starts_with("${{") => {
-                    return Err(
-                        when.error("must be `otherwise`, or a filter such as `{tags: paid}`")
-                    );
+                    return Err(when.error(
+                        "must be `otherwise`, or a filter such as `{expr: \"$.data.total > 100\"}`",
+                    ));
                 }
                 _ => When::Matches(Gate::compile(&when)?),
             },

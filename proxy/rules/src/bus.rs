@@ -3,6 +3,7 @@
 pub(crate) mod decoder;
 pub(crate) mod missing;
 pub(crate) mod past;
+pub(crate) mod review;
 pub(crate) mod search;
 pub(crate) mod shown;
 pub(crate) mod stored;

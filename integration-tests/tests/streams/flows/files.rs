@@ -54,6 +54,48 @@ fn every_template_passes_its_tests_and_is_accepted() {
 }
 
 #[test]
+fn a_filter_on_a_missing_property_gets_a_warning_wherever_it_is_saved_or_tried() {
+    let (_server, shell) = start(&[]);
+    shell.publish("w-in", [r#"{"total":120}"#]);
+    let advice = r#"use `expr: "$.data.total > 100"`"#;
+
+    let flow = flow_file("w", "[{filter: {sql: total > 100}}]");
+    let rule = "rules: [{name: r, sql: total > 100, targets: [{name: t, type: stdout}]}]";
+    for (command, file) in [
+        ("flow test -", &*flow),
+        ("flow preview -", &flow),
+        ("apply -f - --dry-run", &flow),
+        ("apply -f -", &flow),
+        ("apply -f - --dry-run", rule),
+        ("apply -f -", rule),
+    ] {
+        let output = shell.run(command, file);
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && errors.contains(advice), "{command}: {errors}");
+    }
+
+    let pattern = json!({"shop": ["a"]});
+    let routes = [
+        ("PUT", "/v1/buses/default/rules/p?dryRun=true", json!({"pattern": pattern})),
+        ("POST", "/v1/buses/default/dry-run", json!({"pattern": pattern})),
+        ("PUT", "/v1/archives/p?dryRun=true", json!({"bus": "default", "pattern": pattern})),
+        (
+            "PUT",
+            "/v1/buses/default/replays/p?dryRun=true",
+            json!({"pattern": pattern, "fromMs": 0, "untilMs": 1}),
+        ),
+    ];
+    let has_warning = |(method, path, body): &(&str, &str, Value)| {
+        ask(shell.proxy, method, path, body)["warnings"].to_string().contains("put it under `data`")
+    };
+    assert!(routes.iter().all(has_warning));
+
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/s", "type": "t", "shop": "a"});
+    ask(shell.proxy, "POST", "/v1/buses/default/events", &event);
+    assert!(!routes.iter().any(has_warning));
+}
+
+#[test]
 fn a_preview_shows_each_step_and_writes_nothing() {
     let (_server, shell) = start(&[]);
     shell.publish("p-in", [r#"{"all":[12345678901234567890.123,2]}"#, "no JSON"]);

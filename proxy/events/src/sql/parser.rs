@@ -144,6 +144,7 @@ impl<'t> Parser<'t> {
             }
             "select" | "exists" | "with" => Err("an expression cannot contain a query".to_owned()),
             name if self.token == "(" => call(name, self.list()?),
+            "data" => Err("a path begins with `$.`, as in `$.data.id`".to_owned()),
             _ => Err(format!(
                 "unknown name `{word}`; write a field as `$.data.{word}`, a field with a dash as \
                  `$.data['a-b']`, and a string in single quotes"

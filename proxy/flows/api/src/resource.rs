@@ -8,24 +8,27 @@ use json::Exact;
 use rules::{Adopter, Bridge, Extension};
 use serde_json::Value;
 
-use crate::control::save::Options;
+use crate::control::save::{Options, Outcome};
 use crate::record::KIND;
 use crate::routes::request;
 use crate::service::Flows;
 
-/// The row of flows for the table of [`api::apply_route`]. Its plan only validates them.
+/// The row of flows for the table of [`api::apply_route`]. Its plan has only their warnings.
 pub fn resource(flows: &Arc<Flows>) -> Resource {
-    let plan =
-        |flows, manifest| async { apply(flows, manifest, true).await.map(|()| Plan::default()) };
-    Resource::new(flows, &[List::unchecked("flows", "")], plan, |flows, manifest| {
-        apply(flows, manifest, false)
+    let plan = |flows, manifest| async {
+        apply(flows, manifest, true).await.map(|warnings| Plan { warnings, ..Plan::default() })
+    };
+    Resource::new(flows, &[List::unchecked("flows", "")], plan, |flows, manifest| async {
+        apply(flows, manifest, false).await.map(drop)
     })
 }
 
-async fn apply(flows: Arc<Flows>, manifest: Arc<Manifest>, dry_run: bool) -> Result<()> {
+/// Returns the warnings.
+async fn apply(flows: Arc<Flows>, manifest: Arc<Manifest>, dry_run: bool) -> Result<Vec<String>> {
     flows.catalog.refresh().await;
     let options = Options { dry_run, ..Options::default() };
-    flows.control.save(&request::definitions(&manifest.text)?, options).await.map(drop)
+    let outcomes = flows.control.save(&request::definitions(&manifest.text)?, options).await?;
+    Ok(outcomes.iter().flat_map(Outcome::named_warnings).collect())
 }
 
 impl Adopter for Flows {

@@ -386,7 +386,7 @@ pub(crate) fn body(record: &Record<'_>, bytes: &Bytes) -> Result<Bytes, String> 
     plain.map(Bytes::from).map_err(|error| format!("the body cannot be decompressed: {error}"))
 }
 
-fn decode(record: &Record<'_>, bytes: &Bytes) -> Result<Event, String> {
+pub(crate) fn decode(record: &Record<'_>, bytes: &Bytes) -> Result<Event, String> {
     let mut stored = Cow::Borrowed(record.properties);
     if !properties::contains(record.properties, name::UNIQ_KEY) {
         let id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);

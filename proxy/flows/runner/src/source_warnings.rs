@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
+use events::review::Sample;
 use events::rule::Start;
 use flow::Plan;
 use protocol::attributes::KEY_PARTITIONER;
@@ -14,11 +15,13 @@ use worker::{Queue, offsets, topics};
 
 use crate::host::is_inside;
 use crate::outside::limited;
-use crate::source::Source;
+use crate::source::{Source, decode};
 
 /// The search only causes warnings, so it ends after this time, and examines this many messages of each queue.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const MESSAGES_MAX: i32 = 1024;
+/// The newest messages of each queue whose attributes are compared with those that the flow reads.
+const SAMPLED_MESSAGES: i32 = 32;
 
 /// `is_new` says whether the flow begins at its `start`. A source that cannot be read has no warnings.
 pub(crate) async fn find(
@@ -29,6 +32,7 @@ pub(crate) async fn find(
     is_new: bool,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
+    let mut sample = Sample::default();
     let searching = async {
         warnings.extend(expiring_copies(source, local, plan).await.unwrap_or_default());
         if let Some(step) = plan.step_that_needs_history().filter(|_| is_new) {
@@ -39,9 +43,39 @@ pub(crate) async fn find(
         if plan.compares_stored_keys() {
             warnings.extend(different_keys(source, plan, formats).await);
         }
+        if plan.review().needs_sample() {
+            for name in &plan.source().names {
+                add_newest(source, name, &mut sample).await;
+            }
+        }
     };
     drop(limited(TIMEOUT, searching).await);
+
+    warnings.extend(plan.review().missing_attributes(&sample));
     warnings
+}
+
+/// Adds the newest messages of a topic or a bus, whether or not the source's filter selects them.
+async fn add_newest(source: &Source, name: &str, sample: &mut Sample) -> Option<()> {
+    let backend = source.cluster.backend().ok()?;
+    for queue in source.queues(name).await.ok()? {
+        let end = offsets::max(&backend, &queue).await.ok()?;
+        let mut from = (end - i64::from(SAMPLED_MESSAGES)).max(0);
+
+        // The first pull returns only an offset if its messages have expired.
+        for _ in 0..2 {
+            let (records, next_offset) = pull(source, &queue, from, SAMPLED_MESSAGES).await.ok()?;
+            let events =
+                topics::decode(&records).filter_map(|record| decode(&record, &records).ok());
+            events.for_each(|event| sample.add(&event));
+
+            from = next_offset;
+            if from >= end {
+                break;
+            }
+        }
+    }
+    Some(())
 }
 
 /// Warns of each target topic that would get a copy of a table, and that does not exist as a compacted topic yet.

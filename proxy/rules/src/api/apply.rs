@@ -16,6 +16,7 @@ use super::handler;
 use crate::archives::changes;
 use crate::archives::definition::Archive;
 use crate::bridge::Bridge;
+use crate::bus::review::Reviewer;
 use crate::control::IfExists;
 use crate::control::references::References;
 use crate::control::subjects::{compiling, refused};
@@ -213,6 +214,10 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
         let given = handler::parse(text)?;
         plan.warnings.extend(checks.of_rule(rule, &given).await);
     }
+    let mut reviewer = Reviewer::new(&bridge.buses);
+    for rule in &rules {
+        plan.warnings.extend(reviewer.warnings("rule", rule).await);
+    }
     plan.warnings.extend(bridge.rule_warnings(&rules, &buses, None));
     Ok(plan)
 }
@@ -271,6 +276,7 @@ async fn plan_archives(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<P
     let buses = entries::<Bus>(&manifest, BUSES)?;
     let mut plan = Plan::default();
     let mut seen = HashSet::new();
+    let mut reviewer = Reviewer::new(&bridge.buses);
     for archive @ Archive { name, .. } in &archives {
         if !seen.insert(name) {
             return Err(Error::invalid(format!("archive `{name}` is listed twice")));
@@ -281,6 +287,7 @@ async fn plan_archives(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<P
         plan.changes.push(trial.change("archive", name.clone(), Archive::clone));
         plan.losses.extend(effect.losses);
         plan.warnings.extend(effect.warnings);
+        plan.warnings.extend(reviewer.warnings("archive", archive).await);
     }
     Ok(plan)
 }

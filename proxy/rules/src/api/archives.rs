@@ -14,6 +14,7 @@ use crate::archives::definition::Archive;
 use crate::archives::is_visible;
 use crate::archives::status::{self, ArchiveStatus};
 use crate::bridge::Bridge;
+use crate::bus::review::Reviewer;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -72,12 +73,13 @@ async fn save(
     for any in [UPDATE, SUBSCRIBE] {
         caller.require(Kind::Bus, &archive.bus, any)?;
     }
-    let (archive, effect) = if is_dry_run(&request) {
+    let (archive, mut effect) = if is_dry_run(&request) {
         let (trial, effect) = changes::try_save(&bridge.buses, &archive, None).await?;
         (trial.after, effect)
     } else {
         changes::save(&bridge.buses, &archive.name, &|_| Ok(archive.clone())).await?
     };
+    effect.warnings.extend(Reviewer::new(&bridge.buses).warnings("archive", &archive).await);
     Ok(Json(SavedArchive { archive, effect }))
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use connector::RequestPreview;
 use events::event::Event;
 use events::pattern::Explanation;
+use events::review::Sample;
 use events::rule::Rule;
 use protocol::record::Record;
 use remoting::blocking::spawn_blocking;
@@ -28,6 +29,7 @@ use super::{needs, put};
 use crate::bridge::Bridge;
 use crate::bus::decoder::Decoder;
 use crate::bus::past::{RuleDryRun, Selection, TimeRange};
+use crate::bus::review::{self, Reviewer};
 use crate::bus::shown::{CloudEvent, sample_event};
 use crate::bus::stored::read_event;
 use crate::plan::compiled::CompiledRule;
@@ -97,6 +99,9 @@ struct RulePreview {
     events: Vec<EventPreview>,
     /// The value of the parameter `untilMs` that selects the same events again.
     until_ms: i64,
+    /// Likely mistakes in the definition. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -116,7 +121,11 @@ async fn dry_run(bridge: Arc<Bridge>, request: Request) -> Answer<RuleDryRun> {
     let samples = limit(&request)?.min(EVENTS_MAX);
     let rule =
         CompiledRule::new(bridge.configuration.connectors, bridge.configuration.interpreted(rule))?;
-    bridge.buses.dry_run(&rule, time_range(&request)?, samples).await.map(Json)
+
+    let mut result = bridge.buses.dry_run(&rule, time_range(&request)?, samples).await?;
+    let review = review::of(&rule.rule);
+    result.warnings = Reviewer::new(&bridge.buses).of_review(&rule.rule.bus, review).await;
+    Ok(Json(result))
 }
 
 async fn explain(bridge: Arc<Bridge>, request: Request) -> Answer<RuleExplanationList> {
@@ -152,10 +161,13 @@ async fn preview(
     };
     let newest_ms = events.first().and_then(|(_, stored_ms)| *stored_ms);
     let until_ms = newest_ms.map_or_else(clock::now_ms, |stored_ms| stored_ms + 1);
+    let sample = Sample::from_iter(events.iter().map(|(event, _)| event));
+    let warnings = review::of(&rule.rule).warnings(&sample);
+
     // Many targets and large events take too long for a thread that serves clients.
     let events = spawn_blocking(move || evaluate(&bridge, &rule, events)).await;
     let events = events.map_err(|_| Error::unavailable("the preview was interrupted"))?;
-    Ok(Json(RulePreview { events, until_ms }))
+    Ok(Json(RulePreview { events, until_ms, warnings }))
 }
 
 /// Compiles a draft, which needs no name yet.

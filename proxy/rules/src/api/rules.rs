@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::handler::{Answer, Named, Rows, from_fields, is_dry_run, named, named_fields, number};
 use super::needs;
 use crate::bridge::Bridge;
+use crate::bus::review::Reviewer;
 use crate::control::references::References;
 use crate::control::waiting::{self, Waiting};
 
@@ -59,6 +60,15 @@ struct SavedRule {
     #[serde(flatten)]
     rule: Rule,
     /// Likely mistakes, such as a connection that does not exist. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct StartedReplay {
+    #[serde(flatten)]
+    replay: Replay,
+    /// Likely mistakes in the definition. The field is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -126,6 +136,7 @@ async fn with_warnings(
 ) -> Answer<SavedRule> {
     let checks = bridge.control.warnings(References::stored(&bridge.configuration), &[]);
     let mut warnings = checks.of_rule(&rule, given).await;
+    warnings.extend(Reviewer::new(&bridge.buses).warnings("rule", &rule).await);
     warnings.extend(bridge.rule_warnings(std::slice::from_ref(&rule), &[], Some(&call.caller)));
     Ok(Json(SavedRule { rule: bridge.configuration.as_written(&rule), warnings }))
 }
@@ -225,13 +236,19 @@ async fn replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
     bridge.configuration.replay(request.param("bus"), request.param("replay")).map(Json)
 }
 
-async fn start_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
+async fn start_replay(bridge: Arc<Bridge>, request: Request) -> Answer<StartedReplay> {
     let names = [("bus", request.param("bus")), ("name", request.param("replay"))];
-    let replay: Replay = named(&request, &names)?;
-    if is_dry_run(&request) {
-        return bridge.control.try_replay(&replay).map(|_| Json(replay));
-    }
-    bridge.control.start_replay(replay).await.map(Json)
+    let mut given = named_fields(&request, &names)?;
+    // A program may send back the answer to its last change.
+    given.remove("warnings");
+
+    let replay: Replay = from_fields(&given)?;
+    let replay = match is_dry_run(&request) {
+        true => bridge.control.try_replay(&replay).map(|_| replay)?,
+        false => bridge.control.start_replay(replay).await?,
+    };
+    let warnings = Reviewer::new(&bridge.buses).warnings("replay", &replay).await;
+    Ok(Json(StartedReplay { replay, warnings }))
 }
 
 async fn cancel_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {

@@ -6,6 +6,7 @@ use api::Permission::{AnyUser, On};
 use api::{Error, GET, Json, Kind, Result};
 use events::filter::{Filter, Language};
 use events::pattern::{Dialect, Explanation, Pattern};
+use events::review::Sample;
 use events::schedule::{Claim, Missed, Schedule, TIMES_MAX};
 use remoting::clock;
 use remoting::http::{Method, Request};
@@ -16,6 +17,7 @@ use serde_json::value::RawValue;
 
 use super::handler::{Answer, Rows, number, strict_body};
 use crate::bridge::Bridge;
+use crate::bus::review;
 use crate::bus::shown::sample_event;
 use crate::plan::keys::{CLAIM, key};
 
@@ -30,7 +32,7 @@ pub(super) fn routes(rows: &mut Rows) {
 }
 
 /// An event and exactly one filter.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "FilterTest")]
 struct Test {
@@ -54,12 +56,28 @@ struct Test {
     event: Box<RawValue>,
 }
 
+#[derive(Serialize, JsonSchema)]
+struct FilterTestResult {
+    #[serde(flatten)]
+    explanation: Explanation,
+    /// Likely mistakes in the definition. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+async fn test_pattern(_: Arc<Bridge>, request: Request) -> Answer<FilterTestResult> {
+    let test: Test = strict_body(&request)?;
+    let event: String =
+        serde_json::from_str(test.event.get()).unwrap_or_else(|_| test.event.get().to_owned());
+    let warnings = review::of(&test).warnings(&Sample::from_iter(sample_event(&event).iter()));
+
+    let Json(explanation) = explain(test, event)?;
+    Ok(Json(FilterTestResult { explanation, warnings }))
+}
+
 /// Tests an event pattern against any JSON document, or another kind of filter against an event, and explains the
 /// result.
-async fn test_pattern(_: Arc<Bridge>, request: Request) -> Answer<Explanation> {
-    let test: Test = strict_body(&request)?;
-    let event =
-        serde_json::from_str(test.event.get()).unwrap_or_else(|_| test.event.get().to_owned());
+fn explain(test: Test, event: String) -> Answer<Explanation> {
     let others = [
         ("expr", test.expr, Language::Expr),
         ("cesql", test.cesql, Language::Cesql),

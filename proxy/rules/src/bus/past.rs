@@ -66,6 +66,9 @@ pub(crate) struct RuleDryRun {
     /// False if the scan stopped at its limit of messages or time.
     complete: bool,
     samples: Vec<StoredEvent>,
+    /// Likely mistakes in the definition. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -326,7 +329,8 @@ impl Buses {
                 Continue(())
             })
             .await?;
-        Ok(RuleDryRun { events, matched, failed, error, complete: whole, samples: some })
+        let warnings = Vec::new();
+        Ok(RuleDryRun { events, matched, failed, error, complete: whole, samples: some, warnings })
     }
 
     /// Infers a schema from up to `events` stored events of one type, sampled evenly from all queues.

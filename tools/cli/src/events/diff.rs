@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::numbers::to_json;
 
 /// The top-level fields that a proxy maintains.
-const MAINTAINED: [&str; 4] = ["createdMs", "losses", "modifiedMs", "scheduledMs"];
+const MAINTAINED: [&str; 5] = ["createdMs", "losses", "modifiedMs", "scheduledMs", "warnings"];
 
 /// For each differing field, a line with `-` and the old value, and a line with `+` and the new value.
 pub(super) fn lines(before: &Value, after: &Value) -> Vec<String> {

@@ -201,6 +201,7 @@ pub(super) fn run(command: &EventCommand) -> Result<()> {
             let noun = format!("the replay {name} of the events from {from} to {until}");
             let path = format!("{base}/replays/{name}");
             let answer = change::send(server, "PUT", &path, &replay, &format!("start {noun}"))?;
+            change::warn(&answer);
             server.out.saved(&answer, &format!("started {noun}"))
         }
         EventCommand::Counters { .. } => counters(server),

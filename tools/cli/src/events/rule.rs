@@ -381,12 +381,14 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
         RuleCommand::Test { filter, event: Some(event), .. } => {
             let test = filter.request(json!({ "event": event }))?;
             let answer = server.query("/v1/test-pattern", &test)?;
+            change::warn(&answer);
             let verdict = if answer["matched"] == true { "yes" } else { "no" };
             server.out.tell(&answer, || say(&format!("{verdict}: {}", text(&answer["reason"]))))
         }
         RuleCommand::Test { filter, since, .. } | RuleCommand::DryRun { filter, since } => {
             let path = format!("{base}/dry-run?limit=5&fromMs={}", since.or_hours_ago(24));
             let answer = server.query(&path, &filter.request(json!({}))?)?;
+            change::warn(&answer);
             server.out.tell(&answer, || {
                 say(&format!("{} of {} events match", answer["matched"], answer["events"]))?;
                 if let Some(error) = answer["error"].as_str() {

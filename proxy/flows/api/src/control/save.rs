@@ -52,6 +52,13 @@ pub(crate) struct Outcome {
     snapshots: Vec<SnapshotRequest>,
 }
 
+impl Outcome {
+    /// The warnings for a list that covers several resources.
+    pub(crate) fn named_warnings(&self) -> impl Iterator<Item = String> {
+        self.warnings.iter().map(|warning| format!("flow `{}`: {warning}", self.name))
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "FlowChangeKind")]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::{Call, Error, Json, Result};
 use connector::RequestPreview;
 use events::event::Event;
+use events::review::Sample as Attributes;
 use events::rule::Connection;
 use flow::api::{DeadLetterPreview, FlowChecks, FlowPreview, StepPreview, TargetPreview};
 use flow::{Dead, Evaluation, Plan};
@@ -104,6 +105,9 @@ async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> An
     let until_ms = inputs.last().map_or_else(clock::now_ms, |(_, at_ms)| at_ms + 1);
     let (source, stored_ms) =
         inputs.iter().map(|(event, at_ms)| (CloudEvent::from(&*event.decoded()), *at_ms)).unzip();
+    let attributes = Attributes::from_iter(inputs.iter().map(|(event, _)| event));
+    let warnings = [plan.warnings(), &plan.review().missing_attributes(&attributes)].concat();
+
     let Evaluation { steps, targets: outputs, dead, truncated } =
         flows.runner.evaluate(&plan, inputs).await.map_err(refusal)?;
     let shown =
@@ -141,6 +145,7 @@ async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> An
         steps,
         targets,
         dead_letters,
+        warnings,
     }))
 }
 

@@ -198,7 +198,8 @@ fn run_samples(server: &Server, files: &[PathBuf], names: &[String]) -> Result<(
 
             let plan = Plan::compile(&definition).with_context(|| path.display().to_string())?;
             flows += 1;
-            for warning in plan.warnings() {
+            let missing = plan.review().missing_attributes(&Default::default());
+            for warning in plan.warnings().iter().chain(&missing) {
                 notice(&format!("warning: flow `{}`: {warning}", definition.name));
             }
             results.extend(flow::run_tests(&plan).into_iter().map(|test| {
@@ -267,6 +268,9 @@ fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<(
         let place = show::place(it.step, &it.kind, None, it.line);
         say(&format!("  dead letter at {place}: {}", it.reason))?;
         say(&format!("    {}", show(&it.event)))?;
+    }
+    for warning in &preview.warnings {
+        notice(&format!("warning: flow `{}`: {warning}", preview.name));
     }
     if preview.truncated {
         notice("the output is incomplete, because it is too large; use a smaller `--limit`");
