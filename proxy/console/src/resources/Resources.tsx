@@ -6,7 +6,7 @@ import { useState } from "preact/hooks";
 import { DraftForm, useDraft } from "../editor/draft";
 import { exactAt } from "../editor/exact";
 import { Choice, literally, Text } from "../editor/inputs";
-import { firstInvalid, type JsonObject, type Mistake, stringify, textOf } from "../editor/json";
+import { firstInvalid, items, type JsonObject, type Mistake, stringify, textOf } from "../editor/json";
 import { useBuses, VISIBLE } from "../editor/suggestions";
 import { t as shared } from "../editor/texts";
 import {
@@ -35,6 +35,7 @@ import {
 import { BusFilter, ofBuses } from "../rules/List";
 import { mistakeOf } from "../rules/model";
 import { t } from "../rules/texts";
+import { reportText } from "../texts/reports";
 import type { ListName } from "./links";
 
 export type Item = JsonObject & { name: string };
@@ -201,6 +202,7 @@ export function SaveDialog(props: {
   };
   const done = (item: JsonObject) => {
     toast(t.saved(path.name));
+    for (const warning of items(item.warnings)) toast(reportText(textOf(warning)), { tone: "warn" });
     props.onSaved(item);
   };
   return (

@@ -19,6 +19,7 @@ import { SAMPLE_SIZE, type Sampling, TYPING_MS, useSampling } from "../editor/sa
 import { timeZones, VISIBLE } from "../editor/suggestions";
 import { newTarget, Target, targetIcon } from "../editor/Target";
 import { t as shared } from "../editor/texts";
+import { Warnings } from "../editor/Warnings";
 import {
   Badge,
   Button,
@@ -44,7 +45,7 @@ import { mistakeOf, onRule, type Rule, ruleHref, type Trial, tryRule } from "./m
 import { unfinished, useSaving } from "./saving";
 import { t } from "./texts";
 
-type Outcome = { trials?: Trial[]; times?: string[]; mistake?: Mistake; error?: unknown };
+type Outcome = { trials?: Trial[]; times?: string[]; warnings?: string[]; mistake?: Mistake; error?: unknown };
 
 interface Parts extends Choosing {
   draft: Draft;
@@ -65,18 +66,19 @@ async function evaluate(draft: JsonObject, { pin, example, loaded }: Sampling, s
     const rule = { bus: draft.bus, name: "draft", ...only(draft, keys) };
     if (unfinished(rule)) continue;
     try {
-      const { trials, untilMs } = await tryRule(rule, {
+      const { trials, untilMs, warnings } = await tryRule(rule, {
         events: example ? [example] : loaded,
         limit: SAMPLE_SIZE,
         untilMs: pin.untilMs,
         signal,
       });
       if (trials.length > 0) pin.untilMs = untilMs;
-      if (keys.length === 0 || !draft.schedule) return { ...outcome, trials };
+      if (keys.length === 0 || !draft.schedule) return { ...outcome, trials, warnings };
       const body = { schedule: textOf(draft.schedule), timeZone: textOf(draft.timeZone) || undefined };
       return {
         ...outcome,
         trials,
+        warnings,
         times: (await post("/v1/test-schedule", { body, signal })).next,
       };
     } catch (error) {
@@ -150,6 +152,7 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
         none={query.data?.trials ? t.busEmpty : shared.sampleMessages}
       />
       {error ? <Notice tone="warn">{errorText(error)}</Notice> : null}
+      <Warnings warnings={query.data?.warnings} />
     </>
   );
   return (

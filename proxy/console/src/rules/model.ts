@@ -42,7 +42,7 @@ export async function tryRule(
   const { events, signal, ...query } = options;
   const path = { bus: textOf(rule.bus) };
   const answer = await exact("POST", "/v1/buses/{bus}/preview", { path, query, json: { rule, events }, signal });
-  return { trials: answer.events, untilMs: answer.untilMs };
+  return { trials: answer.events, untilMs: answer.untilMs, warnings: answer.warnings };
 }
 
 /** The mistake in a rule that an error reports, if it reports one. */

@@ -2,11 +2,13 @@
 import { language } from "../frame/preferences";
 import advice from "./advice.zh";
 import messages from "./messagesServer.zh";
+import mistakes from "./mistakes.zh";
 
 /** In a translation, `$1` inserts a part unchanged, and `@1` inserts a part that is translated in turn. */
 type Patterns = [RegExp, string][];
 
 const zh: Patterns = [
+  ...mistakes,
   ...messages,
   [/^The (?:pattern matches every event|event matches)\.$|^All events match\.$/, "此事件匹配。"],
   [/^the reason is shown only to users who may read the messages$/, "原因只对可以读取消息的用户显示"],
