@@ -19,7 +19,7 @@ macro_rules! templates {
 }
 
 pub const TEMPLATES: &[Template] = templates! {
-    "filter": "Keeps only the messages that match a pattern.",
+    "filter": "Keeps only the messages that match a condition.",
     "map": "Selects and renames fields.",
     "compute": "Filters and computes fields with SQL expressions.",
     "mask": "Masks, hashes and removes personal data.",

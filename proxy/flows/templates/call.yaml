@@ -3,7 +3,7 @@ flows:
     source: {type: rocketmq, config: {topic: orders}}
     steps:
       - call:
-          url: "https://rates.example.com/v1/${$.data.currency}"
+          url: "https://rates.example.com/v1/${{ $.data.currency }}"
           cache: 5m
           into: $.data.rate
           onMissing: fail

@@ -6,7 +6,7 @@ flows:
       connection: shop-db
       config: {url: "postgres://db.example.com/shop", tables: [public.orders]}
     steps:
-      - filter: {pattern: {data: {op: [r, c, u]}}}
+      - filter: {expr: "$.data.op IN ('r', 'c', 'u')"}
       - map: {id: $.data.after.id, status: $.data.after.status}
     targets:
       - {name: out, type: rocketmq, config: {topic: order-changes}}

@@ -2,8 +2,7 @@ flows:
   - name: large-orders
     source: {type: rocketmq, config: {topic: orders}}
     steps:
-      - filter:
-          pattern: {data: {status: [paid], total: [{numeric: [">", 100]}]}}
+      - filter: {expr: "$.data.status = 'paid' AND $.data.total > 100"}
     targets:
       - {name: out, type: rocketmq, config: {topic: large-orders}}
     tests:

@@ -10,7 +10,7 @@ flows:
           within: 15m
           into: $.data.payment
     targets:
-      - {name: paid, when: {pattern: {data: {payment: {orderId: [{exists: true}]}}}}, type: rocketmq, config: {topic: paid-orders}}
+      - {name: paid, when: {expr: "$.data.payment IS NOT NULL"}, type: rocketmq, config: {topic: paid-orders}}
       - {name: unpaid, when: otherwise, type: rocketmq, config: {topic: unpaid-orders}}
     tests:
       - in:

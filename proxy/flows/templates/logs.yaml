@@ -4,7 +4,7 @@ flows:
     steps:
       - split: {separator: "\n"}
       - parse: {regex: '^(?<time>\S+) (?<level>[A-Z]+) (?<message>.*)$'}
-      - filter: {pattern: {data: {level: [ERROR]}}}
+      - filter: {expr: "$.data.level = 'ERROR'"}
     targets:
       - {name: out, type: rocketmq, config: {topic: server-errors}}
     tests:

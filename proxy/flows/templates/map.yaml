@@ -4,7 +4,7 @@ flows:
     steps:
       - map:
           id: $.data.orderId
-          customer: "${$.data.customer.firstName} ${$.data.customer.lastName}"
+          customer: "${{ $.data.customer.firstName }} ${{ $.data.customer.lastName }}"
           skus: "$.data.items[*].sku"
           note: $.data.note # A field that the message lacks is omitted.
           channel: web

@@ -3,11 +3,11 @@ flows:
     source: {type: rocketmq, config: {topic: orders}}
     targets:
       - name: europe
-        when: {pattern: {data: {country: [DE, FR, NO]}}}
+        when: {expr: "$.data.country IN ('DE', 'FR', 'NO')"}
         type: rocketmq
         config: {topic: orders-europe}
       - name: asia
-        when: {pattern: {data: {country: [CN, JP, SG]}}}
+        when: {expr: "$.data.country IN ('CN', 'JP', 'SG')"}
         type: rocketmq
         config: {topic: orders-asia}
       - name: other

@@ -5,7 +5,7 @@ buses:
 rules:
   - bus: orders
     name: large-orders
-    pattern: {data: {total: [{numeric: [">", 150]}]}}
+    expr: "$.data.total > 150"
     targets:
       - name: crm
         type: http

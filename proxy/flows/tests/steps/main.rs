@@ -9,6 +9,7 @@ mod examples;
 mod expressions;
 mod join_sides;
 mod joins;
+mod mistakes;
 mod stateful;
 mod stateless;
 mod support;
