@@ -1,12 +1,43 @@
 // The three steps that a new cluster shows: send, read, and create a rule.
 import { X } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { Button, Card, Command, can, ErrorNote, href, put, save, saved, send, toast, useAction } from "../kit";
+import {
+  Button,
+  Card,
+  Command,
+  can,
+  ErrorNote,
+  href,
+  isLimited,
+  put,
+  type Schema,
+  save,
+  saved,
+  send,
+  toast,
+  useAction,
+  useGet,
+} from "../kit";
 import { t } from "./texts";
 
 const TOPIC = "demo";
+/** The messages that a user may send while trying the steps. */
+const TRIAL_MESSAGES_MAX = 10;
 
-export function FirstSteps() {
+/** Whether the cluster has nothing but what the steps create: at most one topic, and a few messages in `demo`. */
+function useIsUnused({ counts, history, missing }: Schema<"Overview">, isWanted: boolean): boolean {
+  const hasObjects = counts.topics == null || counts.topics > 1 || counts.groups || counts.flows || counts.delayed;
+  const mayBeUnused = isWanted && !hasObjects && missing.length === 0;
+  const topics = useGet("/v1/topics", mayBeUnused ? { query: { limit: 1 } } : null).data?.items;
+  if (!mayBeUnused || !topics) return false;
+
+  // The history also counts the events of the default bus, and messages that were deleted since.
+  const received = history.series.find(({ metric }) => metric === "messagesIn")?.total ?? 0;
+  const messages = Math.max(topics[0]?.messages ?? 0, received);
+  return messages <= (topics[0]?.name === TOPIC ? TRIAL_MESSAGES_MAX : 0);
+}
+
+export function FirstSteps({ overview }: { overview: Schema<"Overview"> }) {
   const [hidden, setHidden] = useState(saved("firstSteps") === "hidden");
   const hello = useAction(async () => {
     await put("/v1/topics/{topic}", { path: { topic: TOPIC }, body: {} });
@@ -17,7 +48,9 @@ export function FirstSteps() {
     save("firstSteps", "hidden");
     setHidden(true);
   };
-  if (hidden || !can(["Create", `Topic:${TOPIC}`])) return null;
+  // To a user with few permissions, a busy cluster can look empty.
+  const isWanted = !hidden && !isLimited() && can(["Create", `Topic:${TOPIC}`]);
+  if (!useIsUnused(overview, isWanted)) return null;
   return (
     <Card title={t.firstSteps} actions={<Button kind="quiet" icon={X} label={t.hideSteps} onClick={hide} />}>
       <ol class="first-steps">

@@ -56,7 +56,7 @@ function Overview() {
         {(overview) => (
           <>
             <MissingBrokers missing={overview.missing} />
-            {isNew(overview) && <FirstSteps />}
+            <FirstSteps overview={overview} />
             <KeyFigures overview={overview} />
             <div class="columns overview">
               <Card title={t.throughput} note={t.perSecond} actions={<Legend series={series} />}>
@@ -84,11 +84,6 @@ function Overview() {
 function plotHeight(findings: number): number {
   const further = narrow.value ? 0 : Math.max(0, Math.min(findings, SHOWN) - 3);
   return 236 + further * 80 + (further > 0 && findings > SHOWN ? 44 : 0);
-}
-
-/** The first steps create one topic, and remain until the user has a group or a second topic. */
-function isNew({ counts, missing }: Schema<"Overview">): boolean {
-  return !counts.groups && counts.topics != null && counts.topics <= 1 && missing.length === 0;
 }
 
 function KeyFigures({ overview }: { overview: Schema<"Overview"> }) {
