@@ -9,7 +9,7 @@ const candidate = () => until("two replicas in sync", async () => (await group()
 
 async function openBroker(t) {
   const tab = await open(t, replicated);
-  await tab.visit("Brokers");
+  await tab.visit("Cluster");
   await tab.click("broker-a");
   await tab.see("automatic failover");
   return tab;
@@ -79,17 +79,17 @@ test("four clicks elect a master, and the election is among the recent changes",
   assert.equal(tab.clicks, 4);
   const master = new RegExp(`broker-a +0 +${address}`);
   await until("the new master", async () => master.test(await replicated.cli(["admin", "clusterList"])));
-  await tab.visit("Brokers");
+  await tab.visit("Cluster");
   await tab.see("Leader");
   await tab.audit("brokers");
-  await tab.visit("Recent changes");
+  await tab.visit("Cluster", "Recent changes");
   await tab.see("POST /v1/brokers/broker-a/elect");
   await tab.audit("changes");
 });
 
 test("three clicks create a viewer, and the check names the deciding entry", async (t) => {
   const tab = await open(t, secured, "#/", { account: ADMIN });
-  await tab.visit("Users");
+  await tab.visit("Access");
   await tab.click("Create user");
   await tab.fill("Name", "an auditor");
   await tab.see("Use at most 255 letters");
@@ -107,7 +107,7 @@ test("three clicks create a viewer, and the check names the deciding entry", asy
   await tab.page.getByLabel("Action", { exact: true }).selectOption("Get");
   await tab.see("This entry of the role viewer decides: Allow View Topic:*");
   await tab.audit("user");
-  await tab.visit("Users");
+  await tab.visit("Access");
   await tab.see("auditor");
   await tab.audit("users");
 });

@@ -5,11 +5,11 @@ import { open, startShop, until } from "./harness/index.mjs";
 
 const cluster = await startShop();
 
-test("a delayed message is cancelled in four clicks", async (t) => {
+test("a delayed message is cancelled in five clicks", async (t) => {
   await cluster.cli(["topic", "create", "offers", "--kind", "delay"]);
   for (const key of ["offer-1", "offer-2"]) await cluster.cli(["pub", "offers", "--delay", "2h", "--key", key, key]);
   const tab = await open(t, cluster);
-  await tab.visit("Delayed");
+  await tab.visit("Topics", "Delayed");
   await tab.see("reminders");
   await tab.picture("delayed");
   await tab.fill("Topic", "offers");
@@ -22,17 +22,17 @@ test("a delayed message is cancelled in four clicks", async (t) => {
   await tab.picture("delayed-cancel");
   await tab.click("Cancel delivery");
   await tab.see("Cancelled 1 message.");
-  assert.equal(tab.clicks, 4);
+  assert.equal(tab.clicks, 5);
   await tab.gone("offer-1");
   assert.deepEqual((await cluster.cli(["timer", "list", "--topic", "offers"])).match(/offer-\d/g), ["offer-2"]);
 });
 
-test("an open transaction is checked again in four clicks", async (t) => {
+test("an open transaction is checked again in five clicks", async (t) => {
   // Most payments are open for a moment only. The oldest one, which the page lists first, stays open for minutes.
   const oldest = async () => (await cluster.api("GET", "/v1/transactions")).items[0].beginMs;
   await until("a slow payment", async () => Date.now() - (await oldest()) > 3000);
   const tab = await open(t, cluster);
-  await tab.visit("Delayed");
+  await tab.visit("Topics", "Delayed");
   await tab.click("Open transactions");
   await tab.click(tab.page.getByRole("row", { name: "payments" }).getByRole("link").first());
   await tab.see("The producer has not committed or rolled back this message.");
@@ -40,7 +40,7 @@ test("an open transaction is checked again in four clicks", async (t) => {
   await tab.audit("transactions");
   await tab.click("Check again");
   await tab.see(/The broker has asked a producer of \S+ for the outcome./);
-  assert.equal(tab.clicks, 4);
+  assert.equal(tab.clicks, 5);
   const command = await tab.command();
   await cluster.shell(command);
   assert.ok((await cluster.cli(["transaction", "list"])).includes(command.split(" ")[3]));
@@ -52,7 +52,7 @@ test("a Kafka transaction shows why it cannot complete", async (t) => {
   const json = { ...page, items: [{ ...item, problem: "topic totals is not writable" }] };
   const tab = await open(t, cluster);
   await tab.page.route("**/v1/transactions*", (route) => route.fulfill({ json }));
-  await tab.visit("Delayed");
+  await tab.visit("Topics", "Delayed");
   await tab.click("Open transactions");
   await tab.click(tab.page.getByRole("row", { name: "Kafka: PrepareCommit" }).getByRole("link").first());
   await tab.see("topic totals is not writable");

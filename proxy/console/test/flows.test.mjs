@@ -28,7 +28,7 @@ const definition = (steps, topic, start = "earliest") => ({
 
 test("a flow is created in four clicks, with the result of its step shown while typing", async (t) => {
   const tab = await open(t, cluster);
-  await tab.visit("Flows");
+  await tab.visit("Pipelines");
   await tab.see("There are no flows yet");
   await tab.audit("flows-empty");
   await tab.click("New flow");
@@ -107,7 +107,7 @@ test("a mistake is shown at its input, earlier results stay, and the draft survi
   await tab.click("Create flow");
   await shows(tab, "Target", "Enter where the target sends its events.");
 
-  await tab.visit("Flows");
+  await tab.visit("Pipelines");
   await tab.back();
   await tab.see("Your unsaved changes have been restored.");
   await tab.see("data.items.length");
@@ -153,7 +153,7 @@ test("a flow shows the figures of its steps, and is paused in three clicks", asy
   await cluster.api("PUT", "/v1/flows/lines", definition(steps, "lines"));
   await until("the results", async () => (await cluster.api("GET", "/v1/flows/lines")).status.written === 2);
   const tab = await open(t, cluster);
-  await tab.visit("Flows");
+  await tab.visit("Pipelines");
   await tab.see("Split › Deduplicate");
   await tab.audit("flows");
   await tab.click("lines");

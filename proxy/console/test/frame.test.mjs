@@ -3,26 +3,29 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { open, startCluster, until } from "./harness/index.mjs";
 
-const PAGES = [
-  "overview",
-  "topics",
-  "groups",
-  "dead-letters",
-  "delayed",
-  "sql",
-  "catalog",
-  "graph",
-  "buses",
-  "rules",
-  "archives",
-  "flows",
-  "connectors",
-  "connections",
-  "brokers",
-  "clients",
-  "users",
-  "changes",
-];
+/** The entries of the menu, with the addresses and the titles of their pages. Released addresses must stay. */
+const MENU = {
+  Overview: { overview: "Overview" },
+  Topics: { topics: "Topics", delayed: "Delayed" },
+  Groups: { groups: "Groups" },
+  "Dead letters": { "dead-letters": "Dead letters" },
+  Schemas: { schemas: "Schemas", catalog: "Catalogue" },
+  SQL: { sql: "SQL" },
+  Pipelines: {
+    flows: "Flows",
+    rules: "Rules",
+    mirrors: "Mirrors",
+    buses: "Buses",
+    archives: "Archives",
+    connectors: "Connectors",
+    connections: "Connections",
+    graph: "Graph",
+  },
+  Cluster: { brokers: "Brokers", clients: "Clients", changes: "Recent changes" },
+  Access: { users: "Users", roles: "Roles" },
+};
+const PAGES = Object.values(MENU).flatMap(Object.keys);
+const heading = (tab, name) => tab.page.getByRole("heading", { level: 1, name, exact: true }).waitFor();
 const cluster = await startCluster();
 const data = (url) => url.pathname.startsWith("/v1/") && url.pathname !== "/v1/sign-in";
 
@@ -32,6 +35,45 @@ test("an unknown address leads back to the overview", async (t) => {
   await tab.see("Access control is off");
   await tab.click(tab.page.getByRole("main").getByRole("link", { name: "Overview" }));
   await tab.see("Throughput");
+});
+
+test("the whole menu fits a small window, and every page has its address, its entry and its tab", async (t) => {
+  const tab = await open(t, cluster, "#/nowhere", { viewport: { width: 1366, height: 657 } });
+  const side = tab.page.locator(".side");
+  await side.waitFor();
+  assert.deepEqual(await side.locator(".side-pages a").allInnerTexts(), Object.keys(MENU));
+  assert.equal(await side.evaluate((bar) => bar.scrollHeight - bar.clientHeight), 0);
+
+  for (const [entry, pages] of Object.entries(MENU)) {
+    const titles = Object.values(pages);
+    for (const [id, title] of Object.entries(pages)) {
+      await tab.go(`#/${id}`);
+      await heading(tab, title);
+      assert.equal(await side.locator("[aria-current]").innerText(), entry);
+      const tabs = await tab.page.locator(".page-tabs a").allInnerTexts();
+      assert.deepEqual(tabs, titles.length > 1 ? titles : []);
+    }
+  }
+});
+
+test("a tab of an entry keeps the focus, so that the keyboard reaches the next one", async (t) => {
+  const tab = await open(t, cluster);
+  await tab.visit("Pipelines", "Rules");
+  await heading(tab, "Rules");
+  await tab.page.keyboard.press("Tab");
+  await tab.enter();
+  await heading(tab, "Mirrors");
+  await tab.audit("pipelines");
+});
+
+test("an entry opens its first page that the proxy offers", async (t) => {
+  const plain = await startCluster({ proxy: { enableEventBridge: false } });
+  const tab = await open(t, plain);
+  await tab.visit("Schemas");
+  await heading(tab, "Catalogue");
+  await tab.visit("Pipelines", "Rules");
+  await tab.see("Start it with enableEventBridge=true");
+  await plain.stop();
 });
 
 test("language and theme follow the browser, and a choice survives a reload", async (t) => {
@@ -80,7 +122,7 @@ test("every page shows that it is loading, shows an error as text, and recovers"
     const fail = (route) => held.then(() => route.fulfill({ status: 503, json: { error, code: "unavailable" } }));
     await tab.page.route(data, fail);
     await tab.go(`#/${id}`);
-    await tab.page.locator(`.side-pages [aria-current][href="#/${id}"]`).waitFor();
+    await tab.page.locator(`:is(.side-pages, .page-tabs) [aria-current][href="#/${id}"]`).first().waitFor();
     await tab.page.locator("main:has(h1) .skeleton").first().waitFor();
     await tab.picture(`${id}-loading`);
     release();

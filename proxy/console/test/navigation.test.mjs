@@ -45,6 +45,7 @@ test("the addresses of earlier releases lead to the present pages, and Back leav
     ["#/rules/archive?name=acme-audit&q=id", "#/archives/acme-audit?q=id", "Archives / acme-audit"],
     ["#/rules?tab=connections", "#/connections", "Connections"],
     ["#/rules?tab=destinations", "#/connections?tab=destinations", "API destinations"],
+    ["#/users?tab=roles", "#/roles", "Roles"],
     ["#/brokers?tab=changes", "#/changes", "Recent changes"],
     ["#/catalog?tab=graph&focus=bus:acme-shop", "#/graph?focus=bus:acme-shop", "Graph"],
     ["#/catalog/bus:acme-shop", "#/topics/sales/about", "Topics / sales"],
@@ -76,6 +77,8 @@ test("the search box finds every kind of object and page, and names a list that 
     ["acme", /^acme-billing Service$/, "#/catalog/services/acme-billing"],
     ["acme", /^acme-team Team$/, "#/catalog/teams/acme-team"],
     ["postgres", /^PostgreSQL Source Connector$/, "#/connectors?name=sources/postgres"],
+    ["pipelines", /^Mirrors Pipelines Page$/, "#/mirrors"],
+    ["roles", /^Roles Access Page$/, "#/roles"],
     ["replays", /^Replays Archives Page$/, "#/archives?tab=replays"],
   ]) {
     await find(text);
@@ -120,7 +123,7 @@ test("the page of a topic has its owner, types, schemas and graph", async (t) =>
 test("the graph opens with the whole cluster, and a name becomes its focus", async (t) => {
   await until("the traffic", async () => (await api("GET", "/v1/catalog/channels?q=clicks")).total);
   const tab = await open(t, cluster);
-  await tab.visit("Graph");
+  await tab.visit("Pipelines", "Graph");
   const left = async (id) => (await tab.page.locator(`.node[title="${id}"]`).boundingBox()).x;
   assert.equal(await left("topic:clicks"), await left("bus:acme-shop"));
   assert.ok((await left("bus:acme-shop")) < (await left("rule:acme-shop/notify")));
@@ -133,11 +136,11 @@ test("the graph opens with the whole cluster, and a name becomes its focus", asy
 
 test("a bus has figures, and a connector names its users and starts a flow", async (t) => {
   const tab = await open(t, cluster);
-  await tab.visit("Buses");
+  await tab.visit("Pipelines", "Buses");
   await tab.page.getByRole("row", { name: /^acme-shop sales Orders and refunds .*\/s .*\/s .*\/s 1 1$/ }).waitFor();
   await tab.click("acme-shop");
   await tab.audit("buses");
-  await tab.visit("Connectors");
+  await tab.visit("Pipelines", "Connectors");
   await tab.click(tab.page.getByRole("row", { name: /^HTTP Target .* 1$/ }).getByRole("link"));
   await tab.control("notify").waitFor();
   await tab.click(tab.page.getByRole("row", { name: /^PostgreSQL Source/ }).getByRole("link"));

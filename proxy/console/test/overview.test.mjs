@@ -27,6 +27,26 @@ test("a new cluster leads through sending and reading a message", async (t) => {
   assert.match(await cluster.cli(["rule", "list"]), /\ball\b/);
 });
 
+test("the first steps outlast their own message, and leave a cluster that has traffic", async (t) => {
+  const fresh = await startCluster();
+  const tab = await open(t, fresh);
+  await fresh.cli(["pub", "demo", "hello"]);
+  await until("the figures", async () => (await fresh.api("GET", "/v1/topics")).items[0].messages === 1);
+  await tab.page.reload();
+  await tab.see("First steps");
+  await fresh.cli(["pub", "demo"], "more\n".repeat(10));
+  await tab.gone("First steps");
+  await fresh.stop();
+
+  const other = await startCluster();
+  await other.cli(["topic", "create", "orders"]);
+  const second = await open(t, other);
+  await second.see("First steps");
+  await other.cli(["pub", "orders", "one"]);
+  await second.gone("First steps");
+  await other.stop();
+});
+
 test("the search box opens a topic, or a message by either id or its key, with one Enter", async (t) => {
   for (const name of ["old-pay|ments", "pay|ments-eu", "pay|ments"]) await cluster.cli(["topic", "create", name]);
   const key = "<b>7/8?#%";
@@ -71,12 +91,12 @@ test("the search box lists topics, rules and flows, and the arrow keys choose on
   await tab.page.waitForURL(/#\/flows\/sales-by-country$/);
 });
 
-test("two clicks list the clients of the oldest SDK", async (t) => {
+test("three clicks list the clients of the oldest SDK", async (t) => {
   const tab = await open(t, shop);
-  await tab.visit("Clients");
+  await tab.visit("Cluster", "Clients");
   await tab.click(tab.page.getByRole("group", { name: "SDKs, oldest first" }).getByRole("button").first());
   await tab.page.waitForURL(/language=RUST/);
-  assert.equal(tab.clicks, 2);
+  assert.equal(tab.clicks, 3);
   await tab.fill("Filter by id, address, user, group or topic", "shipping");
   await tab.see(/^2 in total/);
   await tab.picture("clients");

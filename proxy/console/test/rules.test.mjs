@@ -50,9 +50,9 @@ test("the command of each empty list creates what it says", async (t) => {
   await own.stop();
 });
 
-test("a rule is created in four clicks, with its matches and its request shown while typing", async (t) => {
+test("a rule is created in five clicks, with its matches and its request shown while typing", async (t) => {
   const tab = await open(t, cluster);
-  await tab.visit("Rules");
+  await tab.visit("Pipelines", "Rules");
   await tab.see("There are no rules yet");
   await tab.audit("rules-empty");
   await tab.click("New rule");
@@ -74,7 +74,7 @@ test("a rule is created in four clicks, with its matches and its request shown w
   assert.deepEqual(received, []);
   await tab.click("Create rule");
   await tab.see("The rule to-orders has been created.");
-  assert.equal(tab.clicks, 4);
+  assert.equal(tab.clicks, 5);
 
   await publish("next", '{"id": 7, "total": 200.50}');
   const { path, body } = await until("the delivery", () => received[0]);
@@ -113,11 +113,11 @@ test("older events that match become the samples, and a request shows its ce- he
   await shows(tab, "Filter", "0 of 10 match");
 });
 
-test("three clicks show why an event did not match", async (t) => {
+test("four clicks show why an event did not match", async (t) => {
   const pattern = JSON.stringify({ type: ["order.paid"], data: { total: [{ numeric: [">", 100] }] } });
   await cluster.cli(["rule", "create", "big", "--pattern", pattern, "--http", `${url}/big`, "--earliest"]);
   const tab = await open(t, cluster);
-  await tab.visit("Rules");
+  await tab.visit("Pipelines", "Rules");
   await tab.see("data.total > 100");
   await tab.audit("rules");
   await tab.click("big");
@@ -125,7 +125,7 @@ test("three clicks show why an event did not match", async (t) => {
   await shows(tab, "small", "The rule does not match this event");
   await shows(tab, "small", "the event has 19.90");
   await shows(tab, "small", "<b>gift</b>");
-  assert.equal(tab.clicks, 3);
+  assert.equal(tab.clicks, 4);
   await tab.audit("rule");
 
   await tab.fill("Event id, then Enter", "large");
@@ -243,7 +243,7 @@ test("a connection keeps its secret out of the page, and a replay uses it", asyn
   await tab.see("It is used once: sales");
   await tab.click("Cancel");
   await shows(tab, "crm", "Used by");
-  await tab.visit("Archives");
+  await tab.visit("Pipelines", "Archives");
   await tab.click("Replays");
   await tab.click("New replay");
   await tab.fill("Rules", "sales");

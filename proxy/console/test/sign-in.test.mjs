@@ -40,7 +40,7 @@ test("a viewer sees only permitted names, and a forbidden action names its permi
   const tab = await open(t, cluster, "#/", { account: viewer });
   await tab.see("Throughput");
   await tab.picture("overview-viewer");
-  await tab.visit("Brokers");
+  await tab.visit("Cluster");
   await tab.see(/You need the permission List.* on Cluster:DefaultCluster\./);
   await tab.picture("forbidden");
   await tab.visit("Topics");

@@ -211,7 +211,7 @@ test("an address has its roles and its block in any letter case, but an id does 
 
   // Removing one of two spellings in the console leaves the person blocked.
   const members = async (role) => (await first.api("GET", `/v1/roles/${role}`)).users.filter((it) => /fay/i.test(it));
-  const tab = await open(t, first, "#/users?tab=roles");
+  const tab = await open(t, first, "#/roles");
   await signIn(tab, "root");
   await tab.click("blocked");
   await tab.fill("Users", "sso:fay.lee@example.com");

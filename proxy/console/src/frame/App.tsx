@@ -1,10 +1,11 @@
 // The frame: the sign-in, the side bar and the page that the address names.
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
-import { Button, Card, Empty, ErrorNote, get, Page, refusals, Skeleton, useQuery } from "../kit";
+import { Button, Card, Empty, ErrorNote, get, Page, refusals, Skeleton, Tabs, useQuery } from "../kit";
 import { Toasts } from "../kit/toast";
+import { shownCount } from "../overview/counts";
 import { Search } from "../search/Search";
 import { t } from "../texts";
-import { type PageEntry, pages } from "./pages";
+import { type MenuEntry, menu, type PageEntry } from "./pages";
 import { href, route } from "./router";
 import { SideBar } from "./SideBar";
 import { SignInDialog, SignInPage, signInPrompt } from "./SignIn";
@@ -34,14 +35,15 @@ export function App() {
 
 function Screen() {
   const [id = "overview", ...path] = route.value.path;
-  const entry = pages.find((page) => page.id === id);
+  const entry = menu.find(({ pages }) => pages.some((page) => page.id === id));
+  const page = entry?.pages.find((page) => page.id === id);
   const main = useRef<HTMLElement>(null);
   const opened = useRef(false);
-  // A new page starts at its top, and the keyboard continues there instead of in the side bar.
+  // A new page starts at its top, and the keyboard continues there instead of in the side bar. A tab keeps the focus.
   useLayoutEffect(() => {
     if (opened.current) {
       scrollTo(0, 0);
-      main.current?.focus({ preventScroll: true });
+      if (!document.activeElement?.closest(".page-tabs")) main.current?.focus({ preventScroll: true });
     }
     opened.current = true;
   }, [id, path[0]]);
@@ -53,15 +55,24 @@ function Screen() {
   }, []);
   return (
     <div class="screen">
-      <SideBar current={id} onSkip={() => main.current?.focus()} />
+      <SideBar current={entry} onSkip={() => main.current?.focus()} />
       <main ref={main} tabIndex={-1}>
-        {entry ? <CurrentPage key={id} entry={entry} path={path} /> : <NotFound />}
+        {entry && entry.pages.length > 1 && path.length === 0 && (
+          <PageTabs key={`${entry.id} tabs`} entry={entry} current={id} />
+        )}
+        {page ? <CurrentPage key={id} entry={page} path={path} /> : <NotFound />}
       </main>
       <Search />
       {signInPrompt.value && <SignInDialog />}
       <Toasts />
     </div>
   );
+}
+
+/** The pages of an entry of the menu. The page of one object has its own tabs instead. */
+function PageTabs({ entry, current }: { entry: MenuEntry; current: string }) {
+  const tabs = entry.pages.map(({ id }) => ({ id, label: t.pages[id], href: href([id]), count: shownCount(id) }));
+  return <Tabs class="page-tabs" label={t.entries[entry.id]} tabs={tabs} current={current} />;
 }
 
 function focusFilter(event: KeyboardEvent) {
@@ -73,7 +84,7 @@ function focusFilter(event: KeyboardEvent) {
 }
 
 function CurrentPage({ entry, path }: { entry: PageEntry; path: string[] }) {
-  const code = useQuery(entry.id, async () => (await entry.load?.())?.default ?? NotFound, { refreshMs: 0 });
+  const code = useQuery(entry.id, async () => (await entry.load()).default, { refreshMs: 0 });
   const [crash, recover] = useErrorBoundary((error) => reportError(error));
   useEffect(() => crash && recover(), [route.value]);
   if (crash || code.error) {

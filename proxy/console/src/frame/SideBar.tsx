@@ -1,30 +1,21 @@
-// The side bar: the search button, the pages with their counts, and the user. On a narrow screen it is a menu.
+// The side bar: the search button, the entries of the menu with their counts, and the user. On a narrow screen it is a menu.
 import { Eye, LogIn, LogOut, Menu, Search, ShieldOff, X } from "lucide-preact";
-import { Fragment } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { Button, classes, format, href, route, type Schema, session, useGet } from "../kit";
-import { overviewCounts } from "../overview/counts";
+import { useEffect, useState } from "preact/hooks";
+import { Button, classes, href, route, session, useGet } from "../kit";
+import { overviewCounts, shownCount } from "../overview/counts";
 import { openSearch } from "../search/Search";
 import { t } from "../texts";
 import { Clusters } from "./Clusters";
-import { type PageEntry, pages } from "./pages";
+import { firstPage, type MenuEntry, menu } from "./pages";
 import { signInPrompt, signOut } from "./SignIn";
 import { Switches } from "./Switches";
 
 const COUNTS_REFRESH_MS = 15_000;
 
-export function SideBar({ current, onSkip }: { current: string; onSkip: () => void }) {
+export function SideBar({ current, onSkip }: { current: MenuEntry | undefined; onSkip: () => void }) {
   const [open, setOpen] = useState(false);
   useEffect(() => setOpen(false), [route.value]);
-  // In a low window, the list of pages scrolls.
-  const list = useRef<HTMLDivElement>(null);
-  useEffect(() => {
-    const [frame, link] = [list.current, list.current?.querySelector<HTMLElement>("[aria-current]")];
-    if (!frame || !link) return;
-    const lowest = link.offsetTop + link.offsetHeight + 2 - frame.clientHeight;
-    frame.scrollTop = Math.min(Math.max(frame.scrollTop, lowest), link.offsetTop - 2);
-  }, [current, open]);
-  const own = useGet("/v1/overview", current === "overview" ? null : { query: { period: "1m" } }, {
+  const own = useGet("/v1/overview", current?.id === "overview" ? null : { query: { period: "1m" } }, {
     refreshMs: COUNTS_REFRESH_MS,
   });
   useEffect(() => {
@@ -63,20 +54,18 @@ export function SideBar({ current, onSkip }: { current: string; onSkip: () => vo
         {t.searchShort}
         <kbd class="end">{/Mac|iPhone|iPad/.test(navigator.userAgent) ? "⌘ K" : "Ctrl K"}</kbd>
       </Button>
-      <div ref={list} class="side-pages">
-        {pages.map((page, index) => (
-          <Fragment key={page.id}>
-            {page.section && page.section !== pages[index - 1]?.section && <p>{t.sections[page.section]}</p>}
-            <a
-              href={href([page.id])}
-              aria-current={page.id === current ? "page" : undefined}
-              onClick={() => setOpen(false)}
-            >
-              <page.icon class="icon" aria-hidden="true" />
-              {t.pages[page.id]}
-              <Count id={page.id} counts={overviewCounts.value} />
-            </a>
-          </Fragment>
+      <div class="side-pages">
+        {menu.map((entry) => (
+          <a
+            key={entry.id}
+            href={href([firstPage(entry).id])}
+            aria-current={entry === current ? "page" : undefined}
+            onClick={() => setOpen(false)}
+          >
+            <entry.icon class="icon" aria-hidden="true" />
+            {t.entries[entry.id]}
+            <Count id={entry.id} />
+          </a>
         ))}
       </div>
       <User />
@@ -84,13 +73,13 @@ export function SideBar({ current, onSkip }: { current: string; onSkip: () => vo
   );
 }
 
-function Count({ id, counts }: { id: PageEntry["id"]; counts: Schema<"OverviewCounts"> | undefined }) {
-  const count = counts?.[(id === "dead-letters" ? "deadLetters" : id) as keyof typeof counts];
+function Count({ id }: { id: MenuEntry["id"] }) {
+  const count = shownCount(id);
   if (!count) return null;
   // The link keeps a constant name; the page itself states the number.
   return (
     <span class={id === "dead-letters" ? "end badge bad" : "end muted small"} aria-hidden="true">
-      {count < 10_000 ? format.count(count) : format.compact(count)}
+      {count}
     </span>
   );
 }

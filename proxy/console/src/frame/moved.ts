@@ -10,6 +10,7 @@ const TABS: Record<string, [page: string, tab?: string]> = {
   "rules?destinations": ["connections", "destinations"],
   "catalog?graph": ["graph"],
   "brokers?changes": ["changes"],
+  "users?roles": ["roles"],
 };
 
 /** Returns the present path of an old address, and the parameters that differ there. */

@@ -1,4 +1,4 @@
-// The table of pages. The side bar, the search box and the router read it.
+// The entries of the menu and their pages. The side bar, the search box and the router read it.
 import {
   Archive,
   ArrowRightLeft,
@@ -18,6 +18,7 @@ import {
   RadioTower,
   Server,
   Shield,
+  ShieldCheck,
   Split,
   Users,
   Workflow,
@@ -25,6 +26,7 @@ import {
 import type { ComponentType } from "preact";
 import * as overview from "../overview";
 import type { t } from "../texts";
+import { can, type Permission, type Session, session } from "./session";
 
 export interface PageProps {
   /** The decoded segments of the address after the page's own: `#/topics/orders/queues` gives two. */
@@ -34,36 +36,83 @@ export interface PageProps {
 export interface PageEntry {
   /** The first segment of the address. */
   id: keyof typeof t.pages;
-  section?: keyof typeof t.sections;
   icon: LucideIcon;
   /** Loads the page's code, for example `() => import("../topics")`. */
-  load?: () => Promise<{ default: ComponentType<PageProps> }>;
+  load: () => Promise<{ default: ComponentType<PageProps> }>;
+  /** Without this feature of the proxy, or this permission, the page only says what is missing. */
+  feature?: keyof Session["features"];
+  needs?: Permission;
 }
 
-export const pages: PageEntry[] = [
+/** An entry of the side bar. If it has several pages, they are its tabs. */
+export interface MenuEntry {
+  id: keyof typeof t.entries;
+  icon: LucideIcon;
+  pages: [PageEntry, ...PageEntry[]];
+}
+
+export const menu: MenuEntry[] = [
   {
     id: "overview",
     icon: LayoutDashboard,
     // The overview is part of the main script, so the first page needs no further request.
-    load: async () => overview,
+    pages: [{ id: "overview", icon: LayoutDashboard, load: async () => overview }],
   },
-  { id: "topics", section: "messages", icon: Layers, load: () => import("../topics") },
-  { id: "groups", section: "messages", icon: Users, load: () => import("../groups") },
-  { id: "dead-letters", section: "messages", icon: Inbox, load: () => import("../dead") },
-  { id: "delayed", section: "messages", icon: Clock, load: () => import("../delayed") },
-  { id: "sql", section: "messages", icon: Database, load: () => import("../sql") },
-  { id: "buses", section: "events", icon: RadioTower, load: () => import("../resources/BusesPage") },
-  { id: "rules", section: "events", icon: Split, load: () => import("../rules") },
-  { id: "archives", section: "events", icon: Archive, load: () => import("../resources/ArchivesPage") },
-  { id: "flows", section: "integration", icon: Workflow, load: () => import("../flows") },
-  { id: "mirrors", section: "integration", icon: ArrowRightLeft, load: () => import("../mirrors") },
-  { id: "connectors", section: "integration", icon: Blocks, load: () => import("../connectors") },
-  { id: "connections", section: "integration", icon: KeyRound, load: () => import("../resources/ConnectionsPage") },
-  { id: "catalog", section: "metadata", icon: BookOpen, load: () => import("../catalog") },
-  { id: "schemas", section: "metadata", icon: Braces, load: () => import("../subjects") },
-  { id: "graph", section: "metadata", icon: Network, load: () => import("../catalog/graph") },
-  { id: "brokers", section: "cluster", icon: Server, load: () => import("../brokers") },
-  { id: "clients", section: "cluster", icon: Plug, load: () => import("../clients") },
-  { id: "users", section: "cluster", icon: Shield, load: () => import("../users") },
-  { id: "changes", section: "cluster", icon: History, load: () => import("../changes") },
+  {
+    id: "topics",
+    icon: Layers,
+    pages: [
+      { id: "topics", icon: Layers, load: () => import("../topics") },
+      { id: "delayed", icon: Clock, load: () => import("../delayed") },
+    ],
+  },
+  { id: "groups", icon: Users, pages: [{ id: "groups", icon: Users, load: () => import("../groups") }] },
+  { id: "dead-letters", icon: Inbox, pages: [{ id: "dead-letters", icon: Inbox, load: () => import("../dead") }] },
+  {
+    id: "schemas",
+    icon: Braces,
+    pages: [
+      { id: "schemas", icon: Braces, feature: "events", load: () => import("../subjects") },
+      { id: "catalog", icon: BookOpen, load: () => import("../catalog") },
+    ],
+  },
+  { id: "sql", icon: Database, pages: [{ id: "sql", icon: Database, load: () => import("../sql") }] },
+  {
+    id: "pipelines",
+    icon: Workflow,
+    pages: [
+      { id: "flows", icon: Workflow, feature: "flows", load: () => import("../flows") },
+      { id: "rules", icon: Split, feature: "events", load: () => import("../rules") },
+      { id: "mirrors", icon: ArrowRightLeft, feature: "mirrors", load: () => import("../mirrors") },
+      { id: "buses", icon: RadioTower, feature: "events", load: () => import("../resources/BusesPage") },
+      { id: "archives", icon: Archive, feature: "events", load: () => import("../resources/ArchivesPage") },
+      { id: "connectors", icon: Blocks, feature: "events", load: () => import("../connectors") },
+      { id: "connections", icon: KeyRound, feature: "events", load: () => import("../resources/ConnectionsPage") },
+      { id: "graph", icon: Network, load: () => import("../catalog/graph") },
+    ],
+  },
+  {
+    id: "cluster",
+    icon: Server,
+    pages: [
+      { id: "brokers", icon: Server, needs: ["List", "Cluster"], load: () => import("../brokers") },
+      { id: "clients", icon: Plug, needs: ["Get", "Cluster"], load: () => import("../clients") },
+      { id: "changes", icon: History, needs: ["Get", "Cluster"], load: () => import("../changes") },
+    ],
+  },
+  {
+    id: "access",
+    icon: Shield,
+    pages: [
+      { id: "users", icon: Shield, load: () => import("../users") },
+      { id: "roles", icon: ShieldCheck, load: () => import("../users/Roles") },
+    ],
+  },
 ];
+
+/** The page that an entry opens: the first one that the user can use. */
+export function firstPage({ pages }: MenuEntry): PageEntry {
+  const isUsable = ({ feature, needs }: PageEntry) =>
+    (!feature || session.value?.features[feature]) && (!needs || can(needs));
+  return pages.find(isUsable) ?? pages[0];
+}

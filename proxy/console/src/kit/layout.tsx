@@ -51,9 +51,17 @@ export interface Tab {
   href: string;
   badge?: string | number | false | null;
   tone?: Tone;
+  /** A number that is not part of the link's name. */
+  count?: string;
 }
 
-export function Tabs({ tabs, current }: { tabs: (Tab | false | null | undefined)[]; current: string }) {
+export function Tabs(props: {
+  tabs: (Tab | false | null | undefined)[];
+  current: string;
+  label?: string;
+  class?: string;
+}) {
+  const { tabs, current } = props;
   // On a narrow screen the row scrolls, and the current tab must stay in view.
   const row = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
@@ -66,12 +74,17 @@ export function Tabs({ tabs, current }: { tabs: (Tab | false | null | undefined)
     return () => observer.disconnect();
   }, [current]);
   return (
-    <nav ref={row} class="tabs" aria-label={t.tabs}>
+    <nav ref={row} class={classes("tabs", props.class)} aria-label={props.label ?? t.tabs}>
       {tabs.map(
         (tab) =>
           tab && (
             <a key={tab.id} href={tab.href} aria-current={tab.id === current ? "page" : undefined}>
               {tab.label} {tab.badge != null && tab.badge !== false && <Badge tone={tab.tone}>{tab.badge}</Badge>}
+              {tab.count && (
+                <span class="muted small" aria-hidden="true">
+                  {tab.count}
+                </span>
+              )}
             </a>
           ),
       )}

@@ -1,4 +1,4 @@
-// Finds the objects that `/v1/search` does not know, and the pages that are not in the side bar.
+// Finds the objects that `/v1/search` does not know, and the lists that are not pages of the menu.
 import {
   Archive,
   ArrowRightLeft,
@@ -158,7 +158,7 @@ export function search(q: string, limit: number, signal: AbortSignal) {
   const roles = async () =>
     (await get("/v1/roles", few)).items.map(({ name }) => ({
       name,
-      href: href(["users"], { tab: "roles", role: name }),
+      href: href(["roles"], { role: name }),
     }));
   const proxies = async () =>
     (await get("/v1/proxies", few)).items.map(({ name }) => ({ name, href: href(["brokers"]) }));

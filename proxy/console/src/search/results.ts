@@ -1,6 +1,6 @@
 // Finds pages, names and messages for the search box.
 import { Layers, type LucideIcon, Mail, Server, Users } from "lucide-preact";
-import { pages } from "../frame/pages";
+import { menu } from "../frame/pages";
 import { common, format, href, shownName, texts, useGet, useQuery } from "../kit";
 import frameEn from "../texts/frame.en";
 import en from "../texts/search.en";
@@ -102,8 +102,14 @@ function matching(all: Result[], q: string): Result[] {
   );
 }
 
+/** A page is also found by the name of its entry in the menu. */
 function findPages(q: string): Result[] {
-  return pages
-    .filter(({ id }) => `${common.pages[id]} ${frameEn.pages[id]}`.toLowerCase().includes(q.toLowerCase()))
-    .map(({ id, icon }) => ({ kind: "page", icon, name: common.pages[id], href: href([id]) }));
+  const all = menu.flatMap((entry) =>
+    entry.pages.map(({ id, icon }): Result => {
+      const note = entry.id === id ? undefined : common.entries[entry.id];
+      const alias = `${note ?? ""} ${frameEn.entries[entry.id]} ${frameEn.pages[id]}`;
+      return { kind: "page", icon, name: common.pages[id], note, alias, href: href([id]) };
+    }),
+  );
+  return all.filter(({ name, alias }) => `${name} ${alias}`.toLowerCase().includes(q.toLowerCase()));
 }

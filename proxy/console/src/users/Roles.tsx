@@ -1,4 +1,5 @@
 // The list of roles.
+import "./users.css";
 import { Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
 import {
@@ -15,27 +16,16 @@ import {
   param,
   session,
   setParams,
-  Tabs,
   useGet,
   usePagedList,
 } from "../kit";
 import { type Role, RoleDialog } from "./RoleDialog";
 import { t } from "./texts";
 
-export const roleHref = (role: string) => href(["users"], { tab: "roles", role });
+export const roleHref = (role: string) => href(["roles"], { role });
 
-export function UserTabs({ current }: { current: "users" | "roles" }) {
-  const prepare = !session.value?.accessControl;
-  const tabs = [
-    { id: "users", label: common.pages.users, href: href(["users"], { prepare }) },
-    { id: "roles", label: t.roles, href: href(["users"], { tab: "roles" }) },
-  ];
-  return (
-    <>
-      <Tabs tabs={tabs} current={current} />
-      {prepare && <Notice tone="warn">{t.notEnforced}</Notice>}
-    </>
-  );
+export function NotEnforced() {
+  return session.value?.accessControl ? null : <Notice tone="warn">{t.notEnforced}</Notice>;
 }
 
 export function Names({ names = [] }: { names?: string[] }) {
@@ -58,7 +48,7 @@ function Permissions({ role: { name, builtIn, base, names, policies, differing }
   );
 }
 
-export function RoleList() {
+export default function RoleList() {
   const list = usePagedList("roles", (query, signal) => get("/v1/roles", { query, signal }));
   const [creating, setCreating] = useState(false);
   const create = (
@@ -67,8 +57,8 @@ export function RoleList() {
     </Button>
   );
   return (
-    <Page title={common.pages.users} actions={create}>
-      <UserTabs current="roles" />
+    <Page title={common.pages.roles} actions={create}>
+      <NotEnforced />
       <ListCard<Role>
         list={list}
         label={t.roles}

@@ -20,7 +20,7 @@ import {
   usePagedList,
 } from "../kit";
 import { CreateDialog, UPDATE } from "./dialogs";
-import { Names, RoleList, UserTabs } from "./Roles";
+import { Names, NotEnforced } from "./Roles";
 import { t } from "./texts";
 import { UserPage } from "./User";
 
@@ -28,7 +28,6 @@ type Row = Answer<"/v1/users">["items"][number];
 
 export default function Users({ path: [name] }: PageProps) {
   if (name) return <UserPage key={name} name={name} />;
-  if (param("tab") === "roles") return <RoleList />;
   if (session.value?.accessControl || param("prepare")) return <UserList />;
   return (
     <Page title={common.pages.users}>
@@ -55,7 +54,7 @@ function UserList() {
   );
   return (
     <Page title={common.pages.users} actions={create}>
-      <UserTabs current="users" />
+      <NotEnforced />
       <ListCard<Row>
         list={list}
         label={common.pages.users}

@@ -170,9 +170,10 @@ class Tab {
     this.clicks++;
   }
 
-  /** Opens a page from the side bar. */
-  async visit(name) {
+  /** Opens an entry of the side bar, and then one of its tabs if `tab` is given. */
+  async visit(name, tab) {
     await this.click(this.page.locator(".side-pages").getByRole("link", { name }));
+    if (tab) await this.click(this.page.locator(".page-tabs").getByRole("link", { name: tab }));
   }
 
   /** Presses Enter. A dialog ignores the key until its dry run has arrived, so this waits for that first. */
