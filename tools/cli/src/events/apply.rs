@@ -32,6 +32,7 @@ use crate::resources::prune::{self, Pruning};
 use crate::resources::snapshot::CREATE_PAUSED;
 use crate::resources::stored::{self, Purpose};
 use crate::resources::subjects::{self, Requests};
+use crate::resources::words;
 use crate::terminal::notice;
 use brokers::BrokerChanges;
 use files::Files;
@@ -349,7 +350,9 @@ pub(super) fn describe(response: &Value, tense: &str) -> Vec<String> {
         let [kind, name, verb] = ["kind", "name", "change"].map(|field| text(&change[field]));
         lines.push(format!("{kind} `{name}` {tense}{verb}d"));
         if verb == "update" {
-            let fields = diff::lines(&change["before"], &change["after"]);
+            let [before, after] =
+                ["before", "after"].map(|side| words::shown(&kind, &change[side]));
+            let fields = diff::lines(&before, &after);
             lines.extend(if fields.is_empty() {
                 vec!["  a secret differs".to_owned()]
             } else {

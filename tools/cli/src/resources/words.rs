@@ -135,6 +135,18 @@ pub(crate) fn write(list: &str, entry: &str) -> Result<String> {
     Ok(format!("{{{}}}", members.join(",")))
 }
 
+/// The settings of a resource of any `kind` in the words of a file, for a list of differences.
+pub(crate) fn shown(kind: &str, settings: &Value) -> Value {
+    let Some(mut fields) = settings.as_object().cloned() else { return settings.clone() };
+    let words = match kind {
+        "topic" => topic_words(&mut fields),
+        "role" => role_words(&mut fields),
+        _ => Vec::new(),
+    };
+    fields.extend(words.into_iter().map(|(word, value)| (word.to_owned(), value)));
+    fields.into()
+}
+
 fn topic_words(topic: &mut Fields) -> Vec<(&'static str, Value)> {
     let mut words = Vec::new();
     let count =
