@@ -1,16 +1,43 @@
 //! Enforces the conventions of `docs/command-line.md` on the whole command tree.
 
+use clap::builder::ValueParser;
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::Cli;
 use crate::spelling::normalize;
 
-/// The short flags that have one meaning in all commands.
-const SHORT_FLAGS: [(char, &str); 3] = [('n', "namesrv"), ('o', "output"), ('y', "yes")];
+/// The only visible short flags, each with its long flag.
+const SHORT_FLAGS: [(char, &str); 13] = [
+    ('a', "all"),
+    ('b', "bus"),
+    ('c', "config"),
+    ('d', "data"),
+    ('f', "file"),
+    ('g', "group"),
+    ('h', "help"),
+    ('k', "key"),
+    ('n', "namesrv"),
+    ('o', "output"),
+    ('t', "topic"),
+    ('V', "version"),
+    ('y', "yes"),
+];
 /// Names that the conventions replace. They may exist only as hidden aliases.
-const REPLACED_FLAGS: [&str; 8] =
-    ["count", "max", "hours", "minutes", "seconds", "json", "force", "format"];
+const REPLACED_FLAGS: [&str; 10] =
+    ["count", "max", "hours", "minutes", "seconds", "json", "force", "format", "from", "without"];
 const REPLACED_VERBS: [&str; 8] = ["set", "get", "save", "edit", "remove", "del", "rm", "ls"];
+/// A trial is `--dry-run` or `test`.
+const TRIAL_VERBS: [&str; 6] = ["check", "preview", "dry-run", "validate", "try", "simulate"];
+/// The commands that check something that exists. RocketMQ also calls it a check to ask the producer of a transaction.
+const CHECKS: [&str; 5] = [
+    "ferromq server config check",
+    "ferromq user check",
+    "ferromq event catalog check",
+    "ferromq mirror check",
+    "ferromq message transaction check",
+];
+/// The arguments that are paths. They name the object of their command, not its input or output.
+const STORES: [&str; 2] = ["root", "new"];
 const TIME_FLAGS: [&str; 5] = ["since", "until", "at", "to", "timestamp"];
 
 /// Every command with its path. `admin` has the flags of RocketMQ's `mqadmin`.
@@ -35,19 +62,40 @@ fn accepts(arg: &Arg, value: &str) -> bool {
     Command::new("test").arg(alone).try_get_matches_from(["test", value]).is_ok()
 }
 
+fn is_about_brokers(help: &clap::builder::StyledStr) -> bool {
+    help.to_string().to_lowercase().starts_with("broker group")
+}
+
 /// The conventions that a visible flag or argument breaks.
 fn faults(arg: &Arg) -> Vec<&'static str> {
     let long = arg.get_long().unwrap_or_default();
     let value = arg.get_value_names().and_then(<[_]>::first).map_or("", |it| it.as_str());
     let is_time = value == "TIME" || ["since", "until"].contains(&long);
-    let is_short_taken =
-        |(short, name): &(char, &str)| arg.get_short() == Some(*short) && long != *name;
+    let is_path = arg.get_value_parser().type_id() == ValueParser::path_buf().type_id();
+    let short = SHORT_FLAGS.iter().find(|(_, name)| *name == long).map(|(short, _)| *short);
+    // `--version` of a subcommand selects the version of a schema.
+    let short = short.filter(|_| long != "version" || !arg.get_action().takes_values());
     let rules = [
         (arg.get_help().is_none(), "it has no help text"),
         (REPLACED_FLAGS.contains(&long), "its name must be a hidden alias"),
-        (SHORT_FLAGS.iter().any(is_short_taken), "its short flag has another meaning"),
-        (long == "output" && arg.get_short() != Some('o'), "it needs the short flag -o"),
-        (long == "yes" && arg.get_short() != Some('y'), "it needs the short flag -y"),
+        (arg.get_short() != short, "it must have the short flag of SHORT_FLAGS, or none"),
+        (
+            is_path && arg.is_positional() && !STORES.contains(&arg.get_id().as_str()),
+            "a command reads -f FILE, and writes to --out PATH",
+        ),
+        (["file", "out"].contains(&long) && !is_path, "it must name a local file"),
+        (
+            long == "to" && !["TIME", "POSITION"].contains(&value),
+            "it must take a time or a position",
+        ),
+        (
+            ["group", "target"].contains(&long) && arg.get_help().is_some_and(is_about_brokers),
+            "the flag for a broker group has `broker` in its name",
+        ),
+        (
+            long == "output" && !["table", "json"].iter().all(|format| accepts(arg, format)),
+            "it must accept table and json",
+        ),
         (long == "limit" && (!accepts(arg, "5") || accepts(arg, "x")), "it must take a number"),
         (["SECONDS", "HOURS", "MINUTES", "MS"].contains(&value), "it must take a DURATION"),
         (
@@ -79,6 +127,13 @@ fn every_command_follows_the_conventions() {
         if REPLACED_VERBS.contains(&command.get_name()) {
             all.push(format!("{path}: the verbs are list, show, create, update and delete"));
         }
+        if TRIAL_VERBS.contains(&command.get_name()) && !CHECKS.contains(&path.as_str()) {
+            all.push(format!("{path}: a trial is --dry-run or test"));
+        }
+        let selects_cluster = has("context") && !path.starts_with("ferromq context");
+        if selects_cluster && !["namesrv", "proxy", "cluster", "tls"].into_iter().all(has) {
+            all.push(format!("{path} needs all flags that select a cluster"));
+        }
         if has("yes") && !has("dry-run") {
             all.push(format!("{path} has --yes, so it needs --dry-run"));
         }
@@ -94,8 +149,15 @@ fn released_commands_and_flags_keep_working() {
     let mut root = Cli::command();
     let mut missing = Vec::new();
     root.build();
-    for line in include_str!("conventions/released.txt").lines().skip(1) {
-        let (path, flags) = line.split_once(':').unwrap();
+    let lines = include_str!("conventions/released.txt").lines().skip(1);
+    let (sets, commands): (Vec<_>, Vec<_>) = lines
+        .map(|line| line.split_once(':').unwrap())
+        .partition(|(name, _)| name.starts_with('@'));
+    assert!(commands.len() > 250);
+
+    for (path, flags) in commands {
+        let flags =
+            sets.iter().fold(flags.to_owned(), |flags, (name, set)| flags.replace(name, set));
         let words = normalize(&root, ["ferromq"].into_iter().chain(path.split(' ')));
         let command = words[1..].iter().try_fold(&root, Command::find_subcommand);
         let command = command.unwrap_or_else(|| panic!("`{path}` is missing"));

@@ -122,6 +122,18 @@ fn one_switch_is_enough_and_the_first_secret_is_in_a_file() {
         }
     }
     assert!(!server.process.said().contains(secret));
+
+    let contexts = data.path().join("contexts.toml");
+    for (flags, is_saved) in [("", true), ("--access-key admin", true), ("--access-key ann", false)]
+    {
+        let _ = std::fs::remove_file(&contexts);
+        let mut create = ferromq();
+        create.env("FERROMQ_CONTEXTS", &contexts).args(["context", "create", "a", "-n", "a:1"]);
+        let (_, said) = roles::outcome(create.args(flags.split_whitespace()), &told);
+
+        let saved = std::fs::read_to_string(&contexts).unwrap_or_default();
+        assert_eq!(saved.contains(&format!("secretKey = \"{secret}\"")), is_saved, "{said}");
+    }
 }
 
 /// What a process is told to ask who calls, and what becomes of those who do not say it.

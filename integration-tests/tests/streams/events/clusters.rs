@@ -113,6 +113,25 @@ fn the_addresses_of_two_clusters_are_refused() {
 }
 
 #[test]
+fn a_command_with_a_proxy_works_on_no_other_cluster() {
+    let (_prod, prod) = start(&[]);
+    let (_test, test) = start(&[]);
+    let desk =
+        Desk::new(&format!("current = 'test'\n[contexts.test]\nnamesrv = '{}'", test.nameserver));
+
+    desk.ok(&format!("topic create own-topic --proxy {}", prod.proxy), "own", &[]);
+    desk.ok(&format!("event bus create own-bus -n {}", prod.nameserver), "own", &[]);
+    assert_eq!(objects(&prod, "own"), ["own-bus", "own-topic"]);
+
+    for command in ["topic create own", "pub own hello", "status", "cluster broker list"] {
+        let line = format!("{command} -n {} --proxy {}", test.nameserver, prod.proxy);
+        let said = printed(&desk.run(&line, "own", &[]));
+        assert!(said.contains("different clusters"), "{line}: {said}");
+    }
+    assert_eq!(objects(&test, "own"), [""; 0]);
+}
+
+#[test]
 fn an_address_that_leads_to_no_other_is_refused_with_the_remedy() {
     let data = tempfile::tempdir().unwrap();
     let (_nameserver, address) = cluster::nameserver(data.path()).unwrap();

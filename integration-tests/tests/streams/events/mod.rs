@@ -15,6 +15,7 @@ mod schedules;
 mod schemas;
 mod secrets;
 mod sinks;
+mod spellings;
 pub(crate) mod target;
 mod truncation;
 mod unknown_fields;
