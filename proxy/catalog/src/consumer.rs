@@ -128,11 +128,14 @@ impl Selector {
         };
         let field = if dialect == Dialect::Aws { "detail-type" } else { "type" };
         let Some(asked) = fields.get(field) else {
-            return Self { types: Types::All, is_exact: fields.is_empty() };
+            // The tag of a plain message is its type.
+            let tags = fields.get("tags").filter(|_| dialect != Dialect::Aws).and_then(strings);
+            return match tags {
+                Some(tags) => Self { types: Types::Tags(tags), is_exact: fields.len() == 1 },
+                None => Self { types: Types::All, is_exact: fields.is_empty() },
+            };
         };
-        let names = asked
-            .as_array()
-            .and_then(|all| all.iter().map(|it| it.as_str().map(str::to_owned)).collect());
+        let names = strings(asked);
         let conditions = || Pattern::parse(&json!({ field: asked }).to_string(), dialect).ok();
         let types = names.map(Types::Events).or_else(|| {
             conditions().map(|it| {
@@ -162,6 +165,11 @@ impl Selector {
             }
         }
     }
+}
+
+/// The alternatives of a field in a pattern, if all are plain strings.
+fn strings(alternatives: &Value) -> Option<BTreeSet<String>> {
+    alternatives.as_array()?.iter().map(|value| value.as_str().map(str::to_owned)).collect()
 }
 
 /// A type that fulfils one condition of a pattern. `*` stands for any text.
@@ -374,4 +382,21 @@ fn public_part(url: &str) -> Option<String> {
     let (scheme, rest) = url.split(['?', '#']).next()?.split_once("://")?;
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     Some(format!("{scheme}://{}{path}", authority.rsplit('@').next()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_on_tags_selects_the_plain_messages_with_these_tags() {
+        let selector = Selector::of_pattern(&json!({"tags": ["paid"]}), Dialect::Ferro);
+        assert!(selector.is_exact);
+        assert!(selector.selects("paid", false));
+        assert!(!selector.selects("sent", false));
+
+        let by_prefix = Selector::of_pattern(&json!({"tags": [{"prefix": "p"}]}), Dialect::Ferro);
+        assert!(!by_prefix.is_exact);
+        assert!(by_prefix.selects("paid", false));
+    }
 }

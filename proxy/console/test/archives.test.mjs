@@ -1,4 +1,5 @@
 // The list of archives, the browser of their events, and their replay.
+import assert from "node:assert/strict";
 import { test } from "node:test";
 import { open, startCluster, until } from "./harness/index.mjs";
 
@@ -35,4 +36,18 @@ test("an archive is browsed, queried and replayed, and its deletion says what is
   await tab.go("#/archives?name=audit");
   await tab.click("Delete");
   await tab.see("Archived events that this drops: 1.");
+});
+
+test("the form of an archive shows and changes its condition", async (t) => {
+  const cluster = await startCluster();
+  await cluster.api("PUT", "/v1/archives/large", { bus: "default", retentionDays: 1, expr: "$.data.total > 100" });
+  const tab = await open(t, cluster, "#/archives?name=large");
+  await tab.see("$.data.total > 100");
+  await tab.click("Edit");
+  await tab.fill("Expression", "$.data.total > 200");
+  // The result of a dry run keeps the language in which it arrived.
+  await tab.audit("archive-condition", { english: /^No archived events/ });
+  await tab.enter();
+  await tab.see("large has been saved.");
+  assert.equal((await cluster.api("GET", "/v1/archives/large")).expr, "$.data.total > 200");
 });

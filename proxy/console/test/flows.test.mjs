@@ -38,9 +38,7 @@ test("a flow is created in four clicks, with the result of its step shown while 
   await tab.see("The 3 newest messages");
   await tab.page.getByLabel("Begin with").selectOption("earliest");
   await tab.click("Filter");
-  await tab.fill("Field 1", "$.data.total");
-  await tab.page.getByLabel("Comparison 1").selectOption(">");
-  await tab.fill("Value 1", "1000.10");
+  await tab.fill("Expression", "$.data.total > 1000.10");
   await shows(tab, "1. Filter", "3 in, 1 out");
   await tab.fill("Target topic", "large-orders");
   await shows(tab, "Target", "1790000000000000001");
@@ -54,7 +52,53 @@ test("a flow is created in four clicks, with the result of its step shown while 
   const written = await until("the result", () => cluster.cli(["sub", "large-orders", "--no-follow"]));
   assert.equal(written.trim().split("\n").length, 1);
   assert.match(written, /1790000000000000001.*1249\.90/);
-  assert.match(await cluster.cli(["flow", "show", "orders-to-large-orders"]), /1000\.10/);
+  const { definition } = await cluster.api("GET", "/v1/flows/orders-to-large-orders");
+  assert.deepEqual(definition.steps, [{ filter: { expr: "$.data.total > 1000.10" } }]);
+});
+
+test("a new filter is an expression, and a warning about it is in view while typing", async (t) => {
+  const tab = await open(t, cluster, "#/flows/new?topic=orders", { viewport: { width: 1366, height: 657 } });
+  await tab.see("The 3 newest messages");
+  await tab.click("Filter");
+  assert.equal(await tab.page.getByRole("group", { name: "Filter language" }).count(), 0);
+  assert.equal(await tab.control("data.items.sku").count(), 0);
+  await tab.click("data.total");
+  await tab.page.keyboard.type("!= NULL");
+  const warnings = tab.page.getByRole("region", { name: "Warnings" });
+  await warnings.getByText("$.data.total IS NOT NULL").waitFor();
+  const { y, height } = await warnings.boundingBox();
+  assert.ok(y >= 0 && y + height <= 657, `${y}`);
+  await tab.audit("flow-warning");
+  await tab.fill("Expression", "$.data.total IS NOT NULL");
+  await warnings.waitFor({ state: "detached" });
+});
+
+test("a filter in an older language is edited in that language, or replaced by an expression", async (t) => {
+  const steps = [
+    { filter: { tags: "paid" } },
+    { filter: { cesql: "tags = 'paid'" } },
+    { filter: { expr: "$.data.total > 1\nAND $.data.total < 500" } },
+  ];
+  const older = definition(steps, "older");
+  older.source.config.sql = "TAGS = 'paid'";
+  await cluster.api("PUT", "/v1/flows/older?paused=true", older);
+  const tab = await open(t, cluster, "#/flows/older/edit");
+  const input = (name) => stage(tab, name).getByRole("textbox", { name: "Expression" });
+  assert.equal(await tab.page.getByLabel("SQL92 filter on properties").inputValue(), "TAGS = 'paid'");
+  await input("1. Filter").fill("paid || sent");
+  await tab.click(stage(tab, "2. Filter").getByRole("button", { name: "Expression" }));
+  await input("2. Filter").fill("$.tags = 'paid'");
+  await input("3. Filter").press("Control+End");
+  await tab.page.keyboard.type("0");
+  await tab.click("Save flow");
+  await tab.see("The flow older has been saved.");
+  const saved = (await cluster.api("GET", "/v1/flows/older")).definition;
+  assert.deepEqual(saved.source, older.source);
+  assert.deepEqual(saved.steps, [
+    { filter: { tags: "paid || sent" } },
+    { filter: { expr: "$.tags = 'paid'" } },
+    { filter: { expr: "$.data.total > 1\nAND $.data.total < 5000" } },
+  ]);
 });
 
 test("each template works on real messages, and the displayed command saves the same flow", async (t) => {
@@ -139,7 +183,7 @@ test("a step that calls a server sends nothing until the user asks", async (t) =
   t.after(() => server.close().closeAllConnections());
   const tab = await open(t, cluster, "#/flows/new?topic=orders");
   await tab.click("Call HTTP");
-  await tab.fill("URL", `http://127.0.0.1:${server.address().port}/\${$.data.orderId}`);
+  await tab.fill("URL", `http://127.0.0.1:${server.address().port}/\${{ $.data.orderId }}`);
   await tab.loaded();
   await tab.see("does not run while you type");
   assert.deepEqual(paths, []);
@@ -265,7 +309,6 @@ test("a join is created in the form, and shows its table", async (t) => {
   await tab.see("The 2 newest messages");
   await tab.page.getByLabel("Begin with").selectOption("earliest");
   await tab.click("Join");
-  await tab.click("SQL expression");
   await tab.fill("Expression", "$.data.total > 0");
   await tab.page.getByRole("group", { name: "Left side" }).getByLabel("Key", { exact: true }).fill("$.data.customer");
   await shows(tab, "1. Join", "Mei");

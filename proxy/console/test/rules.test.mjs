@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { after, before, test } from "node:test";
 import { open, startCluster, until } from "./harness/index.mjs";
+import { importSource } from "./harness/source.mjs";
 
 const received = [];
 const receiver = createServer(async (request, response) => {
@@ -65,10 +66,10 @@ test("a rule is created in five clicks, with its matches and its request shown w
   await shows(tab, "Filter", "1 of 2 match");
   await tab.fill("URL", "example.com");
   await shows(tab, "Target", "does not begin with http://");
-  await tab.fill("URL", `${url}/orders/\${$.data.id}`);
+  await tab.fill("URL", `${url}/orders/\${{ $.data.id }}`);
   await shows(tab, "Target", `POST ${url}/orders/9007199254740993`);
   await tab.click(tab.page.getByText("Body, headers and edits"));
-  await tab.page.getByRole("textbox", { name: "Body" }).fill(`{"sum": \${$.data.total}}`);
+  await tab.page.getByRole("textbox", { name: "Body" }).fill(`{"sum": \${{ $.data.total }}}`);
   await shows(tab, "Target", '"sum": 1249.90');
   await tab.audit("rule-editor");
   assert.deepEqual(received, []);
@@ -79,6 +80,40 @@ test("a rule is created in five clicks, with its matches and its request shown w
   await publish("next", '{"id": 7, "total": 200.50}');
   const { path, body } = await until("the delivery", () => received[0]);
   assert.deepEqual([path, body], ["/orders/7", '{"sum": 200.50}']);
+});
+
+test("the form writes a condition and values as they are typed", async (t) => {
+  const tab = await open(t, cluster, "#/rules/new");
+  const languages = tab.page.getByRole("group", { name: "Filter language" }).getByRole("button");
+  await tab.see(/The \d newest messages/);
+  assert.deepEqual(await languages.allInnerTexts(), ["Conditions", "Pattern", "Expression"]);
+  await tab.click("Expression");
+  await tab.fill("Expression", "$.data.total * 2 > 2000");
+  await shows(tab, "Filter", /^1 of \d match/);
+  const config = { url: `${url}/\${{ $.data.id }}`, body: { id: "$.data.id", net: `\${{ $.data.total - 0.9 }}` } };
+  await tab.fill("URL", config.url);
+  await tab.click(tab.page.getByText("Body, headers and edits"));
+  await tab.page.getByRole("textbox", { name: "Body" }).fill(JSON.stringify(config.body));
+  await shows(tab, "Target", /"net": ?1249\b/);
+  await tab.fill("Rule name", "computed");
+  await tab.audit("rule-expression");
+  await tab.click("Create rule");
+  await tab.see("The rule computed has been created.");
+  const saved = await rule("computed");
+  assert.deepEqual([saved.expr, saved.targets[0].config], ["$.data.total * 2 > 2000", config]);
+  await cluster.cli(["rule", "delete", "computed", "--yes"]);
+});
+
+test("the text of a parameter stands for the same value again", async () => {
+  const { parameterOf, parameterText } = await importSource("editor/parameter.ts");
+  const expression = `\${{ $.data.a + 1 }}`;
+  const escaped = { form: "CONSTANT", value: "$.id" };
+  const texts = ["19.90", '{"a": 1.50}', '"quoted"', "$", '{"a": "$.id"}', `{"a": "${expression}"}`, expression];
+  for (const value of [...texts, { a: ["$.id", expression] }, escaped, { form: "ORIGINAL" }]) {
+    assert.deepEqual(parameterOf(parameterText(value)), value);
+  }
+  assert.equal(parameterText('{"a": 1.50}'), '{"a": 1.50}');
+  assert.equal(parameterText({ form: "JSONPATH", value: "$.data.id" }), "$.data.id");
 });
 
 test("the form offers the fields of real events, and corrects a field that they lack", async (t) => {
@@ -166,7 +201,7 @@ test("an edit changes only what the user typed, and keeps every digit", async (t
   const config = {
     url: { form: "TEMPLATE", value: '{"order": "$.data.id"}', template: `${url}/\${order}` },
     "header.x-count": 5,
-    "header.x-literal": "$.data.id",
+    "header.x-literal": { form: "CONSTANT", value: "$.data.id" },
     "header.x-team": "north",
   };
   const edits = [

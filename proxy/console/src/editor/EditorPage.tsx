@@ -9,6 +9,7 @@ import { Code } from "./inputs";
 import { firstInvalid, Invalid, isObject, type Json, type Mistake } from "./json";
 import { json } from "./notations";
 import { t } from "./texts";
+import { Warnings } from "./Warnings";
 
 interface Props {
   title: string;
@@ -16,6 +17,8 @@ interface Props {
   note: string;
   draft: Draft;
   mistake: Mistake | undefined;
+  /** The likely mistakes that do not prevent saving. */
+  warnings?: string[];
   /** Whether the user has tried to save. */
   strict: boolean;
   /** Whether the results belong to an earlier state of the draft. */
@@ -91,6 +94,7 @@ export function EditorPage({ draft, mistake, strict, ...props }: Props) {
       </div>
       <Command text={props.command} />
       <div class="editor-bar">
+        <Warnings warnings={props.warnings} />
         <ErrorNote error={mistake ? undefined : props.error} />
         <div class="row wrap">
           <p class="grow bad small" role="alert" translate={false}>

@@ -75,7 +75,7 @@ export function Edits({ label, ofRule, empty }: { label: string; ofRule?: boolea
         mono
         {...shared}
         placeholder={t.editArguments[key]}
-        suggestions={key === "value" && !ofRule ? paths : undefined}
+        suggestions={key === "value" ? paths : undefined}
       />
     );
   };

@@ -1,9 +1,10 @@
 // The filter of a rule, a step or a target: conditions on fields, or the text of a filter language.
 
+import type { Ref } from "preact";
 import { useRef, useState } from "preact/hooks";
 import { Button, Segments, Select, TextInput } from "../kit";
 import { useForm, useTyped, useValue } from "./draft";
-import { keysOf, pathOf } from "./events";
+import { keysOf, pathOf, type SampleField } from "./events";
 import { Choice, Code, Rows, Text } from "./inputs";
 import { entries, get, Invalid, type Json, put, textOf, tryParse } from "./json";
 import * as notations from "./notations";
@@ -12,13 +13,15 @@ import { t } from "./texts";
 
 const LANGUAGES = ["pattern", "expr", "cesql", "sql", "tags"] as const;
 const EXAMPLES = {
-  expr: "$.data.price * $.data.quantity > 100",
+  expr: "$.data.total > 100 AND $.data.status = 'paid'",
   cesql: "type LIKE 'order.%' AND subject = 'a'",
   sql: "region = 'north' AND priority > 5",
   tags: "paid || refunded",
 };
 type Language = (typeof LANGUAGES)[number];
 type Mode = Language | "conditions";
+
+const languageOf = (mode: Mode): Language => (mode === "conditions" ? "pattern" : mode);
 
 /** The server returns a pattern as a string if a float would change one of its numbers. */
 export const unquoted = (pattern: Json | undefined) =>
@@ -34,19 +37,24 @@ export function filterSummary(filter: Json | undefined): string {
   return textOf(LANGUAGES.map((language) => get(filter, [language])).find((text) => text !== undefined));
 }
 
-/** Edits the members `pattern`, `cesql`, `sql` and `tags` of the current scope. Only a flow also has `expr`. */
+/**
+ * Edits the filter of the current scope. It offers `expr`, and outside flows also patterns. Another language is
+ * offered only for a filter that is written in it.
+ */
 export function Filter({ hint, inFlow }: { hint?: string; inFlow?: boolean }) {
   const { value: stored, set } = useValue();
   // A string is the short notation of `expr`. It is kept until the user changes it.
   const isShort = typeof stored === "string";
   const value = isShort ? { expr: stored } : stored;
   const fitsRows = get(value, ["dialect"]) !== "aws" && conditionsOf(unquoted(get(value, ["pattern"]))) !== undefined;
-  const written = LANGUAGES.find((language) => get(value, [language]) !== undefined) ?? "pattern";
+  const usual = inFlow ? "expr" : "pattern";
+  const [written] = useState(LANGUAGES.find((language) => get(value, [language]) !== undefined) ?? usual);
   const [mode, setMode] = useState<Mode>(written === "pattern" && fitsRows ? "conditions" : written);
   // A filter has one language at a time. The others are kept here in case the user switches back.
   const shelf = useRef<Partial<Record<string, Json>>>({}).current;
   const choose = (next: Mode) => {
-    const [from, to] = [mode, next].map((one) => (one === "conditions" ? "pattern" : one)) as [Language, Language];
+    const from = languageOf(mode);
+    const to = languageOf(next);
     let filter: Json | undefined = value;
     if (from !== to) {
       for (const key of from === "pattern" ? [from, "dialect"] : [from]) {
@@ -59,12 +67,12 @@ export function Filter({ hint, inFlow }: { hint?: string; inFlow?: boolean }) {
     setMode(next);
   };
   const modes = (["conditions", ...LANGUAGES] as const)
-    .filter((one) => inFlow || one !== "expr")
+    .filter((one) => ["expr", usual, written].includes(languageOf(one)))
     .map((one) => [one, t.filterModes[one]] as const);
   const isRows = mode === "conditions" && (fitsRows || get(value, ["pattern"]) instanceof Invalid);
   return (
     <>
-      <Segments label={t.filterMode} value={mode} options={modes} onChange={choose} />
+      {modes.length > 1 && <Segments label={t.filterMode} value={mode} options={modes} onChange={choose} />}
       {isRows ? (
         <Conditions hint={hint} />
       ) : mode === "conditions" || mode === "pattern" ? (
@@ -75,7 +83,7 @@ export function Filter({ hint, inFlow }: { hint?: string; inFlow?: boolean }) {
             label={t.pattern}
             notation={{ ...notations.json, show: (pattern) => notations.json.show(unquoted(pattern) ?? null) }}
             placeholder='{"data": {"total": [{"numeric": [">", 100]}]}}'
-            hint={mode === "conditions" ? t.patternTooRich : t.patternHint}
+            hint={mode === "conditions" ? t.patternTooRich : (hint ?? t.patternHint)}
           />
           {get(value, ["dialect"]) !== undefined && (
             <Choice
@@ -89,18 +97,55 @@ export function Filter({ hint, inFlow }: { hint?: string; inFlow?: boolean }) {
           )}
         </>
       ) : (
-        <Text
-          key={mode}
-          name={isShort ? [] : mode}
-          label={t.expression}
-          notation={isShort ? { show: textOf, read: (expr) => ({ expr }) } : notations.plain}
-          empty={isShort ? {} : undefined}
-          placeholder={EXAMPLES[mode]}
-          hint={t.filterHints[mode]}
-        />
+        <Expression key={mode} language={mode} isShort={isShort} hint={hint} />
       )}
     </>
   );
+}
+
+function Expression(props: { language: Exclude<Language, "pattern">; isShort: boolean; hint?: string }) {
+  const { language, isShort } = props;
+  const name = isShort ? [] : language;
+  const notation = isShort ? { show: textOf, read: (expr: string) => ({ expr }) } : notations.plain;
+  const { value, set } = useValue(name);
+  const text = textOf(value);
+  // An input of one line would remove the line breaks of a stored expression.
+  const [lines] = useState(text.includes("\n") ? 4 : undefined);
+
+  const holder = useRef<HTMLDivElement>(null);
+  const insert = (path: string) => {
+    const input = holder.current?.querySelector<HTMLInputElement>("input, textarea");
+    if (!input) return;
+    input.setRangeText(`${path} `, input.selectionStart ?? 0, input.selectionEnd ?? 0, "end");
+    set(notation.read(input.value));
+    input.focus();
+  };
+  const paths = scalarPaths(useForm().fields ?? []);
+
+  return (
+    <div ref={holder} class="contents">
+      <Text
+        name={name}
+        label={t.expression}
+        notation={notation}
+        empty={isShort ? {} : undefined}
+        lines={lines}
+        placeholder={EXAMPLES[language]}
+        hint={props.hint ?? t.filterHints[language]}
+      />
+      {language === "expr" && <PathButtons label={t.sampleFields} paths={paths.map(inExpression)} onChoose={insert} />}
+    </div>
+  );
+}
+
+/** In an expression, a key in brackets has single quotes. */
+const inExpression = (path: string) => path.replace(/\["([^"'\\]*)"\]/g, "['$1']");
+
+/** Unlike a pattern, an expression does not look into arrays. */
+function scalarPaths(fields: readonly SampleField[]): string[] {
+  const arrays = fields.filter(({ type }) => type === "array");
+  const isInArray = ({ keys }: SampleField) => arrays.some((array) => array.keys.every((key, at) => key === keys[at]));
+  return fields.filter((field) => field.type === "value" && !isInArray(field)).map(({ path }) => path);
 }
 
 const BLANK: Condition = { path: "", operator: "is", value: "" };
@@ -182,13 +227,23 @@ function FieldChoices(props: { paths: string[]; rows: Condition[]; onChange: (ro
     const row = holder.current?.previousElementSibling?.querySelectorAll(".condition")[next.length - 1];
     row?.querySelector<HTMLElement>("select ~ input")?.focus();
   };
-  if (paths.length === 0) return null;
   const label = typed && similar.length > 0 ? t.similarFields : t.sampleFields;
+  return <PathButtons holder={holder} label={label} paths={similar.length > 0 ? similar : paths} onChoose={choose} />;
+}
+
+function PathButtons(props: {
+  label: string;
+  paths: string[];
+  onChoose: (path: string) => void;
+  holder?: Ref<HTMLFieldSetElement>;
+}) {
+  const { label, paths } = props;
+  if (paths.length === 0) return null;
   return (
-    <fieldset ref={holder} class="row wrap field-choices" aria-label={label}>
+    <fieldset ref={props.holder} class="row wrap field-choices" aria-label={label}>
       <span class="muted small">{label}</span>
-      {(similar.length > 0 ? similar : paths).slice(0, CHOICES_MAX).map((path) => (
-        <Button key={path} compact class="mono" onClick={() => choose(path)}>
+      {paths.slice(0, CHOICES_MAX).map((path) => (
+        <Button key={path} compact class="mono" onClick={() => props.onChoose(path)}>
           {path.replace(/^\$\./, "")}
         </Button>
       ))}

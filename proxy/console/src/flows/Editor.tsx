@@ -12,7 +12,6 @@ import { focusStage, Hint, Stage } from "../editor/Stage";
 import { type Sampling, TYPING_MS, useSampling } from "../editor/sampling";
 import { newTarget, Target, targetIcon } from "../editor/Target";
 import { t as shared } from "../editor/texts";
-import { Warnings } from "../editor/Warnings";
 import { Button, common, errorText, href, Notice, useQuery } from "../kit";
 import { CheckDialog } from "./dialogs";
 import { evaluate, firstCall, furthest, type Outcome, type Preview, unfinished } from "./preview";
@@ -64,6 +63,7 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
       draft={draft}
       mistake={saving.mistake ?? (query.loading ? unfinished(draft.root) : outcome.mistake)}
       strict={saving.mistake !== undefined}
+      warnings={preview?.warnings}
       isPending={query.loading}
       command={applyCommand("flows", definition)}
       action={saved ? t.saveFlow : t.createFlow}
@@ -127,7 +127,6 @@ function SourceResult(props: Parts & { sampling: Sampling; error: unknown; onRea
       />
       {error ? <Notice tone="warn">{errorText(error)}</Notice> : null}
       {preview?.truncated && <Notice tone="warn">{t.truncated}</Notice>}
-      <Warnings warnings={preview?.warnings} />
     </>
   );
 }

@@ -1,6 +1,6 @@
 // The parts of a flow's form that are neither steps nor targets: its source, its name and its settings.
 
-import { useRef } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { ConnectionChoice, ConnectorForm } from "../editor/ConnectorForm";
 import { addressOf, isBuiltIn, objectOf, typeOf } from "../editor/catalog";
 import { Scope, useValue } from "../editor/draft";
@@ -60,6 +60,8 @@ export function SourceForm({ isSaved }: { isSaved: boolean }) {
 }
 
 function Messages({ isBus, isSaved }: { isBus: boolean; isSaved: boolean }) {
+  // SQL92 cannot read the data, so the form shows it only for a flow that has it.
+  const [hasSql] = useState(useValue(["config", "sql"]).value !== undefined);
   return (
     <>
       <Scope at={["config"]}>
@@ -71,7 +73,7 @@ function Messages({ isBus, isSaved }: { isBus: boolean; isSaved: boolean }) {
       </Scope>
       <More names={["config.sql", "config.group", "config.nameserver", "config.namespace", "connection"]}>
         <Scope at={["config"]}>
-          <Text name="sql" label={t.sourceSql} notation={plain} placeholder="region = 'north'" />
+          {hasSql && <Text name="sql" label={t.sourceSql} notation={plain} />}
           <Text name="group" label={t.group} hint={t.groupHint} />
         </Scope>
         {!isBus && (

@@ -168,7 +168,7 @@ function CallForm() {
   return (
     <>
       <div class="fields">
-        <Text class="wide" name="url" label="URL" placeholder={`https://example.com/customers/\${$.data.id}`} />
+        <Text class="wide" name="url" label="URL" placeholder={`https://example.com/customers/\${{ $.data.id }}`} />
         <ConnectionChoice type="http" />
       </div>
       <Enrichment />

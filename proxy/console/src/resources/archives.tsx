@@ -2,8 +2,8 @@
 
 import { Archive } from "lucide-preact";
 import { applyCommand, exactAt } from "../editor/exact";
-import { filterSummary } from "../editor/Filter";
-import { Code, Text } from "../editor/inputs";
+import { Filter, filterSummary } from "../editor/Filter";
+import { Text } from "../editor/inputs";
 import { textOf } from "../editor/json";
 import { number } from "../editor/notations";
 import { t as shared } from "../editor/texts";
@@ -38,13 +38,7 @@ export const archives: Resource = {
     <>
       {!isSaved && <BusChoice />}
       <Text name="retentionDays" label={t.retentionDays} hint={t.retentionHint} notation={number} />
-      <Code
-        name="pattern"
-        language="json"
-        label={shared.pattern}
-        placeholder='{"type": ["order.paid"]}'
-        hint={isSaved ? undefined : t.archivePatternHint}
-      />
+      <Filter hint={isSaved ? undefined : t.archiveFilterHint} />
       <Text name="description" label={shared.description} prose />
     </>
   ),

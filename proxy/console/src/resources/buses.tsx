@@ -5,9 +5,9 @@ import { useState } from "preact/hooks";
 import { aboutHref } from "../catalog/links";
 import { useValue } from "../editor/draft";
 import { applyCommand, exact } from "../editor/exact";
-import { filterSummary } from "../editor/Filter";
-import { Code, Text } from "../editor/inputs";
-import { items, type Json, type JsonObject, stringify, textOf } from "../editor/json";
+import { Filter, filterSummary } from "../editor/Filter";
+import { Text } from "../editor/inputs";
+import { firstInvalid, items, type Json, type JsonObject, stringify, textOf } from "../editor/json";
 import { list } from "../editor/notations";
 import { TimeInput } from "../editor/Start";
 import { VISIBLE } from "../editor/suggestions";
@@ -210,20 +210,21 @@ export const replays: Resource = {
 
 function ReplayForm() {
   const replay = useValue().value as JsonObject;
-  const { fromMs, untilMs, pattern } = replay;
+  const { fromMs, untilMs, pattern, expr } = replay;
   const bus = textOf(replay.bus);
   const rules = useQuery(bus, (signal) => ofBuses<Rule>("rules", bus, signal), { refreshMs: 0 }).data;
   const archives = useArchives(bus);
   // The count reads the bus, so it would be wrong for an archive.
-  const isValid = typeof fromMs === "number" && typeof untilMs === "number" && !replay.archive;
+  const isValid =
+    typeof fromMs === "number" && typeof untilMs === "number" && !replay.archive && !firstInvalid(pattern);
   const count = (signal: AbortSignal) =>
     exact("POST", "/v1/buses/{bus}/dry-run", {
       path: { bus },
       query: { fromMs: Number(fromMs), untilMs: Number(untilMs), limit: 1 },
-      json: { pattern },
+      json: { pattern, expr },
       signal,
     });
-  const { data: counted, error } = useQuery(isValid ? [bus, fromMs, untilMs, stringify(pattern)] : null, count, {
+  const { data: counted, error } = useQuery(isValid ? [bus, fromMs, untilMs, stringify(pattern), expr] : null, count, {
     refreshMs: 0,
     delayMs: 400,
   });
@@ -243,13 +244,7 @@ function ReplayForm() {
         placeholder={t.allRules}
         suggestions={rules?.map(({ name }) => name)}
       />
-      <Code
-        name="pattern"
-        language="json"
-        label={shared.pattern}
-        placeholder='{"type": ["order.paid"]}'
-        hint={t.replayPatternHint}
-      />
+      <Filter hint={t.replayFilterHint} />
       {isValid && counted && (
         <Notice tone="warn">{(counted.complete ? t.replayCount : t.replayCountAtLeast)(counted.matched)}</Notice>
       )}

@@ -117,8 +117,8 @@ function WebhookForm({ isSaved }: { isSaved: boolean }) {
         filled={["eventType", "eventId", "trustedProxies"]}
       >
         <div class="fields">
-          <Text name="eventType" label={shared.eventType} placeholder={`crm.\${body.action}`} />
-          <Text name="eventId" label={t.eventId} placeholder={`\${header.x-request-id}`} />
+          <Text name="eventType" label={shared.eventType} placeholder={`crm.\${{ $.data.Body.action }}`} />
+          <Text name="eventId" label={t.eventId} placeholder={`\${{ $.data.Headers['x-request-id'] }}`} />
           <Text name="status" label={t.confirmStatus} notation={number} placeholder="200" />
           <Text name={["verify", "toleranceSeconds"]} label={t.tolerance} notation={number} />
         </div>

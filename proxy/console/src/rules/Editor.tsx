@@ -19,7 +19,6 @@ import { SAMPLE_SIZE, type Sampling, TYPING_MS, useSampling } from "../editor/sa
 import { timeZones, VISIBLE } from "../editor/suggestions";
 import { newTarget, Target, targetIcon } from "../editor/Target";
 import { t as shared } from "../editor/texts";
-import { Warnings } from "../editor/Warnings";
 import {
   Badge,
   Button,
@@ -53,7 +52,7 @@ interface Parts extends Choosing {
   fields: SampleField[];
 }
 
-const FILTER_KEYS = ["pattern", "dialect", "cesql", "sql", "tags"];
+const FILTER_KEYS = ["pattern", "dialect", "expr", "cesql", "sql", "tags"];
 const SCHEDULE_KEYS = ["schedule", "timeZone", "missed"];
 const places = (keys: string[]) => keys.map((key) => [key]);
 const only = (rule: JsonObject, keys: string[]): JsonObject => Object.fromEntries(keys.map((key) => [key, rule[key]]));
@@ -152,7 +151,6 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
         none={query.data?.trials ? t.busEmpty : shared.sampleMessages}
       />
       {error ? <Notice tone="warn">{errorText(error)}</Notice> : null}
-      <Warnings warnings={query.data?.warnings} />
     </>
   );
   return (
@@ -163,6 +161,7 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
       draft={draft}
       mistake={saving.mistake ?? (query.loading ? unfinished(definition) : mistake)}
       strict={saving.mistake !== undefined}
+      warnings={query.data?.warnings}
       isPending={query.loading}
       command={applyCommand("rules", definition)}
       action={saved ? t.saveRule : t.createRule}

@@ -32,9 +32,10 @@ function ListPage() {
 function NewEditor() {
   const [bus, from, source] = [param("bus") || "default", param("from"), param("source")];
   if (from) return <SavedEditor key={`${bus}/${from}`} id={{ bus, name: from }} copies />;
-  const pattern = source ? { source: [source] } : tryParse(param("pattern"));
-  const filter = isObject(pattern) ? { pattern } : { tags: param("tags") || undefined };
-  const key = `new rule ${bus} ${source}${param("pattern")}${param("tags")}${param("target")}`;
+  const tag = param("tags");
+  const pattern = source ? { source: [source] } : tag ? { tags: [tag] } : tryParse(param("pattern"));
+  const filter = isObject(pattern) ? { pattern } : {};
+  const key = `new rule ${bus} ${source}${param("pattern")}${tag}${param("target")}`;
   const initial = { bus, ...filter, targets: [newTarget([], param("target") || "http")] };
   return <Editor key={key} draftKey={key} initial={initial} />;
 }

@@ -201,7 +201,7 @@ export default {
     `JavaScript writes the number ${before} as ${after}. To keep trailing zeros, return JSON.rawJSON(x.toFixed(2)), or use a step without code.`,
   jsHint: "Return an event, an array of events, or null to leave the event out. The body is in data.",
   attributes: "Attributes",
-  setHint: "A value is text, a path, a template or an SQL expression. The value null removes the attribute.",
+  setHint: "A value is a constant, a path or an expression. The value null removes the attribute.",
   changes: "Changes, in this order",
   mapModes: {
     fields: "Fields",
@@ -209,7 +209,7 @@ export default {
   },
   newFields: "Fields of the new body",
   newBody: "New body",
-  expressionHint: `A value is a path, a constant, text with paths (Order \${$.data.id}), or an SQL expression (\${{ $.data.price * 0.9 }}).`,
+  expressionHint: `A value is a constant, a path ($.data.id) or an expression (\${{ $.data.price * 0.9 }}), which can stand inside text.`,
   mapValueHint: "Each string that begins with $. is replaced by the value at that path.",
   parseFormats: {
     json: "JSON",
@@ -320,8 +320,7 @@ export default {
   aggregate: "Aggregate",
   percent: "Percent",
   aggregateWhen: "Only if",
-  aggregatesHint:
-    'The line below an aggregate is its condition: an SQL expression, such as $.data.total > 100, or JSON, such as {"tags": "paid"}.',
+  aggregatesHint: "The line below an aggregate is its condition, such as $.data.total > 100.",
   allEvents: "All messages",
   aggregates: {
     count: "Count",

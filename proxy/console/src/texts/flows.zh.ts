@@ -197,7 +197,7 @@ export default {
     `JavaScript 会把数字 ${before} 写成 ${after}。如需保留末尾的零，请返回 JSON.rawJSON(x.toFixed(2))，或改用无需代码的步骤。`,
   jsHint: "返回一个事件、事件数组，或返回 null 以排除该事件。消息体在 data 中。",
   attributes: "事件属性",
-  setHint: "值可以是文本、路径、模板或 SQL 表达式。值为 null 时删除该属性。",
+  setHint: "值可以是常量、路径或表达式。值为 null 时删除该属性。",
   changes: "按顺序执行的修改",
   mapModes: {
     fields: "字段",
@@ -205,7 +205,7 @@ export default {
   },
   newFields: "新消息体的字段",
   newBody: "新消息体",
-  expressionHint: `值可以是路径、常量、含路径的文本（订单 \${$.data.id}）或 SQL 表达式（\${{ $.data.price * 0.9 }}）。`,
+  expressionHint: `值可以是常量、路径（$.data.id）或表达式（\${{ $.data.price * 0.9 }}），表达式也可以写在文本中。`,
   mapValueHint: "以 $. 开头的字符串会被替换为该路径上的值。",
   parseFormats: {
     json: "JSON",
@@ -315,8 +315,7 @@ export default {
   aggregate: "聚合函数",
   percent: "百分位",
   aggregateWhen: "仅当",
-  aggregatesHint:
-    '每个聚合的下一行是它的条件：可以是 SQL 表达式，如 $.data.total > 100；也可以是 JSON，如 {"tags": "paid"}。',
+  aggregatesHint: "每个聚合的下一行是它的条件，如 $.data.total > 100。",
   allEvents: "所有消息",
   aggregates: {
     count: "计数",

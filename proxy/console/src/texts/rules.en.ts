@@ -198,7 +198,7 @@ export default {
   retentionHint: "The brokers keep the events for this long, and need the disk space or an object store for them.",
   days: (count: number) => (count === 1 ? "1 day" : `${count} days`),
   retentionOfBus: "That of the bus",
-  archivePatternHint: "Without a pattern, the bus itself keeps all events for this time.",
+  archiveFilterHint: "Without a filter, the bus itself keeps all events for this time.",
   archivedEvents: "Events",
   atMost: (count: string) => `at most ${count}`,
   notExamined: (count: string) => `${count} events of the bus have yet to be examined.`,
@@ -218,7 +218,7 @@ export default {
   allRules: "All rules",
   from: (zone: string) => `From (${zone})`,
   until: (zone: string) => `Until (${zone})`,
-  replayPatternHint: "Without a pattern, all events of the period are replayed.",
+  replayFilterHint: "Without a filter, all events of the period are replayed.",
   replayCount: (count: number) =>
     `The replay offers ${format.plural(count, "event")} to the rules again. Targets get those that their rules match.`,
   replayCountAtLeast: (count: number) =>

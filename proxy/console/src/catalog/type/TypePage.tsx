@@ -108,8 +108,6 @@ function Deprecation({ detail: { channel, declaration } }: { detail: TypeDetail 
 /** The rule editor with a filter for this type. For a plain topic, the editor offers to create its bus. */
 function ruleHref({ channel, type, isEvent }: TypeDetail): string {
   const bus = nameOf(channel);
-  // In a tag filter, `*`, `||` and outer spaces have a meaning of their own.
-  if (!isEvent && /^[^\s*|]+$/.test(type)) return href(["rules", "new"], { bus, tags: type });
   const pattern = isEvent ? { type: [type] } : { tags: [type || { exists: false }] };
   return href(["rules", "new"], { bus, pattern: JSON.stringify(pattern) });
 }
