@@ -3,17 +3,18 @@
 //! The syntax is SQLite's. The operators are evaluated here, because SQLite computes with floats.
 
 pub(crate) mod correction;
-mod decimal;
 mod functions;
 mod node;
 mod parser;
 pub(crate) mod tokens;
-mod value;
 
 use std::sync::Arc;
 
+use sql_functions::value;
+
 use crate::failure::Failure;
 use crate::path::{Found, Path, View};
+pub use functions::function_names;
 use node::{Evaluator, Node, Operation};
 
 /// A compiled SQL expression. Its value depends only on the event.

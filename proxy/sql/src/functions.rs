@@ -1,10 +1,10 @@
-//! The functions for times and headers, and the list of functions that editors offer.
+//! The functions for the clock and for headers, and the list of functions that editors offer.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp};
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
 use rusqlite::{Connection, Result};
@@ -36,6 +36,9 @@ pub static FUNCTIONS: &[Function] = &[
     function("now_ms()", "The start of the query in milliseconds"),
     function("iso(stored_ms)", "Milliseconds as RFC 3339 text in UTC"),
     function("bucket(stored_ms, '5m')", "A time rounded down to a multiple of the duration"),
+    function("hour(stored_ms, 'Asia/Shanghai')", "The hour of a time; the default zone is UTC"),
+    function("format_time(stored_ms, '%Y-%m-%d %H:%M', 'Europe/Berlin')", "A formatted time; the default zone is UTC"),
+    function("parse_time('31.01.2026', '%d.%m.%Y')", "A time in this format, in milliseconds"),
     function("header(headers, 'traceparent')", "The value of the last Kafka header with this name, as text or bytes"),
     function("count(*)", "The number of rows"),
     function("sum(size)", "The sum, in decimal arithmetic"),
@@ -58,13 +61,16 @@ pub static FUNCTIONS: &[Function] = &[
     function("coalesce(tag, 'none')", "The first argument that is not NULL"),
     function("iif(size > 1000, 'large', 'small')", "One of two values, depending on a condition"),
     function("length(text)", "The number of characters"),
-    function("lower(tag)", "The text with ASCII letters in lower case"),
-    function("upper(tag)", "The text with ASCII letters in upper case"),
+    function("lower(tag)", "The text in lower case"),
+    function("upper(tag)", "The text in upper case"),
     function("substr(text, 1, 80)", "A part of a text; the first character is 1"),
     function("instr(text, 'error')", "The position of a text in another, or 0"),
     function("replace(tag, '-', '_')", "The text with all occurrences replaced"),
     function("trim(text)", "The text without spaces at its ends"),
     function("regexp('^a', text)", "Whether a regular expression matches; also written text REGEXP '^a'"),
+    function("regexp_extract(text, 'id=([0-9]+)', 1)", "A group of the first match of a regular expression"),
+    function("regexp_replace(text, '[0-9]+', '#')", "The text with each match of a regular expression replaced"),
+    function("split_part(keys, ' ', 1)", "A part of a text; the first part is 1, and the last is -1"),
     function("hex(bytes)", "Bytes as hexadecimal text"),
     function("strftime('%Y-%m-%d', stored_ms / 1000, 'unixepoch')", "A formatted time"),
     function("abs(size)", "The absolute value"),
@@ -82,21 +88,7 @@ pub(crate) fn register(connection: &Connection, now_ms: i64) -> Result<()> {
     connection.create_scalar_function("ago", 1, flags, move |context| {
         Ok(now_ms.saturating_sub(duration_ms(context, 0)?))
     })?;
-    connection.create_scalar_function("ms", 1, flags, |context| {
-        text(context, 0).as_deref().map(time_ms).transpose()
-    })?;
-    connection.create_scalar_function("iso", 1, flags, |context| {
-        let time = milliseconds(context)?.and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        Ok(time.map(|time| format!("{time:.3}")))
-    })?;
-    connection.create_scalar_function("header", 2, flags, |context| header(context))?;
-    connection.create_scalar_function("bucket", 2, flags, |context| {
-        let width = duration_ms(context, 1)?;
-        if width == 0 {
-            return Err(error("the duration of bucket() must be at least 1ms".to_owned()));
-        }
-        Ok(milliseconds(context)?.map(|ms| ms.saturating_sub(ms.rem_euclid(width))))
-    })
+    connection.create_scalar_function("header", 2, flags, |context| header(context))
 }
 
 /// Like Kafka's `lastHeader`.
@@ -126,24 +118,12 @@ fn text(context: &Context<'_>, index: usize) -> Option<String> {
     }
 }
 
-/// The first argument as a time.
-fn milliseconds(context: &Context<'_>) -> Result<Option<i64>> {
-    let invalid =
-        |_| error("a time must be a number of milliseconds; convert text with ms()".into());
-    // A float holds every millisecond of the next 280,000 years exactly.
-    Ok(context.get::<Option<f64>>(0).map_err(invalid)?.map(|ms| ms.floor() as i64))
-}
-
 fn duration_ms(context: &Context<'_>, index: usize) -> Result<i64> {
     if let Some(known) = context.get_aux::<i64>(index as i32)? {
         return Ok(*known);
     }
     let text = text(context, index).unwrap_or_default();
-    // Queries may also use ISO 8601 and words, such as `PT5M` and `2 hours`.
-    let span = text.parse::<Span>().ok();
-    let duration = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    let ms = duration.and_then(|it| i64::try_from(it.as_millis()).ok()).filter(|ms| *ms >= 0);
-    let ms = protocol::duration::parse_ms(&text).or(ms).ok_or_else(|| {
+    let ms = sql_functions::duration_ms(&text).ok_or_else(|| {
         error(format!(
             "'{text:.40}' is not a duration; use a form such as '30s', '5m', '1h30m' or '7d'"
         ))
@@ -154,14 +134,6 @@ fn duration_ms(context: &Context<'_>, index: usize) -> Result<i64> {
 pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
     let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
     text.parse::<Timestamp>().ok().or_else(in_utc)
-}
-
-fn time_ms(text: &str) -> Result<i64> {
-    parse_time(text).map(Timestamp::as_millisecond).ok_or_else(|| {
-        error(format!(
-            "'{text:.40}' is not a time; use a form such as '2026-01-31' or '2026-01-31T12:00:00+08:00'"
-        ))
-    })
 }
 
 pub(crate) fn error(message: String) -> rusqlite::Error {

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use rusqlite::hooks::{AuthAction, AuthContext};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, Statement};
-use sqlite::SELECT_BYTES_MAX;
 use sqlite::engine::{self, MemoryPool, SharedNumbers};
+use sqlite::{SELECT_BYTES_MAX, arithmetic};
 
 use crate::error::{Error, ErrorKind};
 use crate::functions;
@@ -69,7 +69,7 @@ pub fn run(
         return Err(Error::invalid("the query contains a zero byte").at(sql, offset));
     }
     let sql = sql.trim_start_matches('\u{feff}');
-    let checked = times::rewrite(sql);
+    let checked = arithmetic::rewrite(&times::rewrite(sql));
     let rewrite = if options.has_pushdown { Rewrite::find(&checked) } else { Rewrite::default() };
     let fields = rewrite.fields.clone().into();
     let has_pushdown = options.has_pushdown;
@@ -136,7 +136,8 @@ impl Database {
         Ok(Self { connection, numbers, reads })
     }
 
-    /// Errors and the names of columns come from the original text. `checked` has its comparisons of times rewritten.
+    /// Errors and the names of columns come from the original text. `checked` has its comparisons of times and
+    /// its arithmetic rewritten.
     fn prepare(
         &self,
         sql: &str,
@@ -157,9 +158,12 @@ impl Database {
         let columns = statement.columns().map(column).collect();
         if checked != sql {
             self.reads.lock().clear();
-            // The rewrite can exceed the depth of expressions, or rename a column of a subquery.
+            // A rewrite can exceed the depth of expressions, or rename a column of a subquery. The other one still applies.
             let Ok(rewritten) = self.connection.prepare(checked) else {
-                return Ok((columns, statement));
+                let halves = [times::rewrite(sql), arithmetic::rewrite(sql)];
+                let mut changed = halves.iter().filter(|text| text.as_str() != sql);
+                let valid = changed.find_map(|text| self.connection.prepare(text).ok());
+                return Ok((columns, valid.unwrap_or(statement)));
             };
             statement = rewritten;
         }

@@ -14,10 +14,10 @@ use sqlite::tokens::{Kind, Token, tokens};
 use crate::functions::{error, parse_time};
 
 pub(crate) const COLLATION: &str = "ferromq_time";
-const MILLISECONDS: [&str; 7] =
-    ["ago", "ms", "now_ms", "bucket", "stored_ms", "at_ms", "timestamp_ms"];
-const OTHER_TIMES: [&str; 7] =
-    ["time", "iso", "date", "datetime", "strftime", "unixepoch", "julianday"];
+const MILLISECONDS: [&str; 8] =
+    ["ago", "ms", "now_ms", "bucket", "parse_time", "stored_ms", "at_ms", "timestamp_ms"];
+const OTHER_TIMES: [&str; 8] =
+    ["time", "iso", "format_time", "date", "datetime", "strftime", "unixepoch", "julianday"];
 /// A number with this many digits may be a date or a time.
 const TIME_DIGITS_MIN: usize = 8;
 /// Further items of an `IN` are not checked.
@@ -102,7 +102,7 @@ fn is_named(token: &Token<'_>, names: &[&str]) -> bool {
 }
 
 fn is_milliseconds(operand: &[Token<'_>]) -> bool {
-    let (functions, columns) = MILLISECONDS.split_at(4);
+    let (functions, columns) = MILLISECONDS.split_at(5);
     let is_scaled = operand.iter().any(|it| it.text == "/");
     is_column(operand, columns) || is(operand, 0, functions) && is(operand, 1, &["("]) && !is_scaled
 }

@@ -479,3 +479,69 @@ fn a_kafka_record_has_one_key_its_headers_and_its_timestamp() {
     let columns = run(&source, "SELECT * FROM topic('t')", false).unwrap().names.join(" ");
     assert_eq!(columns, "broker queue offset stored_ms id tag keys properties body text bytes");
 }
+
+/// Arithmetic on small integers, among operators and keywords of every precedence.
+fn random_expression(random: &mut StdRng, depth: u32) -> String {
+    #[rustfmt::skip]
+    const FORMS: [&str; 30] = [
+        "# + #", "#+#", "# - #", "# * #", "#*#", "#/ #", "# % #", "- #", "+#", "~#", "(#)", "# < #", "# = #", "# & #",
+        "# AND #", "(NOT #)", "# IN (#, #)", "# NOT IN (#)", "# ISNULL", "# NOT NULL", "# IS NOT #", "# NOT LIKE #",
+        "(# NOT BETWEEN (#) AND #)", "CASE # WHEN # THEN # ELSE # END", "coalesce(#, #)", "(SELECT #)",
+        "CAST(# AS INTEGER)", "# COLLATE BINARY", "# IS TRUE", "length(#) || 1",
+    ];
+    if depth == 0 {
+        return (*["2", "3", "7", "0x5", "1_0", "offset", "v.end", "\"by\"", "'4'", "NULL"]
+            .choose(random)
+            .unwrap())
+        .to_owned();
+    }
+
+    let mut text = String::new();
+    for letter in FORMS.choose(random).unwrap().chars() {
+        match letter {
+            '#' => {
+                let depth = random.random_range(0..depth);
+                text += &random_expression(random, depth);
+            }
+            _ => text.push(letter),
+        }
+    }
+    text
+}
+
+#[test]
+fn rewritten_arithmetic_keeps_the_meaning_of_a_query() {
+    let seed = std::env::var("FERROMQ_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut random = StdRng::seed_from_u64(seed);
+    // The first query configures SQLite, so it precedes the plain connection.
+    rows(&orders(), "SELECT 1");
+    let plain = rusqlite::Connection::open_in_memory().unwrap();
+
+    for _ in 0..1000 {
+        let expression = random_expression(&mut random, 4);
+        let query = |columns: &str| {
+            format!(
+                "WITH v(offset, end, by) AS (VALUES (5, -3, 2)) SELECT {columns} FROM v \
+                 WINDOW w AS (PARTITION BY -end - 1) ORDER BY -offset + 1 DESC LIMIT 1 + 1 OFFSET -1 + 1"
+            )
+        };
+        let columns = format!(
+            "CAST({expression} AS INTEGER), sum(1_0.5 * 2 + 1) OVER (w ORDER BY end * 2 - 1)"
+        );
+        let expected = plain.query_row(&query(&columns), [], |row| {
+            Ok(serde_json::json!([row.get::<_, Option<i64>>(0)?, row.get::<_, f64>(1)?, 0.3]))
+        });
+
+        // The last column shows that the rewritten query has run.
+        let found = run(&orders(), &query(&format!("{columns}, 0.1 + 0.2")), true).unwrap().rows;
+        assert_eq!(found, [expected.unwrap().to_string()], "seed {seed}: {expression}");
+    }
+}
+
+#[test]
+fn long_results_beyond_the_limit_are_rounded_instead_of_ending_the_query() {
+    let sql = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 50001) \
+               SELECT (1790000000000000001 + i * 1000000000) / 1e9 FROM n";
+    let rows = run(&orders(), sql, true).unwrap().rows;
+    assert_eq!(rows[49_999..], ["[1790050000.000000001]", "[1790050001.0]"]);
+}

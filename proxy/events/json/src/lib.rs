@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+pub mod big_decimal;
 mod check;
 pub mod decimal;
 pub mod edit;

@@ -1,24 +1,25 @@
 //! The operators and functions of SQL expressions. None of them reads a clock, a random number or a table.
 
 use std::cmp::Ordering;
+use std::ops::RangeInclusive;
 
-use jiff::ZonedDateTime;
-use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
-use regex::Regex;
+use json::big_decimal::Rounding;
+use sql_functions::{Computed, FUNCTIONS, number, reading_format, regexp_extract, regexp_replace};
 use sqlite::scalar::{self, Scalar};
 
-use super::decimal::{Decimal, Rounding};
+use super::node::Node;
 use super::node::Operation::{self, Nullable, Strict};
-use super::node::{Computed, Node};
 use super::value::Value;
 use crate::failure::Failure;
 use crate::regexes;
-use crate::time_format::TimeFormat;
 
 const ANY: usize = usize::MAX;
-const FORMAT_BYTES_MAX: usize = 256;
+/// SQLite has no booleans or decimals, so a value that becomes a part of a document is passed as JSON.
+const JSON_PARAMETER: &str = "json(?)";
 
+/// The operators, and the functions that compare or skip their arguments. [`FUNCTIONS`] has the others.
+///
 /// The names, the lowest and the highest number of arguments, and the implementation.
 #[rustfmt::skip]
 static OWN: &[(&[&str], usize, usize, Operation)] = &[
@@ -32,46 +33,48 @@ static OWN: &[(&[&str], usize, usize, Operation)] = &[
     (&[">"], 2, 2, Strict(|it| Ok(it[0].compare(&it[1])?.map(Ordering::is_gt).into()))),
     (&[">="], 2, 2, Strict(|it| Ok(it[0].compare(&it[1])?.map(Ordering::is_ge).into()))),
     (&["is"], 2, 2, Nullable(|it| Ok(Value::Bool(it[0].equals(&it[1]).unwrap_or_else(|| it.iter().all(Value::is_null)))))),
+    (&["is true"], 2, 2, Nullable(has_truth)),
     (&["in"], 1, ANY, Nullable(|it| Ok(any(it[1..].iter().map(|item| it[0].equals(item))).into()))),
     (&["between"], 3, 3, Nullable(between)),
     (&["+"], 2, 2, Strict(|it| number(it[0].number()?.plus(&*it[1].number()?)))),
     (&["-"], 2, 2, Strict(|it| number(it[0].number()?.minus(&*it[1].number()?)))),
     (&["*"], 2, 2, Strict(|it| number(it[0].number()?.times(&*it[1].number()?)))),
     (&["/"], 2, 2, Strict(|it| number(it[0].number()?.divided(&*it[1].number()?)?))),
-    (&["%", "mod"], 2, 2, Strict(|it| number(it[0].number()?.remainder(&*it[1].number()?)?))),
+    (&["%"], 2, 2, Strict(|it| number(it[0].number()?.remainder(&*it[1].number()?)?))),
     (&["||"], 2, 2, Strict(|it| Ok([it[0].text(), it[1].text()].concat().into()))),
     (&["coalesce", "ifnull"], 2, ANY, Operation::Coalesce),
     (&["iif", "if"], 3, 3, Operation::Case { has_subject: false }),
     (&["nullif"], 2, 2, Operation::NullIf),
     (&["min"], 2, ANY, Operation::Extreme(Ordering::Less)),
     (&["max"], 2, ANY, Operation::Extreme(Ordering::Greater)),
-    (&["abs"], 1, 1, Strict(|it| it[0].number().and_then(|x| number(x.times(&x.sign().into()))))),
-    (&["sign"], 1, 1, Strict(|it| Ok(it[0].number()?.sign().into()))),
-    (&["round"], 1, 2, Strict(|it| round(it, Rounding::HalfAwayFromZero))),
-    (&["trunc", "cast as integer", "cast as int"], 1, 2, Strict(|it| round(it, Rounding::TowardZero))),
-    (&["floor"], 1, 1, Strict(|it| round(it, Rounding::Floor))),
-    (&["ceil", "ceiling"], 1, 1, Strict(|it| round(it, Rounding::Ceiling))),
+    (&["cast as integer", "cast as int"], 1, 1, Strict(|it| number(it[0].number()?.rounded(0, Rounding::TowardZero)))),
     (&["cast as numeric", "cast as real", "cast as decimal"], 1, 1, Strict(|it| number(it[0].number()?.into_owned()))),
     (&["cast as text", "digits"], 1, 1, Strict(|it| Ok(it[0].text().into_owned().into()))),
     (&["cast as boolean"], 1, 1, Strict(|it| Ok(it[0].truth()?.into()))),
-    (&["lower"], 1, 1, Strict(|it| Ok(it[0].text().to_lowercase().into()))),
-    (&["upper"], 1, 1, Strict(|it| Ok(it[0].text().to_uppercase().into()))),
-    (&["split_part"], 3, 3, Strict(split_part)),
-    (&["ms"], 1, 2, Strict(|it| Ok(it[0].time(&zone(it.get(1))?)?.as_millisecond().into()))),
-    (&["iso"], 1, 1, Strict(|it| Ok(format!("{:.3}", it[0].time(&TimeZone::UTC)?).into()))),
-    (&["hour"], 1, 2, Strict(|it| Ok(i64::from(local(&it[0], it.get(1))?.hour()).into()))),
-    (&["bucket"], 2, 2, Strict(bucket)),
-    (&["format_time"], 2, 3, Strict(format_time)),
-    (&["parse_time"], 2, 3, Strict(parse_time)),
 ];
 
 /// The functions that SQLite computes. The time of a search can grow with the product of its first two arguments.
-const SEARCHES: &str = "like glob instr replace trim ltrim rtrim";
+const SEARCHES: &str = "like glob instr replace trim ltrim rtrim json_patch";
 const TEXT: &str = "length octet_length substr substring concat concat_ws format printf char unicode hex \
-                    json_array_length json_extract json_type json_valid ->>";
+                    soundex unistr json_array_length json_error_position json_extract json_pretty json_type \
+                    json_valid ->>";
+/// Their results are objects or arrays, which stay JSON.
+const DOCUMENTS: &str = "json json_array json_array_insert json_insert json_object json_patch json_quote \
+                         json_remove json_replace json_set ->";
 const MATHEMATICS: &str =
     "sqrt pow power exp ln log log2 log10 pi sin cos tan asin acos atan atan2 radians degrees";
 const DATES: &str = "date time datetime julianday unixepoch";
+
+/// The names of all operators and functions, in lower case.
+pub fn function_names() -> Vec<&'static str> {
+    let own = OWN.iter().map(|(names, ..)| *names);
+    let shared = FUNCTIONS.iter().map(|function| function.names);
+    let others = "regexp regexp_extract regexp_replace strftime timediff";
+    let lists = [SEARCHES, TEXT, DOCUMENTS, MATHEMATICS, DATES, others];
+
+    let listed = lists.into_iter().flat_map(|names| names.split(' '));
+    own.chain(shared).flatten().copied().chain(listed).collect()
+}
 
 /// Finds an operator or a function by its name in lower case, and checks its constant arguments.
 pub(super) fn resolve(name: &str, arguments: &mut [Node]) -> Result<Operation, String> {
@@ -95,14 +98,24 @@ pub(super) fn resolve(name: &str, arguments: &mut [Node]) -> Result<Operation, S
         ("regexp" | "regexp_extract" | "regexp_replace", _) | ("strftime", 0 | 1) => {
             return Err(wrong_count());
         }
-        _ => match OWN.iter().find(|(names, ..)| names.contains(&name)) {
-            Some((_, min, max, operation)) if (*min..=*max).contains(&count) => operation.clone(),
+        _ => match find(name) {
+            Some((counts, operation)) if counts.contains(&count) => operation,
             Some(_) => return Err(wrong_count()),
             None => of_sqlite(name, count)?,
         },
     };
     check_constants(name, &operation, arguments).map_err(|failure| failure.reason)?;
     Ok(operation)
+}
+
+/// The numbers of arguments and the implementation of a function that SQLite does not compute.
+fn find(name: &str) -> Option<(RangeInclusive<usize>, Operation)> {
+    if let Some((_, min, max, operation)) = OWN.iter().find(|(names, ..)| names.contains(&name)) {
+        return Some((*min..=*max, operation.clone()));
+    }
+
+    let function = FUNCTIONS.iter().find(|function| function.names.contains(&name))?;
+    Some((function.arguments.clone(), Strict(function.call)))
 }
 
 /// Tries a function with its constant arguments, which finds a wrong zone, format, duration or group.
@@ -118,7 +131,7 @@ fn check_constants(name: &str, operation: &Operation, arguments: &[Node]) -> Res
         ("ms" | "hour" | "bucket" | "format_time" | "split_part", Strict(function)) => {
             function(&values).map(drop)
         }
-        ("parse_time", _) => time_format(&values)?.check().map_err(Failure::new),
+        ("parse_time", _) => reading_format(&values)?.check().map_err(Failure::new),
         (_, Operation::Regex { function, regex, .. }) => function(regex, &values).map(drop),
         _ => Ok(()),
     }
@@ -129,6 +142,9 @@ fn of_sqlite(name: &str, count: usize) -> Result<Operation, String> {
     let call: fn(&str, &[Value<'_>]) -> Computed = match name {
         "like" | "glob" | "json_valid" => |select, it| Ok(call_sqlite(select, it)?.truth()?.into()),
         "strftime" => |select, it| call_with_time(select, it, 1),
+        "timediff" => call_with_times,
+        _ if is_in(DOCUMENTS) && (0..count).any(|index| is_json_value(name, index)) => build_json,
+        _ if is_in(DOCUMENTS) => |select, it| call_sqlite(select, it).map(as_document),
         _ if is_in(DATES) && count > 0 => |select, it| call_with_time(select, it, 0),
         _ if is_in(DATES) => {
             return Err(format!("{name}() needs a time, because an expression has no clock"));
@@ -145,12 +161,44 @@ fn of_sqlite(name: &str, count: usize) -> Result<Operation, String> {
             ));
         }
     };
+    let parameter = |index| if is_json_value(name, index) { JSON_PARAMETER } else { "?" };
     let select = match name {
-        "->>" => "SELECT ? ->> ?".to_owned(),
-        _ => format!("SELECT {name}({})", vec!["?"; count].join(",")),
+        "->>" | "->" => format!("SELECT ? {name} ?"),
+        _ => format!("SELECT {name}({})", Vec::from_iter((0..count).map(parameter)).join(",")),
     };
     scalar::check(&select).map_err(|error| error.message)?;
     Ok(Operation::Sqlite { call, select, searches: is_in(SEARCHES) })
+}
+
+/// Whether a function puts its argument at `index` into a document.
+fn is_json_value(name: &str, index: usize) -> bool {
+    match name {
+        "json_array" | "json_quote" => true,
+        "json_object" => !index.is_multiple_of(2),
+        "json_array_insert" | "json_insert" | "json_replace" | "json_set" => {
+            index > 0 && index.is_multiple_of(2)
+        }
+        _ => false,
+    }
+}
+
+fn build_json(select: &str, values: &[Value<'_>]) -> Computed {
+    let mut arguments = values.to_vec();
+    for (argument, parameter) in arguments.iter_mut().zip(select.split(',')) {
+        if parameter.contains(JSON_PARAMETER) {
+            *argument = argument.to_json().into();
+        }
+    }
+    call_sqlite(select, &arguments).map(as_document)
+}
+
+fn as_document(value: Value<'static>) -> Value<'static> {
+    match value {
+        Value::Text(text) if text.starts_with(['{', '[']) && json::check(&text).is_ok() => {
+            Value::Json(text)
+        }
+        other => other,
+    }
 }
 
 /// A number that is not an integer is passed as text, which keeps its digits.
@@ -203,8 +251,22 @@ fn call_with_time(select: &str, values: &[Value<'_>], index: usize) -> Computed 
     }
 }
 
-fn number(result: Decimal) -> Computed {
-    result.normalized().map(Value::Number)
+/// Calls a function of SQLite whose arguments are all times.
+fn call_with_times(select: &str, values: &[Value<'_>]) -> Computed {
+    if values.iter().any(Value::is_null) {
+        return Ok(Value::Null);
+    }
+
+    let mut times = Vec::new();
+    for value in values {
+        times.push(Value::from(format!("{:.3}", value.time(&TimeZone::UTC)?)));
+    }
+    call_sqlite(select, &times)
+}
+
+/// `IS TRUE` and `IS FALSE`. Every number but zero is true. NULL, and a value that is not a boolean, are neither.
+fn has_truth(it: &[Value<'_>]) -> Computed {
+    Ok(Value::Bool(it[0].truth().unwrap_or(None) == it[1].truth()?))
 }
 
 /// The `OR` of SQL, in which `None` is unknown.
@@ -223,77 +285,4 @@ fn between(it: &[Value<'_>]) -> Computed {
     let below = it[0].compare(&it[1])?.map(Ordering::is_lt);
     let above = it[0].compare(&it[2])?.map(Ordering::is_gt);
     Ok(any([below, above]).map(|is_outside| !is_outside).into())
-}
-
-fn round(it: &[Value<'_>], rounding: Rounding) -> Computed {
-    number(it[0].number()?.rounded(it.get(1).map_or(Ok(0), Value::integer)?, rounding))
-}
-
-/// As in PostgreSQL, parts count from 1, or from the end if negative, and a part that does not exist is empty.
-fn split_part(it: &[Value<'_>]) -> Computed {
-    let text = it[0].text();
-    let separator = it[1].text();
-    let position = it[2].integer()?;
-    let skipped = usize::try_from(position.unsigned_abs()).unwrap_or(usize::MAX).checked_sub(1);
-    let Some(skipped) = skipped.filter(|_| !separator.is_empty()) else {
-        return Err(Failure::new("split_part() needs a separator, and counts the parts from 1"));
-    };
-    let part = if position > 0 {
-        text.split(&*separator).nth(skipped)
-    } else {
-        text.rsplit(&*separator).nth(skipped)
-    };
-    Ok(part.unwrap_or_default().to_owned().into())
-}
-
-fn regexp_extract(regex: &Regex, it: &[Value<'_>]) -> Computed {
-    let group = usize::try_from(it.get(2).map_or(Ok(0), Value::integer)?).ok();
-    let group = group.filter(|group| *group < regex.captures_len());
-    let group = group.ok_or_else(|| it[2].is_not("a group of the regular expression"))?;
-    let text = it[0].text();
-    let found = regex.captures(&text).and_then(|captures| captures.get(group));
-    Ok(found.map_or(Value::Null, |found| found.as_str().to_owned().into()))
-}
-
-fn regexp_replace(regex: &Regex, it: &[Value<'_>]) -> Computed {
-    let with = it[2].text();
-    regexes::check_replacement(regex, &with).map_err(Failure::new)?;
-    regexes::replace(regex, &with, &it[0].text()).map(Value::from).map_err(Failure::new)
-}
-
-fn zone(name: Option<&Value<'_>>) -> Result<TimeZone, Failure> {
-    let Some(name) = name else { return Ok(TimeZone::UTC) };
-    TimeZone::get(&name.text()).map_err(|_| name.is_not("a time zone such as 'Asia/Shanghai'"))
-}
-
-fn local(time: &Value<'_>, zone_name: Option<&Value<'_>>) -> Result<ZonedDateTime, Failure> {
-    let zone = zone(zone_name)?;
-    Ok(time.time(&zone)?.to_zoned_datetime(zone))
-}
-
-fn bucket(it: &[Value<'_>]) -> Computed {
-    let width_ms = protocol::duration::parse_ms(&it[1].text()).filter(|ms| *ms > 0);
-    let width_ms = width_ms.ok_or_else(|| it[1].is_not("a duration such as '5m'"))?;
-    let ms = it[0].time(&TimeZone::UTC)?.as_millisecond();
-    Ok(ms.saturating_sub(ms.rem_euclid(width_ms)).into())
-}
-
-fn format_of(value: &Value<'_>) -> Result<String, Failure> {
-    let format = Some(value.text()).filter(|it| it.len() <= FORMAT_BYTES_MAX && it.contains('%'));
-    format.map(Into::into).ok_or_else(|| value.is_not("a short format such as '%Y-%m-%d %H:%M'"))
-}
-
-fn format_time(it: &[Value<'_>]) -> Computed {
-    strtime::format(format_of(&it[1])?, &local(&it[0], it.get(2))?)
-        .map(Value::from)
-        .map_err(Failure::new)
-}
-
-fn time_format(it: &[Value<'_>]) -> Result<TimeFormat, Failure> {
-    Ok(TimeFormat::new(&format_of(&it[1])?, Some(zone(it.get(2))?)))
-}
-
-fn parse_time(it: &[Value<'_>]) -> Computed {
-    let ms = time_format(it)?.read(&it[0].text());
-    ms.map(Value::from).ok_or_else(|| it[0].is_not("a time in this format"))
 }

@@ -1,19 +1,20 @@
 //! The tree of an SQL expression, and its evaluation.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use json::big_decimal::BigDecimal;
 use regex::Regex;
+use sql_functions::Computed;
 
 use super::value::Value;
 use crate::failure::{Failure, check_length};
-use crate::path::{Path, View};
+use crate::path::{Found, Path, View};
 
 /// The bytes that one evaluation may read and write. Unlike a limit on time, it gives the same result on every proxy.
 const WORK_BYTES_MAX: usize = 64 << 20;
 /// This many bytes of a scan or a search count as one byte of work.
 const SCAN_DISCOUNT: usize = 16;
-
-pub(super) type Computed = Result<Value<'static>, Failure>;
 
 #[derive(Debug)]
 pub(super) enum Node {
@@ -90,7 +91,7 @@ impl<'a, 'e> Evaluator<'a, 'e> {
             Node::Constant(value) => value.clone(),
             Node::Path(path) => {
                 self.count(self.view.event.data.as_ref().map_or(0, |it| it.len()) / SCAN_DISCOUNT)?;
-                path.find(self.view)?.map_or(Value::Null, Value::of)
+                path.find(self.view)?.map_or(Value::Null, value_of)
             }
             Node::Call { operation, arguments, .. } => self.call(operation, arguments)?,
         };
@@ -189,5 +190,24 @@ impl<'a, 'e> Evaluator<'a, 'e> {
             )));
         }
         Ok(())
+    }
+}
+
+fn value_of(found: Found<'_>) -> Value<'_> {
+    let json = match found {
+        Found::Text(text) => return Value::Text(text.into()),
+        Found::Json(Cow::Owned(json)) if json.starts_with('"') => {
+            return json::scan::string(&json).unwrap_or_default().into_owned().into();
+        }
+        Found::Json(json) => json,
+    };
+    match (&json, json.as_bytes().first()) {
+        (Cow::Borrowed(json), Some(b'"')) => {
+            Value::Text(json::scan::string(json).unwrap_or_default())
+        }
+        (_, Some(b'n')) => Value::Null,
+        (_, Some(first @ (b't' | b'f'))) => Value::Bool(*first == b't'),
+        (_, Some(b'{' | b'[')) => Value::Json(json),
+        _ => BigDecimal::parse(&json).map_or(Value::Json(json), Value::Number),
     }
 }

@@ -1,6 +1,7 @@
 //! The grammar of SQL expressions: SQLite's, with paths in the place of columns and without subqueries.
 
-use super::decimal::Decimal;
+use json::big_decimal::BigDecimal;
+
 use super::functions;
 use super::node::{Node, Operation};
 use super::value::Value;
@@ -18,10 +19,10 @@ const LEVELS: [&[&str]; 7] = [
     &["<=", ">=", "<", ">"],
     &["+", "-"],
     &["*", "/", "%"],
-    &["||", "->>"],
+    &["||", "->>", "->"],
 ];
 const EQUALITY_LEVEL: usize = 2;
-const LONG_SYMBOLS: [&str; 8] = ["->>", "==", "!=", "<>", "<=", ">=", "||", "}}"];
+const LONG_SYMBOLS: [&str; 9] = ["->>", "->", "==", "!=", "<>", "<=", ">=", "||", "}}"];
 
 type Parsed<T = Node> = Result<T, String>;
 
@@ -97,7 +98,8 @@ impl<'t> Parser<'t> {
             // The functions behind these operators take the pattern first.
             arguments.swap(0, 1);
         }
-        let node = call(&name, arguments)?;
+        let is_truth_test = name == "is" && matches!(arguments[1], Node::Constant(Value::Bool(_)));
+        let node = call(if is_truth_test { "is true" } else { name.as_str() }, arguments)?;
         if is_negated { call("not", vec![node]) } else { Ok(node) }
     }
 
@@ -110,7 +112,7 @@ impl<'t> Parser<'t> {
             }
             [b'\'', ..] => token[1..token.len() - 1].replace("''", "'").into(),
             [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
-                Value::Number(Decimal::parse(token).ok_or_else(|| self.expected("a number"))?)
+                Value::Number(BigDecimal::parse(token).ok_or_else(|| self.expected("a number"))?)
             }
             [b'(', ..] => {
                 let node = self.advance().and_then(|_| self.expression(0))?;

@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 
 use json::Value;
+use json::big_decimal::BigDecimal;
 
 use crate::error::Error;
 use crate::layout::KEY_BYTES_MAX;
-use crate::number::Number;
+use crate::number;
 
 /// Turns a JSON value into the key of a shuffle record.
 pub fn key(json: &str) -> Result<Vec<u8>, Error> {
@@ -18,6 +19,25 @@ pub fn key(json: &str) -> Result<Vec<u8>, Error> {
         )));
     }
     Ok(key.into_owned().into_bytes())
+}
+
+/// Writes each number of valid JSON in its shortest form without an exponent, so that `2.50` and `25e-1` become `2.5`.
+/// Stored keys have this form, so it must never change.
+pub fn with_plain_numbers(json: &str) -> Cow<'_, str> {
+    if json.starts_with('"') || !json.contains(['.', 'e', 'E', '-']) {
+        return json.into();
+    }
+
+    let mut plain = String::with_capacity(json.len());
+    for token in json::scan::tokens(json) {
+        // A key that is already too long needs no further digits.
+        let is_skipped = token.starts_with('"') || plain.len() > KEY_BYTES_MAX;
+        match if is_skipped { None } else { BigDecimal::parse(token) } {
+            Some(number) => plain += &number.trimmed().to_string(),
+            None => plain += token,
+        }
+    }
+    plain.into()
 }
 
 /// The text of a JSON string, or the JSON of any other value.
@@ -39,14 +59,14 @@ pub(crate) fn normalized(json: &str) -> Cow<'_, str> {
 /// The order of `min`, `max` and `distinct`: numbers, then text, then other values.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank<'a> {
-    Number(Number),
+    Number(BigDecimal),
     Text(Cow<'a, str>),
     Other,
 }
 
 /// Values of equal rank, such as `1` and `1.0`, are ordered by their JSON.
 pub(crate) fn rank(json: &str) -> (Rank<'_>, &str) {
-    let rank = match Number::parse(json) {
+    let rank = match number::parse(json) {
         Some(number) => Rank::Number(number),
         None if json.starts_with('"') => Rank::Text(unquoted(json)),
         None => Rank::Other,

@@ -68,13 +68,9 @@ fn expressions_give_exact_and_typed_values() {
 }
 
 #[test]
-fn the_examples_of_the_manual_give_their_values() {
+fn the_flows_of_the_manual_pass_their_tests() {
     let manual = include_str!("../../../../docs/flow-expressions.md");
     check_manual(manual);
-    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | `"));
-    let rows = rows.filter_map(|(sql, rest)| Some((sql, rest.split_once("` |")?.0)));
-    assert!(rows.clone().count() > 20);
-    rows.for_each(|(sql, it)| assert_eq!(value_in(sql, "{}").as_deref(), Ok(it), "{sql}"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod deletions;
 mod enrichment;
 mod examples;
 mod expressions;
+mod functions;
 mod join_sides;
 mod joins;
 mod mistakes;

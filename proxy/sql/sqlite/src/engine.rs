@@ -8,7 +8,7 @@ use rusqlite::{Connection, Statement};
 use crate::budget;
 pub use crate::budget::{MemoryPool, grant, release};
 pub use crate::exact::SharedNumbers;
-use crate::{functions, search, sum};
+use crate::{functions, operators, search, shared, sum};
 
 /// SQLite recurses over expressions, so their depth is bounded well within a thread's stack.
 pub(crate) const EXPRESSION_DEPTH_MAX: i32 = 200;
@@ -29,6 +29,8 @@ pub fn open(value_bytes_max: usize, numbers: &SharedNumbers) -> rusqlite::Result
     connection.set_limit(Limit::SQLITE_LIMIT_EXPR_DEPTH, EXPRESSION_DEPTH_MAX)?;
     connection.progress_handler(INSTRUCTIONS_PER_CHECK, Some(budget::must_stop))?;
     functions::register(&connection, numbers)?;
+    operators::register(&connection, numbers)?;
+    shared::register(&connection, numbers)?;
     search::register(&connection, value_bytes_max)?;
     sum::register(&connection, numbers)?;
     Ok(connection)

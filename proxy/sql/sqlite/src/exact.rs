@@ -1,19 +1,26 @@
 //! Carries long numbers, which fit neither a 64-bit integer nor a float, through SQLite.
 //!
 //! Each long number is represented by a stand-in: a nearby float that no other number of the window uses.
-//! Stand-ins are in the same order as their numbers, so grouping, joining and sorting work, and arithmetic is as
-//! precise as with any float. The result shows the original digits in place of a stand-in.
+//! Stand-ins are in the same order as their numbers, so grouping, joining and sorting work. Arithmetic and the
+//! result use the original digits in place of a stand-in.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use json::big_decimal::{self, BigDecimal};
 use rusqlite::types::{Assign, ToSql};
 
 use crate::budget;
 
-/// Every decimal number with this many digits survives the conversion to a float and back.
-pub(crate) const FLOAT_DIGITS: usize = 15;
+const FLOAT_DIGITS: usize = big_decimal::FLOAT_DIGITS as usize;
+/// About the memory that a stand-in takes.
+const STAND_IN_BYTES: usize = 256;
+/// The different long results of operators and functions that keep their digits in one query. Each needs memory until
+/// the query ends, and an export can have any number of rows.
+const RESULTS_MAX: usize = 50_000;
+/// A longer result that a float holds exactly, such as `2e300`, is shown with an exponent.
+const PLAIN_BYTES_MAX: usize = 40;
 /// Leaves room for stand-ins below infinity.
 const STAND_IN_MAX: f64 = 1e308;
 
@@ -46,7 +53,7 @@ impl ToSql for Number {
 pub struct SharedNumbers(Arc<Mutex<Numbers>>);
 
 impl SharedNumbers {
-    /// The JSON text of a finite float in a result. A long sum gets all its digits.
+    /// The JSON text of a finite float in a result. A long number gets all its digits.
     pub fn text(&self, float: f64) -> String {
         self.lock().text(Number::Float(float))
     }
@@ -67,6 +74,8 @@ pub(crate) struct Numbers {
     stand_ins: BTreeMap<Digits, f64>,
     /// The text for the bits of each stand-in.
     texts: HashMap<u64, String>,
+    /// The number of stand-ins that [`Self::result`] has assigned.
+    results: usize,
 }
 
 impl Numbers {
@@ -99,25 +108,41 @@ impl Numbers {
         }
     }
 
-    /// Represents a number that the query computed.
-    pub(crate) fn computed(&mut self, text: String) -> Number {
-        let ordinary = ordinary(&text);
-        if let Some(number) =
-            ordinary.filter(|it| text.len() <= FLOAT_DIGITS || matches!(it, Number::Integer(_)))
-        {
-            return number;
+    /// Like [`Self::computed`], for a result that each row can have. Returns `None` if there are too many of them.
+    pub(crate) fn result(&mut self, number: &BigDecimal) -> Option<f64> {
+        if self.results >= RESULTS_MAX {
+            return self.stand_ins.get(&Digits::of(&number.to_string())).copied();
         }
+
+        let known = self.stand_ins.len();
+        let float = self.computed(number);
+        self.results += self.stand_ins.len() - known;
+        Some(float)
+    }
+
+    /// Represents a number that the query computed. It must have no zeros at the end of its fraction.
+    pub(crate) fn computed(&mut self, number: &BigDecimal) -> f64 {
+        if number.is_short() {
+            return number.to_f64();
+        }
+
+        let text = number.to_string();
         let digits = Digits::of(&text);
-        let nearest = nearest(&text);
         if let Some(known) = self.stand_ins.get(&digits) {
-            return Number::Float(*known);
+            return *known;
         }
-        if let Some(number) = ordinary.filter(|_| self.original(nearest).is_none()) {
+
+        // A refusal is recorded in the budget, and ends the query.
+        budget::grant(STAND_IN_BYTES);
+        let nearest = nearest(&text);
+        if Digits::of(&format!("{nearest:e}")) == digits && self.original(nearest).is_none() {
             // The entry keeps later stand-ins away from this float.
-            self.texts.insert(nearest.to_bits(), format!("{nearest:?}"));
+            let shown = if text.len() > PLAIN_BYTES_MAX { format!("{nearest:?}") } else { text };
+            self.texts.insert(nearest.to_bits(), shown);
             self.stand_ins.insert(digits, nearest);
-            return number;
+            return nearest;
         }
+
         // The nearest float is left to rounded values. The search begins at a neighbour that has passed it, so the
         // values of a running sum keep their order.
         let below =
@@ -127,7 +152,7 @@ impl Numbers {
         let is_up =
             below.is_some() || above.is_none() && digits > Digits::of(&format!("{nearest:e}"));
         let step = if is_up { f64::next_up } else { f64::next_down };
-        Number::Float(self.assign(digits, text, step(below.or(above).unwrap_or(nearest)), step))
+        self.assign(digits, text, step(below.or(above).unwrap_or(nearest)), step)
     }
 
     /// The number for which a float stands in.
@@ -157,11 +182,6 @@ impl Numbers {
             self.is_sorted = true;
         }
         // Counts, literals and ordinary sums have few digits, and must not be mistaken for a stand-in.
-        let is_short = |float: f64| {
-            float == 0.0
-                || float.is_normal()
-                    && Digits::of(&format!("{float:e}")).digits.len() <= FLOAT_DIGITS
-        };
         while self.texts.contains_key(&float.to_bits())
             || self.ordinary.binary_search(&float.to_bits()).is_ok()
             || is_short(float)
@@ -180,6 +200,17 @@ impl Numbers {
 
 fn nearest(text: &str) -> f64 {
     text.parse::<f64>().unwrap_or_default().clamp(-STAND_IN_MAX, STAND_IN_MAX)
+}
+
+/// Whether the shortest form of a float has no more digits than a float guarantees.
+pub(crate) fn is_short(float: f64) -> bool {
+    float == 0.0
+        || float.is_normal() && Digits::of(&format!("{float:e}")).digits.len() <= FLOAT_DIGITS
+}
+
+/// Whether SQLite cannot hold a number without loss.
+pub(crate) fn is_long(text: &str) -> bool {
+    ordinary(text).is_none()
 }
 
 /// Returns the number if SQLite can hold it without loss.

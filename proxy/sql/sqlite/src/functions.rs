@@ -1,6 +1,6 @@
-//! The SQL functions that the bundled SQLite lacks: mathematics, statistics, regular expressions and `digits`.
+//! The SQL functions that the bundled SQLite lacks: mathematics with floats, statistics and `digits`.
 
-use regex::RegexBuilder;
+use json::big_decimal::{BigDecimal, Rounding};
 use rusqlite::functions::{Aggregate, Context, FunctionFlags};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Result};
@@ -11,13 +11,10 @@ use crate::exact::{Number, SharedNumbers};
 
 pub(crate) const FLAGS: FunctionFlags =
     FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DETERMINISTIC);
-const REGEX_BYTES_MAX: usize = 1 << 20;
 
 type Unary = fn(f64) -> f64;
 type Binary = fn(f64, f64) -> f64;
 
-const ROUNDING: [(&str, Unary); 4] =
-    [("ceil", f64::ceil), ("ceiling", f64::ceil), ("floor", f64::floor), ("trunc", f64::trunc)];
 const UNARY: [(&str, Unary); 14] = [
     ("sqrt", f64::sqrt),
     ("exp", f64::exp),
@@ -53,14 +50,6 @@ const STATISTICS: [(&str, i32, Statistic); 9] = [
 ];
 
 pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> Result<()> {
-    for (name, round) in ROUNDING {
-        connection.create_scalar_function(name, 1, FLAGS, move |context| {
-            Ok(number(context, 0).map(|number| match number {
-                Number::Integer(_) => number,
-                Number::Float(float) => Number::Float(round(float)),
-            }))
-        })?;
-    }
     // A result outside the domain, such as `ln(0)`, is NULL.
     for (name, function) in UNARY {
         connection.create_scalar_function(name, 1, FLAGS, move |context| {
@@ -77,8 +66,6 @@ pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> Resu
         connection.create_aggregate_function(name, arguments, FLAGS, statistic)?;
     }
     connection.create_scalar_function("pi", 0, FLAGS, |_| Ok(std::f64::consts::PI))?;
-    connection.create_scalar_function("mod", 2, FLAGS, remainder)?;
-    connection.create_scalar_function("regexp", 2, FLAGS, regexp)?;
     let numbers = numbers.clone();
     connection.create_scalar_function("digits", 1, FLAGS, move |context| {
         Ok(number(context, 0).map(|number| numbers.lock().text(number)))
@@ -86,7 +73,7 @@ pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> Resu
 }
 
 /// Reads an argument that is NULL, a number, or the text of a number.
-pub(crate) fn number(context: &Context<'_>, index: usize) -> Option<Number> {
+fn number(context: &Context<'_>, index: usize) -> Option<Number> {
     let text = match context.get_raw(index) {
         ValueRef::Null => return None,
         ValueRef::Integer(integer) => return Some(Number::Integer(integer)),
@@ -96,45 +83,14 @@ pub(crate) fn number(context: &Context<'_>, index: usize) -> Option<Number> {
     Some(parse_number(&text))
 }
 
-pub(crate) fn parse_number(text: &str) -> Number {
+fn parse_number(text: &str) -> Number {
     let float = || text.trim().parse().ok().filter(|it: &f64| it.is_finite()).map(Number::Float);
-    // As in SQLite's own `sum`, other text counts as zero. An error would cost the result of the whole window.
+    // Other text counts as zero. An error would cost the result of the whole window.
     text.trim().parse().ok().map(Number::Integer).or_else(float).unwrap_or(Number::Float(0.0))
 }
 
 fn float(context: &Context<'_>, index: usize) -> Option<f64> {
     number(context, index).map(Number::to_f64)
-}
-
-fn remainder(context: &mut Context<'_>) -> Result<Option<Number>> {
-    if let (Some(Number::Integer(a)), Some(Number::Integer(b))) =
-        (number(context, 0), number(context, 1))
-    {
-        return Ok(a.checked_rem(b).map(Number::Integer));
-    }
-    Ok(float(context, 0).zip(float(context, 1)).map(|(a, b)| Number::Float(a % b)))
-}
-
-/// SQLite turns `text REGEXP pattern` into `regexp(pattern, text)`.
-fn regexp(context: &mut Context<'_>) -> Result<Option<bool>> {
-    let text = match (context.get_raw(0), context.get_raw(1)) {
-        (ValueRef::Null, _) | (_, ValueRef::Null) => return Ok(None),
-        (_, ValueRef::Integer(integer)) => integer.to_string().into(),
-        (_, ValueRef::Real(float)) => float.to_string().into(),
-        (_, ValueRef::Text(text) | ValueRef::Blob(text)) => String::from_utf8_lossy(text),
-    };
-    let regex = context.get_or_create_aux(0, |pattern| {
-        // A pattern from a column is compiled for each row, which takes far longer than an instruction.
-        if budget::must_stop() {
-            return Err("interrupted".to_owned());
-        }
-        let pattern = pattern.as_str().map_err(|_| "the pattern of REGEXP must be text")?;
-        RegexBuilder::new(pattern)
-            .size_limit(REGEX_BYTES_MAX)
-            .build()
-            .map_err(|error| error.to_string())
-    })?;
-    Ok(Some(regex.is_match(&text)))
 }
 
 #[derive(Clone, Copy)]
@@ -151,7 +107,8 @@ enum Statistic {
 
 struct Sample {
     values: Vec<f64>,
-    fraction: f64,
+    /// The place of a percentile, from 0 to 1.
+    fraction: BigDecimal,
 }
 
 impl Aggregate<Sample, Option<f64>> for Statistic {
@@ -159,12 +116,14 @@ impl Aggregate<Sample, Option<f64>> for Statistic {
         let fraction = match *self {
             Self::Percentile { scale } if context.len() == 2 => {
                 let rank = float(context, 1).filter(|rank| (0.0..=scale).contains(rank));
-                rank.ok_or_else(|| {
-                    in_function(format!("the percentile must be between 0 and {scale}"))
-                })? / scale
+                rank.and_then(|rank| quotient(rank, scale))
             }
-            _ => 0.5,
+            _ => BigDecimal::from_f64(0.5),
         };
+        let fraction = fraction.ok_or_else(|| {
+            let end = if let Self::Percentile { scale } = *self { scale } else { 1.0 };
+            in_function(format!("the percentile must be between 0 and {end}"))
+        })?;
         Ok(Sample { values: Vec::new(), fraction })
     }
 
@@ -185,13 +144,7 @@ impl Aggregate<Sample, Option<f64>> for Statistic {
         budget::release(size_of_val(&*values));
         let count = values.len() as f64;
         Ok(match *self {
-            Self::Percentile { .. } => {
-                let position = fraction * (count - 1.0);
-                let (_, &mut low, above) =
-                    values.select_nth_unstable_by(position as usize, f64::total_cmp);
-                let high = above.iter().copied().reduce(f64::min).unwrap_or(low);
-                Some(low + (high - low) * position.fract())
-            }
+            Self::Percentile { .. } => percentile(&mut values, &fraction),
             Self::Spread { is_sample, is_root } => {
                 let mean = values.iter().sum::<f64>() / count;
                 let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
@@ -199,5 +152,24 @@ impl Aggregate<Sample, Option<f64>> for Statistic {
                 Some(if is_root { variance.sqrt() } else { variance }).filter(|it| !it.is_nan())
             }
         })
+    }
+}
+
+fn quotient(dividend: f64, divisor: f64) -> Option<BigDecimal> {
+    BigDecimal::from_f64(dividend)?.divided(&BigDecimal::from_f64(divisor)?).ok()
+}
+
+/// Interpolates in decimals, so that the median of 0.1 and 0.2 is 0.15. There must be a value.
+fn percentile(values: &mut [f64], fraction: &BigDecimal) -> Option<f64> {
+    let position = fraction.times(&(values.len() as i64 - 1).into());
+    let index = position.rounded(0, Rounding::Floor);
+    let weight = position.minus(&index);
+
+    let (_, &mut low, above) =
+        values.select_nth_unstable_by(index.to_i64()? as usize, f64::total_cmp);
+    let high = above.iter().copied().reduce(f64::min).unwrap_or(low);
+    match BigDecimal::from_f64(low).zip(BigDecimal::from_f64(high)) {
+        Some((low, high)) => Some(low.plus(&high.minus(&low).times(&weight)).to_f64()),
+        None => Some(low + (high - low) * weight.to_f64()),
     }
 }

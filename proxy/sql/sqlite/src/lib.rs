@@ -3,6 +3,7 @@
 //! A [`Query`] is a checked `SELECT` over the table `events`, which threads can share. A [`Database`] runs it
 //! on the rows of one window at a time, within [`Limits`]. The database is in memory and never opens a file.
 
+pub mod arithmetic;
 mod budget;
 pub mod comparisons;
 mod database;
@@ -10,11 +11,14 @@ pub mod engine;
 mod error;
 mod exact;
 mod functions;
+mod operand;
+mod operators;
 mod query;
 mod ranking;
 mod rows;
 pub mod scalar;
 mod search;
+mod shared;
 mod sum;
 pub mod tokens;
 

@@ -7,7 +7,7 @@ use rusqlite::{Connection, Statement};
 use crate::budget::{self, Limits};
 use crate::error::{Error, ErrorKind, failed};
 use crate::exact::SharedNumbers;
-use crate::{engine, ranking};
+use crate::{arithmetic, engine, ranking};
 
 pub const SELECT_BYTES_MAX: usize = 64 << 10;
 pub const COLUMNS_MAX: usize = 200;
@@ -50,9 +50,13 @@ impl Query {
                 column.decl_type()?.strip_prefix(TYPE_PREFIX)?.parse().ok()
             };
             // The rewrite does not understand every comparison, such as one of row values.
-            let ranked = Some(ranking::rewrite(select)).filter(|it| connection.prepare(it).is_ok());
+            let is_valid = |text: &String| connection.prepare(text).is_ok();
+            let ranked = Some(ranking::rewrite(select)).filter(is_valid);
+            let ranked = ranked.as_deref().unwrap_or(select);
+            let exact = Some(arithmetic::rewrite(ranked)).filter(is_valid);
+
             Ok(Self {
-                select: ranked.as_deref().unwrap_or(select).into(),
+                select: exact.as_deref().unwrap_or(ranked).into(),
                 columns: columns.into(),
                 limits,
                 result_columns: result_columns(&statement)?.into(),
@@ -74,7 +78,7 @@ pub(crate) fn open(
     numbers: &SharedNumbers,
 ) -> rusqlite::Result<Connection> {
     let connection = engine::open(limits.result_bytes, numbers)?;
-    ranking::register(&connection)?;
+    ranking::register(&connection, numbers)?;
     let definitions = columns.iter().enumerate().map(|(index, name)| {
         format!("{} {TYPE_PREFIX}{index} COLLATE {}", quoted(name), ranking::COLLATION)
     });

@@ -12,22 +12,25 @@ use rusqlite::functions::Context;
 use rusqlite::types::ValueRef;
 
 use crate::comparisons::{self, Comparison, is};
+use crate::exact::SharedNumbers;
 use crate::functions::FLAGS;
 use crate::tokens::{Token, tokens};
 
 pub(crate) const COLLATION: &str = "ferromq_rank";
 const COMPARE: &str = "ferromq_compare";
 
-pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
+pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> rusqlite::Result<()> {
     // As for the aggregates of a window, numbers come first, and different texts are never equal.
     connection.create_collation(COLLATION, |a, b| match (number(a), number(b)) {
         (Some(x), Some(y)) => x.cmp(&y).then_with(|| a.cmp(b)),
         (x, y) => (x.is_none(), a).cmp(&(y.is_none(), b)),
     })?;
+
+    let numbers = numbers.clone();
     // The result is the sign of the first value's distance from the second, or from the range of the other two.
-    connection.create_scalar_function(COMPARE, -1, FLAGS, |context| {
-        let low = compare(context, 1);
-        let order = match if context.len() > 2 { compare(context, 2) } else { low } {
+    connection.create_scalar_function(COMPARE, -1, FLAGS, move |context| {
+        let low = compare(context, 1, &numbers);
+        let order = match if context.len() > 2 { compare(context, 2, &numbers) } else { low } {
             _ if low == Some(Ordering::Less) => low,
             Some(Ordering::Greater) => Some(Ordering::Greater),
             high => low.and(high).map(|_| Ordering::Equal),
@@ -44,22 +47,29 @@ fn number(text: &str) -> Option<Decimal> {
 }
 
 /// Compares the first argument with another one. Values that are not both numbers have SQLite's order.
-fn compare(context: &Context<'_>, index: usize) -> Option<Ordering> {
+fn compare(context: &Context<'_>, index: usize, numbers: &SharedNumbers) -> Option<Ordering> {
     if index >= context.len() {
         return None;
     }
+
+    // The stand-in of a computed number may not be in the order of its neighbours.
+    let numbers = numbers.lock();
+    let long = |float: f64| numbers.original(float).and_then(number).filter(Decimal::is_exact);
     let rank = |value| match value {
         ValueRef::Null => None,
         ValueRef::Integer(integer) => Some((number(&integer.to_string()), (0, &[][..]))),
         ValueRef::Real(float) => {
-            Some((number(&format!("{:e}", float.clamp(f64::MIN, f64::MAX))), (0, &[][..])))
+            let shortest = || number(&format!("{:e}", float.clamp(f64::MIN, f64::MAX)));
+            Some((long(float).or_else(shortest), (0, &[][..])))
         }
         ValueRef::Text(text) => Some((str::from_utf8(text).ok().and_then(number), (1, text))),
         ValueRef::Blob(bytes) => Some((None, (2, bytes))),
     };
     match (context.get_raw(0), context.get_raw(index)) {
         (ValueRef::Integer(a), ValueRef::Integer(b)) => Some(a.cmp(&b)),
-        (ValueRef::Real(a), ValueRef::Real(b)) => a.partial_cmp(&b),
+        (ValueRef::Real(a), ValueRef::Real(b)) if long(a).or_else(|| long(b)).is_none() => {
+            a.partial_cmp(&b)
+        }
         (a, b) => Some(match (rank(a)?, rank(b)?) {
             ((Some(a), _), (Some(b), _)) if a != b || a.is_exact() => a.cmp(&b),
             ((_, a), (_, b)) => a.cmp(&b),

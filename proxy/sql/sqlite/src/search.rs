@@ -42,7 +42,7 @@ impl ToSql for Text {
 /// An argument as text, or `None` for NULL.
 #[expect(unsafe_code, reason = "rusqlite does not wrap SQLite's conversion of numbers to text")]
 #[expect(clippy::multiple_unsafe_ops_per_block, reason = "one invariant covers the block")]
-fn text<'a>(context: &'a Context<'_>, index: usize) -> Option<&'a [u8]> {
+pub(crate) fn text<'a>(context: &'a Context<'_>, index: usize) -> Option<&'a [u8]> {
     let value = std::ptr::from_ref::<rusqlite::types::RawValue>(&context[index]).cast_mut().cast();
     // SAFETY: A `RawValue` is an `sqlite3_value`. Its text stays valid during the call, in which nothing converts
     // the argument to another form.

@@ -1,8 +1,10 @@
 //! The aggregate functions, and their partial results. Merging partial results in any order gives the same value.
 
+use json::big_decimal::{BigDecimal, DIGITS_MAX};
+
 use crate::codec::{Reader, Writer};
 use crate::error::Error;
-use crate::number::{DIGITS_MAX, Number};
+use crate::number;
 use crate::value::{self, Rank};
 
 /// The parts into which [`Function::Percentile`] divides one percent.
@@ -41,7 +43,7 @@ pub(super) enum Partial<'a> {
     Empty,
     /// Counts are below zero if rows were subtracted that had not been added.
     Count(i64),
-    Sum(Number, i64),
+    Sum(BigDecimal, i64),
     /// The chosen value, and for `first` and `last` the position of its event.
     Value(&'a str, &'a [u8]),
 }
@@ -65,14 +67,14 @@ impl Aggregate {
         Ok(match self.function {
             Function::Count => Partial::Count(1),
             Function::Sum | Function::Avg => {
-                Partial::Sum(Number::parse(json).ok_or_else(|| self.needs("a number", json))?, 1)
+                Partial::Sum(number::parse(json).ok_or_else(|| self.needs("a number", json))?, 1)
             }
             Function::Min | Function::Max if value::rank(json).0 == Rank::Other => {
                 return Err(self.needs("a string or a number", json));
             }
             Function::Min | Function::Max => Partial::Value(json, &[]),
             Function::First | Function::Last => Partial::Value(json, order),
-            Function::Percentile(_) if Number::parse(json).is_none() => {
+            Function::Percentile(_) if number::parse(json).is_none() => {
                 return Err(self.needs("a number", json));
             }
             _ => Partial::Empty,
@@ -103,7 +105,7 @@ impl Function {
 }
 
 /// The percentile of numbers with their counts. It interpolates between two numbers, like the function of SQL.
-pub(super) fn percentile(mut numbers: Vec<(Number, u64)>, percent: u32) -> Option<Number> {
+pub(super) fn percentile(mut numbers: Vec<(BigDecimal, u64)>, percent: u32) -> Option<BigDecimal> {
     const WHOLE: u128 = 100 * PERCENT_UNIT as u128;
     numbers.sort_unstable();
     let last = numbers.iter().map(|(_, count)| count).sum::<u64>().checked_sub(1)?;
@@ -115,8 +117,8 @@ pub(super) fn percentile(mut numbers: Vec<(Number, u64)>, percent: u32) -> Optio
     };
     let index = (rank / WHOLE) as u64;
     let weight = (rank % WHOLE) as i64;
-    let mut sum = at(index)?.times(WHOLE as i64 - weight);
-    sum.add(&at(last.min(index + 1))?.times(weight));
+    let mut sum = at(index)?.times(&(WHOLE as i64 - weight).into());
+    sum.increase(&at(last.min(index + 1))?.times(&weight.into()));
     Some(sum.average(WHOLE as u64))
 }
 
@@ -125,7 +127,7 @@ impl<'a> Partial<'a> {
     pub(super) fn negated(self) -> Self {
         match self {
             Self::Count(count) => Self::Count(-count),
-            Self::Sum(sum, count) => Self::Sum(sum.times(-1), -count),
+            Self::Sum(sum, count) => Self::Sum(sum.negated(), -count),
             other => other,
         }
     }
@@ -134,7 +136,7 @@ impl<'a> Partial<'a> {
     pub(super) fn is_impossible(&self) -> bool {
         match self {
             Self::Count(..0) | Self::Sum(_, ..0) => true,
-            Self::Sum(sum, 0) => *sum != Number::default(),
+            Self::Sum(sum, 0) => sum.sign() != 0,
             _ => false,
         }
     }
@@ -144,7 +146,7 @@ impl<'a> Partial<'a> {
             (_, Self::Empty) => {}
             (Self::Count(count), Self::Count(more)) => *count += more,
             (Self::Sum(sum, count), Self::Sum(addend, more)) => {
-                sum.add(&addend);
+                sum.increase(&addend);
                 *count += more;
             }
             (Self::Value(json, order), Self::Value(new, new_order)) => {
@@ -184,7 +186,7 @@ impl<'a> Partial<'a> {
             }
             Self::Sum(sum, count) => {
                 record.push(2);
-                sum.write(record);
+                number::write(sum, record);
                 record.unsigned(count.cast_unsigned());
             }
             Self::Value(json, order) => {
@@ -199,7 +201,7 @@ impl<'a> Partial<'a> {
         Ok(match reader.byte()? {
             0 => Self::Empty,
             1 => Self::Count(reader.unsigned()?.cast_signed()),
-            2 => Self::Sum(Number::read(reader)?, reader.unsigned()?.cast_signed()),
+            2 => Self::Sum(number::read(reader)?, reader.unsigned()?.cast_signed()),
             3 => Self::Value(reader.text()?, reader.bytes()?),
             _ => return Err(Error::Damaged),
         })

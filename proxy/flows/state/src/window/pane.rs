@@ -2,12 +2,14 @@
 
 use std::fmt::Debug;
 
+use json::big_decimal::BigDecimal;
+
 use super::aggregate::{Aggregate, Function, Partial, percentile};
 use crate::codec::{self, Reader, Writer};
 use crate::context::Context;
 use crate::error::Error;
 use crate::layout::{self, Order};
-use crate::number::Number;
+use crate::number;
 use crate::payload::Sample;
 use crate::store::Store;
 use crate::value;
@@ -285,9 +287,9 @@ impl<'a> Panes<'a> {
         Ok(values)
     }
 
-    fn numbers(&self, list: usize) -> Result<Vec<(Number, u64)>, Error> {
+    fn numbers(&self, list: usize) -> Result<Vec<(BigDecimal, u64)>, Error> {
         let number = |(json, count)| {
-            Ok((Number::parse(codec::text(json)?).ok_or(Error::Damaged)?, occurrences(count)?))
+            Ok((number::parse(codec::text(json)?).ok_or(Error::Damaged)?, occurrences(count)?))
         };
         self.items(list).map(number).collect()
     }

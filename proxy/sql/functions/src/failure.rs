@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use json::big_decimal::ArithmeticError;
+
 /// The size of a computed value. A larger one would not fit into a request to a broker.
 pub const VALUE_BYTES_MAX: usize = 6 << 20;
 
@@ -29,6 +31,12 @@ impl fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
+
+impl From<ArithmeticError> for Failure {
+    fn from(error: ArithmeticError) -> Self {
+        Self::new(error)
+    }
+}
 
 /// Stops a value that is being written from growing beyond what could be stored.
 pub fn check_length(text: &str) -> Result<(), Failure> {

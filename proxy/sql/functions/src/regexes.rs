@@ -13,6 +13,11 @@ pub fn compile(text: &str) -> Result<Regex, String> {
             "a regular expression must not be longer than {REGEX_BYTES_MAX} bytes"
         ));
     }
+    build(text)
+}
+
+/// Like [`compile`], but limits only the compiled size. The length of a query limits its patterns.
+pub fn build(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).size_limit(COMPILED_REGEX_BYTES_MAX).build().map_err(|error| {
         // The other lines draw the expression with a marker below it.
         let message = error.to_string();
