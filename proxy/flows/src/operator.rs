@@ -20,6 +20,9 @@ pub(crate) trait StatefulStep: Debug + Send + Sync {
         fingerprint == self.fingerprint()
     }
 
+    /// See [`crate::Definition::has_literal_keys`].
+    fn use_literal_keys(&mut self);
+
     fn facts(&self) -> Facts;
 
     /// Only a join has sides.

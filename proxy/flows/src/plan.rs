@@ -335,6 +335,9 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
         let mut step =
             Step::compile(field, &added.map(|(_, name)| &**name).collect::<Vec<_>>(), &source)?;
         spelling::apply_to_step(&mut step, &definition.bus_topics);
+        if let (Action::Stateful(step), true) = (&mut step.action, definition.has_literal_keys) {
+            step.use_literal_keys();
+        }
         let is_total = |step: &Step| step.stateful().is_some_and(|it| it.facts().is_total);
         if step.kind == "window" && steps.iter().any(is_total) {
             return Err(field.error(

@@ -135,6 +135,7 @@ impl Catalog {
             known.record.definition == record.definition
                 && known.record.added_fields == record.added_fields
                 && known.record.bus_topics == record.bus_topics
+                && known.record.plain_keys == record.plain_keys
         });
         let plan = match same_definition.and_then(|known| known.compiled.as_ref().ok()) {
             Some(flow) => Ok(flow.plan.clone()),

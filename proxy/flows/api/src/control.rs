@@ -68,6 +68,7 @@ impl Control {
             Rewind::To(start) => self.runner.reset(plan, old, Some(start)).await,
         };
         let mut after = Record { identity: identity.map_err(refusal)?, ..before.next() };
+        after.plain_keys = after.layout.has_state();
         if !matches!(to, Rewind::Current) {
             after.snapshots.clear();
         }

@@ -32,6 +32,10 @@ pub(crate) struct Record {
     /// See [`Definition::bus_topics`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) bus_topics: Vec<String>,
+    /// The opposite of [`Definition::has_literal_keys`]. It is set whenever the state begins empty. It is no part of the
+    /// identity or the layout, because earlier releases drop the unknown fields of these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) plain_keys: bool,
     pub(crate) paused: bool,
     /// The reason, if a proxy paused the flow and not a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -81,6 +85,7 @@ impl Record {
         let mut definition = Definition::from_json(&self.definition).map_err(invalid)?;
         definition.added.clone_from(&self.added_fields);
         definition.bus_topics.clone_from(&self.bus_topics);
+        definition.has_literal_keys = !self.plain_keys;
         Ok(definition)
     }
 
@@ -136,5 +141,20 @@ mod tests {
         let changed = json!(Record::deserialize(&stored).unwrap().next());
         assert_eq!((&changed["owner"], &changed["layout"]), (&stored["owner"], &stored["layout"]));
         assert_eq!(changed["revision"], 4);
+    }
+
+    #[test]
+    fn the_state_of_an_earlier_release_keeps_its_literal_keys() {
+        let identity = json!({"id": "00000000000000aa", "startedMs": 1, "homes": ["a"],
+            "positionResets": 0, "stateResets": 0, "stateHomes": ["a"]});
+        let mut stored = json!({"identity": identity, "revision": 3, "definition": r#"{"name":"f"}"#,
+            "paused": false, "layout": {"fingerprints": [1], "partitions": 16}, "createdMs": 1, "modifiedMs": 1});
+        let has_literal_keys = |stored: &Value| {
+            Record::deserialize(stored).unwrap().next().parse().unwrap().has_literal_keys
+        };
+        assert!(has_literal_keys(&stored));
+
+        stored["plainKeys"] = json!(true);
+        assert!(!has_literal_keys(&stored));
     }
 }

@@ -30,7 +30,7 @@ impl Dedupe {
         field.only(&["key", "ttl", "order"])?;
         let key = field.optional("key", Key::compile)?.unwrap_or_else(|| {
             let paths = DEFAULT_KEY.into_iter().flat_map(Path::parse).map(Expression::Path);
-            Key { expression: Expression::List(paths.collect()), fingerprint: 0 }
+            Key { expression: Expression::List(paths.collect()), fingerprint: 0, is_literal: false }
         });
         let ttl_ms = field.optional("ttl", settings::period_ms)?.unwrap_or(DEFAULT_TTL_MS);
         Ok(Self {
@@ -44,6 +44,10 @@ impl Dedupe {
 impl StatefulStep for Dedupe {
     fn fingerprint(&self) -> u64 {
         settings::fingerprint(&format!("dedupe {}", self.key.fingerprint))
+    }
+
+    fn use_literal_keys(&mut self) {
+        self.key.is_literal = true;
     }
 
     fn facts(&self) -> Facts {

@@ -132,6 +132,11 @@ impl StatefulStep for Join {
         Some(&self.sides)
     }
 
+    fn use_literal_keys(&mut self) {
+        self.left_key.use_literal_numbers();
+        self.right_key.use_literal_numbers();
+    }
+
     fn facts(&self) -> Facts {
         let period_ms = self.rule.within.map(|it| it.before_ms.max(it.after_ms));
         let bytes = EVENT_OVERHEAD_BYTES;

@@ -49,6 +49,10 @@ impl JoinKey {
         self.key.fingerprint
     }
 
+    pub(super) fn use_literal_numbers(&mut self) {
+        self.key.is_literal = true;
+    }
+
     /// Fails if a decoded message key cannot equal any key of the other side.
     pub(super) fn check(&self, decoded: &registry::Key) -> Result<(), Failure> {
         match (&self.shape, decoded) {
@@ -66,10 +70,12 @@ impl JoinKey {
     pub(super) fn of(&self, view: &View<'_>) -> Result<Option<Vec<u8>>, Failure> {
         let json = match &self.shape {
             Shape::Fields(names) => match self.key.expression.evaluate(view)? {
-                Some(found) => normal_fields(&found.text(), names)?,
+                Some(found) => normal_fields(&self.key, &found.text(), names)?,
                 None => None,
             },
-            Shape::Computed | Shape::MessageKey => normal_form(&self.key.expression, view)?,
+            Shape::Computed | Shape::MessageKey => {
+                normal_form(&self.key, &self.key.expression, view)?
+            }
         };
         json.map(|json| flow_state::value::key(&json).map_err(Failure::new)).transpose()
     }
@@ -93,7 +99,11 @@ impl Shape {
 }
 
 /// Members are sorted by name.
-fn normal_form(expression: &Expression, view: &View<'_>) -> Result<Option<String>, Failure> {
+fn normal_form(
+    key: &Key,
+    expression: &Expression,
+    view: &View<'_>,
+) -> Result<Option<String>, Failure> {
     let mut parts: Vec<(&str, &Expression)> = match expression {
         Expression::List(items) => items.iter().map(|item| ("", item)).collect(),
         Expression::Map(members) => members.iter().map(|(name, value)| (&**name, value)).collect(),
@@ -105,27 +115,27 @@ fn normal_form(expression: &Expression, view: &View<'_>) -> Result<Option<String
                     return Ok(None);
                 }
             }
-            return Ok(expression.evaluate(view)?.and_then(normal_value));
+            return Ok(expression.evaluate(view)?.and_then(|found| normal_value(key, found)));
         }
     };
     parts.sort_by_key(|(name, _)| *name);
 
-    let parts = parts.iter().map(|(_, part)| normal_form(part, view));
+    let parts = parts.iter().map(|(_, part)| normal_form(key, part, view));
     Ok(joined(parts.collect::<Result<_, _>>()?))
 }
 
 /// The form that a mapping with the same names and values has.
-fn normal_fields(key: &str, names: &[String]) -> Result<Option<String>, Failure> {
-    let object = key.trim_ascii();
+fn normal_fields(key: &Key, text: &str, names: &[String]) -> Result<Option<String>, Failure> {
+    let object = text.trim_ascii();
     let is_object = object.starts_with('{') && json::check(object).is_ok();
     let field = |name: &String| {
         let member = is_object.then(|| scan::members(object).find(|member| member.has_key(name)));
         let member = member.flatten().ok_or_else(|| {
             Failure::new(format!(
-                "the message key `{key:.200}` has no field `{name}`, which the key of the other side has"
+                "the message key `{text:.200}` has no field `{name}`, which the key of the other side has"
             ))
         })?;
-        Ok(normal_value(Found::Json(member.value.into())))
+        Ok(normal_value(key, Found::Json(member.value.into())))
     };
     Ok(joined(names.iter().map(field).collect::<Result<_, Failure>>()?))
 }
@@ -135,15 +145,16 @@ fn joined(parts: Option<Vec<String>>) -> Option<String> {
 }
 
 /// Two systems often write the same id with different types, so numbers become strings.
-fn normal_value(found: Found<'_>) -> Option<String> {
+fn normal_value(key: &Key, found: Found<'_>) -> Option<String> {
     match found {
         found if found.is_null() => None,
         Found::Json(json) if !json.starts_with(['"', '[', '{']) => {
+            let json = key.comparable(&json);
             let whole = || LongDecimal::parse(&json).filter(LongDecimal::is_integer)?.truncated(0);
             let whole = json.contains(['.', 'e', 'E']).then(whole).flatten();
             Some(quoted(whole.as_deref().unwrap_or(&json)))
         }
-        other => Some(other.json().into_owned()),
+        other => Some(key.comparable(&other.json()).into_owned()),
     }
 }
 

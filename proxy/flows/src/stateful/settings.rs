@@ -1,5 +1,7 @@
 //! The settings that stateful steps share: keys, values, durations and order.
 
+use std::borrow::Cow;
+
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
@@ -10,11 +12,17 @@ use crate::path::View;
 pub(super) struct Key {
     pub(super) expression: Expression,
     pub(super) fingerprint: u64,
+    /// See [`crate::Definition::has_literal_keys`].
+    pub(super) is_literal: bool,
 }
 
 impl Key {
     pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
-        Ok(Self { expression: value(field)?, fingerprint: fingerprint_of(field.node) })
+        Ok(Self {
+            expression: value(field)?,
+            fingerprint: fingerprint_of(field.node),
+            is_literal: false,
+        })
     }
 
     /// The key of an event. Every part of it must have a value, because unrelated events would otherwise share a key.
@@ -24,7 +32,12 @@ impl Key {
             Expression::Sql(sql) => sql.require(view)?,
             other => other.check_complete(view).and_then(|()| other.require(view))?,
         };
-        flow_state::value::key(&found.json()).map_err(Failure::new)
+        flow_state::value::key(&self.comparable(&found.json())).map_err(Failure::new)
+    }
+
+    /// The form of a JSON value in which equal numbers have equal text.
+    pub(super) fn comparable<'j>(&self, json: &'j str) -> Cow<'j, str> {
+        if self.is_literal { json.into() } else { flow_state::value::with_plain_numbers(json) }
     }
 
     /// Like [`Self::of`], for a step in which the key identifies something.

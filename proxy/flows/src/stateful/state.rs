@@ -39,6 +39,10 @@ impl StatefulStep for State {
         settings::fingerprint(&format!("state {}", self.key.fingerprint))
     }
 
+    fn use_literal_keys(&mut self) {
+        self.key.is_literal = true;
+    }
+
     fn facts(&self) -> Facts {
         Facts { uses_functions: true, lacks_order: self.lacks_order, ..Facts::default() }
     }

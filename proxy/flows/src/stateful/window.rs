@@ -175,6 +175,12 @@ impl StatefulStep for Window {
         self.fingerprints.contains(&fingerprint)
     }
 
+    fn use_literal_keys(&mut self) {
+        if let Some(key) = &mut self.inputs.key {
+            key.is_literal = true;
+        }
+    }
+
     fn facts(&self) -> Facts {
         let is_total = matches!(self.rule.shape, Shape::Total { .. });
         Facts {

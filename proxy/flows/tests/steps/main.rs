@@ -10,6 +10,7 @@ mod expressions;
 mod functions;
 mod join_sides;
 mod joins;
+mod keys;
 mod mistakes;
 mod stateful;
 mod stateless;

@@ -321,6 +321,7 @@ impl Control {
             layout: StateLayout::of(&draft.plan),
             added_fields: draft.added_fields.clone(),
             bus_topics: draft.bus_topics.clone(),
+            plain_keys: draft.plan.stages() > 1,
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
             roles: crate::role::Roles::new(),
@@ -360,6 +361,9 @@ impl Control {
         } else if !before.layout.suits(&draft.plan) {
             after.identity =
                 self.runner.reset(&draft.plan, &before.identity, None).await.map_err(refusal)?;
+        }
+        if after.identity.state_resets != before.identity.state_resets {
+            after.plain_keys = after.layout.has_state();
         }
         Ok(Some(after))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use events::standby::{self, Copies, Source};
 use flow::{Definition, Plan, SourceKind};
-use flow_runner::{Flow, Identity, Namesake, is_inside};
+use flow_runner::{Flow, Namesake, is_inside};
 use json::Exact;
 use mirror_runner::Standby;
 use serde_json::Value;
@@ -165,15 +165,15 @@ impl<'f> Sites<'f> {
         plan.targets().iter().map(|it| &it.target).filter(|it| is_inside(it)).map(topic).collect()
     }
 
-    /// Stores the role of the target's flow. With an identity, the flow also gets its next revision.
+    /// Stores the role of the target's flow. `next` is the next revision of its record, if it gets one.
     pub(super) async fn assign(
         &self,
         pair: &Pair,
         role: Option<Role>,
-        identity: Option<Identity>,
+        next: Option<Record>,
     ) -> Result<()> {
-        let mut record = match identity {
-            Some(identity) => Record { identity, ..pair.target.next() },
+        let mut record = match next {
+            Some(next) => next,
             None if self.role(pair) == role => return Ok(()),
             None => pair.target.clone(),
         };

@@ -10,6 +10,7 @@ use worker::{Result, topics};
 use super::FLOWS_AT_ONCE;
 use super::pair::{Pair, Sites};
 use super::tracker::{Session, cannot_continue, cannot_copy};
+use crate::record::Record;
 use crate::role::Role;
 use crate::service::Flows;
 
@@ -119,7 +120,8 @@ pub(super) async fn take_over(
             None => {
                 let own = pair.target.identity.clone();
                 let identity = Identity { takeovers: own.takeovers + 1, ..own };
-                sites.assign(&pair, role, Some(identity)).await?;
+                let next = Record { identity, ..pair.target.next() };
+                sites.assign(&pair, role, Some(next)).await?;
             }
         }
         warnings.extend(match &copy {
@@ -193,7 +195,10 @@ async fn install(
         };
         snapshot.relocate(&source, present, former);
     }
-    sites.assign(pair, role, Some(runner.install(flow, snapshot).await?)).await?;
+
+    let identity = runner.install(flow, snapshot).await?;
+    let next = Record { identity, plain_keys: snapshot.plain_keys, ..pair.target.next() };
+    sites.assign(pair, role, Some(next)).await?;
     if let Err(error) = runner.delete_state(flow).await {
         warn!(flow = pair.name, %error, "some topics of a flow's old state remain");
     }

@@ -44,6 +44,8 @@ pub(super) struct Session {
     pub(super) namesake: Namesake,
     target: Arc<Runner>,
     flow: Flow,
+    /// The form of the keys in the state of the source's flow.
+    plain_keys: bool,
     /// For each source queue, the lowest translation, and the last position with its translation.
     translations: HashMap<Queue, (Translation, i64, Translation)>,
     /// Whether the target has messages that the source's flow has not read and that are no copies.
@@ -138,6 +140,7 @@ impl Session {
             backends,
             flow,
             translations: HashMap::new(),
+            plain_keys: source.plain_keys,
             has_own_messages: false,
             translated_at: clock::instant(),
             waiting: None,
@@ -185,6 +188,7 @@ impl Session {
             };
             snapshot.uncopied += (first - offset.max(0)).max(0).unsigned_abs();
         }
+        snapshot.plain_keys = self.plain_keys;
         Ok(snapshot)
     }
 

@@ -41,6 +41,9 @@ pub struct Snapshot {
     /// Whether a promotion had no permission to stop the flow. The caller sets it.
     #[serde(default)]
     pub is_unstopped: bool,
+    /// Whether the numbers in the keys of the state have their shortest form. The caller sets it.
+    #[serde(default)]
+    pub plain_keys: bool,
     pub(super) site: String,
     pub(super) identity: Identity,
     /// The result of [`shape`] for the plan that the snapshot fits.
@@ -88,6 +91,7 @@ impl Snapshot {
             in_delivery: 0,
             uncopied: 0,
             is_unstopped: false,
+            plain_keys: true,
             site: site.to_owned(),
             identity: flow.identity.clone(),
             shape: shape(&flow.plan),
