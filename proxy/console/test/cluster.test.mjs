@@ -95,7 +95,7 @@ test("three clicks create a viewer, and the check names the deciding entry", asy
   await tab.see("Use at most 255 letters");
   await tab.fill("Name", "auditor");
   await tab.fill("Password", "a-long-secret");
-  assert.equal(await tab.command(), "ferromq user create auditor\nferromq role grant viewer --user auditor");
+  assert.equal(await tab.command(), "ferromq user create auditor\nferromq user role grant viewer --user auditor");
   await tab.audit("user-create");
   await tab.enter();
   await tab.see("only the permissions of its roles");

@@ -212,7 +212,7 @@ test("selected dead letters of a rule and a flow are redriven and discarded", as
     await tab.audit(`dead-letters-selected-of-${kind}`);
     await tab.click("Discard 1 selected");
     await tab.see("Discards 1 dead letter.");
-    assert.equal(JSON.parse(await cluster.shell(await tab.command())).count, 1);
+    assert.match(await cluster.shell(`${await tab.command()} --yes`), /\b1 dead letter\b/);
     await tab.click("Cancel");
     await tab.page.reload();
     await tab.click("Discard all");

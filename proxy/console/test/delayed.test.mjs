@@ -43,7 +43,7 @@ test("an open transaction is checked again in five clicks", async (t) => {
   assert.equal(tab.clicks, 5);
   const command = await tab.command();
   await cluster.shell(command);
-  assert.ok((await cluster.cli(["transaction", "list"])).includes(command.split(" ")[3]));
+  assert.ok((await cluster.cli(["transaction", "list"])).includes(command.split(" ")[4]));
 });
 
 test("a Kafka transaction shows why it cannot complete", async (t) => {

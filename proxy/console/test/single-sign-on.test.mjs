@@ -67,7 +67,7 @@ provider.redirects = [first.url, second.url, brief.url];
 await provider.start();
 await until("the broker", () => first.cli(["role", "grant", "viewer", "--group", "staff"]));
 await first.shell(`ferromq user role grant admin --group platform &&
-  ferromq user role create shop --base operator --names 'shop-*' --group '${SHOP}' &&
+  ferromq user role create shop --base operator --names 'shop-*' --sso-group '${SHOP}' &&
   ferromq topic create shop-orders && ferromq topic create salaries`);
 
 const bearer = (token) => ({ authorization: `Bearer ${token}` });

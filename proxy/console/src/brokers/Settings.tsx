@@ -132,7 +132,7 @@ function SettingDialog({ name, setting }: { name: string; setting: Setting }) {
       action={t.save}
       needs={UPDATE}
       disabled={value === (old ?? "") && !others.some(({ broker }) => broker === name)}
-      command={ferromq("broker config", [name, key, value])}
+      command={ferromq("cluster broker config", [name, key, value])}
       dryRun={{
         key,
         load: (signal) => call(true, signal),

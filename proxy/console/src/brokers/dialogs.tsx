@@ -17,7 +17,7 @@ export function DrainDialog({ name, drain, onClose }: { name: string; drain: boo
       title={drain ? t.drainTitle(name) : t.resumeTitle(name)}
       action={drain ? t.drain : t.resume}
       danger={drain}
-      command={ferromq(drain ? "broker drain" : "broker resume", [name])}
+      command={ferromq(drain ? "cluster broker drain" : "cluster broker resume", [name])}
       dryRun={drain ? { key: name, load: (signal) => call(true, signal), show: effect } : undefined}
       run={() => call(false)}
       onDone={() => toast(drain ? t.drained(name) : t.resumed(name))}
@@ -37,7 +37,7 @@ export function ElectDialog({ group, onClose }: { group: Group; onClose: () => v
       title={t.electTitle(group.name)}
       action={t.electAction}
       danger
-      command={ferromq("broker elect", [group.name, address])}
+      command={ferromq("cluster broker elect", [group.name, address])}
       dryRun={{
         key: address,
         load: (signal) => post(route, { ...options, query: { dryRun: true }, signal }),

@@ -116,7 +116,7 @@ export function Findings() {
         rowKey={(row) => JSON.stringify([row.kind, row.channel, row.type, row.message])}
         rowHref={causeHref}
         empty={
-          <Empty icon={CircleCheck} command={ferromq("catalog check", channel ? [channel] : [], { owner })}>
+          <Empty icon={CircleCheck} command={ferromq("event catalog check", channel ? [channel] : [], { owner })}>
             {kind || owner || channel ? t.noSuchFindings : t.noFindings}
           </Empty>
         }

@@ -86,7 +86,7 @@ export function ImportDialog({ onClose }: { onClose: () => void }) {
       title={t.title}
       action={t.import}
       needs="super"
-      command={ferromq(`catalog import${flags}`, [file?.name ?? "asyncapi.yaml"], { service, ...place })}
+      command={ferromq(`event catalog import${flags}`, [], { f: file?.name ?? "asyncapi.yaml", service, ...place })}
       dryRun={{
         key: file?.text === undefined ? null : [file.id, form],
         load: (signal) => post("/v1/catalog/import", { query: { dryRun: true }, body, signal }),

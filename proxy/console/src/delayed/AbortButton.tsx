@@ -16,7 +16,7 @@ export function AbortButton(props: { id: string; beginMs: number; topic: string 
           danger
           title={t.abortTitle(chosen.id)}
           action={t.abort}
-          command={ferromq("transaction abort", [chosen.id])}
+          command={ferromq("message transaction abort", [chosen.id])}
           dryRun={{
             key: chosen,
             load: (signal) => post("/v1/transactions/abort", { query: { ...chosen, dryRun: true }, signal }),

@@ -113,7 +113,7 @@ function CancelDialog({ timer: { topic, id, keys }, onClose }: { timer: Timer; o
       danger
       dryRun={{ key, load: (signal) => cancel(true, signal), show }}
       run={() => cancel()}
-      command={ferromq("timer cancel", [key], { topic })}
+      command={ferromq("message timer cancel", [key], { topic })}
       onDone={({ cancelled, more }) =>
         toast([t.cancelled(cancelled), more ? t.moreToCancel : ""].join(" "), {
           tone: cancelled && !more ? "good" : "warn",

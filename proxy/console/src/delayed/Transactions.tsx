@@ -91,7 +91,7 @@ function TransactionPanel({ transaction, onClose }: { transaction: Transaction; 
           >
             {transaction.problem ?? t.kafkaOpen}
           </Notice>
-          <Command text={ferromq("transaction list", [transaction.id])} />
+          <Command text={ferromq("message transaction list", [transaction.id])} />
         </section>
       </Panel>
     );
@@ -114,7 +114,7 @@ function TransactionPanel({ transaction, onClose }: { transaction: Transaction; 
             [t.checks, t.checksNote(checks(transaction))],
           ]}
         />
-        <Command text={ferromq("transaction check", [transaction.id], { topic })} />
+        <Command text={ferromq("message transaction check", [transaction.id], { topic })} />
       </section>
     </MessagePanel>
   );

@@ -22,6 +22,8 @@ export function shell(...words: Word[]): string {
 
 type Flag = string | number | boolean | null | undefined;
 
+const flagOf = (name: string) => (name.length === 1 ? `-${name}` : `--${name}`);
+
 const shownValue = <Value,>(key: string, value: Value) =>
   typeof value === "string" && (key === "topic" || key === "group") ? shownName(value) : value;
 
@@ -33,13 +35,13 @@ const shownValues = <Value,>(values: Record<string, Value> = {}) =>
  * A flag without a value is omitted, and a list repeats its flag.
  */
 export function ferromq(command: string, given: string[], flags: Record<string, Flag | Flag[]> = {}): string {
-  const namesFirst = /^(topic|group|message|pub|sub)\b/.test(command);
+  const namesFirst = /^(topic|group|message(?! timer| transaction)|pub|sub)\b/.test(command);
   const operands = given.map((word, at) => (namesFirst && at === 0 ? shownName(word) : word));
   const options = Object.entries(flags).flatMap(([name, values]) =>
     [values]
       .flat()
       .map((value) => String(shownValue(name, value) ?? ""))
-      .map((text) => (text.startsWith("-") ? `--${name}=${text}` : text !== "" && [`--${name}`, text])),
+      .map((text) => (text.startsWith("-") ? `${flagOf(name)}=${text}` : text !== "" && [flagOf(name), text])),
   );
   const hyphen = operands.some((word) => word.startsWith("-"));
   return shell("ferromq", command.split(" "), hyphen ? [options, "--", operands] : [operands, options]);

@@ -44,7 +44,7 @@ export const archives: Resource = {
   ),
   needs: (action, archive) => onBus(action === "Delete" ? "Delete" : "Update", archive),
   saveCommand: (archive) => applyCommand("archives", archive),
-  deleteCommand: (archive) => ferromq("archive delete", [archive.name]),
+  deleteCommand: (archive) => ferromq("event archive delete", [archive.name]),
   example: "ferromq event archive create audit --days 3",
   loss: async (method, archive, signal) => {
     const { route, path } = routeOf(archives, archive);

@@ -124,7 +124,7 @@ export const buses: Resource = {
   ),
   needs: (action, bus) => [action, `Bus:${textOf(bus.name)}`],
   saveCommand: (bus) => applyCommand("buses", bus),
-  deleteCommand: (bus) => ferromq("bus delete", [bus.name]),
+  deleteCommand: (bus) => ferromq("event bus delete", [bus.name]),
   example: "ferromq event bus create shop",
   users: async (bus, signal) => (await ofBuses<Rule>("rules", bus.name, signal)).map((rule) => rule.name),
   Actions: ({ item }) => {

@@ -120,7 +120,7 @@ export const connections: Resource = {
       auth: withoutSecrets(connection.auth),
       tls: connection.tls && withoutSecrets(connection.tls),
     }),
-  deleteCommand: (connection) => ferromq("connection delete", [connection.name]),
+  deleteCommand: (connection) => ferromq("connector connection delete", [connection.name]),
   example: `echo '{"type": "bearer", "token": "SECRET"}' | ferromq connector connection create crm`,
   showsUsers: true,
   users: (connection, signal) => usersOf("connection", connection, signal),

@@ -48,7 +48,7 @@ export const webhooks: Resource = {
   Form: WebhookForm,
   needs: (_, source) => onBus("Update", source),
   saveCommand: (source) => applyCommand("webhooks", { ...source, verify: withoutSecrets(source.verify) }),
-  deleteCommand: (source) => ferromq("webhook delete", [source.name], { bus: textOf(source.bus) }),
+  deleteCommand: (source) => ferromq("event webhook delete", [source.name], { bus: textOf(source.bus) }),
   example: "echo SECRET | ferromq event webhook create repo --verify github --secret-file -",
   Actions: ({ item }) => (
     <Button

@@ -294,7 +294,7 @@ function MissingBus({ bus, onCreated }: { bus: string; onCreated: () => void }) 
   return (
     <>
       <Notice action={button}>{t.notABus(bus)}</Notice>
-      <Command text={ferromq("bus create", [bus])} />
+      <Command text={ferromq("event bus create", [bus])} />
       <ErrorNote error={create.error} />
     </>
   );

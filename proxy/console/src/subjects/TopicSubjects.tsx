@@ -49,7 +49,7 @@ export function TopicSubjects({ topic, channel }: { topic: string; channel: stri
           <Empty
             icon={Braces}
             action={<Button href={aboutHref(topic)}>{t.showTypes}</Button>}
-            command={ferromq("subject create", [name], { file: "schema.avsc" })}
+            command={ferromq("schema create", [], { topic, f: "schema.avsc" })}
           >
             {t.noneOfTopic}
           </Empty>

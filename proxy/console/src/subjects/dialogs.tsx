@@ -18,7 +18,6 @@ import {
   put,
   type Schema,
   Select,
-  shell,
   TextArea,
   TextInput,
   toast,
@@ -125,7 +124,7 @@ export function SettingsDialog({ row, onClose }: Props) {
       title={t.settings}
       action={t.save}
       needs={updating(row)}
-      command={ferromq("subject update", [name], body)}
+      command={ferromq("schema update", [], { subject: name, ...body })}
       run={() => put(ROUTE, { path: { subject: name }, body })}
       onClose={onClose}
     >
@@ -152,7 +151,7 @@ export function DeleteDialog({ row, onClose, ...query }: Props & { version?: num
       action={t.confirmDelete}
       needs={updating(row)}
       confirmName={permanent ? row.name : undefined}
-      command={ferromq(shell("subject", "delete", permanent && "--permanent"), [row.name], { version })}
+      command={ferromq(permanent ? "schema delete --permanent" : "schema delete", [], { subject: row.name, version })}
       dryRun={{
         key: query,
         load: (signal) => del(ROUTE, { path, query: { ...query, dryRun: true }, signal }),

@@ -54,7 +54,7 @@ function List() {
         rowKey={(it) => it.name}
         rowHref={(it) => subjectHref(it.name)}
         empty={
-          <Empty icon={Braces} command="ferromq subject create orders-value --file order.avsc">
+          <Empty icon={Braces} command="ferromq schema create --topic orders -f order.avsc">
             {t.none}
           </Empty>
         }

@@ -69,12 +69,15 @@ function command(role: string, create: boolean, body: ReturnType<typeof changes>
   const { base, names, policies, grant } = body;
   if (base === "" || (create ? policies?.length : policies)) return curl("PUT", ROLE, { path: { role }, body });
   const flags = { base, names: names?.join() };
-  if (create) return ferromq("role create", [role], { ...flags, user: grant.users, "sso-group": grant.groups });
+  if (create) return ferromq("user role create", [role], { ...flags, user: grant.users, "sso-group": grant.groups });
   const update =
-    (base || names) && ferromq(names?.length === 0 ? "role update --all-names" : "role update", [role], flags);
+    (base || names) &&
+    ferromq(names?.length === 0 ? "user role update --all-names" : "user role update", [role], flags);
   const members = (verb: "grant" | "revoke") => {
     const { users, groups } = body[verb];
-    return users.length + groups.length > 0 && ferromq(`role ${verb}`, [role], { user: users, "sso-group": groups });
+    return (
+      users.length + groups.length > 0 && ferromq(`user role ${verb}`, [role], { user: users, "sso-group": groups })
+    );
   };
   return [members("revoke"), update, members("grant")].filter(Boolean).join("\n");
 }
@@ -161,7 +164,7 @@ function DeleteRole({ name, onClose }: { name: string; onClose: () => void }) {
       title={t.deleteTitle(name)}
       action={t.deleteRole}
       confirmName={name}
-      command={ferromq("role delete", [name])}
+      command={ferromq("user role delete", [name])}
       dryRun={{ key: name, load: (signal) => call(true, signal), show: (change) => <Difference change={change} /> }}
       run={() => call(false)}
       onDone={() => toast(t.roleDeleted(name))}

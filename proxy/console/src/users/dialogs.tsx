@@ -59,7 +59,7 @@ export function CreateDialog({ onClose }: { onClose: () => void }) {
   const create = ferromq(superUser ? "user create --admin" : "user create", [name || "NAME"]);
   const grants =
     kind === "role"
-      ? [ferromq("role grant", [role], { user: name || "NAME" })]
+      ? [ferromq("user role grant", [role], { user: name || "NAME" })]
       : policyCommands(name || "NAME", [], policies);
   const run = async () => {
     await put(ROUTE, { path: { user: name }, query: { create: true }, body: { password, superUser, policies } });

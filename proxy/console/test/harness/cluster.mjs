@@ -11,7 +11,8 @@ import { promisify } from "node:util";
 import { consoleAddress } from "./files.mjs";
 
 export const ADMIN = { user: "admin", password: "admin-secret-1" };
-const BINARY = process.env.FERROMQ ?? fileURLToPath(new URL("../../../../target/debug/ferromq", import.meta.url));
+export const BINARY =
+  process.env.FERROMQ ?? fileURLToPath(new URL("../../../../target/debug/ferromq", import.meta.url));
 const scratch = mkdtempSync(join(tmpdir(), "ferromq-console-"));
 const children = new Set();
 

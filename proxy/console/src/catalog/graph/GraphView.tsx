@@ -110,7 +110,7 @@ export function FocusView({ focus, isFixed }: { focus: string; isFixed?: boolean
         page={centre && !isFixed ? pageHref(centre) : undefined}
         none={isLimited() ? t.noneReadable : isFixed ? t.noGraph : t.noSuchNode(focus)}
       />
-      <Command text={ferromq("catalog graph", [focus], { type, depth, diagram: "mermaid" })} />
+      <Command text={ferromq("event catalog graph", [focus], { type, depth, diagram: "mermaid" })} />
     </>
   );
 }

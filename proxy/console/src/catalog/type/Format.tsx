@@ -19,7 +19,7 @@ import {
   toast,
 } from "../../kit";
 import { chooseFile } from "../../messages/files";
-import { declaring, onChannel, type TypeDetail, typeLabel } from "../model";
+import { declaring, isBus, nameOf, onChannel, type TypeDetail, typeLabel } from "../model";
 import { t } from "../texts";
 
 const ROUTE = "/v1/catalog/formats";
@@ -181,13 +181,14 @@ function Imports({ imports, onChange }: { imports: [string, string][]; onChange:
 
 function RemoveDialog({ detail: { channel, type }, scope, onClose }: Props) {
   const query = new URLSearchParams({ channel, ...(scope === "type" && { type }) });
+  const place = { [isBus(channel) ? "bus" : "topic"]: nameOf(channel) };
   return (
     <ActionDialog
       danger
       title={t.binary.remove}
       action={t.delete}
       needs={onChannel("Update", channel)}
-      command={ferromq("catalog format delete", [...query.values()])}
+      command={ferromq("schema delete", scope === "type" ? [type] : [], place)}
       // The option `query` would omit the empty type of messages without a tag.
       run={() => request("DELETE", `${ROUTE}?${query}`)}
       onDone={() => toast(t.binary.removed)}
