@@ -123,7 +123,11 @@ export function Letters({ consumer, named }: { consumer: Consumer; named?: boole
       class: isGroup ? "mono muted fill" : "mono muted",
       optional: !isGroup,
       cell: (letter) =>
-        (letter.body ?? letter.bodyBase64) === undefined ? <i>{t.hidden}</i> : visible(bodyLine(letter)),
+        (letter.body ?? letter.bodyBase64) === undefined ? (
+          <i>{t.hidden}</i>
+        ) : (
+          visible(bodyLine({ ...letter, decoded: { json: letter.decoded, truncated: letter.truncated } }))
+        ),
     },
   ];
   const title = named ? (
