@@ -52,3 +52,90 @@ fn is_same(stored: &Parameter, given: &Parameter) -> bool {
         if made.written.is_some() && made.written.as_deref() == stored.constant().as_deref());
     stored == given || stored.as_written() == *given || is_same_structure
 }
+
+#[cfg(test)]
+mod tests {
+    use events::event::Event;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::{CONNECTORS, CompiledTarget, Delivery, permissions};
+
+    fn target(body: &Value, value: &Value) -> Target {
+        let edit = json!({"op": "insert", "path": "$.data.v", "value": value});
+        let target =
+            json!({"name": "t", "type": "stdout", "config": {"body": body}, "edits": [edit]});
+        serde_json::from_value(target).unwrap()
+    }
+
+    fn saved(mut target: Target, stored: Option<&Target>) -> Target {
+        interpret(CONNECTORS, &mut target, stored);
+        serde_json::from_value(json!(target)).unwrap()
+    }
+
+    fn shown(mut target: Target) -> Target {
+        as_written(CONNECTORS, &mut target);
+        target
+    }
+
+    /// The parameter `body`, and the field that the edit has set.
+    fn results(target: &Target) -> (String, Value) {
+        let rule = serde_json::from_value(json!({"name": "r"})).unwrap();
+        let compiled = CompiledTarget::new(CONNECTORS, &rule, target.clone()).unwrap();
+        let event = Event { data: Some(r#"{"n":7}"#.into()), ..Event::new("1", "/s", "t") };
+
+        let edited = compiled.outgoing(&Delivery::new(&event, "d")).unwrap();
+        let data: Value = serde_json::from_slice(edited.data.as_ref().unwrap()).unwrap();
+        (compiled.text("body", &edited).unwrap().unwrap(), data["v"].clone())
+    }
+
+    #[test]
+    fn a_new_value_is_computed_and_a_stored_constant_keeps_its_meaning() {
+        for (value, computed) in [
+            (json!("$.data.n"), json!(7)),
+            (json!("${{ $.data.n * 2 }}"), json!(14)),
+            (json!("[${$.data.n}] ${{ 1 + 1 }}"), json!("[7] 2")),
+            (json!({"a": ["$.id", "${{ $.data.n > 1 }}"]}), json!({"a": ["1", true]})),
+            (json!("${HOME}"), json!("${HOME}")),
+            (json!("$.50"), json!("$.50")),
+        ] {
+            let expected = |result: &Value| {
+                (result.as_str().map_or_else(|| result.to_string(), str::to_owned), result.clone())
+            };
+            let given = target(&value, &value);
+            let new = saved(given.clone(), None);
+            assert_eq!(results(&new), expected(&computed), "{value}");
+            assert_eq!(shown(new), given);
+
+            // `given` is also what an earlier release has stored.
+            assert_eq!(results(&given), expected(&value), "{value}");
+            assert_eq!(saved(given.clone(), Some(&given)), given);
+            assert_eq!(saved(shown(given.clone()), Some(&given)), given);
+            assert_eq!(results(&saved(shown(given), None)), expected(&value), "{value}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_release_runs_a_path_and_refuses_an_expression() {
+        for (value, is_accepted) in [("$.data.n", true), ("${{ 1 }}", false), ("a${$.id}", false)] {
+            let stored = json!(saved(target(&json!(value), &json!(value)), None));
+            assert_eq!(stored["edits"][0]["computed"], true);
+
+            let mut body = stored["config"]["body"].clone();
+            body.as_object_mut().unwrap().remove("written");
+            let earlier = Parameter::from(body);
+            assert!(earlier.constant().is_none(), "{value}");
+            assert_eq!(earlier.transform(Default::default()).is_ok(), is_accepted, "{value}");
+        }
+    }
+
+    #[test]
+    fn only_a_super_user_may_save_a_computed_destination() {
+        for name in ["$.data.to", "${{ $.data.to }}", "a-${$.data.to}"] {
+            for (kind, key) in [("rocketmq", "topic"), ("bus", "bus")] {
+                let target = json!({"type": kind, "config": {key: name}});
+                assert!(permissions(CONNECTORS, &target).is_none(), "{target}");
+            }
+        }
+    }
+}

@@ -1,9 +1,10 @@
 //! What `docs/event-patterns.md` says holds.
 
 use events::event::Event;
+use events::filter::{Filter, Language};
 use events::pattern::{Dialect, Pattern};
+use events::rule::Parameter;
 use events::transform::edit::{Edit, Edits};
-use events::transform::{Parameter, Transform};
 
 const PAGE: &str = include_str!("../../../docs/event-patterns.md");
 
@@ -70,7 +71,8 @@ fn parameters_come_out_as_the_page_says() {
     for row in rows("parameter") {
         let parameter = codes(row[0])[0].expect("a parameter");
         let parameter: Parameter = serde_json::from_str(parameter).expect(parameter);
-        let output = Transform::parse(&parameter).and_then(|transform| transform.apply(&event()));
+        let transform = parameter.interpreted().transform(Dialect::Ferro);
+        let output = transform.and_then(|transform| transform.apply(&event()));
         let output = output.expect(row[0]);
         match codes(row[1])[..] {
             [Some(expected)] => assert_eq!(output.text, expected),
@@ -80,10 +82,23 @@ fn parameters_come_out_as_the_page_says() {
 }
 
 #[test]
+fn conditions_come_out_as_the_page_says() {
+    for row in rows("`expr`") {
+        let filter = Filter::parse(row[0].trim_matches('`'), Language::Expr).expect(row[0]);
+        let outcome = match (filter.matches(&event()), filter.failure(&event())) {
+            (true, Some(_)) => "fails",
+            (true, None) => "matches",
+            (false, _) => "does not match",
+        };
+        assert_eq!(outcome, row[1], "{}", row[0]);
+    }
+}
+
+#[test]
 fn fields_are_changed_as_the_page_says() {
     let edits = rows("change").into_iter().map(|row| {
         let edit = codes(row[0])[0].expect("a change");
-        serde_json::from_str::<Edit>(edit).expect(edit)
+        serde_json::from_str::<Edit>(edit).expect(edit).interpreted()
     });
     let edits = Edits::parse(&edits.collect::<Vec<_>>()).expect("changes");
     let changed = edits.apply(&event()).expect("a changed event").into_owned();

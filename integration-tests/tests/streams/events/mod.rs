@@ -7,6 +7,7 @@ mod apply;
 mod clusters;
 mod command_line;
 mod deliveries;
+mod expressions;
 mod faults;
 mod http;
 mod ids;

@@ -242,3 +242,33 @@ fn the_content_type_decides_the_encoding_in_both_dialects() {
         }
     }
 }
+
+#[test]
+fn an_expression_is_encoded_like_a_path() {
+    let compiled = |text: &str| Transform::parse(&written::parameter(json::quoted(text))).unwrap();
+    let context = Context::default();
+    for template in ["a=#&b", "<a>#</a>", r##"{"a": #, "b": "#"}"##] {
+        let path = compiled(&template.replace('#', "${$.data.name}"));
+        let sql = compiled(&template.replace('#', "${{ $.data.name }}"));
+        assert_eq!(sql.segments(&event(), &context), path.segments(&event(), &context));
+
+        let types = ["", "application/x-www-form-urlencoded", "text/xml", "text/csv"];
+        for place in types.map(Place::Body).into_iter().chain([Place::Header("a")]) {
+            let expected = path.apply_for(place, &event(), &context);
+            assert_eq!(sql.apply_for(place, &event(), &context), expected, "{template}");
+        }
+    }
+
+    let null = compiled("${{ $.data.none }}").apply(&event()).unwrap_err();
+    assert!(null.to_string().contains("NULL"), "{null}");
+}
+
+#[test]
+fn a_structure_with_an_expression_keeps_every_digit() {
+    let json = r#"{"a":123456789012345678901234567890,"b":"${{ $.data.id + 1 }}"}"#;
+    let parameter: crate::rule::Parameter = serde_json::from_str(json).unwrap();
+    let shown = parameter.interpreted().as_written();
+
+    let output = shown.transform(Dialect::Ferro).unwrap().apply(&event()).unwrap();
+    assert_eq!(output.text, r#"{"a":123456789012345678901234567890,"b":9007199254740994}"#);
+}

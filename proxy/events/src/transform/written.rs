@@ -82,7 +82,8 @@ impl Builder {
     }
 
     fn add_sql(&mut self, sql: &Sql) {
-        self.add_variable(["${{ ", sql.text(), " }}"].concat());
+        // The expression may end with a comment.
+        self.add_variable(["${{ ", sql.text(), "\n}}"].concat());
     }
 
     fn add_parts(&mut self, parts: &[Part], write: fn(&str, &mut String)) {

@@ -520,3 +520,34 @@ fn masked_secrets_are_kept_unless_the_type_changes() {
     other.verify.keep_secrets(Some(&stored.verify));
     assert_eq!(other.check().unwrap_err().field, "verify.secret");
 }
+
+#[test]
+fn the_type_and_the_id_can_be_computed() {
+    let fields = json!({"verify": {"type": "token", "secret": "s", "header": "x-key"},
+        "eventType": "crm.${{ $.data.Body.n * 2 }}", "eventId": "$.data.Headers['x-id']"});
+    let mut source = parsed(fields);
+    source.interpret(None);
+    source.check().unwrap();
+    assert!(source.computed);
+
+    let received = |body: &'static str| {
+        let headers =
+            [("x-key", "s"), ("x-id", "7")].map(|(name, value)| (name.into(), value.into()));
+        event(
+            &source,
+            &Request { headers: headers.into(), body: body.into(), ..Request::default() },
+        )
+    };
+    for (body, kind, has_failed) in [
+        (r#"{"n":2}"#, "crm.4", false),
+        ("{}", "webhook", false),
+        (r#"{"n":"x"}"#, "webhook", true),
+    ] {
+        let event = received(body);
+        assert_eq!((&*event.kind, &*event.id), (kind, "7"));
+        assert_eq!(event.attribute("expressionerror").is_some(), has_failed, "{body}");
+    }
+
+    source.event_id = Some("${$.data.id}".to_owned());
+    assert!(source.check().unwrap_err().reason.contains("$.data.Body.id"));
+}

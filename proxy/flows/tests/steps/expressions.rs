@@ -256,3 +256,15 @@ fn a_query_ranks_text_that_holds_a_number_as_that_number() {
         assert_eq!(texts(&result.targets[0]).join(" "), expected, "{select}: {:?}", result.dead);
     }
 }
+
+#[test]
+fn split_and_parse_read_a_computed_value() {
+    for (step, expected) in [
+        ("split: '${{ coalesce($.data.none, $.data.list) }}'", ["1", "2"].as_slice()),
+        ("split: {path: '${{ upper($.data.s) }}', separator: '\"'}", &["A", "B"]),
+        ("parse: {format: json, path: '${{ $.data.n || 0 }}'}", &["70"]),
+    ] {
+        let result = run(&plan(step), [event(DATA)]);
+        assert_eq!(Vec::from_iter(result.targets[0].iter().map(text)), expected, "{step}");
+    }
+}

@@ -195,3 +195,16 @@ fn changes_of_archives_never_shorten_what_another_archive_or_the_operator_keeps(
         assert_eq!(current, chosen);
     }
 }
+
+#[test]
+fn an_archive_with_a_condition_copies_its_matches_and_the_events_for_which_it_fails() {
+    let saved =
+        archive(json!({"retentionDays": 2, "expr": "$.data.n > 1"})).succeeding(None, 1).unwrap();
+    assert_eq!(saved.storage(), Storage::Copies);
+
+    let compiled = CompiledArchive::new(saved).unwrap();
+    for (data, is_kept) in [(r#"{"n":2}"#, true), (r#"{"n":1}"#, false), (r#"{"n":"x"}"#, true)] {
+        let event = Event { data: Some(data.into()), ..Event::new("1", "/s", "t") };
+        assert_eq!(compiled.selects(&event), is_kept, "{data}");
+    }
+}
