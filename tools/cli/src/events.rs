@@ -4,6 +4,7 @@ pub(crate) mod apply;
 pub(crate) mod archive;
 pub(crate) mod catalog;
 pub(crate) mod change;
+mod computed;
 mod connection;
 mod connector;
 pub(crate) mod dead;

@@ -35,7 +35,7 @@ pub struct Source {
     /// The load balancers whose `X-Forwarded-For` is believed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
-    /// The type of the events, such as `crm.${$.data.Body.action}`.
+    /// The type of the events, such as `crm.${{ $.data.Body.action }}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event_type: Option<String>,
     /// The id of the events, such as `$.data.Body.id`.

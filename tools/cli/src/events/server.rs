@@ -10,6 +10,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::computed;
 use super::http::Endpoint;
 pub(crate) use super::http::encoded;
 use super::numbers;
@@ -390,6 +391,12 @@ impl Server {
 
     /// Sends one request. An error status, or a failed event in the response, becomes an error.
     fn exchange(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
+        if computed::is_saved_by(method, path, body)
+            && self.send("POST", "/v1/test-pattern", JSON, computed::PROBE)?.0 == 400
+        {
+            bail!("{}", computed::REFUSAL);
+        }
+
         self.has_sent.fetch_or(method != "GET", Ordering::Relaxed);
         let (status, body) = self.send(method, path, kind, body)?;
         let value = match self.is_exact {

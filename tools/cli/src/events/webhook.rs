@@ -107,7 +107,7 @@ struct Settings {
     /// The load balancers whose X-Forwarded-For header names the sender, separated by commas.
     #[arg(long, value_name = "NETWORKS", value_delimiter = ',')]
     trusted_proxies: Option<Vec<String>>,
-    /// The type of the events, such as 'crm.${$.data.Body.action}'.
+    /// The type of the events, such as 'crm.${{ $.data.Body.action }}'.
     #[arg(long, value_name = "TEMPLATE")]
     event_type: Option<String>,
     /// The id of the events, such as '$.data.Body.id'.
