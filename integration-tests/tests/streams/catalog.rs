@@ -9,5 +9,6 @@ mod formats;
 mod lineage;
 mod permissions;
 mod records;
+mod schema_names;
 mod subjects;
 pub(crate) mod support;

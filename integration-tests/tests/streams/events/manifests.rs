@@ -199,6 +199,74 @@ types: [{channel: 'bus:shop', type: order.paid, summary: Paid}]",
 }
 
 #[test]
+fn apply_rebuilds_a_cluster_from_every_form_of_an_export_as_import_does() {
+    let (_server, from) = start(&[]);
+    let forms = ["export", "export -o json", "export --manifest"];
+    for form in forms {
+        from.apply(&from.ok(form, ""));
+    }
+    from.apply(&example().replace("users:", "x-users:"));
+    from.apply(
+        "archives: [{name: all, bus: shop}]
+subjects: [{name: orders-value, format: avro, schema: '\"int\"', compatibility: full}]",
+    );
+    let expected = from.ok("export", "");
+
+    let (_imported_server, imported) = start(&[]);
+    imported.ok("import -", &expected);
+    assert_eq!(imported.ok("export", ""), expected);
+
+    let mut outputs = Vec::new();
+    for form in forms {
+        let file = from.ok(form, "");
+        let plan = from.ok("apply -f - --prune --dry-run", &file);
+        assert!(plan.contains("create 0, update 0 and delete 0"), "{form}: {plan}");
+
+        let (_server, to) = start(&[]);
+        to.ok("apply -f - --no-events", &file);
+        assert!(has(&to, "topics", "orders") && !has(&to, "buses", "shop"), "{form}");
+        outputs.push(to.apply(&file));
+        assert_eq!(to.ok("export", ""), expected, "{form}");
+    }
+    assert!(outputs.iter().all(|output| *output == outputs[0]), "{outputs:?}");
+
+    from.fails("apply -f -", "[topics.new]\n[rule]", &["unknown field `rule`"]);
+    assert!(!has(&from, "topics", "new"));
+}
+
+#[test]
+fn apply_needs_only_the_permission_for_each_resource() {
+    let (_server, boss) = start_with_users();
+    let ada = Shell { user: Some(("ada", "her-own-secret")), ..boss };
+    boss.ok("user create ada", "her-own-secret");
+    boss.apply("buses: [{name: shop}, {name: payroll}]");
+    boss.ok("user allow ada Bus:* --actions List", "");
+    boss.ok("user allow ada Rule:* --actions List", "");
+    boss.ok("user allow ada Bus:shop --actions All", "");
+    boss.ok("user allow ada Rule:shop/* --actions All", "");
+
+    let file =
+        |bus: &str| format!("rules: [{{bus: {bus}, name: paid, pattern: {{type: [paid]}}}}]");
+    wait_until("the permissions", || ada.run("apply -f -", &file("shop")).status.success());
+    assert!(has(&boss, "rules", "shop/paid"));
+
+    assert_eq!(ada.run("apply -f -", &file("payroll")).status.code(), Some(5));
+    assert!(!has(&boss, "rules", "payroll/paid"));
+}
+
+#[test]
+fn apply_divides_a_file_that_is_too_large_for_one_request() {
+    let (_server, shell) = start(&[]);
+    let schema = serde_json::json!({"description": "x".repeat(220_000)});
+    let entry = |at: usize| format!(r#"{{"bus": "shop", "type": "t{at}", "schema": {schema}}}"#);
+    let schemas = Vec::from_iter((0..20).map(entry)).join(",");
+    let file = format!(r#"{{"buses": [{{"name": "shop"}}], "schemas": [{schemas}]}}"#);
+
+    assert_eq!(shell.apply(&file), "applied: 1 buses, 20 schemas\n");
+    assert!(ok(&shell, "schema list --bus shop", "").contains("t19"));
+}
+
+#[test]
 fn a_mistake_in_any_list_changes_nothing() {
     let (_server, shell) = start(&[]);
     for (file, words) in [

@@ -47,9 +47,12 @@ fn no_file_starts_a_mirror_again_after_its_switch() {
 
     let export = b.ok("export", "");
     b.ok("apply -f - --prune --yes", "mirrors: []");
-    let restored = b.run("import -", &export);
-    assert!(printed(&restored).contains("`p` is not created"), "{}", printed(&restored));
-    assert_eq!(b.json("mirror list"), json!([]));
+    for command in ["apply -f -", "import -"] {
+        let restored = b.run(command, &export);
+        let said = printed(&restored);
+        assert!(restored.status.success() && said.contains("`p` is not created"), "{said}");
+        assert_eq!(b.json("mirror list"), json!([]));
+    }
 }
 
 #[test]
