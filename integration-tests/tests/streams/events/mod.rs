@@ -6,6 +6,7 @@ mod apache;
 mod apply;
 mod clusters;
 mod command_line;
+mod completion;
 mod deliveries;
 mod expressions;
 mod faults;
