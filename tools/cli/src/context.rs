@@ -291,8 +291,8 @@ fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Result<(), Fai
         }
     }
     all.save()?;
-    if !args.output.is_for_people() {
-        args.output.print_change(true, "saved the contexts", out)?;
+    if !output.is_for_people() {
+        output.print_change(true, "saved the contexts", out)?;
     }
     Ok(())
 }

@@ -284,7 +284,7 @@ fn counters(server: &Server) -> Result<()> {
 }
 
 fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
-    let PutArgs { r#type, source, id, subject, attributes, data, file } = put;
+    let PutArgs { r#type, source, id, subject, attributes, data, file, .. } = put;
     let id = id.unwrap_or_else(|| format!("{:032x}", rand_id()));
     let mut event = json!({"specversion": "1.0", "id": id, "source": source, "type": r#type,
         "time": clock::rfc3339(clock::now_ms())});
