@@ -241,7 +241,7 @@ impl Settled {
         self.sum.failed += number("failed");
         self.sum.late += number("late");
         self.sum.losses.extend(list(&response["losses"]).map(text));
-        self.searched = self.searched.or(response["searched"].as_u64());
+        self.searched = self.searched.or_else(|| response["searched"].as_u64());
     }
 
     fn require_complete(&self) -> Result<()> {

@@ -144,7 +144,8 @@ impl<'a> Listing<'a> {
 }
 
 fn row(route: &Route, letter: &Value, format: Format) -> Value {
-    let mut body = letter["decoded"].as_str().or(letter["body"].as_str()).map(str::to_owned);
+    let mut body =
+        letter["decoded"].as_str().or_else(|| letter["body"].as_str()).map(str::to_owned);
     if format == Format::Table {
         let whole = body.unwrap_or_else(|| format!("({} bytes)", letter["size"]));
         body = Some(match whole.char_indices().nth(BODY_CHARS_MAX) {
