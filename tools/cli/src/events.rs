@@ -50,7 +50,7 @@ pub enum Command {
     /// Publish and trace events; buses, webhooks, archives, the catalog
     Event(Box<EventArgs>),
     /// Route the matching events of a bus to targets
-    Rule(RuleArgs),
+    Rule(Box<RuleArgs>),
     /// Filter, transform, join and aggregate streams
     Flow(flows::FlowArgs),
     /// Copy topics to another cluster, and switch to the copy
@@ -87,7 +87,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Subject(args) => args.server.watching(|| schema::subject::run(&args)),
         Command::Sql(args) => sql::run(&args),
         Command::Event(args) => run_event(args.command),
-        Command::Rule(args) => args.on.server.watching(|| rule::run(args.clone())),
+        Command::Rule(args) => args.on.server.watching(|| rule::run(RuleArgs::clone(&args))),
         Command::Flow(args) => args.server.watching(|| flows::run(&args)),
         Command::Mirror(args) => args.server.watching(|| mirrors::run(&args)),
         Command::Connector(args) => args.server.watching(|| connector::run(&args)),
