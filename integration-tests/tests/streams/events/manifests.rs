@@ -202,7 +202,9 @@ types: [{channel: 'bus:shop', type: order.paid, summary: Paid}]",
 fn apply_rebuilds_a_cluster_from_every_form_of_an_export_as_import_does() {
     let (_server, from) = start(&[]);
     let forms = ["export", "export -o json", "export --manifest"];
+    let empty = from.ok("export", "");
     for form in forms {
+        assert_eq!(from.ok("export", ""), empty);
         from.apply(&from.ok(form, ""));
     }
     from.apply(&example().replace("users:", "x-users:"));

@@ -12,6 +12,7 @@ use admin::hazard::Hazard;
 use admin::import::{Action, ImportOptions};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use events::rule::DEFAULT_BUS;
 use serde_json::{Value, json};
 
 use super::flows::apply::PendingFlows;
@@ -135,6 +136,9 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     {
         applied[kind.list] = files.entries(kind.list).count().into();
     }
+    if files.are_exports() && wanted.has("buses") {
+        applied["buses"] = wanted.of("buses").count().into();
+    }
     let is_summarized = pending.body.is_some() || admin.is_some() || wanted.has(subjects::LIST);
     if is_summarized && server.out.format() != Format::Csv || args.prune {
         let saved = list(&described["changes"]).chain(list(&answer["changes"])).cloned();
@@ -216,6 +220,7 @@ impl Pending {
             args.reset_positions,
         )?;
         let paused = new_and_paused(server, files, wanted)?;
+        skip_unused_default_bus(server, files, wanted)?;
 
         let body = files.need_route().then(|| files.body()).transpose()?;
         let is_too_large = body.as_ref().is_some_and(|body| body.len() > BODY_BYTES_MAX);
@@ -277,6 +282,22 @@ impl Pending {
         }
         Ok(answer)
     }
+}
+
+/// Every export has the default bus. Saving that bus would create its topic, which the exported cluster may lack.
+fn skip_unused_default_bus(server: &Server, files: &mut Files, wanted: &Lists) -> Result<()> {
+    let has_topic = files.entries("topics").any(|topic| topic["name"] == DEFAULT_BUS);
+    let bus = wanted.get("buses", DEFAULT_BUS).filter(|_| files.are_exports() && !has_topic);
+    let Some((kind, bus)) = Kind::of_list("buses").zip(bus) else { return Ok(()) };
+
+    let mut stored = server.existing(&kind.path(&bus.fields))?.unwrap_or_default();
+    if let Some(fields) = stored.as_object_mut() {
+        fields.retain(|field, _| !kind.maintained.contains(&field.as_str()));
+    }
+    if stored == bus.fields {
+        files.remove(kind, DEFAULT_BUS);
+    }
+    Ok(())
 }
 
 /// The flows and mirrors in the list `createPaused` that do not exist yet. A switched mirror is removed from the files
