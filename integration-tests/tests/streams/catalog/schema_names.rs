@@ -181,7 +181,7 @@ fn bodies_without_an_id_are_decoded_with_a_subject_or_a_format() {
     let format = parsed(&ok(&api, "schema show --bus shop -o json", ""));
     assert_eq!(format["earlier"], json!([schema(true, &["id", "total"])]));
     ok(&api, "schema delete --bus shop --yes", "");
-    fails(&api, "schema show --bus shop", "", 3, "has no schema");
+    fails(&api, "schema show --bus shop", "", 3, "no live version");
 }
 
 #[test]

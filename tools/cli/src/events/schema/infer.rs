@@ -12,7 +12,7 @@ use crate::events::catalog::requests;
 use crate::events::flags::Since;
 use crate::events::numbers;
 use crate::events::print::{list, text};
-use crate::events::server::{Server, encoded};
+use crate::events::server::{Server, encoded, has_status};
 use crate::failure::Failure;
 
 const EVENTS_DEFAULT: usize = 1000;
@@ -75,9 +75,11 @@ fn of_topic(server: &Server, name: &Name, place: &Place) -> Result<Value> {
     let tags = match &place.r#type {
         Some(tag) => vec![tag.clone()],
         None => {
-            let types =
-                requests::all(server, "/v1/catalog/types", &format!("&channel={channel}"))?.0;
-            list(&types).map(|row| text(&row["type"])).collect()
+            match requests::all(server, "/v1/catalog/types", &format!("&channel={channel}")) {
+                // The catalogue learns of a topic some seconds after its first message.
+                Err(error) if has_status(&error, &[404]) => Vec::new(),
+                types => list(&types?.0).map(|row| text(&row["type"])).collect(),
+            }
         }
     };
 
