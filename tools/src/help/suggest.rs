@@ -30,7 +30,7 @@ const SYNONYMS: [(&str, &str); 24] = [
     ("mirror", "replicate replication"),
     ("context", "ctx profile"),
     ("status", "health info stats top"),
-    ("server standalone", "start run serve"),
+    ("server standalone", "start run serve console kafka"),
     ("nameserver", "namesrv"),
     ("tools admin", "mqadmin"),
     ("list", "ls"),
