@@ -55,12 +55,11 @@ pub enum Command {
     #[command(group = any_member())]
     Grant(Members),
     /// Take a role from users, persons or groups, or remove its permissions and denials for resources
-    #[command(group = any_member().arg("resources"))]
     Revoke {
         #[command(flatten)]
         members: Members,
         /// Resources of earlier `allow` and `deny` commands
-        #[arg(value_delimiter = ',')]
+        #[arg(value_delimiter = ',', required_unless_present_any = ["users", "provider_groups"])]
         resources: Vec<String>,
     },
     /// Delete a role

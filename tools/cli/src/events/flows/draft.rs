@@ -25,10 +25,10 @@ pub(super) const PREVIEW_MESSAGES: usize = 10;
 #[derive(Debug, Clone, Args)]
 pub(super) struct TestArgs {
     /// A saved flow, for --stored and --connections. With --file, test only this flow of the file.
-    #[arg(value_name = "FLOW", required_unless_present = "files")]
+    #[arg(value_name = "FLOW")]
     words: Vec<String>,
     /// A YAML or JSON file with `flows`; `-` reads standard input. Running its `tests` needs no server.
-    #[arg(short, long = "file", value_name = "FILE")]
+    #[arg(short, long = "file", value_name = "FILE", required_unless_present = "words")]
     files: Vec<PathBuf>,
     /// Show the output of each step for the newest messages of the source.
     #[arg(long)]
