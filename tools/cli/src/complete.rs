@@ -118,10 +118,13 @@ pub fn rejoined(words: &[String]) -> Vec<String> {
 
 /// Replaces stored names by their Kafka names, unless the user has begun to type the stored form.
 async fn spelled(
-    stored: BTreeSet<String>,
+    mut stored: BTreeSet<String>,
     begun: &OsStr,
     lookup: impl Future<Output = BTreeMap<String, String>>,
 ) -> BTreeSet<String> {
+    // As in tables, the topics and groups of rules and flows would hide the user's own.
+    stored.retain(|name| !begun.is_empty() || !protocol::internal::is_of_proxies(name));
+
     let needs_lookup = stored.iter().any(|name| candidates(name).next().is_some());
     if !needs_lookup || begun.to_string_lossy().contains('%') {
         return stored;
