@@ -277,7 +277,7 @@ fn a_mistake_in_any_list_changes_nothing() {
             "`r`",
         ),
         ("topics: [{name: new}, {name: last, perm: 9}]\nbuses: [{name: shop}]", "`last`"),
-        ("topics: [{name: new, queues: 4}]", "topics[0] `new`"),
+        ("topics: [{name: new, queus: 4}]", "topics[0] `new`"),
         ("topics: [{name: new}, {name: new}]", "listed twice"),
         ("topics: [{name: new}]\ncreatePaused: [{flow: none}]", "the flow `none`"),
     ] {
