@@ -214,14 +214,19 @@ fn table(waiting: &Waiting, now: SystemTime) -> String {
     for Timer { due, topic, message_id, keys, bytes, broker, .. } in &waiting.timers {
         let left = due.duration_since(now).unwrap_or_default();
         let keys = keys.join(" ");
-        let line = format!(
-            "in {:>9.3} s  {topic}  {message_id}  {keys}  {bytes} bytes  {broker}",
-            left.as_secs_f64()
-        );
+        let left = rounded(left);
+        let line = format!("in {left:>9}  {topic}  {message_id}  {keys}  {bytes} bytes  {broker}");
         text += &one_line(&line);
         text.push('\n');
     }
     text
+}
+
+/// Rounds up to seconds, or to minutes from one hour on.
+fn rounded(left: Duration) -> String {
+    let step_ms = if left < Duration::from_secs(3600) { 1000 } else { 60_000 };
+    let steps = (left.as_millis() as u64).div_ceil(step_ms);
+    cli::time::duration_text(Duration::from_millis(steps * step_ms))
 }
 
 #[cfg(test)]
@@ -229,6 +234,13 @@ mod tests {
     use cli::failure::Exit;
 
     use super::*;
+
+    #[test]
+    fn the_remaining_time_is_rounded_up() {
+        for (ms, text) in [(44_378, "45s"), (119_780, "2m"), (172_799_806, "2d")] {
+            assert_eq!(rounded(Duration::from_millis(ms)), text);
+        }
+    }
 
     #[test]
     fn failures_have_the_exit_status_of_other_commands() {

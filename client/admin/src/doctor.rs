@@ -32,6 +32,7 @@ use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::masters::{MissingBroker, QUERY_TIMEOUT, ask_each};
 use crate::scope::Scope;
+use crate::text::counted;
 pub use events::flow_finding;
 use finding::FindingCode as Code;
 pub use finding::{Finding, FindingCode, Remedy, Severity};
@@ -526,7 +527,10 @@ fn settings_that_differ(reports: &[BrokerReport]) -> Option<Finding> {
         return None;
     }
     Some(if differing.is_empty() {
-        Finding::ok("settings", format!("{} brokers have the same settings", reports.len()))
+        Finding::ok(
+            "settings",
+            format!("no setting differs among {}", counted(reports.len(), "broker")),
+        )
     } else {
         let message = format!("brokers differ in {}", differing.join(", "));
         Finding::warning("settings", message, "compare these settings on the brokers")

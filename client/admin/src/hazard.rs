@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::error::MissingBroker;
 use crate::masters;
 use crate::query::is_internal;
+use crate::text::counted;
 
 /// The number of names in one sentence.
 const LISTED_MAX: usize = 10;
@@ -255,7 +256,7 @@ impl Hazard {
             Self::SkippedQueues { brokers } => ("skipsQueues", Warning,
                 format!("leave out the queues on {}, where the group does not exist; save the group to create it there", listed(brokers, ", "))),
             Self::DiscardedDeadLetters { group, count } => ("discardsDeadLetters", Warning,
-                format!("discard {count} dead letter{} of the group {group}", if *count == 1 { "" } else { "s" })),
+                format!("discard {} of the group {group}", counted(count, "dead letter"))),
             Self::IgnoredSetting { key } => ("hasNoEffect", Warning,
                 format!("have no effect, because FerroMQ ignores the setting `{key}`")),
         };

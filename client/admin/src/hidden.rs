@@ -10,6 +10,7 @@ use protocol::request::RequestCode;
 use crate::cluster::{Cluster, Master, body};
 use crate::error::Error;
 use crate::query::{backlog, message_count};
+use crate::text::counted;
 
 /// The maximum number of groups that one description lists.
 const GROUPS_MAX: usize = 10;
@@ -69,9 +70,10 @@ async fn unread(
         };
         match stored.iter().filter_map(of_queue).sum::<i64>() {
             0 => {}
-            count => {
-                found.push(format!("{count} messages that the group {group} has not consumed"))
-            }
+            count => found.push(format!(
+                "{} that the group {group} has not consumed",
+                counted(count, "message")
+            )),
         }
         if found.len() == GROUPS_MAX {
             break;
@@ -79,7 +81,7 @@ async fn unread(
     }
     if !has_readers {
         let count: i64 = stored.values().map(message_count).sum();
-        found.push(format!("{count} messages that no group has consumed"));
+        found.push(format!("{} that no group has consumed", counted(count, "message")));
     }
     Ok(found)
 }

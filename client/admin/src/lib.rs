@@ -51,6 +51,7 @@ pub mod settings;
 pub mod setup;
 pub mod static_topics;
 pub mod status;
+pub mod text;
 pub mod text_search;
 pub mod topics;
 pub mod trace;

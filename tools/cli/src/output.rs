@@ -72,7 +72,7 @@ impl Table {
         let named = |text: &'static str, wide| {
             text.split_whitespace().map(move |name| Column {
                 name: name.to_owned(),
-                heading: title(name),
+                heading: heading(name),
                 wide,
                 numeric: false,
             })
@@ -221,14 +221,15 @@ impl Table {
         let lines = || std::iter::once(&head).chain(&self.rows);
         let mut layout = Vec::new();
         for (at, column) in self.columns.iter().enumerate().filter(|(_, it)| wide || !it.wide) {
-            let width = lines().map(|line| text(&line[at]).chars().count()).max().unwrap_or(0);
+            let width =
+                lines().map(|line| readable(column, &line[at]).chars().count()).max().unwrap_or(0);
             let numeric = column.numeric || self.rows.iter().any(|row| row[at].is_number());
             layout.push((at, width.min(PADDING_CHARS_MAX), numeric));
         }
         for line in lines() {
             let mut padded = String::new();
             for &(at, width, numeric) in &layout {
-                let cell = one_line(&text(&line[at]));
+                let cell = one_line(&readable(&self.columns[at], &line[at]));
                 padded += &if numeric {
                     format!("{cell:>width$}  ")
                 } else {
@@ -255,6 +256,24 @@ impl Table {
             }
         }
         Ok(())
+    }
+}
+
+/// Programs know two columns under names that tell people little.
+fn heading(name: &str) -> String {
+    match name {
+        "said" => "FINDING".to_owned(),
+        "todo" => "ADVICE".to_owned(),
+        _ => title(name),
+    }
+}
+
+/// The text of a cell in a table for people.
+fn readable(column: &Column, value: &Value) -> String {
+    match (value, value.as_f64()) {
+        (_, Some(share)) if column.name == "diskUsed" => format!("{:.0}%", share * 100.0),
+        (Value::Object(fields), _) if fields.is_empty() => String::new(),
+        _ => text(value),
     }
 }
 
@@ -292,6 +311,20 @@ mod tests {
         let mut out = Vec::new();
         table.print(format, &mut out).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn people_get_percentages_and_plain_headings_and_programs_get_the_values() {
+        let mut table = Table::new("said diskUsed");
+        table.row([json!("full"), json!(0.4)]);
+        let printed = |format| {
+            let mut out = Vec::new();
+            table.print(format, &mut out).unwrap();
+            String::from_utf8(out).unwrap()
+        };
+
+        assert_eq!(printed(Format::Table), "FINDING  DISK USED\nfull           40%\n");
+        assert_eq!(printed(Format::Csv), "said,diskUsed\nfull,0.4\n");
     }
 
     #[test]

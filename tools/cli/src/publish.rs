@@ -10,6 +10,7 @@ use std::io::{BufRead, BufReader, Read as _, Write};
 use std::path::PathBuf;
 
 use admin::send::Draft;
+use admin::text::counted;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCompleter;
@@ -188,7 +189,7 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         progress.set(0, Some(total));
     }
     let sent = send_lines(&mut producer, template, args.open()?, is_json, progress).await;
-    let skipped = sent.with_context(|| format!("after {} messages", producer.sent))?;
+    let skipped = sent.with_context(|| format!("after {}", counted(producer.sent, "message")))?;
     if skipped > 0 && !args.quiet {
         notice(&format!("empty lines are not sent; {skipped} skipped"));
     }
@@ -267,7 +268,12 @@ fn print_sent(
     let SendMessageReply { msg_id, queue_id, queue_offset, .. } = sent;
     if args.output.is_for_people() {
         let topic = names::typed_topic(&args.topic);
-        return writeln!(out, "{topic}: queue {queue_id}, offset {queue_offset}, id {id}");
+        // A delayed message gets its offset when it is due.
+        let place = match args.delay.filter(|delay_ms| *delay_ms > 0) {
+            Some(delay_ms) => format!("due in {}", protocol::duration::text(delay_ms)),
+            None => format!("offset {queue_offset}"),
+        };
+        return writeln!(out, "{topic}: queue {queue_id}, {place}, id {id}");
     }
     let mut row = json!({ "topic": args.topic, "queue": queue_id, "offset": queue_offset });
     (row["id"], row["offsetId"]) = (json!(id), json!(msg_id));

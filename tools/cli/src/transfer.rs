@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use admin::import::{Action, ImportOptions};
 use admin::names::candidates;
 use admin::setup::{Kind, Setup};
+use admin::text::counted;
 use admin::{Admin, Partial};
 use serde_json::{Value, json};
 
 use crate::events::apply::{self, ApplyArgs};
-use crate::events::print::{counted, list, text};
+use crate::events::print::{list, text};
 use crate::events::server::Server;
 use crate::failure::Failure;
 use crate::file_flags::OutputFile;
@@ -157,7 +158,7 @@ fn export_events(proxy: &Server) -> anyhow::Result<Lists> {
             notice(&format!(
                 "the file lacks the secrets of {}, and each such {noun} {remark}; this cluster keeps the secrets, and \
                  another cluster needs `ferromq {parent} {} create`",
-                counted(&count.into(), noun),
+                counted(count, noun),
                 noun.trim_end_matches(" source")
             ));
         }
@@ -337,6 +338,6 @@ fn deletions(common: &Common, rows: &[Row]) -> Option<String> {
     }
     let mut counts = BTreeMap::<&str, u64>::new();
     deleted.iter().for_each(|it| *counts.entry(&it.kind).or_default() += 1);
-    let counts = Vec::from_iter(counts.iter().map(|(kind, count)| counted(&json!(count), kind)));
+    let counts = Vec::from_iter(counts.iter().map(|(kind, count)| counted(count, kind)));
     Some(format!("delete {} that the file lacks (--dry-run lists all)", counts.join(", ")))
 }

@@ -114,7 +114,11 @@ fn check_file(file: &Path, role: Option<&str>, output: Format, out: &mut dyn Wri
             table.row([section, note.as_str()].map(serde_json::Value::from));
         }
     }
-    if !output.is_for_people() {
+
+    if output.is_for_people() {
+        out.flush()?;
+        cli::notice(&format!("{}: the configuration is valid", file.display()));
+    } else {
         table.print(output, out)?;
     }
     Ok(())

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::hazard::Hazard;
 use crate::scaling::flows::Configuration;
 use crate::scaling::group::Group;
+use crate::text::counted;
 use crate::{hidden, masters};
 
 /// A change of a topic on one master that can cost an archive some events.
@@ -174,7 +175,7 @@ impl Loss {
 impl std::fmt::Display for Loss {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let bound = if self.is_bound { "up to " } else { "" };
-        write!(f, "{bound}{} event{}", self.events, if self.events == 1 { "" } else { "s" })
+        write!(f, "{bound}{}", counted(self.events, "event"))
     }
 }
 

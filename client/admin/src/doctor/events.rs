@@ -12,6 +12,7 @@ use super::finding::{Finding, FindingCode as Code};
 use super::groups::NEW_DEAD_LETTER_MS;
 use crate::cluster::Cluster;
 use crate::scope::Scope;
+use crate::text::counted;
 
 /// A flow that lags by more than this gets a warning.
 const LAG_SECONDS_MAX: f64 = 60.0;
@@ -86,7 +87,7 @@ pub(super) fn dead_letters(
         *is_new |= letters.age_ms < NEW_DEAD_LETTER_MS;
     }
     for (bus, (count, _)) in buses.iter().filter(|(_, (_, is_new))| *is_new) {
-        let message = format!("the rules of the bus have {count} dead letters");
+        let message = format!("the rules of the bus have {}", counted(count, "dead letter"));
         let advice = "read the errors of the dead letters, fix the cause, and redrive them";
         let finding = Finding::warning(format!("bus {bus}"), message, advice);
         findings.push(finding.coded(Code::RuleDeadLetters, json!({"bus": bus, "count": count})));
@@ -139,7 +140,7 @@ pub fn flow_finding(flow: &Value) -> Option<Finding> {
         _ if dead > 0 => {
             let advice =
                 format!("run `ferromq dead list --flow {name}`, fix the cause, and redrive them");
-            Finding::warning(subject, format!("has {dead} dead letters"), &advice)
+            Finding::warning(subject, format!("has {}", counted(dead, "dead letter")), &advice)
                 .coded(Code::FlowDeadLetters, json!({"flow": name, "count": dead}))
         }
         _ if status.get("deadLetters").is_some_and(Value::is_null) => {

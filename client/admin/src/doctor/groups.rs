@@ -17,6 +17,7 @@ use crate::figures::{CauseCode, GroupRow, GroupState, LagCause, SubscriptionRow}
 use crate::handle::Admin;
 use crate::masters::{MissingBroker, ask_each};
 use crate::query::lag;
+use crate::text::counted;
 
 /// Dead letters are reported until the newest of them is a day old.
 pub(super) const NEW_DEAD_LETTER_MS: i64 = 24 * 3_600_000;
@@ -58,7 +59,10 @@ pub(super) async fn check(admin: &Admin, cluster: &Cluster, stock_time: Duration
     }
     let is_complete = figures.limited.is_empty() && figures.missing.is_empty();
     if findings.is_empty() && !groups.is_empty() && is_complete {
-        findings.push(Finding::ok("groups", format!("{} groups have no problem", groups.len())));
+        findings.push(Finding::ok(
+            "groups",
+            format!("no problem in {}", counted(groups.len(), "group")),
+        ));
     }
     if figures.missing.is_empty() {
         let unknown: Vec<_> = groups
@@ -194,7 +198,8 @@ fn mixed(group: &str) -> Finding {
 fn backlog(subscription: &SubscriptionRow) -> String {
     let lag = subscription.lag.lag.unwrap_or(0);
     let wait_ms = subscription.lag.wait_ms.unwrap_or(0);
-    format!("its lag is {lag} messages, and the oldest has waited for {} s", wait_ms / 1000)
+    let wait = protocol::duration::text(wait_ms / 1000 * 1000);
+    format!("its lag is {}, and the oldest has waited for {wait}", counted(lag, "message"))
 }
 
 fn stuck(subject: String, subscription: &SubscriptionRow, cause: Option<&LagCause>) -> Finding {
@@ -254,7 +259,7 @@ pub(super) async fn dead_letters(
     let mut findings = Vec::new();
     for (group, (count, _)) in groups.iter().filter(|(_, (_, is_new))| *is_new) {
         let message =
-            format!("the group has {count} dead letters that were not redriven or purged");
+            format!("the group has {} to redrive or purge", counted(count, "dead letter"));
         let advice = "fix the consumers, and then redrive or purge the dead letters";
         let finding = Finding::warning(format!("group {group}"), message, advice);
         findings

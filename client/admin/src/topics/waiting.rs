@@ -13,6 +13,7 @@ use crate::cluster::{Cluster, Master, body};
 use crate::error::Error;
 use crate::hazard::Hazard;
 use crate::hidden::open_transactions;
+use crate::text::counted;
 
 /// The limits of the list of delayed messages that is read from one master.
 const PAGE_MESSAGES: i32 = 1000;
@@ -81,8 +82,6 @@ impl Waiting {
 
     /// The counts in words, such as `3 delayed messages and 1 open transaction`; `None` if nothing waits.
     pub fn describe(&self) -> Option<String> {
-        let counted =
-            |count: i64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         let bound = if self.is_partial { "at least " } else { "" };
         let delayed = (self.delayed > 0 || self.is_partial)
             .then(|| format!("{bound}{}", counted(self.delayed, "delayed message")));

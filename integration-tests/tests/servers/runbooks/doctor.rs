@@ -142,7 +142,7 @@ fn rules_that_left_with_their_broker_group_are_a_problem() {
     };
     let mut first = start("a");
     let _second = start("b");
-    finding(nameserver, "have the same settings", "2 brokers");
+    finding(nameserver, "no setting differs", "2 brokers");
     let (_proxy, proxy) = cluster::proxy(nameserver, &SETTINGS[..1]).unwrap();
     let rule = json!({"targets": [{"name": "t", "type": "stdout"}]}).to_string();
     assert_eq!(http(proxy, "PUT /v1/buses/default/rules/r", rule.as_bytes()).0, 200);

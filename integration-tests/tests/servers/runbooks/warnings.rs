@@ -113,6 +113,10 @@ fn config_check_loads_the_files_that_a_configuration_names() {
     ] {
         std::fs::write(&file, format!("[{role}]\n{settings}\n")).unwrap();
         let (is_done, printed) = run(&["config", "check", file.to_str().unwrap()]);
+        let confirmation = format!("{}: the configuration is valid\n", file.display());
+        assert_eq!(printed.contains(&confirmation), passes, "{settings}: {printed}");
+
+        let printed = printed.replace(&confirmation, "");
         assert_eq!(
             (is_done, printed.is_empty()),
             (passes, expected.is_empty()),

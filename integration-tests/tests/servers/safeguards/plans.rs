@@ -33,7 +33,7 @@ async fn a_topic_changes_only_when_its_plan_is_applied() {
 
     send(&mut server.wire(), ("orders", 1), &[], "unread");
     let plan = admin.plan_update_topic(&orders(1)).await.unwrap();
-    let places = vec!["in orders on broker-a, 1 messages that no group has consumed".to_owned()];
+    let places = vec!["in orders on broker-a, 1 message that no group has consumed".to_owned()];
     let topics = vec!["orders".to_owned()];
     assert_eq!(plan.hazards[0], admin::hazard::Hazard::HiddenMessages { topics, places });
     let deletion = admin.plan_delete_topic("orders").await.unwrap();

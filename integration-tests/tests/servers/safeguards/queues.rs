@@ -18,7 +18,7 @@ fn commands_ask_before_they_hide_unread_messages() {
     commit(&mut wire, "billing", ("orders", 1), 1);
     commit(&mut wire, "billing", ("orders", 2), 2);
     server.ok("topic set orders --queues 2");
-    let unread = "1 messages that the group billing has not consumed";
+    let unread = "1 message that the group billing has not consumed";
     server.refuses("topic set orders --queues 1", "", unread);
     assert!(server.ok("topic set orders --queues 1 --dry-run").contains(unread));
     server.refuses("topic set orders --access write", "", "3 messages that the group billing");

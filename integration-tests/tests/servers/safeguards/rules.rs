@@ -76,7 +76,7 @@ fn a_pending_retry_counts_as_a_waiting_event() {
     server.ok("event put --type created 1");
     wait_until("the retry", || server.ok("timer list").find("EVENTBRIDGE_RETRY"));
     // At the moment of an attempt the event is in neither place.
-    let warning = "drop 1 events that wait for orders/target";
+    let warning = "drop 1 event that waits for orders/target";
     wait_until("the warning", || server.run("rule delete orders --dry-run", "").err.find(warning));
 }
 

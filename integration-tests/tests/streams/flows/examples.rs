@@ -29,7 +29,7 @@ fn the_example_of_the_readme_gives_the_result_that_it_shows() {
 fn the_typical_flows_give_their_results() {
     let (_server, shell) = start(&[]);
     let file = include_str!("examples.yaml");
-    assert!(shell.ok("flow test -", file).contains("6 valid flows; 1 tests passed, 0 failed"));
+    assert!(shell.ok("flow test -", file).contains("6 valid flows; 1 test passed, 0 failed"));
     shell.apply(file);
     let at = |minutes: i64| HOUR_MS + minutes * MINUTE_MS;
     let order = r#"{"orderId":1790000000000000001,"card":"4111111111111111","total":12345678901234567890.123,

@@ -29,7 +29,7 @@ fn a_bad_event_becomes_a_dead_letter_and_is_redriven_once() {
     let position = dead["position"].as_str().unwrap();
     assert!(position.starts_with("d-in/") && position.ends_with("/0"), "{position}");
     assert!(shell.ok("flow dead d", "").contains("step 1 (js), line 2"));
-    assert!(printed(&shell.run("doctor", "")).contains("has 1 dead letters"));
+    assert!(printed(&shell.run("doctor", "")).contains("has 1 dead letter"));
     shell.fails("flow delete d", "", &["1 dead letters", "--yes"]);
 
     shell.apply(&file("?."));

@@ -204,8 +204,8 @@ const zh: Patterns = [
   [/^in (\S+) on (\S+), (.*)$/s, "消费者将无法再读取 $2 上 $1 中的以下消息：@3"],
   [/^unread messages in (\S+)$/, "消费者将无法再读取 $1 中未消费的消息"],
   [/^((?:\d+ messages that|delayed messages that|the messages of) [^,]*), (.*)$/s, "@1；@2"],
-  [/^(\d+) messages that the group (\S+) has not consumed$/, "消费者组 $2 未消费的 $1 条消息"],
-  [/^(\d+) messages that no group has consumed$/, "未被任何消费者组消费的 $1 条消息"],
+  [/^(\d+) messages? that the group (\S+) has not consumed$/, "消费者组 $2 未消费的 $1 条消息"],
+  [/^(\d+) messages? that no group has consumed$/, "未被任何消费者组消费的 $1 条消息"],
   [/^delayed messages that are not due yet$/, "尚未到期的定时消息"],
   [/^the messages of (\d+) open transactions$/, "$1 个未决事务的消息"],
 

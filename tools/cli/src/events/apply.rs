@@ -10,13 +10,14 @@ use std::path::PathBuf;
 use admin::Admin;
 use admin::hazard::Hazard;
 use admin::import::{Action, ImportOptions};
+use admin::text::counted;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use events::rule::DEFAULT_BUS;
 use serde_json::{Value, json};
 
 use super::flows::apply::PendingFlows;
-use super::print::{counted, list, say, text};
+use super::print::{list, say, text};
 use super::server::{DryRun, JSON, Server, encoded, has_status};
 use super::waiting::{self, rule_path};
 use super::{change, diff};
@@ -358,7 +359,7 @@ fn summary(applied: &Value) -> String {
     let part = |key: &str| match (key, applied[key].as_u64()?) {
         ("webhooks", 0) => None,
         ("webhooks", count) => Some(format!("{count} webhook sources")),
-        ("archives", count) => Some(counted(&count.into(), "archive")),
+        ("archives", count) => Some(counted(count, "archive")),
         (_, count) => Some(format!("{count} {key}")),
     };
     format!("applied: {}", Vec::from_iter(COUNTS.split(' ').filter_map(part)).join(", "))

@@ -2,6 +2,7 @@
 
 mod export;
 
+use admin::text::counted;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 use super::change::{self, Resource};
 use super::diff;
 use super::flags::{Since, json_of, with_pattern};
-use super::print::{counted, list, say, text, time};
+use super::print::{list, say, text, time};
 use super::server::{JSON, Server, encoded};
 use crate::failure::Failure;
 use crate::file_flags::OutputFolder;

@@ -9,13 +9,14 @@ mod show;
 
 use std::path::{Path, PathBuf};
 
+use admin::text::counted;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::requests::{all, channel, get, only_channel, parameter};
 use super::flags::{exact_json_of, read_text};
-use super::print::{counted, joined, list, say, say_lines, text, time};
+use super::print::{joined, list, say, say_lines, text, time};
 use super::server::{Server, encoded};
 use crate::output::Format;
 use crate::progress::Progress;
@@ -156,7 +157,7 @@ fn sample(server: &Server, only: Option<&str>, owner: Option<&str>) -> Result<(u
 }
 
 fn ensure_all_sampled(failed: usize) -> Result<()> {
-    ensure!(failed == 0, "{} could not be sampled", counted(&failed.into(), "type"));
+    ensure!(failed == 0, "{} could not be sampled", counted(failed, "type"));
     Ok(())
 }
 
@@ -264,7 +265,7 @@ fn check(server: &Server, CheckArgs { channel, owner, ignore }: &CheckArgs) -> R
         }
     }
     ensure_all_sampled(failed)?;
-    ensure!(count == 0, "the catalogue has {}", counted(&count.into(), "finding"));
+    ensure!(count == 0, "the catalogue has {}", counted(count, "finding"));
     ensure!(is_complete, "the check is incomplete, because the catalogue lacks a broker");
     Ok(())
 }

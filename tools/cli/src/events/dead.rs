@@ -4,12 +4,13 @@ mod letters;
 mod sources;
 
 use admin::locate::Position;
+use admin::text::counted;
 use anyhow::{Result, ensure};
 use flow::api::FlowRedrive;
 use serde_json::{Map, Value, json};
 
 use super::flows;
-use super::print::{counted, list, text};
+use super::print::{list, text};
 use super::server::{JSON, Server, encoded};
 use super::waiting::rule_path;
 use super::{change, event};
@@ -155,7 +156,7 @@ fn redrive(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) ->
 
 fn purge(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) -> Result<()> {
     let common = &server.common;
-    let letters = |count: u64| format!("{} of {owner}", counted(&count.into(), "dead letter"));
+    let letters = |count: u64| format!("{} of {owner}", counted(count, "dead letter"));
     let change = Change::new(server, owner, "purge", selection)?;
 
     let count = change.plan()?.sum.redriven;

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use remoting::clock;
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::change;
 use super::flags::{OnBus, Since, json_of, read_text, with_json, with_pattern};
-use super::print::{counted, list, say, text, time};
+use super::print::{list, say, text, time};
 use super::server::{DryRun, JSON, Server, encoded};
 use crate::terminal::notice;
 use crate::time::Moment;
@@ -251,7 +252,7 @@ pub(super) fn redrive(
     if server.is_dry_run() {
         let count = change::dry_run(server, "POST", &path, JSON, "")?["redriven"].as_u64();
         let count = count.map_or_else(|| "the".to_owned(), |count| count.to_string());
-        return Err(DryRun::new(format!("redrive {count} dead letters")).into());
+        return Err(DryRun::new(format!("redrive {}", counted(count, "dead letter"))).into());
     }
     let answer = server.ask("POST", &path, JSON, "")?;
     tell_redrive(server, &answer)

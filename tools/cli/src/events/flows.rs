@@ -8,6 +8,7 @@ mod show;
 
 use std::io::IsTerminal as _;
 
+use admin::text::counted;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use flow::api::{FlowLosses, FlowRedrive};
@@ -15,7 +16,7 @@ use remoting::clock;
 use serde_json::{Value, json};
 
 use super::change;
-use super::print::{counted, say};
+use super::print::say;
 use super::server::{DryRun, JSON, Server, read};
 use crate::time::Moment;
 use draft::Subject;
@@ -163,7 +164,7 @@ pub(super) fn confirm_redrive(server: &Server, planned: Option<&FlowRedrive>) ->
         server.confirm(&format!("apply old changes, which overwrite {loss}"))?;
     }
     if server.is_dry_run() {
-        let letters = planned.map(|plan| counted(&plan.redriven.into(), "dead letter"));
+        let letters = planned.map(|plan| counted(plan.redriven, "dead letter"));
         let letters = letters.as_deref().unwrap_or("the dead letters");
         return Err(DryRun::new(format!("redrive {letters}")).into());
     }
@@ -172,7 +173,7 @@ pub(super) fn confirm_redrive(server: &Server, planned: Option<&FlowRedrive>) ->
 
 pub(super) fn tell_redrive(server: &Server, name: &str, answer: &Value) -> Result<()> {
     let FlowRedrive { redriven, failed, late, .. } = read(answer)?;
-    let mut text = format!("redrove {}", counted(&redriven.into(), "dead letter"));
+    let mut text = format!("redrove {}", counted(redriven, "dead letter"));
     if failed > 0 {
         text += &format!("; {failed} failed again and are still dead letters");
     }

@@ -7,6 +7,7 @@ mod switch;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin::text::counted;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use mirror::api::{Mirror, MirrorCheckList, MirrorLosses};
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use super::apply::files::Files;
 use super::change;
-use super::print::{counted, labelled, say, text};
+use super::print::{labelled, say, text};
 use super::server::{DryRun, JSON, Server, encoded, read};
 use crate::progress::Progress;
 use crate::terminal::notice;
@@ -202,7 +203,7 @@ fn check(server: &Server, name: Option<&str>, file: Option<&Path>) -> Result<()>
     }
     drop(progress);
     server.out.listing(["MIRROR", "RESULT", "SUBJECT", "DETAIL"], &items.into(), rows)?;
-    ensure!(failed == 0, "{} failed", counted(&failed.into(), "check"));
+    ensure!(failed == 0, "{} failed", counted(failed, "check"));
     Ok(())
 }
 

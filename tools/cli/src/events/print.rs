@@ -155,9 +155,3 @@ pub(super) fn table<const N: usize>(
     rows.into_iter().for_each(|row| table.row(row.map(Value::from)));
     Ok(table.print(format, &mut Printable(Stdout))?)
 }
-
-/// A number with its noun, such as `1 bus` or `2 buses`.
-pub(crate) fn counted(count: &Value, noun: &str) -> String {
-    let ending = if noun.ends_with('s') { "es" } else { "s" };
-    format!("{count} {noun}{}", if count == 1 { "" } else { ending })
-}

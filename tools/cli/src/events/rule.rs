@@ -441,7 +441,21 @@ fn list_rules(server: &Server, base: &str) -> Result<()> {
         };
         [text(&rule["name"]), text(&rule["state"]), targets.join(" "), filter]
     };
-    server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)
+    server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)?;
+
+    // Rules are listed for one bus, which a new user does not expect.
+    if list(&answer["rules"]).next().is_none() && !server.out.is_for_script() {
+        let buses = server.get("/v1/buses").unwrap_or_default();
+        let names = list(&buses["buses"]).map(|bus| text(&bus["name"]));
+        let others = Vec::from_iter(names.filter(|name| base != format!("/v1/buses/{name}")));
+        if !others.is_empty() {
+            let others = others.join(", ");
+            crate::terminal::notice(&format!(
+                "this bus has no rules; --bus selects another: {others}"
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn say_times(times: &Value) -> Result<()> {

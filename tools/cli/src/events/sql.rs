@@ -8,6 +8,7 @@ mod text;
 use std::io::{BufReader, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
+use admin::text::counted;
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use reqwest::blocking::Response;
@@ -199,9 +200,8 @@ fn report(summary: &Summary, with_totals: bool) {
     if with_totals {
         let mebibytes = summary.bytes as f64 / 1_048_576.0;
         let seconds = summary.elapsed_ms as f64 / 1000.0;
-        let count = |count: &u64, noun| super::print::counted(&json!(count), noun);
-        let rows = count(rows, "row");
-        let messages = count(messages, "message");
+        let rows = counted(rows, "row");
+        let messages = counted(messages, "message");
         notice(&format!("{rows}; read {messages} ({mebibytes:.1} MiB) in {seconds:.2} s"));
     }
 }

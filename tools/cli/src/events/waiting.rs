@@ -50,7 +50,14 @@ pub(crate) fn dropped(
         ending.iter().map(|target| (target, waiting["targets"][target].as_u64().unwrap_or(0)));
     let lost: Vec<String> = counts
         .filter(|(_, count)| *count > 0 || !is_complete)
-        .map(|(target, count)| format!("{count}{more} events that wait for {rule}/{target}"))
+        .map(|(target, count)| {
+            let verb = if format!("{count}{more}") == "1" {
+                "event that waits"
+            } else {
+                "events that wait"
+            };
+            format!("{count}{more} {verb} for {rule}/{target}")
+        })
         .collect();
     Ok((!lost.is_empty()).then(|| lost.join(", ")))
 }

@@ -5,6 +5,7 @@ use std::io::Write;
 
 use admin::Admin;
 use admin::settings::{Key, SettingEffect};
+use admin::text::counted;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
@@ -185,11 +186,13 @@ async fn set_writable(
     }
     let (outcome, topics) = plan.apply().await;
     report(outcome)?;
+
+    let topics = counted(topics, "topic");
     Ok(Output::Change(match writable {
-        true => format!("resumed {broker} ({topics} topics); producers can send to it again"),
-        false => format!(
-            "drained {broker} ({topics} topics); producers stop sending to it within 30 seconds"
-        ),
+        true => format!("resumed {broker} ({topics}); producers can send to it again"),
+        false => {
+            format!("drained {broker} ({topics}); producers stop sending to it within 30 seconds")
+        }
     }))
 }
 

@@ -2,6 +2,7 @@
 
 use admin::Admin;
 use admin::reset::{OffsetMove, QueueMove, QueueOffset, Target};
+use admin::text::counted;
 use clap_complete::engine::ArgValueCompleter;
 use remoting::clock;
 use serde_json::json;
@@ -50,7 +51,8 @@ pub(super) async fn run(admin: &Admin, common: &Common, args: &Args) -> Result<O
     let mut action =
         format!("reset the offsets of the group {group} in the topic {topic} to {position}");
     if plan.validate().is_ok() {
-        action += &format!(", which skips {skipped} messages and delivers {repeated} again");
+        action +=
+            &format!(", which skips {} and delivers {repeated} again", counted(skipped, "message"));
     }
     if !common.guard(Some(&action), hazards)? {
         plan.validate()?;

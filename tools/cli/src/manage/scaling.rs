@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use admin::hazard::listed;
 use admin::scaling::{AddOptions, AddPlan, DEFAULT_GRACE, RetireOptions, RetirePlan, RetireReport};
+use admin::text::counted;
 use admin::{Admin, ErrorKind};
 use clap_complete::engine::ArgValueCompleter;
 use remoting::clock;
@@ -79,8 +80,12 @@ pub(super) async fn add(
             notice(&format!("{kind} topics stay where they are: {}", listed(names, ", ")));
         }
     }
-    let what =
-        format!("{} topics, {} groups and {} users", topics.len(), groups.len(), users.len());
+    let what = format!(
+        "{}, {} and {}",
+        counted(topics.len(), "topic"),
+        counted(groups.len(), "group"),
+        counted(users.len(), "user")
+    );
     if !args.skip_ordered && !ordered.is_empty() {
         notice(&format!(
             "order keys will move to other queues in {}; use --skip-ordered to leave these topics alone",

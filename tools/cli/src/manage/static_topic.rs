@@ -2,6 +2,7 @@
 
 use admin::Admin;
 use admin::static_topics::{QueueMove, Selection};
+use admin::text::counted;
 use admin::topics::TopicSpec;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -35,7 +36,8 @@ pub(super) async fn create(
     spec: &TopicSpec,
 ) -> Result<Output, Failure> {
     let plan = admin.plan_create_static_topic(spec).await?;
-    let brokers = plan.queues.iter().map(|(broker, count)| format!("{broker} ({count} queues)"));
+    let brokers =
+        plan.queues.iter().map(|(broker, count)| format!("{broker} ({})", counted(count, "queue")));
     let text =
         format!("the static topic {} on {}", spec.name, brokers.collect::<Vec<_>>().join(", "));
     if !common.guard(None, &plan.hazards)? {

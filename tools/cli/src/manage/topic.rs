@@ -4,6 +4,7 @@ use std::io::Write;
 
 use admin::Admin;
 use admin::retention::{RetentionBytes, RetentionChange, RetentionTime};
+use admin::text::counted;
 use admin::topics::{self, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
@@ -228,8 +229,9 @@ async fn save(
     plan: TopicPlan,
     verb: &str,
 ) -> Result<Output, Failure> {
-    let describe =
-        |it: &Placement| format!("{} ({} queues)", it.master.name, it.config.write_queue_nums);
+    let describe = |it: &Placement| {
+        format!("{} ({})", it.master.name, counted(it.config.write_queue_nums, "queue"))
+    };
     let brokers = plan.brokers.iter().map(describe).collect::<Vec<_>>().join(", ");
     if !common.guard(None, &plan.hazards)? {
         plan.validate().await?;
@@ -249,7 +251,9 @@ async fn delete(admin: &Admin, common: &Common, topic: &str) -> Result<Output, F
     let groups = plan.groups.len();
     let waiting = plan.waiting.describe().map(|it| format!(" (and {it})")).unwrap_or_default();
     let action = format!(
-        "delete the topic {topic}, which has {messages} messages{waiting} and {groups} consumer groups"
+        "delete the topic {topic}, which has {}{waiting} and {}",
+        counted(messages, "message"),
+        counted(groups, "consumer group")
     );
     if !common.guard(Some(&action), &plan.hazards)? {
         return Ok(Output::dry_run(&action, &plan.hazards));

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use admin::Admin;
 use admin::masters::MissingBroker;
 use admin::policies::UserSpec;
+use admin::text::counted;
 use admin::users::UserChange;
 use auth::{Action, Secret};
 use serde_json::json;
@@ -170,7 +171,7 @@ async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> R
             UserCommand::Deny(it) => it.change(false),
         };
         let plan = admin.plan_user_change(user, change).await?;
-        let text = format!("{text} on {} brokers", plan.masters.len());
+        let text = format!("{text} on {}", counted(plan.masters.len(), "broker"));
         let deletion = plan.after.is_none().then(|| format!("delete the user {user}"));
         if !common.guard(deletion.as_deref(), &plan.hazards)? {
             plan.validate().await?;

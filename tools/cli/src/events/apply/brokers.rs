@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use admin::Admin;
 use admin::import::{Action, Change, ImportOptions, ImportPlan};
 use admin::setup::{self, Account, Group, Setup};
+use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
 use events::unknown;
 use protocol::attributes::RESERVE_TIME;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 
 use super::files::Files;
 use crate::events::merge;
-use crate::events::print::counted;
 use crate::names;
 use crate::progress::Progress;
 use crate::resources::kind::{KINDS, Place};
@@ -150,7 +150,7 @@ impl BrokerChanges {
     pub(super) fn losses(&self) -> Vec<String> {
         let lost = |(kind, data): (setup::Kind, &str)| {
             let count = self.deletions.iter().filter(|it| it.kind == kind).count();
-            (count > 0).then(|| format!("{data} of {}", counted(&count.into(), &kind.name())))
+            (count > 0).then(|| format!("{data} of {}", counted(count, &kind.name())))
         };
         let data = [(setup::Kind::Topic, "all messages"), (setup::Kind::Group, "the offsets")];
         data.into_iter().filter_map(lost).collect()

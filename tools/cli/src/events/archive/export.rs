@@ -9,12 +9,13 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 
+use admin::text::counted;
 use anyhow::{Context as _, Result, bail, ensure};
 use remoting::clock;
 use serde_json::{Value, json};
 
 use crate::events::change::warn;
-use crate::events::print::{counted, list, say, text};
+use crate::events::print::{list, say, text};
 use crate::events::server::{DryRun, Server, encoded};
 use crate::events::sql::{Summary, first_row, write_parquet};
 use crate::progress::Progress;
@@ -94,7 +95,7 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
             notice(&format!(
                 "warning: up to {} of queue {id} of the broker `{broker}` have left the archive since the last export, \
                  and are missing from the folder",
-                counted(&json!(start - done), "event")
+                counted(start - done, "event")
             ));
         }
         parts.push((broker, id, start.max(done)..end));
@@ -165,7 +166,7 @@ impl Export<'_> {
 /// A repeated export does not read a file's events again, so each file is reported as soon as it is complete.
 fn warn_of_damage(Summary { damaged, first_damage, unreadable, .. }: &Summary, file: &Path) {
     let file = file.display();
-    let events = |count: &u64| counted(&json!(count), "event");
+    let events = |count: &u64| counted(count, "event");
     if *damaged > 0 {
         notice(&format!(
             "warning: {file}: `data` is NULL where it does not fit its format ({}), and `text` or `bytes` has the \

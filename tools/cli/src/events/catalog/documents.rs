@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use admin::text::counted;
 use anyhow::{Result, ensure};
 use asyncapi::{DOCUMENT_BYTES_MAX, FILES_MAX};
 use clap::{Args, ValueEnum};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::events::apply::describe;
 use crate::events::flags::read_text;
-use crate::events::print::{counted, list, say, say_lines, text};
+use crate::events::print::{list, say, say_lines, text};
 use crate::events::server::{JSON, Server, encoded};
 use crate::file_flags::InputFile;
 use crate::output::Format;
@@ -138,10 +139,7 @@ fn notes(server: &Server, answer: &Value) -> Vec<String> {
         lines.extend(list(&note["places"]).take(shown).map(|it| format!("  {}", text(it))));
         let more = list(&note["places"]).skip(shown).count();
         if more > 0 {
-            lines.push(format!(
-                "  and {}; `-o wide` lists all",
-                counted(&more.into(), "more place")
-            ));
+            lines.push(format!("  and {}; `-o wide` lists all", counted(more, "more place")));
         }
     }
     lines

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use events::rule::HIDDEN;
@@ -13,7 +14,7 @@ use super::exact::{self, Mistake, Raw, Response};
 use super::{flow_path, show};
 use crate::events::flags::read_text;
 use crate::events::manifest::connections_in;
-use crate::events::print::{counted, labelled, list, say, say_lines, text};
+use crate::events::print::{labelled, list, say, say_lines, text};
 use crate::events::server::{Server, has_status, read};
 use crate::failure::Failure;
 use crate::output::Format;
@@ -227,9 +228,10 @@ fn run_samples(server: &Server, files: &[PathBuf], names: &[String]) -> Result<(
                 text(failure).lines().try_for_each(|line| say(&format!("        {line}")))?;
             }
         }
-        say(&format!("{flows} valid flows; {passed} tests passed, {failed} failed"))
+        let flows = counted(flows, "valid flow");
+        say(&format!("{flows}; {} passed, {failed} failed", counted(passed, "test")))
     })?;
-    ensure!(failed == 0, "{failed} tests failed");
+    ensure!(failed == 0, "{} failed", counted(failed, "test"));
     Ok(())
 }
 
@@ -246,7 +248,7 @@ fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<(
     let is_wide = server.out.format() == Format::Wide;
     let show = if is_wide { show::compact } else { show::data };
     let section = |title: &str, events: &[Raw]| {
-        say(&format!("  {title}: {} events", events.len()))?;
+        say(&format!("  {title}: {}", counted(events.len(), "event")))?;
         events.iter().try_for_each(|event| say(&format!("    {}", show(event))))
     };
     say(&format!("flow {}", preview.name))?;
@@ -313,6 +315,6 @@ pub(super) fn check(server: &Server, subject: &Subject) -> Result<()> {
     }
     refusal.map_or(Ok(()), Err)?;
     let failed = checks.iter().filter(|(_, check)| !check.ok).count();
-    ensure!(failed == 0, "{} failed", counted(&failed.into(), "check"));
+    ensure!(failed == 0, "{} failed", counted(failed, "check"));
     Ok(())
 }

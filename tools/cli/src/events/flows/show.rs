@@ -1,5 +1,6 @@
 //! Prints saved flows with their tasks, dead letters and state.
 
+use admin::text::counted;
 use anyhow::Result;
 use flow::api::{
     Counts, DeadLetter, Failure, Figures, Flow, FlowDeadLetter, FlowDeadLetterList, FlowKey,
@@ -77,7 +78,7 @@ pub(super) fn flow(server: &Server, name: &str) -> Result<()> {
 
 fn print_figures(it: &Figures) -> Result<()> {
     let Counts { read, written, dead, late, skipped, compacted } = it.counts;
-    say(&format!("lag:        {:.1}s, {} messages", it.lag_seconds, it.lag_messages))?;
+    say(&format!("lag:        {:.1}s, {}", it.lag_seconds, counted(it.lag_messages, "message")))?;
     say(&format!(
         "events:     {read} read, {written} written, {dead} dead ({late} late), {skipped} skipped"
     ))?;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use admin::text::counted;
 use anyhow::Result;
 use mirror::api::{Mirror, MirrorList, Outline, Site};
 use mirror::report::{
@@ -63,7 +64,11 @@ fn patterns(included: &[String], excluded: &[String]) -> String {
 
 /// The lag, which is only a lower bound while the source does not answer.
 pub(super) fn lag(status: &Status) -> String {
-    let lag = format!("{} messages, {} seconds", status.lag_messages, status.lag_seconds);
+    let lag = format!(
+        "{}, {}",
+        counted(status.lag_messages, "message"),
+        counted(status.lag_seconds, "second")
+    );
     match (status.is_lag_current, status.source_seen_ms.map(rfc3339)) {
         (true, _) => lag,
         (false, None) => "unknown, because the source has not answered".to_owned(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin::text::counted;
 use anyhow::{Result, bail};
 use mirror::api::{Mirror, Outline};
 use mirror::report::{Phase, State, Status, SwitchStep};
@@ -11,7 +12,7 @@ use serde_json::Value;
 use super::mirror_path;
 use super::show::{self, ROWS_DEFAULT};
 use crate::events::named;
-use crate::events::print::{counted, say, words};
+use crate::events::print::{say, words};
 use crate::events::server::{DryRun, JSON, Server, has_status, read};
 use crate::progress::Progress;
 use crate::terminal::notice;
@@ -129,8 +130,8 @@ fn switch(
 fn plan(server: &Server, mirror: Mirror, goal: Phase) -> Vec<String> {
     let Outline { from, to, .. } = mirror.outline();
     let status = mirror.status.unwrap_or_default();
-    let topics = counted(&mirror.topic_count.into(), "topic");
-    let groups = counted(&mirror.group_count.into(), "group");
+    let topics = counted(mirror.topic_count.unwrap_or(0), "topic");
+    let groups = counted(mirror.group_count.unwrap_or(0), "group");
     let mut lines = vec![
         format!("switch {topics} and {groups} from {} to {}", from.site, to.site),
         format!("lag: {}", show::lag(&status)),

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use admin::text::counted;
 use anyhow::{Result, bail};
 use events::rule::DEFAULT_BUS;
 use registry::name as subjects;
@@ -11,7 +12,7 @@ use super::flags::CheckFlags;
 use super::name::{Name, is_live};
 use super::{event_type, subject};
 use crate::events::catalog::{format, impact};
-use crate::events::print::{self, counted, say};
+use crate::events::print::{self, say};
 use crate::events::server::{Server, encoded, has_status};
 use crate::failure::Failure;
 use crate::terminal::notice;
@@ -46,7 +47,7 @@ pub(super) fn list(
     if others.is_empty() || !server.out.format().is_for_people() {
         event_type::print_all(server, &types?)?;
         if !others.is_empty() {
-            let count = counted(&others.len().into(), "more schema");
+            let count = counted(others.len(), "more schema");
             notice(&format!("note: the registry has {count}; add --all to list them"));
         }
         return Ok(());
