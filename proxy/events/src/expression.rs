@@ -293,8 +293,8 @@ pub fn parse_template(text: &str) -> Result<Vec<Part>, String> {
             continue;
         }
         let end = closing(after, b'}').filter(|_| after.starts_with('$')).ok_or(
-            "`${` must be followed by a path and `}`, as in `${$.data.id}`; write an SQL expression as \
-             `${{ … }}`; to keep the text as it is, write `{form: CONSTANT, value: …}`",
+            "`${` begins no computed value here; write a field as `${{ $.data.id }}`; to keep the text as it \
+             is, make it a string in an expression, as in `${{ '${HOME}' }}`",
         )?;
         parts.push(Part::Path(Path::parse(&after[..end])?));
         rest = &after[end + 1..];

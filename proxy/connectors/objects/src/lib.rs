@@ -112,7 +112,7 @@ const PARAMETERS: &[Parameter] = &[
     .with_default("refuse"),
     Parameter::new("prefix", "Folders between those of `url` and those of `partition`.")
         .checked(layout::check_folders)
-        .with_example("region=${$.data.region}"),
+        .with_example("region=${{ $.data.region }}"),
     Parameter::setting(
         "partition",
         ValueKind::Choice(&["none", "day", "hour"]),

@@ -16,7 +16,7 @@ fn a_mistake_in_a_step_names_flow_step_field_and_line() {
         ),
         (&["- filter: {tags: a, sql: b}"], "filter", 6, "exactly one"),
         (&["- map:", "    a: 1", "    b: $.order.id"], "map.b", 8, "write `$.data.order.id`"),
-        (&["- map: {a: '${id}'}"], "map.a", 6, "must be followed by a path"),
+        (&["- map: {a: '${id}'}"], "map.a", 6, "begins no computed value"),
         (
             &["- edits:", "  - op: mask", "    path: $.data.a", "    kep: 4"],
             "edits[0].kep",
