@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ::store::stock::ReadLock;
 use ::store::tier::{Progress, restore as restore_store};
 use ::store::{Comparison, Store};
+use admin::text::counted;
 use anyhow::{Result, bail, ensure};
 use broker::config::Config;
 use broker::migration::layout::Layout;
@@ -96,7 +97,22 @@ pub(crate) fn run(args: Args) -> Result<()> {
             let comparison = verify(&checked_config(&offline)?)?;
             if output.is_for_people() {
                 cli::progress::end_general();
-                println!("{comparison:?}");
+                let queues = counted(comparison.queues, "queue");
+                let entries = comparison.units;
+                println!(
+                    "compared {queues}; entries: {entries}, different: {}",
+                    comparison.different
+                );
+                for difference in &comparison.differences {
+                    let place =
+                        format!("queue {} at offset {}", difference.queue_id, difference.offset);
+                    let fault = match (&difference.stock, &difference.ours) {
+                        (None, _) => "only FerroMQ has an entry",
+                        (_, None) => "only RocketMQ has an entry",
+                        _ => "the entries differ",
+                    };
+                    println!("{}, {place}: {fault}", cli::printable::one_line(&difference.topic));
+                }
             } else {
                 let mut table = Table::new("queues units different");
                 table.row([
