@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-7GA3I5R3.js";import{Oc as f,Sb as r,Ta as t,Uc as o,Wc as i}from"./chunk-EEABM7BU.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};
