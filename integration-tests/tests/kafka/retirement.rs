@@ -445,7 +445,7 @@ fn producers_offsets_and_a_transaction_survive_failovers_of_both_groups_during_a
     }
     let retire = "broker retire broker-a --grace 0s --wait --timeout 120s --yes";
     let on_target =
-        |topic| printed(&shell.run(&format!("topic show {topic}"), "")).contains("broker-b");
+        |topic| printed(&shell.run(&format!("topic show {topic} -o csv"), "")).contains("broker-b");
     assert!(!on_target("static") && !on_target("KAFKA_COORDINATOR"));
     std::thread::scope(|scope| {
         // The open transaction keeps the retirement from ending before the kills.

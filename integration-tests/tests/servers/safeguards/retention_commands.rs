@@ -14,7 +14,9 @@ fn described(server: &Server, topic: &str, column: &str) -> Value {
 }
 
 fn wait_for_route(server: &Server, topic: &str, broker: &str) {
-    wait_until("the route", || server.run(&format!("topic show {topic}"), "").out.find(broker));
+    // The table of settings, which CSV lacks, names a broker before it is in the route.
+    let line = format!("topic show {topic} -o csv");
+    wait_until("the route", || server.run(&line, "").out.find(broker));
 }
 
 /// The findings of `doctor` that contain these words.
