@@ -3,6 +3,8 @@
 mod letters;
 mod sources;
 
+use std::collections::BTreeSet;
+
 use admin::locate::Position;
 use admin::text::counted;
 use anyhow::{Result, ensure};
@@ -20,6 +22,7 @@ use crate::manage::dead_letters::{Action, Criteria};
 use crate::names;
 use crate::printable::Printable;
 use crate::progress::{Progress, Stdout};
+use crate::terminal::notice;
 use letters::Route;
 pub(crate) use sources::overview;
 
@@ -60,8 +63,8 @@ pub(crate) fn run(
                 let routes = routes(server, owner)?;
                 letters::print(server, &routes, &selection, limit.limit as usize)
             }
-            Action::Redrive => redrive(server, owner, &selection),
-            Action::Purge => purge(server, owner, &selection),
+            Action::Redrive => redrive(server, owner, &selection, &criteria.ids),
+            Action::Purge => purge(server, owner, &selection, &criteria.ids),
         }
     })
 }
@@ -116,8 +119,7 @@ fn routes(server: &Server, owner: Owner<'_>) -> Result<Vec<Route>> {
     });
     // A deleted rule can still have dead letters, so the names are checked only if there are none.
     if found.items.is_empty() {
-        let bus_path = format!("/v1/buses/{}", encoded(bus));
-        server.get(&rule.map_or(bus_path, |rule| rule_path(bus, rule)))?;
+        require_names(server, bus, rule, target)?;
     }
 
     let mut rules = Vec::from_iter(found.items.iter().map(|source| text(&source["name"])));
@@ -131,17 +133,61 @@ fn routes(server: &Server, owner: Owner<'_>) -> Result<Vec<Route>> {
     Ok(rules.into_iter().map(route).collect())
 }
 
-fn redrive(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) -> Result<()> {
+/// Fails unless the bus, the rule and the target exist.
+fn require_names(
+    server: &Server,
+    bus: &str,
+    rule: Option<&str>,
+    target: Option<&str>,
+) -> Result<()> {
+    let bus_path = format!("/v1/buses/{}", encoded(bus));
+    let rules = match (rule, target) {
+        (Some(rule), _) => json!([server.get(&rule_path(bus, rule))?]),
+        (None, Some(_)) => server.get(&format!("{bus_path}/rules"))?["rules"].clone(),
+        (None, None) => return server.get(&bus_path).map(drop),
+    };
+
+    let Some(target) = target else { return Ok(()) };
+    if list(&rules).flat_map(|rule| list(&rule["targets"])).any(|known| known["name"] == target) {
+        return Ok(());
+    }
+    let owner = Owner::Bus { bus, rule, target: None };
+    Err(Failure::NotFound(format!("{owner} has no target `{target}`")).into())
+}
+
+/// Warns if a change selects fewer dead letters than `--id` names.
+fn warn_of_unknown_ids(owner: Owner<'_>, ids: &[String], selected: u64) {
+    let given = BTreeSet::from_iter(ids).len() as u64;
+    if selected < given {
+        let unknown = given - selected;
+        let ids = counted(given, "given id");
+        notice(&format!("warning: no dead letter of {owner} is selected for {unknown} of {ids}"));
+    }
+}
+
+fn redrive(
+    server: &Server,
+    owner: Owner<'_>,
+    selection: &Map<String, Value>,
+    ids: &[String],
+) -> Result<()> {
     // These requests reach any number of dead letters, while a selection covers only the oldest.
     if selection.is_empty() {
         return match owner {
-            Owner::Bus { bus, rule, target } => event::redrive(server, bus, rule, target),
+            Owner::Bus { bus, rule, target } => {
+                // The proxy accepts an unknown rule or target, and redrives nothing.
+                if rule.or(target).is_some() {
+                    routes(server, owner)?;
+                }
+                event::redrive(server, bus, rule, target)
+            }
             Owner::Flow(flow) => flows::redrive(server, flow),
         };
     }
 
     let change = Change::new(server, owner, "redrive", selection)?;
     let planned = change.plan()?;
+    warn_of_unknown_ids(owner, ids, planned.sum.redriven);
     flows::confirm_redrive(server, Some(&planned.sum))?;
 
     let done = change.apply(planned.sum.redriven)?;
@@ -154,12 +200,18 @@ fn redrive(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) ->
     done.require_complete()
 }
 
-fn purge(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) -> Result<()> {
+fn purge(
+    server: &Server,
+    owner: Owner<'_>,
+    selection: &Map<String, Value>,
+    ids: &[String],
+) -> Result<()> {
     let common = &server.common;
     let letters = |count: u64| format!("{} of {owner}", counted(count, "dead letter"));
     let change = Change::new(server, owner, "purge", selection)?;
 
     let count = change.plan()?.sum.redriven;
+    warn_of_unknown_ids(owner, ids, count);
     let action = format!("purge {}", letters(count));
     if !common.guard((count > 0).then_some(action.as_str()), &[])? {
         return Ok(common.print(&Output::dry_run(&action, &[]), &mut Printable(Stdout))?);
@@ -167,7 +219,9 @@ fn purge(server: &Server, owner: Owner<'_>, selection: &Map<String, Value>) -> R
 
     let done = change.apply(count)?;
     let sentence = format!("purged {}", letters(done.sum.redriven));
-    common.print(&Output::Change(sentence), &mut Printable(Stdout))?;
+    let output =
+        if done.sum.redriven == 0 { Output::Unchanged(sentence) } else { Output::Change(sentence) };
+    common.print(&output, &mut Printable(Stdout))?;
     done.require_complete()
 }
 

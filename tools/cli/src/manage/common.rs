@@ -70,6 +70,8 @@ pub(crate) enum Output {
     Table(Table, Vec<String>),
     /// A sentence that describes a change.
     Change(String),
+    /// A sentence about a command that found nothing to change.
+    Unchanged(String),
     /// A sentence that describes a planned change, and the hazards of that change.
     DryRun(String, Vec<Hazard>),
 }
@@ -158,6 +160,7 @@ impl Common {
             Output::Change(text) | Output::DryRun(text, _) => {
                 self.output.print_change(!self.dry_run, text, out)
             }
+            Output::Unchanged(text) => self.output.print_change(false, text, out),
             Output::Table(table, warnings) => {
                 table.print(self.output, out)?;
                 out.flush()?;

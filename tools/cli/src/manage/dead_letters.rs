@@ -105,7 +105,11 @@ impl Change {
         common: &Common,
         action: Action,
     ) -> Result<Output, Failure> {
-        run(admin, common, &self.group, &self.selection, action).await
+        // The released commands of `group` report a change also for no dead letters.
+        Ok(match run(admin, common, &self.group, &self.selection, action).await? {
+            Output::Unchanged(sentence) => Output::Change(sentence),
+            output => output,
+        })
     }
 }
 
@@ -250,5 +254,5 @@ async fn settle(
         let remark = format!("{change}, but not every broker answered; repeat the command later");
         return Err(admin::Error::refusal(ReplyCode::ServiceNotAvailable, remark).into());
     }
-    Ok(Output::Change(change))
+    Ok(if count == 0 { Output::Unchanged(change) } else { Output::Change(change) })
 }
