@@ -49,6 +49,9 @@ pub(crate) fn exit(program: Command, words: &[OsString], error: clap::Error) -> 
     if error.kind() == ErrorKind::InvalidSubcommand {
         suggest::add_to(&mut error, &program, words);
     }
+    if let Some(plain) = suggest::plain_error(&error, &program, words) {
+        plain.exit();
+    }
 
     let is_help = matches!(
         error.kind(),

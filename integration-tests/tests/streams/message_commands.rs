@@ -61,6 +61,8 @@ fn the_dead_letters_of_a_group_need_no_proxy() {
     shell.fails("dead list -g g --flow f", "", &["cannot be used with"]);
     shell.fails("dead purge -g g --text= --yes", "", &["the text is empty"]);
     shell.fails("dead purge -g g", "", &["--yes"]);
+    shell.fails("dead list --since 1h", "", &["add --group, --bus or --flow"]);
+    assert_eq!(column(&shell, "dead redrive -g g --text nope", "changed"), json!([false]));
     shell.ok("dead purge -g g --text DESK --yes", "");
     shell.ok("dead redrive -g g --text sofa", "");
     assert_eq!(column(&shell, "dead list -g g", "body"), json!(["lamp"]));
@@ -78,6 +80,11 @@ fn the_dead_letters_of_a_bus_are_selected_across_its_rules() {
     wait_until("the dead letters", || column(&shell, &dead("list"), "count") == json!([3, 3]));
     assert_eq!(column(&shell, &dead("list"), "rule"), json!(["a", "b"]));
     assert_same(&shell, "event redrive --rule a --dry-run", &dead("redrive --rule a --dry-run"));
+    for line in ["redrive --rule nope", "redrive --target nope", "list --rule a --target nope"] {
+        assert_eq!(shell.run(&dead(line), "").status.code(), Some(3), "{line}");
+    }
+    let unknown = printed(&shell.run(&dead("redrive --rule a --id nope"), ""));
+    assert!(unknown.contains("warning: no dead letter of the rule a"), "{unknown}");
 
     let listed = shell.run(&dead("list -b default --limit 4"), "");
     assert!(printed(&listed).contains("4 of 6 dead letters are shown"), "{}", printed(&listed));

@@ -4,13 +4,16 @@ use std::ffi::OsString;
 
 use clap::Command;
 use clap::builder::StyledStr;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use protocol::spelling::distance;
 
-use super::{path_of, visible_commands};
+use super::{GLOBAL_FLAGS, path_of, visible_commands};
 
 const SUGGESTIONS_MAX: usize = 3;
 const WORD_CHARS_MAX: usize = 32;
+/// The verbs that people try for a flow or a mirror, and for which `apply` is the command.
+const APPLY_VERBS: [&str; 8] =
+    ["create", "add", "update", "edit", "run", "start", "deploy", "apply"];
 
 /// The end of a command's path, and the words that other tools use for that command.
 const SYNONYMS: [(&str, &str); 24] = [
@@ -46,15 +49,7 @@ pub(super) fn add_to(error: &mut clap::Error, program: &Command, words: &[OsStri
         return;
     };
 
-    let mut parent = program;
-    let mut parent_path = String::new();
-    for earlier in words.iter().skip(1).take_while(|earlier| *earlier != word.as_str()) {
-        if let Some(below) = parent.find_subcommand(earlier).filter(|it| it.get_name() != "help") {
-            parent_path = path_of(&parent_path, below);
-            parent = below;
-        }
-    }
-
+    let parent_path = path_before(word, program, words);
     let tips = Vec::from_iter(tips(program, &parent_path, word).into_iter().map(StyledStr::from));
     error.remove(ContextKind::SuggestedSubcommand);
     error.remove(ContextKind::Suggested);
@@ -63,10 +58,55 @@ pub(super) fn add_to(error: &mut clap::Error, program: &Command, words: &[OsStri
     }
 }
 
+/// The path of the command that the words before `word` name.
+fn path_before(word: &str, program: &Command, words: &[OsString]) -> String {
+    let mut parent = program;
+    let mut path = String::new();
+    for earlier in words.iter().skip(1).take_while(|earlier| *earlier != word) {
+        if let Some(below) = parent.find_subcommand(earlier).filter(|it| it.get_name() != "help") {
+            path = path_of(&path, below);
+            parent = below;
+        }
+    }
+    path
+}
+
+/// A plain sentence for a global flag that a command lacks, and for dead letters that are selected without their owner.
+pub(super) fn plain_error(
+    error: &clap::Error,
+    program: &Command,
+    words: &[OsString],
+) -> Option<clap::Error> {
+    let is_global = |flag: &str| {
+        flag.starts_with('-') && GLOBAL_FLAGS.split([' ', ',', '\n']).any(|word| word == flag)
+    };
+    let sentence = match (error.kind(), error.get(ContextKind::InvalidArg)?) {
+        (ErrorKind::UnknownArgument, ContextValue::String(flag)) if is_global(flag) => {
+            let command = format!("ferromq {}", path_before(flag, program, words));
+            let command = command.trim_end();
+            format!("`{command}` has no flag {flag}; `{command} -h` lists its flags\n")
+        }
+        (ErrorKind::MissingRequiredArgument, ContextValue::Strings(missing))
+            if missing.iter().any(|flags| flags.contains("--group <GROUP>|--bus <BUS>")) =>
+        {
+            "add --group, --bus or --flow; `ferromq dead list` shows where dead letters are\n"
+                .to_owned()
+        }
+        _ => return None,
+    };
+    Some(clap::Error::raw(error.kind(), sentence))
+}
+
 /// A line for each of the best matches. Among equal matches, subcommands of `parent` win, and then short paths.
 fn tips(program: &Command, parent: &str, word: &str) -> Vec<String> {
     if word == "version" {
         return vec!["`ferromq --version`: Print the version".to_owned()];
+    }
+
+    if matches!(parent, "flow" | "mirror") && APPLY_VERBS.contains(&word) {
+        return vec![format!(
+            "`ferromq apply -f FILE`: Create or change the {parent}s of a file, and run them"
+        )];
     }
 
     let word = String::from_iter(word.chars().take(WORD_CHARS_MAX)).to_lowercase();
@@ -141,6 +181,9 @@ mod tests {
             ("topic lag", "group lag"),
             ("topic craete", "topic create"),
             ("event bus remove", "event bus delete"),
+            ("flow create", "apply -f FILE"),
+            ("flow run", "apply -f FILE"),
+            ("mirror update", "apply -f FILE"),
             ("xylophone", ""),
         ] {
             let mut program = Cli::command();
@@ -153,6 +196,19 @@ mod tests {
             let commands = tips.map(|tip| tip.split('`').nth(1).unwrap().replace("ferromq ", ""));
             assert_eq!(Vec::from_iter(commands).join(", "), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn a_global_flag_that_a_command_lacks_gets_a_plain_error() {
+        let mut program = Cli::command();
+        let words = ["ferromq", "pub", "t", "x", "--dry-run"].map(OsString::from);
+        let error = program.try_get_matches_from_mut(&words).unwrap_err();
+
+        let text = plain_error(&error, &program, &words).unwrap().to_string();
+        assert!(
+            text.contains("`ferromq pub` has no flag --dry-run") && !text.contains("tip"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -23,6 +23,9 @@ use draft::Subject;
 pub(crate) use exact::flow_path;
 
 #[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "`ferromq apply -f FILE` creates or changes the flows of a file, and runs them."
+)]
 pub struct FlowArgs {
     #[command(flatten)]
     pub(super) server: Server,
@@ -33,6 +36,7 @@ pub struct FlowArgs {
 #[derive(Debug, Clone, Subcommand)]
 enum Command {
     /// Print a template for a new flow, or list the templates. This needs no server.
+    #[command(after_help = "Edit the file, and create the flow with `ferromq apply -f FILE`.")]
     New {
         /// The name of the template.
         #[arg(long, short_alias = 't', value_name = "NAME")]
