@@ -82,13 +82,18 @@ pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
     if !args.no_events {
         snapshot.events = load_events(&admin, &args.common).await?;
     }
-    // `-o yaml` selects the JSON form, which is also valid YAML.
-    let as_json = matches!(args.common.output, Format::Json | Format::Yaml);
+    // Released scripts read TOML from a pipe, or with `-o yaml` the JSON form, which is also valid YAML.
+    let takes_yaml = args.file.path().map_or_else(|| std::io::stdout().is_terminal(), is_yaml);
+    let is_yaml_as_json = args.common.output == Format::Yaml && !takes_yaml && !args.manifest;
+    if is_yaml_as_json {
+        notice(
+            "this export is in JSON's syntax, which is valid YAML; --manifest writes plain YAML",
+        );
+    }
+    let as_json = args.common.output == Format::Json || is_yaml_as_json;
     if args.manifest || !as_json {
         snapshot.setup = with_kafka_names(&admin, snapshot.setup).await;
     }
-    // Released scripts read TOML from a pipe.
-    let takes_yaml = args.file.path().map_or_else(|| std::io::stdout().is_terminal(), is_yaml);
     let text = if args.manifest || !as_json && takes_yaml {
         for (name, _) in snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched) {
             notice(&format!(
